@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tricord_model::{Tenant, format_timestamp};
-use tricord_rules::{GroupState, RuleGroup, RuleHealth, ScheduledRule, take_uncorrected_series};
+use tricord_rules::{GroupState, RuleGroup, RuleHealth, ScheduledRule};
 use tricord_runtime::{Backoff, now_ms};
 
 use crate::backend::Temporality;
@@ -33,8 +33,6 @@ const MAX_CLOCK_SKEW_MS: i64 = 10_000;
 /// The first removal of expired results waits until all groups have been loaded.
 const EXPIRY_DELAY: Duration = Duration::from_secs(60);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
-const UNCORRECTED_WARNING: &str =
-    "a total may be too high, because a correction for late samples was negative; raise the rule's delay";
 
 /// Waits for the group's lease, and then runs its rules until the lease is lost.
 pub(crate) async fn run_while_leased(
@@ -183,18 +181,11 @@ impl ScheduledGroupRunner<'_> {
         }
 
         let period = ScheduledRule::period_from(start_ms, self.interval_ms);
-        let mut output = backend.run_period(tenant, rule, period, self.interval_ms).await?;
+        let output = backend.run_period(tenant, rule, period, self.interval_ms).await?;
         let temporality = match rule.rollup() {
             Some(rollup) if rollup.kind.is_cumulative() => Temporality::Delta,
             _ => Temporality::Absolute,
         };
-
-        let uncorrected = take_uncorrected_series(&mut output.samples);
-        if let Some(series) = uncorrected.first() {
-            let end = format_timestamp(output.end_ms);
-            tracing::warn!(group = %self.evaluator.key, rule = id, count = uncorrected.len(), %series, end, "{UNCORRECTED_WARNING}");
-        }
-
         let target = rule.target_tenant().unwrap_or(tenant);
         let rejection = self.evaluator.write_to(target, output.samples, temporality).await?;
 
@@ -215,13 +206,7 @@ impl ScheduledGroupRunner<'_> {
         for warning in output.warnings.iter().filter(|warning| !status.warnings.contains(warning)) {
             tracing::warn!(group = %self.evaluator.key, rule = id, warning, "scheduled rule ignored some input");
         }
-
-        // The excess stays in the total, so this warning outlasts its period.
-        let was_uncorrected = status.warnings.iter().any(|warning| warning == UNCORRECTED_WARNING);
         status.warnings = output.warnings;
-        if was_uncorrected || !uncorrected.is_empty() {
-            status.warnings.push(UNCORRECTED_WARNING.to_owned());
-        }
         if self.evaluator.context.queries.is_federated(std::slice::from_ref(self.tenant())) {
             status.warnings.push(tricord_model::LOCAL_ONLY_WARNING.to_owned());
         }

@@ -41,7 +41,7 @@ pub use file::{
 pub use language_guess::starts_with_selector;
 pub use rollup::{
     IncrementBalance, Increments, InputLedger, RollupAggregator, RollupQuery, RollupResult,
-    add_zero_increments, take_uncorrected_series,
+    add_zero_increments,
 };
 pub use schedule::GroupSchedule;
 pub use settings::EvaluationSettings;

@@ -26,7 +26,7 @@ use crate::error::QueryError;
 use crate::file::{BUCKET_LABEL, QUANTILE_LABEL, QUANTILES_ERROR, Rollup, RollupKind, ScheduledRule};
 use crate::vector_element::VectorElement;
 use distribution::GaugeDistribution;
-pub use late_samples::{IncrementBalance, Increments, InputLedger, take_uncorrected_series};
+pub use late_samples::{IncrementBalance, Increments, InputLedger};
 
 const MAX_OUTPUT_SERIES: usize = 50_000;
 /// Maximum number of buckets in all histograms that one period builds from gauges.
@@ -290,7 +290,7 @@ pub fn add_zero_increments(
 ) -> Vec<(Labels, Sample)> {
     let mut samples = Vec::with_capacity(increments.len());
     for (labels, increment) in increments {
-        if !previous_series.contains(&labels) && !late_samples::is_uncorrected(&increment) {
+        if !previous_series.contains(&labels) {
             let value = match &increment.value {
                 SampleValue::Float(_) => SampleValue::Float(0.0),
                 SampleValue::Histogram(histogram) => SampleValue::Histogram(Arc::new(FloatHistogram {

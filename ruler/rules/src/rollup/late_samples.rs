@@ -3,13 +3,18 @@
 //! An [`InputLedger`] has the number of input samples of each recent period. If a number grows, the period is
 //! computed again as a new revision. The current period then also yields the difference between the revisions,
 //! which [`IncrementBalance`] computes.
+//!
+//! More samples never lower the total increase of a counter, so a negative difference has one of two causes. If
+//! samples moved an increase to a period whose revision missed them, the next revision has the matching positive
+//! difference. If samples were deleted, none follows. A negative difference is therefore carried forward as a
+//! remainder that offsets only later differences, and never the increase of a new period.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tricord_model::time_units::DAY_MS;
-use tricord_model::{CounterResetHint, FloatHistogram, Labels, STALE_NAN, Sample, SampleValue, is_stale};
+use tricord_model::{CounterResetHint, FloatHistogram, Labels, SampleValue};
 use tricord_series::histogram::{add, compact, detect_reset, subtract};
 
 /// Maximum number of earlier periods in a ledger.
@@ -29,6 +34,8 @@ pub struct InputLedger {
     pub sample_counts: Vec<u64>,
     /// The revision of each period that the output includes.
     pub revisions: Vec<u32>,
+    /// The age of the newest period that has lost samples to a delete or to retention.
+    pub deletion_age: Option<usize>,
 }
 
 impl InputLedger {
@@ -55,6 +62,10 @@ impl InputLedger {
         next.revisions.insert(0, 0);
         next.revisions.truncate(max_age + 1);
 
+        let new_age = counts.iter().zip(&next.sample_counts).position(|(current, known)| current < known);
+        let known_age = self.deletion_age.map(|age| age + 1).filter(|age| *age <= max_age);
+        next.deletion_age = new_age.into_iter().chain(known_age).min();
+
         for (known, current) in next.sample_counts.iter_mut().zip(counts) {
             *known = *current;
         }
@@ -74,8 +85,10 @@ pub type Increments = BTreeMap<Labels, SampleValue>;
 /// The difference between the increments that some periods should have yielded and those that they did yield.
 #[derive(Debug, Default)]
 pub struct IncrementBalance {
-    revised: Increments,
-    counted: Increments,
+    /// The sums of the latest revisions.
+    pub revised: Increments,
+    /// The sums of the revisions that they replace.
+    pub counted: Increments,
 }
 
 impl IncrementBalance {
@@ -91,29 +104,24 @@ impl IncrementBalance {
         }
     }
 
-    /// Returns the increments that the totals lack. A negative one would look like a counter reset, so a stale
-    /// marker replaces it. The marker is stored with the period, and [`take_uncorrected_series`] finds it on
-    /// every attempt.
-    #[must_use]
-    pub fn finish(self) -> Increments {
-        let Self { mut revised, counted } = self;
-        for (labels, value) in &mut revised {
-            if let Some(old) = counted.get(labels) {
-                *value = increase_from(old, value).unwrap_or(SampleValue::Float(STALE_NAN));
+    /// Moves the differences to `increments`. A negative one would look like a counter reset, so it stays in the
+    /// balance as the remainder.
+    pub fn settle(&mut self, increments: &mut Increments) {
+        self.revised.retain(|labels, revised| {
+            let difference = match self.counted.get(labels) {
+                Some(counted) => increase_from(counted, revised),
+                None => Some(revised.clone()),
+            };
+            let Some(difference) = difference else { return true };
+
+            // The existing increment is added last, so that it wins if the types are incompatible.
+            if let Some(own) = increments.insert(labels.clone(), difference) {
+                accumulate(increments, labels, &own);
             }
-        }
-        revised
+            self.counted.remove(labels);
+            false
+        });
     }
-}
-
-/// Removes the markers of [`IncrementBalance::finish`] from a period's increments, and returns their series.
-#[must_use]
-pub fn take_uncorrected_series(increments: &mut Vec<(Labels, Sample)>) -> Vec<Labels> {
-    increments.extract_if(.., |(_, sample)| is_uncorrected(sample)).map(|(labels, _)| labels).collect()
-}
-
-pub(super) fn is_uncorrected(increment: &Sample) -> bool {
-    matches!(increment.value, SampleValue::Float(value) if is_stale(value))
 }
 
 /// Returns `new` minus `old`, or `None` if that is negative or the values are incompatible.

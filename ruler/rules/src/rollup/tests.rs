@@ -204,7 +204,12 @@ fn only_new_series_start_with_a_zero() {
 
 #[test]
 fn late_samples_revise_their_period_and_all_later_periods() {
-    let ledger = InputLedger { fingerprint: 0, sample_counts: vec![4, 1, 4, 4], revisions: vec![0, 0, 1, 0] };
+    let ledger = InputLedger {
+        fingerprint: 0,
+        sample_counts: vec![4, 1, 4, 4],
+        revisions: vec![0, 0, 1, 0],
+        deletion_age: None,
+    };
     assert_eq!(ledger.advance(&[4, 4, 1, 3], 3).revisions, [0, 0, 0, 1]);
 
     let next = ledger.advance(&[5, 4, 2], 3);
@@ -222,28 +227,38 @@ fn balance_of_histograms_has_only_the_uncounted_observations() {
     let mut balance = IncrementBalance::default();
     balance.add_period(increments([5.0, 4.0]), &Increments::new());
     balance.add_period(increments([1.0, 1.0]), &increments([3.0, 4.0]));
-    assert_eq!(balance.finish(), increments([3.0, 1.0]));
+
+    let mut output = Increments::new();
+    balance.settle(&mut output);
+    assert_eq!(output, increments([3.0, 1.0]));
 }
 
 #[test]
-fn negative_correction_is_reported_instead_of_written() {
-    let check = |revised: SampleValue, counted: SampleValue, is_reported: bool| {
-        let increments = |value| Increments::from([(labels("r"), value)]);
+fn negative_correction_offsets_only_later_corrections() {
+    let check = |to_value: fn(f64) -> SampleValue| {
+        let increments = |count| Increments::from([(labels("r"), to_value(count))]);
         let mut balance = IncrementBalance::default();
-        balance.add_period(increments(revised), &increments(counted));
 
-        let to_sample = |(series, value)| (series, Sample { t_ms: 30, start_ms: 20, value });
-        let samples: Vec<(Labels, Sample)> = balance.finish().into_iter().map(to_sample).collect();
-        let mut samples = add_zero_increments(samples, &BTreeSet::new(), 10);
-
-        assert_eq!(take_uncorrected_series(&mut samples).len(), usize::from(is_reported));
-        assert_eq!(samples.is_empty(), is_reported);
+        // The corrections are -5, 2, 4 and 1, and each period has its own increase of 10.
+        for (revised, expected) in [(4.0, 10.0), (11.0, 10.0), (13.0, 11.0), (10.0, 11.0)] {
+            let mut output = increments(10.0);
+            balance.add_period(increments(revised), &increments(9.0));
+            balance.settle(&mut output);
+            assert_eq!(output, increments(expected));
+        }
     };
-    let histogram = |counts: [f64; 2]| native_histograms(&[counts]).get(0).unwrap().value;
 
-    check(SampleValue::Float(4.0), SampleValue::Float(9.0), true);
-    check(histogram([1.0, 9.0]), histogram([3.0, 4.0]), true);
-    check(SampleValue::Float(0.3), SampleValue::Float(0.1 + 0.2), false);
+    check(SampleValue::Float);
+    check(|count| native_histograms(&[[count, count]]).get(0).unwrap().value);
+}
+
+#[test]
+fn ledger_records_a_deletion_until_its_period_is_too_old() {
+    let mut ledger = InputLedger::default().advance(&[4], 2);
+    for expected in [Some(1), Some(2), None] {
+        ledger = ledger.advance(&[3, 3], 2);
+        assert_eq!(ledger.deletion_age, expected);
+    }
 }
 
 proptest! {

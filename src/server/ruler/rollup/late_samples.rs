@@ -1,7 +1,8 @@
 //! Finds the samples that arrived after their period had run, and adds their increases to the current period.
 //!
-//! A period commits its [`InputLedger`], then the revisions that the ledger names, and then its increments. Each
-//! step uses only the first journal entries of the earlier steps, so all attempts agree on what was counted.
+//! A period commits its [`InputLedger`], the revisions that the ledger names, its remainder, and then its
+//! increments. Each step uses only the first journal entries of the earlier steps, so all attempts agree on what
+//! was counted.
 
 use std::ops::Range;
 
@@ -18,14 +19,22 @@ use tricord_runtime::blocking;
 use super::{INCREMENTS_STREAM, RollupJob, decode_increments, encode_increments};
 
 const LEDGER_STREAM: &str = "ledger";
+const REMAINDER_STREAM: &str = "remainder";
+/// The timestamps that identify the two sums of a stored remainder.
+const COUNTED_TIME_MS: i64 = 1;
+const REVISED_TIME_MS: i64 = 2;
 /// Maximum number of earlier periods whose samples one query counts.
 const MAX_PERIODS_PER_COUNT: i64 = 60;
 const LATE_SAMPLES_WARNING: &str = "some samples arrived too late to be counted; raise the rule's delay";
+const DELETION_WARNING: &str =
+    "the correction for late samples may be inexact, because recent input was deleted";
 
 /// The ledgers before and after a period.
 struct LedgerChange {
     previous: InputLedger,
     current: InputLedger,
+    /// The negative corrections that the previous period could not apply.
+    remainder: Option<IncrementBalance>,
     warnings: Vec<String>,
 }
 
@@ -36,7 +45,7 @@ impl RollupJob<'_> {
         &self,
         period: Range<i64>,
     ) -> Result<RollupResult, Error> {
-        let LedgerChange { previous, current, mut warnings } = self.commit_ledger(&period).await?;
+        let LedgerChange { previous, current, remainder, mut warnings } = self.commit_ledger(&period).await?;
         let has_corrections = self.rollup.kind.is_cumulative()
             && current.fingerprint == previous.fingerprint
             && current.revisions.first() == Some(&1);
@@ -46,7 +55,7 @@ impl RollupJob<'_> {
             return Ok(result);
         }
 
-        let mut balance = IncrementBalance::default();
+        let mut balance = remainder.unwrap_or_default();
         for age in (1..current.revisions.len()).rev() {
             let revision = current.revisions[age];
             if revision == 0 || previous.revisions.get(age - 1) != Some(&(revision - 1)) {
@@ -68,17 +77,33 @@ impl RollupJob<'_> {
 
         // The stored increments will include the corrections, so the period's own share needs a revision.
         let own = self.commit_revision(period.clone(), 1, &mut warnings).await?;
+        let settled = blocking(move || -> Result<(Increments, IncrementBalance), Error> {
+            let mut increments = decode_period(&own)?;
+            balance.settle(&mut increments);
+            Ok((increments, balance))
+        });
+        let (increments, remainder) = settled.await?;
+
+        // A remainder that deleted samples caused would consume the increases of other late samples.
+        if current.deletion_age.is_some() {
+            warnings.push(DELETION_WARNING.to_owned());
+        } else if !remainder.revised.is_empty() {
+            match blocking(move || encode_remainder(remainder)).await {
+                Ok(payload) => {
+                    let result =
+                        PeriodResult { start_ms: period.start, end_ms: period.end, payload: payload.into() };
+                    self.store.commit(REMAINDER_STREAM, &result).await?;
+                }
+                // The revisions are final, so every retry would exceed the size limit too.
+                Err(error) => warnings.push(format!("cannot store a correction for late samples: {error}")),
+            }
+        }
         warnings.sort();
         warnings.dedup();
 
-        blocking(move || -> Result<RollupResult, Error> {
-            balance.add_period(decode_period(&own)?, &Increments::new());
-            let to_sample = |value| Sample { t_ms: period.end, start_ms: period.start, value };
-            let samples =
-                balance.finish().into_iter().map(|(labels, value)| (labels, to_sample(value))).collect();
-            Ok(RollupResult { samples, warnings })
-        })
-        .await
+        let to_sample = |value| Sample { t_ms: period.end, start_ms: period.start, value };
+        let samples = increments.into_iter().map(|(labels, value)| (labels, to_sample(value))).collect();
+        Ok(RollupResult { samples, warnings })
     }
 
     /// Counts the input and stores the period's ledger. This must precede the aggregation, so that the next
@@ -94,12 +119,23 @@ impl RollupJob<'_> {
             .filter(|ledger| ledger.fingerprint == empty.fingerprint)
             .unwrap_or_else(|| empty.clone());
 
+        let mut remainder = None;
+        if previous.revisions.first() == Some(&1)
+            && let Some(stored) = self.store.load(REMAINDER_STREAM, period_at_age(period, 1).start).await?
+        {
+            remainder = Some(blocking(move || decode_remainder(&stored.payload)).await?);
+        }
+
         let max_age = match self.rollup.kind.is_cumulative() {
             true => InputLedger::max_age(period.end - period.start).max(1),
             false => 1,
         };
+        // A period without late samples drops the remainder, so it must not miss the samples that caused it.
+        let min_age = if remainder.is_some() { max_age } else { 0 };
+
+        let queries = aggregator.count_queries();
         let mut warnings = Vec::new();
-        let next = match self.count_samples(&aggregator.count_queries(), period, &previous, max_age).await {
+        let next = match self.count_samples(&queries, period, &previous, min_age, max_age).await {
             Ok(counts) => {
                 if previous.oldest_late_age(&counts) >= max_age {
                     warnings.push(LATE_SAMPLES_WARNING.to_owned());
@@ -120,16 +156,17 @@ impl RollupJob<'_> {
             payload: encode_ledger(&next)?.into(),
         };
         let current = decode_ledger(&self.store.commit(LEDGER_STREAM, &result).await?)?;
-        Ok(LedgerChange { previous, current, warnings })
+        Ok(LedgerChange { previous, current, remainder, warnings })
     }
 
     /// Returns the number of input samples of `period` and of earlier periods, newest first. It goes back by the
-    /// rule's lookback at a time, until it finds no more late samples.
+    /// rule's lookback at a time, until it has reached `min_age` and finds no more late samples.
     async fn count_samples(
         &self,
         queries: &[String],
         period: &Range<i64>,
         previous: &InputLedger,
+        min_age: usize,
         max_age: usize,
     ) -> Result<Vec<u64>, Error> {
         let step_ms = period.end - period.start;
@@ -158,7 +195,8 @@ impl RollupJob<'_> {
                 }
             }
 
-            if oldest_age == max_age || previous.oldest_late_age(&counts) < newest_age.max(1) {
+            let has_late_samples = previous.oldest_late_age(&counts) >= newest_age.max(1);
+            if oldest_age == max_age || (oldest_age >= min_age && !has_late_samples) {
                 return Ok(counts);
             }
         }
@@ -205,6 +243,26 @@ fn decode_period(result: &PeriodResult) -> Result<Increments, Error> {
     Ok(own.map(|(labels, sample)| (labels, sample.value)).collect())
 }
 
+fn encode_remainder(remainder: IncrementBalance) -> Result<Vec<u8>, Error> {
+    let mut samples = Vec::new();
+    // Both sums have the same series after a balance is settled.
+    for ((labels, counted), revised) in remainder.counted.into_iter().zip(remainder.revised.into_values()) {
+        samples.push((labels.clone(), Sample { t_ms: COUNTED_TIME_MS, start_ms: 0, value: counted }));
+        samples.push((labels, Sample { t_ms: REVISED_TIME_MS, start_ms: 0, value: revised }));
+    }
+    encode_increments(samples)
+}
+
+fn decode_remainder(payload: &[u8]) -> Result<IncrementBalance, Error> {
+    let mut remainder = IncrementBalance::default();
+    for (labels, sample) in decode_increments(payload)? {
+        let sums =
+            if sample.t_ms == COUNTED_TIME_MS { &mut remainder.counted } else { &mut remainder.revised };
+        sums.insert(labels, sample.value);
+    }
+    Ok(remainder)
+}
+
 fn encode_ledger(ledger: &InputLedger) -> Result<Vec<u8>, Error> {
     let json = serde_json::to_vec(ledger).map_err(ledger_error)?;
     snap::raw::Encoder::new().compress_vec(&json).map_err(ledger_error)
@@ -217,4 +275,25 @@ fn decode_ledger(result: &PeriodResult) -> Result<InputLedger, Error> {
 
 fn ledger_error(error: impl std::fmt::Display) -> Error {
     Error::Internal(format!("corrupt ledger of a roll-up: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use tricord_model::Labels;
+
+    use super::*;
+
+    #[test]
+    fn remainder_round_trips() {
+        let sums = |value: f64| {
+            Increments::from(
+                ["a", "b"].map(|name| (Labels::from_pairs([("__name__", name)]), SampleValue::Float(value))),
+            )
+        };
+        let payload = encode_remainder(IncrementBalance { revised: sums(4.0), counted: sums(9.0) }).unwrap();
+
+        let decoded = decode_remainder(&payload).unwrap();
+        assert_eq!(decoded.revised, sums(4.0));
+        assert_eq!(decoded.counted, sums(9.0));
+    }
 }
