@@ -72,6 +72,19 @@ async fn shorter_retention_hides_data_until_it_is_confirmed() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn confirmation_from_the_command_line_is_audited() -> Result<()> {
+    let server = SingleProcess::builder(BINARY).flags(["--shards=1"]).start().await?;
+    confirm(server.rpc()).await?;
+
+    eventually(TIMEOUT, || async {
+        let log = server.log();
+        ensure!(log.contains("action=confirm-expiry"), "{log}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn restore_keeps_the_retention_of_the_backup() -> Result<()> {
     let original = SingleProcess::builder(BINARY).flags(["--shards=1", "--retention=400d"]).start().await?;
     write_history(&original.client(), &original.client()).await?;

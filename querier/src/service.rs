@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use tricord_auth::audit_detail;
 use tricord_model::{Epoch, ShardId};
 use tricord_runtime::{FairScheduler, TokenBuckets, TokenRate, blocking, now_ms};
 use tricord_wire::proto::datanode as pb;
@@ -124,6 +125,7 @@ impl DataNode for QuerierService {
 
     async fn flush(&self, request: pb::FlushRequest) -> Result<pb::FlushResponse, Error> {
         if request.confirm_expiry {
+            audit_detail("action", "confirm-expiry");
             self.expiry.run_pass(&self.writer, Some(Confirmation::All)).await?;
             tracing::info!("an operator confirmed the deletion of expired data");
             return Ok(pb::FlushResponse::default());

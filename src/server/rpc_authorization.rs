@@ -56,6 +56,11 @@ pub(crate) fn is_authorized(roles: &[String], method: &str) -> bool {
 pub(crate) fn find_audited_route(_: &Method, path: &str) -> Option<&'static Route> {
     static AUDITED: Route = Route::without_path(RouteAccess::Any, &[RouteOption::Audited, RouteOption::Grpc]);
 
+    // A flush is recorded only if it confirms expiry.
+    if path == "/tricord.datanode.v1.DataNode/Flush" {
+        return Some(&AUDITED);
+    }
+
     let method = path.strip_prefix("/tricord.metadata.v1.Metadata/")?;
     matches!(
         method,
