@@ -3,6 +3,8 @@
 //! DataFusion limits the rows of a batch but not its bytes, and its memory pool does not count batches in flight.
 //! A join that copies an array of 1 MiB into 8,192 rows would allocate 8 GiB at once.
 
+mod window;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -22,6 +24,7 @@ use parking_lot::Mutex;
 
 use crate::functions::logical_size;
 use crate::memory::charge;
+use window::WindowEstimate;
 
 /// A projection whose constants are no larger than this needs no guard.
 const MAX_UNGUARDED_CONSTANT_BYTES: usize = 1 << 10;
@@ -53,6 +56,10 @@ fn input_estimates(operator: &dyn ExecutionPlan) -> Option<Vec<CopyEstimate>> {
         return Some(vec![CopyEstimate::Unnest(lists.collect())]);
     }
 
+    if let Some(window) = WindowEstimate::from_operator(operator) {
+        return Some(vec![CopyEstimate::Window(window)]);
+    }
+
     let columns = operator.downcast_ref::<ProjectionExec>()?.expr();
     let constants = columns.iter().filter_map(|column| column.expr.downcast_ref::<Literal>());
     let bytes: usize = constants.map(|constant| constant.value().size()).sum();
@@ -72,6 +79,8 @@ enum CopyEstimate {
     JoinProbe(Arc<Mutex<RowSizes>>),
     /// The input of `unnest`, with the indexes of its lists.
     Unnest(Vec<usize>),
+    /// The input of window functions.
+    Window(WindowEstimate),
     /// The input of a projection, with the total size of its constants.
     Constants(usize),
     /// Repeated string views share their text until a later operator copies it.
@@ -80,12 +89,12 @@ enum CopyEstimate {
 
 impl CopyEstimate {
     /// Returns an upper bound for the bytes of an output batch with up to `max_rows` rows.
-    fn max_bytes(&self, batch: &RecordBatch, max_rows: usize) -> f64 {
+    fn max_bytes(&mut self, batch: &RecordBatch, max_rows: usize) -> Result<f64> {
         let rows = batch.num_rows();
         let columns = batch.columns().iter();
         let mut sizes = RowSizes::default();
 
-        match self {
+        Ok(match self {
             Self::JoinBuild(build_side) => {
                 build_side.lock().add(columns, rows);
                 0.0
@@ -104,12 +113,13 @@ impl CopyEstimate {
                 let longest = lists.filter_map(|list| list.offsets().lengths().max()).max().unwrap_or(1);
                 sizes.repeated_bytes(longest, max_rows.max(longest))
             }
+            Self::Window(window) => window.add_batch(batch)?,
             Self::Constants(bytes) => (*bytes * rows) as f64,
             Self::SharedText => columns
                 .filter(|column| *column.data_type() == DataType::Utf8View)
                 .map(|column| logical_size(column.as_ref(), 0..rows))
                 .sum(),
-        }
+        })
     }
 }
 
@@ -163,11 +173,11 @@ impl ExecutionPlan for MemoryGuardExec {
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let max_rows = context.session_config().batch_size();
-        let estimate = self.estimate.clone();
+        let mut estimate = self.estimate.clone();
 
         let batches = self.input.execute(partition, context)?.map(move |batch| -> Result<RecordBatch> {
             let batch = batch?;
-            charge(estimate.max_bytes(&batch, max_rows))?;
+            charge(estimate.max_bytes(&batch, max_rows)?)?;
             Ok(batch)
         });
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), batches)))
