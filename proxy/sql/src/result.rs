@@ -1,5 +1,7 @@
 //! The rows of a running query.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
@@ -54,6 +56,12 @@ impl SqlResult {
         let previous = std::mem::replace(&mut self.last_batch, batch);
         allocation::with_account(Some(self.memory.clone()), || drop(previous));
         Ok(self.last_batch.clone())
+    }
+
+    /// Completes if the query is cancelled to free memory. The caller should then drop the result and its rows.
+    pub async fn out_of_memory(&mut self) -> SqlError {
+        let Err(error) = Arc::clone(&self.memory).run(pending::<Infallible>()).await;
+        error.into()
     }
 
     /// Returns the warnings and statistics so far. They are complete at the end of the result.

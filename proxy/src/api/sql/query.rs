@@ -106,7 +106,13 @@ async fn send_all(result: &mut EncodedResult, first: Vec<u8>, sender: &ChunkSend
     loop {
         while !chunk.is_empty() {
             let length = chunk.len().min(CHUNK_BYTES);
-            send(sender, chunk.split_to(length)).await?;
+
+            // A cancelled query must free its rows without waiting for a slow client.
+            tokio::select! {
+                biased;
+                sent = send(sender, chunk.split_to(length)) => sent?,
+                error = result.out_of_memory() => return Err(error),
+            }
         }
         if result.is_finished() {
             return send(sender, Bytes::new()).await;

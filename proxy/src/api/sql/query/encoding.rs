@@ -96,6 +96,14 @@ impl EncodedResult {
         Ok(chunk)
     }
 
+    /// Completes if the query is cancelled to free memory.
+    pub(super) async fn out_of_memory(&mut self) -> Error {
+        match &mut self.result {
+            Some(result) => result.out_of_memory().await.into(),
+            None => std::future::pending().await,
+        }
+    }
+
     /// Returns the memory reservation of the last chunk.
     pub(super) fn into_memory(self) -> QueryResources {
         self.memory
