@@ -173,6 +173,12 @@ impl Deployment {
     async fn check(&self, size: DataSize) -> Result<()> {
         self.write_data(size).await?;
 
+        // Each parsed line has its own labels, which must not outlive the lines that the limit excludes.
+        let searches = (0..4).map(|_| self.query("logql", "60s", r#"{app="heavy"} | json"#));
+        for response in join_all(searches).await {
+            response?.success()?;
+        }
+
         let mut failures = Vec::new();
         for line in REQUESTS.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let outcome = self.run_request(line).await;

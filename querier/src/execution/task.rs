@@ -40,6 +40,10 @@ const MAX_BATCH_GROWTH: usize = 4;
 /// Batches grow only for time ranges up to this length. Over longer ranges, even a few series justify several
 /// threads.
 const MAX_GROWTH_RANGE_MS: i64 = 6 * 3_600_000;
+/// Estimated memory that a worker needs for each line of a log query's limit, including parsed labels.
+const WORKER_BYTES_PER_LINE: u64 = 2 << 10;
+/// The I/O workers of a log query should together need at most the query budget divided by this value.
+const IO_WORKER_MEMORY_DIVISOR: u64 = 8;
 
 /// The kind of additional workers that a task needs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -91,6 +95,7 @@ pub(crate) struct FragmentTask {
     /// The index of the first unclaimed shard.
     next_shard: AtomicUsize,
     budget: FragmentBudget,
+    max_io_worker_bytes: u64,
     cutoff: LimitCutoff,
     cancelled: Arc<AtomicBool>,
     /// `None` for an inline run, which reads no files.
@@ -157,6 +162,7 @@ impl FragmentTask {
             batch_size,
             next_shard,
             budget,
+            max_io_worker_bytes: memory.limit() / IO_WORKER_MEMORY_DIVISOR,
             cutoff,
             cancelled,
             cold_reads: None,
@@ -270,7 +276,8 @@ impl FragmentTask {
                 // Low CPU time indicates disk waits only if the batch read stored blocks. Otherwise the
                 // worker was waiting for a CPU, and I/O threads would only add contention.
                 let is_io_bound = has_read_blocks && cpu_time < wall_time / 2;
-                request_workers(if is_io_bound { WorkerKind::Io } else { WorkerKind::Compute });
+                let uses_io_workers = is_io_bound && self.has_memory_for_io_workers();
+                request_workers(if uses_io_workers { WorkerKind::Io } else { WorkerKind::Compute });
             }
         }
 
@@ -288,6 +295,16 @@ impl FragmentTask {
                 }
             }
         }
+    }
+
+    /// Returns whether all batches may run concurrently. If a log query matches many lines, each worker collects its
+    /// entire limit.
+    fn has_memory_for_io_workers(&self) -> bool {
+        let FragmentBody::LogLines(query) = &self.fragment.body else { return true };
+
+        let has_filled_limit = self.cutoff.time_ns(query.forward).is_some();
+        let bytes = u64::from(query.limit) * WORKER_BYTES_PER_LINE * self.max_parallelism() as u64;
+        !has_filled_limit || bytes <= self.max_io_worker_bytes
     }
 
     /// Applies the fragment's limit to result series or log lines.

@@ -207,7 +207,26 @@ impl LogLines {
             true => self.lines.sort_by_key(|line| (line.time_ns, line.stream)),
             false => self.lines.sort_by_key(|line| std::cmp::Reverse((line.time_ns, line.stream))),
         }
-        self.lines.truncate(limit);
+
+        if self.lines.len() > limit {
+            self.lines.truncate(limit);
+            self.remove_unused_labels();
+        }
+    }
+
+    /// Removes the label sets that no line refers to. After a parser, every line may have its own set.
+    pub fn remove_unused_labels(&mut self) {
+        let mut old_labels = std::mem::take(&mut self.labels);
+        let mut new_indexes: Vec<Option<u32>> = vec![None; old_labels.len()];
+
+        for line in &mut self.lines {
+            let old_index = line.labels_index as usize;
+            let Some(new_index) = new_indexes.get_mut(old_index) else { continue };
+            line.labels_index = *new_index.get_or_insert_with(|| {
+                self.labels.push(std::mem::take(&mut old_labels[old_index]));
+                self.labels.len() as u32 - 1
+            });
+        }
     }
 
     pub(crate) fn encode(&self, out: &mut Writer<'_>) {
@@ -268,4 +287,30 @@ impl LogLines {
 fn decode_pairs(input: &mut Reader<'_>) -> Result<Vec<(String, String)>, CodecError> {
     let count = input.count(2)?;
     (0..count).map(|_| Ok((input.str()?.to_owned(), input.str()?.to_owned()))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn truncation_removes_the_labels_of_dropped_lines() {
+        let labels =
+            |id: &str| LineLabels { parsed: vec![("id".to_owned(), id.to_owned())], ..LineLabels::default() };
+        let line = |time_ns, labels_index| LogLine {
+            time_ns,
+            stream: 0,
+            ordinal: 0,
+            labels_index,
+            text: String::new(),
+        };
+        let mut merged = LogLines {
+            labels: vec![labels("a"), labels("b"), labels("c")],
+            lines: vec![line(1, 0), line(2, 2), line(3, 1), line(4, 2)],
+        };
+
+        merged.sort_and_truncate(3, false);
+        assert_eq!(merged.labels, [labels("c"), labels("b")]);
+        assert_eq!(merged.lines, [line(4, 0), line(3, 1), line(2, 0)]);
+    }
 }

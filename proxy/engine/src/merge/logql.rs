@@ -52,6 +52,8 @@ impl IntervalSampler {
             }
             is_apart
         });
+        page.remove_unused_labels();
+
         let count = page.lines.len();
         self.sampled.append(page);
         count

@@ -154,14 +154,12 @@ impl LineCollector {
     /// Returns the lines in query order, and the number of lines that were read.
     pub(super) fn finish(self) -> (LogLines, u64) {
         let mut result = LogLines::default();
-        let mut label_indexes = HashMap::new();
+        let mut label_indexes: HashMap<Arc<LineLabels>, u32> = HashMap::new();
         for line in self.heap.into_sorted_vec() {
             allocation::checkpoint();
             let HeapEntry { position: (time_ns, stream, _), labels, text, .. } = line;
-            let label_index = *label_indexes.entry(labels).or_insert_with_key(|labels| {
-                result.labels.push(LineLabels::clone(labels));
-                result.labels.len() as u32 - 1
-            });
+            let next_index = label_indexes.len() as u32;
+            let label_index = *label_indexes.entry(labels).or_insert(next_index);
             result.lines.push(LogLine {
                 time_ns,
                 stream,
@@ -169,6 +167,11 @@ impl LineCollector {
                 labels_index: label_index,
                 text: text.into(),
             });
+        }
+
+        result.labels.resize_with(label_indexes.len(), LineLabels::default);
+        for (labels, index) in label_indexes {
+            result.labels[index as usize] = Arc::unwrap_or_clone(labels);
         }
 
         match self.cursor {
