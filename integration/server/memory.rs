@@ -115,3 +115,32 @@ async fn limit_parameter_reduces_samples_read_and_bytes_sent() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_tail_keeps_its_lines_reserved() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
+    let client = tricord.client();
+    let start_ns = crate::traces::apis::now_ns() - 60_000_000_000;
+    let values: Vec<_> = (0..1_000).map(|line| [(start_ns + line).to_string(), "x".repeat(100)]).collect();
+    let body = serde_json::json!({ "streams": [{ "stream": { "app": "a" }, "values": values }] });
+    client.post_json("/loki/api/v1/push", &body).await?.success()?;
+
+    // The template expands the lines to 20 MB, which exceeds the socket buffers.
+    let query = "%7Bapp=%22a%22%7D%7Cline_format+%22%7B%7Brepeat+200+__line__%7D%7D%22";
+    let request = format!("GET /api/v1/logs/tail?limit=1000&query={query} HTTP/1.1\r\nHost: a\r\n\r\n");
+    let mut stream = TcpStream::connect(tricord.http())?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.write_all(request.as_bytes())?;
+    stream.read_exact(&mut [0; 4096])?;
+
+    let reserved = metric_value(&client, "tricord_proxy_memory_bytes").await?;
+    ensure!(reserved >= 20e6, "the tail holds {reserved} bytes");
+
+    drop(stream);
+    eventually(TIMEOUT, async || {
+        let reserved = metric_value(&client, "tricord_proxy_memory_bytes").await?;
+        ensure!(reserved == 0.0, "{reserved} bytes are still held");
+        Ok(())
+    })
+    .await
+}

@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use tricord_api::Opaque;
 use tricord_api::types::logs::LogTailParams;
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::resources::QueryResources;
 use tricord_runtime::Shutdown;
 
 use super::poller::TailPoller;
@@ -41,6 +42,18 @@ const RESPONSE_HEADERS: [(&str, &str); 4] = [
     // Disables response buffering in nginx.
     ("x-accel-buffering", "no"),
 ];
+
+/// A chunk that counts toward the query budget until the connection has written it.
+struct ReservedChunk {
+    bytes: Vec<u8>,
+    _memory: QueryResources,
+}
+
+impl AsRef<[u8]> for ReservedChunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
 
 /// `GET|POST /api/v1/logs/tail`
 pub(in crate::api) async fn tail_over_http(call: ApiCall, params: LogTailParams) -> ApiResult<Opaque> {
@@ -95,7 +108,7 @@ async fn run(poller: TailPoller, sender: mpsc::Sender<Bytes>, duration: Duration
         () = shutdown.cancelled() => json!({ "end": "shutdown" }),
         () = sender.closed() => return,
     };
-    send(&sender, Vec::new(), end).await;
+    send(&sender, Vec::new(), end, QueryResources::default()).await;
 }
 
 /// Polls and sends lines until the client stops reading, or a poll fails permanently.
@@ -118,7 +131,7 @@ async fn send_lines(mut poller: TailPoller, sender: &mpsc::Sender<Bytes>) -> Res
         if let Some(warning) = failure.as_deref().or(poller.warning()) {
             status["warning"] = warning.into();
         }
-        if !send(sender, chunk, status).await {
+        if !send(sender, chunk, status, poller.take_memory()).await {
             return Ok(());
         }
         if failure.is_some() || !poller.has_backlog() {
@@ -129,7 +142,13 @@ async fn send_lines(mut poller: TailPoller, sender: &mpsc::Sender<Bytes>) -> Res
 
 /// Sends rendered lines followed by a status object. Returns `false` if the client has disconnected or the
 /// write timed out.
-async fn send(sender: &mpsc::Sender<Bytes>, mut lines: Vec<u8>, status: Value) -> bool {
+async fn send(
+    sender: &mpsc::Sender<Bytes>,
+    mut lines: Vec<u8>,
+    status: Value,
+    memory: QueryResources,
+) -> bool {
     lines.extend_from_slice(format!("{status}\n").as_bytes());
-    sender.send_timeout(lines.into(), WRITE_TIMEOUT).await.is_ok()
+    let chunk = Bytes::from_owner(ReservedChunk { bytes: lines, _memory: memory });
+    sender.send_timeout(chunk, WRITE_TIMEOUT).await.is_ok()
 }

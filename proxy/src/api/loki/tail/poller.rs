@@ -10,6 +10,7 @@ use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::parse;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::plan::logql::{self as plan, LogRange};
+use tricord_proxy_engine::resources::QueryResources;
 use tricord_runtime::{TenantPermit, now_ms};
 
 use super::window::TailWindow;
@@ -46,6 +47,8 @@ pub(super) struct TailPoller {
     /// When the tail last resumed, failed to poll or could not read a shard.
     interrupted_at: Option<Instant>,
     warning: Option<String>,
+    /// The reservation for the lines of the last poll.
+    memory: QueryResources,
     _permit: TenantPermit,
 }
 
@@ -88,6 +91,7 @@ impl TailPoller {
             last_full_scan: Instant::now(),
             interrupted_at: None,
             warning: None,
+            memory: QueryResources::default(),
             _permit: permit,
         })
     }
@@ -134,6 +138,11 @@ impl TailPoller {
             self.interrupted_at = Some(Instant::now());
         }
         lines
+    }
+
+    /// Returns the memory reservation of the last poll. Hold it until the lines have been sent.
+    pub(super) fn take_memory(&mut self) -> QueryResources {
+        std::mem::take(&mut self.memory)
     }
 
     /// Returns the newest `limit` lines.
@@ -211,6 +220,10 @@ impl TailPoller {
         if self.warning.is_some() {
             self.interrupted_at = Some(Instant::now());
         }
+
+        let (_, mut resources) = executor.finish();
+        resources.release_permit();
+        self.memory = resources;
         Ok(lines)
     }
 }

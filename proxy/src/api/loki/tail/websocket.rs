@@ -46,6 +46,7 @@ async fn run(mut poller: TailPoller, mut socket: WebSocket, encoding: EncodingFl
         }
         let has_backlog = match lines {
             Ok(lines) => {
+                let _memory = poller.take_memory();
                 let streams = group_by_stream(lines, encoding.should_categorize());
                 let text = (!streams.is_empty())
                     .then(|| collect_to_string(render::tail_message(streams, &encoding)));
