@@ -198,7 +198,7 @@ fn check_response(response: &HttpResponse) -> Result<()> {
     }
 
     let text = response.text();
-    let limits = ["memory_limit", "max_samples", "max_partial_bytes", "MiB per", "bytes per separator"];
+    let limits = ["memory_limit", "max_samples", "max_partial_bytes", "MiB per"];
     let names_limit = limits.iter().any(|limit| text.contains(limit));
     ensure!(
         names_limit && matches!(response.status, 400 | 422 | 429 | 503),

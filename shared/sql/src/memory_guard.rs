@@ -13,6 +13,7 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::error::Result;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::expressions::Literal;
+use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::execution_plan::replace_children_if_necessary;
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
 use datafusion::physical_plan::projection::ProjectionExec;
@@ -28,6 +29,8 @@ use window::WindowEstimate;
 
 /// A projection whose constants are no larger than this needs no guard.
 const MAX_UNGUARDED_CONSTANT_BYTES: usize = 1 << 10;
+/// Shorter separators of `string_agg` add little to its values, which the memory pool counts.
+const MAX_UNGUARDED_SEPARATOR_BYTES: usize = 64;
 
 /// Adds guards to the inputs and the output of `operator` if it repeats values.
 ///
@@ -60,10 +63,25 @@ fn input_estimates(operator: &dyn ExecutionPlan) -> Option<Vec<CopyEstimate>> {
         return Some(vec![CopyEstimate::Window(window)]);
     }
 
+    if let Some(aggregate) = operator.downcast_ref::<AggregateExec>() {
+        let bytes = separator_bytes(aggregate);
+        return (bytes > MAX_UNGUARDED_SEPARATOR_BYTES)
+            .then(|| vec![CopyEstimate::Separators { bytes, total_rows: 0 }]);
+    }
+
     let columns = operator.downcast_ref::<ProjectionExec>()?.expr();
     let constants = columns.iter().filter_map(|column| column.expr.downcast_ref::<Literal>());
     let bytes: usize = constants.map(|constant| constant.value().size()).sum();
     (bytes > MAX_UNGUARDED_CONSTANT_BYTES).then(|| vec![CopyEstimate::Constants(bytes)])
+}
+
+/// Returns the total size of the separators of all `string_agg` calls.
+fn separator_bytes(aggregate: &AggregateExec) -> usize {
+    let calls = aggregate.aggr_expr().iter().filter(|call| call.fun().name() == "string_agg");
+    let separators = calls.filter_map(|call| call.expressions().into_iter().nth(1));
+    separators
+        .filter_map(|separator| Some(separator.downcast_ref::<Literal>()?.value().try_as_str()??.len()))
+        .sum()
 }
 
 fn add_guard(input: Arc<dyn ExecutionPlan>, estimate: CopyEstimate) -> Arc<dyn ExecutionPlan> {
@@ -81,6 +99,8 @@ enum CopyEstimate {
     Unnest(Vec<usize>),
     /// The input of window functions.
     Window(WindowEstimate),
+    /// The input of `string_agg`, which copies its separators for every row, and then copies the whole text.
+    Separators { bytes: usize, total_rows: usize },
     /// The input of a projection, with the total size of its constants.
     Constants(usize),
     /// Repeated string views share their text until a later operator copies it.
@@ -114,6 +134,10 @@ impl CopyEstimate {
                 sizes.repeated_bytes(longest, max_rows.max(longest))
             }
             Self::Window(window) => window.add_batch(batch)?,
+            Self::Separators { bytes, total_rows } => {
+                *total_rows += rows;
+                2.0 * *bytes as f64 * *total_rows as f64
+            }
             Self::Constants(bytes) => (*bytes * rows) as f64,
             Self::SharedText => columns
                 .filter(|column| *column.data_type() == DataType::Utf8View)

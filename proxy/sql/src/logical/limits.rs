@@ -11,8 +11,6 @@ use crate::statement::too_complex;
 
 /// An operator may copy a constant into each of the 8,192 rows of a batch, which the memory pool does not count.
 const MAX_CONSTANT_BYTES: usize = 32 << 10;
-/// `string_agg` copies its separator for every row, which the memory pool does not count either.
-const MAX_SEPARATOR_BYTES: usize = 64;
 /// The maximum number of nodes in an expression after the optimizer has expanded it.
 const MAX_EXPANDED_NODES: usize = 200_000;
 
@@ -78,25 +76,10 @@ fn expanded_size(expr: &Expr, columns: &HashMap<String, usize>) -> DataFusionRes
     }
 }
 
-/// Returns the separator if `expr` is a call of `string_agg`.
-fn separator(expr: &Expr) -> Option<&str> {
-    let Expr::AggregateFunction(call) = expr else { return None };
-    let argument = call.params.args.get(1).filter(|_| call.func.name() == "string_agg")?;
-    argument.as_literal()?.try_as_str()?
-}
-
-/// Limits separators, and the total size of the constants that are not merely compared with a column.
+/// Limits the total size of the constants that are not merely compared with a column.
 pub(super) fn check_constants(plan: &LogicalPlan) -> Result<(), SqlError> {
     let mut bytes = 0;
-    let mut add = |expr: &Expr| -> DataFusionResult<TreeNodeRecursion> {
-        if separator(expr).is_some_and(|text| text.len() > MAX_SEPARATOR_BYTES) {
-            let message = format!(
-                "string_agg() would exceed the limit of {MAX_SEPARATOR_BYTES} bytes per separator; \
-                 append the text to each value instead"
-            );
-            return Err(SqlError::Limit(message).into());
-        }
-
+    let mut add = |expr: &Expr| {
         let is_comparison = match expr {
             Expr::InList(list) => list.list.iter().all(|item| item.as_literal().is_some()),
             Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
