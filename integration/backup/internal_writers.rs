@@ -23,15 +23,18 @@ async fn create_backup(location: &Path) -> Result<()> {
 
 /// Returns flags that enable every internal writer.
 fn internal_writer_flags(dir: &Path) -> Result<Vec<String>> {
-    let mut rules = vec![
-        json!({"record": "one", "expr": "vector(1)"}),
-        json!({"alert": "Watchdog", "expr": "vector(1)"}),
-        json!({"rollup": "all:requests_total", "selector": "requests_total", "type": "counter"}),
-    ];
+    let mut rules =
+        vec![json!({"rollup": "all:requests_total", "selector": "requests_total", "type": "counter"})];
     if cfg!(feature = "sql") {
         rules.push(json!({"table": "counts", "sql": "SELECT count(*) AS n FROM logs", "delay": "0s"}));
     }
-    let groups = json!({"groups": [{"name": "internal", "interval": "1s", "rules": rules}]});
+    let groups = json!({"groups": [
+        {"name": "periodic", "interval": "1s", "rules": rules},
+        {"name": "promql", "interval": "1s", "rules": [
+            {"record": "one", "expr": "vector(1)"},
+            {"alert": "Watchdog", "expr": "vector(1)"},
+        ]},
+    ]});
 
     Ok(vec![
         format!("--rule-files={}", write_file(dir, "rules.yaml", &groups.to_string())?.display()),

@@ -56,7 +56,10 @@ async fn send_request(client: &TestClient, group: &str, entry: &RouteEntry) -> R
         (_, "SOURCE_LINKS") => vec![("query", profiles.as_str())],
         _ => vec![("service", "web")],
     };
-    parameters.extend([("analyze", "true"), ("partial_response", "allow")]);
+    parameters.push(("partial_response", "allow"));
+    if group == "correlation" {
+        parameters.push(("analyze", "true"));
+    }
 
     let mut path = entry.route.full_paths().swap_remove(0);
     for (name, value) in [("{id}", TRACE_ID), ("{name}", "job"), ("{tag}", "span.user"), ("{service}", "web")]
