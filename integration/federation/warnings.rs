@@ -57,7 +57,7 @@ async fn send_request(client: &TestClient, group: &str, entry: &RouteEntry) -> R
         _ => vec![("service", "web")],
     };
     parameters.push(("partial_response", "allow"));
-    if group == "correlation" {
+    if entry.name == "EXPLAIN" {
         parameters.push(("analyze", "true"));
     }
 

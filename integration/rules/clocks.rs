@@ -149,7 +149,7 @@ async fn rule_that_started_with_a_clock_ahead_restarts_as_its_error_describes() 
     let file = write_file(dir.path(), "rules.yaml", &groups.to_string())?;
 
     let clock = FakeClock::new()?;
-    clock.set_offset(365 * 24 * HOUR_S)?;
+    clock.set_offset(12 * HOUR_S)?;
     let tricord = start_server(&clock, &[format!("--rule-files={}", file.display())]).await?;
     let client = tricord.client();
     wait_for_field(&client, "all:orders", "health", "ok").await?;
