@@ -35,8 +35,9 @@ const MAX_FAULT_DURATION: Duration = Duration::from_secs(3);
 /// Timeout of the requests that may fail during a fault.
 const FAULT_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 const READ_INTERVAL: Duration = Duration::from_millis(100);
-/// Size of each disk, to which every round adds one MiB.
-const BASE_DISK_MIB: usize = 128;
+const BASE_DISK_MIB: usize = 192;
+/// Each disk must hold the WAL of the whole test, which stays below the size that forces a flush.
+const DISK_MIB_PER_ROUND: usize = 3;
 
 /// The concurrent faults of one round, at most one per process.
 struct FaultRound<'a> {
@@ -165,11 +166,11 @@ async fn run_rounds(rounds: usize) -> Result<()> {
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
 
     let history = HistoryOracle::write(&ingester).await?;
-    let targets = FaultTarget::prepare_all(&mut cluster, BASE_DISK_MIB + rounds).await?;
+    let targets = FaultTarget::prepare_all(&mut cluster, BASE_DISK_MIB + rounds * DISK_MIB_PER_ROUND).await?;
     wait_for_recovery(&cluster).await?;
     eventually(TIMEOUT, || history.check_complete(&proxy)).await?;
 
-    let writer = OracleWriter::with_rates(ingester, 1_000.0, 200.0, 100.0);
+    let writer = OracleWriter::with_rates(ingester, 500.0, 100.0, 50.0);
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     for number in 0..rounds {
         let round = FaultRound::choose(number, &targets, &mut rng);
