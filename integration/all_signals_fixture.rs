@@ -173,14 +173,17 @@ impl AllSignalsFixture {
             client.get(path, parameters).await?.success()?.json()
         };
         let mut metadata = get("/api/v1/metadata", &[]).await?;
-        // Data nodes write span metrics periodically, so their metadata can appear between two checks.
+        // Data nodes write span metrics periodically, so their metadata and names can appear between two checks.
         let families = metadata["data"].as_object_mut().context("the response has no metadata")?;
         families.retain(|name, _| !name.starts_with("traces_"));
         results.push(("metadata".into(), metadata));
-        results.push((
-            "names".into(),
-            get("/api/v1/label/__name__/values", &[("start", &start), ("end", &end)]).await?,
-        ));
+
+        let time_range = [("start", start.as_str()), ("end", &end)];
+        let mut names = get("/api/v1/label/__name__/values", &time_range).await?;
+        let list = names["data"].as_array_mut().context("the response has no names")?;
+        list.retain(|name| !name.as_str().is_some_and(|name| name.starts_with("traces_")));
+        results.push(("names".into(), names));
+
         let (from, to) = (time(-HOUR_MS), time(HOUR_MS));
         let truncate_to_seconds = |text: &str| text.split('.').next().unwrap_or_default().to_owned();
         let (from, to) = (truncate_to_seconds(&from), truncate_to_seconds(&to));

@@ -13,7 +13,8 @@ use tricord_testkit::TestClient;
 
 use super::oracle::now_ms;
 
-pub(crate) const DEFAULT_LINES_PER_S: f64 = 1_000.0;
+/// The rate is low, because a slow machine runs a test for longer and must then verify more lines.
+pub(crate) const DEFAULT_LINES_PER_S: f64 = 400.0;
 /// Lines are distributed round-robin over this many streams, which cover several shards.
 const STREAMS: u64 = 12;
 /// Normal number of lines per request. A sender that lags its target rate sends up to [`MAX_BATCH_LINES`].

@@ -22,7 +22,7 @@ use tricord_testkit::TestClient;
 
 use super::oracle::now_ms;
 
-pub(crate) const DEFAULT_SPANS_PER_S: f64 = 500.0;
+pub(crate) const DEFAULT_SPANS_PER_S: f64 = 200.0;
 /// Consecutive spans are distributed round-robin over this many traces, which cover several shards.
 const CONCURRENT_TRACES: u64 = 12;
 /// The spans of one trace arrive in several requests.
