@@ -10,8 +10,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use tokio::task::JoinHandle;
-use tricord_testkit::{RemoteSeries, TestClient};
+use tricord_testkit::{RemoteSeries, TestClient, eventually};
 
+use super::TIMEOUT;
 use super::log_oracle::{DEFAULT_LINES_PER_S, LineOracle};
 use super::spans::{DEFAULT_SPANS_PER_S, SpanOracle};
 
@@ -175,7 +176,20 @@ impl AckLog {
 
     /// Checks that every series contains every acknowledged serial and no incorrect value, and that every
     /// acknowledged log line and span is stored exactly once.
+    ///
+    /// The queries can starve a busy machine's replicas of their leases, which the proxy then reports. Only that
+    /// error is retried, so a result that claims to be complete must be correct the first time.
     pub(crate) async fn check_stored(&self, client: &TestClient) -> Result<()> {
+        eventually(TIMEOUT, || async {
+            match self.check_all_signals(client).await {
+                Err(error) if format!("{error:#}").contains("too few replicas are live") => Err(error),
+                result => Ok(result),
+            }
+        })
+        .await?
+    }
+
+    async fn check_all_signals(&self, client: &TestClient) -> Result<()> {
         let last = *self.acknowledged.last().context("nothing was acknowledged")?;
         for from in (0..=last).step_by(SERIALS_PER_QUERY as usize) {
             self.check_chunk(client, from..(from + SERIALS_PER_QUERY).min(last + 1)).await?;
