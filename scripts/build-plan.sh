@@ -4,9 +4,9 @@ set -eu
 cd "$(dirname "$0")/.."
 . scripts/environment.sh
 
-# The measurements in CONTRIBUTING.md, in CPU-seconds, scaled to an idle machine.
-CARGO_SECONDS=2400
-ROCKSDB_SECONDS=320
+# The measurements in CONTRIBUTING.md, in CPU-seconds.
+CARGO_SECONDS=2720
+ROCKSDB_SECONDS=350
 ROCKSDB_CRATE_SECONDS=1800
 # More jobs do not shorten the longest chain of crates.
 MIN_MINUTES=6
