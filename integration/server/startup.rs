@@ -1,12 +1,17 @@
 //! Tests of startup: the precedence of the file, environment variables and flags, and actionable error
 //! messages.
 
+use std::path::Path;
 use std::process::{Command, Output};
+use std::time::Duration;
 
-use anyhow::Result;
-use tricord_testkit::SingleProcess;
+use anyhow::{Result, ensure};
+use rustix::process::Signal;
+use tricord_testkit::{SingleProcess, TestProcess, eventually};
 
 use crate::BINARY;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn run_tricord(args: &[&str], variables: &[(&str, &str)]) -> Output {
     let mut command = Command::new(BINARY);
@@ -206,23 +211,32 @@ async fn second_process_reports_data_dir_or_port_in_use() -> Result<()> {
     Ok(())
 }
 
-/// Uses a small, completely full tmpfs in a private mount namespace.
-#[test]
+/// Uses a small, completely full tmpfs in a private mount namespace. The process waits for free space, and
+/// fails if it is stopped before then.
+#[tokio::test]
 #[ignore = "needs user namespaces"]
-fn startup_reports_full_disk() -> Result<()> {
+async fn startup_reports_full_disk() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let script = r#"
         mount -t tmpfs -o size=128k tmpfs "$1" && head -c 200000 /dev/zero > "$1/fill"
         exec "$2" --data-dir "$1/data" --http-listen 127.0.0.1:0 --rpc-listen 127.0.0.1:0 \
             --otlp-grpc-listen 127.0.0.1:0 --otlp-http-listen 127.0.0.1:0
     "#;
-    let output = Command::new("unshare")
-        .args(["--map-root-user", "--mount", "sh", "-c", script, "sh"])
-        .arg(dir.path())
-        .arg(BINARY)
-        .output()?;
-    let error = text(&output.stderr);
-    assert!(!output.status.success(), "{error}");
-    assert!(error.contains("is full; free up space"), "{error}");
+    let mount_point = dir.path().display().to_string();
+    let args =
+        ["--map-root-user", "--mount", "sh", "-c", script, "sh", &mount_point, BINARY].map(str::to_owned);
+    let log = tempfile::NamedTempFile::new()?;
+    let mut tricord = TestProcess::start_with_exact_args("tricord", Path::new("unshare"), &args, log.path())?;
+
+    eventually(TIMEOUT, || async {
+        let log = tricord.log();
+        ensure!(log.contains("is full; free up space"), "{log}");
+        Ok(())
+    })
+    .await?;
+
+    tricord.signal(Signal::TERM)?;
+    let status = tricord.wait_for_exit(TIMEOUT).await?;
+    ensure!(status.is_some_and(|status| !status.success()), "{}", tricord.log());
     Ok(())
 }
