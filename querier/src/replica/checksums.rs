@@ -35,8 +35,8 @@ const MAX_BUSY_TIME: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 100;
 /// Replaces [`PAUSE_FACTOR`] in a shard that differs, because its repair waits for the remaining ranges.
 const DIVERGED_PAUSE_FACTOR: u32 = 10;
-/// Limits the pause after a request to an unreachable node has timed out.
-const MAX_PAUSE: Duration = Duration::from_secs(3_600);
+/// Limits the pause after a stalled request, as a multiple of the interval between passes.
+const MAX_PAUSE_INTERVALS: u32 = 6;
 /// A range is expected to receive writes until its start is this old.
 const RECENT_RANGE_AGE_MS: i64 = CHECKSUM_RANGE_MS + 2 * HOUR_MS;
 
@@ -49,6 +49,7 @@ impl ReplicaManager {
             replicas: self.clone(),
             diverged: Arc::clone(&diverged),
             busy_time: Duration::ZERO,
+            max_pause: interval.saturating_mul(MAX_PAUSE_INTERVALS),
         };
         let passes = async {
             loop {
@@ -117,6 +118,7 @@ struct ReplicaVerifier {
     diverged: Arc<Mutex<BTreeSet<ShardId>>>,
     /// The duration of the requests since the last pause.
     busy_time: Duration,
+    max_pause: Duration,
 }
 
 impl ReplicaVerifier {
@@ -213,7 +215,7 @@ impl ReplicaVerifier {
             let is_diverged = self.diverged.lock().contains(&config.shard);
             let factor = if is_diverged { DIVERGED_PAUSE_FACTOR } else { PAUSE_FACTOR };
             let pause = std::mem::take(&mut self.busy_time) * factor;
-            sleep(pause.min(MAX_PAUSE)).await;
+            sleep(pause.min(self.max_pause)).await;
         }
 
         let started = Instant::now();
