@@ -17,6 +17,7 @@ mod overload;
 mod partitions;
 mod processes;
 mod rolling_upgrade;
+mod sender_group;
 mod shard_moves;
 mod slow_network;
 mod small_disk;

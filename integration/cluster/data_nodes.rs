@@ -33,7 +33,7 @@ async fn check_stale_read(proxy: &TestClient, expected: usize) -> Result<()> {
 async fn last_surviving_node_serves_queries_with_staleness_warning() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = (cluster.ingester()?, cluster.proxy()?);
-    let writer = OracleWriter::start(ingester.clone());
+    let writer = OracleWriter::start(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     eventually(TIMEOUT, || write_probe(&ingester)).await?;
     let killed = ["querier-1", "querier-3"];
@@ -105,7 +105,7 @@ async fn gone_command_replaces_lost_node_and_drain_checks_free_space() -> Result
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy, metadata) = (cluster.ingester()?, cluster.proxy()?, cluster.metadata_addresses());
     write_bulk_data(&ingester).await?;
-    let writer = OracleWriter::with_rate(ingester.clone(), 500.0);
+    let writer = OracleWriter::with_rate(ingester.clone(), 500.0).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let node_id = |name: &str| cluster.member(name).map(|member| member.id.to_string());
     let (live_node, lost_node) = (node_id("querier-1")?, node_id("querier-4")?);

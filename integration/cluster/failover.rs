@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[tokio::test(flavor = "multi_thread")]
 async fn single_process_keeps_acknowledged_writes_after_kill() -> Result<()> {
     let mut tricord = SingleProcess::start(BINARY).await?;
-    let writer = OracleWriter::start(tricord.client());
+    let writer = OracleWriter::start(tricord.client()).await?;
     for _ in 0..3 {
         eventually(TIMEOUT, || check_readable(tricord.client())).await?;
         tricord.kill().await?;
@@ -28,7 +28,7 @@ async fn single_process_keeps_acknowledged_writes_after_kill() -> Result<()> {
 async fn cluster_keeps_acknowledged_writes_after_kills() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = (cluster.ingester()?, cluster.proxy()?);
-    let writer = OracleWriter::start(ingester.clone());
+    let writer = OracleWriter::start(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
 
     // Kill and restart each data node in turn. Writes continue while it is down.

@@ -38,9 +38,9 @@ async fn new_node_shares_object_storage_and_losing_a_zone_loses_nothing() -> Res
 
     // One writer uses the ingester that fails with the zone.
     let doomed_ingester = TestClient::new(&cluster.member("ingester-2")?.http);
-    let writers = [("first", servers.writer.clone()), ("second", doomed_ingester)]
-        .map(|(tenant, client)| (tenant, OracleWriter::with_rate(client.with_tenant(tenant), SAMPLES_PER_S)));
-    for (tenant, _) in &writers {
+    let mut writers = Vec::new();
+    for (tenant, client) in [("first", servers.writer.clone()), ("second", doomed_ingester)] {
+        writers.push((tenant, OracleWriter::with_rate(client.with_tenant(tenant), SAMPLES_PER_S).await?));
         eventually(TIMEOUT, || check_readable(servers.reader.clone().with_tenant(tenant))).await?;
     }
     servers.write(&batches[1..]).await?;
@@ -86,7 +86,7 @@ async fn backup_rebuilds_a_cluster_in_other_object_storage() -> Result<()> {
     servers.write(&old).await?;
     move_to_cold(&servers.reader, &data_node_clients(&source), 2 * old.len()).await?;
     servers.write(&[recent]).await?;
-    let load = OracleWriter::with_rate(servers.writer.clone().with_tenant("load"), SAMPLES_PER_S);
+    let load = OracleWriter::with_rate(servers.writer.clone().with_tenant("load"), SAMPLES_PER_S).await?;
     eventually(TIMEOUT, || check_readable(servers.reader.clone().with_tenant("load"))).await?;
 
     let (metadata, backups) = (source.metadata_addresses(), storage.dir.path().join("backups"));

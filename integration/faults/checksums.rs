@@ -46,7 +46,7 @@ async fn diverged_replica_is_found_and_repaired_under_writes() -> Result<()> {
     alter_sample(&cluster.data_dir().join("querier-3"))?;
     cluster.restart("querier-3").await?;
 
-    let writer = OracleWriter::start(ingester);
+    let writer = OracleWriter::start(ingester).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
 
     let diverged = TestClient::new(&cluster.member("querier-3")?.http);

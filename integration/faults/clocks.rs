@@ -38,7 +38,7 @@ async fn wall_clock_jumps_do_not_affect_leases() -> Result<()> {
         cluster.restart_with(name, if has_fake_clock { &wrapper } else { &[] }, &[]).await?;
     }
     eventually(TIMEOUT, || check_healthy(&metadata)).await?;
-    let writer = OracleWriter::start(ingester.clone());
+    let writer = OracleWriter::start(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let epochs_before = shard_epochs(&metadata).await?;
     for offset in [3600, -3600, 0] {

@@ -35,7 +35,7 @@ async fn node_with_corrupt_sst_files_never_serves_bad_data_and_resyncs() -> Resu
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = OracleWriter::start(ingester);
+    let writer = OracleWriter::start(ingester).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let ack_log = writer.finish().await?;
     // The flush moves all data that the oracle queries into SST files, and the compaction also flushes the
@@ -70,7 +70,7 @@ async fn node_with_missing_sst_files_starts_and_resyncs() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = OracleWriter::start(ingester);
+    let writer = OracleWriter::start(ingester).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let ack_log = writer.finish().await?;
     for operation in ["flush", "merge"] {

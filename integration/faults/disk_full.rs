@@ -84,7 +84,7 @@ async fn store_rule_group(client: &TestClient, name: &str) -> Result<()> {
 async fn full_disk_rejects_writes_until_space_is_free_and_loses_nothing() -> Result<()> {
     let single = SmallDiskServer::start().await?;
     let client = single.client.clone();
-    let writer = OracleWriter::start(client.clone());
+    let writer = OracleWriter::start(client.clone()).await?;
     eventually(TIMEOUT, || check_readable(client.clone())).await?;
     eventually(TIMEOUT, || write_probe_lines(&client)).await?;
     eventually(TIMEOUT, || write_probe_spans(&client)).await?;

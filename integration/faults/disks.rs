@@ -68,7 +68,7 @@ async fn node_with_a_slow_disk_leaves_in_sync_sets_until_it_recovers() -> Result
     let disk = SlowDisk::for_directory(&cluster.data_dir())?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = OracleWriter::start(ingester.clone());
+    let writer = OracleWriter::start(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let slow = cluster.member("querier-2")?.clone();
     disk.add_process(slow.pid)?;

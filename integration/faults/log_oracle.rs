@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -12,6 +12,7 @@ use tokio::time::{sleep, sleep_until};
 use tricord_testkit::TestClient;
 
 use super::oracle::now_ms;
+use super::sender_group::SenderState;
 
 /// The rate is low, because a slow machine runs a test for longer and must then verify more lines.
 pub(crate) const DEFAULT_LINES_PER_S: f64 = 400.0;
@@ -46,13 +47,13 @@ pub(crate) struct LineOracle {
 }
 
 impl LineOracle {
-    /// Sends `lines_per_s` lines per second until `stop` is set.
-    pub(crate) async fn send(client: TestClient, lines_per_s: f64, stop: Arc<AtomicBool>) -> Self {
+    /// Sends `lines_per_s` lines per second until the sender is stopped.
+    pub(crate) async fn send(client: TestClient, lines_per_s: f64, state: Arc<SenderState>) -> Self {
         let run_id = NEXT_RUN_ID.fetch_add(1, Ordering::Relaxed).to_string();
         let mut oracle =
             Self { start_ms: now_ms(), run_id, acknowledged: 0, unacknowledged: 0, errors: Vec::new() };
         let started = Instant::now();
-        while !stop.load(Ordering::Relaxed) {
+        while !state.is_stopped() {
             let next_at =
                 Duration::from_secs_f64((oracle.acknowledged + MIN_BATCH_LINES) as f64 / lines_per_s);
             sleep_until((started + next_at).into()).await;
@@ -63,12 +64,13 @@ impl LineOracle {
                 oracle.request(oracle.acknowledged..oracle.acknowledged + oracle.unacknowledged).to_string();
             while let Err(error) = push(&client, &body).await {
                 oracle.errors.push(format!("{error:#}"));
-                if stop.load(Ordering::Relaxed) {
+                if state.is_stopped() {
                     return oracle;
                 }
                 sleep(RETRY_BACKOFF).await;
             }
             oracle.acknowledged += std::mem::take(&mut oracle.unacknowledged);
+            state.record_ack();
         }
         oracle
     }

@@ -1,8 +1,5 @@
 //! Log ingestion under faults. Acknowledged lines are stored exactly once, regardless of client retries.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -10,6 +7,7 @@ use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
 use super::log_oracle::{LineOracle, write_probe_lines};
 use super::oracle::now_ms;
+use super::sender_group::SenderGroup;
 use super::{BINARY, TIMEOUT, check_healthy, ingester_and_proxy};
 
 /// Concurrent senders. Together they send 20,000 lines per second, or as many as the machine allows.
@@ -24,10 +22,13 @@ async fn acknowledged_lines_are_stored_once_despite_kills() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let (stop, mut senders) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
+    let mut group = SenderGroup::default();
+    let mut senders = JoinSet::new();
     for _ in 0..SENDERS {
-        senders.spawn(LineOracle::send(ingester.clone(), LINES_PER_S_PER_SENDER, stop.clone()));
+        senders.spawn(LineOracle::send(ingester.clone(), LINES_PER_S_PER_SENDER, group.add("lines")));
     }
+    group.wait_for_acks().await?;
+
     for node in ["querier-1", "querier-3", "ingester-1"] {
         eventually(TIMEOUT, || write_probe_lines(&ingester))
             .await
@@ -37,7 +38,7 @@ async fn acknowledged_lines_are_stored_once_despite_kills() -> Result<()> {
         eventually(TIMEOUT, || check_healthy(&metadata)).await?;
     }
     eventually(TIMEOUT, || write_probe_lines(&ingester)).await?;
-    stop.store(true, Ordering::Relaxed);
+    group.stop();
     let mut acknowledged = 0;
     while let Some(oracle) = senders.join_next().await {
         let oracle = oracle?;

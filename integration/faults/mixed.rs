@@ -170,7 +170,7 @@ async fn run_rounds(rounds: usize) -> Result<()> {
     wait_for_recovery(&cluster).await?;
     eventually(TIMEOUT, || history.check_complete(&proxy)).await?;
 
-    let writer = OracleWriter::with_rates(ingester, 500.0, 100.0, 50.0);
+    let writer = OracleWriter::with_rates(ingester, 500.0, 100.0, 50.0).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     for number in 0..rounds {
         let round = FaultRound::choose(number, &targets, &mut rng);

@@ -4,16 +4,15 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use tokio::task::JoinHandle;
 use tricord_testkit::{RemoteSeries, TestClient, eventually};
 
 use super::TIMEOUT;
 use super::log_oracle::{DEFAULT_LINES_PER_S, LineOracle};
+use super::sender_group::SenderGroup;
 use super::spans::{DEFAULT_SPANS_PER_S, SpanOracle};
 
 /// Each serial number is written to this many series, which cover several shards.
@@ -30,8 +29,11 @@ pub(crate) fn now_ms() -> i64 {
 }
 
 /// A background task that writes consecutive serial numbers to [`ORACLE_SERIES`] series.
+///
+/// The async constructors return once every signal has an acknowledged write, so the caller can inject a fault
+/// or finish the writer immediately.
 pub(crate) struct OracleWriter {
-    stop: Arc<AtomicBool>,
+    senders: SenderGroup,
     task: JoinHandle<AckLog>,
     other_signals: Option<(JoinHandle<LineOracle>, JoinHandle<SpanOracle>)>,
 }
@@ -62,45 +64,52 @@ pub(crate) struct AckLog {
 
 impl OracleWriter {
     /// Starts a writer that sends samples as fast as it can, one request at a time.
-    pub(crate) fn start(client: TestClient) -> Self {
+    pub(crate) async fn start(client: TestClient) -> Result<Self> {
+        Self::start_without_waiting(client).wait_for_acks().await
+    }
+
+    /// Like [`OracleWriter::start`], for a cluster that does not accept every signal yet.
+    pub(crate) fn start_without_waiting(client: TestClient) -> Self {
         Self::spawn(client, None, Some(LogAndSpanRates::default()))
     }
 
     /// Starts a writer without log lines, which older versions do not support, and without spans.
-    pub(crate) fn samples_only(client: TestClient) -> Self {
-        Self::spawn(client, None, None)
+    pub(crate) async fn samples_only(client: TestClient) -> Result<Self> {
+        Self::spawn(client, None, None).wait_for_acks().await
     }
 
     /// Starts a writer that sends `samples_per_s` samples per second. After a slow request, it catches up
     /// with larger batches.
-    pub(crate) fn with_rate(client: TestClient, samples_per_s: f64) -> Self {
-        Self::with_rates(client, samples_per_s, DEFAULT_LINES_PER_S, DEFAULT_SPANS_PER_S)
+    pub(crate) async fn with_rate(client: TestClient, samples_per_s: f64) -> Result<Self> {
+        Self::with_rates(client, samples_per_s, DEFAULT_LINES_PER_S, DEFAULT_SPANS_PER_S).await
     }
 
     /// Like [`OracleWriter::with_rate`], with explicit rates for log lines and spans.
-    pub(crate) fn with_rates(
+    pub(crate) async fn with_rates(
         client: TestClient,
         samples_per_s: f64,
         lines_per_s: f64,
         spans_per_s: f64,
-    ) -> Self {
+    ) -> Result<Self> {
         let interval = Duration::from_secs_f64(ORACLE_SERIES as f64 / samples_per_s);
         Self::spawn(client, Some(interval), Some(LogAndSpanRates { lines_per_s, spans_per_s }))
+            .wait_for_acks()
+            .await
     }
 
     fn spawn(client: TestClient, interval: Option<Duration>, other_signals: Option<LogAndSpanRates>) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
+        let mut senders = SenderGroup::default();
         let send = |other_signals: LogAndSpanRates| {
-            let lines = LineOracle::send(client.clone(), other_signals.lines_per_s, Arc::clone(&stop));
-            let spans = SpanOracle::send(client.clone(), other_signals.spans_per_s, Arc::clone(&stop));
+            let lines = LineOracle::send(client.clone(), other_signals.lines_per_s, senders.add("lines"));
+            let spans = SpanOracle::send(client.clone(), other_signals.spans_per_s, senders.add("spans"));
             (tokio::spawn(lines), tokio::spawn(spans))
         };
         let other_signals = other_signals.map(send);
-        let stopped = Arc::clone(&stop);
+        let state = senders.add("samples");
         let task = tokio::spawn(async move {
             let mut ack_log = AckLog { start_ms: now_ms(), ..AckLog::default() };
             let (started, mut next_serial) = (Instant::now(), 0);
-            while !stopped.load(Ordering::Relaxed) {
+            while !state.is_stopped() {
                 let mut batch_size = MIN_BATCH_SERIALS;
                 if let Some(interval) = interval {
                     tokio::time::sleep_until(
@@ -112,14 +121,26 @@ impl OracleWriter {
                 }
                 ack_log.send(&client, next_serial..next_serial + batch_size).await;
                 next_serial += batch_size;
+                if !ack_log.acknowledged.is_empty() {
+                    state.record_ack();
+                }
             }
             ack_log
         });
-        Self { stop, task, other_signals }
+        Self { senders, task, other_signals }
+    }
+
+    /// Waits until every signal has an acknowledged write.
+    pub(crate) async fn wait_for_acks(self) -> Result<Self> {
+        if let Err(error) = self.senders.wait_for_acks().await {
+            let ack_log = self.finish().await?;
+            bail!("{error:#}: {:?}", ack_log.errors.last());
+        }
+        Ok(self)
     }
 
     pub(crate) async fn finish(self) -> Result<AckLog> {
-        self.stop.store(true, Ordering::Relaxed);
+        self.senders.stop();
         let mut ack_log = self.task.await?;
         if let Some((lines, spans)) = self.other_signals {
             let (mut lines, mut spans) = (lines.await?, spans.await?);

@@ -64,7 +64,7 @@ async fn rejects_series_flood_and_recovers_without_restart() -> Result<()> {
     let topology = ClusterTopology { flags: flags.to_vec(), ..ClusterTopology::default() };
     let cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
-    let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0);
+    let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
 
     let (stop, next_series_id) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
@@ -116,7 +116,7 @@ async fn rejects_series_flood_and_recovers_without_restart() -> Result<()> {
 async fn tenant_rate_limit_does_not_affect_other_tenants() -> Result<()> {
     let cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
-    let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0);
+    let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let limited_tenant = ingester.clone().with_tenant("greedy");
     let metadata = cluster.metadata_addresses();
@@ -202,7 +202,7 @@ async fn connect_and_write(address: String, n: usize) -> Result<TcpStream> {
 async fn connection_bursts_do_not_block_writes_or_leak_sockets() -> Result<()> {
     let cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
-    let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0);
+    let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let member = cluster.members().find(|member| member.role == "ingester").context("no ingester")?;
     let files_before = open_files(member.pid)?;
@@ -243,7 +243,7 @@ async fn connection_bursts_do_not_block_writes_or_leak_sockets() -> Result<()> {
 async fn rejects_excessive_queries_and_keeps_serving() -> Result<()> {
     let cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
-    let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0);
+    let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let expensive_queries = [
         "max_over_time(sum(rate(serial[5m]))[10d:1ms])",

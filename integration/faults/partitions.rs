@@ -76,7 +76,7 @@ pub(super) async fn run_partitions(partitions: &[PartitionKind]) -> Result<()> {
     let cluster = NamespacedCluster::start().await?;
     let (ingester, proxy) = (cluster.client("ingester-1")?, cluster.client("proxy-1")?);
     let metadata = cluster.metadata_addresses();
-    let writer = OracleWriter::start(ingester.clone());
+    let writer = OracleWriter::start(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     for (round, partition) in partitions.iter().enumerate() {
         partition.apply(&cluster)?;

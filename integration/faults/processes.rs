@@ -16,7 +16,7 @@ async fn rolling_restart_rejects_no_writes() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = OracleWriter::start(ingester);
+    let writer = OracleWriter::start(ingester).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let mut shutdown_periods = Vec::new();
     for node in ["querier-1", "querier-2", "querier-3"] {
@@ -44,7 +44,7 @@ async fn paused_node_is_fenced_after_resuming() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = OracleWriter::start(ingester.clone());
+    let writer = OracleWriter::start(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     for node in ["querier-2", "metadata-1"] {
         cluster.process(node)?.pause()?;
@@ -94,7 +94,7 @@ async fn cluster_survives_lost_disk_and_full_disk() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = OracleWriter::start(ingester.clone());
+    let writer = OracleWriter::start(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     cluster.kill("querier-3").await?;
     let mut small_disk_node = start_on_small_disk(&cluster, "querier-3")?;

@@ -40,9 +40,9 @@ async fn upgrades_an_older_build_under_load() -> Result<()> {
         cluster.set_binary(BINARY);
         let writer = if stateless_first {
             restart_stateless_roles(&mut cluster).await?;
-            OracleWriter::start(ingester.clone())
+            OracleWriter::start_without_waiting(ingester.clone())
         } else {
-            OracleWriter::samples_only(ingester.clone())
+            OracleWriter::samples_only(ingester.clone()).await?
         };
         eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
         for name in order.iter().flat_map(|role| (1..=3).map(move |n| format!("{role}-{n}"))) {
@@ -71,7 +71,7 @@ async fn upgrades_an_older_build_under_load() -> Result<()> {
         if stateless_first {
             eventually(TIMEOUT, || write_probe_lines(&ingester)).await.context("log lines at the end")?;
         }
-        let ack_log = writer.finish().await?;
+        let ack_log = writer.wait_for_acks().await?.finish().await?;
         println!("{order:?}: {} samples, {} writes rejected", ack_log.sample_count(), ack_log.errors.len());
         let retryable = |error: &&String| error.contains("503") || error.contains("429");
         ensure!(ack_log.errors.iter().all(|error| retryable(&error)), "{:?}", ack_log.errors);

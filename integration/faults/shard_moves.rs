@@ -44,14 +44,14 @@ async fn drain(metadata: &str, node: u64, undo: bool) -> Result<()> {
 async fn drain_with_kills(
     rounds: u64,
     seed: u64,
-    start_writer: fn(TestClient) -> OracleWriter,
+    start_writer: impl AsyncFnOnce(TestClient) -> Result<OracleWriter>,
 ) -> Result<()> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut cluster =
         LocalCluster::start(BINARY, &ClusterTopology { data_nodes: 4, ..ClusterTopology::default() }).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = start_writer(ingester.clone());
+    let writer = start_writer(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     for round in 0..rounds {
         let description = format!("round {round} of seed {seed}");
@@ -116,7 +116,7 @@ async fn data_moved_to_new_node_is_stored_once() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = OracleWriter::start(ingester);
+    let writer = OracleWriter::start(ingester).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let name = cluster.add_node().await?;
     let id = cluster.member(&name)?.id;
@@ -156,7 +156,7 @@ async fn adding_a_node_rebalances_without_rejecting_writes() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = start_soak_writer(ingester.clone());
+    let writer = start_soak_writer(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     eventually(TIMEOUT, || check_healthy(&metadata)).await?;
     let started = Instant::now();

@@ -22,7 +22,7 @@ async fn node_with_slow_link_leaves_in_sync_sets_until_it_recovers() -> Result<(
     cluster.process("querier-3")?.terminate(Duration::from_secs(60)).await?;
     cluster.restart_with("querier-3", &[], &[&format!("--advertise={}", link.address())]).await?;
     eventually(TIMEOUT, || check_healthy(&metadata)).await?;
-    let writer = OracleWriter::start(ingester.clone());
+    let writer = OracleWriter::start(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
 
     link.set_delay(LINK_DELAY);

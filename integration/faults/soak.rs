@@ -18,10 +18,10 @@ const MAX_WRITE_GAP: Duration = Duration::from_secs(6);
 
 /// Starts a writer at the rates of a busy cluster: `SOAK_SAMPLES_PER_S`, `SOAK_LINES_PER_S` and
 /// `SOAK_SPANS_PER_S`.
-pub(super) fn start_soak_writer(client: TestClient) -> OracleWriter {
+pub(super) async fn start_soak_writer(client: TestClient) -> Result<OracleWriter> {
     let names = ["SOAK_SAMPLES_PER_S", "SOAK_LINES_PER_S", "SOAK_SPANS_PER_S"];
     let [samples, lines, spans] = names.map(|name| env_number(name, 20_000.0));
-    OracleWriter::with_rates(client, samples, lines, spans)
+    OracleWriter::with_rates(client, samples, lines, spans).await
 }
 
 /// Kills a random data node or metadata member `SOAK_KILLS` times under load. `SOAK_SEED` seeds the choice.
@@ -34,7 +34,7 @@ async fn survives_random_kills() -> Result<()> {
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
     let started = Instant::now();
-    let writer = start_soak_writer(ingester.clone());
+    let writer = start_soak_writer(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let mut failover_periods = Vec::new();
     let mut killed = BTreeSet::new();

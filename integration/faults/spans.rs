@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -21,6 +21,7 @@ use tokio::time::{sleep, sleep_until};
 use tricord_testkit::TestClient;
 
 use super::oracle::now_ms;
+use super::sender_group::SenderState;
 
 pub(crate) const DEFAULT_SPANS_PER_S: f64 = 200.0;
 /// Consecutive spans are distributed round-robin over this many traces, which cover several shards.
@@ -80,13 +81,13 @@ fn attribute(key: &str, value: Any) -> KeyValue {
 }
 
 impl SpanOracle {
-    /// Sends `spans_per_s` spans per second until `stop` is set.
-    pub(crate) async fn send(client: TestClient, spans_per_s: f64, stop: Arc<AtomicBool>) -> Self {
+    /// Sends `spans_per_s` spans per second until the sender is stopped.
+    pub(crate) async fn send(client: TestClient, spans_per_s: f64, state: Arc<SenderState>) -> Self {
         let run_id = NEXT_RUN_ID.fetch_add(1, Ordering::Relaxed);
         let mut oracle =
             Self { start_ms: now_ms(), run_id, acknowledged: 0, unacknowledged: 0, errors: Vec::new() };
         let started = Instant::now();
-        while !stop.load(Ordering::Relaxed) {
+        while !state.is_stopped() {
             let next_at =
                 Duration::from_secs_f64((oracle.acknowledged + MIN_BATCH_SPANS) as f64 / spans_per_s);
             sleep_until((started + next_at).into()).await;
@@ -98,12 +99,13 @@ impl SpanOracle {
                 .encode_to_vec();
             while let Err(error) = push(&client, &body).await {
                 oracle.errors.push(format!("{error:#}"));
-                if stop.load(Ordering::Relaxed) {
+                if state.is_stopped() {
                     return oracle;
                 }
                 sleep(RETRY_BACKOFF).await;
             }
             oracle.acknowledged += std::mem::take(&mut oracle.unacknowledged);
+            state.record_ack();
         }
         oracle
     }

@@ -1,13 +1,11 @@
 //! Span ingestion under faults. Acknowledged spans are stored exactly once and assembled into complete
 //! traces, regardless of client retries, flushes and compactions.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use anyhow::{Context, Result};
 use tokio::task::JoinSet;
 use tricord_testkit::{ClusterTopology, LocalCluster, eventually};
 
+use super::sender_group::SenderGroup;
 use super::spans::{SpanOracle, write_probe_spans};
 use super::{BINARY, TIMEOUT, check_healthy, ingester_and_proxy};
 
@@ -22,10 +20,13 @@ async fn acknowledged_spans_are_stored_once_despite_kills() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let (stop, mut senders) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
+    let mut group = SenderGroup::default();
+    let mut senders = JoinSet::new();
     for _ in 0..SENDERS {
-        senders.spawn(SpanOracle::send(ingester.clone(), SPANS_PER_S_PER_SENDER, stop.clone()));
+        senders.spawn(SpanOracle::send(ingester.clone(), SPANS_PER_S_PER_SENDER, group.add("spans")));
     }
+    group.wait_for_acks().await?;
+
     for (node, operation) in [("querier-1", "flush"), ("querier-3", "merge"), ("ingester-1", "flush")] {
         eventually(TIMEOUT, || write_probe_spans(&ingester))
             .await
@@ -36,7 +37,7 @@ async fn acknowledged_spans_are_stored_once_despite_kills() -> Result<()> {
         eventually(TIMEOUT, || check_healthy(&metadata)).await?;
     }
     eventually(TIMEOUT, || write_probe_spans(&ingester)).await?;
-    stop.store(true, Ordering::Relaxed);
+    group.stop();
     let mut oracles = Vec::new();
     while let Some(oracle) = senders.join_next().await {
         oracles.push(oracle?);

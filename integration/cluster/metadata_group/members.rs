@@ -25,7 +25,7 @@ async fn replaces_wiped_members_without_creating_a_second_cluster() -> Result<()
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let metadata = cluster.metadata_addresses();
     let id = status(&metadata).await?["cluster_id"].as_str().context("no id")?.to_owned();
-    let writer = OracleWriter::with_rate(cluster.ingester()?, 1_000.0);
+    let writer = OracleWriter::with_rate(cluster.ingester()?, 1_000.0).await?;
 
     for (member, name) in [(1, "metadata-1"), (2, "metadata-2"), (3, "metadata-3")] {
         let address = cluster.member(name)?.rpc.clone().context("no address")?;

@@ -35,7 +35,7 @@ async fn recovers_metadata_group_from_data_nodes() -> Result<()> {
         &metadata,
     ];
     eventually(TIMEOUT, || run_tricord(&create_token)).await?;
-    let acks_before = OracleWriter::with_rate(ingester.clone(), 1_000.0);
+    let acks_before = OracleWriter::with_rate(ingester.clone(), 1_000.0).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let acks_before = acks_before.finish().await?;
     // Wait until the timestamps of the next writer cannot overlap those of the first.
@@ -45,7 +45,7 @@ async fn recovers_metadata_group_from_data_nodes() -> Result<()> {
         Ok(())
     })
     .await?;
-    let writer = OracleWriter::with_rate(ingester.clone(), 1_000.0);
+    let writer = OracleWriter::with_rate(ingester.clone(), 1_000.0).await?;
 
     let recover = ["recover", "--metadata", &metadata, "--data-nodes", &node_address];
     for name in &MEMBERS[..2] {
@@ -130,7 +130,7 @@ async fn recovers_local_cluster_that_lost_metadata_while_stopped() -> Result<()>
     let metadata = cluster.metadata_addresses();
     let node_address = cluster.member("querier-2")?.rpc.clone().context("no address")?;
     let proxy = cluster.proxy()?;
-    let writer = OracleWriter::with_rate(cluster.ingester()?, 1_000.0);
+    let writer = OracleWriter::with_rate(cluster.ingester()?, 1_000.0).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let acks_before = writer.finish().await?;
     let status = expect_success(&["status", "--json", "--metadata", &metadata]).await?;
@@ -160,7 +160,7 @@ async fn recovery_replaces_the_cluster_that_members_created_on_empty_disks() -> 
         Ok(status["cluster_id"].as_str().context("no id")?.to_owned())
     };
     let proxy = cluster.proxy()?;
-    let writer = OracleWriter::with_rate(cluster.ingester()?, 1_000.0);
+    let writer = OracleWriter::with_rate(cluster.ingester()?, 1_000.0).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let acks_before = writer.finish().await?;
     let original_id = cluster_id().await?;
