@@ -2,7 +2,7 @@
 //! SDKs do. It then verifies that every span is stored exactly once, and that lookups by ID, searches and
 //! TraceQL metrics agree.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,6 +31,9 @@ const SPANS_PER_TRACE: u64 = 16;
 /// Normal number of spans per request. A sender that lags its target rate sends up to [`MAX_BATCH_SPANS`].
 const MIN_BATCH_SPANS: u64 = 48;
 const MAX_BATCH_SPANS: u64 = 4_800;
+/// Number of distinct span names. Span metrics create a histogram for each name and keep writing it for minutes
+/// after its last span, so unique names would overload the cluster under test.
+const SPAN_NAMES: u64 = 7;
 /// Increment of the start time between spans.
 const STEP_NS: u64 = 50_000;
 /// The root span of every eighth trace starts this much earlier, which puts it in another window.
@@ -74,6 +77,10 @@ fn span_number(trace: u64, position: u64) -> u64 {
     trace / CONCURRENT_TRACES * CONCURRENT_TRACES * SPANS_PER_TRACE
         + position * CONCURRENT_TRACES
         + trace % CONCURRENT_TRACES
+}
+
+fn span_name(number: u64) -> String {
+    format!("call {}", number % SPAN_NAMES)
 }
 
 fn attribute(key: &str, value: Any) -> KeyValue {
@@ -129,7 +136,7 @@ impl SpanOracle {
             trace_id: self.trace_id(trace).to_be_bytes().to_vec(),
             span_id: (number + 1).to_be_bytes().to_vec(),
             parent_span_id: parent.map_or(vec![], |parent| (parent + 1).to_be_bytes().to_vec()),
-            name: format!("call {number}"),
+            name: span_name(number),
             kind: 2,
             start_time_unix_nano,
             end_time_unix_nano: start_time_unix_nano + early_ns + 1_000_000,
@@ -168,8 +175,7 @@ impl SpanOracle {
 
     async fn check_chunk(&self, client: &TestClient, chunk: u64) -> Result<()> {
         let filter = format!("{{ span.part = \"{}\" }}", self.chunk_attribute(chunk));
-        let query = format!("{filter} | select(name)");
-        let mut found = search(client, &query).await?;
+        let mut found = search(client, &filter).await?;
         let (mut spans, mut expected_complete) = (0, 0);
         for trace in chunk * TRACES_PER_SEARCH..(chunk + 1) * TRACES_PER_SEARCH {
             let (id, numbers) =
@@ -243,11 +249,15 @@ impl SpanOracle {
 
 /// Returns the traces that match `query`, each with the numbers of its matching spans.
 async fn search(client: &TestClient, query: &str) -> Result<BTreeMap<u128, Vec<u64>>> {
-    let parameters = [("q", query), ("limit", SEARCH_LIMIT), ("spss", "1000"), ("partial_response", "deny")];
+    let query = format!("{query} | select(name)");
+    let parameters =
+        [("q", query.as_str()), ("limit", SEARCH_LIMIT), ("spss", "1000"), ("partial_response", "deny")];
     let response = client.get("/tempo/api/search", &parameters).await?.success()?.json()?;
     let number = |span: &Value| {
-        let name = span["name"].as_str().and_then(|name| name.strip_prefix("call "));
-        name.map_or(Ok(u64::MAX), str::parse).with_context(|| span.to_string())
+        let id = u64::from_str_radix(span["spanID"].as_str().context("no span ID")?, 16)?;
+        let number = id.checked_sub(1).context("the span ID is 0")?;
+        ensure!(span["name"] == span_name(number), "span {number} has the wrong name: {span}");
+        Ok(number)
     };
     let trace = |trace: &Value| {
         let set = &trace["spanSets"][0];
@@ -298,4 +308,13 @@ async fn push(client: &TestClient, body: &[u8]) -> Result<()> {
         "{partial_success:?}"
     );
     Ok(())
+}
+
+#[test]
+fn longer_runs_add_no_span_names() {
+    let oracle =
+        SpanOracle { start_ms: now_ms(), run_id: 0, acknowledged: 0, unacknowledged: 0, errors: Vec::new() };
+    let names = |spans: u64| (0..spans).map(|number| oracle.span(number).name).collect::<BTreeSet<_>>();
+
+    assert_eq!(names(10_000).len(), names(MIN_BATCH_SPANS).len());
 }
