@@ -166,7 +166,7 @@ async fn gone_command_replaces_lost_node_and_drain_checks_free_space() -> Result
     );
     check_healthy(&metadata).await?;
     let ack_log = writer.finish().await?;
-    ack_log.check_stored(&proxy).await
+    ack_log.check_stored_when_leased(&proxy).await
 }
 
 /// Returns the name, node ID and process ID of each data node in `cluster.json`.

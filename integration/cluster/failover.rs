@@ -21,7 +21,7 @@ async fn single_process_keeps_acknowledged_writes_after_kill() -> Result<()> {
         tricord.restart().await?;
     }
     let ack_log = writer.finish().await?;
-    ack_log.check_stored(&tricord.client()).await
+    ack_log.check_stored_when_leased(&tricord.client()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

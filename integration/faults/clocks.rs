@@ -57,5 +57,5 @@ async fn wall_clock_jumps_do_not_affect_leases() -> Result<()> {
         !ack_log.errors.is_empty(),
         "no write was rejected, so the fake clock had no effect on any primary"
     );
-    ack_log.check_stored(&proxy).await
+    ack_log.check_stored_when_leased(&proxy).await
 }

@@ -60,7 +60,7 @@ async fn node_with_corrupt_sst_files_never_serves_bad_data_and_resyncs() -> Resu
     };
     eventually(TIMEOUT, check_resynced).await?;
     eventually(TIMEOUT, || check_healthy(&metadata)).await?;
-    ack_log.check_stored(&proxy).await
+    ack_log.check_stored_when_leased(&proxy).await
 }
 
 /// Missing SST files prevent neither a restart nor a resync. This includes the files that RocksDB flushes on
@@ -101,5 +101,5 @@ async fn node_with_missing_sst_files_starts_and_resyncs() -> Result<()> {
         cluster.restart("querier-3").await?;
         eventually(TIMEOUT, || check_healthy(&metadata)).await?;
     }
-    ack_log.check_stored(&proxy).await
+    ack_log.check_stored_when_leased(&proxy).await
 }

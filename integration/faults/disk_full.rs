@@ -98,7 +98,7 @@ async fn full_disk_rejects_writes_until_space_is_free_and_loses_nothing() -> Res
     eventually(TIMEOUT, || write_probe_lines(&client)).await.with_context(|| single.tricord.log())?;
     eventually(TIMEOUT, || write_probe_spans(&client)).await?;
     eventually(TIMEOUT, || write_probe(&client)).await?;
-    writer.finish().await?.check_stored(&client).await
+    writer.finish().await?.check_stored_when_leased(&client).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -78,5 +78,5 @@ async fn node_with_a_slow_disk_leaves_in_sync_sets_until_it_recovers() -> Result
 
     disk.set_limit(0)?;
     eventually(TIMEOUT, || check_healthy(&metadata)).await.context("after the disk recovered")?;
-    writer.finish().await?.check_stored(&proxy).await
+    writer.finish().await?.check_stored_when_leased(&proxy).await
 }

@@ -195,14 +195,13 @@ impl AckLog {
             .context("no write was acknowledged in this time range")
     }
 
-    /// Checks that every series contains every acknowledged serial and no incorrect value, and that every
-    /// acknowledged log line and span is stored exactly once.
+    /// Like [`AckLog::check_stored`], but waits for expired leases.
     ///
     /// The queries can starve a busy machine's replicas of their leases, which the proxy then reports. Only that
     /// error is retried, so a result that claims to be complete must be correct the first time.
-    pub(crate) async fn check_stored(&self, client: &TestClient) -> Result<()> {
+    pub(crate) async fn check_stored_when_leased(&self, client: &TestClient) -> Result<()> {
         eventually(TIMEOUT, || async {
-            match self.check_all_signals(client).await {
+            match self.check_stored(client).await {
                 Err(error) if format!("{error:#}").contains("too few replicas are live") => Err(error),
                 result => Ok(result),
             }
@@ -210,7 +209,9 @@ impl AckLog {
         .await?
     }
 
-    async fn check_all_signals(&self, client: &TestClient) -> Result<()> {
+    /// Checks that every series contains every acknowledged serial and no incorrect value, and that every
+    /// acknowledged log line and span is stored exactly once.
+    pub(crate) async fn check_stored(&self, client: &TestClient) -> Result<()> {
         let last = *self.acknowledged.last().context("nothing was acknowledged")?;
         for from in (0..=last).step_by(SERIALS_PER_QUERY as usize) {
             self.check_chunk(client, from..(from + SERIALS_PER_QUERY).min(last + 1)).await?;

@@ -88,7 +88,7 @@ pub(super) async fn run_partitions(partitions: &[PartitionKind]) -> Result<()> {
             .await
             .with_context(|| format!("after {partition:?}"))?;
     }
-    writer.finish().await?.check_stored(&proxy).await
+    writer.finish().await?.check_stored_when_leased(&proxy).await
 }
 
 /// Needs root. Without root, `paused_node_is_fenced_after_resuming` is the closest substitute.

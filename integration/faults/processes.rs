@@ -35,7 +35,7 @@ async fn rolling_restart_rejects_no_writes() -> Result<()> {
         println!("longest write gap during a shutdown: {:?}", ack_log.longest_gap(from, to));
     }
     ensure!(ack_log.errors.is_empty(), "writes were rejected: {:?}", ack_log.errors);
-    ack_log.check_stored(&proxy).await
+    ack_log.check_stored_when_leased(&proxy).await
 }
 
 /// A node that was paused for longer than its leases does not serve stale data.
@@ -67,7 +67,7 @@ async fn paused_node_is_fenced_after_resuming() -> Result<()> {
         }
         eventually(TIMEOUT, || check_healthy(&metadata)).await?;
     }
-    writer.finish().await?.check_stored(&proxy).await
+    writer.finish().await?.check_stored_when_leased(&proxy).await
 }
 
 /// Starts a data node on a small, empty file system that hides its previous data directory.
@@ -119,7 +119,7 @@ async fn cluster_survives_lost_disk_and_full_disk() -> Result<()> {
     eventually(TIMEOUT, || check_healthy(&metadata))
         .await
         .context("after restarting on the original disk")?;
-    writer.finish().await?.check_stored(&proxy).await
+    writer.finish().await?.check_stored_when_leased(&proxy).await
 }
 
 /// Returns flags that replace a node after it has been unreachable for two seconds.

@@ -180,7 +180,7 @@ async fn adding_a_node_rebalances_without_rejecting_writes() -> Result<()> {
     run_baseline(&metadata).await?;
     let finished = Instant::now();
     let ack_log = writer.finish().await?;
-    ack_log.check_stored(&proxy).await?;
+    ack_log.check_stored_when_leased(&proxy).await?;
     let p99 = [(started, added), (added, rebalanced), (rebalanced, finished)]
         .map(|(from, to)| ack_log.p99_latency(from, to));
     println!(

@@ -31,5 +31,5 @@ async fn node_with_slow_link_leaves_in_sync_sets_until_it_recovers() -> Result<(
 
     link.set_delay(Duration::ZERO);
     eventually(TIMEOUT, || check_healthy(&metadata)).await.context("after the link recovered")?;
-    writer.finish().await?.check_stored(&proxy).await
+    writer.finish().await?.check_stored_when_leased(&proxy).await
 }

@@ -201,5 +201,5 @@ async fn check_backup_restores(from: &str, ack_log: &AckLog) -> Result<()> {
     ensure!(checked.status.success(), "{}", output_text(&checked));
     let single = SingleProcess::builder(BINARY).flags(["--shards=16"]).start().await?;
     expect_success(&["restore", "--from", from, "--metadata", single.rpc()]).await?;
-    ack_log.check_stored(&single.client()).await
+    ack_log.check_stored_when_leased(&single.client()).await
 }
