@@ -20,7 +20,7 @@ mod rolling_upgrade;
 mod sender_group;
 mod shard_moves;
 mod slow_network;
-mod small_disk;
+pub(crate) mod small_disk;
 mod soak;
 mod spans;
 mod traces;

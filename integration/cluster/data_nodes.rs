@@ -10,6 +10,7 @@ use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, TestClient, e
 
 use crate::BINARY;
 use crate::faults::oracle::{ORACLE_SERIES, OracleWriter, check_readable, now_ms, write_probe};
+use crate::faults::small_disk::SmallDisk;
 use crate::faults::{check_healthy, cluster_status, run_tricord};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -66,15 +67,6 @@ async fn last_surviving_node_serves_queries_with_staleness_warning() -> Result<(
     eventually(TIMEOUT, || ack_log.check_stored(&proxy)).await
 }
 
-/// Mounts a 64 MiB tmpfs on the directory `$1`, leaves `$2` KiB of it free, and runs the remaining arguments
-/// as a command.
-const SMALL_DISK_SCRIPT: &str = r#"
-    dir=$1 free=$2; shift 2
-    mount -t tmpfs -o size=64m tmpfs "$dir" || exit 1
-    head -c $(( (65536 - free) * 1024 )) /dev/zero > "$dir/others-data"
-    exec "$@"
-"#;
-
 /// Writes incompressible samples to all shards, so that the replicas use significant disk space.
 async fn write_bulk_data(client: &TestClient) -> Result<()> {
     let start_ms = now_ms() - 600_000;
@@ -119,13 +111,9 @@ async fn gone_command_replaces_lost_node_and_drain_checks_free_space() -> Result
 
     // Replace a node's disk with an empty one that has little free space.
     cluster.kill("querier-4").await?;
-    let dir = cluster.data_dir().join("querier-4");
-    std::fs::remove_dir_all(&dir)?;
-    std::fs::create_dir(&dir)?;
-    let dir = dir.display().to_string();
-    let wrapper =
-        ["unshare", "--map-root-user", "--mount", "sh", "-c", SMALL_DISK_SCRIPT, "sh", &dir, "8000"];
-    cluster.respawn("querier-4", &wrapper, &[])?;
+    let disk = SmallDisk::mount(64).await?;
+    disk.fill_except(8_000)?;
+    disk.respawn_member(&mut cluster, "querier-4")?;
     eventually(TIMEOUT, async || {
         let view = cluster_status(&metadata).await?;
         let nodes = view["nodes"].as_array().context("nodes")?;

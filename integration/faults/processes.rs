@@ -1,13 +1,12 @@
 //! Processes that shut down, are paused, or lose their disk.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use rustix::process::Signal;
-use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, TestProcess, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
 use super::oracle::{OracleWriter, check_readable, write_probe};
+use super::small_disk::SmallDisk;
 use super::{BINARY, TIMEOUT, check_healthy, ingester_and_proxy};
 
 /// No write fails during a rolling restart, because each node hands over its shards before it stops.
@@ -70,21 +69,6 @@ async fn paused_node_is_fenced_after_resuming() -> Result<()> {
     writer.finish().await?.check_stored_when_leased(&proxy).await
 }
 
-/// Starts a data node on a small, empty file system that hides its previous data directory.
-fn start_on_small_disk(cluster: &LocalCluster, name: &str) -> Result<TestProcess> {
-    let args = cluster.member(name)?.args.clone();
-    let dir = cluster.data_dir().join(name);
-    let script = r#"mount -t tmpfs -o size=96m tmpfs "$1" && shift && exec "$@""#;
-    let mut command = ["--map-root-user", "--mount", "sh", "-c", script, "sh"].map(str::to_owned).to_vec();
-    command.push(dir.display().to_string());
-    command.push(BINARY.to_owned());
-    command.extend(args);
-    // This flag makes the process exit with the test, even though it runs in another namespace.
-    command.push(format!("--parent-pid={}", std::process::id()));
-    let log = cluster.data_dir().join(format!("{name}.log"));
-    TestProcess::start_with_exact_args(name, Path::new("unshare"), &command, &log)
-}
-
 /// A node that lost its disk rejoins as a new node. When its new disk is full, writes continue without it and
 /// no data is lost.
 #[tokio::test(flavor = "multi_thread")]
@@ -97,24 +81,20 @@ async fn cluster_survives_lost_disk_and_full_disk() -> Result<()> {
     let writer = OracleWriter::start(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     cluster.kill("querier-3").await?;
-    let mut small_disk_node = start_on_small_disk(&cluster, "querier-3")?;
+    let disk = SmallDisk::mount(96).await?;
+    disk.respawn_member(&mut cluster, "querier-3")?;
     let node = TestClient::new(&cluster.member("querier-3")?.http);
     // The lost node is considered gone after two seconds, and the new node replaces it.
     eventually(TIMEOUT, || check_healthy(&metadata)).await.context("replacing the lost replicas")?;
     eventually(TIMEOUT, || node.ready()).await?;
 
-    let mount_path =
-        format!("/proc/{}/root{}", small_disk_node.pid(), cluster.data_dir().join("querier-3").display());
-    let fill = std::fs::write(Path::new(&mount_path).join("fill"), vec![1_u8; 100 << 20]);
-    ensure!(fill.is_err(), "writing 100 MiB to a 96 MiB disk succeeded");
+    disk.fill()?;
     eventually(TIMEOUT, || write_probe(&ingester)).await.context("writing while a disk is full")?;
     for _ in 0..20 {
         eventually(TIMEOUT, || write_probe(&ingester)).await.context("writing while a disk is full")?;
     }
-    small_disk_node.signal(Signal::KILL)?;
-    small_disk_node.wait_for_exit(Duration::from_secs(20)).await?;
-    // Without the mount, the node sees its original data directory again, with the identity that was marked
-    // as gone.
+    cluster.kill("querier-3").await?;
+    // The node returns to its original data directory, with the identity that was marked as gone.
     cluster.restart("querier-3").await?;
     eventually(TIMEOUT, || check_healthy(&metadata))
         .await

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
 use tempfile::TempDir;
-use tricord_testkit::{TestProcess, eventually};
+use tricord_testkit::{LocalCluster, TestProcess, eventually};
 
 use super::TIMEOUT;
 
@@ -15,14 +15,14 @@ const MOUNT_SCRIPT: &str = r#"mount -t tmpfs -o "size=$2m" tmpfs "$1" && exec sl
 const FILLER_FILE: &str = "filler";
 
 /// A tmpfs in its own mount namespace. It survives restarts of the process that uses it.
-pub(super) struct SmallDisk {
+pub(crate) struct SmallDisk {
     mount_holder: TestProcess,
     mount_point: TempDir,
     size_mib: usize,
 }
 
 impl SmallDisk {
-    pub(super) async fn mount(size_mib: usize) -> Result<Self> {
+    pub(crate) async fn mount(size_mib: usize) -> Result<Self> {
         let mount_point = tempfile::tempdir()?;
         let path = mount_point.path().display().to_string();
         let size = size_mib.to_string();
@@ -41,7 +41,7 @@ impl SmallDisk {
     }
 
     /// Returns the command-line prefix that runs a program in the mount namespace.
-    pub(super) fn wrapper(&self) -> Vec<String> {
+    pub(crate) fn wrapper(&self) -> Vec<String> {
         let pid = self.mount_holder.pid().to_string();
         ["nsenter", "--user", "--mount", "--preserve-credentials", "--target", &pid]
             .map(str::to_owned)
@@ -49,17 +49,24 @@ impl SmallDisk {
     }
 
     /// Returns the flag that makes this disk the data directory of a process in the mount namespace.
-    pub(super) fn data_dir_flag(&self) -> String {
+    pub(crate) fn data_dir_flag(&self) -> String {
         format!("--data-dir={}", self.mount_point.path().display())
     }
 
+    /// Restarts a stopped member with this disk as its data directory, without waiting until it is ready.
+    pub(crate) fn respawn_member(&self, cluster: &mut LocalCluster, name: &str) -> Result<()> {
+        let wrapper = self.wrapper();
+        let wrapper: Vec<&str> = wrapper.iter().map(String::as_str).collect();
+        cluster.respawn(name, &wrapper, &[&self.data_dir_flag()])
+    }
+
     /// Returns the disk's path outside the mount namespace.
-    pub(super) fn path(&self) -> PathBuf {
+    pub(crate) fn path(&self) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{}", self.mount_holder.pid(), self.mount_point.path().display()))
     }
 
     /// Uses up the free space.
-    pub(super) fn fill(&self) -> Result<()> {
+    pub(crate) fn fill(&self) -> Result<()> {
         let mut filler = File::create(self.path().join(FILLER_FILE))?;
         let block = vec![1; 1 << 20];
 
@@ -72,8 +79,14 @@ impl SmallDisk {
         bail!("the disk is larger than {} MiB", self.size_mib)
     }
 
+    /// Uses up the space of an empty disk, except for `free_kib`.
+    pub(crate) fn fill_except(&self, free_kib: usize) -> Result<()> {
+        let filler_kib = self.size_mib * 1024 - free_kib;
+        Ok(fs::write(self.path().join(FILLER_FILE), vec![1; filler_kib * 1024])?)
+    }
+
     /// Frees the space that [`SmallDisk::fill`] has used.
-    pub(super) fn free(&self) -> Result<()> {
+    pub(crate) fn free(&self) -> Result<()> {
         Ok(fs::remove_file(self.path().join(FILLER_FILE))?)
     }
 }

@@ -10,6 +10,7 @@ use rustix::process::Signal;
 use tricord_testkit::{SingleProcess, TestProcess, eventually};
 
 use crate::BINARY;
+use crate::faults::small_disk::SmallDisk;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -211,22 +212,20 @@ async fn second_process_reports_data_dir_or_port_in_use() -> Result<()> {
     Ok(())
 }
 
-/// Uses a small, completely full tmpfs in a private mount namespace. The process waits for free space, and
-/// fails if it is stopped before then.
+/// The process waits for free space, and fails if it is stopped before then.
 #[tokio::test]
 #[ignore = "needs user namespaces"]
 async fn startup_reports_full_disk() -> Result<()> {
-    let dir = tempfile::tempdir()?;
-    let script = r#"
-        mount -t tmpfs -o size=128k tmpfs "$1" && head -c 200000 /dev/zero > "$1/fill"
-        exec "$2" --data-dir "$1/data" --http-listen 127.0.0.1:0 --rpc-listen 127.0.0.1:0 \
-            --otlp-grpc-listen 127.0.0.1:0 --otlp-http-listen 127.0.0.1:0
-    "#;
-    let mount_point = dir.path().display().to_string();
-    let args =
-        ["--map-root-user", "--mount", "sh", "-c", script, "sh", &mount_point, BINARY].map(str::to_owned);
+    let disk = SmallDisk::mount(1).await?;
+    disk.fill()?;
+
+    let mut command = disk.wrapper();
+    command.extend([BINARY.to_owned(), disk.data_dir_flag()]);
+    command
+        .extend(["http", "rpc", "otlp-grpc", "otlp-http"].map(|name| format!("--{name}-listen=127.0.0.1:0")));
     let log = tempfile::NamedTempFile::new()?;
-    let mut tricord = TestProcess::start_with_exact_args("tricord", Path::new("unshare"), &args, log.path())?;
+    let mut tricord =
+        TestProcess::start_with_exact_args("tricord", Path::new(&command[0]), &command[1..], log.path())?;
 
     eventually(TIMEOUT, || async {
         let log = tricord.log();
