@@ -11,6 +11,7 @@ mod class_assignments;
 mod credentials;
 pub(crate) mod data_dir;
 mod heartbeat;
+mod json_file;
 mod mcp;
 mod normalize_path;
 mod not_found;

@@ -2,7 +2,6 @@
 //! period cannot undo a start with the wrong assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
@@ -10,12 +9,13 @@ use tricord_ingester::TenantLimits;
 use tricord_metadata_client::StoredRetention;
 use tricord_model::{HumanDuration, RetentionClass, Tenant};
 
+use super::json_file;
 use crate::config::Settings;
 
 const FILE_NAME: &str = "TENANT_CLASSES";
 
 /// A retention class. Its period is stored because a later start may also omit the definition of the class.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct AssignedClass {
     name: String,
     period: HumanDuration,
@@ -35,7 +35,7 @@ impl AssignedClass {
 }
 
 /// The classes in `ingester.limits`.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct ClassAssignments {
     unnamed: AssignedClass,
     named: AssignedClass,
@@ -134,22 +134,14 @@ pub(super) fn sync_data_dir(settings: &mut Settings) -> Result<()> {
     let path = settings.data_dir.join(FILE_NAME);
     let describe_error =
         || format!("cannot read {}; check the retention_class settings and delete the file", path.display());
-    let stored: Option<ClassAssignments> = match std::fs::read(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => None,
-        result => {
-            let bytes = result.with_context(describe_error)?;
-            Some(serde_json::from_slice(&bytes).with_context(describe_error)?)
-        }
-    };
+    let stored: Option<ClassAssignments> = json_file::read(&path).with_context(describe_error)?;
     if let Some(stored) = &stored {
         stored.restore_omitted(settings)?;
     }
 
     // A full disk must not prevent the start.
     let current = ClassAssignments::from_settings(settings)?;
-    if stored.as_ref() != Some(&current)
-        && let Err(error) = tricord_file_io::replace(&path, &serde_json::to_vec(&current)?)
-    {
+    if let Err(error) = json_file::write_if_changed(&path, &current) {
         tracing::warn!(path = %path.display(), %error, "cannot store the retention classes of tenants");
     }
     Ok(())

@@ -1,7 +1,6 @@
 //! Stores the `retention` setting, so that a process that is started without it neither hides nor rejects old
 //! data. Deletion does not depend on this module, because each shard's expiry entries also have the period.
 
-use std::io::ErrorKind;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -9,6 +8,7 @@ use tricord_metadata_client::{ClusterHandle, StoredRetention};
 use tricord_proxy::Proxy;
 use tricord_routing::STORE_FORMAT_LEVEL;
 
+use super::json_file;
 use super::process::ProcessContext;
 use crate::config::Settings;
 
@@ -21,7 +21,7 @@ pub(super) fn sync_data_dir(settings: &mut Settings) -> Result<()> {
     let configured = StoredRetention { period: settings.retention };
     if settings.has_explicit_retention {
         // A full disk must not prevent the start.
-        if let Err(error) = tricord_file_io::replace(&path, &serde_json::to_vec(&configured)?) {
+        if let Err(error) = json_file::write_if_changed(&path, &configured) {
             tracing::warn!(path = %path.display(), %error, "cannot store the retention period");
         }
         return Ok(());
@@ -29,13 +29,10 @@ pub(super) fn sync_data_dir(settings: &mut Settings) -> Result<()> {
 
     let describe_error =
         || format!("cannot read the retention period in {}; set --retention", path.display());
-    let bytes = match std::fs::read(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        result => result.with_context(describe_error)?,
-    };
-
-    let stored: StoredRetention = serde_json::from_slice(&bytes).with_context(describe_error)?;
-    if stored.age_ms() > configured.age_ms() {
+    let stored: Option<StoredRetention> = json_file::read(&path).with_context(describe_error)?;
+    if let Some(stored) = stored
+        && stored.age_ms() > configured.age_ms()
+    {
         tracing::info!(retention = %stored.period, "using the stored retention period; set --retention to change it");
         settings.retention = stored.period;
     }
