@@ -166,7 +166,10 @@ impl TestProcess {
 
 impl Drop for TestProcess {
     fn drop(&mut self) {
-        if std::thread::panicking() {
+        // A destructor cannot detect that its test returns an error. With the default profile, nextest shows the
+        // output of failed tests only.
+        let is_output_captured = std::env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile == "default");
+        if is_output_captured || std::thread::panicking() {
             let log = self.log();
             let tail_start = log.len().saturating_sub(LOG_TAIL_BYTES);
             let tail = log.get(tail_start..).unwrap_or(&log);
