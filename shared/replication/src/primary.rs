@@ -435,12 +435,17 @@ impl ShardStateMachine {
         let may_acknowledge = primary.is_serving(now_ms) && !primary.is_delaying_acks(now_ms);
         let is_current = self.view.epoch == self.stored_epoch;
         let committed = committed.max(replicated);
-        if has_min_insync && leased && may_acknowledge && is_current && committed > primary.acknowledged {
+        let should_acknowledge =
+            has_min_insync && leased && may_acknowledge && is_current && committed > primary.acknowledged;
+        if should_acknowledge {
             primary.acknowledged = committed;
-            self.actions.push(ReplicaAction::Acknowledge(committed));
         }
 
+        // Commit first, so that a flush that starts after the acknowledgement includes the write.
         self.commit(committed);
+        if should_acknowledge {
+            self.actions.push(ReplicaAction::Acknowledge(committed));
+        }
     }
 
     pub(crate) fn primary_may_read(&self, now_ms: u64) -> bool {

@@ -720,3 +720,15 @@ fn follower_missing_trimmed_entries_is_probed_from_log_end() {
     primary.ack_from_followers(10_400, &[2, 3]);
     assert!(primary.acknowledges(10_420, seq), "the follower has the entry");
 }
+
+/// A client may request a flush as soon as its write is acknowledged, and only committed entries are flushed.
+#[test]
+fn entry_is_committed_before_it_is_acknowledged() {
+    let mut primary = serving_primary();
+    let seq = primary.write(10_000);
+    primary.ack_from_followers(10_000, &[2, 3]);
+
+    let mut actions = primary.machine.take_actions();
+    actions.retain(|action| !matches!(action, ReplicaAction::Send(_)));
+    assert_eq!(actions, [ReplicaAction::Commit(seq), ReplicaAction::Acknowledge(seq)]);
+}
