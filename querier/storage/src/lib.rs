@@ -38,6 +38,7 @@ mod profiles;
 mod reader;
 mod recovery;
 mod replay;
+mod segments;
 mod shard;
 mod signal;
 mod snapshot;

@@ -26,6 +26,8 @@ pub struct BlockPredicate {
     /// For each required attribute, the hashes of which a block must have at least one.
     attribute_hashes: Vec<Vec<u64>>,
     trace_ids: Option<BTreeSet<TraceId>>,
+    service: Option<String>,
+    is_span_local: bool,
     errors_only: bool,
     rollup_resolution: Option<RollupResolution>,
     /// Minimum start time in nanoseconds. Shared between clones, so that a visitor can raise it during a
@@ -62,7 +64,26 @@ impl BlockPredicate {
         self.trace_ids.as_ref()
     }
 
-    /// Skips subsequent blocks whose spans all start before `start_ns`. The bound never decreases.
+    /// Sets the `service.name` of all spans that can match. Batches may then omit the traces without such a span.
+    #[must_use]
+    pub fn with_service(self, service: Option<&str>) -> Self {
+        Self { service: service.map(str::to_owned), ..self }
+    }
+
+    /// Sets whether the query evaluates each span without the rest of its trace. If so, batches may also omit the
+    /// spans of other services and contain incomplete traces.
+    #[must_use]
+    pub fn span_local(self, is_span_local: bool) -> Self {
+        Self { is_span_local, ..self }
+    }
+
+    /// Shares the bound of [`BlockPredicate::raise_min_start`] with the scans of other shards.
+    #[must_use]
+    pub fn with_min_start(self, min_start_ns: Arc<AtomicU64>) -> Self {
+        Self { min_start_ns, ..self }
+    }
+
+    /// Lets subsequent batches omit the traces whose spans all start before `start_ns`. The bound never decreases.
     pub fn raise_min_start(&self, start_ns: u64) {
         self.min_start_ns.fetch_max(start_ns, Ordering::Relaxed);
     }

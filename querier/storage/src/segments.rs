@@ -1,0 +1,179 @@
+//! The unflushed log records or spans of one tenant, shard and window: immutable segments of columnar blocks,
+//! followed by a small write buffer.
+//!
+//! Applying a WAL entry only appends a chunk to the buffer. A background thread seals the buffer into a segment
+//! and merges adjacent segments of similar size. Queries read only segments, so a query that needs a buffered
+//! chunk seals the buffer first. Neither step holds a shard lock, and neither changes the result of a query.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::Error;
+
+/// A buffer of this uncompressed size is sealed regardless of its age.
+const FULL_BUFFER_BYTES: usize = 128 << 10;
+/// The age at which a buffer is sealed. Every block has a fixed cost, so smaller blocks are not worthwhile.
+const MAX_BUFFER_AGE_MS: i64 = 20_000;
+/// The approximate limit for the uncompressed size of a segment. It bounds the memory of sealing and merging.
+const MAX_SEGMENT_BYTES: usize = 8 << 20;
+/// A segment is merged with the newer ones when they are together this many times its size.
+const MERGE_RATIO: usize = 2;
+/// Adjacent segments of at most this total uncompressed size are always merged.
+const SMALL_SEGMENTS_BYTES: usize = 16 << 10;
+
+/// The size of a chunk or segment.
+pub(crate) trait DataSize {
+    /// Returns the approximate size of the records before compression.
+    fn uncompressed_bytes(&self) -> usize;
+
+    /// Returns the approximate memory usage.
+    fn memory_bytes(&self) -> usize;
+}
+
+/// An immutable set of columnar blocks.
+pub(crate) trait Segment: DataSize + Sized {
+    /// The records that one WAL entry adds to the buffer.
+    type Chunk: DataSize;
+
+    /// Encodes `chunks`, which follow the `earlier` segments in the WAL.
+    fn seal(chunks: &[Arc<Self::Chunk>], earlier: &[Arc<Self>]) -> Result<Self, Error>;
+
+    /// Combines adjacent segments, which are in WAL order.
+    fn merge(segments: &[Arc<Self>]) -> Result<Self, Error>;
+}
+
+/// Segments and buffered chunks, both in WAL order. The chunks follow the segments.
+pub(crate) struct SegmentContents<S: Segment> {
+    pub(crate) segments: Vec<Arc<S>>,
+    pub(crate) buffer: Vec<Arc<S::Chunk>>,
+}
+
+/// A list of segments with its write buffer. Memtables share it with readers.
+pub(crate) struct SegmentList<S: Segment> {
+    contents: Mutex<SegmentContents<S>>,
+    /// Serializes sealing. It holds the time at which maintenance first saw the current buffer.
+    sealing: Mutex<Option<i64>>,
+    /// Serializes merging.
+    merging: Mutex<()>,
+}
+
+impl<S: Segment> Default for SegmentList<S> {
+    fn default() -> Self {
+        Self::new(SegmentContents { segments: Vec::new(), buffer: Vec::new() })
+    }
+}
+
+impl<S: Segment> SegmentList<S> {
+    pub(crate) fn new(contents: SegmentContents<S>) -> Self {
+        Self { contents: Mutex::new(contents), sealing: Mutex::new(None), merging: Mutex::new(()) }
+    }
+
+    /// Appends a chunk to the buffer.
+    pub(crate) fn push(&self, chunk: S::Chunk) {
+        self.contents.lock().buffer.push(Arc::new(chunk));
+    }
+
+    /// Returns the segments and the buffer, without sealing it.
+    pub(crate) fn contents(&self) -> SegmentContents<S> {
+        let contents = self.contents.lock();
+        SegmentContents { segments: contents.segments.clone(), buffer: contents.buffer.clone() }
+    }
+
+    /// Returns the approximate memory usage.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let contents = self.contents.lock();
+        let segments = contents.segments.iter().map(|segment| segment.memory_bytes());
+        let chunks = contents.buffer.iter().map(|chunk| chunk.memory_bytes());
+        segments.chain(chunks).sum()
+    }
+
+    /// Returns the segments. If `is_needed` accepts a buffered chunk, the buffer is sealed first.
+    pub(crate) fn read(&self, is_needed: impl Fn(&S::Chunk) -> bool) -> Result<Vec<Arc<S>>, Error> {
+        let contents = self.contents();
+        if !contents.buffer.iter().any(|chunk| is_needed(chunk)) {
+            return Ok(contents.segments);
+        }
+
+        drop(contents);
+        self.seal()?;
+        Ok(self.contents.lock().segments.clone())
+    }
+
+    /// Seals all chunks that are in the buffer now.
+    pub(crate) fn seal(&self) -> Result<(), Error> {
+        let mut first_seen_ms = self.sealing.lock();
+        let mut remaining = self.contents.lock().buffer.len();
+
+        while remaining > 0 {
+            let SegmentContents { segments, buffer } = self.contents();
+            let count = leading_chunk_count(&buffer[..remaining]);
+            let segment = S::seal(&buffer[..count], &segments)?;
+
+            let mut contents = self.contents.lock();
+            contents.segments.push(Arc::new(segment));
+            contents.buffer = contents.buffer.split_off(count);
+            remaining -= count;
+        }
+
+        *first_seen_ms = None;
+        Ok(())
+    }
+
+    /// Merges the segments that `choose` selects from their uncompressed sizes. Returns whether it selected any.
+    pub(crate) fn merge(&self, choose: impl FnOnce(&[usize]) -> Option<Range<usize>>) -> Result<bool, Error> {
+        let _merging = self.merging.lock();
+        let segments = self.contents.lock().segments.clone();
+        let sizes: Vec<usize> = segments.iter().map(|segment| segment.uncompressed_bytes()).collect();
+        let Some(range) = choose(&sizes) else { return Ok(false) };
+
+        // Sealing only appends, so the range stays valid.
+        let merged = S::merge(&segments[range.clone()])?;
+        self.contents.lock().segments.splice(range, [Arc::new(merged)]);
+        Ok(true)
+    }
+
+    /// Seals the buffer if it is full or old, and runs the merges that are due.
+    pub(crate) fn maintain(&self, now_ms: i64) -> Result<(), Error> {
+        let buffer = self.contents().buffer;
+        if !buffer.is_empty() {
+            let bytes: usize = buffer.into_iter().map(|chunk| chunk.uncompressed_bytes()).sum();
+            let age_ms = now_ms.saturating_sub(*self.sealing.lock().get_or_insert(now_ms));
+
+            // A negative age means that the clock was set back.
+            if bytes >= FULL_BUFFER_BYTES || !(0..MAX_BUFFER_AGE_MS).contains(&age_ms) {
+                self.seal()?;
+            }
+        }
+
+        while self.merge(due_merge)? {}
+        Ok(())
+    }
+}
+
+/// Returns the number of leading chunks that fill one segment.
+fn leading_chunk_count<C: DataSize>(chunks: &[Arc<C>]) -> usize {
+    let mut bytes = 0;
+    let last = chunks.iter().position(|chunk| {
+        bytes += chunk.uncompressed_bytes();
+        bytes >= MAX_SEGMENT_BYTES
+    });
+    last.map_or(chunks.len(), |last| last + 1)
+}
+
+/// Returns the oldest segments that are due for a merge. A merge multiplies the size of its oldest segment, so
+/// the number of segments and the number of times that a record is rewritten are both logarithmic.
+fn due_merge(sizes: &[usize]) -> Option<Range<usize>> {
+    (0..sizes.len()).find_map(|start| {
+        let mut end = start;
+        let mut total = 0;
+        while end < sizes.len() && total + sizes[end] <= MAX_SEGMENT_BYTES {
+            total += sizes[end];
+            end += 1;
+        }
+
+        let is_due = total <= SMALL_SEGMENTS_BYTES || total >= (MERGE_RATIO + 1) * sizes[start];
+        (is_due && end > start + 1).then_some(start..end)
+    })
+}
