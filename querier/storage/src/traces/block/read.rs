@@ -136,6 +136,8 @@ pub struct SpanContext {
     pub scope: Bytes,
     /// `schema_url` of the scope.
     pub scope_schema_url: String,
+    /// The `service.name` resource attribute, or empty if it is missing or not a string.
+    pub service: Arc<str>,
 }
 
 pub(super) fn malformed_block() -> Error {
@@ -382,8 +384,10 @@ pub(super) fn read_contexts(content: &[u8]) -> Result<Vec<SpanContext>, Error> {
     let input = &mut Reader::new(content);
     let mut contexts = Vec::new();
     while !input.is_empty() {
+        let resource = input.bytes()?;
         contexts.push(SpanContext {
-            resource: Bytes::copy_from_slice(input.bytes()?),
+            service: super::super::rollup::service_name(resource).into(),
+            resource: Bytes::copy_from_slice(resource),
             resource_schema_url: input.str()?.to_owned(),
             scope: Bytes::copy_from_slice(input.bytes()?),
             scope_schema_url: input.str()?.to_owned(),
