@@ -65,6 +65,7 @@ pub(crate) fn command() -> Command {
             "100",
             "size of the correlation part, as a percentage of 1 M series, 10 M spans and 10 GB of logs",
         ))
+        .arg(switch("flushed", "run the query part after compaction and a restart, instead of during writes"))
         .arg(switch("keep", "keep the data directories of the million and window parts"))
         .arg(switch(
             "no-wait",

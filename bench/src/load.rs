@@ -107,6 +107,19 @@ impl ConnectionLoad {
         Self { hosts, scenario, protocol, start_ms, tick: 0 }
     }
 
+    /// Skips the rest of the scenario, and returns the endless load that follows it.
+    pub(crate) fn into_continuation(mut self) -> Self {
+        for (_, host) in &mut self.hosts {
+            for _ in self.tick..self.scenario.ticks {
+                host.scrape();
+            }
+        }
+
+        self.tick = self.scenario.ticks;
+        self.scenario.ticks = i64::MAX;
+        self
+    }
+
     /// Returns the requests for the next `ticks` scrapes. The list is empty at the end of the scenario.
     ///
     /// # Errors
@@ -272,6 +285,20 @@ fn new_metric(name: &str, point: NumberDataPoint) -> Metric {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn continuation_equals_a_longer_scenario() {
+        let load = |ticks| {
+            let scenario = LoadScenario { name: "test", series: 200, ticks, interval_ms: 15_000 };
+            ConnectionLoad::new(scenario, WriteProtocol::V1, 0, (0, 1))
+        };
+        let mut longer = load(4);
+        longer.next_requests(3).unwrap();
+
+        let expected = longer.next_requests(1).unwrap();
+        let actual = load(3).into_continuation().next_requests(1).unwrap();
+        assert_eq!(actual[0].body, expected[0].body);
+    }
 
     #[test]
     fn connections_together_send_all_samples() {

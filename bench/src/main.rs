@@ -44,7 +44,7 @@ use clap::ArgMatches;
 use crate::flags::{command, parse_protocol, parse_scenario};
 use crate::load::LoadScenario;
 use crate::server::{ServerBinaries, ServerKind};
-use crate::suites::{BenchRunner, cluster};
+use crate::suites::{BenchRunner, cluster, live_queries};
 
 const PART_NAMES: &str = "ingest, query, cold, month, million, window, copies, cluster, growth, lists, churn, correlation, tenants or rules";
 
@@ -71,7 +71,6 @@ async fn run(matches: &ArgMatches) -> Result<()> {
     let dir = path("dir")?;
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let raw_file = OpenOptions::new().create(true).append(true).open(dir.join("raw.jsonl"))?;
-    let now_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis() as i64;
     let mut bench = BenchRunner {
         binaries: ServerBinaries {
             tricord: path("tricord")?
@@ -82,7 +81,7 @@ async fn run(matches: &ArgMatches) -> Result<()> {
         },
         dir,
         servers: strings("servers").iter().map(|name| ServerKind::parse(name)).collect::<Result<_>>()?,
-        start_ms: now_ms / 60_000 * 60_000,
+        start_ms: now_ms()? / 60_000 * 60_000,
         rounds: number("rounds"),
         query_runs: number("asks"),
         keep_data: matches.get_flag("keep"),
@@ -99,7 +98,8 @@ async fn run(matches: &ArgMatches) -> Result<()> {
     for part in &parts {
         let text = match part.as_str() {
             "ingest" => bench.run_ingest(&scenarios, &protocols).await?,
-            "query" => bench.run_queries(LoadScenario::A, false).await?,
+            "query" if matches.get_flag("flushed") => bench.run_queries(LoadScenario::A, false).await?,
+            "query" => live_queries::run(&mut bench).await?,
             "cold" => bench.run_queries(LoadScenario::A, true).await?,
             "month" => bench.run_queries(LoadScenario::MONTH, false).await?,
             "million" => bench.run_million().await?,
@@ -137,6 +137,11 @@ fn version_table(bench: &mut BenchRunner, parts: &[String]) -> Result<String> {
         bench.record(&serde_json::json!({ "server": server, "version": version }))?;
     }
     Ok(table)
+}
+
+/// Returns the current Unix time in milliseconds.
+fn now_ms() -> Result<i64> {
+    Ok(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis() as i64)
 }
 
 /// Prints a progress line to stderr.

@@ -2,6 +2,7 @@
 //! code is in a separate module for each part.
 
 pub(crate) mod cluster;
+pub(crate) mod live_queries;
 
 use std::fs::File;
 use std::io::Write;
@@ -110,7 +111,8 @@ impl BenchRunner {
         self.dir.join(format!("{}-{}", kind.name(), scenario.name.replace(' ', "-")))
     }
 
-    /// Parts `query`, `cold` and `month`: writes a scenario to each server, then times the queries.
+    /// Parts `cold`, `month`, and `query` with `--flushed`: writes a scenario to each server, compacts it and
+    /// restarts the server, then times the queries.
     pub(crate) async fn run_queries(&mut self, scenario: LoadScenario, is_cold: bool) -> Result<String> {
         let mut servers = Vec::new();
         for kind in self.servers.clone() {
@@ -131,22 +133,24 @@ impl BenchRunner {
                     queries::time_cold(&servers, &self.binaries, &query, self.query_runs).await?
                 }
             };
-            if query_timings.windows(2).any(|pair| pair[0].items != pair[1].items) {
-                let items: Vec<_> =
-                    query_timings.iter().map(|timing| (timing.server, timing.items)).collect();
-                print_progress(&format!(
-                    "{}: the servers returned different numbers of items: {items:?}",
-                    query.name
-                ));
-            }
-            print_progress(&format!("measured query: {}", query.name));
-            query_timings.iter().try_for_each(|timing| self.record(timing))?;
+            self.record_query(query.name, &query_timings)?;
             timings.extend(query_timings);
         }
         for server in servers {
             server.stop().await?;
         }
         Ok(report::query_table(&timings, if is_cold { "cold" } else { "warm" }))
+    }
+
+    /// Records each server's timings of a query, and warns if their results differ in size.
+    fn record_query(&mut self, name: &str, timings: &[MetricsQueryTiming]) -> Result<()> {
+        if timings.windows(2).any(|pair| pair[0].items != pair[1].items) {
+            let items: Vec<_> = timings.iter().map(|timing| (timing.server, timing.items)).collect();
+            print_progress(&format!("{name}: the servers returned different numbers of items: {items:?}"));
+        }
+
+        print_progress(&format!("measured query: {name}"));
+        timings.iter().try_for_each(|timing| self.record(timing))
     }
 
     /// Part `million`: measures memory usage and restart time with a million series in the head.

@@ -8,14 +8,15 @@ Parts:
   profiles    sends one hour of generated CPU profiles, then measures their size and the time to merge them
   completion  sends generated DeepFlow captures, then times and checks trace completion
   protocols   sends the same generated traces as OTLP, SkyWalking segments and Jaeger batches over gRPC
-  logs        sends generated lines to Tricord, VictoriaLogs and Loki, then times and compares queries
+  logs        sends generated lines to Tricord, VictoriaLogs and Loki, and times queries while writes continue
   traces      does the same with generated spans, VictoriaTraces and Tempo
 
 A recording is a directory with the subdirectories logs/ and traces/. Each file in them is the body of one OTLP
 export request, as uncompressed protobuf. Files are sent in the order of their names. Results are checked
 against the recording, so it must not contain duplicate records.
 
-A peer is skipped if its binary is not found. The exit status is 1 if a Tricord binary returns a wrong result.
+A peer is skipped if its binary is not found. The exit status is 1 if a Tricord binary returns a wrong result,
+or if the servers of the parts logs and traces disagree.
 """
 
 import argparse
@@ -102,6 +103,9 @@ def parse_arguments() -> argparse.Namespace:
     add("--streams", type=parse_counts, default="10,1000,50000", help="one load each")
     add("--trace-spans", type=int, default=10_000_000)
     add("--services", type=parse_counts, default="8,80", help="one load each")
+    add("--flushed", action="store_true", help="query compacted data without writes")
+    add("--writes-per-second", type=int, default=20, help="at most, during queries")
+    add("--query-clients", type=int, default=1, help="concurrent clients per query")
     args = parser.parse_args()
 
     available = REPLAY_PARTS + GENERATED_PARTS if args.recording else GENERATED_PARTS

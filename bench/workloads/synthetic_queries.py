@@ -4,8 +4,10 @@ The parsers reduce the servers' response formats to comparable values. `make ben
 
 >>> parse_loki_lines(b'{"data":{"result":[{"values":[["2","b"],["1","a"]]}]}}')
 ['a', 'b']
->>> parse_victoria_lines(b'{"_msg":"a","_time":"x"}\n{"_msg":"b"}\n')
+>>> parse_victoria_lines(b'{"_msg":"a","_time":"1Z"}\n{"_msg":"b","_time":"2Z"}\n')
 ['a', 'b']
+>>> len(drop_ambiguous_lines([(time_ns // 2, "a") for time_ns in range(LINE_LIMIT)]))
+98
 >>> sum_samples(b'{"data":{"result":[{"values":[[1,"2"],[2,"0"],[3,"3.5"]]}]}}')
 (2, 5.5)
 >>> count_spans(b'{"batches":[{"scopeSpans":[{"spans":[{"spanId":"x","name":"y"}]}]}]}')
@@ -21,24 +23,43 @@ The parsers reduce the servers' response formats to comparable values. `make ben
 """
 
 import json
+import math
 from collections.abc import Callable
 from typing import Any
 
-from bench.workloads.log_queries import (
-    ABSENT_TEXT,
-    parse_loki_lines,
-    parse_victoria_lines,
-)
+from bench.workloads.log_queries import ABSENT_TEXT
 from bench.workloads.queries import Call, Query
-from bench.workloads.recording import HOUR_S, SECOND_NS
+from bench.workloads.recording import SECOND_NS
 
 LINE_LIMIT = 100
 TRACE_LIMIT = 20
+LOG_STEP_S = 300
+# Ranges extend past the newest data, to include unfinished traces and the writes during a measurement.
+RANGE_MARGIN_S = 120
 ALL_STREAMS = '{cluster="eu"}'
 JSON_STREAMS = '{service="catalog"}'
 LOGFMT_STREAMS = '{service="cart"}'
 PLAIN_STREAMS = '{service="payment"}'
 CART_SPANS = 'resource.service.name = "cart"'
+
+
+def drop_ambiguous_lines(entries: list[tuple[Any, str]]) -> list[str]:
+    """Sorts the lines. If they reach the limit, omits the oldest timestamp, because servers break ties differently."""
+    oldest = min(entries)[0] if len(entries) == LINE_LIMIT else None
+    return sorted(line for timestamp, line in entries if timestamp != oldest)
+
+
+def parse_loki_lines(body: bytes) -> list[str]:
+    entries = [entry for stream in parse_items(body) for entry in stream["values"]]
+    return drop_ambiguous_lines([(int(entry[0]), entry[1]) for entry in entries])
+
+
+def parse_victoria_lines(body: bytes) -> list[str]:
+    rows = map(json.loads, body.splitlines())
+    # Without the time zone, RFC 3339 timestamps of any precision sort as text.
+    return drop_ambiguous_lines(
+        [(row["_time"].removesuffix("Z"), row["_msg"]) for row in rows]
+    )
 
 
 def parse_items(body: bytes) -> list[Any]:
@@ -91,10 +112,13 @@ def sum_series(body: bytes) -> tuple[int, float]:
 
 
 def build_log_queries(start_s: int, end_s: int, trace_id: str) -> list[Query]:
+    # VictoriaLogs aligns its intervals to multiples of the step, so widen the range to whole steps.
+    start_s -= start_s % LOG_STEP_S
+    end_s = math.ceil((end_s + RANGE_MARGIN_S) / LOG_STEP_S) * LOG_STEP_S
+
     loki_range = {"start": start_s * SECOND_NS, "end": end_s * SECOND_NS}
     # VictoriaLogs includes the entire last second of the range.
     victoria_range = {"start": start_s, "end": end_s - 1}
-    hours = (end_s - start_s) // HOUR_S
 
     def loki(path: str, parse: Callable[[bytes], object], **extra: str | int) -> Call:
         return Call(f"/loki/api/v1/{path}", loki_range | extra, parse)
@@ -109,7 +133,7 @@ def build_log_queries(start_s: int, end_s: int, trace_id: str) -> list[Query]:
             peer("query", parse_victoria_lines, query=logsql, limit=LINE_LIMIT),
         )
 
-    def metric(name: str, logql: str, logsql: str, step_s: int = 300) -> Query:
+    def metric(name: str, logql: str, logsql: str, step_s: int = LOG_STEP_S) -> Query:
         # In LogQL, each step covers the interval that ends at its timestamp.
         first_ns = (start_s + step_s) * SECOND_NS
         return Query(
@@ -175,15 +199,14 @@ def build_log_queries(start_s: int, end_s: int, trace_id: str) -> list[Query]:
         ),
         instant(
             "Slow requests by path, JSON",
-            f'sum by (path) (count_over_time({JSON_STREAMS} | json path="path", ms="duration_ms" | ms > 2000 [{hours}h]))',
+            f'sum by (path) (count_over_time({JSON_STREAMS} | json path="path", ms="duration_ms" | ms > 2000 [{end_s - start_s}s]))',
             f"{JSON_STREAMS} | unpack_json fields (path, duration_ms) | filter duration_ms:>2000 | stats by (path) count()",
         ),
     ]
 
 
 def build_trace_queries(start_s: int, end_s: int, trace_id: str) -> list[Query]:
-    # The last traces continue after `end_s`.
-    time_range = {"start": start_s, "end": end_s + 120}
+    time_range = {"start": start_s, "end": end_s + RANGE_MARGIN_S}
     range_us = {name: time_s * 10**6 for name, time_s in time_range.items()}
 
     def call(path: str, parse: Callable[[bytes], object], **extra: str | int) -> Call:

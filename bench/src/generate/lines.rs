@@ -132,14 +132,13 @@ pub(crate) struct ActiveRequest {
 }
 
 impl SimulatedService {
-    /// Returns all services for one client. The templates are the same for every client, but the random
-    /// values differ.
-    pub(crate) fn all(client: usize) -> Vec<Self> {
+    /// Returns all services. The templates are the same for every seed, but the random values differ.
+    pub(crate) fn all(seed: u64) -> Vec<Self> {
         let formats = [LineFormat::Json, LineFormat::Logfmt, LineFormat::Plain];
         let service = |(number, name): (usize, &&'static str)| {
             let mut rng = SeededRng::new(number as u64 + 1);
             let templates = (0..TEMPLATES_PER_SERVICE).map(|_| LineTemplate::new(&mut rng)).collect();
-            let rng = SeededRng::new((number + 1_000 * (client + 1)) as u64);
+            let rng = SeededRng::new(number as u64 + 1_000 * (seed + 1));
             let format = formats[number % formats.len()];
             Self { name, format, templates, rng, line_count: 0, trace_id: String::new() }
         };

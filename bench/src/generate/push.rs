@@ -1,5 +1,4 @@
-//! Encodes the log load as Loki push requests of about 1 MB each. Lines are in time order, except for a small
-//! share of late lines.
+//! Encodes the log load as Loki push requests. Lines are in time order, except for a few late lines.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +6,10 @@ use anyhow::Result;
 use prost::Message;
 use tricord_testkit::prompb;
 
+use super::client_seed;
 use super::lines::{ActiveRequest, LogLine, SimulatedService};
 use crate::random::SeededRng;
 
-/// Bytes of log lines per request, which is typical of log agents.
-const BYTES_PER_REQUEST: usize = 1_000_000;
 /// One in this many lines is late, by up to three hours.
 const LATE_LINE_ONE_IN: usize = 100;
 /// One in this many lines has the same timestamp as the previous line.
@@ -26,9 +24,11 @@ const HOUR_NS: i64 = 3_600_000_000_000;
 pub(crate) struct LogLoadSpec {
     /// Total size of the log lines.
     pub(crate) bytes: usize,
+    pub(crate) bytes_per_request: usize,
     pub(crate) streams: usize,
     pub(crate) start_ns: i64,
     pub(crate) end_ns: i64,
+    pub(crate) seed: u64,
 }
 
 /// An encoded push request, with the number and total size of its lines.
@@ -111,7 +111,10 @@ impl ClientLoad {
     /// # Errors
     /// Fails if a request cannot be compressed.
     pub(crate) fn new(spec: LogLoadSpec, (client, clients): (usize, usize)) -> Result<Self> {
-        let (mut services, mut rng) = (SimulatedService::all(client), SeededRng::new(77 + client as u64));
+        let seed = client_seed(spec.seed, client);
+        let mut services = SimulatedService::all(seed);
+        let mut rng = SeededRng::new(77 + seed);
+
         let streams: Vec<usize> = (client..spec.streams.max(clients)).step_by(clients).collect();
         let mut active_requests = vec![ActiveRequest::default(); streams.len()];
         let target_bytes = spec.bytes / clients;
@@ -138,7 +141,9 @@ impl ClientLoad {
             let service_count = services.len();
             let service = &mut services[stream % service_count];
             let line = service.next_line(&mut active_requests[index], time_ns);
-            if generated_bytes > target_bytes / 2 && load.trace_id.is_empty() {
+            // The benchmark searches for the ID in the text, so it must not be only in structured metadata.
+            let needs_trace_id = generated_bytes > target_bytes / 2 && load.trace_id.is_empty();
+            if needs_trace_id && line.text.contains(line.trace_id.as_str()) {
                 load.trace_id.clone_from(&line.trace_id);
             }
             generated_bytes += line.text.len();
@@ -149,7 +154,7 @@ impl ClientLoad {
                 .or_insert_with(|| (stream_labels(service, stream), vec![]))
                 .1;
             entries.push(PushEntry::new(time_ns, line));
-            if builder.bytes >= BYTES_PER_REQUEST {
+            if builder.bytes >= spec.bytes_per_request {
                 load.requests.push(std::mem::take(&mut builder).finish()?);
             }
         }
@@ -181,7 +186,14 @@ mod tests {
 
     #[test]
     fn generates_requested_number_of_bytes() {
-        let spec = LogLoadSpec { bytes: 6_000_000, streams: 50, start_ns: HOUR_NS, end_ns: 7 * HOUR_NS };
+        let spec = LogLoadSpec {
+            bytes: 6_000_000,
+            bytes_per_request: 1_000_000,
+            streams: 50,
+            start_ns: HOUR_NS,
+            end_ns: 7 * HOUR_NS,
+            seed: 0,
+        };
         let loads: Vec<ClientLoad> =
             (0..3).map(|client| ClientLoad::new(spec, (client, 3)).unwrap()).collect();
         let requests = loads.iter().flat_map(|load| &load.requests);

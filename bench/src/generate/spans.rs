@@ -9,11 +9,10 @@ use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status, status::StatusCode};
 use prost::Message;
 
+use super::client_seed;
 use crate::fleet::mix_bits;
 use crate::random::SeededRng;
 
-/// Spans per request, which is typical of collectors.
-const SPANS_PER_REQUEST: usize = 4_000;
 const PODS_PER_SERVICE: usize = 3;
 /// One in this many calls fails, and the error propagates to its callers.
 const ERROR_ONE_IN: usize = 200;
@@ -34,9 +33,11 @@ const TABLES: [&str; 5] = ["orders", "items", "users", "sessions", "prices"];
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TraceLoadSpec {
     pub(crate) spans: usize,
+    pub(crate) spans_per_request: usize,
     pub(crate) services: usize,
     pub(crate) start_ns: u64,
     pub(crate) end_ns: u64,
+    pub(crate) seed: u64,
 }
 
 /// One client's request bodies, and the ID of a trace from the middle of its time range.
@@ -202,7 +203,8 @@ fn encode_request(mut spans: Vec<(usize, Span)>) -> Vec<u8> {
 impl ClientLoad {
     /// Generates the load for one of `clients` clients.
     pub(crate) fn new(spec: TraceLoadSpec, (client, clients): (usize, usize)) -> Self {
-        let (mut rng, mut load) = (SeededRng::new(mix_bits(501 + client as u64)), Self::default());
+        let mut rng = SeededRng::new(mix_bits(501 + client_seed(spec.seed, client)));
+        let mut load = Self::default();
         let (target_spans, mut pending) = ((spec.spans / clients) as u64, Vec::new());
         while load.spans < target_spans {
             let progress = load.spans as f64 / target_spans as f64;
@@ -216,7 +218,7 @@ impl ClientLoad {
             trace.add_call(0, &[], start_ns, 0);
             load.spans += trace.spans.len() as u64;
             pending.extend(trace.spans);
-            if pending.len() >= SPANS_PER_REQUEST {
+            if pending.len() >= spec.spans_per_request {
                 load.bodies.push(encode_request(std::mem::take(&mut pending)));
             }
         }
@@ -230,8 +232,33 @@ mod tests {
     use super::*;
 
     #[test]
+    fn seed_selects_the_trace_ids() {
+        let trace_id = |seed| {
+            let spec = TraceLoadSpec {
+                spans: 100,
+                spans_per_request: 10,
+                services: 1,
+                start_ns: 1,
+                end_ns: 2,
+                seed,
+            };
+            ClientLoad::new(spec, (0, 1)).trace_id
+        };
+
+        assert_eq!(trace_id(1), trace_id(1));
+        assert_ne!(trace_id(1), trace_id(2));
+    }
+
+    #[test]
     fn generates_requested_number_of_spans() {
-        let spec = TraceLoadSpec { spans: 30_000, services: 20, start_ns: 1, end_ns: 3_600_000_000_000 };
+        let spec = TraceLoadSpec {
+            spans: 30_000,
+            spans_per_request: 4_000,
+            services: 20,
+            start_ns: 1,
+            end_ns: 3_600_000_000_000,
+            seed: 0,
+        };
         let loads: Vec<ClientLoad> = (0..3).map(|client| ClientLoad::new(spec, (client, 3))).collect();
         let spans: u64 = loads.iter().map(|load| load.spans).sum();
         assert!((30_000..32_000).contains(&spans), "{spans}");
