@@ -1,7 +1,8 @@
 //! Trace storage.
 //!
-//! A memtable groups spans by tenant and trace (`table`). A flush writes them as columnar blocks (`block`),
-//! with an index from each trace ID to its first block. It also writes data that lets common queries skip the
+//! Spans are stored in columnar blocks (`block`), both in memory (`segment`) and on disk, and queries read both
+//! through `source`. A flush merges the segments and writes an index from each trace ID to its first block.
+//! It also writes data that lets common queries skip the
 //! blocks: span counts (`rollup`), a copy of the error spans (`error_spans`) and an index of long spans
 //! (`long_spans`).
 //!
@@ -9,6 +10,7 @@
 //! removes them.
 
 mod block;
+mod block_scan;
 mod check;
 mod compact;
 mod contexts;
@@ -21,14 +23,15 @@ mod error_spans;
 mod exact_counts;
 mod flush;
 mod long_spans;
+mod merge;
 mod reader;
 pub(crate) mod rollup;
 mod rollup_reader;
 mod sampling_compaction;
 mod sampling_decision;
 mod sampling_schedule;
-mod sizes;
-mod small_windows;
+mod segment;
+mod source;
 mod span_batches;
 mod span_metrics_backlog;
 pub(crate) mod spans;
@@ -43,22 +46,23 @@ use crate::recovery::check::{CheckStats, StoredTenant};
 use crate::signal::{SignalStorage, SignalTables};
 use crate::window::compact::{CompactionWriter, ShardSources};
 use crate::window::flush::{FlushJob, FlushWriter, MemtableNames};
+pub(crate) use block::BlockIndex;
 pub use block::{BlockPredicate, LazySpanBlock, SpanBlock, SpanContext, SpanHeader, column};
+pub(crate) use block_scan::CachedSpanWindow;
 pub(crate) use contexts::RawMessage;
 pub use contexts::{ContextVisitor, RawMessageRef};
 pub use distinct_spans::{DistinctSpans, DistinctSpansVisitor};
 pub(crate) use entry_metadata::EntryMetadata;
 pub use entry_metadata::receipts;
-pub use flush::sort_spans;
 pub use long_spans::LongTraces;
 pub use rollup::{RollupGroup, RollupKey, RollupResolution, SpanRollup};
 pub(crate) use sampling_decision::PendingSampling;
 pub use sampling_decision::{RandomnessSource, SamplingDecision, is_selected_by_hash, sampling_weight};
 pub use sampling_schedule::{EmptyRangeCache, SamplingRange, TRACE_REACH_NS};
-pub(crate) use small_windows::CachedSpanWindow;
 pub use span_batches::{SpanBatch, SpanBatchVisitor, TraceLocator};
 pub use span_metrics_backlog::SpanEntry;
 pub(crate) use span_metrics_backlog::{SpanMetricsBacklog, restored_payload};
+pub use spans::sort_spans;
 pub(crate) use table::SpanTable;
 
 /// The storage operations for the trace signal.
@@ -79,8 +83,6 @@ impl SignalStorage for TraceSignal {
         flush::flush(job, writer)
     }
 
-    /// Copies the spans without deduplication: a span that is in two generations is stored twice in the
-    /// output.
     fn compact(
         &self,
         sources: &ShardSources,

@@ -1,6 +1,8 @@
 //! Fixed-width integers stored as byte planes: all least significant bytes first, then the next bytes, and so
 //! on.
 
+use std::ops::Range;
+
 use crate::Error;
 
 /// The location and width of an integer array within a section.
@@ -67,15 +69,17 @@ impl BytePlanes {
     }
 
     pub(crate) fn to_vec(self, section: &[u8]) -> Vec<u64> {
-        let planes = &section[self.start..self.start + self.count * self.width];
-        let (first, higher_planes) = planes.split_at(self.count);
-        let mut numbers: Vec<u64> = first.iter().map(|byte| u64::from(*byte)).collect();
-        if self.count > 0 {
-            for (plane, bytes) in higher_planes.chunks_exact(self.count).enumerate() {
-                numbers
-                    .iter_mut()
-                    .zip(bytes)
-                    .for_each(|(number, byte)| *number |= u64::from(*byte) << (8 * (plane + 1)));
+        self.range_to_vec(section, 0..self.count)
+    }
+
+    /// Decodes the integers with the given indexes.
+    pub(crate) fn range_to_vec(self, section: &[u8], indexes: Range<usize>) -> Vec<u64> {
+        let plane_bytes = |plane: usize| &section[self.start + plane * self.count..][indexes.clone()];
+
+        let mut numbers: Vec<u64> = plane_bytes(0).iter().map(|byte| u64::from(*byte)).collect();
+        for plane in 1..self.width {
+            for (number, byte) in numbers.iter_mut().zip(plane_bytes(plane)) {
+                *number |= u64::from(*byte) << (8 * plane);
             }
         }
         numbers

@@ -8,6 +8,7 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use foldhash::fast::RandomState;
 use smallvec::SmallVec;
@@ -33,7 +34,7 @@ const RECENT_VALUE_SLOTS: usize = 256;
 /// The metadata of a block's rows. A column is decompressed on first access.
 #[derive(Debug)]
 pub struct MetadataReader<'a> {
-    names: Vec<String>,
+    names: Arc<[String]>,
     columns: Vec<LazyColumn<'a>>,
     row_index: RowIndex,
 }
@@ -76,9 +77,26 @@ pub struct MetadataBuffer {
     ends: Vec<(u32, usize)>,
 }
 
-impl<'a> MetadataReader<'a> {
-    /// Opens the output of [`write`] for `row_count` rows. Consumes all of `input`.
-    pub(crate) fn open(input: &mut Reader<'a>, row_count: usize) -> Result<Self, Error> {
+impl MetadataBuffer {
+    /// Returns the concatenated values, and the name index and end offset of each.
+    pub(crate) fn values(&self) -> (&[u8], &[(u32, usize)]) {
+        (&self.text, &self.ends)
+    }
+}
+
+/// The decoded header of a block's metadata. Cloning it is much cheaper than decoding it again.
+#[derive(Clone, Debug)]
+pub(crate) struct MetadataLayout {
+    names: Arc<[String]>,
+    /// The offset of each name's frame.
+    offsets: Vec<usize>,
+    row_index: RowIndex,
+}
+
+impl MetadataLayout {
+    /// Reads the output of [`write`] for `row_count` rows. Consumes all of `input`.
+    pub(crate) fn read(input: &mut Reader<'_>, row_count: usize) -> Result<Self, Error> {
+        let len = input.rest().len();
         check_version(input, VERSION)?;
         let header = frame::read(input)?;
         let header = &mut Reader::new(&header);
@@ -89,17 +107,37 @@ impl<'a> MetadataReader<'a> {
         let shape_width = header.u8()?;
         let row_index = RowIndex::new(shape_columns, header.rest(), row_count, shape_width)?;
 
-        let mut columns = Vec::with_capacity(names.len());
+        let mut offsets = Vec::with_capacity(names.len());
         for _ in &names {
-            columns.push(LazyColumn::Compressed(input.clone()));
+            offsets.push(len - input.rest().len());
             EncodedFrame::skip(input)?;
         }
 
         if input.is_empty() {
-            Ok(Self { names, columns, row_index })
+            Ok(Self { names: names.into(), offsets, row_index })
         } else {
             Err(Error::corrupt("block metadata has trailing bytes"))
         }
+    }
+
+    /// Returns a reader for the bytes that the layout was read from.
+    pub(crate) fn into_reader(self, encoded: &[u8]) -> MetadataReader<'_> {
+        let columns =
+            self.offsets.iter().map(|offset| LazyColumn::Compressed(Reader::new(&encoded[*offset..])));
+        MetadataReader { names: self.names, columns: columns.collect(), row_index: self.row_index }
+    }
+}
+
+impl<'a> MetadataReader<'a> {
+    /// Opens the output of [`write`] for `row_count` rows. Consumes all of `input`.
+    pub(crate) fn open(input: &mut Reader<'a>, row_count: usize) -> Result<Self, Error> {
+        let encoded = input.rest();
+        Ok(MetadataLayout::read(input, row_count)?.into_reader(encoded))
+    }
+
+    /// Returns all names, in the order of their indexes.
+    pub(crate) fn names(&self) -> &[String] {
+        &self.names
     }
 
     /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the
@@ -108,11 +146,16 @@ impl<'a> MetadataReader<'a> {
         self.row_index.seek(rows);
     }
 
-    /// Returns each row's first value for a name, or `None` if no row has the name.
+    /// Returns the first value for a name in each of the ascending `rows`, or `None` if the block does not have the
+    /// name.
     ///
     /// # Errors
     /// Same as [`MetadataReader::load`].
-    pub(crate) fn column(&mut self, name: &str, row_count: usize) -> Result<Option<DictionaryColumn>, Error> {
+    pub(crate) fn column(
+        &mut self,
+        name: &str,
+        rows: impl ExactSizeIterator<Item = usize>,
+    ) -> Result<Option<DictionaryColumn>, Error> {
         let Some(name_index) = self.names.iter().position(|candidate| candidate == name) else {
             return Ok(None);
         };
@@ -123,9 +166,16 @@ impl<'a> MetadataReader<'a> {
         let is_in_every_row = counts.iter().all(|count| *count == 1);
 
         let (mut codes_by_value_code, mut text, mut position): (Vec<u32>, Vec<u8>, u32) = Default::default();
-        let mut column = DictionaryColumn { codes: vec![0; row_count], values: Vec::new() };
+        let mut column = DictionaryColumn { codes: vec![0; rows.len()], values: Vec::new() };
         let mut recent = [0u32; RECENT_VALUE_SLOTS];
-        for (row, code) in column.codes.iter_mut().enumerate() {
+        let mut next_row = 0;
+        for (row, code) in rows.zip(&mut column.codes) {
+            position += match is_in_every_row {
+                true => (row - next_row) as u32,
+                false => (next_row..row).map(|skipped| counts[self.row_index.shape(skipped)]).sum(),
+            };
+            next_row = row + 1;
+
             let count = if is_in_every_row { 1 } else { counts[self.row_index.shape(row)] };
             if count == 0 {
                 continue;

@@ -9,7 +9,7 @@ use super::byte_planes::BytePlanes;
 use crate::Error;
 
 /// The position of each row's values in the sparse columns of a block.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct RowIndex {
     /// The concatenated column lists of all shapes. `ends` has the end offset of each list.
     columns: Vec<u32>,

@@ -1,20 +1,26 @@
 //! Columnar span blocks. Spans are grouped by trace, and each trace is stored in depth-first order.
 
+mod context;
 mod filter;
+mod index;
+mod layout;
 mod lazy;
 mod message;
 mod read;
+mod rows;
 mod sampling;
-mod span_columns;
 #[cfg(test)]
 mod tests;
 mod write;
 
+pub use context::SpanContext;
 pub use filter::BlockPredicate;
+pub(crate) use index::BlockIndex;
+pub(crate) use layout::{decode_contexts, may_continue_in_next};
 pub use lazy::LazySpanBlock;
 pub use message::column;
-pub(crate) use read::{DecodedHeaders, decode_contexts, may_continue_in_next};
-pub use read::{SpanBlock, SpanContext, SpanHeader};
+pub use read::{SpanBlock, SpanHeader};
+pub(crate) use rows::{SpanRow, SpanRows};
 pub(crate) use sampling::{RetainedSpans, apply_sampling};
 pub(crate) use write::{EncodedBlock, encode, encode_sampled};
 

@@ -1,12 +1,15 @@
-//! Compacts spans. Blocks are copied unchanged, except that legacy blocks are converted to the columnar
-//! format and pending sampling is applied. The trace indexes are merged.
+//! Compacts spans. The small generations of a window are merged into full blocks. The blocks of large ones are
+//! copied, except that legacy blocks are converted to the columnar format and pending sampling is applied. The trace
+//! indexes are merged.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_model::codec::{Reader as ByteReader, Writer as ByteWriter};
 use tricord_model::{Tenant, TraceId};
 
 use super::block::{self, BoundaryFlags};
+use super::merge::{MergedSources, WindowMerge};
 use super::rollup;
 use super::sampling_compaction::{BlockRemap, write_sampled_blocks};
 use super::{PendingSampling, spans};
@@ -17,7 +20,7 @@ use crate::window::keys::{self, BLOCKS_PER_WINDOW, KeySection};
 use crate::window::source::{GenerationCursor, GenerationSource};
 
 impl CompactionWriter<'_, '_> {
-    /// Copies a tenant's span blocks. Each window keeps its own range of block numbers, because most searches
+    /// Writes a tenant's span blocks. Each window keeps its own range of block numbers, because most searches
     /// cover a short time range. Traces that sampling drops are removed, but stay counted in the roll-ups.
     pub(crate) fn compact_spans(
         &mut self,
@@ -50,6 +53,8 @@ impl CompactionWriter<'_, '_> {
         }
 
         let windows = self.plan.source_windows(readers.iter().map(|source| source.0), core.config.window_ms);
+        let mut merges: BTreeMap<usize, Option<MergedSources>> = BTreeMap::new();
+        let mut merged_traces: Vec<(TraceId, u32)> = Vec::new();
         for (window, source_index, source_window) in windows {
             let (generation, reader, remaps) = &mut readers[source_index];
             let Some(block_count) = block_counts.get_mut(window) else {
@@ -57,6 +62,31 @@ impl CompactionWriter<'_, '_> {
                     "source generation has spans outside the windows being compacted",
                 ));
             };
+
+            let mut blocks = Vec::new();
+            if let Entry::Vacant(entry) = merges.entry(window) {
+                let merge = self.merge_small_sources(shard_sources, tenant, window, &mut merged_traces)?;
+                entry.insert(merge.map(|WindowMerge { sources, encoded, duplicates }| {
+                    self.dropped_spans += duplicates;
+                    blocks = encoded;
+                    sources
+                }));
+            }
+
+            let mut put = |number, encoded: block::EncodedBlock| {
+                self.index.put_block(&prefix, KeySection::SpanFilters, number, encoded.filter)?;
+                self.data.put_block(&prefix, KeySection::Spans, number, encoded.block)?;
+                CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)
+            };
+            for block in blocks {
+                put(window as u32 * BLOCKS_PER_WINDOW + *block_count, block)?;
+                *block_count += 1;
+            }
+
+            if merges[&window].as_ref().is_some_and(|merged| merged.prefixes.contains(reader.prefix())) {
+                remaps.push(BlockRemap::Merged);
+                continue;
+            }
 
             let first_number = window as u32 * BLOCKS_PER_WINDOW + *block_count;
             let compacted_index = generation.1.is_compacted.then_some(source_window);
@@ -72,22 +102,14 @@ impl CompactionWriter<'_, '_> {
                 until_ms,
             );
 
-            let mut put = |number, encoded: block::EncodedBlock| {
-                self.index.put_block(&prefix, KeySection::SpanFilters, number, encoded.filter)?;
-                self.data.put_block(&prefix, KeySection::Spans, number, encoded.block)?;
-                CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)
-            };
-
             let count = if sampling.is_empty() {
                 let mut count = 0;
                 reader.source()?.scan(keys::DATA, &from, &to, &mut |key, block| {
                     let encoded = match spans::is_legacy(block) {
                         true => block::encode(&spans::decode(block)?, BoundaryFlags::UNKNOWN)?,
-                        false => block::EncodedBlock {
-                            block: block.to_vec(),
-                            filter: reader.span_filter(key)?,
-                            error_indexes: Vec::new(),
-                        },
+                        false => {
+                            block::EncodedBlock { block: block.to_vec(), filter: reader.span_filter(key)? }
+                        }
                     };
                     put(first_number + count, encoded)?;
                     count += 1;
@@ -120,13 +142,14 @@ impl CompactionWriter<'_, '_> {
             self.compact_rollups(shard_sources, tenant, &prefix)?;
         }
         for window in 0..usize::from(self.plan.windows) {
-            self.compact_error_spans(shard_sources, tenant, window)?;
+            self.compact_error_spans(shard_sources, tenant, window, merges.remove(&window).flatten())?;
         }
         for long_span in long_spans {
             self.index.put(long_span.key(&prefix), Vec::new());
         }
 
-        self.merge_trace_indexes(&prefix, sources)
+        merged_traces.sort_unstable();
+        self.merge_trace_indexes(&prefix, sources, merged_traces)
     }
 
     /// Merges a tenant's roll-ups. Decoded roll-ups are many times larger than stored ones, so only those of
@@ -177,11 +200,14 @@ impl CompactionWriter<'_, '_> {
         Ok(count)
     }
 
+    /// Writes the trace index. `merged_traces` has the first blocks of the traces in merged blocks, sorted.
     fn merge_trace_indexes(
         &mut self,
         prefix: &[u8],
         mut sources: Vec<(TraceIndexCursor<'_>, Vec<BlockRemap>)>,
+        merged_traces: Vec<(TraceId, u32)>,
     ) -> Result<(), Error> {
+        let mut merged_traces = merged_traces.into_iter().peekable();
         loop {
             let mut next: Option<Vec<u8>> = None;
             for (source, _) in &sources {
@@ -191,6 +217,12 @@ impl CompactionWriter<'_, '_> {
 
             // A trace that sampling dropped keeps its index entry, with an empty block list.
             let mut value = Vec::new();
+            while let Some((trace, number)) = merged_traces.next_if(|(trace, _)| trace.0[..] <= id[..]) {
+                if trace.0[..] == id[..] {
+                    ByteWriter::new(&mut value).u64(u64::from(number));
+                }
+            }
+
             for (source, remaps) in &mut sources {
                 if source.peek_id().as_ref() != Some(&id) {
                     continue;
@@ -204,6 +236,7 @@ impl CompactionWriter<'_, '_> {
                     match remaps.get(source_window as usize) {
                         Some(BlockRemap::Offset(base)) => blocks.push(base + number),
                         Some(BlockRemap::Rewritten(_)) => drop(rewritten_windows.insert(source_window)),
+                        Some(BlockRemap::Merged) => {}
                         None => {
                             return Err(Error::corrupt(
                                 "trace index entry points outside the generation's windows",

@@ -1,13 +1,12 @@
 //! Lists the resources and scopes of spans, where possible without decoding the spans.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use tricord_model::SpanRecord;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
-use super::reader::{SpanSource, range_to_ms};
+use super::block::BlockPredicate;
 use super::{block, spans};
 use crate::Error;
 use crate::reader::StoreReader;
@@ -53,7 +52,7 @@ impl RawMessage {
 
 impl StoreReader {
     /// Visits the resource and scope of the spans that start in `[start_ns, end_ns]`. A pair may be visited
-    /// more than once. Spans are decoded only for legacy blocks and blocks that are partly outside the range.
+    /// more than once. Spans are decoded only for legacy blocks.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`].
@@ -62,58 +61,39 @@ impl StoreReader {
         (start_ns, end_ns): (u64, u64),
         visit: ContextVisitor<'_>,
     ) -> Result<(), Error> {
-        let (from_ms, until_ms) = range_to_ms(start_ns, end_ns);
-        let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(()) };
-
-        let mut windows: BTreeMap<i64, Vec<SpanSource<'_>>> = BTreeMap::new();
-        for handle in self.handles.iter() {
-            self.check_cancel()?;
-            self.collect_span_sources(handle, range, (start_ns, end_ns), None, None, &mut windows)?;
-        }
-
+        let predicate = BlockPredicate::default();
         let mut visited = BTreeSet::new();
-        for source in windows.values().flatten() {
-            let (handle, generation, window_index) = match source {
-                SpanSource::Head(_, snapshot) => {
-                    visit_record_contexts(&snapshot.decode(), (start_ns, end_ns), visit);
-                    continue;
-                }
-                SpanSource::HeadRollup(..) => continue,
+        for source in self.span_sources((start_ns, end_ns), &predicate)?.values().flatten() {
+            if let Some((generation, window_index)) = source.generation() {
                 // Pending sampling is ignored, so the contexts of dropped traces are still listed.
-                SpanSource::Disk(handle, generation, window_index, _) => (handle, generation, window_index),
-            };
-
-            let reader = self.generation_reader(*generation, handle.id);
-            let cached = reader.cached_span_contexts(*window_index)?;
-            if cached.min_ns >= start_ns && cached.max_ns <= end_ns {
-                if !visited.insert(cached.hash) {
+                let cached = self
+                    .generation_reader(generation, source.handle.id)
+                    .cached_span_contexts(window_index)?;
+                if cached.min_ns >= start_ns && cached.max_ns <= end_ns {
+                    if visited.insert(cached.hash) {
+                        for [resource, scope] in &cached.pairs {
+                            visit(resource.as_message_ref(), scope.as_message_ref());
+                        }
+                    }
                     continue;
                 }
-                cached
-                    .pairs
-                    .iter()
-                    .for_each(|[resource, scope]| visit(resource.as_message_ref(), scope.as_message_ref()));
-                continue;
             }
 
-            let (from, to) = reader.block_range(keys::KeySection::Spans, *window_index);
-            reader.scan(keys::DATA, &from, &to, &mut |_, block| {
-                self.check_cancel()?;
-                let bounds = spans::bounds(block)?;
-                if bounds.max_ns < start_ns || bounds.min_ns > end_ns {
+            self.visit_span_blocks(source, (start_ns, end_ns), &predicate, true, &mut |block| {
+                if block.is_legacy() {
+                    visit_record_contexts(&block.decode()?, (start_ns, end_ns), visit);
                     return Ok(true);
                 }
 
-                if spans::is_legacy(block) || bounds.min_ns < start_ns || bounds.max_ns > end_ns {
-                    self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
-                    visit_record_contexts(&spans::decode(block)?, (start_ns, end_ns), visit);
-                    return Ok(true);
-                }
-
-                for context in block::decode_contexts(block)? {
-                    let bytes = context.resource.len() + context.scope.len();
-                    self.bytes_read.fetch_add(bytes as u64, Ordering::Relaxed);
-                    visit(context.resource[..].into(), context.scope[..].into());
+                let block = block.open()?;
+                let mut is_visited = vec![false; block.contexts().len()];
+                for header in
+                    block.headers().iter().filter(|header| (start_ns..=end_ns).contains(&header.start_ns))
+                {
+                    if !std::mem::replace(&mut is_visited[header.context as usize], true) {
+                        let context = &block.contexts()[header.context as usize];
+                        visit(context.resource[..].into(), context.scope[..].into());
+                    }
                 }
                 Ok(true)
             })?;

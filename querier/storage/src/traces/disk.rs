@@ -8,7 +8,7 @@ use tricord_model::codec::Reader as ByteReader;
 use tricord_model::{SpanRecord, TraceId};
 
 use super::block::{self, BlockPredicate};
-use super::spans;
+use super::spans::{self, StoredBlock};
 use crate::Error;
 use crate::window::cache::{CacheKeyKind, SpanFilters};
 use crate::window::disk::GenerationReader;
@@ -66,7 +66,10 @@ impl GenerationReader<'_> {
 
         for (number, ids) in blocks {
             let stored = self.required_block(keys::DATA, KeySection::Spans, number)?;
-            let (spans, continuing_trace) = self.attribute_corruption(spans::decode_traces(&stored, &ids))?;
+            let (mut spans, last) = self.decode_traces(number, &stored, |id| ids.contains(id))?;
+            let continuing_trace = last.filter(|id| ids.contains(id));
+            spans.retain(|span| Some(span.trace_id) != continuing_trace);
+
             let mut should_continue = visit(spans)?;
             if let Some(id) = continuing_trace.filter(|_| should_continue) {
                 self.visit_trace_from(&id, number, &mut |spans| {
@@ -91,15 +94,25 @@ impl GenerationReader<'_> {
         let block = |number| self.get(keys::DATA, &keys::block(self.prefix(), KeySection::Spans, number));
         let mut number = first_block;
         while let Some(stored) = block(number)? {
-            let (spans, continues) =
-                self.attribute_corruption(spans::decode_trace(&stored, id, number > first_block))?;
+            let (spans, continuing_trace) = self.decode_traces(number, &stored, |other| other == id)?;
             visit(spans)?;
-            if !continues {
+            if continuing_trace != Some(*id) {
                 break;
             }
             number += 1;
         }
         Ok(())
+    }
+
+    /// Calls [`StoredBlock::decode_traces`] with the block's cached index.
+    fn decode_traces(
+        &self,
+        number: u32,
+        bytes: &[u8],
+        is_wanted: impl Fn(&TraceId) -> bool,
+    ) -> Result<(Vec<SpanRecord>, Option<TraceId>), Error> {
+        let index = self.attribute_corruption(self.block_index(KeySection::Spans, number, bytes))?;
+        self.attribute_corruption(StoredBlock { bytes, index: index.as_ref() }.decode_traces(is_wanted))
     }
 
     /// Returns the numbers of the blocks that may contain the given traces, in ascending order.
@@ -150,9 +163,9 @@ impl GenerationReader<'_> {
         })
     }
 
-    /// Returns whether the trace index has an entry for a trace.
+    /// Returns whether the generation has spans of a trace. A trace that sampling dropped has an empty block list.
     pub(super) fn has_trace(&self, id: &TraceId) -> Result<bool, Error> {
-        Ok(self.get(keys::INDEX, &keys::trace(self.prefix(), id))?.is_some())
+        Ok(self.get(keys::INDEX, &keys::trace(self.prefix(), id))?.is_some_and(|blocks| !blocks.is_empty()))
     }
 
     /// Returns the Bloom filter of the block at `key`. Blocks from older versions get an empty filter, which

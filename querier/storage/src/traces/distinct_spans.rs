@@ -1,15 +1,14 @@
 //! Scans each stored span exactly once, without assembling traces. SQL reads spans this way.
 
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use tricord_model::SpanRecord;
 
 use super::block::{BlockPredicate, LazySpanBlock};
 use super::duplicates::DuplicateFilter;
-use super::reader::{SpanSource, range_to_ms};
 use super::rollup::SpanRollup;
-use super::spans;
+use super::source::SpanSource;
+use super::spans::{self, StoredBlock};
 use crate::Error;
 use crate::reader::StoreReader;
 
@@ -62,28 +61,13 @@ impl StoreReader {
     ) -> Result<(), Error> {
         let prefers_oldest = visitor.prefers_oldest();
         let mut scan = DistinctSpanScan { reader: self, predicate, visitor, is_finished: false };
-        let (start_ns, end_ns) = scan.time_range();
-        let (from_ms, until_ms) = range_to_ms(start_ns, end_ns);
-        let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(()) };
-
-        let mut windows: BTreeMap<i64, Vec<SpanSource<'_>>> = BTreeMap::new();
-        for handle in self.handles.iter() {
-            self.check_cancel()?;
-            self.collect_span_sources(
-                handle,
-                range,
-                (start_ns, end_ns),
-                None,
-                predicate.trace_ids(),
-                &mut windows,
-            )?;
-        }
+        let mut windows = self.span_sources(scan.time_range(), predicate)?;
 
         while let Some((window_ms, sources)) =
             if prefers_oldest { windows.pop_first() } else { windows.pop_last() }
         {
             // The sources of a shard are adjacent, and a trace never spans shards.
-            for shard_sources in sources.chunk_by(|a, b| a.shard() == b.shard()) {
+            for shard_sources in sources.chunk_by(SpanSource::is_same_shard) {
                 self.check_cancel()?;
                 scan.visit_window(window_ms, shard_sources)?;
                 if scan.is_finished {
@@ -117,15 +101,9 @@ impl DistinctSpanScan<'_> {
             return Ok(());
         }
 
-        let is_sampled = match sources.first() {
-            Some(SpanSource::Disk(handle, ..)) => {
-                let sampled_until_ms = reader.lock_shard(handle)?.tombstones.sampled_until(&reader.tenant);
-                sampled_until_ms.is_some_and(|until_ms| until_ms >= window_ms)
-            }
-            _ => false,
-        };
-
-        if let Some(resolution) = predicate.rollup_resolution()
+        let is_sampled = sources.iter().any(|source| source.is_sampled);
+        let mut duplicates = DuplicateFilter::default();
+        let mut sources = if let Some(resolution) = predicate.rollup_resolution()
             && !is_sampled
             && start_ns <= first_ns
             && last_ns <= end_ns
@@ -134,11 +112,13 @@ impl DistinctSpanScan<'_> {
             for rollup in &counted.rollups {
                 self.emit(DistinctSpans::Counts(rollup))?;
             }
-            return self.visit_records(&counted.head_spans, &mut DuplicateFilter::default());
-        }
+            self.visit_records(&counted.spans, &mut duplicates)?;
+            counted.segments
+        } else {
+            duplicates = reader.duplicate_filter(sources, predicate.trace_ids())?;
+            sources.iter().collect()
+        };
 
-        let mut duplicates = reader.duplicate_filter(sources, predicate.trace_ids())?;
-        let mut sources: Vec<&SpanSource<'_>> = sources.iter().collect();
         // Later sources tend to have newer spans. After sampling, the oldest copy of a span has its weight.
         if !is_sampled && !self.visitor.prefers_oldest() {
             sources.reverse();
@@ -148,12 +128,9 @@ impl DistinctSpanScan<'_> {
             if self.is_finished {
                 break;
             }
-            if let SpanSource::Head(_, snapshot) = source {
-                self.visit_records(&snapshot.decode(), &mut duplicates)?;
-                continue;
-            }
+
             let range = self.time_range();
-            reader.visit_span_blocks(source, range, predicate, &mut |block| {
+            reader.visit_span_blocks(source, range, predicate, false, &mut |block| {
                 self.visit_block(block, &mut duplicates)?;
                 Ok(!self.is_finished)
             })?;
@@ -170,17 +147,21 @@ impl DistinctSpanScan<'_> {
         if spans.is_empty() { Ok(()) } else { self.emit(DistinctSpans::Records(spans)) }
     }
 
-    fn visit_block(&mut self, bytes: &[u8], duplicates: &mut DuplicateFilter) -> Result<(), Error> {
+    fn visit_block(
+        &mut self,
+        stored: StoredBlock<'_>,
+        duplicates: &mut DuplicateFilter,
+    ) -> Result<(), Error> {
         let (start_ns, end_ns) = self.time_range();
-        let bounds = spans::bounds(bytes)?;
+        let bounds = spans::bounds(stored.bytes)?;
         if bounds.max_ns < start_ns || bounds.min_ns > end_ns {
             return Ok(());
         }
-        if spans::is_legacy(bytes) {
-            return self.visit_records(&spans::decode(bytes)?, duplicates);
+        if stored.is_legacy() {
+            return self.visit_records(&stored.decode()?, duplicates);
         }
 
-        let mut block = LazySpanBlock::read(bytes)?;
+        let mut block = LazySpanBlock::read(stored)?;
         let trace_ids = self.predicate.trace_ids();
         let mut rows: Vec<u32> = Vec::with_capacity(block.rows());
         let mut shared_rows: Vec<u32> = Vec::new();
@@ -190,7 +171,7 @@ impl DistinctSpanScan<'_> {
             for (id, trace_rows) in block.traces()? {
                 if trace_ids.is_none_or(|ids| ids.contains(&id)) {
                     let trace_rows = trace_rows.start as u32..trace_rows.end as u32;
-                    if duplicates.is_shared(&id) {
+                    if duplicates.may_have_duplicates(&id) {
                         shared_rows.extend(trace_rows.clone());
                     }
                     rows.extend(trace_rows);

@@ -1,65 +1,64 @@
-//! Drops the second copy of a span that a client sent twice, while a window of a shard is scanned.
+//! Finds the traces in which a client may have sent a span twice, among the sources of one shard and window.
 //!
-//! A flush removes the duplicates within its generation, so only a trace in several sources or runs
-//! can have any. Only the spans of such traces are decoded and compared.
+//! Neither a memtable nor a flushed generation has duplicates, so only a trace that is in several of them, or in
+//! several runs of a compacted generation, can have any. Only the spans of such traces are decoded and compared.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use foldhash::HashSet;
-use tricord_model::codec::Writer;
 use tricord_model::{SpanRecord, TraceId};
-use xxhash_rust::xxh3::xxh3_128;
 
-use super::reader::SpanSource;
-use super::span_batches::SPANS_PER_INDEX_LOOKUP;
+use super::block::BlockPredicate;
+use super::block_scan::SPANS_PER_INDEX_LOOKUP;
+use super::rollup::ExistingSpans;
+use super::source::{SourceStorage, SpanSource};
 use crate::Error;
 use crate::reader::StoreReader;
-use crate::shard::ManifestEntry;
 use crate::signal::Signal;
-use crate::window::cache::CacheKeyKind;
-use crate::window::disk::GenerationReader;
+use crate::window::cache::{CacheKeyBuilder, CacheKeyKind};
 
 /// If a query selects at most this many traces, comparing their spans is cheaper than reading trace indexes.
 const MAX_DIRECTLY_COMPARED_TRACES: usize = 256;
 
-/// A generation and a reader for it.
-type OpenGeneration<'r> = ((i64, ManifestEntry), GenerationReader<'r>);
-
 /// Detects duplicate spans among the sources of one shard and window.
 #[derive(Default)]
 pub(super) struct DuplicateFilter {
-    /// The traces that may be stored in several sources or runs.
-    shared_traces: HashSet<TraceId>,
-    /// The hashes of the spans of those traces that were seen so far.
-    seen: HashSet<u128>,
-    buffer: Vec<u8>,
+    /// Sorted, nonempty lists of the traces that may have duplicates.
+    traces: Vec<Arc<Vec<TraceId>>>,
+    /// The spans of those traces that were seen so far.
+    seen: ExistingSpans,
 }
 
 impl DuplicateFilter {
     /// Returns whether any span may be a duplicate.
     pub(super) fn is_enabled(&self) -> bool {
-        !self.shared_traces.is_empty()
+        !self.traces.is_empty()
     }
 
     /// Returns whether a trace may have duplicate spans.
-    pub(super) fn is_shared(&self, id: &TraceId) -> bool {
-        self.shared_traces.contains(id)
+    pub(super) fn may_have_duplicates(&self, id: &TraceId) -> bool {
+        self.traces.iter().any(|traces| traces.binary_search(id).is_ok())
     }
 
     /// Records a span and returns whether it is the first copy.
     pub(super) fn insert(&mut self, span: &SpanRecord) -> bool {
-        if !self.is_shared(&span.trace_id) {
-            return true;
-        }
-        self.buffer.clear();
-        let out = &mut Writer::new(&mut self.buffer);
-        span.encode_span(out);
-        out.bytes(&span.resource);
-        out.str(&span.resource_schema_url);
-        out.bytes(&span.scope);
-        out.str(&span.scope_schema_url);
-        self.seen.insert(xxh3_128(&self.buffer))
+        !self.may_have_duplicates(&span.trace_id) || self.seen.insert(span)
+    }
+}
+
+impl SpanSource<'_> {
+    fn is_in_same_memtable(&self, other: &Self) -> bool {
+        matches!((&self.storage, &other.storage), (SourceStorage::Segment(_, a), SourceStorage::Segment(_, b)) if a == b)
+    }
+
+    fn add_to_key(&self, key: &mut CacheKeyBuilder) {
+        match &self.storage {
+            SourceStorage::Segment(segment, _) => key.number(u64::MAX).number(segment.id),
+            SourceStorage::Generation(generation, window_index) => {
+                key.number(window_index.map_or(0, u64::from)).generation(self.handle.id, generation)
+            }
+        };
     }
 }
 
@@ -72,83 +71,110 @@ impl StoreReader {
         trace_ids: Option<&BTreeSet<TraceId>>,
     ) -> Result<DuplicateFilter, Error> {
         let mut filter = DuplicateFilter::default();
-        let mut generations: Vec<OpenGeneration<'_>> = Vec::new();
-        for source in sources {
-            if let SpanSource::Disk(handle, generation, ..) = source {
-                generations.push((*generation, self.generation_reader(*generation, handle.id)));
-            }
-        }
-
-        if sources.len() == 1 && !generations.iter().any(|(_, reader)| reader.is_compacted()) {
-            return Ok(filter);
-        }
         if let Some(ids) = trace_ids.filter(|ids| ids.len() <= MAX_DIRECTLY_COMPARED_TRACES) {
-            filter.shared_traces.extend(ids.iter().copied());
+            filter.traces.push(Arc::new(ids.iter().copied().collect()));
             return Ok(filter);
         }
 
-        for (_, reader) in generations.iter().filter(|(_, reader)| reader.is_compacted()) {
-            filter.shared_traces.extend(reader.scattered_traces()?.iter().copied());
-        }
-        generations.sort_by_key(|((_, entry), _)| entry.records[Signal::Traces]);
-        if let Some(shared) = self.traces_in_several_generations(&generations, sources)? {
-            filter.shared_traces.extend(shared.iter().copied());
+        for (index, source) in sources.iter().enumerate() {
+            if let Some((generation, Some(_))) = source.generation() {
+                filter.traces.push(self.generation_reader(generation, source.handle.id).scattered_traces()?);
+            }
+            filter.traces.extend(self.repeated_traces(source, &sources[..index])?);
         }
 
-        for source in sources {
-            let SpanSource::Head(_, snapshot) = source else { continue };
-            for id in snapshot.trace_ids() {
-                self.check_cancel()?;
-                for (_, reader) in &generations {
-                    if reader.has_trace(&id)? {
-                        filter.shared_traces.insert(id);
-                        break;
-                    }
-                }
-            }
-        }
+        filter.traces.retain(|traces| !traces.is_empty());
         Ok(filter)
     }
 
-    /// Returns the traces that are in more than one of the generations of `sources`, which must be sorted by
-    /// size. Returns `None` if there are fewer than two generations. The result is cached.
-    fn traces_in_several_generations(
+    /// Returns the sorted traces of `source` that may repeat spans of the `earlier` sources, or `None` if there are
+    /// no such traces. The result is cached.
+    pub(super) fn repeated_traces(
         &self,
-        generations: &[OpenGeneration<'_>],
-        sources: &[SpanSource<'_>],
+        source: &SpanSource<'_>,
+        earlier: &[SpanSource<'_>],
     ) -> Result<Option<Arc<Vec<TraceId>>>, Error> {
-        let ([smaller @ .., ((_, entry), largest)], [source, ..]) = (generations, sources) else {
-            return Ok(None);
-        };
-        if smaller.is_empty() {
+        let earlier = &earlier[..earlier.partition_point(|other| !other.is_in_same_memtable(source))];
+        if earlier.is_empty() {
             return Ok(None);
         }
 
-        let mut key = largest.cache_key(CacheKeyKind::SharedTraces);
-        for (generation, _) in smaller {
-            key.generation(source.shard(), generation);
-        }
+        let mut key = self.core.cache.key(CacheKeyKind::RepeatedTraces);
+        key.bytes(self.tenant.as_str().as_bytes()).number(u64::from(source.is_sampled));
+        earlier.iter().chain([source]).for_each(|source| source.add_to_key(&mut key));
 
-        let load = || -> Result<Vec<TraceId>, Error> {
-            let mut ids: HashSet<TraceId> = HashSet::default();
-            let mut shared = Vec::new();
-            for (_, reader) in smaller {
-                self.check_cancel()?;
-                reader.visit_trace_ids(&mut |id| shared.extend(ids.replace(id)))?;
+        let traces = self.core.cache.traces(key.finish(), || {
+            let shared = self.shared_traces(source, earlier)?;
+
+            // After sampling, the parts of a trace can have different weights, so they must be read together.
+            match shared.is_empty() || source.is_sampled {
+                true => Ok(Vec::from_iter(shared)),
+                false => self.traces_with_repeated_span_ids(shared, source, earlier),
+            }
+        })?;
+        Ok((!traces.is_empty()).then_some(traces))
+    }
+
+    /// Returns the traces of `source` that are also in an earlier source.
+    fn shared_traces(
+        &self,
+        source: &SpanSource<'_>,
+        earlier: &[SpanSource<'_>],
+    ) -> Result<BTreeSet<TraceId>, Error> {
+        let mut ids: HashSet<TraceId> = HashSet::default();
+        self.visit_trace_ids(source, &mut |id| ids.extend([id]))?;
+
+        let mut shared = BTreeSet::new();
+        for other in earlier {
+            let lookup_cost = ids.len() as u64 * SPANS_PER_INDEX_LOOKUP;
+            if other.generation().is_some_and(|((_, entry), _)| entry.records[Signal::Traces] < lookup_cost) {
+                self.visit_trace_ids(other, &mut |id| shared.extend(ids.take(&id)))?;
+                continue;
             }
 
-            if ids.len() as u64 * SPANS_PER_INDEX_LOOKUP > entry.records[Signal::Traces] {
-                largest.visit_trace_ids(&mut |id| shared.extend(ids.take(&id)))?;
-                return Ok(shared);
-            }
-            for id in ids {
+            for id in &ids {
                 self.check_cancel()?;
-                if largest.has_trace(&id)? {
-                    shared.push(id);
+                if self.has_trace(other, id)? {
+                    shared.insert(*id);
                 }
             }
-            Ok(shared)
+        }
+        Ok(shared)
+    }
+
+    fn visit_trace_ids(&self, source: &SpanSource<'_>, visit: &mut dyn FnMut(TraceId)) -> Result<(), Error> {
+        self.check_cancel()?;
+        match &source.storage {
+            SourceStorage::Segment(segment, _) => segment.trace_ids().for_each(visit),
+            SourceStorage::Generation(generation, _) => {
+                self.generation_reader(*generation, source.handle.id).visit_trace_ids(visit)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps the traces that have the same span ID in `source` and an earlier source. Most shared traces were merely
+    /// in progress during a flush.
+    fn traces_with_repeated_span_ids(
+        &self,
+        traces: BTreeSet<TraceId>,
+        source: &SpanSource<'_>,
+        earlier: &[SpanSource<'_>],
+    ) -> Result<Vec<TraceId>, Error> {
+        let predicate = BlockPredicate::default().with_trace_ids(Some(traces.clone()));
+        let visit_ids = |source, visit: &mut dyn FnMut((TraceId, [u8; 8]))| {
+            self.visit_span_blocks(source, (0, u64::MAX), &predicate, true, &mut |block| {
+                block.visit_span_ids(&traces, visit).map(|()| true)
+            })
         };
-        self.core.cache.traces(key.finish(), load).map(Some)
+
+        let mut span_ids = HashSet::default();
+        visit_ids(source, &mut |ids| span_ids.extend([ids]))?;
+
+        let mut repeated = BTreeSet::new();
+        for other in earlier {
+            visit_ids(other, &mut |ids| repeated.extend(span_ids.contains(&ids).then_some(ids.0)))?;
+        }
+        Ok(Vec::from_iter(repeated))
     }
 }

@@ -9,7 +9,7 @@ use tricord_model::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{EntryMetadata, TraceSignal};
+use super::{EntryMetadata, SpanContext, TraceSignal};
 use crate::shard::{ApplyContext, SectionChunks, ValidationContext, ValidationRules, add_rejection_reason};
 use crate::signal::EventSignal;
 use crate::{Error, WriteCounts};
@@ -86,7 +86,7 @@ impl EventSignal for TraceSignal {
             let start_ms = |span: &SpanView<'_>| (span.start_ns / 1_000_000) as i64;
             let run_key = |span: &SpanView<'_>| (span.resource_index, start_ms(span) / window_len_ms);
             for run in spans.chunk_by(|a, b| run_key(a) == run_key(b)) {
-                let span_context = &span_contexts[run[0].resource_index];
+                let span_context = SpanContext::intern(span_contexts[run[0].resource_index].encoded)?;
                 context.insert_records(start_ms(&run[0]), run.len() as u64, |tables, tenant| {
                     tables.traces.push(tenant, span_context, run);
                 });

@@ -5,13 +5,12 @@
 
 use tricord_model::Tenant;
 
-use super::block::{self, BoundaryFlags, EncodedBlock};
+use super::block::{BoundaryFlags, EncodedBlock, SpanRows};
+use super::merge::MergedSources;
 use super::sampling_compaction::write_sampled_blocks;
-use super::spans;
-use super::table::HeadSpan;
+use super::spans::TARGET_BLOCK_BYTES;
 use crate::Error;
 use crate::window::compact::{CompactionWriter, ShardSources};
-use crate::window::flush::FlushWriter;
 use crate::window::keys::{self, BLOCKS_PER_WINDOW, KeySection};
 
 /// No copy is written if more than one in this many spans is an error, because reading all spans is then
@@ -21,66 +20,60 @@ const MAX_ERROR_SHARE_DIVISOR: usize = 8;
 /// compaction discard the copy for the entire window.
 const ALWAYS_WRITE_MAX_SPANS: usize = 1000;
 
-impl FlushWriter {
-    /// Writes the error span blocks, unless errors are too large a share of `total_spans`. The spans of each
-    /// trace must be adjacent.
-    pub(super) fn write_error_spans(
-        &mut self,
-        prefix: &[u8],
-        error_spans: &[HeadSpan<'_>],
-        total_spans: usize,
-    ) -> Result<(), Error> {
-        if error_spans.len() > ALWAYS_WRITE_MAX_SPANS
-            && error_spans.len().saturating_mul(MAX_ERROR_SHARE_DIVISOR) > total_spans
-        {
-            return Ok(());
-        }
+/// Encodes the error spans of one generation and window.
+pub(super) struct ErrorSpanBlocks {
+    blocks: Vec<Vec<u8>>,
+    span_count: usize,
+    max_spans: usize,
+}
 
-        let mut number = 0;
-        let mut put = |block| {
-            self.put_data(keys::block(prefix, KeySection::FailedSpans, number), block);
-            number += 1;
-        };
-        if error_spans.is_empty() {
-            put(Vec::new());
-        }
+impl ErrorSpanBlocks {
+    pub(super) fn new(total_spans: usize) -> Self {
+        let max_spans = ALWAYS_WRITE_MAX_SPANS.max(total_spans / MAX_ERROR_SHARE_DIVISOR);
+        Self { blocks: Vec::new(), span_count: 0, max_spans }
+    }
 
-        let mut first = 0;
-        let mut bytes = 0;
-        for (end, span) in (1..).zip(error_spans) {
-            bytes += span.estimated_size();
-            if bytes >= spans::TARGET_BLOCK_BYTES || end == error_spans.len() {
-                let splits_trace = |index: usize| {
-                    index > 0
-                        && index < error_spans.len()
-                        && error_spans[index - 1].trace_id == error_spans[index].trace_id
-                };
-                let boundary = BoundaryFlags {
-                    continues_previous: splits_trace(first),
-                    continues_in_next: splits_trace(end),
-                };
-                put(block::encode(&HeadSpan::decode_all(&error_spans[first..end]), boundary)?.block);
-                (first, bytes) = (end, 0);
-            }
+    /// Adds the error spans among sorted `rows`. `boundary` tells whether their only trace has other rows.
+    pub(super) fn add(&mut self, mut rows: SpanRows, boundary: BoundaryFlags) {
+        rows.retain(SpanRows::is_error);
+        self.span_count += rows.rows().len();
+        if self.span_count <= self.max_spans {
+            self.blocks
+                .extend(rows.blocks(TARGET_BLOCK_BYTES, boundary).iter().map(|block| block.encode().block));
         }
-        Ok(())
+    }
+
+    /// Returns the blocks to store, which are none if errors are too large a share of the spans.
+    pub(super) fn finish(self) -> Vec<Vec<u8>> {
+        match self.span_count {
+            0 => vec![Vec::new()],
+            count if count <= self.max_spans => self.blocks,
+            _ => Vec::new(),
+        }
     }
 }
 
 impl CompactionWriter<'_, '_> {
-    /// Copies the error span blocks of one window, provided that every source with spans has them.
+    /// Copies the error span blocks of one window, provided that every source with spans has them. The blocks of `merged`
+    /// replace those of its sources.
     pub(super) fn compact_error_spans(
         &mut self,
         shard_sources: &ShardSources,
         tenant: &Tenant,
         window: usize,
+        merged: Option<MergedSources>,
     ) -> Result<(), Error> {
         let prefix = keys::tenant(self.generation, shard_sources.handle.id, tenant);
         let key = |number| keys::block(&prefix, KeySection::FailedSpans, number);
-        let mut blocks = Vec::new();
-        let mut has_any = false;
+        let mut has_any = merged.is_some();
+        let MergedSources { prefixes, error_blocks: mut blocks } = merged.unwrap_or_default();
+        if has_any && blocks.is_empty() {
+            return Ok(());
+        }
+        blocks.retain(|block| !block.is_empty());
+
         for (reader, window_index, sampling) in self.window_readers(shard_sources, tenant, window) {
-            if !reader.has_spans(window_index)? {
+            if prefixes.contains(reader.prefix()) || !reader.has_spans(window_index)? {
                 continue;
             }
             if !reader.has_block(KeySection::FailedSpans, window_index)? {

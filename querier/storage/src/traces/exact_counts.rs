@@ -9,9 +9,9 @@ use roaring::RoaringBitmap;
 use tricord_model::{HeadSampling, protobuf};
 
 use super::block::{LazySpanBlock, column};
-use super::reader::SpanSource;
 use super::rollup::{RollupResolution, service_name};
 use super::rollup_reader::WindowRollups;
+use super::source::SpanSource;
 use super::spans;
 use crate::Error;
 use crate::reader::StoreReader;
@@ -26,22 +26,17 @@ impl StoreReader {
     /// Returns the roll-ups of one shard's sources in a window, if they count each stored span once. The
     /// caller must check that the window was not tail sampled. The first call for a generation reads its
     /// blocks, and the outcome is cached.
-    pub(super) fn exact_rollups(
+    pub(super) fn exact_rollups<'s, 'a>(
         &self,
-        sources: &[SpanSource<'_>],
+        sources: &'s [SpanSource<'a>],
         resolution: &RollupResolution,
-    ) -> Result<Option<WindowRollups>, Error> {
-        if !sources.iter().any(|source| matches!(source, SpanSource::Disk(..))) {
-            return Ok(None);
-        }
-        let Some((_, rollups)) = self.window_rollups(sources, resolution)?.pop_first() else {
-            return Ok(None);
-        };
+    ) -> Result<Option<WindowRollups<'s, 'a>>, Error> {
+        let Some(rollups) = self.window_rollups(sources, resolution, false)? else { return Ok(None) };
 
         for source in sources {
-            let SpanSource::Disk(handle, generation, window_index, sampling) = source else { continue };
-            let reader = self.generation_reader(*generation, handle.id);
-            if !sampling.is_empty() || !self.has_exact_rollup(&reader, *window_index)? {
+            let Some((generation, window_index)) = source.generation() else { continue };
+            let reader = self.generation_reader(generation, source.handle.id);
+            if !source.sampling.is_empty() || !self.has_exact_rollup(&reader, window_index)? {
                 return Ok(None);
             }
         }
@@ -62,7 +57,7 @@ impl StoreReader {
             reader.scan(keys::DATA, &from, &to, &mut |key, block| {
                 self.check_cancel()?;
                 self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
-                if spans::is_legacy(block) || !is_counted_exactly(&mut LazySpanBlock::read(block)?)? {
+                if spans::is_legacy(block) || !is_counted_exactly(&mut LazySpanBlock::read(block.into())?)? {
                     mismatches.insert(keys::block_number(key)?);
                 }
                 Ok(mismatches.is_empty())

@@ -1,193 +1,235 @@
-//! Flushes spans: writes the span blocks, the trace index and the roll-up.
+//! Flushes spans: merges a tenant's segments into the blocks, the trace index and the roll-up of a generation.
 //!
-//! The flush sorts references to the spans of one tenant, and decodes only the spans of one block at a time.
+//! Consecutive segments form a slice, and one slice is decoded at a time. A trace is written with the first slice
+//! that has any of its spans, so that it is contiguous. The newest slice comes first, because queries favor it.
 
-use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tricord_model::codec::Writer as ByteWriter;
-use tricord_model::{SpanRecord, Tenant, TraceId};
+use tricord_model::{Tenant, TraceId};
 
-use super::block::{self, BoundaryFlags};
+use super::block::{BoundaryFlags, SpanRows};
+use super::error_spans::ErrorSpanBlocks;
+use super::long_spans::LongSpan;
 use super::rollup::{self, ExistingSpans, RollupBuilder};
-use super::spans;
-use super::table::{HeadSpan, TenantSpans};
+use super::segment::{IndexedBlock, SpanSegment, TraceLocation};
+use super::spans::{TARGET_BLOCK_BYTES, max_merged_bytes};
 use crate::Error;
+use crate::segments::DataSize;
 use crate::window::flush::{FlushJob, FlushWriter};
 use crate::window::keys::{self, KeySection};
+
+/// The unflushed spans of one tenant.
+#[derive(Default)]
+struct TenantInput {
+    segments: Vec<Arc<SpanSegment>>,
+    long_spans: BTreeSet<LongSpan>,
+}
 
 /// Writes the job's spans that belong to the writer's retention class, and returns their count.
 pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Error> {
     let mut count = 0;
-    for (tenant, tables) in tables_by_tenant(writer.generation.class, job) {
-        let mut spans: Vec<HeadSpan<'_>> = tables.iter().copied().flat_map(TenantSpans::iter).collect();
-        sort_head_spans(&mut spans);
+    for (tenant, input) in inputs_by_tenant(writer.generation.class, job)? {
         let prefix = keys::tenant(writer.generation, job.shard, tenant);
-        writer.write_spans(&prefix, &spans)?;
-        count += spans.len() as u64;
-        if let Some(existing) = job.existing_spans.get(tenant) {
-            writer.write_rollup(&prefix, &spans, existing, &tables);
+        for long_span in input.long_spans {
+            writer.put_index(long_span.key(&prefix), Vec::new());
         }
+
+        let plan = FlushPlan::new(&input.segments, max_merged_bytes(writer.max_decoded_bytes));
+        let mut spans = SpanWriter {
+            writer,
+            prefix,
+            block_count: 0,
+            span_count: 0,
+            first_blocks: Vec::new(),
+            errors: ErrorSpanBlocks::new(plan.blocks.iter().map(|block| block.index.span_count()).sum()),
+            existing: job.existing_spans.get(tenant),
+            rollup: RollupBuilder::default(),
+        };
+
+        for slice in plan.slices.iter().rev() {
+            spans.write(plan.read(slice)?, BoundaryFlags::default())?;
+        }
+        for parts in &plan.large_traces {
+            spans.write_large_trace(&plan, parts)?;
+        }
+        count += spans.finish();
     }
     Ok(count)
 }
 
-impl FlushWriter {
-    fn write_spans(&mut self, prefix: &[u8], all: &[HeadSpan<'_>]) -> Result<(), Error> {
-        let mut traces: Vec<(TraceId, u32)> = Vec::new();
-        let mut block = Vec::new();
-        let mut error_spans = Vec::new();
-        let mut long_spans = BTreeSet::new();
-        let mut bytes = 0;
-        let mut number = 0;
-        let mut boundary = BoundaryFlags::default();
-
-        for trace in order_by_root(all) {
-            traces.push((trace[0].trace_id, number));
-            for (span, remaining) in trace.iter().copied().zip((0..trace.len()).rev()) {
-                bytes += span.estimated_size();
-                block.push(span);
-                long_spans.extend(span.long_span());
-
-                // End a block at a trace boundary, unless a large trace makes it twice the target size.
-                let is_mid_trace = remaining > 0;
-                let max_bytes =
-                    if is_mid_trace { 2 * spans::TARGET_BLOCK_BYTES } else { spans::TARGET_BLOCK_BYTES };
-                if bytes >= max_bytes {
-                    boundary.continues_in_next = is_mid_trace;
-                    self.put_block(prefix, number, &block, boundary, &mut error_spans)?;
-                    block.clear();
-                    bytes = 0;
-                    number += 1;
-                    boundary = BoundaryFlags { continues_previous: is_mid_trace, continues_in_next: false };
-                }
-            }
-        }
-        if !block.is_empty() {
-            self.put_block(prefix, number, &block, boundary, &mut error_spans)?;
-        }
-
-        self.write_error_spans(prefix, &error_spans, all.len())?;
-        for long_span in long_spans {
-            self.put_index(long_span.key(prefix), Vec::new());
-        }
-
-        traces.sort_unstable();
-        for (id, first_block) in traces {
-            let mut value = Vec::new();
-            ByteWriter::new(&mut value).u64(u64::from(first_block));
-            self.put_index(keys::trace(prefix, &id), value);
-        }
-        Ok(())
-    }
-
-    /// Writes a block and its Bloom filter, and appends its error spans to `error_spans`.
-    fn put_block<'s>(
-        &mut self,
-        prefix: &[u8],
-        number: u32,
-        spans: &[HeadSpan<'s>],
-        boundary: BoundaryFlags,
-        error_spans: &mut Vec<HeadSpan<'s>>,
-    ) -> Result<(), Error> {
-        let encoded = block::encode(&HeadSpan::decode_all(spans), boundary)?;
-        error_spans.extend(encoded.error_indexes.iter().map(|index| spans[*index as usize]));
-        self.put_index(keys::block(prefix, KeySection::SpanFilters, number), encoded.filter);
-        self.put_data(keys::block(prefix, KeySection::Spans, number), encoded.block);
-        Ok(())
-    }
-
-    /// Writes the roll-up of the spans that are not in earlier generations. If the earlier generations have
-    /// no spans and there is only one table, reuses the roll-up that it may have built.
-    fn write_rollup(
-        &mut self,
-        prefix: &[u8],
-        spans: &[HeadSpan<'_>],
-        existing: &ExistingSpans,
-        tables: &[&TenantSpans],
-    ) {
-        let mut builder = RollupBuilder::default();
-        let maintained_rollup = match tables {
-            [table] if !existing.has_spans => table.maintained_rollup(),
-            _ => None,
-        };
-        if maintained_rollup.is_none() {
-            for span in spans {
-                if !(existing.contains_trace(&span.trace_id) && existing.contains(&span.decode())) {
-                    span.decode_row().add_to(&mut builder);
-                }
-            }
-        }
-
-        let counts = maintained_rollup.unwrap_or(builder.rollup());
-        let levels = rollup::encode_levels(counts, spans.len() as u64, existing.has_spans);
-        for (level, encoded) in levels.into_iter().enumerate() {
-            if let Some(encoded) = encoded {
-                self.put_data(rollup::rollup_key(prefix, 0, level), encoded);
-            }
-        }
-    }
-}
-
-/// Splits sorted spans into traces, ordered by root service, root name and start time, because queries
-/// usually select a service.
-///
-/// Queries also favor the newest traces. Large inputs are therefore first divided into time slices, newest
-/// first, with as many slices as there are blocks per slice.
-fn order_by_root<'a, 's>(all: &'a [HeadSpan<'s>]) -> impl Iterator<Item = &'a [HeadSpan<'s>]> {
-    let root = |trace: &[HeadSpan<'s>]| {
-        let root_span = trace.iter().find(|span| span.decode_row().fields.is_root).unwrap_or(&trace[0]);
-        let row = root_span.decode_row();
-        (row.service(), row.fields.name, root_span.start_ns())
-    };
-    let mut traces: Vec<_> =
-        all.chunk_by(|a, b| a.trace_id == b.trace_id).map(|trace| (root(trace), trace)).collect();
-    let bytes = all.iter().map(HeadSpan::estimated_size).sum::<usize>();
-    // The square root of the expected block count, rounded.
-    let slices = (4 * bytes / spans::TARGET_BLOCK_BYTES).isqrt().div_ceil(2).max(1);
-    if slices > 1 {
-        traces.sort_by_key(|((_, _, start_ns), _)| Reverse(*start_ns));
-    }
-    let traces_per_slice = traces.len().div_ceil(slices).max(1);
-    traces.chunks_mut(traces_per_slice).for_each(|slice| slice.sort_by_key(|(root, _)| *root));
-    traces.into_iter().map(|(_, trace)| trace)
-}
-
-/// Sorts spans by trace ID, start time and span ID, and removes exact duplicates, which come from client
-/// retries.
-pub fn sort_spans(spans: &mut Vec<SpanRecord>) {
-    spans.sort_by(compare_spans);
-    spans.dedup();
-}
-
-fn compare_spans(a: &SpanRecord, b: &SpanRecord) -> Ordering {
-    (a.trace_id, a.start_ns, a.span_id)
-        .cmp(&(b.trace_id, b.start_ns, b.span_id))
-        .then_with(|| a.span.cmp(&b.span))
-        .then_with(|| a.resource.cmp(&b.resource))
-}
-
-/// Like [`sort_spans`], for spans in memtables. Decodes only the spans with equal IDs and start times.
-pub(super) fn sort_head_spans(spans: &mut Vec<HeadSpan<'_>>) {
-    // The spans of each memtable are already in this order, so a stable sort only merges them.
-    spans.sort_by_key(|span| u128::from_be_bytes(span.trace_id.0));
-    let key = |span: &HeadSpan<'_>| (span.start_ns(), u64::from_be_bytes(span.span_id()));
-    for trace in spans.chunk_by_mut(|a, b| a.trace_id == b.trace_id) {
-        trace.sort_by(|a, b| key(a).cmp(&key(b)).then_with(|| compare_spans(&a.decode(), &b.decode())));
-    }
-    spans.dedup_by(|a, b| key(a) == key(b) && a.trace_id == b.trace_id && a.decode() == b.decode());
-}
-
-/// Returns the span tables of each tenant whose data is written to `class`.
-fn tables_by_tenant(class: u8, job: &FlushJob) -> BTreeMap<&Tenant, Vec<&TenantSpans>> {
-    let mut tenants: BTreeMap<&Tenant, Vec<&TenantSpans>> = BTreeMap::new();
-    for memtable in &job.memtables {
-        for (tenant_id, table) in &memtable.tables.traces.spans {
+/// Returns the spans of each tenant whose data is written to `class`.
+fn inputs_by_tenant(class: u8, job: &FlushJob) -> Result<BTreeMap<&Tenant, TenantInput>, Error> {
+    let mut tenants: BTreeMap<&Tenant, TenantInput> = BTreeMap::new();
+    for table in job.memtables.iter().map(|memtable| &memtable.tables.traces) {
+        for (tenant_id, list) in &table.spans {
             let Some(tenant) = job.names.tenants.get(tenant_id) else { continue };
             if job.classes.get(tenant) == Some(&class) {
-                tenants.entry(tenant).or_default().push(table);
+                let input = tenants.entry(tenant).or_default();
+                input.segments.extend(list.read(|_| true)?);
+                input.long_spans.extend(table.long_spans.get(tenant_id).into_iter().flatten());
             }
         }
     }
-    tenants
+    Ok(tenants)
+}
+
+/// Divides the traces of segments into parts of limited size. All locations refer to `blocks`.
+struct FlushPlan<'a> {
+    blocks: Vec<&'a IndexedBlock>,
+    /// Complete traces, oldest slice first.
+    slices: Vec<Vec<TraceLocation>>,
+    /// The parts of each trace that exceeds the size of a slice.
+    large_traces: Vec<Vec<Vec<TraceLocation>>>,
+}
+
+impl<'a> FlushPlan<'a> {
+    fn new(segments: &'a [Arc<SpanSegment>], max_bytes: usize) -> Self {
+        let mut blocks = Vec::new();
+        let mut locations = Vec::new();
+        let mut bytes_per_span = Vec::new();
+        for segment in segments {
+            let first_block = blocks.len() as u32;
+            locations.extend(
+                segment
+                    .traces
+                    .iter()
+                    .map(|trace| TraceLocation { block: first_block + trace.block, ..*trace }),
+            );
+            blocks.extend(&segment.blocks);
+
+            let block_bytes = segment.uncompressed_bytes() / segment.blocks.len().max(1);
+            bytes_per_span.extend(segment.blocks.iter().map(|block| block_bytes / block.index.span_count()));
+        }
+
+        let size = |locations: &[TraceLocation]| -> usize {
+            let sizes = locations.iter().map(|location| {
+                let block = blocks[location.block as usize];
+                block.index.span_ids(&block.bytes, location.position).len()
+                    * bytes_per_span[location.block as usize]
+            });
+            sizes.sum()
+        };
+        let pack = |items: &mut dyn Iterator<Item = &[TraceLocation]>| {
+            let mut parts = vec![Vec::new()];
+            let mut bytes = 0;
+            for item in items {
+                parts.resize(bytes / max_bytes + 1, Vec::new());
+                parts[bytes / max_bytes].extend_from_slice(item);
+                bytes += size(item);
+            }
+            parts
+        };
+
+        locations.sort_by_key(TraceLocation::sort_key);
+        let (mut traces, large): (Vec<_>, Vec<_>) =
+            locations.chunk_by(|a, b| a.id == b.id).partition(|trace| size(trace) <= max_bytes);
+        traces.sort_by_key(|trace| trace[0].block);
+
+        let slices = pack(&mut traces.into_iter());
+        let large_traces = large.into_iter().map(|trace| pack(&mut trace.chunks(1))).collect();
+        Self { blocks, slices, large_traces }
+    }
+
+    /// Decodes and sorts the spans at `locations`.
+    fn read(&self, locations: &[TraceLocation]) -> Result<SpanRows, Error> {
+        let mut locations = locations.to_vec();
+        locations.sort_unstable_by_key(|location| (location.block, location.position));
+
+        let mut rows = SpanRows::default();
+        for same_block in locations.chunk_by(|a, b| a.block == b.block) {
+            let positions: Vec<u32> = same_block.iter().map(|location| location.position).collect();
+            rows.add_block(self.blocks[same_block[0].block as usize].open_traces(&positions)?)?;
+        }
+
+        rows.sort_and_deduplicate();
+        Ok(rows)
+    }
+}
+
+/// Writes the spans of one tenant and shard.
+struct SpanWriter<'a> {
+    writer: &'a mut FlushWriter,
+    prefix: Vec<u8>,
+    block_count: u32,
+    span_count: u64,
+    first_blocks: Vec<(TraceId, u32)>,
+    errors: ErrorSpanBlocks,
+    /// The spans that the roll-ups of earlier generations count. If `None`, no roll-up is written.
+    existing: Option<&'a ExistingSpans>,
+    rollup: RollupBuilder,
+}
+
+impl SpanWriter<'_> {
+    /// Writes sorted rows. `boundary` tells whether their only trace also has rows in the previous or next call.
+    fn write(&mut self, rows: SpanRows, boundary: BoundaryFlags) -> Result<(), Error> {
+        for block in rows.blocks(TARGET_BLOCK_BYTES, boundary) {
+            let number = self.block_count;
+            self.block_count += 1;
+            self.first_blocks.extend(block.new_trace_ids().map(|id| (id, number)));
+
+            let encoded = block.encode();
+            self.writer.put_index(keys::block(&self.prefix, KeySection::SpanFilters, number), encoded.filter);
+            self.writer.put_data(keys::block(&self.prefix, KeySection::Spans, number), encoded.block);
+        }
+
+        if let Some(existing) = self.existing {
+            let new_rows = rows.rows().iter().filter(|row| !existing.contains_row(&rows, row));
+            new_rows.for_each(|row| rows.count(row, &mut self.rollup));
+        }
+
+        self.span_count += rows.rows().len() as u64;
+        self.errors.add(rows, boundary);
+        Ok(())
+    }
+
+    /// Writes one trace part by part.
+    fn write_large_trace(&mut self, plan: &FlushPlan<'_>, parts: &[Vec<TraceLocation>]) -> Result<(), Error> {
+        // Different memtables may have the same span, so even an entire part may turn out to be redundant.
+        let mut written = ExistingSpans::default();
+        let mut pending: Option<SpanRows> = None;
+        let mut continues_previous = false;
+
+        for part in parts {
+            let mut rows = plan.read(part)?;
+            rows.retain(|rows, row| written.insert(&rows.record(row)));
+            if !rows.rows().is_empty()
+                && let Some(previous) = pending.replace(rows)
+            {
+                self.write(previous, BoundaryFlags { continues_previous, continues_in_next: true })?;
+                continues_previous = true;
+            }
+        }
+
+        self.write(
+            pending.unwrap_or_default(),
+            BoundaryFlags { continues_previous, continues_in_next: false },
+        )
+    }
+
+    /// Writes the error spans, the trace index and the roll-up. Returns the number of spans.
+    fn finish(mut self) -> u64 {
+        for (number, block) in (0..).zip(self.errors.finish()) {
+            self.writer.put_data(keys::block(&self.prefix, KeySection::FailedSpans, number), block);
+        }
+
+        self.first_blocks.sort_unstable();
+        for (id, first_block) in self.first_blocks {
+            let mut value = Vec::new();
+            ByteWriter::new(&mut value).u64(u64::from(first_block));
+            self.writer.put_index(keys::trace(&self.prefix, &id), value);
+        }
+
+        if let Some(existing) = self.existing {
+            let levels =
+                rollup::encode_levels(&self.rollup.into_rollup(), self.span_count, existing.has_spans);
+            for (level, encoded) in levels.into_iter().enumerate() {
+                if let Some(encoded) = encoded {
+                    self.writer.put_data(rollup::rollup_key(&self.prefix, 0, level), encoded);
+                }
+            }
+        }
+        self.span_count
+    }
 }

@@ -1,21 +1,15 @@
 //! Reads traces by ID and spans by time range.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::hash::{BuildHasher, Hash, Hasher};
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
-use tricord_model::{ShardId, SpanRecord, TraceId};
+use tricord_model::{SpanRecord, TraceId};
 
-use super::PendingSampling;
-use super::rollup::{RollupResolution, SpanRollup};
-use super::table::{HeadSnapshot, HeadSpan};
+use super::block::BlockPredicate;
+use super::source::SpanSource;
 use super::truncate::EarliestSpans;
 use crate::Error;
-use crate::reader::{StoreReader, TimeRange};
-use crate::shard::handle::ShardHandle;
-use crate::shard::memtable::{HeadWindow, MemTable};
-use crate::shard::{ManifestEntry, Shard};
+use crate::reader::StoreReader;
+use crate::shard::ManifestEntry;
 use crate::signal::Signal;
 use crate::window::keys;
 
@@ -76,21 +70,7 @@ impl StoreReader {
         for handle in self.handles.iter() {
             let (head, generations) = {
                 let shard = self.lock_shard(handle)?;
-                let mut head = Vec::new();
-                if let Some(tenant) = shard.registry.find_tenant(&self.tenant) {
-                    for (window_ms, window) in self.overlapping_windows(&shard.windows, range) {
-                        for memtable in window.memtables() {
-                            let traces = memtable.tables.traces.spans.get(&tenant);
-                            let Some(traces) = traces.filter(|traces| traces.contains_trace(id)) else {
-                                continue;
-                            };
-                            let mut spans = HeadSpan::decode_all(&traces.trace(*id).collect::<Vec<_>>());
-                            self.pending_head_sampling(&shard, window_ms, memtable).retain(&mut spans);
-                            head.append(&mut spans);
-                        }
-                    }
-                }
-
+                let head = self.head_spans(&shard, range);
                 let generations =
                     self.generations(&shard, range, |entry| entry.records[Signal::Traces] > 0)?;
                 let with_sampling = |generation: (i64, ManifestEntry)| {
@@ -100,7 +80,17 @@ impl StoreReader {
             };
 
             // The shard lock is released here, so the visitor does not block writes.
-            visit(head)?;
+            for memtable in head {
+                for segment in
+                    memtable.list.read(|chunk| chunk.trace_ids().any(|buffered| buffered == *id))?
+                {
+                    segment.visit_trace(id, &mut |mut spans| {
+                        memtable.sampling.retain(&mut spans);
+                        visit(spans)
+                    })?;
+                }
+            }
+
             for (generation, sampling) in generations {
                 self.generation_reader(generation, handle.id).visit_trace(id, &mut |mut spans| {
                     sampling.retain(&mut spans);
@@ -109,23 +99,6 @@ impl StoreReader {
             }
         }
         Ok(())
-    }
-
-    /// Returns the sampling decisions that have not been applied to a generation.
-    fn pending_sampling(&self, shard: &Shard, generation: (i64, ManifestEntry)) -> PendingSampling {
-        let until_ms = generation.0.saturating_add(self.span_ms(&generation.1) - 1);
-        shard.tombstones.for_traces(
-            &self.tenant,
-            generation.1.deletes_applied_through,
-            generation.0,
-            until_ms,
-        )
-    }
-
-    /// Returns the sampling decisions that have not been applied to a memtable.
-    fn pending_head_sampling(&self, shard: &Shard, window_ms: i64, memtable: &MemTable) -> PendingSampling {
-        let until_ms = window_ms.saturating_add(self.core.config.window_ms - 1);
-        shard.tombstones.for_traces(&self.tenant, memtable.sampled_after(), window_ms, until_ms)
     }
 
     /// Returns whether sampling dropped a trace in the time range. Call this after a lookup has found no
@@ -172,186 +145,26 @@ impl StoreReader {
         end_ns: u64,
         visit: &mut dyn FnMut(&SpanRecord) -> ControlFlow<()>,
     ) -> Result<(), Error> {
-        let (from_ms, until_ms) = range_to_ms(start_ns, end_ns);
-        let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(()) };
+        let range = (start_ns, end_ns);
+        let predicate = BlockPredicate::default();
+        let windows = self.span_sources(range, &predicate)?;
 
-        let mut windows: BTreeMap<i64, Vec<SpanSource<'_>>> = BTreeMap::new();
-        for handle in self.handles.iter() {
-            self.check_cancel()?;
-            self.collect_span_sources(handle, range, (start_ns, end_ns), None, None, &mut windows)?;
-        }
-
-        // Newest first.
-        while let Some((_, sources)) = windows.pop_last() {
-            let may_have_duplicates =
-                |source: &SpanSource<'_>| matches!(source, SpanSource::Disk(_, _, Some(_), _));
-            let mut deduplicator =
-                SpanDeduplicator::new(sources.len() > 1 || sources.iter().any(may_have_duplicates));
-
+        for sources in windows.values().rev().flat_map(|sources| sources.chunk_by(SpanSource::is_same_shard))
+        {
+            let mut duplicates = self.duplicate_filter(sources, None)?;
             for source in sources {
-                let mut visit_spans = |spans: Vec<SpanRecord>| -> Result<bool, Error> {
-                    self.check_cancel()?;
-                    let mut visible =
-                        spans.iter().filter(|span| self.is_visible(span.start_ns, start_ns, end_ns));
-                    Ok(!visible.any(|span| deduplicator.insert(span) && visit(span).is_break()))
-                };
-
-                let mut should_continue = true;
-                match source {
-                    SpanSource::Head(_, snapshot) => should_continue = visit_spans(snapshot.decode())?,
-                    // Not produced, because this scan requests no roll-ups.
-                    SpanSource::HeadRollup(..) => {}
-                    SpanSource::Disk(handle, generation, window_index, sampling) => {
-                        self.generation_reader(generation, handle.id).scan_span_blocks(
-                            window_index,
-                            start_ns,
-                            end_ns,
-                            &mut |mut spans| {
-                                sampling.retain(&mut spans);
-                                should_continue = visit_spans(spans)?;
-                                Ok(should_continue)
-                            },
-                        )?;
-                    }
-                }
+                let should_continue =
+                    self.visit_span_blocks(source, range, &predicate, false, &mut |block| {
+                        let spans = block.decode()?;
+                        let mut visible =
+                            spans.iter().filter(|span| self.is_visible(span.start_ns, start_ns, end_ns));
+                        Ok(!visible.any(|span| duplicates.insert(span) && visit(span).is_break()))
+                    })?;
                 if !should_continue {
                     return Ok(());
                 }
             }
         }
         Ok(())
-    }
-
-    /// Adds a shard's span sources to `windows`. Spans in memory are selected, unless their roll-up can serve
-    /// the query. If `trace_ids` is set, only the spans of those traces are selected.
-    pub(super) fn collect_span_sources<'a>(
-        &self,
-        handle: &'a ShardHandle,
-        range: TimeRange,
-        (start_ns, end_ns): (u64, u64),
-        rollup_resolution: Option<&RollupResolution>,
-        trace_ids: Option<&BTreeSet<TraceId>>,
-        windows: &mut BTreeMap<i64, Vec<SpanSource<'a>>>,
-    ) -> Result<(), Error> {
-        let shard = self.lock_shard(handle)?;
-        // A generation still has its roll-up after sampling has dropped all of its spans.
-        let is_sampled =
-            rollup_resolution.is_some() && shard.tombstones.sampled_until(&self.tenant).is_some();
-        let has_spans = |entry: &ManifestEntry| is_sampled || entry.records[Signal::Traces] > 0;
-        for generation in self.generations(&shard, range, has_spans)? {
-            let sampling = self.pending_sampling(&shard, generation);
-            if !generation.1.is_compacted {
-                windows
-                    .entry(generation.0)
-                    .or_default()
-                    .push(SpanSource::Disk(handle, generation, None, sampling));
-                continue;
-            }
-
-            // A compacted generation stores the spans of each window separately.
-            let window_len_ms = self.core.config.window_ms;
-            for window_index in 0..generation.1.window_count {
-                let start_ms =
-                    generation.0.saturating_add(window_len_ms.saturating_mul(i64::from(window_index)));
-                if start_ms <= range.until_ms && start_ms.saturating_add(window_len_ms) > range.from_ms {
-                    windows.entry(start_ms).or_default().push(SpanSource::Disk(
-                        handle,
-                        generation,
-                        Some(window_index),
-                        sampling.clone(),
-                    ));
-                }
-            }
-        }
-
-        let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(()) };
-        for (window_ms, window) in self.overlapping_windows(&shard.windows, range) {
-            let is_on_disk = windows
-                .get(&window_ms)
-                .is_some_and(|sources| sources.iter().any(|source| source.shard() == handle.id));
-            if !is_on_disk
-                && window_ms >= self.horizon_ms
-                && let Some(rollup) =
-                    rollup_resolution.and_then(|resolution| head_rollup(window, tenant, resolution))
-            {
-                windows.entry(window_ms).or_default().push(SpanSource::HeadRollup(handle, Arc::new(rollup)));
-                continue;
-            }
-
-            let mut snapshot = HeadSnapshot::default();
-            for memtable in window.memtables() {
-                let Some(table) = memtable.tables.traces.spans.get(&tenant) else { continue };
-                let sampling = self.pending_head_sampling(&shard, window_ms, memtable);
-                snapshot.add(table, trace_ids, |id, span_start_ns| {
-                    self.is_visible(span_start_ns, start_ns, end_ns) && sampling.keeps(id, span_start_ns)
-                });
-            }
-            if !snapshot.is_empty() {
-                windows.entry(window_ms).or_default().push(SpanSource::Head(handle, snapshot));
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Returns the roll-up of a window whose spans are all in one memtable. The counts of several memtables
-/// cannot be summed, because they may include the same spans.
-fn head_rollup(window: &HeadWindow, tenant: u32, resolution: &RollupResolution) -> Option<SpanRollup> {
-    let mut tables = window.memtables().filter_map(|memtable| memtable.tables.traces.spans.get(&tenant));
-    match (tables.next(), tables.next()) {
-        (Some(table), None) => table.rollup(resolution),
-        _ => None,
-    }
-}
-
-/// A source of one shard's spans in one window.
-pub(super) enum SpanSource<'a> {
-    Head(&'a ShardHandle, HeadSnapshot),
-    /// The counts from a memtable that holds all of the window's spans.
-    HeadRollup(&'a ShardHandle, Arc<SpanRollup>),
-    /// A generation with its pending sampling. The window index is set if the generation is compacted, in
-    /// which case it may contain duplicates.
-    Disk(&'a ShardHandle, (i64, ManifestEntry), Option<u16>, PendingSampling),
-}
-
-impl SpanSource<'_> {
-    pub(super) fn shard(&self) -> ShardId {
-        match self {
-            SpanSource::Head(handle, _)
-            | SpanSource::HeadRollup(handle, _)
-            | SpanSource::Disk(handle, ..) => handle.id,
-        }
-    }
-
-    /// Returns whether both sources are the same generation or the same in-memory window.
-    pub(super) fn is_same_source(&self, other: &SpanSource<'_>) -> bool {
-        match (self, other) {
-            (SpanSource::Head(_, a), SpanSource::Head(_, b)) => std::ptr::eq(a, b),
-            (SpanSource::Disk(a, a_generation, ..), SpanSource::Disk(b, b_generation, ..)) => {
-                std::ptr::eq(*a, *b) && a_generation == b_generation
-            }
-            _ => false,
-        }
-    }
-}
-
-/// Detects duplicate spans within a window by a 64-bit hash with a random per-query seed. It is disabled if
-/// the window has a single uncompacted source, which cannot contain duplicates.
-struct SpanDeduplicator {
-    hashes: Option<HashSet<u64>>,
-    hash_state: foldhash::quality::RandomState,
-}
-
-impl SpanDeduplicator {
-    fn new(is_enabled: bool) -> Self {
-        Self { hashes: is_enabled.then(HashSet::new), hash_state: foldhash::quality::RandomState::default() }
-    }
-
-    fn insert(&mut self, span: &SpanRecord) -> bool {
-        let Some(hashes) = &mut self.hashes else { return true };
-        let mut hasher = self.hash_state.build_hasher();
-        (span.trace_id, span.span_id, span.start_ns).hash(&mut hasher);
-        (&span.span, &span.resource, &span.scope).hash(&mut hasher);
-        hashes.insert(hasher.finish())
     }
 }

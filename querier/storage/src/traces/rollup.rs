@@ -19,7 +19,9 @@ use tricord_model::protobuf;
 
 pub(crate) use builder::{RollupBuilder, RollupFields};
 pub(crate) use dedup::ExistingSpans;
-pub(crate) use levels::{FINEST_LEVEL, RollupMerger, encode_levels, rollup_key};
+pub(crate) use levels::{
+    EncodedLevels, FINEST_LEVEL, RollupMerger, decode_best_level, encode_levels, rollup_key,
+};
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
@@ -87,14 +89,6 @@ impl SpanRollup {
     /// `has_names`.
     fn can_reduce_to(&self, (cell_s, has_names): (u64, bool)) -> bool {
         self.cell_s > 0 && cell_s.is_multiple_of(self.cell_s) && (self.has_names || !has_names)
-    }
-
-    /// Reduces the roll-up to `resolution`. Returns `None` if it does not have enough detail.
-    #[must_use]
-    pub(crate) fn project(&self, resolution: &RollupResolution) -> Option<Self> {
-        let target = (resolution.unit_ns / NANOS_PER_SECOND, resolution.needs_names);
-        let is_satisfied = resolution.is_satisfied_by((self.cell_s, self.has_names));
-        is_satisfied.then(|| Self::merge([self], target, resolution.service.as_deref()))
     }
 
     /// Returns the total number of cells in all groups.

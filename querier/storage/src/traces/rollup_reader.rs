@@ -1,75 +1,86 @@
 //! Reads a window from its roll-ups instead of its spans, if they have enough detail for the query.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use tricord_model::SpanRecord;
 
-use tricord_model::{ShardId, SpanRecord};
-
-use super::reader::SpanSource;
-use super::rollup::{ExistingSpans, RollupResolution, SpanRollup};
-use super::table::HeadSnapshot;
+use super::block::BlockPredicate;
+use super::rollup::{self, ExistingSpans, RollupResolution, SpanRollup};
+use super::source::{SourceStorage, SpanSource};
 use crate::Error;
 use crate::reader::StoreReader;
 
-/// One shard's data in a window: its roll-ups, and the in-memory spans that they do not count.
-pub(super) struct WindowRollups {
-    pub(super) rollups: Vec<Arc<SpanRollup>>,
-    pub(super) head_spans: Vec<SpanRecord>,
+/// One shard's data in a window, divided into parts that have no span in common.
+#[derive(Default)]
+pub(super) struct WindowRollups<'s, 'a> {
+    pub(super) rollups: Vec<SpanRollup>,
+    /// The segments whose blocks must be read.
+    pub(super) segments: Vec<&'s SpanSource<'a>>,
+    /// The new spans of the segments that also have duplicates.
+    pub(super) spans: Vec<SpanRecord>,
 }
 
 impl StoreReader {
-    /// Returns the roll-ups of each shard that can serve a window at `resolution`. The caller must read the
-    /// spans of the other shards.
-    pub(super) fn window_rollups(
+    /// Returns the roll-ups of one shard's sources in a window, or `None` if the caller must read their spans.
+    /// Without `uses_segments`, only the roll-ups on disk are returned.
+    pub(super) fn window_rollups<'s, 'a>(
         &self,
-        sources: &[SpanSource<'_>],
+        sources: &'s [SpanSource<'a>],
         resolution: &RollupResolution,
-    ) -> Result<BTreeMap<ShardId, WindowRollups>, Error> {
-        let shards: BTreeSet<ShardId> = sources.iter().map(SpanSource::shard).collect();
-        let mut found = BTreeMap::new();
-        for shard in shards {
-            self.check_cancel()?;
-            if let Some(rollups) = self.shard_rollups(sources, shard, resolution)? {
-                found.insert(shard, rollups);
-            }
-        }
-        Ok(found)
-    }
+        uses_segments: bool,
+    ) -> Result<Option<WindowRollups<'s, 'a>>, Error> {
+        self.check_cancel()?;
+        let mut window = WindowRollups::default();
 
-    fn shard_rollups(
-        &self,
-        sources: &[SpanSource<'_>],
-        shard: ShardId,
-        resolution: &RollupResolution,
-    ) -> Result<Option<WindowRollups>, Error> {
-        let mut readers = Vec::new();
-        let mut rollups = Vec::new();
-        let mut snapshots = Vec::new();
-        for source in sources.iter().filter(|source| source.shard() == shard) {
-            match source {
-                SpanSource::Head(_, snapshot) => snapshots.push(snapshot),
-                SpanSource::HeadRollup(_, rollup) => rollups.push(Arc::clone(rollup)),
-                // Pending sampling is ignored, because roll-ups also count the dropped spans.
-                SpanSource::Disk(handle, generation, window_index, _) => {
-                    let reader = self.generation_reader(*generation, handle.id);
-                    match reader.rollup_for(*window_index, resolution)? {
-                        Some(rollup) => rollups.push(Arc::new(rollup)),
-                        None => return Ok(None),
+        // Pending sampling is ignored, because roll-ups also count the dropped spans.
+        for (index, source) in sources.iter().enumerate() {
+            match &source.storage {
+                SourceStorage::Generation(generation, window_index) => {
+                    let reader = self.generation_reader(*generation, source.handle.id);
+                    let Some(rollup) = reader.rollup_for(*window_index, resolution)? else { return Ok(None) };
+                    window.rollups.push(rollup);
+                }
+                SourceStorage::Segment(segment, _) => {
+                    if let Some(repeated) = self.repeated_traces(source, &sources[..index])? {
+                        let predicate = BlockPredicate::default()
+                            .with_trace_ids(Some(repeated.iter().copied().collect()));
+                        self.add_new_spans(source, &sources[..index], &predicate, &mut window.spans)?;
+                    } else if uses_segments
+                        && let Some(rollup) = rollup::decode_best_level(&segment.rollups, resolution)?
+                    {
+                        window.rollups.push(rollup);
+                    } else {
+                        window.segments.push(source);
                     }
-                    readers.push(reader);
                 }
             }
         }
-        if rollups.is_empty() {
-            return Ok(None);
+        Ok(Some(window))
+    }
+
+    /// Appends the spans of `source` that no earlier source has. `repeated` selects the traces to compare.
+    fn add_new_spans(
+        &self,
+        source: &SpanSource<'_>,
+        earlier: &[SpanSource<'_>],
+        repeated: &BlockPredicate,
+        out: &mut Vec<SpanRecord>,
+    ) -> Result<(), Error> {
+        let mut existing = ExistingSpans::default();
+        for other in earlier {
+            let unsampled = SpanSource { sampling: Default::default(), ..other.clone() };
+            self.visit_span_blocks(&unsampled, (0, u64::MAX), repeated, true, &mut |block| {
+                let (spans, _) =
+                    block.decode_traces(|id| repeated.trace_ids().is_some_and(|ids| ids.contains(id)))?;
+                for span in &spans {
+                    existing.insert(span);
+                }
+                Ok(true)
+            })?;
         }
 
-        let mut head_spans: Vec<SpanRecord> = snapshots.into_iter().flat_map(HeadSnapshot::decode).collect();
-        if !head_spans.is_empty() {
-            let ids = head_spans.iter().map(|span| span.trace_id).collect();
-            let Some(existing) = ExistingSpans::read(&readers, &ids)? else { return Ok(None) };
-            head_spans.retain(|span| !existing.contains(span));
-        }
-        Ok(Some(WindowRollups { rollups, head_spans }))
+        self.visit_span_blocks(source, (0, u64::MAX), &BlockPredicate::default(), true, &mut |block| {
+            out.extend(block.decode()?.into_iter().filter(|span| !existing.contains(span)));
+            Ok(true)
+        })?;
+        Ok(())
     }
 }

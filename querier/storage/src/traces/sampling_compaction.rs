@@ -18,6 +18,8 @@ use crate::window::keys;
 pub(super) enum BlockRemap {
     /// The blocks were copied. Add this offset to their numbers.
     Offset(u32),
+    /// The blocks were merged with those of other sources.
+    Merged,
     /// The blocks were rewritten. Holds the first blocks of each retained trace.
     Rewritten(HashMap<TraceId, Vec<u32>, RandomState>),
 }
@@ -70,7 +72,7 @@ pub(super) fn write_sampled_blocks(
     let mut retained = RetainedSpans::default();
     reader.scan(keys::DATA, from, to, &mut |_, block| {
         if !block.is_empty() {
-            retained.add_block(block, sampling)?;
+            retained.add_block(block.into(), sampling)?;
         }
         if retained.bytes >= spans::TARGET_BLOCK_BYTES {
             write(&mut retained).map(|()| true)

@@ -1,32 +1,24 @@
-//! Scans spans in their stored form: as records from memory, columnar blocks or roll-ups. Most queries need
-//! only a few columns, so decoding complete spans would be wasteful.
+//! Scans spans in their stored form, as columnar blocks or roll-ups. Most queries need only a few columns, so
+//! decoding complete spans would be wasteful.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use tricord_model::{SpanRecord, TraceId};
 
-use super::block::{self, BlockPredicate, SpanBlock};
-use super::reader::{SpanSource, range_to_ms};
+use super::block::{BlockPredicate, SpanBlock};
+use super::duplicates::DuplicateFilter;
+use super::reader::range_to_ms;
 use super::rollup::SpanRollup;
-use super::rollup_reader::WindowRollups;
-use super::spans;
+use super::source::{SourcesByWindow, SpanSource};
 use crate::Error;
 use crate::reader::StoreReader;
-use crate::signal::Signal;
-use crate::window::keys::{self, KeySection};
-
-/// A lookup in the trace index is assumed to cost as much as scanning this many spans.
-pub(super) const SPANS_PER_INDEX_LOOKUP: u64 = 64;
 
 /// A batch of spans in its stored form.
 pub enum SpanBatch<'a> {
-    /// Decoded spans, sorted by trace.
+    /// Decoded spans, grouped by trace. They come from legacy blocks, or remain after deduplication.
     Records(&'a [SpanRecord]),
-    /// A columnar block.
+    /// The selected rows of a columnar block.
     Block(Box<SpanBlock<'a>>),
     /// Span counts only.
     Rollup(&'a SpanRollup),
@@ -35,21 +27,22 @@ pub enum SpanBatch<'a> {
 /// Determines whether a trace in a [`SpanBatch`] also has spans outside that batch.
 pub struct TraceLocator<'a> {
     reader: &'a StoreReader,
-    windows: &'a BTreeMap<i64, Vec<SpanSource<'a>>>,
+    windows: &'a SourcesByWindow<'a>,
     window_ms: i64,
     /// Start of the time range that `windows` covers.
     from_ms: i64,
-    /// Index of the batch's source among the sources of its window.
-    source_index: usize,
+    /// The sources of the batch's shard in its window.
+    sources: &'a [SpanSource<'a>],
+    /// The source of the batch.
+    source: &'a SpanSource<'a>,
     /// Whether the batch is part of a roll-up result, which is already deduplicated.
     is_rolled_up: bool,
     /// The block's first and last trace, if they may extend into adjacent blocks.
     boundary_traces: [Option<TraceId>; 2],
-    /// The traces that a compacted generation stores in several runs of blocks. Loaded on first use.
-    scattered_traces: OnceCell<Arc<Vec<TraceId>>>,
-    /// The shard's other sources in the same window (index 0) and in all windows (index 1). Computed on first
-    /// use.
-    other_sources: [OnceCell<Vec<&'a SpanSource<'a>>>; 2],
+    /// The traces with duplicates among `sources`. Loaded on first use.
+    duplicates: OnceCell<DuplicateFilter>,
+    /// The shard's sources in all windows, one for each trace index. Computed on first use.
+    nearby_sources: OnceCell<Vec<&'a SpanSource<'a>>>,
 }
 
 /// Receives a batch and returns whether to continue the scan.
@@ -73,21 +66,8 @@ impl StoreReader {
         visit: SpanBatchVisitor<'_>,
     ) -> Result<(), Error> {
         let search_range = (start_ns.saturating_sub(reach_ns), end_ns.saturating_add(reach_ns));
-        let (from_ms, until_ms) = range_to_ms(search_range.0, search_range.1);
-        let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(()) };
-
-        let mut windows: BTreeMap<i64, Vec<SpanSource<'_>>> = BTreeMap::new();
-        for handle in self.handles.iter() {
-            self.check_cancel()?;
-            self.collect_span_sources(
-                handle,
-                range,
-                search_range,
-                predicate.rollup_resolution(),
-                None,
-                &mut windows,
-            )?;
-        }
+        let (from_ms, _) = range_to_ms(search_range.0, search_range.1);
+        let windows = self.span_sources(search_range, predicate)?;
 
         let (first_ms, last_ms) = range_to_ms(start_ns, end_ns);
         let window_len_ms = self.core.config.window_ms;
@@ -100,123 +80,22 @@ impl StoreReader {
                 break;
             }
 
-            let rolled_up = match predicate.rollup_resolution() {
-                Some(resolution) => self.window_rollups(sources, resolution)?,
-                None => BTreeMap::new(),
-            };
-            let new_locator = |source_index, is_rolled_up| TraceLocator {
-                reader: self,
-                windows: &windows,
-                window_ms: *window_ms,
-                from_ms,
-                source_index,
-                is_rolled_up,
-                boundary_traces: [None; 2],
-                scattered_traces: OnceCell::new(),
-                other_sources: Default::default(),
-            };
-
-            for WindowRollups { rollups, head_spans: spans } in rolled_up.values() {
-                let batches = rollups.iter().map(|rollup| SpanBatch::Rollup(rollup));
-                for batch in batches.chain((!spans.is_empty()).then_some(SpanBatch::Records(spans))) {
-                    if visit(batch, &new_locator(0, true))?.is_break() {
-                        return Ok(());
-                    }
-                }
-            }
-
-            for (source_index, source) in sources.iter().enumerate() {
-                if rolled_up.contains_key(&source.shard()) {
-                    continue;
-                }
-                let mut locator = new_locator(source_index, false);
-                let mut should_continue = true;
-                match source {
-                    SpanSource::Head(_, snapshot) => {
-                        let records = snapshot.decode();
-                        should_continue = visit(SpanBatch::Records(&records), &locator)?.is_continue();
-                    }
-                    // Already visited as a roll-up.
-                    SpanSource::HeadRollup(..) => {}
-                    SpanSource::Disk(..) => {
-                        let range = (start_ns, end_ns);
-                        self.visit_span_blocks_cached(source, range, predicate, &mut |block, headers| {
-                            let flow = if spans::is_legacy(block) {
-                                let spans = spans::decode(block)?;
-                                locator.boundary_traces =
-                                    [spans.first(), spans.last()].map(|span| Some(span?.trace_id));
-                                visit(SpanBatch::Records(&spans), &locator)?
-                            } else {
-                                let block = Box::new(SpanBlock::open(block, headers)?);
-                                locator.boundary_traces = block.boundary_traces();
-                                visit(SpanBatch::Block(block), &locator)?
-                            };
-                            should_continue = flow.is_continue();
-                            Ok(should_continue)
-                        })?;
-                    }
-                }
-                if !should_continue {
+            for sources in sources.chunk_by(SpanSource::is_same_shard) {
+                let mut locator = TraceLocator {
+                    reader: self,
+                    windows: &windows,
+                    window_ms: *window_ms,
+                    from_ms,
+                    sources,
+                    source: &sources[0],
+                    is_rolled_up: false,
+                    boundary_traces: [None; 2],
+                    duplicates: OnceCell::new(),
+                    nearby_sources: OnceCell::new(),
+                };
+                if !locator.visit_window((start_ns, end_ns), predicate, visit)? {
                     return Ok(());
                 }
-            }
-        }
-        Ok(())
-    }
-
-    /// Visits the blocks of a source on disk that may have spans which start in `[start_ns, end_ns]` and
-    /// satisfy `predicate`, until `visit` returns `false`. Pending sampling is applied to the blocks.
-    pub(super) fn visit_span_blocks(
-        &self,
-        source: &SpanSource<'_>,
-        (start_ns, end_ns): (u64, u64),
-        predicate: &BlockPredicate,
-        visit: &mut dyn FnMut(&[u8]) -> Result<bool, Error>,
-    ) -> Result<(), Error> {
-        let SpanSource::Disk(handle, generation, window_index, sampling) = source else { return Ok(()) };
-        let disk_reader = self.generation_reader(*generation, handle.id);
-        let reads_error_blocks =
-            predicate.is_errors_only() && disk_reader.has_block(KeySection::FailedSpans, *window_index)?;
-
-        let mut visit_block = |block: &[u8]| -> Result<bool, Error> {
-            self.check_cancel()?;
-            if block.is_empty() {
-                return Ok(true);
-            }
-            let bounds = spans::bounds(block)?;
-            if bounds.max_ns < start_ns.max(predicate.min_start_ns()) || bounds.min_ns > end_ns {
-                return Ok(true);
-            }
-
-            self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
-            if sampling.is_empty() {
-                return visit(block);
-            }
-            // Apply the pending sampling, as compaction will.
-            match block::apply_sampling(block, sampling)? {
-                Some(sampled_block) => visit(&sampled_block),
-                None => Ok(true),
-            }
-        };
-
-        let window_spans = generation.1.records[Signal::Traces] / u64::from(generation.1.window_count.max(1));
-        let candidates = match predicate.trace_ids() {
-            _ if reads_error_blocks => None,
-            Some(ids) if ids.len() as u64 <= window_spans.div_ceil(SPANS_PER_INDEX_LOOKUP) => {
-                Some(disk_reader.trace_blocks(ids, *window_index)?)
-            }
-            _ => disk_reader.candidate_blocks(predicate, *window_index)?,
-        };
-
-        let Some(numbers) = candidates else {
-            let section = if reads_error_blocks { KeySection::FailedSpans } else { KeySection::Spans };
-            let (from, to) = disk_reader.block_range(section, *window_index);
-            return disk_reader.scan(keys::DATA, &from, &to, &mut |_, block| visit_block(block));
-        };
-        for number in numbers {
-            let block = disk_reader.required_block(keys::DATA, KeySection::Spans, number)?;
-            if !disk_reader.attribute_corruption(visit_block(&block))? {
-                break;
             }
         }
         Ok(())
@@ -224,6 +103,64 @@ impl StoreReader {
 }
 
 impl<'a> TraceLocator<'a> {
+    /// Visits the batches of one shard and window. Returns whether to continue.
+    fn visit_window(
+        &mut self,
+        range: (u64, u64),
+        predicate: &BlockPredicate,
+        visit: SpanBatchVisitor<'_>,
+    ) -> Result<bool, Error> {
+        let mut sources: Vec<_> = self.sources.iter().collect();
+        if let Some(resolution) = predicate.rollup_resolution()
+            && let Some(window) = self.reader.window_rollups(self.sources, resolution, true)?
+        {
+            self.is_rolled_up = true;
+            let records = (!window.spans.is_empty()).then_some(SpanBatch::Records(&window.spans));
+            for batch in window.rollups.iter().map(SpanBatch::Rollup).chain(records) {
+                if visit(batch, self)?.is_break() {
+                    return Ok(false);
+                }
+            }
+            sources = window.segments;
+        }
+
+        // Later sources tend to have newer spans. After sampling, the oldest part of a trace has its weight.
+        if !self.source.is_sampled {
+            sources.reverse();
+        }
+
+        for source in sources {
+            self.source = source;
+            if !self.visit_source(range, predicate, visit)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn visit_source(
+        &mut self,
+        range: (u64, u64),
+        predicate: &BlockPredicate,
+        visit: SpanBatchVisitor<'_>,
+    ) -> Result<bool, Error> {
+        let Self { reader, source, .. } = *self;
+        reader.visit_span_blocks(source, range, predicate, true, &mut |block| {
+            if block.is_legacy() {
+                let spans = block.decode()?;
+                self.boundary_traces = [spans.first(), spans.last()].map(|span| Some(span?.trace_id));
+                return Ok(visit(SpanBatch::Records(&spans), self)?.is_continue());
+            }
+
+            let index = block.load_index()?;
+            let Some(rows) = SpanBlock::open_matching(block.bytes, &index, predicate, range.0)? else {
+                return Ok(true);
+            };
+            self.boundary_traces = index.boundary_traces(block.bytes);
+            Ok(visit(SpanBatch::Block(Box::new(rows)), self)?.is_continue())
+        })
+    }
+
     /// Returns the batch's window in nanoseconds. All of its spans start within this range, and no span in a
     /// subsequent batch starts after it.
     #[must_use]
@@ -233,8 +170,9 @@ impl<'a> TraceLocator<'a> {
         nanos(self.window_ms)..nanos(end_ms)
     }
 
-    /// Returns whether no other batch has spans of a trace. Set `all_windows` if the query needs the complete
-    /// trace. To rule out duplicate spans, it is enough to check the batch's own window.
+    /// Returns whether the batch's spans of a trace can be evaluated without the rest of the trace. If `all_windows`
+    /// is set, no other batch may have any of its spans. Otherwise, it is enough that none is a duplicate. The
+    /// result is the same in all batches of a window.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if stored data is corrupt.
@@ -242,49 +180,38 @@ impl<'a> TraceLocator<'a> {
         if self.is_rolled_up {
             return Ok(true);
         }
-        if self.boundary_traces.contains(&Some(*id)) {
+
+        // Applying sampling can join two runs of a trace that have the same spans.
+        let may_be_joined = self.source.is_sampled && self.source.generation().is_some();
+        if (all_windows || may_be_joined) && self.boundary_traces.contains(&Some(*id)) {
             return Ok(false);
         }
-
-        let Some(batch_source) =
-            self.windows.get(&self.window_ms).and_then(|sources| sources.get(self.source_index))
-        else {
-            return Ok(false);
-        };
-
-        if let SpanSource::Disk(handle, generation, Some(_), _) = batch_source {
-            let scattered_traces = match self.scattered_traces.get() {
-                Some(scattered_traces) => scattered_traces,
-                None => {
-                    let loaded = self.reader.generation_reader(*generation, handle.id).scattered_traces()?;
-                    self.scattered_traces.get_or_init(|| loaded)
-                }
-            };
-            if scattered_traces.binary_search(id).is_ok() {
-                return Ok(false);
-            }
+        if !all_windows {
+            return Ok(!self.duplicates()?.may_have_duplicates(id));
         }
 
-        for source in self.other_sources[usize::from(all_windows)]
-            .get_or_init(|| self.find_other_sources(batch_source, all_windows))
+        // A compacted generation may store a trace in several runs of blocks.
+        if matches!(self.source.generation(), Some((_, Some(_))))
+            && self.duplicates()?.may_have_duplicates(id)
         {
-            let has_trace = match source {
-                SpanSource::Head(_, snapshot) => snapshot.contains_trace(id),
-                // This variant is always the only source of its window.
-                SpanSource::HeadRollup(..) => false,
-                SpanSource::Disk(handle, generation, ..) => {
-                    let disk_reader = self.reader.generation_reader(*generation, handle.id);
-                    // A trace that sampling dropped has an empty block list.
-                    disk_reader
-                        .get(keys::INDEX, &keys::trace(disk_reader.prefix(), id))?
-                        .is_some_and(|blocks| !blocks.is_empty())
-                }
-            };
-            if has_trace {
+            return Ok(false);
+        }
+
+        for other in self.nearby_sources.get_or_init(|| self.find_nearby_sources()) {
+            if !other.has_same_index(self.source) && self.reader.has_trace(other, id)? {
                 return Ok(false);
             }
         }
         Ok(true)
+    }
+
+    fn duplicates(&self) -> Result<&DuplicateFilter, Error> {
+        if let Some(duplicates) = self.duplicates.get() {
+            return Ok(duplicates);
+        }
+
+        let duplicates = self.reader.duplicate_filter(self.sources, None)?;
+        Ok(self.duplicates.get_or_init(|| duplicates))
     }
 
     /// Returns whether a trace of this batch may have spans before the time range that
@@ -295,11 +222,7 @@ impl<'a> TraceLocator<'a> {
     /// [`Error::Corrupt`] if stored data is corrupt.
     pub fn has_older_spans(&self, id: &TraceId) -> Result<bool, Error> {
         let reader = self.reader;
-        let batch_source =
-            self.windows.get(&self.window_ms).and_then(|sources| sources.get(self.source_index));
-        let Some(SpanSource::Head(handle, _) | SpanSource::Disk(handle, ..)) = batch_source else {
-            return Ok(false);
-        };
+        let handle = self.source.handle;
 
         let generations = {
             let shard = reader.lock_shard(handle)?;
@@ -315,31 +238,18 @@ impl<'a> TraceLocator<'a> {
         };
 
         for generation in generations.into_iter().filter(|(window_ms, _)| *window_ms < self.from_ms) {
-            let disk_reader = reader.generation_reader(generation, handle.id);
-            if disk_reader
-                .get(keys::INDEX, &keys::trace(disk_reader.prefix(), id))?
-                .is_some_and(|blocks| !blocks.is_empty())
-            {
+            if reader.generation_reader(generation, handle.id).has_trace(id)? {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Returns the other sources of the same shard. A trace never spans shards.
-    fn find_other_sources(
-        &self,
-        batch_source: &SpanSource<'_>,
-        all_windows: bool,
-    ) -> Vec<&'a SpanSource<'a>> {
-        let windows =
-            self.windows.iter().filter(|(window_ms, _)| all_windows || **window_ms == self.window_ms);
-        let sources = windows.flat_map(|(_, sources)| sources);
-        let mut others: Vec<&'a SpanSource<'a>> = sources
-            .filter(|source| source.shard() == batch_source.shard() && !source.is_same_source(batch_source))
-            .collect();
-        // A compacted generation is a source of each of its windows, but has only one trace index.
-        others.dedup_by(|source, previous| source.is_same_source(previous));
-        others
+    /// Returns the sources of the batch's shard. A trace never spans shards.
+    fn find_nearby_sources(&self) -> Vec<&'a SpanSource<'a>> {
+        let sources = self.windows.values().flatten();
+        let mut nearby: Vec<_> = sources.filter(|source| source.is_same_shard(self.source)).collect();
+        nearby.dedup_by(|source, previous| source.has_same_index(previous));
+        nearby
     }
 }

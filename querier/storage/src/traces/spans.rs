@@ -1,11 +1,13 @@
 //! Reads span blocks in either format. Legacy blocks hold complete messages with deduplicated resources and
 //! scopes. The current columnar format is in [`block`](super::block).
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use tricord_model::{SpanRecord, TraceId, decode_spans};
 
-use super::block::{BOUNDS_BYTES, SAMPLED_VERSION, SpanBlock, VERSION};
+use super::block::{BOUNDS_BYTES, BlockIndex, SAMPLED_VERSION, SpanBlock, VERSION};
 use crate::Error;
 use crate::block::decompress_block;
 
@@ -16,6 +18,14 @@ pub(crate) const TARGET_BLOCK_BYTES: usize = 1 << 20;
 /// The estimated size of a span in addition to its message.
 pub(super) const SPAN_OVERHEAD_BYTES: usize = 48;
 
+/// The maximum uncompressed size of the spans that a flush or compaction sorts together.
+const MAX_MERGED_BYTES: usize = 16 << 20;
+
+/// Returns the uncompressed size of the spans to sort together, given the memory for decoded data.
+pub(super) fn max_merged_bytes(work_buffer_bytes: u64) -> usize {
+    (work_buffer_bytes as usize / 2).clamp(2 * TARGET_BLOCK_BYTES, MAX_MERGED_BYTES)
+}
+
 /// The range of span start times in a block, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StartTimeBounds {
@@ -23,6 +33,22 @@ pub(crate) struct StartTimeBounds {
     pub(crate) min_ns: u64,
     /// The latest start.
     pub(crate) max_ns: u64,
+}
+
+impl StartTimeBounds {
+    /// Returns whether the bounds overlap `[start_ns, end_ns]`.
+    pub(crate) fn overlaps(self, start_ns: u64, end_ns: u64) -> bool {
+        self.max_ns >= start_ns && self.min_ns <= end_ns
+    }
+}
+
+impl FromIterator<u64> for StartTimeBounds {
+    fn from_iter<I: IntoIterator<Item = u64>>(starts: I) -> Self {
+        starts.into_iter().fold(Self { min_ns: u64::MAX, max_ns: 0 }, |bounds, start_ns| Self {
+            min_ns: bounds.min_ns.min(start_ns),
+            max_ns: bounds.max_ns.max(start_ns),
+        })
+    }
 }
 
 /// Returns a block's start time bounds without decompressing it.
@@ -40,62 +66,110 @@ pub(crate) fn is_legacy(block: &[u8]) -> bool {
     !matches!(block.get(BOUNDS_BYTES), Some(&(VERSION | SAMPLED_VERSION)))
 }
 
+/// Returns whether a block is in the columnar format and has no sampling weights.
+pub(super) fn is_unweighted_columnar(block: &[u8]) -> bool {
+    block.get(BOUNDS_BYTES) == Some(&VERSION)
+}
+
 /// Decodes all spans of a block.
 pub(crate) fn decode(block: &[u8]) -> Result<Vec<SpanRecord>, Error> {
     if is_legacy(block) {
         let packed = block.get(BOUNDS_BYTES..).unwrap_or_default();
         return Ok(decode_spans(&decompress_block(LEGACY_VERSION, packed, "span")?)?);
     }
-    let mut span_block = SpanBlock::read(block)?;
-    let mut spans = Vec::with_capacity(span_block.rows());
-    span_block.decode_spans(0..span_block.rows(), &mut spans)?;
-    Ok(spans)
+    SpanBlock::read(block)?.into_spans()
 }
 
-/// Returns a trace's spans in a block, and whether the trace may continue in the next block. Set
-/// `must_be_first` when following a trace from the previous block, so that only the block's first trace can
-/// match.
-pub(crate) fn decode_trace(
-    block: &[u8],
-    id: &TraceId,
-    must_be_first: bool,
-) -> Result<(Vec<SpanRecord>, bool), Error> {
-    let mut spans = Vec::new();
-    if is_legacy(block) {
-        spans = decode(block)?;
-        let is_last = spans.last().is_some_and(|span| span.trace_id == *id);
-        spans.retain(|span| span.trace_id == *id);
-        return Ok((spans, is_last));
-    }
-
-    let mut span_block = SpanBlock::read(block)?;
-    let continues = span_block.boundary_traces()[1] == Some(*id);
-    let mut traces = span_block.traces().iter().take(if must_be_first { 1 } else { usize::MAX });
-    if let Some(rows) = traces.find(|(trace_id, _)| trace_id == id).map(|(_, rows)| rows.clone()) {
-        span_block.decode_spans(rows, &mut spans)?;
-    }
-    Ok((spans, continues))
+/// A block in either format, from a segment or a generation.
+#[derive(Clone, Copy)]
+pub(crate) struct StoredBlock<'a> {
+    pub(crate) bytes: &'a [u8],
+    /// The block's index, if it is already built. A segment's block always has one.
+    pub(crate) index: Option<&'a Arc<BlockIndex>>,
 }
 
-/// Returns the spans of the given traces in a block. If one of them may continue in the next block, returns
-/// its ID instead of its spans.
-pub(crate) fn decode_traces(
-    block: &[u8],
-    ids: &BTreeSet<TraceId>,
-) -> Result<(Vec<SpanRecord>, Option<TraceId>), Error> {
-    if is_legacy(block) {
-        let mut spans = decode(block)?;
-        let last = spans.last().map(|span| span.trace_id).filter(|id| ids.contains(id));
-        spans.retain(|span| ids.contains(&span.trace_id) && Some(span.trace_id) != last);
-        return Ok((spans, last));
+impl<'a> From<&'a [u8]> for StoredBlock<'a> {
+    fn from(bytes: &'a [u8]) -> Self {
+        Self { bytes, index: None }
     }
-    let mut span_block = SpanBlock::read(block)?;
-    let mut spans = Vec::new();
-    let last = span_block.boundary_traces()[1].filter(|id| ids.contains(id));
-    let is_wanted = |(id, _): &&(TraceId, _)| ids.contains(id) && Some(*id) != last;
-    let rows: Vec<_> = span_block.traces().iter().filter(is_wanted).map(|(_, rows)| rows.clone()).collect();
-    rows.into_iter().try_for_each(|rows| span_block.decode_spans(rows, &mut spans))?;
-    Ok((spans, last))
+}
+
+impl<'a> StoredBlock<'a> {
+    pub(crate) fn is_legacy(self) -> bool {
+        is_legacy(self.bytes)
+    }
+
+    /// Returns the index of a columnar block, and builds it if necessary.
+    pub(crate) fn load_index(self) -> Result<Arc<BlockIndex>, Error> {
+        self.index.cloned().map_or_else(|| BlockIndex::build(self.bytes, None).map(Arc::new), Ok)
+    }
+
+    /// Opens all rows of a columnar block.
+    pub(crate) fn open(self) -> Result<SpanBlock<'a>, Error> {
+        SpanBlock::open(self.bytes, &self.load_index()?)
+    }
+
+    /// Decodes all spans.
+    pub(crate) fn decode(self) -> Result<Vec<SpanRecord>, Error> {
+        if self.is_legacy() { decode(self.bytes) } else { self.open()?.into_spans() }
+    }
+
+    /// Visits the trace ID and span ID of each span of the given traces.
+    pub(super) fn visit_span_ids(
+        self,
+        traces: &BTreeSet<TraceId>,
+        visit: &mut dyn FnMut((TraceId, [u8; 8])),
+    ) -> Result<(), Error> {
+        if self.is_legacy() {
+            let (spans, _) = self.decode_traces(|id| traces.contains(id))?;
+            spans.iter().for_each(|span| visit((span.trace_id, span.span_id)));
+            return Ok(());
+        }
+
+        let index = self.load_index()?;
+        let ids = index.trace_ids(self.bytes).iter().copied().map(TraceId);
+        for (position, id) in (0..).zip(ids).filter(|(_, id)| traces.contains(id)) {
+            index.span_ids(self.bytes, position).iter().for_each(|span_id| visit((id, *span_id)));
+        }
+        Ok(())
+    }
+
+    /// Decodes the spans of the traces that `is_wanted` accepts. Also returns the trace that may continue in the
+    /// next block.
+    pub(crate) fn decode_traces(
+        self,
+        is_wanted: impl Fn(&TraceId) -> bool,
+    ) -> Result<(Vec<SpanRecord>, Option<TraceId>), Error> {
+        if self.is_legacy() {
+            let mut spans = decode(self.bytes)?;
+            let last = spans.last().map(|span| span.trace_id);
+            spans.retain(|span| is_wanted(&span.trace_id));
+            return Ok((spans, last));
+        }
+
+        let index = self.load_index()?;
+        let traces = (0..).zip(index.trace_ids(self.bytes)).filter(|(_, id)| is_wanted(&TraceId(**id)));
+        let positions: Vec<u32> = traces.map(|(position, _)| position).collect();
+        let spans = SpanBlock::open_traces(self.bytes, &index, &positions)?.into_spans()?;
+        Ok((spans, index.boundary_traces(self.bytes)[1]))
+    }
+}
+
+/// Sorts spans by trace ID, start time and span ID, and removes exact duplicates, which come from client
+/// retries.
+pub fn sort_spans(spans: &mut Vec<SpanRecord>) {
+    spans.sort_by(compare_spans);
+    spans.dedup();
+}
+
+pub(super) fn compare_spans(a: &SpanRecord, b: &SpanRecord) -> Ordering {
+    (a.trace_id, a.start_ns, a.span_id)
+        .cmp(&(b.trace_id, b.start_ns, b.span_id))
+        .then_with(|| a.span.cmp(&b.span))
+        .then_with(|| (&a.resource, &a.scope).cmp(&(&b.resource, &b.scope)))
+        .then_with(|| {
+            (&a.resource_schema_url, &a.scope_schema_url).cmp(&(&b.resource_schema_url, &b.scope_schema_url))
+        })
 }
 
 /// Returns the approximate uncompressed size of a span in bytes, excluding its resource and scope.

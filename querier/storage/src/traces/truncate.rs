@@ -7,8 +7,8 @@ use std::hash::BuildHasher;
 use foldhash::fast::RandomState;
 use tricord_model::SpanRecord;
 
-use super::flush::sort_spans;
 use super::spans::estimated_size;
+use super::spans::sort_spans;
 
 /// Keeps the earliest spans that fit into `max_bytes`.
 pub(super) struct EarliestSpans {

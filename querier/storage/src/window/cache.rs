@@ -17,7 +17,7 @@ use crate::log_block::{BlockHeader, MinuteCounts};
 use crate::metrics::values::ValueBlock;
 use crate::shard::ManifestEntry;
 use crate::signal::Signal;
-use crate::traces::{CachedSpanWindow, RawMessage};
+use crate::traces::{BlockIndex, CachedSpanWindow, RawMessage};
 
 /// The location of a series' values in a generation.
 #[derive(Clone, Copy, Debug)]
@@ -97,6 +97,7 @@ enum CacheItem {
     SpanContexts(Arc<CachedSpanContexts>),
     SpanFilters(Arc<SpanFilters>),
     SpanWindow(Arc<CachedSpanWindow>),
+    SpanBlockIndex(Arc<BlockIndex>),
     Flag(bool),
     Traces(Arc<Vec<TraceId>>),
     Catalog(Arc<Vec<u8>>),
@@ -142,6 +143,7 @@ impl Weighter<u128, CacheItem> for ByteWeighter {
                     (filters.bytes.capacity() + filters.ends.capacity() * 8) as u64
                 }
                 CacheItem::SpanWindow(window) => window.memory_bytes() as u64,
+                CacheItem::SpanBlockIndex(index) => index.memory_bytes as u64,
                 CacheItem::Flag(_) => 0,
                 CacheItem::Traces(traces) => size_of_val(traces.as_slice()) as u64,
                 CacheItem::Catalog(encoded) => encoded.capacity() as u64,
@@ -178,8 +180,9 @@ pub(crate) enum CacheKeyKind {
     /// The indexes, in a shard's list of generations, of those that contain long spans.
     LongSpans = 13,
     Catalog = 14,
-    /// Traces that are stored in more than one of several generations.
-    SharedTraces = 15,
+    /// Traces of a segment or generation that may repeat the spans of earlier ones.
+    RepeatedTraces = 15,
+    SpanBlockIndex = 30,
     /// The first block of a window whose spans differ from the counts in its roll-up, if there is one.
     RollupMismatch = 16,
     /// The span blocks of a small window.
@@ -369,6 +372,16 @@ impl ReadCache {
     ) -> Result<Arc<CachedSpanWindow>, E> {
         let extract = |item| if let CacheItem::SpanWindow(window) = item { Some(window) } else { None };
         self.get_or_load(key, load, extract, CacheItem::SpanWindow)
+    }
+
+    /// Gets or loads the index of a span block.
+    pub(crate) fn span_block_index<E>(
+        &self,
+        key: u128,
+        load: impl FnOnce() -> Result<BlockIndex, E>,
+    ) -> Result<Arc<BlockIndex>, E> {
+        let extract = |item| if let CacheItem::SpanBlockIndex(index) = item { Some(index) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::SpanBlockIndex)
     }
 
     /// Returns a flag if it is cached.

@@ -13,6 +13,7 @@ use tricord_model::{TraceId, protobuf};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::super::rollup::RollupResolution;
+use super::context::{ServiceTag, SpanContext};
 
 const BITS_PER_ENTRY: usize = 20;
 const PROBES_PER_ENTRY: u64 = 10;
@@ -26,7 +27,7 @@ pub struct BlockPredicate {
     /// For each required attribute, the hashes of which a block must have at least one.
     attribute_hashes: Vec<Vec<u64>>,
     trace_ids: Option<BTreeSet<TraceId>>,
-    service: Option<String>,
+    pub(super) service: Option<ServiceTag>,
     is_span_local: bool,
     errors_only: bool,
     rollup_resolution: Option<RollupResolution>,
@@ -67,7 +68,7 @@ impl BlockPredicate {
     /// Sets the `service.name` of all spans that can match. Batches may then omit the traces without such a span.
     #[must_use]
     pub fn with_service(self, service: Option<&str>) -> Self {
-        Self { service: service.map(str::to_owned), ..self }
+        Self { service: service.map(ServiceTag::new), ..self }
     }
 
     /// Sets whether the query evaluates each span without the rest of its trace. If so, batches may also omit the
@@ -75,6 +76,16 @@ impl BlockPredicate {
     #[must_use]
     pub fn span_local(self, is_span_local: bool) -> Self {
         Self { is_span_local, ..self }
+    }
+
+    /// Returns the service if the query needs no spans of other services.
+    pub(super) fn only_service(&self) -> Option<ServiceTag> {
+        self.service.filter(|_| self.is_span_local)
+    }
+
+    /// Returns whether the query may need spans with this context.
+    pub(crate) fn may_need(&self, context: &SpanContext) -> bool {
+        self.only_service().is_none_or(|service| context.service_tag.may_be(service))
     }
 
     /// Shares the bound of [`BlockPredicate::raise_min_start`] with the scans of other shards.
@@ -138,6 +149,15 @@ fn hash_attribute(key: &str, value: Option<&str>) -> u64 {
     value.map_or(key_hash, |value| hash_string_value(key_hash, value))
 }
 
+/// Hashes the attributes of an encoded OTLP resource.
+pub(super) fn resource_hashes(resource: &[u8]) -> Vec<u64> {
+    let hash = |attribute| {
+        let value = protobuf::text(protobuf::bytes(attribute, 2), STRING_VALUE_FIELD);
+        hash_attribute(protobuf::text(attribute, 1), (!value.is_empty()).then_some(value))
+    };
+    protobuf::messages(resource, 1).map(hash).collect()
+}
+
 fn hash_string_value(key_hash: u64, value: &str) -> u64 {
     xxh3_64_with_seed(value.as_bytes(), key_hash)
 }
@@ -169,14 +189,9 @@ impl BloomFilterBuilder {
         self.hashes.extend(values.iter().map(|value| hash_string_value(key_hash, value)));
     }
 
-    /// Adds the attributes of an encoded OTLP resource.
-    pub(super) fn add_resource(&mut self, resource: &[u8]) {
-        for attribute in protobuf::messages(resource, 1) {
-            let key = protobuf::text(attribute, 1);
-            let value = protobuf::bytes(attribute, 2);
-            let string_value = protobuf::text(value, STRING_VALUE_FIELD);
-            self.add(key, (!string_value.is_empty()).then_some(string_value));
-        }
+    /// Adds the attributes of a resource.
+    pub(super) fn add_resource(&mut self, context: &SpanContext) {
+        self.hashes.extend(context.filter_hashes());
     }
 
     /// Makes the filter match everything, because the block has attributes that were not added.

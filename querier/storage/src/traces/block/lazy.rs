@@ -2,17 +2,17 @@
 //! blocks.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use tricord_model::codec::Reader;
 use tricord_model::logs::frame::{self, EncodedFrame};
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::spans::{StartTimeBounds, bounds};
-use super::read::{SpanBlock, SpanContext, malformed_block, read_contexts, read_preamble};
-use super::write::{PARENT_NONE, PARENT_NOT_IN_BLOCK};
+use super::super::spans::{StartTimeBounds, StoredBlock, bounds};
+use super::layout::{HeaderLayout, malformed_block, read_preamble};
+use super::{SpanBlock, SpanContext};
 use crate::Error;
 use crate::block::integers::zigzag_decode;
-use crate::columns::byte_planes::BytePlanes;
 use crate::columns::metadata::{DictionaryColumn, MetadataReader};
 
 /// A span block of which only the header frame is decompressed when it is opened. Unlike [`SpanBlock`], it
@@ -20,7 +20,7 @@ use crate::columns::metadata::{DictionaryColumn, MetadataReader};
 ///
 /// All methods that return a `Result` fail with [`Error::Corrupt`] if the block is corrupt.
 pub struct LazySpanBlock<'a> {
-    bytes: &'a [u8],
+    stored: StoredBlock<'a>,
     has_weights: bool,
     start_range: (u64, u64),
     /// The content of the header frame.
@@ -34,56 +34,10 @@ pub struct LazySpanBlock<'a> {
     decoded: Option<SpanBlock<'a>>,
 }
 
-/// The fields of the header frame, and the locations of its integer columns.
-struct HeaderLayout {
-    /// The end row of each trace.
-    trace_ends: Vec<usize>,
-    rows: usize,
-    /// All times are multiples of this number of nanoseconds.
-    unit: u64,
-    /// The earliest start, in multiples of `unit`.
-    min_start: u64,
-    parents: BytePlanes,
-    starts: BytePlanes,
-    durations: BytePlanes,
-    contexts: BytePlanes,
-}
-
-impl HeaderLayout {
-    fn read(content: &[u8]) -> Result<Self, Error> {
-        let input = &mut Reader::new(content);
-        let trace_count = input.count(1)?;
-        let mut trace_ends = Vec::with_capacity(trace_count);
-        let mut rows = 0usize;
-        for _ in 0..trace_count {
-            rows = rows.checked_add(input.u32()? as usize).ok_or_else(malformed_block)?;
-            trace_ends.push(rows);
-        }
-
-        let unit = 1000u64.checked_pow(u32::from(input.u8()?)).ok_or_else(malformed_block)?;
-        let min_start = input.u64()? / unit;
-        let mut offset = content.len() - input.rest().len();
-        let mut column = || -> Result<BytePlanes, Error> {
-            let width = *content.get(offset).ok_or_else(malformed_block)?;
-            offset += 1;
-            BytePlanes::locate(&mut offset, content, rows, width)
-        };
-        let parents = column()?;
-        let starts = column()?;
-        let durations = column()?;
-        let contexts = column()?;
-        if offset != content.len() {
-            return Err(malformed_block());
-        }
-
-        Ok(Self { trace_ends, rows, unit, min_start, parents, starts, durations, contexts })
-    }
-}
-
 impl<'a> LazySpanBlock<'a> {
     /// Opens a block that [`encode`](super::encode) wrote.
-    pub(crate) fn read(bytes: &'a [u8]) -> Result<Self, Error> {
-        let (preamble, mut input) = read_preamble(bytes)?;
+    pub(crate) fn read(stored: StoredBlock<'a>) -> Result<Self, Error> {
+        let (preamble, mut input) = read_preamble(stored.bytes)?;
         let headers = frame::read(&mut input)?;
         let id_input = input.clone();
         EncodedFrame::skip(&mut input)?;
@@ -92,10 +46,10 @@ impl<'a> LazySpanBlock<'a> {
         // Skip the remainders.
         EncodedFrame::skip(&mut input)?;
 
-        let StartTimeBounds { min_ns, max_ns } = bounds(bytes)?;
+        let StartTimeBounds { min_ns, max_ns } = bounds(stored.bytes)?;
         let layout = HeaderLayout::read(&headers)?;
         Ok(Self {
-            bytes,
+            stored,
             has_weights: !preamble.weights.is_empty(),
             start_range: (min_ns, max_ns),
             headers,
@@ -129,26 +83,13 @@ impl<'a> LazySpanBlock<'a> {
     pub fn traces(&self) -> Result<Vec<(TraceId, Range<usize>)>, Error> {
         let content = frame::read(&mut self.id_input.clone())?;
         let (ids, _) = content.as_chunks::<16>();
-        if ids.len() < self.layout.trace_ends.len() {
-            return Err(malformed_block());
-        }
-        let mut start = 0;
-        let traces = ids.iter().zip(&self.layout.trace_ends);
-        Ok(traces.map(|(id, end)| (TraceId(*id), std::mem::replace(&mut start, *end)..*end)).collect())
+        let ids = ids.get(..self.layout.trace_count()).ok_or_else(malformed_block)?;
+        Ok((0..).zip(ids).map(|(trace, id)| (TraceId(*id), self.layout.trace_rows(trace))).collect())
     }
 
     /// Returns the start time of each span, in nanoseconds.
     pub fn start_times(&self) -> Result<Vec<u64>, Error> {
-        let HeaderLayout { unit, min_start, parents, starts, .. } = self.layout;
-        let mut times = starts.to_vec(&self.headers);
-        for (row, parent) in parents.to_vec(&self.headers).into_iter().enumerate() {
-            let base_ns = match parent {
-                PARENT_NONE | PARENT_NOT_IN_BLOCK => min_start * unit,
-                distance => times[row.checked_sub(distance as usize - 1).ok_or_else(malformed_block)?],
-            };
-            times[row] = base_ns.wrapping_add((zigzag_decode(times[row]) as u64).wrapping_mul(unit));
-        }
-        Ok(times)
+        self.layout.start_times(&self.headers)
     }
 
     /// Returns the duration of each span in nanoseconds, or 0 if it ends before it starts.
@@ -168,8 +109,11 @@ impl<'a> LazySpanBlock<'a> {
     }
 
     /// Returns the distinct resources and scopes, and each span's index into them.
-    pub fn contexts(&self) -> Result<(Vec<SpanContext>, Vec<u32>), Error> {
-        let contexts = read_contexts(&frame::read(&mut self.context_input.clone())?)?;
+    pub fn contexts(&self) -> Result<(Vec<Arc<SpanContext>>, Vec<u32>), Error> {
+        let contexts = match self.stored.index {
+            Some(index) => index.contexts.clone(),
+            None => SpanContext::intern_all(&frame::read(&mut self.context_input.clone())?)?,
+        };
         let indexes = self.layout.contexts.to_vec(&self.headers);
         if indexes.iter().max().is_some_and(|index| *index >= contexts.len() as u64) {
             return Err(malformed_block());
@@ -180,7 +124,7 @@ impl<'a> LazySpanBlock<'a> {
     /// Like [`SpanBlock::column`].
     pub fn column(&mut self, name: &str) -> Result<Option<DictionaryColumn>, Error> {
         let rows = self.rows();
-        self.column_reader()?.column(name, rows)
+        self.column_reader()?.column(name, 0..rows)
     }
 
     /// Like [`SpanBlock::verbatim_rows`].
@@ -205,7 +149,7 @@ impl<'a> LazySpanBlock<'a> {
     /// Returns the block with all of its IDs and headers decoded.
     pub fn decoded(&mut self) -> Result<&mut SpanBlock<'a>, Error> {
         if self.decoded.is_none() {
-            self.decoded = Some(SpanBlock::read(self.bytes)?);
+            self.decoded = Some(self.stored.open()?);
         }
         self.decoded.as_mut().ok_or_else(malformed_block)
     }

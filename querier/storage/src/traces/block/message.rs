@@ -12,10 +12,11 @@ use std::ops::Range;
 
 use itoa::{Buffer, Integer};
 
-use tricord_model::SpanRecord;
 use tricord_model::codec::Writer;
 use tricord_model::protobuf::{ProtoFields, WireValue, bytes, number, parse_short_key_value, text};
+use tricord_model::{SpanView, TraceId};
 
+use super::SpanHeader;
 use column::{BOOL, CODE, FLAGS, FLOAT, INT, KIND, MESSAGE, NAME, OTHER, STATE, TEXT};
 
 /// Column names and attribute type prefixes in a span block.
@@ -51,16 +52,6 @@ pub(super) enum FieldText<'a> {
     Formatted(Range<usize>),
 }
 
-impl FieldText<'_> {
-    /// Returns the value. `scratch` is the buffer that holds the formatted values.
-    pub(super) fn as_str<'t>(&'t self, scratch: &'t str) -> &'t str {
-        match self {
-            Self::Borrowed(text) => text,
-            Self::Formatted(range) => &scratch[range.clone()],
-        }
-    }
-}
-
 /// A column's letter and its attribute key. The key is empty for span fields.
 pub(super) type ColumnName<'a> = (u8, &'a str);
 
@@ -72,11 +63,16 @@ pub(super) struct DecomposedSpan<'a> {
     /// The raw fields between the attributes and the status.
     pub(super) remainder: &'a [u8],
     pub(super) parent: &'a [u8],
-    /// Whether [`reassemble`] reproduces the message exactly. This holds if the fields are in order and their
+    /// Whether [`encode`] reproduces the message exactly. This holds if the fields are in order and their
     /// re-encoded lengths add up to the message length, which rules out overlong encodings and unknown
     /// fields.
     pub(super) round_trips: bool,
 }
+
+/// The size of the IDs and times in a message.
+pub(super) const HEADER_BYTES: usize = 56;
+/// The typical size of the tags and lengths of a column value in a message.
+pub(super) const PAIR_OVERHEAD_BYTES: usize = 7;
 
 /// Avoids formatting single digits, which covers most span kinds and status codes.
 const DIGITS: [&str; 10] = ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"];
@@ -91,7 +87,7 @@ fn field_len(len: usize) -> usize {
 }
 
 /// Splits a span message into `parts`, and appends formatted values to `scratch`.
-pub(super) fn decompose<'a>(record: &'a SpanRecord, parts: &mut DecomposedSpan<'a>, scratch: &mut String) {
+pub(super) fn decompose<'a>(record: &SpanView<'a>, parts: &mut DecomposedSpan<'a>, scratch: &mut String) {
     parts.pairs.clear();
     (parts.remainder, parts.parent) = (&[], &[]);
     let number_text = |number: u64, scratch: &mut String| {
@@ -109,8 +105,8 @@ pub(super) fn decompose<'a>(record: &'a SpanRecord, parts: &mut DecomposedSpan<'
     let mut seen_fields = 0u32;
     let mut len = 0;
     let mut round_trips = true;
-    let mut fields = ProtoFields(&record.span);
-    let encoded = &record.span[..];
+    let mut fields = ProtoFields(record.span);
+    let encoded = record.span;
     let mut remainder: Option<Range<usize>> = None;
 
     loop {
@@ -257,16 +253,6 @@ fn attribute_len(key_value: &[u8], key: &str, value_len: usize) -> usize {
     }
 }
 
-/// The parts of a span that are not stored in string columns.
-pub(super) struct FixedFields<'a> {
-    pub(super) trace_id: &'a [u8; 16],
-    pub(super) span_id: &'a [u8; 8],
-    pub(super) parent: &'a [u8],
-    pub(super) start_ns: u64,
-    pub(super) end_ns: u64,
-    pub(super) remainder: &'a [u8],
-}
-
 fn write_tag(field: u64, wire: u64, out: &mut Writer<'_>) {
     out.u64(field << 3 | wire);
 }
@@ -276,16 +262,26 @@ fn write_length_delimited(field: u64, bytes: &[u8], out: &mut Writer<'_>) {
     out.bytes(bytes);
 }
 
-/// Encodes a span message from its parts. The inverse of [`decompose`].
-pub(super) fn reassemble<'a>(
-    fixed: &FixedFields<'_>,
-    pairs: impl Iterator<Item = (ColumnName<'a>, &'a str)> + Clone,
-    buffer: &mut Vec<u8>,
-) {
-    let out = &mut Writer::new(buffer);
-    write_length_delimited(1, fixed.trace_id, out);
-    write_length_delimited(2, fixed.span_id, out);
+/// Encodes a span message from its header, its column names and values, and its remainder. The inverse of
+/// [`decompose`].
+pub(super) fn encode(
+    trace_id: TraceId,
+    header: &SpanHeader,
+    pairs: &[(&str, &str)],
+    remainder: &[u8],
+) -> Vec<u8> {
+    if pairs.is_empty() && !remainder.is_empty() {
+        return remainder.to_vec();
+    }
 
+    let text_bytes: usize =
+        pairs.iter().map(|(name, text)| name.len() + text.len() + PAIR_OVERHEAD_BYTES).sum();
+    let mut message = Vec::with_capacity(HEADER_BYTES + text_bytes + remainder.len());
+    let out = &mut Writer::new(&mut message);
+    write_length_delimited(1, &trace_id.0, out);
+    write_length_delimited(2, &header.id, out);
+
+    let pairs = pairs.iter().map(|(name, text)| ((name.as_bytes()[0], &name[1..]), *text));
     let field = |name: &str| {
         let name = name.as_bytes()[0];
         pairs.clone().find(|((letter, _), _)| *letter == name).map(|(_, text)| text)
@@ -295,8 +291,8 @@ pub(super) fn reassemble<'a>(
     if let Some(state) = field(STATE) {
         write_length_delimited(3, state.as_bytes(), out);
     }
-    if !fixed.parent.is_empty() {
-        write_length_delimited(4, fixed.parent, out);
+    if let Some(parent) = &header.parent {
+        write_length_delimited(4, parent, out);
     }
     if let Some(name) = field(NAME) {
         write_length_delimited(5, name.as_bytes(), out);
@@ -305,7 +301,7 @@ pub(super) fn reassemble<'a>(
         write_tag(6, 0, out);
         out.u64(kind);
     }
-    for (field, time) in [(7, fixed.start_ns), (8, fixed.end_ns)] {
+    for (field, time) in [(7, header.start_ns), (8, header.end_ns)] {
         if time > 0 {
             write_tag(field, 1, out);
             out.raw(&time.to_le_bytes());
@@ -316,7 +312,7 @@ pub(super) fn reassemble<'a>(
         write_tag(9, 2, out);
         write_attribute(kind, name, text, out);
     }
-    out.raw(fixed.remainder);
+    out.raw(remainder);
 
     if let Some(code) = number(CODE) {
         let mut status = Vec::new();
@@ -334,6 +330,7 @@ pub(super) fn reassemble<'a>(
         write_tag(16, 5, out);
         out.raw(&(flags as u32).to_le_bytes());
     }
+    message
 }
 
 /// Writes a length-prefixed `KeyValue`.

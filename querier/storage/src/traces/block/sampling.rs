@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use foldhash::fast::RandomState;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::flush::sort_spans;
+use super::super::spans::{StoredBlock, sort_spans};
 use super::super::{PendingSampling, spans};
-use super::{BoundaryFlags, EncodedBlock, SpanBlock, encode_sampled};
+use super::{BoundaryFlags, EncodedBlock, encode_sampled};
 use crate::Error;
 
 /// Collects the spans that sampling retains from consecutive blocks.
@@ -27,11 +27,15 @@ pub(crate) struct RetainedSpans {
 
 impl RetainedSpans {
     /// Adds the retained spans of the next block.
-    pub(crate) fn add_block(&mut self, block: &[u8], sampling: &PendingSampling) -> Result<(), Error> {
-        let (spans, boundary, previous_weights) = match spans::is_legacy(block) {
-            true => (spans::decode(block)?, BoundaryFlags::UNKNOWN, HashMap::default()),
+    pub(crate) fn add_block(
+        &mut self,
+        block: StoredBlock<'_>,
+        sampling: &PendingSampling,
+    ) -> Result<(), Error> {
+        let (spans, boundary, previous_weights) = match block.is_legacy() {
+            true => (block.decode()?, BoundaryFlags::UNKNOWN, HashMap::default()),
             false => {
-                let mut span_block = SpanBlock::read(block)?;
+                let mut span_block = block.open()?;
                 let mut spans = Vec::new();
                 span_block.decode_spans(0..span_block.rows(), &mut spans)?;
                 let weights = span_block.weights().unwrap_or_default().iter().copied();
@@ -113,7 +117,10 @@ impl RetainedSpans {
 
 /// Re-encodes a block with only the retained traces and their weights. Returns `None` if sampling drops all
 /// traces.
-pub(crate) fn apply_sampling(block: &[u8], sampling: &PendingSampling) -> Result<Option<Vec<u8>>, Error> {
+pub(crate) fn apply_sampling(
+    block: StoredBlock<'_>,
+    sampling: &PendingSampling,
+) -> Result<Option<Vec<u8>>, Error> {
     let mut retained = RetainedSpans::default();
     retained.add_block(block, sampling)?;
     if retained.is_empty() { Ok(None) } else { retained.encode().map(|(encoded, _)| Some(encoded.block)) }

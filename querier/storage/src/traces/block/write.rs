@@ -21,26 +21,26 @@
 //!
 //! The string columns come last, in the layout of [`metadata`](crate::columns::metadata).
 //!
+//! A block in memory has an empty context frame, because its index refers to the shared contexts.
+//!
 //! A parent is encoded as 0 for a root, 1 if it is not in the block, and otherwise as its distance in rows
 //! plus one. A start is a zigzag delta from the parent's start, or from the earliest start if there is no
 //! parent row. A row without column values holds a verbatim message in its remainder.
 
-use std::borrow::Borrow;
-use std::collections::HashMap;
+use std::sync::Arc;
 
-use smallvec::SmallVec;
 use tricord_model::codec::Writer;
 use tricord_model::logs::frame;
-use tricord_model::{SpanContexts, SpanRecord, TraceId};
+use tricord_model::{SpanRecord, TraceId};
 
 use super::filter::BloomFilterBuilder;
-use super::span_columns::SpanColumns;
-use super::{BoundaryFlags, SAMPLED_VERSION, VERSION, ZSTD_LEVEL};
+use super::read::renumber_contexts;
+use super::rows::{SpanRow, SpanRows};
+use super::{BoundaryFlags, SAMPLED_VERSION, SpanContext, SpanHeader, VERSION, ZSTD_LEVEL, column};
 use crate::Error;
 use crate::block::integers::zigzag_encode;
 use crate::columns::frame_builder::{FrameBuilder, byte_width};
-
-type FastMap<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
+use crate::columns::metadata;
 
 /// Parent code of a root span.
 pub(super) const PARENT_NONE: u64 = 0;
@@ -49,189 +49,280 @@ pub(super) const PARENT_NOT_IN_BLOCK: u64 = 1;
 
 /// An encoded span block and its Bloom filter. The filter is stored separately, so that a search can skip the
 /// block.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EncodedBlock {
     pub(crate) block: Vec<u8>,
     pub(crate) filter: Vec<u8>,
-    /// Input indexes of the spans with error status. The spans of a trace are adjacent.
-    pub(crate) error_indexes: Vec<u32>,
+}
+
+/// Where a block is kept.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BlockLocation {
+    Memory,
+    Disk,
+}
+
+/// The spans of one block, grouped by trace.
+pub(crate) struct BlockRows<'a> {
+    pub(super) source: &'a SpanRows,
+    pub(super) traces: Vec<&'a [SpanRow]>,
+    pub(super) boundary: BoundaryFlags,
 }
 
 /// Encodes spans as a block. The spans of each trace must be adjacent.
-pub(crate) fn encode<S: Borrow<SpanRecord>>(
-    spans: &[S],
-    boundary: BoundaryFlags,
-) -> Result<EncodedBlock, Error> {
+pub(crate) fn encode(spans: &[SpanRecord], boundary: BoundaryFlags) -> Result<EncodedBlock, Error> {
     encode_sampled(spans, boundary, &|_| 1)
 }
 
 /// Like [`encode`], but also stores the sampling weight of each trace.
-pub(crate) fn encode_sampled<S: Borrow<SpanRecord>>(
-    spans: &[S],
+pub(crate) fn encode_sampled(
+    spans: &[SpanRecord],
     boundary: BoundaryFlags,
     weight_of: &dyn Fn(&TraceId) -> u32,
 ) -> Result<EncodedBlock, Error> {
-    let spans: Vec<&SpanRecord> = spans.iter().map(Borrow::borrow).collect();
-    let spans = &spans[..];
-    let columns = SpanColumns::from_spans(spans);
-    let (order, parents) = tree_order(spans, &columns);
-    let parent_ids: Vec<&[u8]> = order.iter().map(|index| columns.parent(*index)).collect();
-
-    let starts = spans.iter().map(|span| span.start_ns);
-    let min_start_ns = starts.clone().min().unwrap_or(0);
-    let max_start_ns = starts.max().unwrap_or(0);
-    let mut block = Vec::new();
-    block.extend_from_slice(&min_start_ns.to_le_bytes());
-    block.extend_from_slice(&max_start_ns.to_le_bytes());
-
-    let traces = spans.chunk_by(|a, b| a.trace_id == b.trace_id);
-    let weights: Vec<u32> = traces.map(|trace| weight_of(&trace[0].trace_id)).collect();
-    let is_sampled = weights.iter().any(|weight| *weight != 1);
-    block.push(if is_sampled { SAMPLED_VERSION } else { VERSION });
-    let max_end_ns = spans.iter().map(|span| span.end_ns).max().unwrap_or(0);
-    block.extend_from_slice(&max_end_ns.to_le_bytes());
-    block.push(u8::from(boundary.continues_previous) | u8::from(boundary.continues_in_next) << 1);
-
-    let rows: Vec<&SpanRecord> = order.iter().map(|index| spans[*index as usize]).collect();
-    let mut encoded_columns = Vec::new();
-    let mut filter = BloomFilterBuilder::default();
-    columns.write(&order, &mut filter, &mut encoded_columns);
-    let (contexts, context_indexes) = encode_contexts(&rows, &mut filter);
-
-    // Older versions stored the Bloom filter here.
-    Writer::new(&mut block).bytes(&[]);
-    if is_sampled {
-        let mut bytes = Vec::new();
-        weights.iter().for_each(|weight| Writer::new(&mut bytes).u64(u64::from(*weight)));
-        Writer::new(&mut block).bytes(&bytes);
+    let mut source = SpanRows::default();
+    source.add_records(spans)?;
+    for trace in source.rows.chunk_by_mut(|a, b| a.trace_id == b.trace_id) {
+        trace.sort_by_key(SpanRow::sort_key);
     }
 
-    encode_headers(&rows, (&parents, &parent_ids), &context_indexes, min_start_ns).write(&mut block);
-    write_ids(&rows, (&parents, &parent_ids), &mut block);
-    frame::write(ZSTD_LEVEL, &contexts, &mut block);
-    block.extend_from_slice(&encoded_columns);
-    Ok(EncodedBlock { block, filter: filter.finish(), error_indexes: columns.error_indexes() })
+    let rows = BlockRows { source: &source, traces: source.traces().collect(), boundary };
+    let weights: Vec<u32> = rows.trace_ids().map(|id| weight_of(&id)).collect();
+    Ok(rows.write(BlockLocation::Disk, &weights).0)
 }
 
-/// Orders each trace depth-first, with siblings by start time. Returns the input index and the parent row of
-/// each output row.
-fn tree_order(spans: &[&SpanRecord], columns: &SpanColumns<'_>) -> (Vec<u32>, Vec<Option<u32>>) {
-    let mut order = Vec::with_capacity(spans.len());
-    let mut parents = Vec::with_capacity(spans.len());
-    let mut first = 0;
-    for trace in spans.chunk_by(|a, b| a.trace_id == b.trace_id) {
-        let by_id: FastMap<[u8; 8], u32> =
-            trace.iter().enumerate().rev().map(|(index, span)| (span.span_id, index as u32)).collect();
-        let parent = |(index, span): (u32, &&SpanRecord)| {
-            let id = <[u8; 8]>::try_from(columns.parent(index)).ok()?;
-            by_id.get(&id).copied().filter(|_| id != span.span_id)
-        };
-        let parent_indexes: Vec<Option<u32>> = (first..).zip(trace).map(parent).collect();
+impl BlockRows<'_> {
+    /// Returns the trace IDs, in the order of their positions in the block.
+    pub(crate) fn trace_ids(&self) -> impl Iterator<Item = TraceId> {
+        self.traces.iter().map(|trace| trace[0].trace_id)
+    }
 
-        let mut children: Vec<SmallVec<[u32; 4]>> = vec![SmallVec::new(); trace.len()];
-        let mut roots: SmallVec<[u32; 4]> = SmallVec::new();
-        for (parent, index) in parent_indexes.iter().zip(0..) {
-            match parent {
-                Some(parent) => children[*parent as usize].push(index),
-                None => roots.push(index),
+    /// Returns the IDs of the traces that start in this block.
+    pub(crate) fn new_trace_ids(&self) -> impl Iterator<Item = TraceId> {
+        self.trace_ids().skip(usize::from(self.boundary.continues_previous))
+    }
+
+    /// Encodes the block for the disk.
+    pub(crate) fn encode(&self) -> EncodedBlock {
+        self.write(BlockLocation::Disk, &[]).0
+    }
+
+    /// Encodes the block for a segment, and returns its contexts separately.
+    pub(crate) fn encode_in_memory(&self) -> (EncodedBlock, Vec<Arc<SpanContext>>) {
+        self.write(BlockLocation::Memory, &[])
+    }
+
+    fn write(&self, location: BlockLocation, weights: &[u32]) -> (EncodedBlock, Vec<Arc<SpanContext>>) {
+        let (rows, parents) = tree_order(&self.traces);
+        let mut headers: Vec<SpanHeader> = rows.iter().map(|row| row.header).collect();
+        let contexts = renumber_contexts(&mut headers, &self.source.contexts);
+
+        let min_start_ns = headers.iter().map(|header| header.start_ns).min().unwrap_or(0);
+        let mut block = self.encode_preamble(&headers, min_start_ns, weights);
+        let header_frame = self.encode_headers(&headers, &parents, min_start_ns);
+        let ids = self.encode_ids(&headers, &parents);
+
+        match location {
+            BlockLocation::Memory => {
+                for content in [&header_frame.bytes[..], &ids, &[]] {
+                    frame::write_uncompressed(content, &mut block);
+                }
+            }
+            BlockLocation::Disk => {
+                let encoded_contexts: Vec<&[u8]> =
+                    contexts.iter().map(|context| &context.encoded[..]).collect();
+                header_frame.write(&mut block);
+                frame::write(ZSTD_LEVEL, &ids, &mut block);
+                frame::write(ZSTD_LEVEL, &encoded_contexts.concat(), &mut block);
             }
         }
 
-        // Sort in descending order, because the traversal pops from a stack.
-        let latest_first = |list: &mut SmallVec<[u32; 4]>| {
-            list.sort_unstable_by_key(|index| {
-                let span = trace[*index as usize];
-                std::cmp::Reverse((span.start_ns, span.span_id, *index))
-            });
-        };
-        latest_first(&mut roots);
-        children.iter_mut().for_each(latest_first);
+        let mut filter = BloomFilterBuilder::default();
+        contexts.iter().for_each(|context| filter.add_resource(context));
+        if rows.iter().any(|row| row.is_verbatim()) {
+            filter.disable();
+        }
 
-        let mut output_rows = vec![None; trace.len()];
-        let mut visit = |root: u32, order: &mut Vec<u32>, parents: &mut Vec<Option<u32>>| {
-            let mut stack: SmallVec<[u32; 16]> = SmallVec::from_slice(&[root]);
-            while let Some(index) = stack.pop() {
-                if output_rows[index as usize].is_some() {
-                    continue;
-                }
-                output_rows[index as usize] = Some(order.len() as u32);
-                order.push(first + index);
-                parents.push(parent_indexes[index as usize].and_then(|parent| output_rows[parent as usize]));
-                stack.extend_from_slice(&children[index as usize]);
+        self.write_remainders(&rows, &mut block);
+        self.write_columns(&rows, &mut filter, &mut block);
+        (EncodedBlock { block, filter: filter.finish() }, contexts)
+    }
+
+    fn encode_preamble(&self, headers: &[SpanHeader], min_start_ns: u64, weights: &[u32]) -> Vec<u8> {
+        let max_start_ns = headers.iter().map(|header| header.start_ns).max().unwrap_or(0);
+        let max_end_ns = headers.iter().map(|header| header.end_ns).max().unwrap_or(0);
+        let is_sampled = weights.iter().any(|weight| *weight != 1);
+
+        let mut preamble = Vec::new();
+        let out = &mut Writer::new(&mut preamble);
+        out.raw(&min_start_ns.to_le_bytes());
+        out.raw(&max_start_ns.to_le_bytes());
+        out.u8(if is_sampled { SAMPLED_VERSION } else { VERSION });
+        out.raw(&max_end_ns.to_le_bytes());
+        out.u8(u8::from(self.boundary.continues_previous) | u8::from(self.boundary.continues_in_next) << 1);
+
+        // Older versions stored the Bloom filter here.
+        out.bytes(&[]);
+        if is_sampled {
+            let mut bytes = Vec::new();
+            weights.iter().for_each(|weight| Writer::new(&mut bytes).u64(u64::from(*weight)));
+            out.bytes(&bytes);
+        }
+        preamble
+    }
+
+    fn encode_headers(
+        &self,
+        headers: &[SpanHeader],
+        parents: &[Option<u32>],
+        min_start_ns: u64,
+    ) -> FrameBuilder {
+        let mut content = FrameBuilder::default();
+        let writer = &mut content.writer();
+        writer.u64(self.traces.len() as u64);
+        self.traces.iter().for_each(|trace| writer.u64(trace.len() as u64));
+
+        let power = time_unit_power(headers);
+        let unit = 1000u64.pow(power);
+        writer.u8(power as u8);
+        writer.u64(min_start_ns);
+
+        let difference =
+            |later: u64, earlier: u64| zigzag_encode((later / unit).wrapping_sub(earlier / unit) as i64);
+        let parent_code = |(row, parent): (usize, &Option<u32>)| match parent {
+            Some(parent) => row as u64 - u64::from(*parent) + 1,
+            None if headers[row].parent.is_none() => PARENT_NONE,
+            None => PARENT_NOT_IN_BLOCK,
+        };
+        let start = |(header, parent): (&SpanHeader, &Option<u32>)| {
+            difference(
+                header.start_ns,
+                parent.map_or(min_start_ns, |parent| headers[parent as usize].start_ns),
+            )
+        };
+
+        let columns: [Vec<u64>; 4] = [
+            parents.iter().enumerate().map(parent_code).collect(),
+            headers.iter().zip(parents).map(start).collect(),
+            headers.iter().map(|header| difference(header.end_ns, header.start_ns)).collect(),
+            headers.iter().map(|header| u64::from(header.context)).collect(),
+        ];
+        for numbers in columns {
+            let width = byte_width(&numbers);
+            content.writer().u8(width);
+            content.push_planes(&numbers, width);
+        }
+        content
+    }
+
+    fn encode_ids(&self, headers: &[SpanHeader], parents: &[Option<u32>]) -> Vec<u8> {
+        let mut content = Vec::with_capacity(headers.len() * 12);
+        self.trace_ids().for_each(|id| content.extend_from_slice(&id.0));
+        headers.iter().for_each(|header| content.extend_from_slice(&header.id));
+
+        let without_parent_row = headers.iter().zip(parents).filter(|(_, parent)| parent.is_none());
+        content.extend(without_parent_row.filter_map(|(header, _)| header.parent).flatten());
+        content
+    }
+
+    fn write_remainders(&self, rows: &[&SpanRow], out: &mut Vec<u8>) {
+        let mut lens = Vec::with_capacity(rows.len());
+        rows.iter().for_each(|row| Writer::new(&mut lens).u64(self.source.remainder(row).len() as u64));
+
+        let mut content = FrameBuilder::default();
+        content.writer().bytes(&lens);
+        rows.iter().for_each(|row| content.bytes.extend_from_slice(self.source.remainder(row)));
+        content.write(out);
+    }
+
+    /// Appends the string columns, and adds the attributes to `filter`.
+    fn write_columns(&self, rows: &[&SpanRow], filter: &mut BloomFilterBuilder, out: &mut Vec<u8>) {
+        // The block stores only the names that its rows use.
+        let all_names = self.source.column_names();
+        let mut name_indexes = vec![None; all_names.len()];
+        let mut names = Vec::new();
+        let mut values = Vec::with_capacity(rows.iter().map(|row| self.source.values(row).len()).sum());
+        for row in rows {
+            values.extend(self.source.values(row).map(|(name, text)| {
+                let index = name_indexes[name as usize].get_or_insert_with(|| {
+                    names.push(all_names[name as usize].clone());
+                    names.len() as u32 - 1
+                });
+                (*index, text)
+            }));
+        }
+
+        let mut rest = values.as_slice();
+        let row_values: Vec<_> =
+            rows.iter().filter_map(|row| rest.split_off(..self.source.values(row).len())).collect();
+        metadata::write(&names, &row_values, out, &mut |index, column_values| {
+            let (letter, key) = names[index].split_at(1);
+            match letter.as_bytes()[0] {
+                column::TEXT => filter.add_strings(key, column_values),
+                column::OTHER => filter.add(key, None),
+                _ => {}
             }
-        };
-
-        roots.iter().rev().for_each(|root| visit(*root, &mut order, &mut parents));
-        // Any remaining spans have cyclic parent references.
-        (0..trace.len() as u32).for_each(|index| visit(index, &mut order, &mut parents));
-        first += trace.len() as u32;
+        });
     }
-    (order, parents)
 }
 
-/// Encodes the distinct resources and scopes. Also returns the context index of each row.
-fn encode_contexts(rows: &[&SpanRecord], filter: &mut BloomFilterBuilder) -> (Vec<u8>, Vec<u64>) {
-    let contexts = SpanContexts::from_spans(rows.iter().copied());
-    let mut content = Vec::new();
-    for (resource, resource_url, scope, scope_url) in contexts.distinct {
-        let writer = &mut Writer::new(&mut content);
-        filter.add_resource(resource);
-        writer.bytes(resource);
-        writer.str(resource_url);
-        writer.bytes(scope);
-        writer.str(scope_url);
-    }
-    (content, contexts.indexes)
+/// The position of a span in the tree of its trace. The fields are indexes among the trace's spans, except for
+/// `output_row`.
+#[derive(Clone, Copy, Default)]
+struct TreeNode {
+    parent: Option<u32>,
+    last_child: Option<u32>,
+    previous_sibling: Option<u32>,
+    output_row: Option<u32>,
 }
 
-/// The parent row and the parent ID of each row.
-type RowParents<'a> = (&'a [Option<u32>], &'a [&'a [u8]]);
+/// Orders each trace depth-first, keeping the order of siblings. Returns the rows and the parent row of each.
+fn tree_order<'a>(traces: &[&'a [SpanRow]]) -> (Vec<&'a SpanRow>, Vec<Option<u32>>) {
+    let mut rows = Vec::new();
+    let mut parents = Vec::new();
+    let mut by_id: Vec<(u64, u32)> = Vec::new();
+    let mut nodes: Vec<TreeNode> = Vec::new();
+    let mut stack: Vec<u32> = Vec::new();
 
-fn encode_headers(
-    rows: &[&SpanRecord],
-    (parents, parent_ids): RowParents<'_>,
-    context_indexes: &[u64],
-    min_start_ns: u64,
-) -> FrameBuilder {
-    let mut content = FrameBuilder::default();
-    let writer = &mut content.writer();
-    let traces: Vec<_> = rows.chunk_by(|a, b| a.trace_id == b.trace_id).map(<[_]>::len).collect();
-    writer.u64(traces.len() as u64);
-    traces.iter().for_each(|rows| writer.u64(*rows as u64));
+    for trace in traces {
+        by_id.clear();
+        by_id.extend(trace.iter().map(|row| u64::from_ne_bytes(row.header.id)).zip(0..));
+        by_id.sort_unstable();
 
-    let power = time_unit_power(rows);
-    let unit = 1000u64.pow(power);
-    writer.u8(power as u8);
-    writer.u64(min_start_ns);
+        nodes.clear();
+        nodes.resize(trace.len(), TreeNode::default());
+        for (index, SpanRow { header, .. }) in trace.iter().enumerate() {
+            let Some(parent_id) = header.parent.filter(|id| *id != header.id).map(u64::from_ne_bytes) else {
+                continue;
+            };
+            let found = by_id.get(by_id.partition_point(|(id, _)| *id < parent_id));
+            if let Some((_, parent)) = found.filter(|(id, _)| *id == parent_id) {
+                nodes[index].parent = Some(*parent);
+                nodes[index].previous_sibling = nodes[*parent as usize].last_child.replace(index as u32);
+            }
+        }
 
-    let parent_code = |(index, parent): (usize, &Option<u32>)| match parent {
-        Some(parent) => index as u64 - u64::from(*parent) + 1,
-        None if parent_ids[index].is_empty() => PARENT_NONE,
-        None => PARENT_NOT_IN_BLOCK,
-    };
-    let start = |(row, parent): (&&SpanRecord, &Option<u32>)| {
-        let base = parent.map_or(min_start_ns, |parent| rows[parent as usize].start_ns);
-        zigzag_encode((row.start_ns / unit).wrapping_sub(base / unit) as i64)
-    };
-    let duration =
-        |row: &&SpanRecord| zigzag_encode((row.end_ns / unit).wrapping_sub(row.start_ns / unit) as i64);
+        // The spans that no root reaches have cyclic parent references, and come last.
+        let latest_first = (0..trace.len() as u32).rev();
+        stack.extend(latest_first.clone());
+        stack.extend(latest_first.filter(|index| nodes[*index as usize].parent.is_none()));
 
-    let columns: [Vec<u64>; 4] = [
-        parents.iter().enumerate().map(parent_code).collect(),
-        rows.iter().zip(parents).map(start).collect(),
-        rows.iter().map(duration).collect(),
-        context_indexes.to_vec(),
-    ];
-    for numbers in columns {
-        let width = byte_width(&numbers);
-        content.writer().u8(width);
-        content.push_planes(&numbers, width);
+        while let Some(index) = stack.pop() {
+            let node = nodes[index as usize];
+            if node.output_row.is_none() {
+                nodes[index as usize].output_row = Some(rows.len() as u32);
+                rows.push(&trace[index as usize]);
+                parents.push(node.parent.and_then(|parent| nodes[parent as usize].output_row));
+                stack.extend(std::iter::successors(node.last_child, |child| {
+                    nodes[*child as usize].previous_sibling
+                }));
+            }
+        }
     }
-    content
+    (rows, parents)
 }
 
 /// Returns the highest power of 1,000 that divides all times, up to 2 (milliseconds).
-fn time_unit_power(rows: &[&SpanRecord]) -> u32 {
+fn time_unit_power(rows: &[SpanHeader]) -> u32 {
     let mut power = 2;
     for row in rows {
         while power > 0 && [row.start_ns, row.end_ns].iter().any(|time| time % 1000u64.pow(power) != 0) {
@@ -239,20 +330,4 @@ fn time_unit_power(rows: &[&SpanRecord]) -> u32 {
         }
     }
     power
-}
-
-fn write_ids(rows: &[&SpanRecord], (parents, parent_ids): RowParents<'_>, out: &mut Vec<u8>) {
-    let mut content = Vec::with_capacity(rows.len() * 12);
-    let mut last: Option<TraceId> = None;
-    for row in rows {
-        if last.replace(row.trace_id) != Some(row.trace_id) {
-            content.extend_from_slice(&row.trace_id.0);
-        }
-    }
-    rows.iter().for_each(|row| content.extend_from_slice(&row.span_id));
-    for (id, _) in parent_ids.iter().zip(parents).filter(|(id, parent)| parent.is_none() && !id.is_empty()) {
-        // A span whose parent ID is not eight bytes long is stored verbatim, so zeros suffice here.
-        content.extend_from_slice(&<[u8; 8]>::try_from(*id).unwrap_or_default());
-    }
-    frame::write(ZSTD_LEVEL, &content, out);
 }

@@ -6,8 +6,7 @@ use foldhash::fast::RandomState;
 use tricord_model::protobuf::{self, ProtoFields};
 use tricord_model::{SpanRecord, TraceId, span_weight};
 
-use super::super::sizes::hash_table_bytes;
-use super::{NANOS_PER_SECOND, RollupGroup, RollupKey, RollupResolution, SpanRollup, service_name};
+use super::{NANOS_PER_SECOND, RollupGroup, RollupKey, SpanRollup, service_name};
 
 /// The ID of the empty string, which is not in the hash table.
 const EMPTY_STRING_ID: u32 = u32::MAX;
@@ -54,7 +53,7 @@ impl<'a> RollupFields<'a> {
     }
 }
 
-/// Builds a roll-up, by default with one-second cells and span names.
+/// Builds a roll-up with one-second cells and span names.
 #[derive(Clone, Debug)]
 pub(crate) struct RollupBuilder {
     rollup: SpanRollup,
@@ -62,8 +61,6 @@ pub(crate) struct RollupBuilder {
     group_indexes: HashMap<InternedKey, u32, RandomState>,
     /// Interned service and span names.
     string_ids: HashMap<String, u32, RandomState>,
-    /// The memory that strings and cells have allocated, in bytes.
-    heap_bytes: usize,
 }
 
 /// A group key with interned strings. Comparing the keys in the groups themselves would dominate the cost of
@@ -80,23 +77,12 @@ struct InternedKey {
 
 impl Default for RollupBuilder {
     fn default() -> Self {
-        Self::new(1, true)
+        let rollup = SpanRollup { cell_s: 1, has_names: true, groups: Vec::new() };
+        Self { rollup, group_indexes: HashMap::default(), string_ids: HashMap::default() }
     }
 }
 
 impl RollupBuilder {
-    fn new(cell_s: u64, has_names: bool) -> Self {
-        let rollup = SpanRollup { cell_s, has_names, groups: Vec::new() };
-        Self { rollup, group_indexes: HashMap::default(), string_ids: HashMap::default(), heap_bytes: 0 }
-    }
-
-    /// Creates a builder with the cell length and names that a query needs. Returns `None` if the query needs
-    /// more detail than roll-ups have. The caller must select the service.
-    pub(crate) fn with_resolution(resolution: &RollupResolution) -> Option<Self> {
-        let cell_s = (resolution.unit_ns / NANOS_PER_SECOND).max(1);
-        resolution.is_satisfied_by((1, true)).then(|| Self::new(cell_s, resolution.needs_names))
-    }
-
     /// Counts a span.
     pub(crate) fn add(&mut self, span: &SpanRecord) {
         let fields = RollupFields::parse(&span.span, &span.trace_id);
@@ -106,7 +92,6 @@ impl RollupBuilder {
     /// Counts a span that is already parsed.
     pub(crate) fn count(&mut self, service: &str, fields: &RollupFields<'_>, start_ns: u64, end_ns: u64) {
         let RollupFields { name, kind, status, is_root, weight } = *fields;
-        let name = if self.rollup.has_names { name } else { "" };
         let duration_log2 = duration_log2(end_ns.saturating_sub(start_ns));
         let interned = InternedKey {
             service: self.intern(service),
@@ -117,19 +102,15 @@ impl RollupBuilder {
             duration_log2,
         };
 
-        let cell_s = self.rollup.cell_s;
         let groups = &mut self.rollup.groups;
-        let heap_bytes = &mut self.heap_bytes;
         let group_index = *self.group_indexes.entry(interned).or_insert_with(|| {
             let key = RollupKey { service: service.into(), name: name.into(), kind, status, is_root };
             groups.push(RollupGroup { key: key.into_owned(), duration_log2, cells: Vec::new() });
-            *heap_bytes += service.len() + name.len();
             groups.len() as u32 - 1
         });
 
         let cells = &mut groups[group_index as usize].cells;
-        let end_s = start_ns.div_ceil(cell_s * NANOS_PER_SECOND) * cell_s;
-        let capacity = cells.capacity();
+        let end_s = start_ns.div_ceil(NANOS_PER_SECOND);
         // Most spans arrive soon after they start, so try the last cell first.
         match cells.last_mut() {
             Some((last, spans)) if *last == end_s => *spans = spans.saturating_add(weight),
@@ -138,7 +119,6 @@ impl RollupBuilder {
                 Err(index) => cells.insert(index, (end_s, weight)),
             },
         }
-        *heap_bytes += (cells.capacity() - capacity) * size_of::<(u64, u64)>();
     }
 
     /// Returns the ID of a string, assigning one if needed.
@@ -151,21 +131,7 @@ impl RollupBuilder {
         }
         let id = self.string_ids.len() as u32;
         self.string_ids.insert(text.to_owned(), id);
-        self.heap_bytes += text.len();
         id
-    }
-
-    /// Returns the allocated memory in bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        self.rollup.groups.capacity() * size_of::<RollupGroup>()
-            + hash_table_bytes::<(InternedKey, u32)>(self.group_indexes.capacity())
-            + hash_table_bytes::<(String, u32)>(self.string_ids.capacity())
-            + self.heap_bytes
-    }
-
-    /// Returns the counts so far.
-    pub(crate) fn rollup(&self) -> &SpanRollup {
-        &self.rollup
     }
 
     /// Returns the counts.

@@ -1,12 +1,14 @@
 //! Finds the spans that a window's generations already contain, so that roll-ups do not count them twice.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::hash::BuildHasher;
 use std::sync::atomic::AtomicU64;
 
 use foldhash::quality::RandomState;
+use tricord_model::codec::Writer;
 use tricord_model::{SpanRecord, Tenant, TraceId};
+use xxhash_rust::xxh3::xxh3_128;
 
+use super::super::block::{SpanRow, SpanRows};
 use super::super::spans::estimated_size;
 use super::FINEST_LEVEL;
 use crate::Error;
@@ -20,12 +22,12 @@ use crate::window::flush::FlushJob;
 const MAX_EXISTING_BYTES: usize = 64 << 20;
 
 /// The stored spans of a set of traces. A flush holds one of these for each shard and tenant, so a span is
-/// represented only by a 64-bit hash with a random seed.
+/// represented only by a 128-bit hash.
 #[derive(Debug, Default)]
 pub(crate) struct ExistingSpans {
     /// The traces that have stored spans.
     traces: HashSet<TraceId, RandomState>,
-    span_hashes: HashSet<u64, RandomState>,
+    span_hashes: HashSet<u128, RandomState>,
     /// Whether any of the generations has spans.
     pub(crate) has_spans: bool,
 }
@@ -33,28 +35,25 @@ pub(crate) struct ExistingSpans {
 impl ExistingSpans {
     /// Returns whether an identical span is already stored.
     pub(crate) fn contains(&self, span: &SpanRecord) -> bool {
-        self.contains_trace(&span.trace_id) && self.span_hashes.contains(&self.hash_span(span))
+        self.traces.contains(&span.trace_id) && self.span_hashes.contains(&hash_span(span))
     }
 
-    /// Returns whether any span of a trace is already stored.
-    pub(crate) fn contains_trace(&self, id: &TraceId) -> bool {
-        self.traces.contains(id)
+    /// Like [`ExistingSpans::contains`], for one of `rows`.
+    pub(crate) fn contains_row(&self, rows: &SpanRows, row: &SpanRow) -> bool {
+        self.traces.contains(&row.trace_id) && self.contains(&rows.record(row))
     }
 
-    fn hash_span(&self, span: &SpanRecord) -> u64 {
-        let header = (span.trace_id, span.span_id, span.start_ns, span.end_ns);
-        let context = (&span.resource, &span.resource_schema_url, &span.scope, &span.scope_schema_url);
-        self.span_hashes.hasher().hash_one((header, context, &span.span))
+    /// Adds a span, and returns whether it is new.
+    pub(crate) fn insert(&mut self, span: &SpanRecord) -> bool {
+        self.traces.insert(span.trace_id);
+        self.span_hashes.insert(hash_span(span))
     }
 
     /// Reads the stored spans of the given traces. Returns `None` if they exceed [`MAX_EXISTING_BYTES`].
     ///
     /// # Errors
     /// [`Error::Corrupt`] if stored data is corrupt.
-    pub(crate) fn read(
-        readers: &[GenerationReader<'_>],
-        ids: &BTreeSet<TraceId>,
-    ) -> Result<Option<Self>, Error> {
+    fn read(readers: &[GenerationReader<'_>], ids: &BTreeSet<TraceId>) -> Result<Option<Self>, Error> {
         let mut existing = Self { has_spans: !readers.is_empty(), ..Self::default() };
         let mut bytes = 0;
 
@@ -62,9 +61,7 @@ impl ExistingSpans {
             let is_complete = reader.visit_traces(ids, &mut |spans| {
                 for span in spans {
                     bytes += estimated_size(&span);
-                    let hash = existing.hash_span(&span);
-                    existing.span_hashes.insert(hash);
-                    existing.traces.insert(span.trace_id);
+                    existing.insert(&span);
                 }
                 Ok(bytes <= MAX_EXISTING_BYTES)
             })?;
@@ -123,4 +120,15 @@ impl ExistingSpans {
         let tenant_traces = traces.filter(|(tenant_id, _)| job.names.tenants.get(*tenant_id) == Some(tenant));
         Self::read(&readers, &tenant_traces.flat_map(|(_, traces)| traces.trace_ids()).collect()).ok()?
     }
+}
+
+fn hash_span(span: &SpanRecord) -> u128 {
+    let mut encoded = Vec::with_capacity(2 * (span.span.len() + span.resource.len()));
+    let out = &mut Writer::new(&mut encoded);
+    span.encode_span(out);
+    out.bytes(&span.resource);
+    out.str(&span.resource_schema_url);
+    out.bytes(&span.scope);
+    out.str(&span.scope_schema_url);
+    xxh3_128(&encoded)
 }

@@ -39,7 +39,7 @@ pub(crate) type EncodedLevels = [Option<Vec<u8>>; LEVELS.len()];
 pub(crate) fn encode_levels(rollup: &SpanRollup, span_count: u64, force: bool) -> EncodedLevels {
     // With few spans, no resolution fits. Trying the smallest one first avoids encoding all the others.
     let min_bytes = match !force && rollup.can_reduce_to(COARSEST_RESOLUTION) {
-        true => encode(&SpanRollup::merge([rollup], COARSEST_RESOLUTION, None)).len() as u64,
+        true => encode(&SpanRollup::merge([rollup], COARSEST_RESOLUTION)).len() as u64,
         false => 0,
     };
 
@@ -58,12 +58,30 @@ pub(crate) fn encode_levels(rollup: &SpanRollup, span_count: u64, force: bool) -
                 }
                 let encoded = match is_unchanged {
                     true => encode(rollup),
-                    false => encode(&SpanRollup::merge([rollup], *resolution, None)),
+                    false => encode(&SpanRollup::merge([rollup], *resolution)),
                 };
                 (force || encoded.len() as u64 <= max_bytes).then_some(encoded)
             },
         )
     })
+}
+
+/// Returns the levels that may serve a query, smallest encoding first.
+fn preferred_levels(resolution: &RollupResolution) -> &'static [usize] {
+    if resolution.needs_names { &[1, 0] } else { &[2, 0, 1] }
+}
+
+/// Decodes the smallest level that has enough detail for `resolution`, if there is one.
+pub(crate) fn decode_best_level(
+    levels: &EncodedLevels,
+    resolution: &RollupResolution,
+) -> Result<Option<SpanRollup>, Error> {
+    for encoded in preferred_levels(resolution).iter().filter_map(|level| levels[*level].as_ref()) {
+        if satisfies(encoded, resolution)? {
+            return decode(encoded, resolution.service.as_deref()).map(Some);
+        }
+    }
+    Ok(None)
 }
 
 /// Merges the roll-ups of a window's source generations, level by level.
@@ -110,7 +128,7 @@ impl RollupMerger {
     pub(crate) fn encode(&self) -> EncodedLevels {
         let merge = |rollups: &[SpanRollup]| {
             let cell_s = rollups.iter().map(|rollup| rollup.cell_s).max()?;
-            Some(SpanRollup::merge(rollups, (cell_s, rollups.iter().all(|rollup| rollup.has_names)), None))
+            Some(SpanRollup::merge(rollups, (cell_s, rollups.iter().all(|rollup| rollup.has_names))))
         };
         let Some(finest) = merge(&self.levels[FINEST_LEVEL].rollups) else { return EncodedLevels::default() };
         let mut encoded = match self.levels.iter().any(|level| level.is_incomplete) {
@@ -167,8 +185,7 @@ impl GenerationReader<'_> {
         }
 
         let mut has_any_level = false;
-        // Try the levels with the smallest encoding first.
-        for level in if resolution.needs_names { &[1, 0][..] } else { &[2, 0, 1] } {
+        for level in preferred_levels(resolution) {
             let level = *level;
             let stored =
                 self.get(keys::DATA, &rollup_key(self.prefix(), window_index.unwrap_or(0), level))?;

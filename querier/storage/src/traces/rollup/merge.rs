@@ -9,18 +9,15 @@ use tricord_model::codec::non_dangling;
 use super::{RollupGroup, RollupKey, SpanRollup};
 
 impl SpanRollup {
-    /// Sums roll-ups into cells of `cell_s` seconds, with or without span names. If `service` is set, keeps
-    /// only that service. No input may have cells longer than `cell_s`.
+    /// Sums roll-ups into cells of `cell_s` seconds, with or without span names.
+    /// No input may have cells longer than `cell_s`.
     pub(crate) fn merge<'r>(
         rollups: impl IntoIterator<Item = &'r Self>,
         (cell_s, has_names): (u64, bool),
-        service: Option<&str>,
     ) -> Self {
         let mut group_indexes: HashMap<(RollupKey<'r>, u8), usize, RandomState> = HashMap::default();
         let mut groups: Vec<RollupGroup> = Vec::new();
-        let is_selected =
-            |group: &&'r RollupGroup| service.is_none_or(|service| service == group.key.service);
-        for group in rollups.into_iter().flat_map(|rollup| &rollup.groups).filter(is_selected) {
+        for group in rollups.into_iter().flat_map(|rollup| &rollup.groups) {
             let name = non_dangling(if has_names { &group.key.name } else { "" });
             let key = RollupKey {
                 service: Cow::Borrowed(&*group.key.service),

@@ -35,7 +35,7 @@ fn span(service: &str, name: &str, kind: u64, status: u64, start_ns: u64, durati
 fn build_rollup(spans: &[SpanRecord]) -> SpanRollup {
     let mut builder = RollupBuilder::default();
     spans.iter().for_each(|span| builder.add(span));
-    sorted(builder.rollup().clone())
+    sorted(builder.into_rollup())
 }
 
 #[test]
@@ -104,9 +104,9 @@ fn levels_use_finest_resolution_within_size_limit() {
 #[test]
 fn merges_rollups_at_coarsest_resolution() {
     let (all, fine) = (shop_spans(3_000), build_rollup(&shop_spans(3_000)[1_000..]));
-    let coarse = SpanRollup::merge([&build_rollup(&all[..1_000])], (60, false), None);
-    let sum = SpanRollup::merge([&fine, &coarse], (60, false), None);
-    assert_eq!(sorted(sum), sorted(SpanRollup::merge([&build_rollup(&all)], (60, false), None)));
+    let coarse = SpanRollup::merge([&build_rollup(&all[..1_000])], (60, false));
+    let sum = SpanRollup::merge([&fine, &coarse], (60, false));
+    assert_eq!(sorted(sum), sorted(SpanRollup::merge([&build_rollup(&all)], (60, false))));
 }
 
 #[test]
@@ -120,11 +120,15 @@ fn reads_single_service() {
     assert_eq!(decode(&stored, Some("nobody")).unwrap().groups, []);
     let resolution =
         |unit_ns, needs_names| RollupResolution { unit_ns, needs_names, service: Some(service.to_owned()) };
-    let expected = SpanRollup::merge([&all], (30, true), Some(service));
-    assert_eq!(all.project(&resolution(30 * NANOS_PER_SECOND, true)).unwrap(), expected);
+    let levels = [None, Some(encode(&SpanRollup::merge([&all], (30, true)))), None];
+    let expected = sorted(SpanRollup::merge([&SpanRollup { groups: service_groups, ..all }], (30, true)));
+    assert_eq!(
+        sorted(decode_best_level(&levels, &resolution(30 * NANOS_PER_SECOND, true)).unwrap().unwrap()),
+        expected
+    );
     assert!(total_spans(&expected) > 300);
     assert_eq!(
-        expected.project(&resolution(45 * NANOS_PER_SECOND, true)),
+        decode_best_level(&levels, &resolution(45 * NANOS_PER_SECOND, true)).unwrap(),
         None,
         "30-second cells do not divide a 45-second step"
     );

@@ -1,12 +1,12 @@
-//! Tests that a span table returns its spans unchanged, counts them correctly and stays small.
+//! Tests that a span table returns its spans unchanged and stays small.
 
 use bytes::Bytes;
 use proptest::prelude::*;
 use tricord_model::protobuf::put;
-use tricord_model::{SpanRecord, SpansView, encode_spans, read_span_contexts};
+use tricord_model::{SpanRecord, SpansView, TraceId, encode_spans, read_span_contexts};
 
 use super::super::block::{self, BoundaryFlags};
-use super::super::flush::{sort_head_spans, sort_spans};
+use super::super::spans::sort_spans;
 use super::*;
 
 const TENANT: u32 = 1;
@@ -74,8 +74,11 @@ fn push(table: &mut SpanTable, spans: &[SpanRecord]) {
     let contexts = read_span_contexts(&section).unwrap();
     for span in SpansView::read(&section).unwrap() {
         let span = span.unwrap();
-        table.push(TENANT, &contexts[span.resource_index], &[span]);
+        table.push(TENANT, SpanContext::intern(contexts[span.resource_index].encoded).unwrap(), &[span]);
     }
+
+    table.spans[&TENANT].seal().unwrap();
+    table.refresh_bytes();
 }
 
 fn build_table(spans: &[SpanRecord]) -> SpanTable {
@@ -84,10 +87,13 @@ fn build_table(spans: &[SpanRecord]) -> SpanTable {
     table
 }
 
+/// Returns the sorted spans of all segments, including any duplicates.
 fn read_all(table: &SpanTable) -> Vec<SpanRecord> {
-    let mut spans: Vec<HeadSpan<'_>> = table.spans[&TENANT].iter().collect();
-    sort_head_spans(&mut spans);
-    HeadSpan::decode_all(&spans)
+    let segments = table.spans[&TENANT].contents().segments;
+    let blocks = segments.iter().flat_map(|segment| &segment.blocks);
+    let mut spans: Vec<SpanRecord> = blocks.flat_map(|block| block.stored().decode().unwrap()).collect();
+    spans.sort_by(super::super::spans::compare_spans);
+    spans
 }
 
 fn sorted(mut spans: Vec<SpanRecord>) -> Vec<SpanRecord> {
@@ -115,7 +121,13 @@ proptest! {
             span.span = message.into();
             spans.push(span);
         }
-        prop_assert_eq!(read_all(&build_table(&spans)), sorted(spans));
+
+        let mut table = build_table(&spans[..spans.len().div_ceil(2)]);
+        push(&mut table, &spans);
+        prop_assert_eq!(read_all(&table), sorted(spans.clone()));
+
+        table.spans[&TENANT].merge(|sizes| Some(0..sizes.len())).unwrap();
+        prop_assert_eq!(read_all(&table), sorted(spans));
     }
 }
 
@@ -124,7 +136,7 @@ fn skips_only_exact_duplicates() {
     let mut spans = traces(2, &[resource(0)]);
     let mut table = build_table(&spans);
     push(&mut table, &spans);
-    assert_eq!(table.spans[&TENANT].iter().count(), 100);
+    assert_eq!(read_all(&table).len(), 100);
     let variants = [span(0, 3, &resource(1)), SpanRecord { span: Bytes::new(), ..spans[3].clone() }];
     push(&mut table, &variants);
     spans.extend(variants);
@@ -132,40 +144,13 @@ fn skips_only_exact_duplicates() {
 }
 
 #[test]
-fn large_trace_is_deduplicated_by_readers_and_has_no_rollup() {
+fn trace_in_several_blocks_is_deduplicated() {
     let resource = resource(0);
-    let spans: Vec<SpanRecord> = (0..1100).map(|id| span(0, id, &resource)).collect();
+    let spans: Vec<SpanRecord> = (0..10_000).map(|id| span(0, id, &resource)).collect();
     let mut table = build_table(&spans);
     push(&mut table, &spans);
     assert_eq!(read_all(&table), spans);
-    let resolution = RollupResolution { unit_ns: 1_000_000_000, needs_names: false, service: None };
-    assert_eq!(table.spans[&TENANT].rollup(&resolution), None);
-}
-
-#[test]
-fn small_and_large_tables_count_each_span_once() {
-    let resources: Vec<Bytes> = (0..5).map(resource).collect();
-    let groups = |rollup: Option<SpanRollup>| {
-        let mut rollup = rollup?;
-        rollup.groups.sort_by_key(|group| (group.key.clone(), group.duration_log2));
-        Some(rollup)
-    };
-    for (trace_count, is_maintained) in [(10, false), (60, true)] {
-        let spans = traces(trace_count, &resources);
-        let mut table = build_table(&spans);
-        push(&mut table, &spans);
-        let mut builder = RollupBuilder::default();
-        spans.iter().for_each(|span| builder.add(span));
-        assert_eq!(table.spans[&TENANT].maintained_rollup().is_some(), is_maintained);
-        for (unit_ms, needs_names, service) in
-            [(1000, true, None), (15_000, false, None), (3000, true, Some("service-2")), (500, true, None)]
-        {
-            let service = service.map(str::to_owned);
-            let resolution = RollupResolution { unit_ns: unit_ms * 1_000_000, needs_names, service };
-            let expected = groups(builder.rollup().project(&resolution));
-            assert_eq!(groups(table.spans[&TENANT].rollup(&resolution)), expected, "{resolution:?}");
-        }
-    }
+    assert!(table.spans[&TENANT].contents().segments[0].blocks.len() > 1);
 }
 
 #[test]
@@ -173,36 +158,7 @@ fn spans_take_less_memory_than_their_messages() {
     let spans = traces(400, &[resource(0)]);
     let message_bytes: usize = spans.iter().map(|span| span.span.len()).sum();
     let bytes = build_table(&spans).bytes;
-    assert!((message_bytes / 2..message_bytes).contains(&bytes), "{bytes} for {message_bytes}");
-}
-
-#[test]
-fn snapshot_merges_tables_and_outlives_them() {
-    let spans = traces(4, &[resource(0)]);
-    let mut tables = [build_table(&spans[..120]), build_table(&spans[80..170])];
-    let mut snapshot = HeadSnapshot::default();
-    for table in &tables {
-        snapshot.add(&table.spans[&TENANT], None, |_, start_ns| start_ns >= spans[50].start_ns);
-    }
-    push(&mut tables[1], &spans[170..]);
-    drop(tables);
-    assert_eq!(snapshot.decode(), &spans[50..170]);
-    assert_eq!(
-        [0, 50, 100, 150].map(|row| snapshot.contains_trace(&spans[row].trace_id)),
-        [false, true, true, true]
-    );
-    assert_eq!(
-        snapshot.trace_ids().collect::<Vec<_>>(),
-        [50, 100, 50, 100, 150].map(|row| spans[row].trace_id)
-    );
-}
-
-#[test]
-fn snapshot_shares_the_rows_of_full_pages() {
-    let table = build_table(&traces(1, &[resource(0)]));
-    let rows = &table.spans[&TENANT].rows;
-    let copy = rows.clone();
-    assert_eq!(copy.get(0).body.as_ptr(), rows.get(0).body.as_ptr());
+    assert!((message_bytes / 8..message_bytes / 3).contains(&bytes), "{bytes} for {message_bytes}");
 }
 
 #[test]

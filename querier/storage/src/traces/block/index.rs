@@ -1,0 +1,271 @@
+//! The index of a span block, which locates the rows of a service or trace without decoding the other rows.
+//!
+//! The index is derived from the block. Segments keep the indexes of their blocks, and the read cache keeps those
+//! of blocks on disk.
+
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use tricord_model::TraceId;
+use tricord_model::codec::Reader;
+use tricord_model::logs::frame::{self, EncodedFrame};
+
+use super::context::{ServiceTag, SpanContext};
+use super::layout::{HeaderLayout, malformed_block, read_preamble};
+use super::write::{PARENT_NONE, PARENT_NOT_IN_BLOCK};
+use super::{BoundaryFlags, SpanHeader};
+use crate::Error;
+use crate::block::integers::zigzag_decode;
+use crate::columns::metadata::{MetadataLayout, MetadataReader};
+
+/// The estimated memory usage of the column names and shapes.
+const COLUMN_LAYOUT_BYTES: usize = 2 << 10;
+
+/// The verified content of a frame.
+enum FrameContent {
+    /// The frame is not compressed, and this is its position in the block.
+    InBlock(Range<usize>),
+    Decompressed(Vec<u8>),
+}
+
+impl FrameContent {
+    fn read(block: &[u8], input: &mut Reader<'_>) -> Result<Self, Error> {
+        let content = frame::read(input)?;
+        let end = block.len() - input.rest().len();
+        Ok(match block[..end].ends_with(&content) {
+            true => Self::InBlock(end - content.len()..end),
+            false => Self::Decompressed(content),
+        })
+    }
+
+    fn get<'a>(&'a self, block: &'a [u8]) -> &'a [u8] {
+        match self {
+            Self::InBlock(range) => &block[range.clone()],
+            Self::Decompressed(content) => content,
+        }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        match self {
+            Self::InBlock(_) => 0,
+            Self::Decompressed(content) => content.capacity(),
+        }
+    }
+}
+
+/// The indexed properties of one trace.
+struct TraceEntry {
+    max_start_ns: u64,
+    /// The position among the eight-byte IDs of the trace's first parent that is not in the block.
+    first_outside_parent: u32,
+    /// The number of traces that this one represents after sampling.
+    weight: u32,
+}
+
+/// The index of a columnar block. Its methods must receive the block that it was built from.
+pub(crate) struct BlockIndex {
+    pub(super) boundary: BoundaryFlags,
+    pub(super) has_weights: bool,
+    pub(super) contexts: Vec<Arc<SpanContext>>,
+    /// The service of each context.
+    pub(super) context_services: Vec<ServiceTag>,
+    pub(super) layout: HeaderLayout,
+    headers: FrameContent,
+    ids: FrameContent,
+    traces: Vec<TraceEntry>,
+    /// Each service with the positions of the traces that have its spans, sorted.
+    service_traces: Vec<(ServiceTag, u32)>,
+    pub(super) remainders_offset: usize,
+    columns_offset: usize,
+    columns: OnceLock<MetadataLayout>,
+    /// The approximate memory usage.
+    pub(crate) memory_bytes: usize,
+}
+
+impl BlockIndex {
+    /// Verifies and indexes a block. `contexts` must be set if the block was encoded without them.
+    pub(crate) fn build(block: &[u8], contexts: Option<Vec<Arc<SpanContext>>>) -> Result<Self, Error> {
+        let (preamble, mut input) = read_preamble(block)?;
+        let headers = FrameContent::read(block, &mut input)?;
+        let ids = FrameContent::read(block, &mut input)?;
+        let stored_contexts = SpanContext::intern_all(&frame::read(&mut input)?)?;
+        let contexts = contexts.unwrap_or(stored_contexts);
+
+        let remainders_offset = block.len() - input.rest().len();
+        EncodedFrame::skip(&mut input)?;
+
+        let mut index = Self {
+            boundary: preamble.boundary,
+            has_weights: !preamble.weights.is_empty(),
+            context_services: contexts.iter().map(|context| context.service_tag).collect(),
+            contexts,
+            layout: HeaderLayout::read(headers.get(block))?,
+            headers,
+            ids,
+            traces: Vec::new(),
+            service_traces: Vec::new(),
+            remainders_offset,
+            columns_offset: block.len() - input.rest().len(),
+            columns: OnceLock::new(),
+            memory_bytes: 0,
+        };
+        index.add_traces(block, preamble.weights)?;
+        index.memory_bytes = index.estimate_memory();
+        Ok(index)
+    }
+
+    /// Indexes the traces, and verifies everything that [`BlockIndex::decode_headers`] relies on.
+    fn add_traces(&mut self, block: &[u8], weights: &[u8]) -> Result<(), Error> {
+        let content = self.headers.get(block);
+        let parents = self.layout.parents.to_vec(content);
+        let contexts = self.layout.contexts.to_vec(content);
+        let starts = self.layout.start_times(content)?;
+
+        let mut weights = Reader::new(weights);
+        let mut id_count = self.layout.rows;
+        self.traces.reserve_exact(self.layout.trace_count());
+        for trace in 0..self.layout.trace_count() as u32 {
+            let rows = self.layout.trace_rows(trace);
+            self.traces.push(TraceEntry {
+                max_start_ns: starts[rows.clone()].iter().copied().max().unwrap_or(0),
+                first_outside_parent: id_count as u32,
+                weight: if self.has_weights { weights.u32()? } else { 1 },
+            });
+
+            for (earlier_rows, row) in (0..).zip(rows) {
+                if parents[row] > earlier_rows + 1 {
+                    return Err(malformed_block());
+                }
+                id_count += usize::from(parents[row] == PARENT_NOT_IN_BLOCK);
+
+                let service =
+                    *self.context_services.get(contexts[row] as usize).ok_or_else(malformed_block)?;
+                if self.service_traces.last() != Some(&(service, trace)) {
+                    self.service_traces.push((service, trace));
+                }
+            }
+        }
+
+        self.service_traces.sort_unstable();
+        self.service_traces.dedup();
+        self.service_traces.shrink_to_fit();
+
+        let id_bytes = self.traces.len() * 16 + id_count * 8;
+        if weights.is_empty() && self.ids.get(block).len() == id_bytes {
+            Ok(())
+        } else {
+            Err(malformed_block())
+        }
+    }
+
+    fn estimate_memory(&self) -> usize {
+        let context_bytes: usize = self.contexts.iter().map(SpanContext::shared_bytes).sum();
+        size_of::<Self>()
+            + context_bytes
+            + self.contexts.len() * (size_of::<usize>() + size_of::<ServiceTag>())
+            + self.headers.memory_bytes()
+            + self.ids.memory_bytes()
+            + self.traces.len() * (size_of::<TraceEntry>() + size_of::<u32>())
+            + size_of_val(self.service_traces.as_slice())
+            + COLUMN_LAYOUT_BYTES
+            + self.layout.rows
+    }
+
+    /// Returns the distinct resources and scopes of the spans.
+    pub(crate) fn contexts(&self) -> &[Arc<SpanContext>] {
+        &self.contexts
+    }
+
+    /// Returns the number of spans.
+    pub(crate) fn span_count(&self) -> usize {
+        self.layout.rows
+    }
+
+    /// Returns the trace IDs, in the order of their positions.
+    pub(crate) fn trace_ids<'a>(&'a self, block: &'a [u8]) -> &'a [[u8; 16]] {
+        &self.ids.get(block).as_chunks().0[..self.traces.len()]
+    }
+
+    /// Returns the span IDs of the trace at a position.
+    pub(crate) fn span_ids<'a>(&'a self, block: &'a [u8], trace: u32) -> &'a [[u8; 8]] {
+        &self.span_and_parent_ids(block)[self.layout.trace_rows(trace)]
+    }
+
+    fn span_and_parent_ids<'a>(&'a self, block: &'a [u8]) -> &'a [[u8; 8]] {
+        self.ids.get(block)[self.traces.len() * 16..].as_chunks().0
+    }
+
+    /// Returns the first and the last trace, each only if it may extend into the adjacent block.
+    pub(crate) fn boundary_traces(&self, block: &[u8]) -> [Option<TraceId>; 2] {
+        let ids = self.trace_ids(block);
+        let first = ids.first().filter(|_| self.boundary.continues_previous);
+        let last = ids.last().filter(|_| self.boundary.continues_in_next);
+        [first, last].map(|id| id.copied().map(TraceId))
+    }
+
+    pub(super) fn weight(&self, trace: u32) -> u32 {
+        self.traces[trace as usize].weight
+    }
+
+    /// Returns the ascending positions of the traces that may have a span of `service`, and that have a span which
+    /// starts at or after `min_start_ns`.
+    pub(super) fn find_traces(&self, service: Option<ServiceTag>, min_start_ns: u64) -> Vec<u32> {
+        let is_recent = |trace: &u32| self.traces[*trace as usize].max_start_ns >= min_start_ns;
+        let Some(service) = service else {
+            return (0..self.traces.len() as u32).filter(is_recent).collect();
+        };
+
+        let mut traces = Vec::new();
+        for wanted in [ServiceTag::UNKNOWN, service] {
+            let first = self.service_traces.partition_point(|(tag, _)| *tag < wanted);
+            let entries = self.service_traces[first..].iter().take_while(|(tag, _)| *tag == wanted);
+            traces.extend(entries.map(|(_, trace)| *trace).filter(is_recent));
+        }
+
+        traces.sort_unstable();
+        traces.dedup();
+        traces
+    }
+
+    /// Appends the headers of the traces at consecutive positions.
+    pub(super) fn decode_headers(&self, block: &[u8], traces: &[u32], out: &mut Vec<SpanHeader>) {
+        let (Some(first), Some(last)) = (traces.first(), traces.last()) else { return };
+        let layout = &self.layout;
+        let content = self.headers.get(block);
+        let ids = self.span_and_parent_ids(block);
+        let rows = layout.trace_rows(*first).start..layout.trace_rows(*last).end;
+
+        let [parents, starts, durations, contexts] =
+            [layout.parents, layout.starts, layout.durations, layout.contexts]
+                .map(|planes| planes.range_to_vec(content, rows.clone()));
+        let to_ns = |zigzag: u64| (zigzag_decode(zigzag) as u64).wrapping_mul(layout.unit);
+        let mut outside_parents = ids[self.traces[*first as usize].first_outside_parent as usize..].iter();
+
+        out.reserve(rows.len());
+        for (row, id) in ids[rows].iter().enumerate() {
+            let (parent, base_ns) = match parents[row] {
+                PARENT_NONE => (None, layout.min_start_ns),
+                PARENT_NOT_IN_BLOCK => (outside_parents.next().copied(), layout.min_start_ns),
+                distance => {
+                    let parent = &out[out.len() + 1 - distance as usize];
+                    (Some(parent.id), parent.start_ns)
+                }
+            };
+
+            let start_ns = base_ns.wrapping_add(to_ns(starts[row]));
+            let end_ns = start_ns.wrapping_add(to_ns(durations[row]));
+            out.push(SpanHeader { id: *id, parent, start_ns, end_ns, context: contexts[row] as u32 });
+        }
+    }
+
+    /// Opens the string columns.
+    pub(super) fn columns<'a>(&self, block: &'a [u8]) -> Result<MetadataReader<'a>, Error> {
+        let encoded = &block[self.columns_offset..];
+        if let Some(layout) = self.columns.get() {
+            return Ok(layout.clone().into_reader(encoded));
+        }
+
+        let layout = MetadataLayout::read(&mut Reader::new(encoded), self.layout.rows)?;
+        Ok(self.columns.get_or_init(|| layout).clone().into_reader(encoded))
+    }
+}
