@@ -5,6 +5,7 @@
 //! - `store-memory` runs the [`MemoryGuard`], which flushes memtables early if memory is low.
 //! - `store-merge` compacts completed windows and removes deleted or expired data from disk, at a limited
 //!   rate.
+//! - `store-segments` encodes buffered logs and spans as in-memory segments, and merges the segments.
 //! - `store-warm` loads the newest indexes once after startup.
 
 use std::cell::Cell;
@@ -21,6 +22,8 @@ use crate::metrics::QuerierMetrics;
 use tricord_storage::{self as storage, ReplayProgress, Store};
 
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between the starts of two rounds of sealing and merging segments.
+const SEGMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks for due compactions. A window ends every 30 minutes.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between cleanups of deleted and expired data: one day.
@@ -90,6 +93,7 @@ impl MaintenanceThreads {
         maintenance
             .spawn("store-memory", move |stop_signal| memory_guard.run(stop_signal, &guard_metrics))?;
         maintenance.spawn_warmup(Arc::clone(&store))?;
+        maintenance.spawn_sealing(Arc::clone(&store), metrics.clone())?;
 
         maintenance.spawn("store-maintenance", move |stop_signal| {
             if let Err(error) = finish_replay(&maintained_store, &memory, stop_signal) {
@@ -98,9 +102,9 @@ impl MaintenanceThreads {
             }
 
             while let Err(RecvTimeoutError::Timeout) = stop_signal.recv_timeout(MAINTENANCE_INTERVAL) {
-if let Err(error) = maintained_store.reserve_ballast() {
-tracing::debug!(%error, "cannot create the ballast file");
-}
+                if let Err(error) = maintained_store.reserve_ballast() {
+                    tracing::debug!(%error, "cannot create the ballast file");
+                }
 
                 if let Err(error) = maintained_store.maintain(now_ms()) {
                     failure_metrics.maintenance_failures.inc();
@@ -157,6 +161,28 @@ tracing::debug!(%error, "cannot create the ballast file");
         })?;
 
         Ok(maintenance)
+    }
+
+    /// Spawns a thread that seals and merges segments. It uses more threads only while it falls behind.
+    fn spawn_sealing(&mut self, store: Arc<Store>, metrics: QuerierMetrics) -> Result<(), Error> {
+        let max_threads = std::thread::available_parallelism().map_or(1, usize::from);
+
+        self.spawn("store-segments", move |stop_signal| {
+            let mut threads = 1;
+            let mut wait = SEGMENT_INTERVAL;
+            while let Err(RecvTimeoutError::Timeout) = stop_signal.recv_timeout(wait) {
+                let started = Instant::now();
+                if let Err(error) = store.maintain_segments(now_ms(), threads) {
+                    metrics.maintenance_failures.inc();
+                    tracing::error!(%error, "cannot seal or merge in-memory segments");
+                }
+
+                let elapsed = started.elapsed();
+                let needed_threads = threads as f64 * elapsed.div_duration_f64(SEGMENT_INTERVAL);
+                threads = (needed_threads.ceil() as usize).clamp(1, max_threads);
+                wait = SEGMENT_INTERVAL.saturating_sub(elapsed);
+            }
+        })
     }
 
     /// Spawns a thread that loads the newest indexes once.

@@ -1,5 +1,5 @@
-//! The on-disk format of log blocks. A block holds rows of one tenant, sorted by stream, timestamp and
-//! arrival order.
+//! The format of log blocks, in memory and on disk. A block holds rows of one tenant, sorted by stream,
+//! timestamp and arrival order.
 //!
 //! A block has five parts. Each is stored under its own key, so that a query reads only the parts that it
 //! needs:
@@ -18,6 +18,7 @@ mod filter;
 mod header;
 mod line_projection;
 mod lines;
+mod loaded;
 mod minute_counts;
 mod ngrams;
 mod pattern;
@@ -32,11 +33,14 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
+use tricord_model::Labels;
+
 pub use filter::{BloomFilter, FilterProbe};
 pub use header::{BlockHeader, StreamSummary};
 pub(crate) use line_projection::{BlockProjection, ProjectionCache};
 pub use lines::LineReader;
-pub use minute_counts::{MINUTE_NS, MinuteCounts};
+pub(crate) use loaded::LogBlock;
+pub use minute_counts::{MINUTE_NS, MinuteCount, MinuteCounts};
 pub(crate) use pattern::{PatternCache, line_pattern};
 pub use row_times::{LineLengths, RowTimes};
 pub use rows::for_each_row;
@@ -44,10 +48,15 @@ pub(crate) use rows::line_as_str;
 pub use search::LineFilters;
 pub(crate) use search::{BlockMatcher, MatchResult};
 pub use writer::LogBlockWriter;
-pub(crate) use writer::MAX_BLOCK_BYTES;
+pub(crate) use writer::{MAX_BLOCK_BYTES, MAX_BLOCK_ROWS};
 
 /// The name of the stream label or structured metadata that holds a record's level.
 pub const LEVEL_LABEL: &str = tricord_model::logs::DETECTED_LEVEL;
+
+/// Returns the label by which blocks group their streams, because most queries select a service.
+pub(crate) fn service_name(labels: &Labels) -> &str {
+    labels.get("service_name").unwrap_or_default()
+}
 
 /// Selects the encodings that a writer may use. Readers support all versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Log storage.
 //!
-//! Log records stay in memory in the compressed chunks in which they arrived. A flush sorts the records of a
-//! window by stream and timestamp and writes them as blocks (see [`crate::log_block`]). Compaction copies
-//! blocks unchanged unless they contain deleted or expired records. Queries pass a [`LogsVisitor`] to the
-//! reader, which decodes only the parts that the query needs.
+//! Log records arrive in compressed chunks. A memtable buffers them for a few seconds, and then seals them into
+//! [segments](crate::segments) of the same [blocks](crate::log_block) that are stored on disk. Segment merges,
+//! flushes and compactions combine small blocks and reuse large ones. Queries read only blocks. They pass a
+//! [`LogsVisitor`] to the reader, which decodes only the parts that the query needs.
 
 mod check;
 mod compact;
@@ -13,10 +13,13 @@ mod deletes;
 mod disk;
 mod entry;
 mod flush;
+mod merge;
 mod minute_counts;
 mod prune;
 mod reader;
 pub(crate) mod retention;
+mod segment;
+mod select;
 mod stream_times;
 mod table;
 mod visit;
@@ -32,10 +35,9 @@ use crate::window::flush::{FlushJob, FlushWriter, MemtableNames};
 pub(crate) use dedup::{DedupWindow, TenantDedupWindow};
 pub(crate) use deletes::LogDeleteFilter;
 pub(crate) use entry::ns_to_ms;
-pub use reader::{
-    LogsQuery, LogsVisitor, RecordInfo, RecordRun, RequiredStrings, StreamCounts, shard_from_order,
-};
+pub use reader::{LogsQuery, LogsVisitor, RecordInfo, RecordRun, RequiredStrings, StreamCounts};
 pub use retention::parse_retention_selector;
+pub use select::{order_across_streams, shard_from_order};
 pub(crate) use table::LogTable;
 
 /// The storage operations for the logs signal.
@@ -47,7 +49,7 @@ impl SignalStorage for LogSignal {
     }
 
     fn collect_names(&self, tables: &SignalTables, registry: &SeriesRegistry, names: &mut MemtableNames) {
-        for tenant_id in tables.logs.chunks.keys() {
+        for tenant_id in tables.logs.tenants.keys() {
             names.tenants.extend(registry.tenant_name(*tenant_id).map(|name| (*tenant_id, name.clone())));
         }
     }

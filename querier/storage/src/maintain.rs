@@ -1,4 +1,4 @@
-//! Entry points for background maintenance: the periodic round, compaction and tombstone cleanup.
+//! Entry points for background maintenance: the periodic round, sealing, compaction and tombstone cleanup.
 
 use std::sync::atomic::Ordering;
 
@@ -7,6 +7,8 @@ use crate::cold::entry::retire_tiering_entries;
 use crate::config::{CleanupReport, CompactionReport, FlushReport};
 use crate::error::Error;
 use crate::metrics::deletes::retire::retire_tombstones;
+use crate::parallel::parallel_map;
+use crate::segments::MaintenanceMode;
 use crate::shard::idle::IdleThresholds;
 use crate::store::Store;
 use crate::store_core::StoreCore;
@@ -44,6 +46,19 @@ impl Store {
         checkpoint::remove_expired(core)?;
         checkpoint::write_due(core)?;
         spill_result.map(|()| report)
+    }
+
+    /// Seals the write buffers of logs and spans that are full or old, and merges their segments, on at most
+    /// `max_threads` threads. Call this about every second. It waits neither for flushes nor for the WAL replay.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if records cannot be decoded. All other buffers are still sealed.
+    pub fn maintain_segments(&self, now_ms: i64, max_threads: usize) -> Result<(), Error> {
+        let mut handles = self.core.shards.all();
+        handles.retain(|handle| handle.replay_result.get().is_some());
+
+        let mode = MaintenanceMode::Periodic { now_ms };
+        parallel_map(&handles, max_threads, |handle| handle.maintain_segments(mode))?.into_iter().collect()
     }
 
     /// Runs the compactions that are due, oldest first. If `forced`, compacts everything possible and flushes

@@ -1,4 +1,4 @@
-//! Parallel work at startup.
+//! Parallel work at startup and for background maintenance that has fallen behind.
 
 use rayon::ThreadPoolBuilder;
 use rayon::prelude::*;

@@ -13,6 +13,7 @@ use tricord_model::{Seq, ShardId, allocation};
 
 use crate::checkpoint;
 use crate::parallel::parallel_map;
+use crate::segments::MaintenanceMode;
 use crate::shard::handle::ShardHandle;
 use crate::shard::state::ShardMeta;
 use crate::shard::{ManifestEntry, Shard, head_directory};
@@ -25,9 +26,29 @@ use crate::{Error, ReplayProgress, Store, WalEntry};
 const REPLAY_BATCH_BYTES: usize = 256 << 10;
 /// Batch size per remaining entry, so that a batch does not extend far beyond a short range of entries.
 const BATCH_BYTES_PER_ENTRY: u64 = 1 << 10;
+/// The replay seals a shard's write buffers after this many bytes of entries.
+const SEAL_INTERVAL_BYTES: usize = 4 << 20;
 
 /// A shard at the position of its checkpoint, and the number of records in its memtables.
 type RestoredShard = (Shard, RecordCounts);
+
+/// Seals write buffers during a replay, so that a shard needs no more memory than before the restart. If sealing
+/// fails, maintenance retries it and reports the error.
+#[derive(Default)]
+struct ReplaySealer {
+    unsealed_bytes: usize,
+}
+
+impl ReplaySealer {
+    /// Counts an applied entry, and calls `maintain` if enough entries have accumulated.
+    fn add(&mut self, entry: &WalEntry, maintain: impl FnOnce(MaintenanceMode) -> Result<(), Error>) {
+        self.unsealed_bytes += entry.payload.len();
+        if self.unsealed_bytes >= SEAL_INTERVAL_BYTES {
+            self.unsealed_bytes = 0;
+            let _ = maintain(MaintenanceMode::SealAll);
+        }
+    }
+}
 
 impl Store {
     /// Replays all shards in parallel. Calls `should_continue` after each shard and stops if it returns
@@ -86,8 +107,10 @@ pub(crate) fn ensure_replayed<'h>(core: &StoreCore, handle: &'h ShardHandle) -> 
             tracing::error!(shard = handle.id.0, %error, "cannot replay shard; fencing it");
             handle.state.write().corruption = Some(error.clone());
         }
-        // Spill now, or the samples of all shards would be in memory together. If the spill fails,
+
+        // Seal and spill now, or the raw records of all shards would be in memory together. If either fails,
         // maintenance retries it and reports the error.
+        let _ = handle.maintain_segments(MaintenanceMode::SealAll);
         let _ = core.spill(handle);
         core.shards.finish_replay();
         result
@@ -170,10 +193,12 @@ fn try_restore_checkpoint(
 
     let mut records = RecordCounts::default();
     records[Signal::Metrics] = checkpoint.sample_count();
+    let mut sealer = ReplaySealer::default();
     for &(after, through) in &checkpoint.required {
         visit_entries(core, id, after, through, |entry| {
             let applied = shard.apply_with_checkpoint(entry, Some(&checkpoint))?;
             records = [records, applied.records].into_iter().sum();
+            sealer.add(entry, |mode| shard.maintain_segments(mode));
             Ok(true)
         })?;
     }
@@ -215,8 +240,14 @@ pub(crate) fn fence_for_corrupt_rows(core: &StoreCore, shard: &mut Shard, error:
 fn apply_pending_entries(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
     let after = handle.state.read().applied.seq;
     let through = handle.pending_replay.through;
-    // An entry that fails to apply has already fenced the shard.
-    visit_entries(core, handle.id, after, through, |entry| Ok(core.apply_to(handle, entry).is_ok()))
+
+    let mut sealer = ReplaySealer::default();
+    visit_entries(core, handle.id, after, through, |entry| {
+        // An entry that fails to apply has already fenced the shard.
+        let is_applied = core.apply_to(handle, entry).is_ok();
+        sealer.add(entry, |mode| handle.maintain_segments(mode));
+        Ok(is_applied)
+    })
 }
 
 /// Rebuilds a shard from its state rows, its checkpoint and its truncated WAL. A failure fences the shard,
@@ -248,8 +279,13 @@ fn reload_shard(core: &StoreCore, state: &Shard) -> Result<Shard, Error> {
         None => core.state_rows.load(state.id, meta)?,
     };
     shard.inherit_from(state);
-    let after = shard.applied.seq;
-    visit_entries(core, state.id, after, last, |entry| shard.apply(entry).map(|_| true))?;
+
+    let mut sealer = ReplaySealer::default();
+    visit_entries(core, state.id, shard.applied.seq, last, |entry| {
+        shard.apply(entry)?;
+        sealer.add(entry, |mode| shard.maintain_segments(mode));
+        Ok(true)
+    })?;
     Ok(shard)
 }
 

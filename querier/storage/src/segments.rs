@@ -7,13 +7,13 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+use tricord_model::allocation;
 
 use crate::Error;
 
-/// A buffer of this uncompressed size is sealed regardless of its age.
-const FULL_BUFFER_BYTES: usize = 128 << 10;
 /// The age at which a buffer is sealed. Every block has a fixed cost, so smaller blocks are not worthwhile.
 const MAX_BUFFER_AGE_MS: i64 = 20_000;
 /// The approximate limit for the uncompressed size of a segment. It bounds the memory of sealing and merging.
@@ -22,6 +22,17 @@ const MAX_SEGMENT_BYTES: usize = 8 << 20;
 const MERGE_RATIO: usize = 2;
 /// Adjacent segments of at most this total uncompressed size are always merged.
 const SMALL_SEGMENTS_BYTES: usize = 16 << 10;
+/// The value of `first_seen_ms` if maintenance has not seen the current buffer.
+const NOT_SEEN: i64 = i64::MIN;
+
+/// Selects the buffers that maintenance seals.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum MaintenanceMode {
+    /// Seals the buffers that are full or old at this time.
+    Periodic { now_ms: i64 },
+    /// Seals all buffers. The WAL replay uses it, because it has no clock.
+    SealAll,
+}
 
 /// The size of a chunk or segment.
 pub(crate) trait DataSize {
@@ -37,6 +48,9 @@ pub(crate) trait Segment: DataSize + Sized {
     /// The records that one WAL entry adds to the buffer.
     type Chunk: DataSize;
 
+    /// A buffer of this uncompressed size is sealed regardless of its age.
+    const FULL_BUFFER_BYTES: usize = 128 << 10;
+
     /// Encodes `chunks`, which follow the `earlier` segments in the WAL.
     fn seal(chunks: &[Arc<Self::Chunk>], earlier: &[Arc<Self>]) -> Result<Self, Error>;
 
@@ -50,11 +64,25 @@ pub(crate) struct SegmentContents<S: Segment> {
     pub(crate) buffer: Vec<Arc<S::Chunk>>,
 }
 
+impl<S: Segment> SegmentContents<S> {
+    fn memory_bytes(&self) -> usize {
+        let segments = self.segments.iter().map(|segment| segment.memory_bytes());
+        let chunks = self.buffer.iter().map(|chunk| chunk.memory_bytes());
+        segments.chain(chunks).sum()
+    }
+}
+
 /// A list of segments with its write buffer. Memtables share it with readers.
 pub(crate) struct SegmentList<S: Segment> {
     contents: Mutex<SegmentContents<S>>,
-    /// Serializes sealing. It holds the time at which maintenance first saw the current buffer.
-    sealing: Mutex<Option<i64>>,
+    /// The memory usage of `contents`. It is written under their lock.
+    memory_bytes: AtomicUsize,
+    /// Whether a chunk or segment was added since the last maintenance.
+    has_changed: AtomicBool,
+    /// The time at which maintenance first saw the current buffer. It is written under the lock of `contents`.
+    first_seen_ms: AtomicI64,
+    /// Serializes sealing.
+    sealing: Mutex<()>,
     /// Serializes merging.
     merging: Mutex<()>,
 }
@@ -67,12 +95,22 @@ impl<S: Segment> Default for SegmentList<S> {
 
 impl<S: Segment> SegmentList<S> {
     pub(crate) fn new(contents: SegmentContents<S>) -> Self {
-        Self { contents: Mutex::new(contents), sealing: Mutex::new(None), merging: Mutex::new(()) }
+        Self {
+            memory_bytes: AtomicUsize::new(contents.memory_bytes()),
+            contents: Mutex::new(contents),
+            has_changed: AtomicBool::new(true),
+            first_seen_ms: AtomicI64::new(NOT_SEEN),
+            sealing: Mutex::new(()),
+            merging: Mutex::new(()),
+        }
     }
 
     /// Appends a chunk to the buffer.
     pub(crate) fn push(&self, chunk: S::Chunk) {
-        self.contents.lock().buffer.push(Arc::new(chunk));
+        let mut contents = self.contents.lock();
+        self.memory_bytes.fetch_add(chunk.memory_bytes(), Ordering::Relaxed);
+        self.has_changed.store(true, Ordering::Relaxed);
+        contents.buffer.push(Arc::new(chunk));
     }
 
     /// Returns the segments and the buffer, without sealing it.
@@ -83,10 +121,7 @@ impl<S: Segment> SegmentList<S> {
 
     /// Returns the approximate memory usage.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let contents = self.contents.lock();
-        let segments = contents.segments.iter().map(|segment| segment.memory_bytes());
-        let chunks = contents.buffer.iter().map(|chunk| chunk.memory_bytes());
-        segments.chain(chunks).sum()
+        self.memory_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the segments. If `is_needed` accepts a buffered chunk, the buffer is sealed first.
@@ -96,14 +131,15 @@ impl<S: Segment> SegmentList<S> {
             return Ok(contents.segments);
         }
 
+        // The segment outlives the query, so the query's memory budget must not include it.
         drop(contents);
-        self.seal()?;
+        allocation::without_account(|| self.seal())?;
         Ok(self.contents.lock().segments.clone())
     }
 
     /// Seals all chunks that are in the buffer now.
     pub(crate) fn seal(&self) -> Result<(), Error> {
-        let mut first_seen_ms = self.sealing.lock();
+        let _sealing = self.sealing.lock();
         let mut remaining = self.contents.lock().buffer.len();
 
         while remaining > 0 {
@@ -115,9 +151,11 @@ impl<S: Segment> SegmentList<S> {
             contents.segments.push(Arc::new(segment));
             contents.buffer = contents.buffer.split_off(count);
             remaining -= count;
-        }
 
-        *first_seen_ms = None;
+            self.memory_bytes.store(contents.memory_bytes(), Ordering::Relaxed);
+            self.has_changed.store(true, Ordering::Relaxed);
+            self.first_seen_ms.store(NOT_SEEN, Ordering::Relaxed);
+        }
         Ok(())
     }
 
@@ -130,23 +168,46 @@ impl<S: Segment> SegmentList<S> {
 
         // Sealing only appends, so the range stays valid.
         let merged = S::merge(&segments[range.clone()])?;
-        self.contents.lock().segments.splice(range, [Arc::new(merged)]);
+        let mut contents = self.contents.lock();
+        contents.segments.splice(range, [Arc::new(merged)]);
+        self.memory_bytes.store(contents.memory_bytes(), Ordering::Relaxed);
         Ok(true)
+    }
+
+    /// Returns whether maintenance may have work to do. Takes no lock, because most lists are idle.
+    pub(crate) fn is_due(&self, mode: MaintenanceMode) -> bool {
+        match mode {
+            MaintenanceMode::Periodic { now_ms } => {
+                self.has_changed.load(Ordering::Relaxed) || self.is_buffer_old(now_ms)
+            }
+            MaintenanceMode::SealAll => true,
+        }
+    }
+
+    fn is_buffer_old(&self, now_ms: i64) -> bool {
+        // A negative age means that the clock was set back.
+        let first_seen_ms = self.first_seen_ms.load(Ordering::Relaxed);
+        first_seen_ms != NOT_SEEN && !(0..MAX_BUFFER_AGE_MS).contains(&now_ms.saturating_sub(first_seen_ms))
     }
 
     /// Seals the buffer if it is full or old, and runs the merges that are due.
     pub(crate) fn maintain(&self, now_ms: i64) -> Result<(), Error> {
-        let buffer = self.contents().buffer;
-        if !buffer.is_empty() {
-            let bytes: usize = buffer.into_iter().map(|chunk| chunk.uncompressed_bytes()).sum();
-            let age_ms = now_ms.saturating_sub(*self.sealing.lock().get_or_insert(now_ms));
-
-            // A negative age means that the clock was set back.
-            if bytes >= FULL_BUFFER_BYTES || !(0..MAX_BUFFER_AGE_MS).contains(&age_ms) {
-                self.seal()?;
-            }
+        let contents = self.contents.lock();
+        self.has_changed.store(false, Ordering::Relaxed);
+        if !contents.buffer.is_empty() && self.first_seen_ms.load(Ordering::Relaxed) == NOT_SEEN {
+            self.first_seen_ms.store(now_ms, Ordering::Relaxed);
         }
+        let bytes: usize = contents.buffer.iter().map(|chunk| chunk.uncompressed_bytes()).sum();
+        drop(contents);
 
+        if bytes >= S::FULL_BUFFER_BYTES || self.is_buffer_old(now_ms) {
+            self.seal()?;
+        }
+        self.run_due_merges()
+    }
+
+    /// Merges adjacent segments until no merge is due.
+    pub(crate) fn run_due_merges(&self) -> Result<(), Error> {
         while self.merge(due_merge)? {}
         Ok(())
     }

@@ -16,6 +16,7 @@ pub(crate) mod memtable;
 pub(crate) mod payload;
 mod pending;
 mod primary;
+mod sealing;
 mod spill;
 pub(crate) mod state;
 mod validate;

@@ -6,7 +6,7 @@ use tricord_logql::metric::{PartialSeries, RangeAggregator, SeriesIndex};
 use tricord_logql::pipeline::{Pipeline, PipelineInput, TextUsage};
 use tricord_model::{Labels, LogRow};
 use tricord_storage as storage;
-use tricord_storage::logs::{LogsVisitor, RecordInfo, RecordRun};
+use tricord_storage::logs::{LogsVisitor, RecordInfo, RecordRun, order_across_streams};
 
 use crate::execution::{Error, invalid, too_many_bytes};
 
@@ -31,6 +31,8 @@ pub(super) struct SeriesAggregator {
     series_key_labels: Option<Vec<String>>,
     /// The values of those labels in the current stream.
     series_key_values: Vec<Option<String>>,
+    /// A hash of the current stream, which orders the unwrapped values of streams with equal timestamps.
+    stream_hash: u16,
     classes: HashMap<u64, LineClass, foldhash::fast::RandomState>,
 }
 
@@ -61,6 +63,7 @@ impl SeriesAggregator {
             reads_length,
             series_key_labels,
             series_key_values: Vec::new(),
+            stream_hash: 0,
             classes: HashMap::default(),
         }
     }
@@ -95,6 +98,10 @@ impl LogsVisitor for SeriesAggregator {
     fn start_stream(&mut self, labels: &Labels) {
         self.flush_pending_runs();
         self.pipeline.set_stream(labels);
+
+        if self.pipeline.has_unwrap() {
+            self.stream_hash = labels.fingerprint() as u16;
+        }
         if let Some(names) = &self.series_key_labels {
             self.series_key_values = names.iter().map(|name| labels.get(name).map(str::to_owned)).collect();
         }
@@ -122,7 +129,8 @@ impl LogsVisitor for SeriesAggregator {
         let Some(class) = self.classes.get_mut(&run_key) else { return false };
         match class.series {
             Some(series) if self.pipeline.has_unwrap() => {
-                self.accumulator.add_value(series, run.time_ns, run.order, run.value);
+                let order = order_across_streams(run.order, self.stream_hash);
+                self.accumulator.add_value(series, run.time_ns, order, run.value);
             }
             Some(_) => class.pending_runs.push((run.time_ns, run.records, run.line_bytes)),
             None => {}
@@ -132,6 +140,7 @@ impl LogsVisitor for SeriesAggregator {
 
     fn visit_row(&mut self, row: &LogRow<'_>, info: RecordInfo) -> Result<(), storage::Error> {
         let RecordInfo { line_bytes, order, run_key, has_value } = info;
+        let order = order_across_streams(order, self.stream_hash);
         let record = PipelineInput { time_ns: row.time_ns, line: row.line, metadata: row.metadata };
         let push_result = self.pipeline.run(&record).map(|output| {
             let bytes = if self.reads_length { line_bytes } else { output.line.len() };

@@ -9,6 +9,14 @@ use super::ZSTD_LEVEL;
 /// Fewer integers than this do not justify a separate entropy table.
 const MIN_SPLIT_LEN: usize = 1024;
 
+/// Whether the frames of a block are compressed. Readers support both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Compression {
+    /// For small blocks that stay in memory.
+    None,
+    Zstd,
+}
+
 /// The uncompressed content of one frame.
 #[derive(Default)]
 pub(crate) struct FrameBuilder {
@@ -43,6 +51,13 @@ impl FrameBuilder {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);
         self.split_offsets.extend(other.split_offsets.iter().map(|offset| start + offset));
+    }
+
+    pub(crate) fn write_with(&self, compression: Compression, out: &mut Vec<u8>) {
+        match compression {
+            Compression::None => frame::write_uncompressed(&self.bytes, out),
+            Compression::Zstd => self.write(out),
+        }
     }
 
     pub(crate) fn write(&self, out: &mut Vec<u8>) {

@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::check_version;
 use super::decode::ColumnReader;
 use super::encode::{ColumnEncoder, SECTION_COUNT};
-use super::frame_builder::{FrameBuilder, byte_width};
+use super::frame_builder::{Compression, FrameBuilder, byte_width};
 use super::lazy_frame::LazyFrame;
 use super::row_index::RowIndex;
 use crate::Error;
@@ -405,6 +405,17 @@ pub(crate) fn write<'v>(
     out: &mut Vec<u8>,
     on_column: &mut dyn FnMut(usize, &[&'v str]),
 ) {
+    write_with(Compression::Zstd, names, rows, out, on_column);
+}
+
+/// Like [`write`], but compression is optional.
+pub(crate) fn write_with<'v>(
+    compression: Compression,
+    names: &[String],
+    rows: &[&[(u32, &'v str)]],
+    out: &mut Vec<u8>,
+    on_column: &mut dyn FnMut(usize, &[&'v str]),
+) {
     let mut counts = vec![0; names.len()];
     rows.iter().copied().flatten().for_each(|(name_index, _)| counts[*name_index as usize] += 1);
     let mut columns: Vec<Vec<&str>> = counts.into_iter().map(Vec::with_capacity).collect();
@@ -443,7 +454,7 @@ pub(crate) fn write<'v>(
     writer.u8(shape_width);
     header.push_planes(&row_shapes, shape_width);
     out.push(VERSION);
-    header.write(out);
+    header.write_with(compression, out);
 
     for (name_index, column) in columns.iter().enumerate() {
         let mut encoder = ColumnEncoder::default();
@@ -451,6 +462,6 @@ pub(crate) fn write<'v>(
         on_column(name_index, distinct.as_deref().unwrap_or(column));
         let mut column_frame = FrameBuilder::default();
         encoder.sections().into_iter().for_each(|section| column_frame.append(section));
-        column_frame.write(out);
+        column_frame.write_with(compression, out);
     }
 }

@@ -36,7 +36,9 @@ const MIN_POWER: u8 = 8;
 const SMALL_FILTER_WORDS: usize = 1 << 10;
 /// The right shift of a hash that yields its second bit position.
 const SECOND_PROBE_SHIFT: u32 = 32;
-/// The number of slots in the builder's cache of recent runs.
+/// A byte of text adds at most one n-gram, so this many bits per byte are at most 20% full.
+const MAX_BITS_PER_BYTE: usize = 10;
+/// The maximum number of slots in the builder's cache of recent runs.
 const RUN_CACHE_SLOTS: usize = 4096;
 /// Longer strings are split into segments, and each distinct segment is hashed once.
 const MAX_UNSPLIT_BYTES: usize = 256;
@@ -136,8 +138,10 @@ impl<'a> BloomFilter<'a> {
     }
 }
 
-/// Builds a filter at the maximum size, and then halves it while the fill ratio allows.
+/// Builds a filter at the largest size that it may need, and then halves it while the fill ratio allows.
 pub(super) struct FilterBuilder<'a> {
+    /// The base-2 logarithm of the number of bits.
+    power: u8,
     /// The bits that all versions set.
     bits: Vec<u64>,
     /// The second bit of each n-gram of a hex ID.
@@ -148,11 +152,17 @@ pub(super) struct FilterBuilder<'a> {
 }
 
 impl<'a> FilterBuilder<'a> {
-    pub(super) fn new() -> Self {
+    /// Creates a builder for at most `text_bytes` of lines and metadata values.
+    pub(super) fn new(text_bytes: usize) -> Self {
+        let power = (text_bytes * MAX_BITS_PER_BYTE).next_power_of_two().ilog2() as u8;
+        let power = power.clamp(MIN_POWER, MAX_POWER);
+        let words = 1 << (power - 6);
+
         Self {
-            bits: vec![0; 1 << (MAX_POWER - 6)],
-            id_bits: vec![0; 1 << (MAX_POWER - 6)],
-            ngram_hasher: NgramHasher::new(CaseMode::Exact, RUN_CACHE_SLOTS),
+            power,
+            bits: vec![0; words],
+            id_bits: vec![0; words],
+            ngram_hasher: NgramHasher::new(CaseMode::Exact, RUN_CACHE_SLOTS.min(words)),
             segments: HashSet::default(),
         }
     }
@@ -229,10 +239,11 @@ impl<'a> FilterBuilder<'a> {
     }
 
     fn add_ngrams(&mut self, text: &'a str) {
+        let power = self.power;
         let bits = &mut self.bits;
         let id_bits = &mut self.id_bits;
         self.ngram_hasher.for_each_hash(text, |hash, is_id| {
-            let [first, second] = bit_positions(hash, MAX_POWER);
+            let [first, second] = bit_positions(hash, power);
             bits[first / 64] |= 1 << (first % 64);
             let word = if is_id { &mut id_bits[second / 64] } else { &mut bits[second / 64] };
             *word |= 1 << (second % 64);

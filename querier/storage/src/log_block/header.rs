@@ -13,12 +13,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use tricord_model::Labels;
-use tricord_model::codec::{Reader, Writer};
+use tricord_model::codec::Reader;
 use tricord_model::logs::frame;
 
 use super::writer::BlockRow;
 use crate::Error;
-use crate::columns::{ZSTD_LEVEL, check_version};
+use crate::columns::check_version;
+use crate::columns::frame_builder::{Compression, FrameBuilder};
 
 const VERSION: u8 = 1;
 
@@ -110,6 +111,11 @@ impl BlockHeader {
         size_of::<Self>() + self.streams.iter().map(stream_bytes).sum::<usize>()
     }
 
+    /// Returns the total size of the lines and metadata, in bytes.
+    pub(crate) fn uncompressed_bytes(&self) -> usize {
+        self.streams.iter().map(|stream| stream.bytes as usize).sum()
+    }
+
     /// Returns the number of rows in the block.
     #[must_use]
     pub fn row_count(&self) -> usize {
@@ -139,9 +145,15 @@ pub(super) fn read_single_frame(bytes: &[u8], version: u8) -> Result<Vec<u8>, Er
 }
 
 /// Appends the header for `rows`, which must be sorted by stream and timestamp.
-pub(super) fn write(streams: &[Labels], levels: &[&str], rows: &[BlockRow<'_>], out: &mut Vec<u8>) {
-    let mut content = Vec::new();
-    let writer = &mut Writer::new(&mut content);
+pub(super) fn write(
+    streams: &[Labels],
+    levels: &[&str],
+    rows: &[BlockRow<'_>],
+    compression: Compression,
+    out: &mut Vec<u8>,
+) {
+    let mut content = FrameBuilder::default();
+    let writer = &mut content.writer();
     let earliest = rows.iter().map(|row| row.time_ns).min().unwrap_or(0);
     writer.i64(earliest);
     writer.u64(levels.len() as u64);
@@ -167,5 +179,5 @@ pub(super) fn write(streams: &[Labels], levels: &[&str], rows: &[BlockRow<'_>], 
     }
 
     out.push(VERSION);
-    frame::write(ZSTD_LEVEL, &content, out);
+    content.write_with(compression, out);
 }

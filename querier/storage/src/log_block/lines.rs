@@ -26,7 +26,7 @@ use super::writer::BlockRow;
 use crate::Error;
 use crate::columns::decode::ColumnReader;
 use crate::columns::encode::ColumnEncoder;
-use crate::columns::frame_builder::{FrameBuilder, byte_width};
+use crate::columns::frame_builder::{Compression, FrameBuilder, byte_width};
 use crate::columns::lazy_frame::LazyFrame;
 use crate::columns::metadata::MetadataReader;
 use crate::columns::row_index::RowIndex;
@@ -185,6 +185,7 @@ pub(super) fn write<'a>(
     rows: &[BlockRow<'a>],
     templates: &'a BlockTemplates<'a>,
     filter: &mut FilterBuilder<'a>,
+    compression: Compression,
     out: &mut Vec<u8>,
 ) {
     filter.add_templates(rows, templates);
@@ -233,7 +234,7 @@ pub(super) fn write<'a>(
     filter.add_values(distinct.as_deref().unwrap_or(&verbatim_lines));
 
     out.push(if is_v2 { 2 } else { 1 });
-    [&content].into_iter().chain(encoder.sections()).for_each(|section| section.write(out));
+    [&content].into_iter().chain(encoder.sections()).for_each(|section| section.write_with(compression, out));
 }
 
 /// Appends a column as offsets from the timestamps of its rows. Returns `false` if its tokens are not times.

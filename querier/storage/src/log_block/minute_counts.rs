@@ -18,7 +18,7 @@ use tricord_model::logs::{DETECTED_LEVEL, LEVEL_NAMES};
 use super::header::{BlockHeader, read_single_frame};
 use super::writer::BlockRow;
 use crate::Error;
-use crate::columns::frame_builder::FrameBuilder;
+use crate::columns::frame_builder::{Compression, FrameBuilder};
 
 const VERSION: u8 = 1;
 /// One minute in nanoseconds. A minute includes its end and excludes its start.
@@ -134,8 +134,12 @@ fn minute_index(time_ns: i64) -> i64 {
 }
 
 /// Appends the counts for sorted rows, or nothing if there are too many levels or too few rows per count.
-pub(super) fn write(names: &[String], rows: &[BlockRow<'_>], out: &mut Vec<u8>) {
-    let Some(counts) = encode_counts(names, rows) else { return };
+pub(super) fn write(names: &[String], rows: &[BlockRow<'_>], compression: Compression, out: &mut Vec<u8>) {
+    // An uncompressed block is so small that opening it costs more than reading its rows.
+    let max_entries =
+        if compression == Compression::None { rows.len() } else { rows.len() / MIN_ROWS_PER_COUNT };
+    let Some(counts) = encode_counts(names, rows, max_entries) else { return };
+
     out.push(VERSION);
     if counts.bytes.len() <= MAX_UNCOMPRESSED_BYTES {
         frame::write_uncompressed(&counts.bytes, out)
@@ -147,7 +151,7 @@ pub(super) fn write(names: &[String], rows: &[BlockRow<'_>], out: &mut Vec<u8>) 
 /// The name indexes and values of the metadata that specifies a row's level.
 type LevelPairs<'a> = Vec<(u32, &'a str)>;
 
-fn encode_counts(names: &[String], rows: &[BlockRow<'_>]) -> Option<FrameBuilder> {
+fn encode_counts(names: &[String], rows: &[BlockRow<'_>], max_entries: usize) -> Option<FrameBuilder> {
     let is_level: Vec<bool> = names.iter().map(|name| is_level_name(name)).collect();
     let (mut levels, mut level_ids): (Vec<LevelPairs<'_>>, HashMap<LevelPairs<'_>, u64>) = Default::default();
     let mut streams = FrameBuilder::default();
@@ -174,7 +178,7 @@ fn encode_counts(names: &[String], rows: &[BlockRow<'_>]) -> Option<FrameBuilder
         }
 
         entry_count += minutes.len();
-        if levels.len() > MAX_LEVELS || entry_count * MIN_ROWS_PER_COUNT > rows.len() {
+        if levels.len() > MAX_LEVELS || entry_count > max_entries {
             return None;
         }
 

@@ -6,16 +6,18 @@
 //!    delta width in bytes (one byte), and each row's zigzag delta from the previous row, as byte planes.
 //! 2. Line lengths: their width in bytes (one byte), and the lengths as byte planes.
 
+use std::ops::Range;
+
 use tricord_model::codec::Reader;
 use tricord_model::logs::frame::{self, EncodedFrame};
 
-use super::header::BlockHeader;
+use super::header::{BlockHeader, StreamSummary};
 use super::writer::BlockRow;
 use crate::Error;
 use crate::block::integers::{zigzag_decode, zigzag_encode};
 use crate::columns::byte_planes::BytePlanes;
 use crate::columns::check_version;
-use crate::columns::frame_builder::{FrameBuilder, byte_width};
+use crate::columns::frame_builder::{Compression, FrameBuilder, byte_width};
 
 const VERSION: u8 = 1;
 
@@ -93,10 +95,18 @@ impl RowTimes {
             Err(Error::corrupt("log block timestamps have trailing bytes"))
         }
     }
+
+    /// Returns the rows of a stream whose timestamps are in a range.
+    pub(crate) fn rows_in_range(&self, stream: &StreamSummary, range_ns: Range<i64>) -> Range<usize> {
+        let times = &self.times[stream.rows.clone()];
+        let first_row =
+            |from_ns: i64| stream.rows.start + times.partition_point(|time_ns| *time_ns < from_ns);
+        first_row(range_ns.start)..first_row(range_ns.end)
+    }
 }
 
 /// Appends the timestamps and line lengths of sorted rows.
-pub(super) fn write(rows: &[BlockRow<'_>], out: &mut Vec<u8>) {
+pub(super) fn write(rows: &[BlockRow<'_>], compression: Compression, out: &mut Vec<u8>) {
     let mut content = FrameBuilder::default();
     let power = common_unit_power(rows);
     let unit = 1000i64.pow(power);
@@ -122,8 +132,8 @@ pub(super) fn write(rows: &[BlockRow<'_>], out: &mut Vec<u8>) {
     lengths_frame.push_planes(&lengths, width);
 
     out.push(VERSION);
-    content.write(out);
-    lengths_frame.write(out);
+    content.write_with(compression, out);
+    lengths_frame.write_with(compression, out);
 }
 
 /// Returns the largest exponent, at most 3 (seconds), for which 1,000 to that power divides all timestamps.

@@ -1,4 +1,6 @@
-//! Builds a log block from rows.
+//! Builds log blocks from rows.
+
+mod layout;
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -12,14 +14,13 @@ use super::{
     EncodedLogBlock, LEVEL_LABEL, LogBlockVersion, header, lines, minute_counts, row_times, templates,
 };
 use crate::Error;
+use crate::columns::frame_builder::Compression;
 use crate::columns::metadata;
 
 /// A block is full when its log lines and metadata reach this size.
 pub(crate) const MAX_BLOCK_BYTES: usize = 1 << 20;
-/// A block of this size is large enough to be worth a separate read, so it may end early.
-const MIN_BLOCK_BYTES: usize = MAX_BLOCK_BYTES / 4;
 /// A block is also full when it has this many rows.
-const MAX_ROWS: usize = 16 << 10;
+pub(crate) const MAX_BLOCK_ROWS: usize = 16 << 10;
 /// The size that each metadata pair adds to a block, excluding its value.
 const PAIR_OVERHEAD_BYTES: usize = 8;
 
@@ -48,6 +49,8 @@ struct RowOffsets {
     line: Range<usize>,
     pairs: Range<usize>,
     bytes: u64,
+    /// The amount that the row adds to the size of a block.
+    block_bytes: usize,
 }
 
 /// A row of the block that is being encoded.
@@ -78,6 +81,12 @@ impl LogBlockWriter {
     /// Adds a row to the block.
     pub fn push(&mut self, stream: &Labels, row: &LogRow<'_>) {
         let stream = self.intern_stream(stream);
+        self.push_to_stream(stream, row);
+    }
+
+    /// Adds a row to a stream, given the result of [`LogBlockWriter::intern_stream`].
+    pub(crate) fn push_to_stream(&mut self, stream: u32, row: &LogRow<'_>) {
+        let size_before = self.size_bytes();
         let line = self.append_text(row.line);
         let first = self.pairs.len();
         // Consecutive rows usually have the same metadata names, which saves a hash lookup.
@@ -89,9 +98,18 @@ impl LogBlockWriter {
             let value = self.append_text(value);
             self.pairs.push((name, value));
         }
+
+        let block_bytes = self.size_bytes() - size_before;
         let time_ns = row.time_ns;
         let bytes = row.bytes();
-        self.rows.push(RowOffsets { stream, time_ns, line, pairs: first..self.pairs.len(), bytes });
+        self.rows.push(RowOffsets {
+            stream,
+            time_ns,
+            line,
+            pairs: first..self.pairs.len(),
+            bytes,
+            block_bytes,
+        });
     }
 
     fn append_text(&mut self, text: &str) -> Range<usize> {
@@ -99,7 +117,8 @@ impl LogBlockWriter {
         self.text.len() - text.len()..self.text.len()
     }
 
-    fn intern_stream(&mut self, labels: &Labels) -> u32 {
+    /// Returns the ID of a stream, which is valid until the writer is reset.
+    pub(crate) fn intern_stream(&mut self, labels: &Labels) -> u32 {
         // Consecutive rows usually belong to the same stream.
         if let Some(last) = self.rows.last()
             && self.streams[last.stream as usize] == *labels
@@ -124,14 +143,12 @@ impl LogBlockWriter {
     /// Returns whether the block has reached its size or row limit.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.size_bytes() >= MAX_BLOCK_BYTES || self.rows.len() >= MAX_ROWS
+        self.size_bytes() >= MAX_BLOCK_BYTES || self.rows.len() >= MAX_BLOCK_ROWS
     }
 
-    /// Returns whether the block is large enough to end early. The caller ends it if the following rows are
-    /// unlikely to be read together with it.
-    #[must_use]
-    pub fn has_min_size(&self) -> bool {
-        self.size_bytes() >= MIN_BLOCK_BYTES
+    /// Returns the approximate memory usage in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.text.len() + size_of_val(self.pairs.as_slice()) + size_of_val(self.rows.as_slice())
     }
 
     fn size_bytes(&self) -> usize {
@@ -149,42 +166,70 @@ impl LogBlockWriter {
     /// # Errors
     /// [`Error::Invalid`] if the block would exceed the limits of the decoder.
     pub fn finish(&mut self) -> Result<EncodedLogBlock, Error> {
+        let writer = std::mem::replace(self, Self::with_version(self.version));
+        let mut rows: Vec<&RowOffsets> = writer.rows.iter().collect();
+        rows.sort_by_key(|row| (row.stream, row.time_ns));
+
+        writer.encode(&rows, Compression::Zstd)
+    }
+
+    /// Returns the metadata names that `rows` use, and their concatenated pairs with indexes into those names.
+    fn collect_pairs(&self, rows: &[&RowOffsets]) -> (Vec<String>, Vec<(u32, &str)>) {
+        let mut names = Vec::new();
+        let mut indexes = vec![None; self.names.len()];
+        let mut pairs = Vec::with_capacity(rows.iter().map(|row| row.pairs.len()).sum());
+
+        for (id, value) in rows.iter().flat_map(|row| &self.pairs[row.pairs.clone()]) {
+            let index = *indexes[*id as usize].get_or_insert_with(|| {
+                names.push(self.names[*id as usize].clone());
+                names.len() as u32 - 1
+            });
+            pairs.push((index, &self.text[value.clone()]));
+        }
+        (names, pairs)
+    }
+
+    /// Encodes one block. Its rows must be grouped by stream and sorted by timestamp.
+    fn encode(&self, offsets: &[&RowOffsets], compression: Compression) -> Result<EncodedLogBlock, Error> {
         let version = self.version;
-        let Self { streams, mut rows, names, pairs, text, .. } =
-            std::mem::replace(self, Self::with_version(version));
-        let fits_read_limits = text.len() < frame::MAX_BYTES / 2 && pairs.len() <= metadata::MAX_PAIRS;
-        if !fits_read_limits || rows.len() > 4 * MAX_ROWS {
+        let (names, pairs) = self.collect_pairs(offsets);
+        let bytes: usize = offsets.iter().map(|row| row.block_bytes).sum();
+        let fits_read_limits = bytes < frame::MAX_BYTES / 2 && pairs.len() <= metadata::MAX_PAIRS;
+        if !fits_read_limits || offsets.len() > 4 * MAX_BLOCK_ROWS {
             return Err(Error::Invalid(
                 "log block is too large; finish a block as soon as it is full".to_owned(),
             ));
         }
 
-        rows.sort_by_key(|row| (row.stream, row.time_ns));
-        let pairs: Vec<_> = pairs.into_iter().map(|(name, value)| (name, &text[value])).collect();
-        let row = |offsets: &RowOffsets| BlockRow {
-            stream: offsets.stream,
-            time_ns: offsets.time_ns,
-            line: &text[offsets.line.clone()],
-            pairs: &pairs[offsets.pairs.clone()],
-            bytes: offsets.bytes,
-            level: 0,
-        };
-        let mut rows: Vec<BlockRow<'_>> = rows.iter().map(row).collect();
+        let mut streams = Vec::new();
+        let mut rows = Vec::with_capacity(offsets.len());
+        let mut first_pair = 0;
+        for (stream_rows, stream) in offsets.chunk_by(|a, b| a.stream == b.stream).zip(0..) {
+            streams.push(self.streams[stream_rows[0].stream as usize].clone());
+            for row in stream_rows {
+                let line = &self.text[row.line.clone()];
+                let pairs = &pairs[first_pair..first_pair + row.pairs.len()];
+                rows.push(BlockRow { stream, time_ns: row.time_ns, line, pairs, bytes: row.bytes, level: 0 });
+                first_pair += pairs.len();
+            }
+        }
         let levels = assign_level_ids(&streams, &names, &mut rows);
 
         let mut block = EncodedLogBlock::default();
-        header::write(&streams, &levels, &rows, &mut block.header);
-        row_times::write(&rows, &mut block.row_times);
-        minute_counts::write(&names, &rows, &mut block.minute_counts);
+        header::write(&streams, &levels, &rows, compression, &mut block.header);
+        row_times::write(&rows, compression, &mut block.row_times);
+        minute_counts::write(&names, &rows, compression, &mut block.minute_counts);
 
         let extracted = templates::extract_templates(&rows);
         let mut encoded_lines = Vec::new();
-        let mut filter = FilterBuilder::new();
-        lines::write(version, &rows, &extracted, &mut filter, &mut encoded_lines);
+        let mut filter = FilterBuilder::new(bytes);
+        lines::write(version, &rows, &extracted, &mut filter, compression, &mut encoded_lines);
         Writer::new(&mut block.texts).bytes(&encoded_lines);
 
         let pairs: Vec<&[(u32, &str)]> = rows.iter().map(|row| row.pairs).collect();
-        metadata::write(&names, &pairs, &mut block.texts, &mut |_, values| filter.add_values(values));
+        metadata::write_with(compression, &names, &pairs, &mut block.texts, &mut |_, values| {
+            filter.add_values(values)
+        });
         filter.finish(version, &mut block.filter);
         Ok(block)
     }

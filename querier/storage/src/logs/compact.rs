@@ -1,22 +1,29 @@
-//! Compacts the log records of several generations. Blocks are copied unchanged unless they may contain
-//! deleted records.
+//! Compacts the log records of several generations. The small blocks of each window are merged. Other blocks
+//! are copied unless they may contain deleted records.
 
 use std::sync::Arc;
 
 use tricord_model::Tenant;
 
 use super::deletes::applicable_tombstones;
+use super::merge::{BlockMerger, is_small_block};
 use super::{LogDeleteFilter, retention};
 use crate::Error;
-use crate::catalog::CatalogBuilder;
-use crate::log_block::{
-    BlockHeader, EncodedLogBlock, LogBlockVersion, LogBlockWriter, RowTimes, for_each_row,
-};
+use crate::columns::frame_builder::Compression;
+use crate::log_block::LogBlock;
 use crate::metrics::deletes::Tombstone;
 use crate::signal::Signal;
+use crate::window::cache::LogBlockHeaders;
 use crate::window::compact::{CompactionWriter, ShardSources};
 use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, BLOCKS_PER_WINDOW, KeySection};
+
+/// The blocks that one generation has for a window.
+struct SourceBlocks<'a> {
+    reader: &'a GenerationReader<'a>,
+    headers: LogBlockHeaders,
+    deletes: LogDeleteFilter,
+}
 
 impl CompactionWriter<'_, '_> {
     /// Writes a tenant's log blocks in generation order, and returns the number of records. Each source
@@ -38,8 +45,6 @@ impl CompactionWriter<'_, '_> {
         )?;
         deletes.extend(expired.iter().cloned());
 
-        let mut block_counts = vec![0u32; usize::from(self.plan.windows)];
-        let mut records = 0;
         let mut sources = Vec::new();
         for source in shard.sources.iter().filter(|(_, entry)| entry.records[Signal::Logs] > 0) {
             let reader = GenerationReader::new(
@@ -54,31 +59,29 @@ impl CompactionWriter<'_, '_> {
             sources.push((*source, reader, deletes));
         }
 
-        for (window, source_index, window_index) in
-            self.plan.source_windows(sources.iter().map(|source| source.0), window_ms)
-        {
-            let (source, reader, deletes) = &sources[source_index];
-            let start_ms = source.0.saturating_add(window_ms.saturating_mul(i64::from(window_index)));
-            let tombstones = applicable_tombstones(
-                deletes,
-                source.1.deletes_applied_through,
-                start_ms,
-                start_ms.saturating_add(window_ms),
-            );
-            let mut deletes = LogDeleteFilter::new(&tombstones)?;
+        let mut records = 0;
+        let source_windows = self.plan.source_windows(sources.iter().map(|source| source.0), window_ms);
+        for window_sources in source_windows.chunk_by(|a, b| a.0 == b.0) {
+            let mut inputs = Vec::new();
+            for &(_, source_index, window_index) in window_sources {
+                let ((first_ms, entry), reader, deletes) = &sources[source_index];
+                let start_ms = first_ms.saturating_add(window_ms.saturating_mul(i64::from(window_index)));
+                let end_ms = start_ms.saturating_add(window_ms);
+                let tombstones =
+                    applicable_tombstones(deletes, entry.deletes_applied_through, start_ms, end_ms);
+                let headers = reader.log_headers(entry.is_compacted.then_some(window_index))?;
+                inputs.push(SourceBlocks { reader, headers, deletes: LogDeleteFilter::new(&tombstones)? });
+            }
 
-            let Some(block_count) = block_counts.get_mut(window) else { continue };
-            for (number, header) in reader.log_headers(source.1.is_compacted.then_some(window_index))? {
-                let Some((block, rows)) = surviving_block(reader, number, &header, &mut deletes, version)?
-                else {
-                    continue;
-                };
-                if *block_count >= BLOCKS_PER_WINDOW {
-                    return Err(Error::Invalid("window has too many log blocks to be compacted".to_owned()));
-                }
+            let first_number = window_sources[0].0 as u32 * BLOCKS_PER_WINDOW;
+            let mut numbers = first_number..first_number + BLOCKS_PER_WINDOW;
+            let merger = BlockMerger::new(version, Compression::Zstd, core.config.work_buffer_bytes());
+            merge_window(inputs, merger, |block| {
+                let number = numbers.next().ok_or_else(too_many_blocks)?;
+                self.catalog.add_log_block(&block.header, &block.row_times()?);
+                records += block.header.row_count() as u64;
 
-                reader.attribute_corruption(add_to_catalog(&block, &mut self.catalog))?;
-                let number = window as u32 * BLOCKS_PER_WINDOW + *block_count;
+                let block = block.encoded.clone();
                 self.index.put_block(&prefix, KeySection::LogHeaders, number, block.header)?;
                 self.index.put_block(&prefix, KeySection::LogFilters, number, block.filter)?;
                 if !block.minute_counts.is_empty() {
@@ -86,10 +89,8 @@ impl CompactionWriter<'_, '_> {
                 }
                 self.data.put_block(&prefix, KeySection::LogHeads, number, block.row_times)?;
                 self.data.put_block(&prefix, KeySection::LogTexts, number, block.texts)?;
-
-                CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
-                (*block_count, records) = (*block_count + 1, records + rows);
-            }
+                CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)
+            })?;
         }
 
         if records > 0 && !expired.is_empty() {
@@ -99,51 +100,27 @@ impl CompactionWriter<'_, '_> {
     }
 }
 
-fn add_to_catalog(block: &EncodedLogBlock, catalog: &mut CatalogBuilder) -> Result<(), Error> {
-    let header = BlockHeader::read(&block.header)?;
-    catalog.add_log_block(&header, &RowTimes::read(&header, &block.row_times)?);
-    Ok(())
+fn too_many_blocks() -> Error {
+    Error::Invalid("window has too many log blocks to be compacted".to_owned())
 }
 
-/// Returns a block without its deleted records, and its record count. Returns `None` if all records are
-/// deleted.
-fn surviving_block(
-    reader: &GenerationReader<'_>,
-    number: u32,
-    header: &BlockHeader,
-    deletes: &mut LogDeleteFilter,
-    version: LogBlockVersion,
-) -> Result<Option<(EncodedLogBlock, u64)>, Error> {
-    let get = |family, section| Ok::<_, Error>(reader.required_block(family, section, number)?.to_vec());
-    let mut streams = header.streams.iter();
-    if !streams.any(|stream| deletes.may_delete(&stream.labels, stream.min_ns, stream.max_ns)) {
-        let block = EncodedLogBlock {
-            header: get(keys::INDEX, KeySection::LogHeaders)?,
-            filter: get(keys::INDEX, KeySection::LogFilters)?,
-            minute_counts: reader.raw_log_minute_counts(number)?,
-            row_times: get(keys::DATA, KeySection::LogHeads)?,
-            texts: get(keys::DATA, KeySection::LogTexts)?,
-        };
-        return Ok(Some((block, header.row_count() as u64)));
+/// Merges the blocks of one window, and passes the resulting blocks to `write`.
+fn merge_window(
+    inputs: Vec<SourceBlocks<'_>>,
+    mut merger: BlockMerger,
+    mut write: impl FnMut(&LogBlock) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let headers = inputs.iter().flat_map(|input| &input.headers);
+    let small_count = headers.filter(|(_, header)| is_small_block(header)).count();
+
+    for SourceBlocks { reader, headers, mut deletes } in inputs {
+        for (number, header) in headers {
+            let block = Arc::new(reader.log_block(number)?);
+            let should_reuse = small_count < 2 || !is_small_block(&header);
+            reader.attribute_corruption(merger.add_block(&block, should_reuse, &mut deletes))?;
+            reader.attribute_corruption(merger.take_blocks().iter().try_for_each(|block| write(block)))?;
+        }
     }
 
-    let row_times = reader.log_row_times(header, number)?;
-    let texts = get(keys::DATA, KeySection::LogTexts)?;
-    let mut block = LogBlockWriter::with_version(version);
-    let mut rows = 0;
-    let mut last_stream = None;
-
-    reader.attribute_corruption(for_each_row(header, &row_times, &texts, &mut |stream, row| {
-        let labels = &header.streams[stream].labels;
-        if last_stream.replace(stream) != Some(stream) {
-            deletes.set_stream(labels);
-        }
-        if !deletes.is_deleted(row) {
-            block.push(labels, row);
-            rows += 1;
-        }
-        Ok(())
-    }))?;
-
-    if block.is_empty() { Ok(None) } else { Ok(Some((block.finish()?, rows))) }
+    merger.finish()?.iter().try_for_each(|block| write(block))
 }

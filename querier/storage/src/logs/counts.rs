@@ -1,15 +1,16 @@
-//! Counts records and bytes per stream. Headers are usually sufficient. Timestamps are read only for streams
-//! that partly overlap the query range, and lines only if some records may be deleted.
+//! Counts records and bytes per stream. Headers are usually sufficient. Timestamps and metadata are read only
+//! for streams that partly overlap the query range, and lines only if some records may be deleted.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
-use tricord_model::logs::{ChunkStream, LogsChunk};
 use tricord_model::{Labels, LogRow};
 
-use super::entry::ns_to_ms;
-use super::reader::{SelectedBlock, is_within_window};
+use super::select::SelectedBlock;
 use super::{LogsQuery, LogsVisitor, RecordInfo, StreamCounts};
-use crate::Error;
+use crate::columns::metadata::{MetadataBuffer, MetadataReader};
+use crate::log_block::{LineLengths, RowTimes, StreamSummary};
+use crate::{Error, StoreReader};
 
 /// Accumulates record and byte counts per stream.
 #[derive(Default)]
@@ -27,90 +28,96 @@ impl StreamTotals {
         Self { presence_only: true, ..Self::default() }
     }
 
-    /// Returns whether a stream's first and last timestamp are sufficient, so that its other timestamps need
-    /// not be read.
-    fn is_decided_by_range(&self, (min_ns, max_ns): (i64, i64), covers: impl Fn(i64, i64) -> bool) -> bool {
-        covers(min_ns, max_ns) || (self.presence_only && (covers(min_ns, min_ns) || covers(max_ns, max_ns)))
+    /// Returns whether a stream's summary is sufficient, so that its rows need not be read.
+    fn is_decided_by_summary(&self, query: &LogsQuery, stream: &StreamSummary) -> bool {
+        let has_first = query.covers(stream.min_ns, stream.min_ns);
+        let has_last = query.covers(stream.max_ns, stream.max_ns);
+        if self.presence_only {
+            has_first || has_last || self.by_stream.contains_key(&stream.labels)
+        } else {
+            has_first && has_last
+        }
     }
 
-    /// Adds `records` to a stream's counts. Their size is estimated as a proportional share of `bytes`, the
-    /// size of all `total_records` records. `preceding` is the number of records before the added range. It
-    /// adjusts the rounding, so that the estimates for adjacent ranges sum exactly to `bytes`.
-    fn add(&mut self, labels: &Labels, preceding: u64, records: u64, (total_records, bytes): (u64, u64)) {
+    fn add(&mut self, labels: &Labels, records: usize, bytes: u64) {
         if records > 0 {
-            let bytes_up_to = |records: u64| bytes * records / total_records.max(1);
             let counts = match self.by_stream.get_mut(labels) {
                 Some(counts) => counts,
                 None => self.by_stream.entry(labels.clone()).or_default(),
             };
-            counts.records += records;
-            counts.bytes += bytes_up_to(preceding + records) - bytes_up_to(preceding);
+            counts.records += records as u64;
+            counts.bytes += bytes;
         }
     }
 
-    /// Adds the records of a chunk that are in both the window and the query range.
-    pub(super) fn add_chunk(
-        &mut self,
-        query: &LogsQuery,
-        window: (i64, i64),
-        chunk: &LogsChunk,
-        selected: &[bool],
-    ) -> Result<(), Error> {
-        let covers = |min_ns: i64, max_ns: i64| {
-            query.covers(min_ns, max_ns) && is_within_window(window, min_ns, max_ns)
-        };
-        let is_decided_by_range =
-            |stream: &ChunkStream| self.is_decided_by_range((stream.min_ns, stream.max_ns), covers);
-        let streams = || chunk.streams().iter().zip(selected).filter(|(_, is_selected)| **is_selected);
-
-        // For each stream, the number of records before the range and the number in it.
-        let mut records: Vec<(u64, u64)> = chunk.streams().iter().map(|stream| (0, stream.rows)).collect();
-        if !streams().all(|(stream, _)| is_decided_by_range(stream)) {
-            records.fill((0, 0));
-            for (stream, time_ns) in chunk.row_keys()? {
-                let (preceding, in_range) = &mut records[stream as usize];
-                *in_range += u64::from(covers(time_ns, time_ns));
-                *preceding += u64::from(time_ns < query.start_ns || ns_to_ms(time_ns) < window.0);
-            }
-        }
-
-        for ((stream, is_selected), (preceding, records)) in chunk.streams().iter().zip(selected).zip(records)
-        {
-            if *is_selected {
-                self.add(&stream.labels, preceding, records, (stream.rows, stream.bytes));
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds the records of a block that are in the query range. Calls `read_times` only if the header is
-    /// insufficient.
+    /// Adds the records of a block that are in the query range.
     pub(super) fn add_block(
         &mut self,
+        reader: &StoreReader,
         query: &LogsQuery,
-        block: &SelectedBlock<'_>,
-        read_times: &dyn Fn() -> Result<Vec<i64>, Error>,
+        block: &SelectedBlock,
     ) -> Result<(), Error> {
-        let mut times: Option<Vec<i64>> = None;
+        let mut partial_streams = Vec::new();
         for stream in block.streams() {
-            let rows = stream.rows.len() as u64;
-            if self.is_decided_by_range((stream.min_ns, stream.max_ns), |min_ns, max_ns| {
-                query.covers(min_ns, max_ns)
-            }) {
-                self.add(&stream.labels, 0, rows, (rows, stream.bytes));
-                continue;
+            if self.is_decided_by_summary(query, stream) {
+                self.add(&stream.labels, stream.rows.len(), stream.bytes);
+            } else {
+                partial_streams.push(stream);
+            }
+        }
+        if partial_streams.is_empty() {
+            return Ok(());
+        }
+
+        reader.read_log_block(block, !self.presence_only, |row_times, texts| {
+            let times = RowTimes::read(&block.header, row_times)?;
+            let mut sizes = None;
+            if !self.presence_only {
+                let lengths = LineLengths::read(&block.header, row_times)?;
+                sizes = Some(RowSizes { lengths, metadata: MetadataReader::read(&block.header, texts)? });
             }
 
-            let times = match &mut times {
-                Some(times) => times,
-                none => none.insert(read_times()?),
-            };
-            let stream_times = times.get(stream.rows.clone()).unwrap_or_default();
-            let records = stream_times.iter().filter(|time_ns| query.covers(**time_ns, **time_ns)).count();
-            let preceding = stream_times.iter().filter(|time_ns| **time_ns < query.start_ns).count();
-            self.add(&stream.labels, preceding as u64, records as u64, (rows, stream.bytes));
+            for stream in partial_streams {
+                let rows = times.rows_in_range(stream, query.start_ns..query.end_ns);
+                let bytes = sizes.as_mut().map_or(Ok(0), |sizes| sizes.stream_bytes(stream, rows.clone()))?;
+                self.add(&stream.labels, rows.len(), bytes);
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Computes the exact sizes of a block's rows. An estimate would depend on the block boundaries, which differ
+/// between replicas.
+struct RowSizes<'a> {
+    lengths: LineLengths,
+    metadata: MetadataReader<'a>,
+}
+
+impl RowSizes<'_> {
+    /// Returns the size of some rows of a stream. Reads either these rows or the others, whichever are fewer.
+    fn stream_bytes(&mut self, stream: &StreamSummary, rows: Range<usize>) -> Result<u64, Error> {
+        if rows.len() <= stream.rows.len() / 2 {
+            return self.sum(rows);
         }
-        Ok(())
+
+        let before = self.sum(stream.rows.start..rows.start)?;
+        let after = self.sum(rows.end..stream.rows.end)?;
+        Ok(stream.bytes.saturating_sub(before + after))
+    }
+
+    fn sum(&mut self, rows: Range<usize>) -> Result<u64, Error> {
+        let names = self.metadata.select_names(|_| true);
+        let mut values = MetadataBuffer::default();
+        let mut bytes = 0;
+
+        self.metadata.seek(rows.clone());
+        for row in rows {
+            self.metadata.load(row, &names, &mut values)?;
+            let without_line = LogRow { time_ns: 0, line: "", metadata: &self.metadata.pairs(&values)? };
+            bytes += without_line.bytes() + self.lengths.get(row) as u64;
+        }
+        Ok(bytes)
     }
 }
 
@@ -125,7 +132,7 @@ impl LogsVisitor for StreamTotals {
 
     fn visit_row(&mut self, row: &LogRow<'_>, _info: RecordInfo) -> Result<(), Error> {
         let stream = std::mem::take(&mut self.current_stream);
-        self.add(&stream, 0, 1, (1, row.bytes()));
+        self.add(&stream, 1, row.bytes());
         self.current_stream = stream;
         Ok(())
     }

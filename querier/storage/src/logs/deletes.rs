@@ -12,10 +12,11 @@ use tricord_model::{DeletionSpec, Labels, LogRow, Seq};
 use super::LogsQuery;
 use super::entry::ns_to_ms;
 use crate::Error;
-use crate::log_block::StreamSummary;
+use crate::log_block::{BlockHeader, StreamSummary};
 use crate::metrics::deletes::Tombstone;
 
 /// The log deletes of one tenant and shard, compiled for testing individual records.
+#[derive(Default)]
 pub(crate) struct LogDeleteFilter(Vec<CompiledDelete>);
 
 struct CompiledDelete {
@@ -61,6 +62,11 @@ impl LogDeleteFilter {
         self.0.iter().any(|delete| applies_to(&delete.deletion, labels, min_ns, max_ns))
     }
 
+    /// Returns whether a block may have deleted records.
+    pub(super) fn may_delete_from(&self, header: &BlockHeader) -> bool {
+        self.0.iter().any(|delete| applies_to_any_stream(&header.streams, &delete.deletion))
+    }
+
     /// Sets the stream for subsequent calls to [`LogDeleteFilter::is_deleted`].
     pub(crate) fn set_stream(&mut self, labels: &Labels) {
         for delete in &mut self.0 {
@@ -91,7 +97,7 @@ pub(super) fn applies_to_any_stream<'s>(
     streams.into_iter().any(|stream| applies_to(deletion, &stream.labels, stream.min_ns, stream.max_ns))
 }
 
-pub(super) fn applies_to(deletion: &DeletionSpec, labels: &Labels, min_ns: i64, max_ns: i64) -> bool {
+fn applies_to(deletion: &DeletionSpec, labels: &Labels, min_ns: i64, max_ns: i64) -> bool {
     deletion.start_ms <= ns_to_ms(max_ns) && deletion.end_ms >= ns_to_ms(min_ns) && deletion.matches(labels)
 }
 

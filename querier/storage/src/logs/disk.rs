@@ -7,7 +7,7 @@ use tricord_model::DeletionSpec;
 
 use super::deletes::applies_to_any_stream;
 use crate::Error;
-use crate::log_block::{BlockHeader, MinuteCounts, RowTimes};
+use crate::log_block::{BlockHeader, EncodedLogBlock, LogBlock, MinuteCounts, RowTimes};
 use crate::shard::ManifestEntry;
 use crate::signal::Signal;
 use crate::window::cache::{BlockMinuteCounts, CacheKeyKind, LogBlockFilters, LogBlockHeaders};
@@ -118,6 +118,19 @@ impl GenerationReader<'_> {
     pub(crate) fn has_logs_matching(&self, deletion: &DeletionSpec) -> Result<bool, Error> {
         let headers = self.log_headers(None)?;
         Ok(headers.iter().any(|(_, header)| applies_to_any_stream(&header.streams, deletion)))
+    }
+
+    /// Reads all parts of a block.
+    pub(super) fn log_block(&self, number: u32) -> Result<LogBlock, Error> {
+        let get = |family, section| self.required_block(family, section, number).map(|value| value.to_vec());
+        let encoded = EncodedLogBlock {
+            header: get(keys::INDEX, KeySection::LogHeaders)?,
+            filter: get(keys::INDEX, KeySection::LogFilters)?,
+            minute_counts: self.raw_log_minute_counts(number)?,
+            row_times: get(keys::DATA, KeySection::LogHeads)?,
+            texts: get(keys::DATA, KeySection::LogTexts)?,
+        };
+        self.attribute_corruption(LogBlock::new(encoded))
     }
 
     /// Returns the timestamps of a block's rows.

@@ -11,6 +11,7 @@ use tricord_model::BatchView;
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::logs::LogsChunk;
 
+use super::segment::BufferedChunk;
 use super::stream_times::StreamTimes;
 use super::{LogSignal, TenantDedupWindow};
 use crate::shard::{ApplyContext, SectionChunks, ValidationContext, ValidationRules, add_rejection_reason};
@@ -57,12 +58,16 @@ impl EventSignal for LogSignal {
     fn apply(&self, section: &[u8], target: &mut ApplyContext<'_>) -> Result<(), Error> {
         let input = &mut Reader::new(section);
         while !input.is_empty() {
-            let chunk = Arc::new(LogsChunk::read(target.slice_payload(input.bytes()?))?);
+            // Copy the chunk, because a slice would keep the entire payload in memory.
+            let chunk = Arc::new(LogsChunk::read(Bytes::copy_from_slice(input.bytes()?))?);
             target.record_part_hashes(chunk.streams().iter().map(|stream| stream.hash));
+
             let times = StreamTimes::from_chunk(&chunk, target.window_len_ms())?;
             for (window_ms, records) in count_by_window(&chunk, target.window_len_ms())? {
+                let end_ms = window_ms.saturating_add(target.window_len_ms());
+                let buffered = BufferedChunk { records: Arc::clone(&chunk), window_ms: window_ms..end_ms };
                 target.insert_records(window_ms, records, |tables, tenant| {
-                    tables.logs.push(tenant, Arc::clone(&chunk), times.in_window(window_ms))
+                    tables.logs.push(tenant, buffered, times.in_window(window_ms))
                 });
             }
         }

@@ -1,19 +1,74 @@
 //! Serves queries that need only record counts by minute and level from the precomputed counts of blocks.
 
-use tricord_model::LogRow;
+use tricord_model::{Labels, LogRow};
 
-use super::reader::SelectedBlock;
+use super::select::SelectedBlock;
 use super::{LogsQuery, LogsVisitor, RecordInfo, RecordRun};
-use crate::Error;
 use crate::columns::metadata::MetadataPairs;
-use crate::log_block::{MINUTE_NS, MinuteCounts};
+use crate::log_block::{MINUTE_NS, MinuteCount, MinuteCounts, service_name};
+use crate::{Error, StoreReader};
 
 /// An upper limit on the number of minutes in a window.
 const MAX_MINUTES: usize = 1 << 20;
 
+/// The counts of one stream in one block.
+struct CountedStream<'a> {
+    block: &'a SelectedBlock,
+    labels: &'a Labels,
+    service: &'a str,
+    counts: &'a [MinuteCount],
+    /// The position of the block's first level among the levels of all blocks.
+    first_level: usize,
+}
+
+impl StoreReader {
+    /// Passes the per-minute counts of a window's blocks to the visitor, and removes the blocks that they cover.
+    pub(super) fn visit_minute_counts(
+        &self,
+        query: &LogsQuery,
+        window: (i64, i64),
+        blocks: &mut Vec<SelectedBlock>,
+        visitor: &mut dyn LogsVisitor,
+    ) -> Result<(), Error> {
+        let mut totals = MinuteTotals::new(window);
+        let mut level_offsets = Vec::new();
+        let mut streams = Vec::new();
+        for block in blocks.iter() {
+            self.check_cancel()?;
+            let Some(minutes) = sufficient_counts(query, block) else { continue };
+
+            let first_level = level_offsets.len();
+            level_offsets.extend(
+                minutes.levels.iter().map(|level| totals.intern_level(query, level) * totals.minute_count),
+            );
+            streams.extend(block.selected.iter().map(|index| {
+                let labels = &block.header.streams[*index as usize].labels;
+                let counts = minutes.for_stream(*index as usize);
+                CountedStream { block, labels, service: service_name(labels), counts, first_level }
+            }));
+        }
+
+        // A change of stream is expensive for the visitor, and the streams of a service are often equivalent.
+        streams.sort_by_key(|stream| (stream.block.shard, stream.service));
+        for stream in &streams {
+            let result = totals.add(query, stream, &level_offsets[stream.first_level..], visitor);
+            self.attribute_to_log_block(stream.block, result)?;
+        }
+
+        blocks.retain(|block| sufficient_counts(query, block).is_none());
+        totals.emit(visitor)
+    }
+}
+
+/// Returns a block's per-minute counts if they have all the metadata that the query reads.
+fn sufficient_counts<'b>(query: &LogsQuery, block: &'b SelectedBlock) -> Option<&'b MinuteCounts> {
+    let counts = block.minute_counts.as_deref();
+    counts.filter(|counts| !counts.other_names.iter().any(|name| query.reads.needs_metadata(name)))
+}
+
 /// Accumulates the record counts of a window across blocks, and across consecutive streams that the visitor
 /// treats as equivalent.
-pub(super) struct MinuteTotals {
+struct MinuteTotals {
     /// The end of the first minute.
     first_ns: i64,
     minute_count: usize,
@@ -27,7 +82,7 @@ pub(super) struct MinuteTotals {
 
 impl MinuteTotals {
     /// Creates empty totals for a window, whose start and end are in milliseconds.
-    pub(super) fn new(window: (i64, i64)) -> Self {
+    fn new(window: (i64, i64)) -> Self {
         let to_minutes = |ms: i64| (i128::from(ms) * 1_000_000).div_euclid(MINUTE_NS.into());
         let first = to_minutes(window.0);
         let last = to_minutes(window.1) + 1;
@@ -40,36 +95,26 @@ impl MinuteTotals {
         }
     }
 
-    /// Adds the counts of the block's selected streams.
-    pub(super) fn add(
+    /// Adds the counts of a stream. `level_offsets` has the offset in `records` for each level of its block.
+    fn add(
         &mut self,
         query: &LogsQuery,
-        block: &SelectedBlock<'_>,
-        minutes: &MinuteCounts,
+        stream: &CountedStream<'_>,
+        level_offsets: &[usize],
         visitor: &mut dyn LogsVisitor,
     ) -> Result<(), Error> {
-        let level_offsets: Vec<usize> =
-            minutes.levels.iter().map(|level| self.intern_level(query, level) * self.minute_count).collect();
+        if !self.has_stream || !visitor.is_equivalent_stream(stream.labels) {
+            self.emit(visitor)?;
+            visitor.start_stream(stream.labels);
+            self.has_stream = true;
+        }
 
-        for stream in &block.selected {
-            let labels = &block.header.streams[*stream as usize].labels;
-            if !self.has_stream || !visitor.is_equivalent_stream(labels) {
-                self.emit(visitor)?;
-                visitor.start_stream(labels);
-                self.has_stream = true;
-            }
-
-            for count in minutes.for_stream(*stream as usize) {
-                if query.covers(count.end_ns, count.end_ns) {
-                    let minute = usize::try_from((count.end_ns - self.first_ns) / MINUTE_NS);
-                    let minute = minute.ok().filter(|minute| *minute < self.minute_count);
-                    let records =
-                        minute.and_then(|minute| self.records.get_mut(level_offsets[count.level] + minute));
-                    *records.ok_or_else(|| {
-                        Error::corrupt("log block has a minute count outside its window")
-                    })? += count.records;
-                }
-            }
+        for count in stream.counts.iter().filter(|count| query.covers(count.end_ns, count.end_ns)) {
+            let minute = usize::try_from((count.end_ns - self.first_ns) / MINUTE_NS);
+            let minute = minute.ok().filter(|minute| *minute < self.minute_count);
+            let minute =
+                minute.ok_or_else(|| Error::corrupt("log block has a minute count outside its window"))?;
+            self.records[level_offsets[count.level] + minute] += count.records;
         }
         Ok(())
     }
@@ -87,7 +132,7 @@ impl MinuteTotals {
 
     /// Passes the pending counts to the visitor and resets them. Must be called before the visitor receives
     /// any other data.
-    pub(super) fn emit(&mut self, visitor: &mut dyn LogsVisitor) -> Result<(), Error> {
+    fn emit(&mut self, visitor: &mut dyn LogsVisitor) -> Result<(), Error> {
         if !std::mem::take(&mut self.has_stream) {
             return Ok(());
         }

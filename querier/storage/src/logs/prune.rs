@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use tricord_model::ShardId;
 
 use super::disk::is_small_generation;
-use super::reader::{RecordLocation, RecordSource, SelectedBlock};
+use super::select::{BlockLocation, SelectedBlock};
 use super::{LogsQuery, RequiredStrings};
 use crate::log_block::BloomFilter;
 use crate::shard::ManifestEntry;
@@ -20,35 +20,39 @@ struct GenerationBlocks {
     blocks: BTreeMap<u32, BlockPosition>,
 }
 
-/// The position of a block in the lists of sources: `lists[list][index]`.
+/// The position of a block in the lists of blocks: `lists[list][index]`.
 struct BlockPosition {
     list: usize,
     index: usize,
 }
 
 impl StoreReader {
-    /// Removes from each list of sources the blocks that cannot contain the query's required strings.
-    pub(super) fn prune_blocks<'s, 'r: 's>(
+    /// Removes from each list the blocks that cannot contain the query's required strings.
+    pub(super) fn prune_blocks<'s>(
         &self,
         query: &LogsQuery,
-        lists: impl Iterator<Item = &'s mut Vec<RecordSource<'r>>>,
+        lists: impl Iterator<Item = &'s mut Vec<SelectedBlock>>,
     ) -> Result<(), Error> {
         let mut lists: Vec<_> = lists.collect();
         let mut generations: BTreeMap<(ShardId, GenerationId), GenerationBlocks> = BTreeMap::new();
-        for (list, sources) in lists.iter().enumerate() {
-            for (index, source) in sources.iter().enumerate() {
-                let RecordLocation::Block(block) = &source.location else { continue };
-                let (window_ms, entry) = block.generation;
-                let key = (block.handle.id, entry.generation(window_ms));
-                let group = generations.entry(key).or_insert_with(|| GenerationBlocks {
-                    generation: block.generation,
-                    blocks: BTreeMap::new(),
-                });
-                group.blocks.insert(block.number, BlockPosition { list, index });
+        let mut is_pruned: Vec<Vec<bool>> = lists.iter().map(|blocks| vec![false; blocks.len()]).collect();
+        for (list, blocks) in lists.iter().enumerate() {
+            for (index, block) in blocks.iter().enumerate() {
+                match block.location {
+                    BlockLocation::Memory(ref loaded) => {
+                        is_pruned[list][index] = !may_match(query, &loaded.encoded.filter, block)?;
+                    }
+                    BlockLocation::Disk { generation, number } => {
+                        let (window_ms, entry) = generation;
+                        let group = generations.entry((block.shard, entry.generation(window_ms)));
+                        let group =
+                            group.or_insert_with(|| GenerationBlocks { generation, blocks: BTreeMap::new() });
+                        group.blocks.insert(number, BlockPosition { list, index });
+                    }
+                }
             }
         }
 
-        let mut is_pruned: Vec<Vec<bool>> = lists.iter().map(|sources| vec![false; sources.len()]).collect();
         for ((shard, _), GenerationBlocks { generation, blocks }) in generations {
             self.check_cancel()?;
             let reader = self.generation_reader(generation, shard);
@@ -58,9 +62,8 @@ impl StoreReader {
             let mut pending = blocks.iter().peekable();
             // Returns whether more filters are needed.
             let mut test_filter = |number: u32, filter: &[u8]| -> Result<bool, Error> {
-                if let Some((_, position)) = pending.next_if(|(candidate, _)| **candidate == number)
-                    && let RecordLocation::Block(block) = &lists[position.list][position.index].location
-                {
+                if let Some((_, position)) = pending.next_if(|(candidate, _)| **candidate == number) {
+                    let block = &lists[position.list][position.index];
                     reader.bytes_read.fetch_add(filter.len() as u64, Ordering::Relaxed);
                     is_pruned[position.list][position.index] = !may_match(query, filter, block)?;
                 }
@@ -88,14 +91,12 @@ impl StoreReader {
             }
         }
 
-        for (sources, is_pruned) in lists.iter_mut().zip(is_pruned) {
+        for (blocks, is_pruned) in lists.iter_mut().zip(is_pruned) {
             let mut is_pruned = is_pruned.into_iter();
-            sources.retain(|source| {
+            blocks.retain(|block| {
                 let is_pruned = is_pruned.next().unwrap_or_default();
-                if is_pruned && let RecordLocation::Block(block) = &source.location {
-                    block
-                        .streams()
-                        .for_each(|stream| self.record_skipped(stream.rows.len() as u64, stream.bytes));
+                if is_pruned {
+                    self.skip_log_block(block);
                 }
                 !is_pruned
             });
@@ -105,7 +106,7 @@ impl StoreReader {
 }
 
 /// Returns whether the block's selected streams may have records that contain all required strings.
-fn may_match(query: &LogsQuery, filter: &[u8], block: &SelectedBlock<'_>) -> Result<bool, Error> {
+fn may_match(query: &LogsQuery, filter: &[u8], block: &SelectedBlock) -> Result<bool, Error> {
     let filter = BloomFilter::read_unverified(filter)?;
     let may_contain = |required: &RequiredStrings| {
         required.any_of.iter().any(|probe| filter.may_contain(probe))

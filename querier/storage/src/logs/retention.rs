@@ -11,12 +11,8 @@ use tricord_logql::ParseError;
 use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::pipeline::{Pipeline, RequiredLabels};
 use tricord_model::codec::{CodecError, Reader as ByteReader, Writer};
-use tricord_model::logs::LogsChunk;
 use tricord_model::{DeletionSpec, ExpiredLogs, LogRetention, Tenant};
 
-use super::LogDeleteFilter;
-use super::deletes::applies_to;
-use super::table::remove_deleted;
 use crate::metrics::deletes::Tombstone;
 use crate::signal::Signal;
 use crate::store_core::StoreCore;
@@ -68,23 +64,6 @@ impl StoreReader {
     pub fn with_log_retention(mut self, rules: &[ExpiredLogs]) -> Result<Self, Error> {
         self.log_retention_tombstones = to_tombstones(&self.tenant, rules)?;
         Ok(self)
-    }
-
-    /// Returns an in-memory chunk without its expired records, or `None` if all have expired. This is rarely
-    /// needed, because usually only late records are that old.
-    pub(super) fn remove_expired(&self, chunk: Arc<LogsChunk>) -> Result<Option<Arc<LogsChunk>>, Error> {
-        let is_applicable = |tombstone: &&Arc<Tombstone>| {
-            let mut streams = chunk.streams().iter();
-            streams
-                .any(|stream| applies_to(&tombstone.deletion, &stream.labels, stream.min_ns, stream.max_ns))
-        };
-        let tombstones: Vec<_> =
-            self.log_retention_tombstones.iter().filter(is_applicable).cloned().collect();
-        if tombstones.is_empty() {
-            Ok(Some(chunk))
-        } else {
-            remove_deleted(&chunk, &mut LogDeleteFilter::new(&tombstones)?)
-        }
     }
 }
 

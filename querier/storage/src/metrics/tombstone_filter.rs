@@ -90,7 +90,7 @@ impl StoreReader {
     /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`] if the query is canceled.
     pub fn has_matching_data(&self, deletion: &DeletionSpec) -> Result<bool, Error> {
         if deletion.log_query.is_some() {
-            return Ok(!self.log_streams(&LogsQuery::from_deletion(deletion))?.is_empty());
+            return Ok(!self.log_labels(&LogsQuery::from_deletion(deletion))?.is_empty());
         }
 
         let Some(range) = self.retained_range(deletion.start_ms, deletion.end_ms) else { return Ok(false) };

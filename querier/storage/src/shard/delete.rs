@@ -73,14 +73,13 @@ impl Shard {
 
         let mut deletes = LogDeleteFilter::new(std::slice::from_ref(tombstone))?;
         let first_ms = start_ms.saturating_sub(self.window_len_ms - 1);
-        for (window_ms, window) in self.windows.range_mut(first_ms..=end_ms) {
+        for (_, window) in self.windows.range_mut(first_ms..=end_ms) {
             let has_matches = |memtable: &MemTable| memtable.tables.logs.may_have_deleted(tenant, &deletes);
             let sealed = window.sealed.iter_mut().filter(|memtable| has_matches(memtable)).map(Arc::make_mut);
             let open = window.open.iter_mut().filter(|memtable| has_matches(memtable));
             for memtable in sealed.chain(open).collect::<Vec<_>>() {
-                memtable.update(&mut self.memtable_bytes, |tables| {
-                    tables.logs.delete(tenant, &mut deletes, *window_ms, self.window_len_ms)
-                })?;
+                memtable
+                    .update(&mut self.memtable_bytes, |tables| tables.logs.delete(tenant, &mut deletes))?;
                 memtable.last_delete_seq = tombstone.seq;
             }
         }

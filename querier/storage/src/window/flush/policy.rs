@@ -12,7 +12,7 @@ const MIN_OPEN_MS: i64 = 5 * 60_000;
 pub(crate) const HIGH_WATERMARK_PERCENT: u64 = 60;
 /// Percentage of the memory limit at which early flushing stops.
 const LOW_WATERMARK_PERCENT: u64 = 40;
-/// A window is flushed when its log records reach this uncompressed size, because a flush decompresses them.
+/// A window is flushed when its log records reach this uncompressed size, which bounds the work of a delete.
 const MAX_UNCOMPRESSED_LOG_BYTES: u64 = 128 << 20;
 
 /// Returns the shard and start time of each window that is due.

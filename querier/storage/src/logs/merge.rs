@@ -1,0 +1,139 @@
+//! Combines chunks and small blocks into large blocks. Sealing, segment merges, deletes, flushes and
+//! compactions all use it.
+//!
+//! Records with the same stream and timestamp are in arrival order within a block, and in block order across
+//! blocks. A merge preserves both.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use tricord_model::Labels;
+use tricord_model::logs::LogsChunk;
+
+use super::LogDeleteFilter;
+use super::entry::ns_to_ms;
+use crate::Error;
+use crate::columns::frame_builder::Compression;
+use crate::log_block::{
+    BlockHeader, LogBlock, LogBlockVersion, LogBlockWriter, MAX_BLOCK_BYTES, MAX_BLOCK_ROWS, StreamSummary,
+    for_each_row,
+};
+
+/// Returns whether a block is worth merging with others. The writer ends blocks at a quarter of their maximum
+/// size at the earliest, so usually only its last block is small.
+pub(super) fn is_small_block(header: &BlockHeader) -> bool {
+    header.uncompressed_bytes() < MAX_BLOCK_BYTES / 8 && header.row_count() < MAX_BLOCK_ROWS / 2
+}
+
+/// Receives the records of one window in arrival order, and produces blocks.
+pub(super) struct BlockMerger {
+    writer: LogBlockWriter,
+    compression: Compression,
+    /// The writer's rows are encoded when they use this much memory.
+    max_decoded_bytes: u64,
+    /// The newest timestamp of each stream in the writer, or a later time.
+    pending_until_ns: HashMap<Labels, i64, foldhash::fast::RandomState>,
+    blocks: Vec<Arc<LogBlock>>,
+}
+
+impl BlockMerger {
+    pub(super) fn new(version: LogBlockVersion, compression: Compression, max_decoded_bytes: u64) -> Self {
+        Self {
+            writer: LogBlockWriter::with_version(version),
+            compression,
+            max_decoded_bytes,
+            pending_until_ns: HashMap::default(),
+            blocks: Vec::new(),
+        }
+    }
+
+    /// Adds the records of a chunk that belong to a window.
+    pub(super) fn add_chunk(&mut self, chunk: &LogsChunk, window_ms: &Range<i64>) -> Result<(), Error> {
+        let stream_ids: Vec<u32> =
+            chunk.streams().iter().map(|stream| self.add_stream(&stream.labels, stream.max_ns)).collect();
+
+        chunk.decompress()?.for_each(|stream, row| {
+            if window_ms.contains(&ns_to_ms(row.time_ns)) {
+                self.writer.push_to_stream(stream_ids[stream as usize], row);
+            }
+        });
+        self.encode_if_full()
+    }
+
+    /// Adds the records of a block, except those that match `deletes`. If the block has none of those and
+    /// `should_reuse` is set, it is not encoded again.
+    pub(super) fn add_block(
+        &mut self,
+        block: &Arc<LogBlock>,
+        should_reuse: bool,
+        deletes: &mut LogDeleteFilter,
+    ) -> Result<(), Error> {
+        if should_reuse && !deletes.may_delete_from(&block.header) {
+            return self.reuse(block);
+        }
+
+        let mut last_stream = None;
+        let mut stream_id = 0;
+        for_each_row(&block.header, &block.row_times()?, &block.encoded.texts, &mut |index, row| {
+            if last_stream.replace(index) != Some(index) {
+                let stream = &block.header.streams[index];
+                stream_id = self.add_stream(&stream.labels, stream.max_ns);
+                deletes.set_stream(&stream.labels);
+            }
+            if !deletes.is_deleted(row) {
+                self.writer.push_to_stream(stream_id, row);
+            }
+            Ok(())
+        })?;
+        self.encode_if_full()
+    }
+
+    /// Outputs a block unchanged. It precedes the pending rows, unless they may share a stream and timestamp
+    /// with it.
+    fn reuse(&mut self, block: &Arc<LogBlock>) -> Result<(), Error> {
+        let may_tie = |stream: &StreamSummary| {
+            self.pending_until_ns.get(&stream.labels).is_some_and(|until_ns| *until_ns >= stream.min_ns)
+        };
+        if block.header.streams.iter().any(may_tie) {
+            self.encode_pending()?;
+        }
+
+        self.blocks.push(Arc::clone(block));
+        Ok(())
+    }
+
+    fn add_stream(&mut self, labels: &Labels, max_ns: i64) -> u32 {
+        let until_ns = self.pending_until_ns.entry(labels.clone()).or_insert(max_ns);
+        *until_ns = max_ns.max(*until_ns);
+
+        self.writer.intern_stream(labels)
+    }
+
+    fn encode_if_full(&mut self) -> Result<(), Error> {
+        if self.writer.memory_bytes() as u64 >= self.max_decoded_bytes {
+            self.encode_pending()
+        } else {
+            Ok(())
+        }
+    }
+
+    fn encode_pending(&mut self) -> Result<(), Error> {
+        self.pending_until_ns.clear();
+        for encoded in self.writer.finish_blocks(self.compression)? {
+            self.blocks.push(Arc::new(LogBlock::new(encoded)?));
+        }
+        Ok(())
+    }
+
+    /// Removes and returns the blocks that are complete.
+    pub(super) fn take_blocks(&mut self) -> Vec<Arc<LogBlock>> {
+        std::mem::take(&mut self.blocks)
+    }
+
+    /// Returns the remaining blocks.
+    pub(super) fn finish(mut self) -> Result<Vec<Arc<LogBlock>>, Error> {
+        self.encode_pending()?;
+        Ok(self.blocks)
+    }
+}

@@ -1,0 +1,68 @@
+//! Seals and merges the [segment lists](crate::segments) of a shard's open memtables.
+
+use std::sync::Arc;
+
+use super::Shard;
+use super::handle::ShardHandle;
+use crate::Error;
+use crate::segments::{MaintenanceMode, Segment, SegmentList};
+
+/// The maintenance of one segment list. It needs no shard lock.
+type MaintenanceJob = Box<dyn FnOnce() -> Result<(), Error>>;
+
+impl ShardHandle {
+    /// Seals and merges without holding the shard's lock, and then updates its memory usage.
+    pub(crate) fn maintain_segments(&self, mode: MaintenanceMode) -> Result<(), Error> {
+        let jobs = self.state.read().segment_jobs(mode);
+        if jobs.is_empty() {
+            return Ok(());
+        }
+        let result = run_all(jobs);
+
+        let mut shard = self.state.write();
+        shard.refresh_segment_bytes();
+        self.set_memory_bytes(shard.bytes() as u64);
+        result
+    }
+}
+
+impl Shard {
+    /// Like [`ShardHandle::maintain_segments`], for a shard that other threads cannot access yet.
+    pub(crate) fn maintain_segments(&mut self, mode: MaintenanceMode) -> Result<(), Error> {
+        let result = run_all(self.segment_jobs(mode));
+        self.refresh_segment_bytes();
+        result
+    }
+
+    fn segment_jobs(&self, mode: MaintenanceMode) -> Vec<MaintenanceJob> {
+        let mut jobs = Vec::new();
+        for memtable in self.windows.values().filter_map(|window| window.open.as_ref()) {
+            jobs.extend(memtable.tables.logs.lists().filter_map(|list| due_job(list, mode)));
+        }
+        jobs
+    }
+
+    fn refresh_segment_bytes(&mut self) {
+        for memtable in self.windows.values_mut().filter_map(|window| window.open.as_mut()) {
+            memtable.update(&mut self.memtable_bytes, |tables| {
+                tables.logs.refresh_bytes();
+            });
+        }
+    }
+}
+
+fn due_job<S: Segment + 'static>(
+    list: &Arc<SegmentList<S>>,
+    mode: MaintenanceMode,
+) -> Option<MaintenanceJob> {
+    let list = list.is_due(mode).then(|| Arc::clone(list))?;
+    Some(Box::new(move || match mode {
+        MaintenanceMode::Periodic { now_ms } => list.maintain(now_ms),
+        MaintenanceMode::SealAll => list.seal().and_then(|()| list.run_due_merges()),
+    }))
+}
+
+/// Runs all jobs, even if one fails, and returns the first error.
+fn run_all(jobs: Vec<MaintenanceJob>) -> Result<(), Error> {
+    jobs.into_iter().map(|job| job()).fold(Ok(()), Result::and)
+}
