@@ -18,6 +18,8 @@ use super::{catalog, invalid, log, trace};
 pub(crate) enum PreparedBody {
     None,
     Promql(Box<PreparedFragment>),
+    LogLines(Box<log::PreparedLines>),
+    LogSeries(Box<log::PreparedSeries>),
     Profiles(ProfileBudget),
     #[cfg(feature = "sql")]
     Sql(Box<super::sql::PreparedSql>),
@@ -80,8 +82,16 @@ pub(crate) fn evaluate(
         FragmentBody::TraceqlSeries(query) => trace::traceql_series(reader, query, &limits, cancelled),
         FragmentBody::TraceqlValues(query) => trace::traceql_values(reader, query, cancelled),
         FragmentBody::Catalog(query) => catalog::evaluate(reader, *query),
-        FragmentBody::LogLines(query) => log::evaluate_lines(log_reader, fragment, query, cutoff),
-        FragmentBody::LogSeries(query) => log::evaluate_series(log_reader, fragment, query),
+        FragmentBody::LogLines(query) => match prepared {
+            PreparedBody::LogLines(prepared) => {
+                log::evaluate_lines(log_reader, fragment, query, prepared, cutoff)
+            }
+            _ => Err(invalid("log fragment was not parsed before evaluation")),
+        },
+        FragmentBody::LogSeries(_) => match prepared {
+            PreparedBody::LogSeries(prepared) => log::evaluate_series(log_reader, fragment, prepared),
+            _ => Err(invalid("log fragment was not parsed before evaluation")),
+        },
         FragmentBody::LogStreams(query) => log::evaluate_streams(log_reader, fragment, query),
     }
 }

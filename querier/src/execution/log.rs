@@ -4,6 +4,9 @@ mod lines;
 mod series;
 mod tagged_reader;
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -29,26 +32,39 @@ use lines::LineCollector;
 use series::SeriesAggregator;
 pub(super) use tagged_reader::TaggedReader;
 
+/// A compiled log query, which all batches of a fragment share.
+pub(crate) struct PreparedLines {
+    pipeline: Pipeline,
+    scan: LogsQuery,
+}
+
+impl PreparedLines {
+    pub(super) fn new(fragment: &Fragment, query: &LogLinesQuery) -> Result<Self, Error> {
+        let Expr::Log(log) = parse_query(&query.query)? else {
+            return Err(invalid("expected a log query, got a metric query"));
+        };
+
+        let pipeline = Pipeline::new(&log, None, &RequiredLabels::All, now_ns(fragment));
+        let mut pipeline = pipeline.map_err(|error| invalid(error.0))?;
+
+        let LogLinesQuery { start_ns, end_ns, forward, .. } = *query;
+        let scan = LogsQuery { start_ns, end_ns, forward, ..build_scan(&log, &mut pipeline) };
+        Ok(Self { pipeline, scan })
+    }
+}
+
 /// Returns the first `limit` lines of a log query, in query direction.
 pub(super) fn evaluate_lines(
     reader: TaggedReader<'_>,
     fragment: &Fragment,
     query: &LogLinesQuery,
+    prepared: &PreparedLines,
     cutoff: &LimitCutoff,
 ) -> Result<Partial, Error> {
-    let Expr::Log(log) = parse_query(&query.query)? else {
-        return Err(invalid("expected a log query, got a metric query"));
-    };
-
-    let required_labels = RequiredLabels::All;
-    let pipeline = Pipeline::new(&log, None, &required_labels, now_ns(fragment));
-    let mut pipeline = pipeline.map_err(|error| invalid(error.0))?;
-    let mut scan = build_scan(&log, &mut pipeline);
-
+    let mut scan = prepared.scan.clone();
+    let cutoff_ns = cutoff.time_ns(query.forward);
     let mut collector =
-        LineCollector::new(pipeline, query, fragment.limits.max_bytes, cutoff.time_ns(query.forward));
-    (scan.start_ns, scan.end_ns) = (query.start_ns, query.end_ns);
-    scan.forward = query.forward;
+        LineCollector::new(prepared.pipeline.clone(), query, fragment.limits.max_bytes, cutoff_ns);
 
     if let Some(LogCursor { time_ns, stream, preceding_lines }) = query.cursor {
         let cursor_range = (time_ns.max(query.start_ns), time_ns.saturating_add(1).min(query.end_ns));
@@ -78,33 +94,53 @@ pub(super) fn evaluate_lines(
     Ok(build_partial(reader.store, lines_read, PartialBody::LogLines(result)))
 }
 
+/// A compiled range aggregation, which all batches of a fragment share.
+pub(crate) struct PreparedSeries {
+    aggregation: PushedAggregation,
+    steps: StepGrid,
+    pipeline: Pipeline,
+    scan: LogsQuery,
+}
+
+impl PreparedSeries {
+    pub(super) fn new(fragment: &Fragment, query: &LogSeriesQuery) -> Result<Self, Error> {
+        let Expr::Metric(MetricExpr::Range(range)) = parse_query(&query.query)? else {
+            return Err(invalid("expected a range aggregation in a log series fragment"));
+        };
+
+        let groups = query.groups.clone().map(|(without, labels)| Grouping { without, labels });
+        let aggregation =
+            PushedAggregation { range, outer_grouping: groups, label_names_only: query.label_names_only };
+        let steps = StepGrid::from_range(query.start_ns, query.end_ns, query.step_ns);
+        let accumulator = RangeAggregator::new(&aggregation, steps);
+        let (after_ns, until_ns) = accumulator.time_range();
+
+        let pipeline = Pipeline::for_range_aggregation(
+            &aggregation.range,
+            &accumulator.required_labels(),
+            now_ns(fragment),
+        );
+        let mut pipeline = pipeline.map_err(|error| invalid(error.0))?;
+        let mut scan = build_scan(&aggregation.range.log, &mut pipeline);
+
+        let only_counts_lines =
+            scan.line_filters.is_empty() && scan.reads.text == TextUsage::Unused && !pipeline.has_unwrap();
+        scan.by_minute = only_counts_lines && accumulator.is_aligned_to(MINUTE_NS);
+        scan.forward = true;
+        scan.start_ns = after_ns.saturating_add(1);
+        scan.end_ns = until_ns.saturating_add(1);
+        Ok(Self { aggregation, steps, pipeline, scan })
+    }
+}
+
 /// Returns the aggregation states of a LogQL range aggregation.
 pub(super) fn evaluate_series(
     reader: TaggedReader<'_>,
     fragment: &Fragment,
-    query: &LogSeriesQuery,
+    prepared: &PreparedSeries,
 ) -> Result<Partial, Error> {
-    let Expr::Metric(MetricExpr::Range(range)) = parse_query(&query.query)? else {
-        return Err(invalid("expected a range aggregation in a log series fragment"));
-    };
-
-    let groups = query.groups.clone().map(|(without, labels)| Grouping { without, labels });
-    let aggregation =
-        PushedAggregation { range, outer_grouping: groups, label_names_only: query.label_names_only };
-    let steps = StepGrid::from_range(query.start_ns, query.end_ns, query.step_ns);
-    let accumulator = RangeAggregator::new(&aggregation, steps);
-    let (after_ns, until_ns) = accumulator.time_range();
-
-    let pipeline =
-        Pipeline::for_range_aggregation(&aggregation.range, &accumulator.required_labels(), now_ns(fragment));
-    let mut pipeline = pipeline.map_err(|error| invalid(error.0))?;
-    let mut scan = build_scan(&aggregation.range.log, &mut pipeline);
-
-    let only_counts_lines =
-        scan.line_filters.is_empty() && scan.reads.text == TextUsage::Unused && !pipeline.has_unwrap();
-    scan.by_minute = only_counts_lines && accumulator.is_aligned_to(MINUTE_NS);
-    scan.forward = true;
-    (scan.start_ns, scan.end_ns) = (after_ns.saturating_add(1), until_ns.saturating_add(1));
+    let PreparedSeries { aggregation, steps, pipeline, scan } = prepared;
+    let accumulator = RangeAggregator::new(aggregation, *steps);
 
     // Without pipeline stages, the stream labels determine the series of a line.
     let series_key_labels = match accumulator.required_labels() {
@@ -117,8 +153,8 @@ pub(super) fn evaluate_series(
     };
 
     let mut aggregator =
-        SeriesAggregator::new(pipeline, accumulator, fragment.limits.max_bytes, series_key_labels);
-    let scan_result = reader.scan_logs(&scan, &mut aggregator).map_err(Error::from);
+        SeriesAggregator::new(pipeline.clone(), accumulator, fragment.limits.max_bytes, series_key_labels);
+    let scan_result = reader.scan_logs(scan, &mut aggregator).map_err(Error::from);
     let (partial_series, lines_read) = aggregator.finish(scan_result)?;
     Ok(build_partial(reader.store, lines_read, PartialBody::LogSeries(partial_series)))
 }

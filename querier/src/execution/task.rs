@@ -21,6 +21,7 @@ use tricord_wire::Error;
 
 use super::dispatch::PreparedBody;
 use super::limit::{self, LimitCutoff};
+use super::log::{PreparedLines, PreparedSeries};
 use super::metric::{FragmentBudget, PreparedFragment};
 use super::profile::{self, ProfileBudget};
 use super::{dispatch, trace};
@@ -126,6 +127,12 @@ impl FragmentTask {
             FragmentBody::Promql(promql) => {
                 let prepared = PreparedFragment::new(promql, tags.clone(), fragment.limits, &cancelled)?;
                 PreparedBody::Promql(Box::new(prepared))
+            }
+            FragmentBody::LogLines(query) => {
+                PreparedBody::LogLines(Box::new(PreparedLines::new(&fragment, query)?))
+            }
+            FragmentBody::LogSeries(query) => {
+                PreparedBody::LogSeries(Box::new(PreparedSeries::new(&fragment, query)?))
             }
             #[cfg(feature = "sql")]
             FragmentBody::Sql(sql) => {

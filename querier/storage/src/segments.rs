@@ -5,6 +5,9 @@
 //! and merges adjacent segments of similar size. Queries read only segments, so a query that needs a buffered
 //! chunk seals the buffer first. Neither step holds a shard lock, and neither changes the result of a query.
 
+#[cfg(test)]
+mod tests;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};

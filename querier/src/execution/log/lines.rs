@@ -154,7 +154,8 @@ impl LineCollector {
     /// Returns the lines in query order, and the number of lines that were read.
     pub(super) fn finish(self) -> (LogLines, u64) {
         let mut result = LogLines::default();
-        let mut label_indexes: HashMap<Arc<LineLabels>, u32> = HashMap::new();
+        let mut label_indexes: HashMap<Arc<LineLabels>, u32, foldhash::fast::RandomState> =
+            HashMap::default();
         for line in self.heap.into_sorted_vec() {
             allocation::checkpoint();
             let HeapEntry { position: (time_ns, stream, _), labels, text, .. } = line;

@@ -4,6 +4,9 @@
 //! Records with the same stream and timestamp are in arrival order within a block, and in block order across
 //! blocks. A merge preserves both.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;

@@ -140,33 +140,54 @@ impl<'a> BlockScanner<'a> {
 
         self.metadata.seek(rows.clone());
         self.lines.seek(rows.clone());
+
+        let only_counts = self.only_counts();
         // Follow the query's direction, so that the visitor sees the first results early.
         for offset in 0..rows.len() {
             let row = if query.forward { rows.start + offset } else { rows.end - 1 - offset };
-            self.visit_row(row, projections, visitor)?;
+            let time_ns = self.row_times.times[row];
+            let order = self.first_order | row as u64;
+            if !visitor.accepts(time_ns, order) {
+                continue;
+            }
+
+            let line_match = self.matcher.match_row(&mut self.lines, row, time_ns)?;
+            let run = RecordRun { time_ns, records: 1, line_bytes: 0, order, value: 0.0 };
+            match line_match {
+                MatchResult::No => {}
+                MatchResult::Yes if only_counts && visitor.visit_run(0, run) => {}
+                _ => self.visit_row(row, line_match, projections, visitor)?,
+            }
         }
         Ok(())
     }
 
+    /// Returns whether all rows that pass the line filters are equivalent, so that their run key is 0.
+    fn only_counts(&self) -> bool {
+        self.supports_runs
+            && self.query.reads.text == TextUsage::Unused
+            && self.read_names.is_empty()
+            && self.numeric_label.is_none()
+            && self.patterns.is_none()
+            && self.deletes.is_empty()
+    }
+
+    /// Visits an accepted row that may pass the line filters.
     fn visit_row(
         &mut self,
         row: usize,
+        line_match: MatchResult,
         projections: &mut ProjectionCache<'_>,
         visitor: &mut dyn LogsVisitor,
     ) -> Result<(), Error> {
         let time_ns = self.row_times.times[row];
-        let order = self.first_order | row as u64;
-        if !visitor.accepts(time_ns, order) || (!self.deletes.is_empty() && self.is_deleted(row, time_ns)?) {
+        if !self.deletes.is_empty() && self.is_deleted(row, time_ns)? {
             return Ok(());
         }
 
         let reads = &self.query.reads;
+        let order = self.first_order | row as u64;
         let line_bytes = self.lengths.as_ref().map_or(0, |lengths| lengths.get(row));
-        let line_match = self.matcher.match_row(&mut self.lines, row, time_ns)?;
-        if line_match == MatchResult::No {
-            return Ok(());
-        }
-
         let number_match = match self.numeric_label {
             Some(numeric_label) => self.block_projection.evaluate_number(
                 projections,

@@ -1,6 +1,8 @@
 //! Tests of log records in the WAL, the head, flushed windows and compacted windows. Each record must be
 //! returned exactly once.
 
+mod segments;
+
 use std::collections::BTreeMap;
 
 use tricord_model::logs::LogsWriter;
