@@ -103,11 +103,6 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Returns a zero-copy handle to `bytes`, which must be a subslice of the entry's payload.
-    pub(crate) fn slice_payload(&self, bytes: &[u8]) -> Bytes {
-        self.payload.slice_ref(bytes)
-    }
-
     /// Records the hashes of the entry's request parts, so that retries are deduplicated.
     pub(crate) fn record_part_hashes(&mut self, hashes: impl Iterator<Item = u64>) {
         let mut dedup = self.shard.dedup.for_tenant(self.tenant_name);

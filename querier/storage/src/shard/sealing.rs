@@ -38,6 +38,7 @@ impl Shard {
         let mut jobs = Vec::new();
         for memtable in self.windows.values().filter_map(|window| window.open.as_ref()) {
             jobs.extend(memtable.tables.logs.lists().filter_map(|list| due_job(list, mode)));
+            jobs.extend(memtable.tables.traces.lists().filter_map(|list| due_job(list, mode)));
         }
         jobs
     }
@@ -46,6 +47,7 @@ impl Shard {
         for memtable in self.windows.values_mut().filter_map(|window| window.open.as_mut()) {
             memtable.update(&mut self.memtable_bytes, |tables| {
                 tables.logs.refresh_bytes();
+                tables.traces.refresh_bytes();
             });
         }
     }
