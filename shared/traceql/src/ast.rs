@@ -19,6 +19,13 @@ impl Query {
     pub fn is_weighed(&self) -> bool {
         !self.hints.iter().any(|(name, value)| name == "extrapolate" && *value == Value::Bool(false))
     }
+
+    /// Returns whether the query has the internal hint `zero_bucket=true`. Histograms then count the values
+    /// below 2 in bucket 0 instead of omitting them.
+    #[must_use]
+    pub fn has_zero_bucket(&self) -> bool {
+        self.hints.iter().any(|(name, value)| name == "zero_bucket" && *value == Value::Bool(true))
+    }
 }
 
 /// The main expression of a query.

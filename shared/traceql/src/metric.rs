@@ -96,16 +96,27 @@ impl PartialSeries {
         totals.fold(0, u64::saturating_add)
     }
 
+    /// Returns the key and the span count of each series, or nothing if the metric does not count spans.
+    pub fn into_counts(self) -> impl Iterator<Item = (Vec<Value<'static>>, u64)> {
+        self.series.into_iter().filter_map(|(key, state)| match state {
+            SeriesState::Counts(counts) => Some((key, counts.total())),
+            _ => None,
+        })
+    }
+
+    /// Splits the states of a `compare()` query into the selection and the baseline.
+    #[must_use]
+    pub fn split_comparison(mut self) -> (Self, Self) {
+        let series = self.series.split_off([Value::Int(aggregator::SELECTION)].as_slice());
+        (Self { series, ..Self::default() }, self)
+    }
+
     /// Returns the attribute name, value and span count of each state of a `compare()` query. Unlike
     /// [`finish`], it keeps every value, and does not distinguish the selection from the baseline.
     pub fn into_value_counts(self) -> impl Iterator<Item = (String, Value<'static>, u64)> {
-        self.series.into_iter().filter_map(|(key, state)| {
-            match (<[Value<'static>; 3]>::try_from(key), state) {
-                (Ok([_, Value::Text(name), value]), SeriesState::Counts(counts)) => {
-                    Some((name.into_owned(), value, counts.total()))
-                }
-                _ => None,
-            }
+        self.into_counts().filter_map(|(key, count)| match <[Value<'static>; 3]>::try_from(key) {
+            Ok([_, Value::Text(name), value]) => Some((name.into_owned(), value, count)),
+            _ => None,
         })
     }
 

@@ -157,13 +157,15 @@ pub(super) fn evaluate_metric(
 ) -> Result<MetricScanResult, Error> {
     let parsed = tricord_traceql::parse(&query.query).map_err(|error| invalid(error.to_string()))?;
     let is_weighted = parsed.is_weighed();
+    let has_zero_bucket = parsed.has_zero_bucket();
     let Body::Series(Series::Of(metric)) = parsed.body else {
         return Err(invalid("expected a single metrics query"));
     };
 
     let grid = StepGrid::with_points(query.first_ns, query.step_ns, query.points as usize);
-    let mut aggregator =
-        SpanAggregator::new(&metric, grid, query.exemplars as usize).with_sampling_weights(is_weighted);
+    let mut aggregator = SpanAggregator::new(&metric, grid, query.exemplars as usize)
+        .with_sampling_weights(is_weighted)
+        .with_zero_bucket(has_zero_bucket);
 
     let to_unsigned = |ns: i64| u64::try_from(ns).unwrap_or(0);
     let range = (to_unsigned(grid.after_ns().saturating_add(1)), to_unsigned(grid.until_ns()));

@@ -40,6 +40,8 @@ pub struct SpanAggregator {
     kind: StateKind,
     /// Whether spans are counted per power-of-two bucket of `measured`, for histograms and quantiles.
     is_bucketed: bool,
+    /// The bucket of the values that have no power-of-two bucket, or `None` to omit them.
+    zero_bucket: Option<u32>,
     /// For `compare()`, the filter and the optional time range that define the selection.
     comparison: Option<(SpanFilter, Option<(i64, i64)>)>,
     grid: StepGrid,
@@ -116,6 +118,7 @@ impl SpanAggregator {
                 .map(|attribute| (compile_attribute(attribute), attribute.missing_group_value()))
                 .collect(),
             is_bucketed: kind == StateKind::Counts && measured.is_some(),
+            zero_bucket: None,
             measured: measured.map(compile_attribute),
             kind,
             comparison,
@@ -134,6 +137,12 @@ impl SpanAggregator {
     #[must_use]
     pub fn with_sampling_weights(self, is_weighted: bool) -> Self {
         Self { is_weighted, ..self }
+    }
+
+    /// Sets whether histograms count the values below 2 in bucket 0. By default, they omit these values.
+    #[must_use]
+    pub fn with_zero_bucket(self, has_zero_bucket: bool) -> Self {
+        Self { zero_bucket: has_zero_bucket.then_some(0), ..self }
     }
 
     /// Counts each subsequently added span `multiplier` times. Used when the caller processes only a sample
@@ -197,7 +206,7 @@ impl SpanAggregator {
             let number = |value: &Value<'_>| value.number().filter(|_| !values.is_list);
             let Some(value) = values.items.first() else { return };
             if self.is_bucketed {
-                let Some(bucket) = log2_bucket(value) else { return };
+                let Some(bucket) = log2_bucket(value).or(self.zero_bucket) else { return };
                 key.push(Value::Int(i64::from(bucket)));
             }
             let Some(number) = number(value) else { return };
@@ -303,7 +312,7 @@ impl SpanAggregator {
             if let Some(numbers) = &measured {
                 let Some(number) = &numbers[row] else { continue };
                 if self.is_bucketed {
-                    let Some(bucket) = log2_bucket(number) else { continue };
+                    let Some(bucket) = log2_bucket(number).or(self.zero_bucket) else { continue };
                     codes[MAX_KEY_CODES - 1] = bucket;
                 }
                 value = number.number();

@@ -145,6 +145,19 @@ impl TestShard {
         (with_rollups.1, full_scan.1)
     }
 
+    /// Evaluates a query in one step that covers the first window.
+    fn evaluate_first_window(&self, query: &str) -> PartialSeries {
+        let reader = self.store().reader(&[SHARD], &Tenant::default(), i64::MIN);
+        let request = TraceqlSeries {
+            query: query.to_owned(),
+            first_ns: (T0 + WINDOW_S) as i64 * 1_000_000_000,
+            step_ns: WINDOW_S as i64 * 1_000_000_000,
+            points: 1,
+            exemplars: 0,
+        };
+        evaluate_metric(&reader, &request, &QueryLimits::default(), &AtomicBool::new(false)).unwrap().series
+    }
+
     /// Runs typical queries and returns whether rollups reduced the read cost of all of them.
     #[track_caller]
     fn check_common_queries(&self) -> bool {
@@ -194,6 +207,49 @@ fn rollups_match_full_scan() {
     shard.store().flush().unwrap();
     assert!(compact(&shard) > 0);
     assert!(shard.check_common_queries(), "after the second compaction");
+}
+
+#[test]
+fn zero_bucket_counts_spans_without_a_duration() {
+    let shard = TestShard::new();
+    let start_ns = (T0 + 500) * 1_000_000_000;
+    let spans = (0..900u64).map(|number| {
+        let mut span = span(1, 1, 0, start_ns);
+        span.trace_id[8..].copy_from_slice(&number.to_be_bytes());
+        span.end_time_unix_nano = start_ns + number % 3;
+        with_service("shop", &span)
+    });
+    shard.write(&spans.collect::<Vec<_>>());
+
+    let check = || {
+        // The filters are evaluated on rollups, on columns and on entire traces.
+        for filter in ["{}", "{ duration < 1s }", "{ trace:duration < 1s }"] {
+            for (hint, expected) in [("", vec![300]), ("with(zero_bucket=true)", vec![600, 300])] {
+                let query = format!("{filter} | histogram_over_time(duration) {hint}");
+                let counts = shard.evaluate_first_window(&query).into_counts().map(|(_, count)| count);
+                assert_eq!(counts.collect::<Vec<_>>(), expected, "{query}");
+            }
+        }
+    };
+    check();
+    shard.store().flush().unwrap();
+    check();
+}
+
+#[test]
+fn split_comparison_matches_separate_queries() {
+    let mut shard = TestShard::new();
+    let spans = shard.generate_traces(50, (T0, T0 + 600));
+    shard.write(&spans);
+
+    let states = shard.evaluate_first_window("{} | compare({ kind = client })");
+    let (selection, baseline) = states.split_comparison();
+
+    for (side, filter) in [(selection, "{ kind = client }"), (baseline, "{ kind != client }")] {
+        let expected = shard.evaluate_first_window(&format!("{filter} | compare({{}})"));
+        assert_ne!(expected.span_count(), 0);
+        assert!(side.into_value_counts().eq(expected.into_value_counts()), "{filter}");
+    }
 }
 
 #[test]

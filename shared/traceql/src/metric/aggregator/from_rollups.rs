@@ -73,6 +73,7 @@ impl SpanAggregator {
         bucket: Option<u8>,
         counts: impl IntoIterator<Item = (i64, u64)>,
     ) {
+        let bucket = bucket.map(u32::from).or(self.zero_bucket);
         let is_match =
             self.local_filter.as_ref().is_some_and(|filter| filter.matches_locally(representative, 0));
         if !is_match || self.is_bucketed && bucket.is_none() {
