@@ -3,7 +3,7 @@
 //! The **scope** is the data being compared, and the **selection** is a part of it. The **baseline** is the
 //! scope in the baseline's time range, without the selection. Neither query language can negate an arbitrary
 //! query, so the data nodes count the values of the scope and of the selection, and the baseline is the
-//! difference.
+//! difference. If the selection is one span filter and the time ranges are equal, one scan counts both sides.
 //!
 //! The counts are per attribute, so they only suggest which values occur together. A query for the combination
 //! confirms it before the values are reported as one finding.
@@ -118,6 +118,13 @@ impl Comparison<'_> {
     /// Returns the counts of the selection and of the baseline.
     async fn count_values(&self) -> Result<(AttributeCounts, AttributeCounts), Error> {
         let Self { session, source, .. } = self;
+        if let Source::Spans(source) = source
+            && self.period == self.baseline_period
+            && let Some(query) = source.both_sides_query()
+        {
+            return spans::count_both_sides(session, query, self.period).await;
+        }
+
         let selection = source.count_values(session, Population::Selection, self.period).await?;
         let mut baseline = source.count_values(session, Population::Scope, self.baseline_period).await?;
         match self.overlap() {
@@ -134,6 +141,13 @@ impl Comparison<'_> {
     async fn is_one_finding(&self, leader: &Candidate, others: &[Candidate]) -> Result<bool, Error> {
         let Self { session, source, .. } = self;
         let all: Vec<&Candidate> = others.iter().chain([leader]).collect();
+
+        // If the scope contains the entire selection, a check of the scope covers both sides.
+        if leader.baseline_count > 0 && self.overlap() == Some(self.period) {
+            let in_scope = source.count(session, Population::Scope, &all, self.baseline_period).await?;
+            return Ok(in_scope >= leader.selection_count + leader.baseline_count);
+        }
+
         let selected = source.count(session, Population::Selection, &all, self.period).await?;
         if selected < leader.selection_count {
             return Ok(false);
@@ -143,7 +157,6 @@ impl Comparison<'_> {
         }
         let in_scope = source.count(session, Population::Scope, &all, self.baseline_period).await?;
         let excluded = match self.overlap() {
-            Some(overlap) if overlap == self.period => selected,
             Some(overlap) => source.count(session, Population::Selection, &all, overlap).await?,
             None => 0,
         };

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use tricord_model::text::quote;
 use tricord_proxy_engine::Error;
 use tricord_traceql::ast::{Attribute, Body, Expr, Intrinsic, Op, Scope, Spans, Stage};
+use tricord_traceql::metric::PartialSeries;
 use tricord_traceql::referenced_attributes::stage_attributes;
 use tricord_traceql::value::Value;
 
@@ -76,6 +77,17 @@ impl SpanSource {
             true => format!("{pipeline}{{}}"),
             false => format!("{pipeline}{{ {} }}", conditions.join(" && ")),
         }
+    }
+
+    /// Returns a query that counts the values of both the selection and the baseline, or `None` if the selection
+    /// is not a single filter, which `compare()` requires.
+    pub(super) fn both_sides_query(&self) -> Option<String> {
+        let scope = self.query(Population::Scope, &[]);
+        let selection = self.query(Population::Selection, &[]);
+        let query = format!("{scope} | compare({selection}) {UNWEIGHTED}");
+
+        // The query repeats the scope, so it can exceed the parser's limits.
+        (self.pipeline.is_empty() && tricord_traceql::parse(&query).is_ok()).then_some(query)
     }
 
     pub(super) fn is_filtered_on(&self, attribute: &str) -> bool {
@@ -155,6 +167,24 @@ pub(super) async fn count_values(
     period: Period,
 ) -> Result<AttributeCounts, Error> {
     let states = session.gather_span_states(format!("{query} | compare({{}}) {UNWEIGHTED}"), period).await?;
+    Ok(to_attribute_counts(states))
+}
+
+/// Runs a [`SpanSource::both_sides_query`], and returns the counts of the selection and of the baseline.
+pub(super) async fn count_both_sides(
+    session: &CorrelationSession<'_>,
+    query: String,
+    period: Period,
+) -> Result<(AttributeCounts, AttributeCounts), Error> {
+    let (selection, baseline) = session.gather_span_states(query, period).await?.split_comparison();
+    let selection = to_attribute_counts(selection);
+    let baseline = to_attribute_counts(baseline);
+
+    session.reserve(selection.memory_bytes() + baseline.memory_bytes())?;
+    Ok((selection, baseline))
+}
+
+fn to_attribute_counts(states: PartialSeries) -> AttributeCounts {
     let mut counts = AttributeCounts::default();
     for (attribute, value, spans) in states.into_value_counts() {
         // Every span has a status.
@@ -171,7 +201,7 @@ pub(super) async fn count_values(
             value => counts.add(attribute, value, spans),
         }
     }
-    Ok(counts)
+    counts
 }
 
 #[cfg(test)]
@@ -206,6 +236,15 @@ mod tests {
         let (selection, scope) = ("{ .a = 1 || (.b = 2 && .c != nil) }", "{ (.d > 1) && (.e < 2) }");
         let expected = "{ .d > 1 && .e < 2 && (.a = 1 || (.b = 2 && .c != nil)) && span.f = 3 }";
         check(selection, Some(scope), "span.f", ValueSet::Exact(Value::Int(3)), expected);
+    }
+
+    #[test]
+    fn one_query_counts_both_sides_of_a_single_filter() {
+        let query = |selection: &str| SpanSource::parse(selection, None).unwrap().both_sides_query();
+
+        let expected = "{} | compare({ status = error }) with(extrapolate=false)";
+        assert_eq!(query("{status=error}").as_deref(), Some(expected));
+        assert_eq!(query("{kind=client} > {status=error}"), None);
     }
 
     #[test]
