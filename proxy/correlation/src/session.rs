@@ -4,6 +4,7 @@ mod catalog;
 mod changes;
 mod lookups;
 mod profiles;
+mod span_counts;
 mod tag_tables;
 
 use std::collections::BTreeSet;
@@ -31,6 +32,7 @@ use tricord_traceql::metric::{PartialSeries, TimeSeries};
 use crate::period::Period;
 use crate::trace_analysis::MAX_INLINE_SPANS;
 pub(crate) use profiles::ProfileSelection;
+pub(crate) use span_counts::SpanGroup;
 
 /// The number of traces that one request loads concurrently.
 const TRACE_LOAD_CONCURRENCY: usize = 8;
@@ -187,9 +189,7 @@ impl<'a> CorrelationSession<'a> {
         query: String,
         period: Period,
     ) -> Result<PartialSeries, Error> {
-        tricord_traceql::parse(&query).map_err(|error| Error::BadData(error.to_string()))?;
-        let (first_ns, step_ns) = (period.end_ns(), period.end_ns() - period.start_ns());
-        let query = TraceqlSeries { query, first_ns, step_ns, points: 1, exemplars: 0 };
+        let query = single_step_query(query, period)?;
         let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
         let (states, missing) = executor.gather_states(0, query).await?;
         self.record_missing(missing);
@@ -294,4 +294,12 @@ impl<'a> CorrelationSession<'a> {
             _ => Vec::new(),
         })
     }
+}
+
+/// Validates a TraceQL metrics function, and returns the request for its states in `period`.
+fn single_step_query(query: String, period: Period) -> Result<TraceqlSeries, Error> {
+    tricord_traceql::parse(&query).map_err(|error| Error::BadData(error.to_string()))?;
+
+    let step_ns = period.end_ns() - period.start_ns();
+    Ok(TraceqlSeries { query, first_ns: period.end_ns(), step_ns, points: 1, exemplars: 0 })
 }

@@ -141,3 +141,16 @@ pub(super) fn select_groups<'a>(
     }
     selections
 }
+
+/// Collects the selections that have the same selectors, so that they can share their queries. The instance,
+/// the service and the node often select the same data. No batch is empty.
+pub(super) fn batch_equal_selections(selections: Vec<GroupSelection<'_>>) -> Vec<Vec<GroupSelection<'_>>> {
+    let mut batches: Vec<Vec<GroupSelection<'_>>> = Vec::new();
+    for selection in selections {
+        match batches.iter().position(|batch| batch[0].alternatives == selection.alternatives) {
+            Some(index) => batches[index].push(selection),
+            None => batches.push(vec![selection]),
+        }
+    }
+    batches
+}

@@ -7,7 +7,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::format_selector;
 
 use super::example::Example;
-use super::groups::{ResourceGroup, select_groups};
+use super::groups::{GroupSelection, ResourceGroup, batch_equal_selections, select_groups};
 use super::neighbor::{Neighbor, NeighborSearch, run_all};
 use crate::period::Period;
 
@@ -16,25 +16,34 @@ pub(super) async fn find_group_series(
     groups: &[ResourceGroup],
     period: Period,
 ) -> Result<Vec<Neighbor>, Error> {
+    let batches = batch_equal_selections(select_groups(search.scope, groups, Signal::Metrics));
     let mut lookups = Vec::new();
-    for selection in select_groups(search.scope, groups, Signal::Metrics) {
-        for matchers in selection.alternatives {
-            lookups.push(count_series(search, selection.group, matchers, period));
+    for batch in &batches {
+        for matchers in &batch[0].alternatives {
+            lookups.push(count_series(search, batch, matchers, period));
         }
     }
-    run_all(lookups).await
+
+    let neighbors = run_all(lookups).await?;
+    Ok(neighbors.into_iter().flatten().collect())
 }
 
+/// Returns one neighbor for each of the `selections`, which all have the selector `matchers`.
 async fn count_series(
     search: NeighborSearch<'_>,
-    group: &ResourceGroup,
-    matchers: Vec<Matcher>,
+    selections: &[GroupSelection<'_>],
+    matchers: &[Matcher],
     period: Period,
-) -> Result<Neighbor, Error> {
-    let query = format_selector(&matchers);
-    let mut neighbor = Neighbor::new(group.relation, &group.target, Signal::Metrics, query, period);
-    let result = search.session.list_series(&matchers, period).await;
-    if let Some((series, _memory)) = search.session.skip_over_limit("some related series", result)? {
+) -> Result<Vec<Neighbor>, Error> {
+    let result = search.session.list_series(matchers, period).await;
+    let Some((series, _memory)) = search.session.skip_over_limit("some related series", result)? else {
+        return Ok(Vec::new());
+    };
+
+    let mut neighbors = Vec::new();
+    for GroupSelection { group, .. } in selections {
+        let query = format_selector(matchers);
+        let mut neighbor = Neighbor::new(group.relation, &group.target, Signal::Metrics, query, period);
         neighbor.related.count = series.len() as u64;
         if group.has_examples {
             let names: BTreeSet<&str> = series.iter().map(Labels::name).collect();
@@ -43,8 +52,9 @@ async fn count_series(
             neighbor.examples =
                 names.into_iter().take(search.max_examples).map(Example::from_metric).collect();
         }
+        neighbors.push(neighbor);
     }
-    Ok(neighbor)
+    Ok(neighbors)
 }
 
 /// Ranks the metrics of errors first, then those of latency.

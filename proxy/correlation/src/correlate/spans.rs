@@ -7,48 +7,58 @@ use tricord_model::{Signal, SpanRecord, TraceId};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::format_span_condition;
 use tricord_proxy_engine::traceql::SERVICE_NAME;
-use tricord_traceql::metric::TimeSeries;
-use tricord_traceql::value::{Status, Value};
+use tricord_traceql::value::Value;
 
 use super::example::Example;
-use super::groups::{GroupSelection, ResourceGroup, select_groups};
+use super::groups::{GroupSelection, ResourceGroup, batch_equal_selections, select_groups};
 use super::id_search::IdSearch;
 use super::neighbor::{Neighbor, NeighborSearch, run_all};
 use crate::period::Period;
-use crate::session::CorrelationSession;
+use crate::session::{CorrelationSession, SpanGroup};
 
 /// The duration threshold admits this many spans per slow example, because a slow trace has several slow spans.
 const SLOW_SPANS_PER_EXAMPLE: u64 = 4;
 /// Larger traces are not loaded for an example.
 const MAX_EXAMPLE_TRACE_SPANS: u32 = 10_000;
+/// Up to this many services are counted with one query each, which reads only that service's spans. For more
+/// services, one query over all spans is faster.
+const MAX_SEPARATE_SERVICES: usize = 6;
 
 pub(super) async fn find_group_spans(
     search: NeighborSearch<'_>,
     groups: &[ResourceGroup],
     period: Period,
 ) -> Result<Vec<Neighbor>, Error> {
-    // One query counts all selections by service name from the roll-ups. The others need a scan each, which is
-    // faster than one grouped scan because it can skip blocks.
-    let (by_name, scanned): (Vec<_>, Vec<_>) = select_groups(search.scope, groups, Signal::Traces)
+    let (by_name, others): (Vec<_>, Vec<_>) = select_groups(search.scope, groups, Signal::Traces)
         .into_iter()
         .partition(|selection| selection.alternatives.iter().flatten().all(|one| one.name == SERVICE_NAME));
-    let batches = scanned.into_iter().map(|selection| vec![selection]).chain([by_name]);
+
+    let mut batches = batch_equal_selections(by_name);
+    if batches.len() > MAX_SEPARATE_SERVICES {
+        batches = vec![batches.into_iter().flatten().collect()];
+    }
+    batches.extend(batch_equal_selections(others));
+
     let mut queries = Vec::new();
-    for batch in batches.filter(|batch| !batch.is_empty()) {
+    for batch in batches {
         queries.push(count_batch(search, batch, period));
     }
     let neighbors = run_all(queries).await?;
     Ok(neighbors.into_iter().flatten().collect())
 }
 
-/// Counts one selection, or several that refer only to the service name.
+/// Counts selections that are equal, or that all refer only to the service name.
 async fn count_batch(
     search: NeighborSearch<'_>,
     selections: Vec<GroupSelection<'_>>,
     period: Period,
 ) -> Result<Vec<Neighbor>, Error> {
-    let is_shared = selections.len() > 1;
-    let union: Vec<_> = selections.iter().flat_map(|selection| selection.alternatives.clone()).collect();
+    let first = &selections[0].alternatives;
+    let is_shared = selections.iter().any(|selection| selection.alternatives != *first);
+    let union: Vec<_> = match is_shared {
+        true => selections.iter().flat_map(|selection| selection.alternatives.clone()).collect(),
+        false => first.clone(),
+    };
     let rows = count_spans(search.session, &format_span_condition(&union), is_shared, period).await?;
 
     let mut neighbors = Vec::new();
@@ -58,11 +68,12 @@ async fn count_batch(
         let mut neighbor = Neighbor::new(group.relation, &group.target, Signal::Traces, query, period);
         let is_selected =
             |name: &str| alternatives.iter().any(|matchers| matchers.iter().all(|one| one.matches(name)));
-        for row in rows.iter().filter(|row| !is_shared || is_selected(service_name(row))) {
-            add_count(&mut neighbor, row);
-        }
+        let own_rows: Vec<&SpanGroup> =
+            rows.iter().filter(|row| !is_shared || is_selected(service_name(row))).collect();
+
+        add_counts(&mut neighbor, &own_rows);
         if group.has_examples {
-            add_examples(search, &mut neighbor, &condition).await?;
+            add_examples(search, &mut neighbor, &condition, &own_rows).await?;
         }
         neighbors.push(neighbor);
     }
@@ -76,10 +87,10 @@ pub(super) async fn find_id_spans(search: NeighborSearch<'_>, id: &IdSearch) -> 
     let query = format!("{{ {condition} }}");
     let mut neighbor = Neighbor::new(id.relation, &id.target, Signal::Traces, query, id.period);
     let rows = count_spans(search.session, &condition, false, id.period).await?;
-    for row in &rows {
-        add_count(&mut neighbor, row);
-    }
-    add_examples(search, &mut neighbor, &condition).await?;
+    let rows: Vec<&SpanGroup> = rows.iter().collect();
+
+    add_counts(&mut neighbor, &rows);
+    add_examples(search, &mut neighbor, &condition, &rows).await?;
     Ok(vec![neighbor])
 }
 
@@ -89,29 +100,24 @@ async fn count_spans(
     condition: &str,
     by_service: bool,
     period: Period,
-) -> Result<Vec<TimeSeries>, Error> {
-    let grouping = if by_service { "resource.service.name, " } else { "" };
-    let query = format!("{{ {condition} }} | count_over_time() by ({grouping}status)");
-    let result = session.evaluate_traceql(&query, period).await;
+) -> Result<Vec<SpanGroup>, Error> {
+    let attributes = if by_service { "resource.service.name, status" } else { "status" };
+    let result = session.count_spans(condition, attributes, period).await;
     Ok(session.skip_over_limit("some related spans", result)?.unwrap_or_default())
 }
 
 /// Returns the service name of a row that is grouped by it, or an empty string.
-fn service_name(row: &TimeSeries) -> &str {
-    match row.labels.first() {
-        Some((_, Value::Text(text))) if text != "nil" => text,
+fn service_name(row: &SpanGroup) -> &str {
+    match row.key.first() {
+        Some(Value::Text(text)) if text != "nil" => text,
         _ => "",
     }
 }
 
-fn span_count(row: &TimeSeries) -> u64 {
-    row.points.iter().sum::<f64>() as u64
-}
-
-fn add_count(neighbor: &mut Neighbor, row: &TimeSeries) {
-    let is_error =
-        row.labels.last().is_some_and(|(_, status)| status.to_unquoted_string() == Status::Error.name());
-    neighbor.add_count(span_count(row), is_error);
+fn add_counts(neighbor: &mut Neighbor, rows: &[&SpanGroup]) {
+    for row in rows {
+        neighbor.add_count(row.spans, row.is_error());
+    }
 }
 
 /// Adds failed spans from the newest traces of a counted neighbor, and then slow spans. The limits follow from
@@ -120,54 +126,41 @@ async fn add_examples(
     search: NeighborSearch<'_>,
     neighbor: &mut Neighbor,
     condition: &str,
+    rows: &[&SpanGroup],
 ) -> Result<(), Error> {
     let (session, period) = (search.session, neighbor.related.period);
     let successes = neighbor.related.count - neighbor.related.errors;
     let failed_limit = neighbor.related.errors.min(search.max_examples as u64);
     let slow_limit = successes.min(search.max_examples as u64 - failed_limit);
+
+    let wanted = slow_limit * SLOW_SPANS_PER_EXAMPLE;
+    let mut slow_condition = format!("({condition}) && status != error");
+    if successes > wanted
+        && let Some(threshold_ns) = find_threshold_ns(rows, wanted)
+    {
+        slow_condition = format!("{slow_condition} && duration > {threshold_ns}ns");
+    }
+
     let (failed, slow) = try_join(
         search_examples(session, format!("({condition}) && status = error"), period, failed_limit),
-        search_slow_examples(
-            session,
-            format!("({condition}) && status != error"),
-            period,
-            slow_limit,
-            successes,
-        ),
+        search_examples(session, slow_condition, period, slow_limit),
     )
     .await?;
     neighbor.examples = failed.into_iter().chain(slow).collect();
     Ok(())
 }
 
-/// Returns examples from the longest duration buckets of the `total` spans that satisfy `condition`.
-async fn search_slow_examples(
-    session: &CorrelationSession<'_>,
-    mut condition: String,
-    period: Period,
-    limit: u64,
-    total: u64,
-) -> Result<Vec<Example>, Error> {
-    let wanted = limit * SLOW_SPANS_PER_EXAMPLE;
-    if limit > 0 && total > wanted {
-        let query = format!("{{ {condition} }} | histogram_over_time(duration)");
-        let result = session.evaluate_traceql(&query, period).await;
-        let buckets = session.skip_over_limit("span durations", result)?.unwrap_or_default();
-        if let Some(threshold_ns) = find_threshold_ns(&buckets, wanted) {
-            condition = format!("{condition} && duration > {threshold_ns}ns");
-        }
-    }
-    search_examples(session, condition, period, limit).await
-}
+/// Returns the highest bucket boundary that at least `wanted` successful spans exceed.
+fn find_threshold_ns(rows: &[&SpanGroup], wanted: u64) -> Option<u64> {
+    let successful = rows.iter().filter(|row| !row.is_error());
+    let mut buckets: Vec<(u64, u64)> = successful.flat_map(|row| row.buckets.iter().copied()).collect();
+    buckets.sort_unstable();
 
-/// Returns the highest bucket boundary that at least `wanted` spans exceed. The buckets are in ascending order,
-/// and their labels are upper bounds in seconds.
-fn find_threshold_ns(buckets: &[TimeSeries], wanted: u64) -> Option<u64> {
     let mut count = 0;
-    for bucket in buckets.iter().rev() {
-        count += span_count(bucket);
+    for (bound_ns, spans) in buckets.into_iter().rev() {
+        count += spans;
         if count >= wanted {
-            return Some((bucket.labels.last()?.1.number()? * 1e9 / 2.0).round() as u64);
+            return Some(bound_ns / 2);
         }
     }
     None

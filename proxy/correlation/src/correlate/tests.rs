@@ -4,7 +4,7 @@ use tricord_model::{Labels, Signal, compile_search};
 use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity, format_selector, resolve_labels};
 
 use super::calls::CallGraph;
-use super::groups::{build_groups, find_services, select_groups};
+use super::groups::{batch_equal_selections, build_groups, find_services, select_groups};
 use super::id_search::IdSearch;
 use super::origin::complete_from_catalog;
 use super::parse_hex_id;
@@ -42,6 +42,23 @@ fn data_without_an_environment_is_related_only_if_it_is_unambiguous() {
     let selectors: Vec<String> = selections.iter().map(|one| format_selector(&one.alternatives[0])).collect();
     let own = r#"{service_name="cart", deployment_environment_name="production"}"#;
     assert_eq!(selectors, [own, r#"{service_name="database"}"#]);
+}
+
+#[test]
+fn groups_with_the_same_data_share_a_batch() {
+    let entries = [
+        stream("", "cart", &[("service_instance_id", "a"), ("host_name", "x")]),
+        stream("", "mail", &[("service_instance_id", "b"), ("host_name", "x")]),
+    ];
+    let scope = EnvironmentScope::new(&entries, String::new());
+    let resources = [entries[0].resource.clone()];
+    let (services, _) = find_services(&scope, &resources);
+    let (groups, _) = build_groups(&resources, &services, &CallGraph::default());
+
+    let batches = batch_equal_selections(select_groups(&scope, &groups, Signal::Logs));
+    let targets: Vec<Vec<&str>> =
+        batches.iter().map(|batch| batch.iter().map(|one| one.group.target.as_str()).collect()).collect();
+    assert_eq!(targets, [vec!["a", "cart"], vec!["x"]]);
 }
 
 #[test]

@@ -5,18 +5,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::{try_join, try_join3};
+use futures::future::try_join;
 use tricord_api::types::catalog::{LatencyQuantiles, RequestStats, ServiceTraffic};
 use tricord_model::captures::NOT_CAPTURE_CONDITION;
 use tricord_model::text::quote;
 use tricord_model::{Labels, Signal};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
-use tricord_traceql::metric::TimeSeries;
+use tricord_traceql::value::{Status, Value};
 
 use crate::period::Period;
 use crate::resource::{ENVIRONMENT_ATTRIBUTES, ServiceId, any_of};
-use crate::session::CorrelationSession;
+use crate::session::{CorrelationSession, SpanGroup};
 
 /// Selects the spans through which requests enter a service, in a form that roll-ups can serve.
 const REQUEST_SPAN: &str = "(kind = server || kind = consumer || nestedSetParent < 0)";
@@ -40,6 +40,16 @@ struct RequestCounts {
 }
 
 impl RequestCounts {
+    fn add(&mut self, group: &SpanGroup) {
+        self.requests += group.spans as f64;
+        if group.is_error() {
+            self.errors += group.spans as f64;
+        }
+
+        let buckets = group.buckets.iter().map(|&(bound_ns, spans)| (bound_ns as f64 / 1e9, spans as f64));
+        self.buckets.extend(buckets);
+    }
+
     fn into_traffic(mut self, window: Period) -> ServiceTraffic {
         self.buckets.sort_by(|left, right| left.0.total_cmp(&right.0));
         let merged = self.buckets.chunk_by(|left, right| left.0 == right.0);
@@ -154,48 +164,55 @@ async fn count_requests(
         _ if attributes.len() == 1 => String::new(),
         names => format!("resource.service.name =~ {} && ", any_of(names)),
     };
-    let grouping = attributes.iter().map(|name| format!("resource.{name}")).collect::<Vec<_>>().join(", ");
-    let exclusion =
-        if attributes.len() == 1 { String::new() } else { format!(" && {NOT_CAPTURE_CONDITION}") };
-    let query = |status: &str, function: &str| {
-        format!("{{ {name_condition}{REQUEST_SPAN}{exclusion}{status} }} | {function} by ({grouping})")
-    };
-    let queries = [
-        query("", "count_over_time()"),
-        query(" && status = error", "count_over_time()"),
-        query("", "histogram_over_time(duration)"),
-    ];
-    let result = try_join3(
-        session.evaluate_traceql(&queries[0], window),
-        session.evaluate_traceql(&queries[1], window),
-        session.evaluate_traceql(&queries[2], window),
-    )
-    .await;
-    let Some((requests, errors, durations)) = session.skip_over_limit("request rates", result)? else {
+
+    let condition = format!("{name_condition}{REQUEST_SPAN}");
+    let result = query_requests(session, window, &condition, attributes).await;
+    let Some(groups) = session.skip_over_limit("request rates", result)? else {
         return Ok(BTreeMap::new());
     };
+
     let mut counts: BTreeMap<ServiceId, RequestCounts> =
         services.values().map(|service| (service.clone(), RequestCounts::default())).collect();
-    let mut add = |results: &[TimeSeries], update: fn(&mut RequestCounts, &TimeSeries, f64)| {
-        for series in results {
-            let service = services.get(&group_labels(series, attributes));
-            if let Some(counts) = service.and_then(|service| counts.get_mut(service)) {
-                update(counts, series, series.points.iter().sum());
-            }
+    for group in groups {
+        let service = services.get(&group_labels(&group, attributes));
+        if let Some(counts) = service.and_then(|service| counts.get_mut(service)) {
+            counts.add(&group);
         }
-    };
-    add(&requests, |counts, _, count| counts.requests += count);
-    add(&errors, |counts, _, count| counts.errors += count);
-    add(&durations, |counts, series, count| {
-        let bound = series.labels.last().and_then(|(_, bound)| bound.number());
-        counts.buckets.extend(bound.map(|bound| (bound, count)));
-    });
+    }
     Ok(counts)
 }
 
-/// Returns the attributes of a series as the catalog spells them.
-fn group_labels(series: &TimeSeries, attributes: &[&str]) -> Labels {
-    let values: Vec<String> = series.labels.iter().map(|(_, value)| value.to_unquoted_string()).collect();
+/// Counts the spans that satisfy `condition` by `attributes`. Failed spans are in groups of their own.
+async fn query_requests(
+    session: &CorrelationSession<'_>,
+    window: Period,
+    condition: &str,
+    attributes: &[&str],
+) -> Result<Vec<SpanGroup>, Error> {
+    let grouping = attributes.iter().map(|name| format!("resource.{name}")).collect::<Vec<_>>().join(", ");
+    if attributes.len() == 1 {
+        return session.count_spans(condition, &format!("{grouping}, status"), window).await;
+    }
+
+    // `by()` accepts only five attributes, so the status needs a second query, which reads only failed spans.
+    let succeeded = format!("{condition} && {NOT_CAPTURE_CONDITION} && status != error");
+    let failed = format!("{condition} && {NOT_CAPTURE_CONDITION} && status = error");
+    let (mut groups, failed_groups) = try_join(
+        session.count_spans(&succeeded, &grouping, window),
+        session.count_spans(&failed, &grouping, window),
+    )
+    .await?;
+
+    for mut group in failed_groups {
+        group.key.push(Value::Status(Status::Error));
+        groups.push(group);
+    }
+    Ok(groups)
+}
+
+/// Returns the attributes of a group as the catalog spells them.
+fn group_labels(group: &SpanGroup, attributes: &[&str]) -> Labels {
+    let values: Vec<String> = group.key.iter().map(Value::to_unquoted_string).collect();
     let pairs = attributes.iter().copied().zip(values.iter().map(String::as_str));
     Labels::from_pairs(pairs.filter(|(_, value)| *value != MISSING_VALUE))
 }
