@@ -9,12 +9,13 @@ fn sealing_frees_memory_and_replay_needs_no_more() {
         node.write_logs(0, &[("a", DAY_START_MS + n, format!("request {n}"))]);
     }
     let buffered = node.store().memory_usage().memtable_bytes;
+    let total = node.store().core.shards.memory_bytes();
 
     node.store().maintain_segments(NOW_MS, 1).unwrap();
     node.store().maintain_segments(NOW_MS + 60_000, 2).unwrap();
     let sealed = node.store().memory_usage().memtable_bytes;
     assert!(sealed < buffered / 4, "{sealed} of {buffered} bytes");
-    assert!(node.store().memory() < buffered / 2);
+    assert_eq!(total - node.store().core.shards.memory_bytes(), buffered - sealed);
 
     node.reopen();
     assert_eq!(node.store().memory_usage().memtable_bytes, sealed);
