@@ -70,7 +70,7 @@ pub(crate) fn evaluate(
         FragmentBody::TraceById(query) => trace::by_id(reader, query, &limits, cancelled),
         FragmentBody::TraceSearch(query) => trace::search(reader, query, &limits, cancelled),
         FragmentBody::Operations { service, start_ns, end_ns } => {
-            trace::operations(reader, service, *start_ns, *end_ns, &limits, cancelled)
+            trace::operations(reader, service, (*start_ns, *end_ns))
         }
         FragmentBody::SpanTags { start_ns, end_ns } => {
             trace::tags(reader, *start_ns, *end_ns, &limits, cancelled)

@@ -388,6 +388,11 @@ impl FragmentTask {
 }
 
 fn can_split_into_batches(body: &FragmentBody) -> bool {
+    // Lists of services and operations read one merged index for all shards.
+    if let FragmentBody::TraceqlValues(query) = body {
+        return !trace::is_indexed_list(query);
+    }
+
     matches!(
         body,
         FragmentBody::Promql(_)
@@ -398,11 +403,9 @@ fn can_split_into_batches(body: &FragmentBody) -> bool {
             | FragmentBody::LogLines(_)
             | FragmentBody::LogSeries(_)
             | FragmentBody::LogStreams(_)
-            | FragmentBody::Operations { .. }
             | FragmentBody::SpanTags { .. }
             | FragmentBody::SpanTagValues { .. }
             | FragmentBody::TraceqlSeries(_)
-            | FragmentBody::TraceqlValues(_)
             | FragmentBody::Sql(_)
             | FragmentBody::Profiles(_)
     )

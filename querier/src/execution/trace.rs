@@ -3,6 +3,7 @@
 
 mod compare;
 mod filter;
+mod indexed_lists;
 mod large_traces;
 mod lists;
 mod projected_columns;
@@ -26,6 +27,7 @@ use tricord_model::TraceId;
 
 use super::Error;
 use filter::ConditionFilter;
+pub(super) use indexed_lists::is_indexed_list;
 use search::{ScanResult, end_or_unbounded};
 use tricord_storage::StoreReader;
 
@@ -93,19 +95,16 @@ pub(super) fn traceql_values(
     query: &TraceqlValues,
     cancelled: &AtomicBool,
 ) -> Result<Partial, Error> {
-    Ok(build_partial(reader, lists::traceql_values(reader, query, cancelled)?, PartialBody::Names))
+    let result = match indexed_lists::values(reader, query)? {
+        Some(result) => result,
+        None => lists::traceql_values(reader, query, cancelled)?,
+    };
+    Ok(build_partial(reader, result, PartialBody::Names))
 }
 
-/// Lists the services and operations of the newest spans.
-pub(super) fn operations(
-    reader: &StoreReader,
-    service: &str,
-    start_ns: u64,
-    end_ns: u64,
-    _limits: &QueryLimits,
-    cancelled: &AtomicBool,
-) -> Result<Partial, Error> {
-    let result = lists::operations(reader, service, (start_ns, end_ns), cancelled)?;
+/// Lists the operations of `service`, or of all services if it is empty.
+pub(super) fn operations(reader: &StoreReader, service: &str, range: (u64, u64)) -> Result<Partial, Error> {
+    let result = indexed_lists::operations(reader, service, range)?;
     Ok(build_partial(reader, result, PartialBody::Operations))
 }
 

@@ -22,6 +22,7 @@ mod maintenance;
 mod missing_files;
 mod model;
 mod nonblocking_reads;
+mod operations;
 mod packing;
 mod profiles;
 mod removal;

@@ -24,6 +24,7 @@ mod exact_counts;
 mod flush;
 mod long_spans;
 mod merge;
+mod operations;
 mod reader;
 pub(crate) mod rollup;
 mod rollup_reader;
@@ -55,6 +56,8 @@ pub use distinct_spans::{DistinctSpans, DistinctSpansVisitor};
 pub(crate) use entry_metadata::EntryMetadata;
 pub use entry_metadata::receipts;
 pub use long_spans::LongTraces;
+pub(crate) use operations::OperationIndex;
+pub use operations::{Operation, OperationFields, OperationList, OperationQuery};
 pub use rollup::{RollupGroup, RollupKey, RollupResolution, SpanRollup};
 pub(crate) use sampling_decision::PendingSampling;
 pub use sampling_decision::{RandomnessSource, SamplingDecision, is_selected_by_hash, sampling_weight};
@@ -95,6 +98,7 @@ impl SignalStorage for TraceSignal {
     fn check(&self, stored: &StoredTenant<'_>, stats: &mut CheckStats) -> Result<u64, Error> {
         let count = check::check_spans(stored)?;
         check::check_trace_index(stored)?;
+        operations::check_index(&stored.reader())?;
         stats.spans += count;
         Ok(count)
     }

@@ -1,4 +1,4 @@
-//! Lists the distinct operations, attribute names and attribute values of spans.
+//! Lists the distinct attribute names and attribute values of spans.
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::ControlFlow;
@@ -6,9 +6,9 @@ use std::slice::from_ref;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use foldhash::fast::RandomState;
-use tricord_fragment::trace::{ServiceOperation, SpanField, TraceqlValues};
+use tricord_fragment::trace::{SpanField, TraceqlValues};
 use tricord_model::SpanRecord;
-use tricord_storage::traces::{SpanBlock, column};
+use tricord_storage::traces::SpanBlock;
 use tricord_storage::{self as storage};
 use tricord_traceql::SpanFilter as Prefilter;
 use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
@@ -28,9 +28,9 @@ use super::traceql::parse_stages;
 use super::view::{self, span};
 
 /// A list request stops after scanning this many spans. The newest spans are a good enough sample.
-const MAX_SCANNED_SPANS: u64 = 10_000_000;
+pub(super) const MAX_SCANNED_SPANS: u64 = 10_000_000;
 /// Maximum number of items in a list.
-const MAX_LIST_ITEMS: usize = 10_000;
+pub(super) const MAX_LIST_ITEMS: usize = 10_000;
 /// Longer values are not listed.
 const MAX_VALUE_BYTES: usize = 512;
 
@@ -78,60 +78,6 @@ fn for_each_span(
         batch.spans(row..row + 1)?.iter().for_each(&mut *visit);
     }
     Ok(())
-}
-
-/// Lists the operations of `service`, or of all services if `service` is empty.
-pub(super) fn operations(
-    source: &dyn SpanReader,
-    service: &str,
-    range: (u64, u64),
-    cancelled: &AtomicBool,
-) -> Result<ScanResult<ServiceOperation>, Error> {
-    let operation = |service: &str, name: &str, kind: &str| ServiceOperation {
-        service: service.to_owned(),
-        name: name.to_owned(),
-        kind: kind.to_owned(),
-    };
-
-    collect_distinct(source, range, None, (MAX_LIST_ITEMS, cancelled), &mut |batch, rows, items| {
-        let add_record = |record: &SpanRecord, items: &mut BTreeSet<ServiceOperation>| {
-            let span_service = view::service(&record.resource);
-            if service.is_empty() || span_service == service {
-                items.insert(operation(span_service, span::name(&record.span), span::kind(&record.span)));
-            }
-        };
-        let ScanBatch::Block(block) = batch else {
-            return for_each_span(batch, rows.iter(), &mut |record| add_record(record, items));
-        };
-
-        let verbatim_rows = block.verbatim_rows()?;
-        let columns =
-            [block.column(column::NAME)?, block.column(column::KIND)?].map(Option::unwrap_or_default);
-        let code_and_text = |column_index: usize, row: usize| {
-            let code = columns[column_index].codes.get(row).copied().unwrap_or(0);
-            (
-                code,
-                code.checked_sub(1).map_or("", |index| columns[column_index].values[index as usize].as_str()),
-            )
-        };
-
-        let mut seen = HashSet::new();
-        for row in rows.iter().filter(|row| verbatim_rows.binary_search(row).is_err()) {
-            let context = block.headers()[row].context;
-            let (name_code, name_text) = code_and_text(0, row);
-            let (kind_code, kind_text) = code_and_text(1, row);
-            if seen.insert((context, name_code, kind_code)) {
-                let span_service = view::service(&block.contexts()[context as usize].resource);
-                if service.is_empty() || span_service == service {
-                    let kind = span::kind_name(kind_text.parse().unwrap_or(0));
-                    items.insert(operation(span_service, name_text, kind));
-                }
-            }
-        }
-
-        let verbatim_rows = verbatim_rows.into_iter().filter(|row| rows.contains(*row));
-        for_each_span(batch, verbatim_rows, &mut |record| add_record(record, items))
-    })
 }
 
 /// Returns the indexes of the contexts (resource and scope) that `rows` refer to.
@@ -441,7 +387,7 @@ fn format_float(number: f64) -> String {
 
 /// Formats a value as `type NUL value`. Returns `None` for nil, durations and values longer than
 /// [`MAX_VALUE_BYTES`].
-fn format_typed_value(value: &Value<'_>) -> Option<String> {
+pub(super) fn format_typed_value(value: &Value<'_>) -> Option<String> {
     let (type_name, text) = match value {
         Value::Nil | Value::Duration(_) => return None,
         Value::Bool(flag) => ("bool", flag.to_string()),

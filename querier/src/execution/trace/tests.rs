@@ -1,5 +1,6 @@
 //! Tests for trace search on in-memory spans, including the queries of Jaeger's storage suite.
 
+mod indexed_lists;
 mod large_traces;
 mod rollup;
 
@@ -340,18 +341,13 @@ fn early_termination_finds_newest_traces() {
 }
 
 #[test]
-fn lists_operations_tags_and_values() {
+fn lists_tags_and_values() {
     let source = InMemorySpans(vec![
         rich_span(),
         with_service("pay", &span(2, 2, 0, 5)),
         with_service("pay", &span(3, 2, 0, 6)),
     ]);
     let cancelled = AtomicBool::new(false);
-    let operations = lists::operations(&source, "", (0, 0), &cancelled).unwrap().items;
-    let operations: Vec<_> =
-        operations.iter().map(|o| (o.service.as_str(), o.name.as_str(), o.kind.as_str())).collect();
-    assert_eq!(operations, [("pay", "op-2", ""), ("shop", "op-1", "server")]);
-    assert_eq!(lists::operations(&source, "shop", (0, 0), &cancelled).unwrap().items.len(), 1);
     let tags = lists::tags(&source, (0, 0), None, &cancelled).unwrap().items;
     for tag in ["resource\0service.name", "span\0http.status_code", "event\0level"] {
         assert!(tags.iter().any(|found| found == tag), "{tag:?} is not in {tags:?}");

@@ -63,7 +63,9 @@ impl<'a> ObjectWriter<'a> {
         let page = encode_page(pairs, family == keys::INDEX)?;
         // A trace search reads the long spans of all days, and a trace lookup reads the trace index of all
         // days. Neither may need a request for a day that has nothing for it.
-        let (filter, location) = if page.len() <= MAX_INLINE_BYTES || is_section(KeySection::LongSpans) {
+        // A list of services reads the operations of all days.
+        let stays_local = is_section(KeySection::LongSpans) || is_section(KeySection::Operations);
+        let (filter, location) = if page.len() <= MAX_INLINE_BYTES || stays_local {
             (Vec::new(), PageLocation::Inline(&page))
         } else {
             let start = self.path.object.bytes;

@@ -10,6 +10,7 @@ use tricord_model::{Tenant, TraceId};
 
 use super::block::{self, BoundaryFlags};
 use super::merge::{MergedSources, WindowMerge};
+use super::operations::OperationIndexBuilder;
 use super::rollup;
 use super::sampling_compaction::{BlockRemap, write_sampled_blocks};
 use super::{PendingSampling, spans};
@@ -55,6 +56,8 @@ impl CompactionWriter<'_, '_> {
         let windows = self.plan.source_windows(readers.iter().map(|source| source.0), core.config.window_ms);
         let mut merges: BTreeMap<usize, Option<MergedSources>> = BTreeMap::new();
         let mut merged_traces: Vec<(TraceId, u32)> = Vec::new();
+        let mut operations = OperationIndexBuilder::default();
+        let mut span_count = 0;
         for (window, source_index, source_window) in windows {
             let (generation, reader, remaps) = &mut readers[source_index];
             let Some(block_count) = block_counts.get_mut(window) else {
@@ -74,6 +77,7 @@ impl CompactionWriter<'_, '_> {
             }
 
             let mut put = |number, encoded: block::EncodedBlock| {
+                span_count += operations.add_block(encoded.block.as_slice().into())?;
                 self.index.put_block(&prefix, KeySection::SpanFilters, number, encoded.filter)?;
                 self.data.put_block(&prefix, KeySection::Spans, number, encoded.block)?;
                 CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)
@@ -143,6 +147,9 @@ impl CompactionWriter<'_, '_> {
         }
         for window in 0..usize::from(self.plan.windows) {
             self.compact_error_spans(shard_sources, tenant, window, merges.remove(&window).flatten())?;
+        }
+        if let Some(encoded) = operations.encode_for_storage(span_count) {
+            self.index.put(keys::section(&prefix, KeySection::Operations), encoded);
         }
         for long_span in long_spans {
             self.index.put(long_span.key(&prefix), Vec::new());

@@ -54,6 +54,11 @@ pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Err
         for parts in &plan.large_traces {
             spans.write_large_trace(&plan, parts)?;
         }
+
+        let operations = SpanSegment::collect_operations(input.segments.iter().map(Arc::as_ref))?;
+        if let Some(encoded) = operations.encode_for_storage(spans.span_count) {
+            spans.writer.put_index(keys::section(&spans.prefix, KeySection::Operations), encoded);
+        }
         count += spans.finish();
     }
     Ok(count)

@@ -4,13 +4,14 @@
 //! trace can have spans in several segments, but within a segment they are contiguous.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use foldhash::HashSet;
 use tricord_model::{SpanRecord, SpanView, TraceId};
 
 use super::block::{BlockIndex, BoundaryFlags, EncodedBlock, SpanBlock, SpanContext, SpanRows};
+use super::operations::{OperationIndex, OperationIndexBuilder};
 use super::rollup::{self, EncodedLevels, ExistingSpans, RollupBuilder};
 use super::spans::{SPAN_OVERHEAD_BYTES, StartTimeBounds, StoredBlock};
 use crate::Error;
@@ -22,6 +23,8 @@ const BLOCK_BYTES: usize = 512 << 10;
 const MIN_ROLLUP_BYTES: usize = 2 << 20;
 /// With fewer spans per service and minute, a roll-up is no faster to read than the blocks.
 const MIN_ROLLUP_DENSITY: u64 = 32;
+/// Smaller segments get their operation index only when a query needs it.
+const MIN_OPERATION_INDEX_BYTES: usize = 512 << 10;
 const NANOS_PER_MINUTE: u64 = 60_000_000_000;
 
 static NEXT_SEGMENT_ID: AtomicU64 = AtomicU64::new(0);
@@ -51,7 +54,7 @@ impl SpanChunk {
         }
     }
 
-    fn spans(&self) -> impl Iterator<Item = SpanView<'_>> {
+    pub(super) fn spans(&self) -> impl Iterator<Item = SpanView<'_>> {
         let mut messages = self.messages.as_slice();
         self.spans
             .iter()
@@ -129,6 +132,7 @@ pub(crate) struct SpanSegment {
     /// Sorted by trace ID and block.
     pub(super) traces: Vec<TraceLocation>,
     pub(super) rollups: EncodedLevels,
+    operations: OnceLock<Arc<OperationIndex>>,
     uncompressed_bytes: usize,
     memory_bytes: usize,
 }
@@ -162,7 +166,34 @@ impl SpanSegment {
             + traces.capacity() * size_of::<TraceLocation>()
             + rollups.iter().flatten().map(Vec::capacity).sum::<usize>();
         let id = NEXT_SEGMENT_ID.fetch_add(1, Ordering::Relaxed);
-        Ok(Self { id, blocks, bounds, traces, rollups, uncompressed_bytes, memory_bytes })
+        Ok(Self { id, blocks, bounds, traces, rollups, operations: OnceLock::new(), uncompressed_bytes, memory_bytes })
+    }
+
+    /// Returns the operation index, and builds it if necessary.
+    pub(super) fn operation_index(&self) -> Result<Arc<OperationIndex>, Error> {
+        if let Some(index) = self.operations.get() {
+            return Ok(Arc::clone(index));
+        }
+
+        let index = Self::collect_operations([self])?.finish()?;
+        Ok(Arc::clone(self.operations.get_or_init(|| Arc::new(index))))
+    }
+
+    /// Combines the operations of segments. Reads only the blocks of the segments that have no index yet.
+    pub(super) fn collect_operations<'a>(
+        segments: impl IntoIterator<Item = &'a Self>,
+    ) -> Result<OperationIndexBuilder, Error> {
+        let mut builder = OperationIndexBuilder::default();
+        for segment in segments {
+            if let Some(index) = segment.operations.get() {
+                builder.add_index(index)?;
+                continue;
+            }
+            for block in &segment.blocks {
+                builder.add_block(block.stored())?;
+            }
+        }
+        Ok(builder)
     }
 
     fn locate(&self, id: TraceId) -> impl Iterator<Item = &TraceLocation> {
@@ -245,7 +276,7 @@ impl DataSize for SpanSegment {
     }
 
     fn memory_bytes(&self) -> usize {
-        self.memory_bytes
+        self.memory_bytes + self.operations.get().map_or(0, |index| index.memory_bytes())
     }
 }
 
@@ -265,7 +296,11 @@ impl Segment for SpanSegment {
         }
         rows.retain(|rows, row| !existing.contains_row(rows, row));
 
-        Self::encode(&rows)
+        let sealed = Self::encode(&rows)?;
+        if sealed.uncompressed_bytes >= MIN_OPERATION_INDEX_BYTES {
+            sealed.operation_index()?;
+        }
+        Ok(sealed)
     }
 
     fn merge(segments: &[Arc<Self>]) -> Result<Self, Error> {
@@ -275,7 +310,13 @@ impl Segment for SpanSegment {
         }
 
         rows.sort_and_deduplicate();
-        Self::encode(&rows)
+        let mut merged = Self::encode(&rows)?;
+
+        if merged.uncompressed_bytes >= MIN_OPERATION_INDEX_BYTES {
+            let operations = Self::collect_operations(segments.iter().map(Arc::as_ref))?;
+            merged.operations = Arc::new(operations.finish()?).into();
+        }
+        Ok(merged)
     }
 }
 

@@ -17,7 +17,7 @@ use crate::log_block::{BlockHeader, MinuteCounts};
 use crate::metrics::values::ValueBlock;
 use crate::shard::ManifestEntry;
 use crate::signal::Signal;
-use crate::traces::{BlockIndex, CachedSpanWindow, RawMessage};
+use crate::traces::{BlockIndex, CachedSpanWindow, OperationIndex, RawMessage};
 
 /// The location of a series' values in a generation.
 #[derive(Clone, Copy, Debug)]
@@ -101,6 +101,7 @@ enum CacheItem {
     Flag(bool),
     Traces(Arc<Vec<TraceId>>),
     Catalog(Arc<Vec<u8>>),
+    Operations(Arc<OperationIndex>),
 }
 
 /// Estimated memory per item in addition to its content.
@@ -147,6 +148,7 @@ impl Weighter<u128, CacheItem> for ByteWeighter {
                 CacheItem::Flag(_) => 0,
                 CacheItem::Traces(traces) => size_of_val(traces.as_slice()) as u64,
                 CacheItem::Catalog(encoded) => encoded.capacity() as u64,
+                CacheItem::Operations(index) => index.memory_bytes() as u64,
             }
     }
 }
@@ -191,6 +193,10 @@ pub(crate) enum CacheKeyKind {
     MissingRollup = 18,
     /// The Bloom filters of all log blocks of a small generation.
     LogFilters = 19,
+    /// The union of the operation indexes of several generations.
+    MergedOperations = 20,
+    /// The operation index of a generation that stores none.
+    DerivedOperations = 21,
 }
 
 /// Builds a cache key.
@@ -342,6 +348,16 @@ impl ReadCache {
     ) -> Result<Arc<BlockMinuteCounts>, E> {
         let extract = |item| if let CacheItem::MinuteCounts(minutes) = item { Some(minutes) } else { None };
         self.get_or_load(key, load, extract, CacheItem::MinuteCounts)
+    }
+
+    /// Gets or loads an operation index.
+    pub(crate) fn operations<E>(
+        &self,
+        key: u128,
+        load: impl FnOnce() -> Result<OperationIndex, E>,
+    ) -> Result<Arc<OperationIndex>, E> {
+        let extract = |item| if let CacheItem::Operations(index) = item { Some(index) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::Operations)
     }
 
     /// Gets or loads span resources and scopes.

@@ -83,6 +83,8 @@ pub(crate) enum KeySection {
     ProfileSpans = 26,
     /// Index: the downsampling rules that have been applied.
     DownsamplingRules = 27,
+    /// Index: the services and operations of spans.
+    Operations = 28,
 }
 
 /// In a compacted generation, a span or log block has the number

@@ -10,10 +10,10 @@ use tricord_traceql::metric::PartialSeries;
 use super::super::traceql::evaluate_metric;
 use super::*;
 
-const SHARD: ShardId = ShardId(0);
+pub(super) const SHARD: ShardId = ShardId(0);
 const WINDOW_S: u64 = 1800;
 /// A time in seconds that is aligned to a window and to a six-hour boundary.
-const T0: u64 = 21_600 * 80_000;
+pub(super) const T0: u64 = 21_600 * 80_000;
 
 /// A reader that ignores rollups and scans every span.
 struct FullScanReader<'a>(&'a StoreReader);
@@ -47,14 +47,14 @@ impl SpanReader for FullScanReader<'_> {
     }
 }
 
-struct TestShard {
+pub(super) struct TestShard {
     dir: tempfile::TempDir,
     store: Option<Arc<Store>>,
     rng_state: u64,
 }
 
 impl TestShard {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut shard = Self { dir: tempfile::tempdir().unwrap(), store: None, rng_state: 1 };
         shard.reopen();
         shard.store().create_shard(SHARD).unwrap();
@@ -68,7 +68,7 @@ impl TestShard {
         self.store = Some(Store::open(config, &|_| {}).unwrap());
     }
 
-    fn store(&self) -> &Arc<Store> {
+    pub(super) fn store(&self) -> &Arc<Store> {
         self.store.as_ref().unwrap()
     }
 
@@ -105,7 +105,7 @@ impl TestShard {
         spans
     }
 
-    fn write(&self, spans: &[SpanRecord]) {
+    pub(super) fn write(&self, spans: &[SpanRecord]) {
         let batch = Batch { spans: spans.to_vec(), ..Batch::default() }.encode();
         let now_ms = (T0 + 8 * WINDOW_S) as i64 * 1000;
         let batch = BatchView::read(&batch).unwrap();
