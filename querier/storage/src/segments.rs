@@ -18,7 +18,9 @@ use tricord_model::allocation;
 use crate::Error;
 
 /// The age at which a buffer is sealed. Every block has a fixed cost, so smaller blocks are not worthwhile.
-const MAX_BUFFER_AGE_MS: i64 = 20_000;
+const MAX_BUFFER_AGE_MS: i64 = 15_000;
+/// Only a query or a flush seals a smaller buffer, because its block would take more memory than its chunks.
+const MIN_SEALED_BYTES: usize = 8 << 10;
 /// The approximate limit for the uncompressed size of a segment. It bounds the memory of sealing and merging.
 const MAX_SEGMENT_BYTES: usize = 8 << 20;
 /// A segment is merged with the newer ones when they are together this many times its size.
@@ -197,10 +199,10 @@ impl<S: Segment> SegmentList<S> {
     pub(crate) fn maintain(&self, now_ms: i64) -> Result<(), Error> {
         let contents = self.contents.lock();
         self.has_changed.store(false, Ordering::Relaxed);
-        if !contents.buffer.is_empty() && self.first_seen_ms.load(Ordering::Relaxed) == NOT_SEEN {
+        let bytes: usize = contents.buffer.iter().map(|chunk| chunk.uncompressed_bytes()).sum();
+        if bytes >= MIN_SEALED_BYTES && self.first_seen_ms.load(Ordering::Relaxed) == NOT_SEEN {
             self.first_seen_ms.store(now_ms, Ordering::Relaxed);
         }
-        let bytes: usize = contents.buffer.iter().map(|chunk| chunk.uncompressed_bytes()).sum();
         drop(contents);
 
         if bytes >= S::FULL_BUFFER_BYTES || self.is_buffer_old(now_ms) {

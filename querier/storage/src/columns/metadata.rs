@@ -400,16 +400,6 @@ fn read_shapes(input: &mut Reader<'_>, name_count: usize) -> Result<(Vec<u32>, V
 /// Appends the metadata of `rows`, each a list of name indexes and values. Calls `on_column` with the index
 /// and the values of each name. The values may include duplicates.
 pub(crate) fn write<'v>(
-    names: &[String],
-    rows: &[&[(u32, &'v str)]],
-    out: &mut Vec<u8>,
-    on_column: &mut dyn FnMut(usize, &[&'v str]),
-) {
-    write_with(Compression::Zstd, names, rows, out, on_column);
-}
-
-/// Like [`write`], but compression is optional.
-pub(crate) fn write_with<'v>(
     compression: Compression,
     names: &[String],
     rows: &[&[(u32, &'v str)]],

@@ -227,7 +227,7 @@ impl LogBlockWriter {
         Writer::new(&mut block.texts).bytes(&encoded_lines);
 
         let pairs: Vec<&[(u32, &str)]> = rows.iter().map(|row| row.pairs).collect();
-        metadata::write_with(compression, &names, &pairs, &mut block.texts, &mut |_, values| {
+        metadata::write(compression, &names, &pairs, &mut block.texts, &mut |_, values| {
             filter.add_values(values)
         });
         filter.finish(version, &mut block.filter);

@@ -4,8 +4,8 @@
 //! trace can have spans in several segments, but within a segment they are contiguous.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use foldhash::HashSet;
 use tricord_model::{SpanRecord, SpanView, TraceId};
@@ -166,7 +166,16 @@ impl SpanSegment {
             + traces.capacity() * size_of::<TraceLocation>()
             + rollups.iter().flatten().map(Vec::capacity).sum::<usize>();
         let id = NEXT_SEGMENT_ID.fetch_add(1, Ordering::Relaxed);
-        Ok(Self { id, blocks, bounds, traces, rollups, operations: OnceLock::new(), uncompressed_bytes, memory_bytes })
+        Ok(Self {
+            id,
+            blocks,
+            bounds,
+            traces,
+            rollups,
+            operations: OnceLock::new(),
+            uncompressed_bytes,
+            memory_bytes,
+        })
     }
 
     /// Returns the operation index, and builds it if necessary.

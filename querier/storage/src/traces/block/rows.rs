@@ -44,7 +44,7 @@ pub(crate) struct SpanRow {
     /// The fields that are not in columns, or the entire message if it is stored verbatim.
     remainder: Range<usize>,
     /// The approximate uncompressed size.
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 /// The ID of a column name, and the position of its value in the text.

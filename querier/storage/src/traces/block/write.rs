@@ -39,8 +39,11 @@ use super::rows::{SpanRow, SpanRows};
 use super::{BoundaryFlags, SAMPLED_VERSION, SpanContext, SpanHeader, VERSION, ZSTD_LEVEL, column};
 use crate::Error;
 use crate::block::integers::zigzag_encode;
-use crate::columns::frame_builder::{FrameBuilder, byte_width};
+use crate::columns::frame_builder::{Compression, FrameBuilder, byte_width};
 use crate::columns::metadata;
+
+/// The columns of a smaller block in memory are not compressed, because zstd has a fixed cost for each.
+const MIN_COMPRESSED_BYTES: usize = 256 << 10;
 
 /// Parent code of a root span.
 pub(super) const PARENT_NONE: u64 = 0;
@@ -142,8 +145,14 @@ impl BlockRows<'_> {
             filter.disable();
         }
 
+        let is_small = rows.iter().map(|row| row.bytes).sum::<usize>() < MIN_COMPRESSED_BYTES;
+        let compression = match location {
+            BlockLocation::Memory if is_small => Compression::None,
+            _ => Compression::Zstd,
+        };
+
         self.write_remainders(&rows, &mut block);
-        self.write_columns(&rows, &mut filter, &mut block);
+        self.write_columns(&rows, compression, &mut filter, &mut block);
         (EncodedBlock { block, filter: filter.finish() }, contexts)
     }
 
@@ -235,7 +244,13 @@ impl BlockRows<'_> {
     }
 
     /// Appends the string columns, and adds the attributes to `filter`.
-    fn write_columns(&self, rows: &[&SpanRow], filter: &mut BloomFilterBuilder, out: &mut Vec<u8>) {
+    fn write_columns(
+        &self,
+        rows: &[&SpanRow],
+        compression: Compression,
+        filter: &mut BloomFilterBuilder,
+        out: &mut Vec<u8>,
+    ) {
         // The block stores only the names that its rows use.
         let all_names = self.source.column_names();
         let mut name_indexes = vec![None; all_names.len()];
@@ -254,7 +269,7 @@ impl BlockRows<'_> {
         let mut rest = values.as_slice();
         let row_values: Vec<_> =
             rows.iter().filter_map(|row| rest.split_off(..self.source.values(row).len())).collect();
-        metadata::write(&names, &row_values, out, &mut |index, column_values| {
+        metadata::write(compression, &names, &row_values, out, &mut |index, column_values| {
             let (letter, key) = names[index].split_at(1);
             match letter.as_bytes()[0] {
                 column::TEXT => filter.add_strings(key, column_values),
