@@ -160,6 +160,7 @@ fn fragment_seeds() -> Vec<Vec<u8>> {
         limit: 20,
         spans_per_trace: 3,
         select: vec![],
+        ids_only: false,
     };
     let bodies = [
         FragmentBody::Promql(promql),

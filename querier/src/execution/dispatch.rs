@@ -21,6 +21,8 @@ pub(crate) enum PreparedBody {
     LogLines(Box<log::PreparedLines>),
     LogSeries(Box<log::PreparedSeries>),
     Profiles(ProfileBudget),
+    TraceSearch(Box<trace::TraceSearch>),
+    TraceMetric(Box<trace::MetricQuery>),
     #[cfg(feature = "sql")]
     Sql(Box<super::sql::PreparedSql>),
 }
@@ -68,7 +70,9 @@ pub(crate) fn evaluate(
         FragmentBody::Cardinality { top } => labels::cardinality(reader, *top),
         FragmentBody::Estimate(query) => labels::estimate(reader, query),
         FragmentBody::TraceById(query) => trace::by_id(reader, query, &limits, cancelled),
-        FragmentBody::TraceSearch(query) => trace::search(reader, query, &limits, cancelled),
+        FragmentBody::TraceSearch(_) | FragmentBody::Traceql(_) => {
+            Err(invalid("a trace search must run in passes"))
+        }
         FragmentBody::Operations { service, start_ns, end_ns } => {
             trace::operations(reader, service, (*start_ns, *end_ns))
         }
@@ -78,8 +82,10 @@ pub(crate) fn evaluate(
         FragmentBody::SpanTagValues { field, conditions, start_ns, end_ns, limit } => {
             trace::tag_values(reader, field, conditions, (*start_ns, *end_ns), *limit, cancelled)
         }
-        FragmentBody::Traceql(query) => trace::traceql(reader, query, &limits, cancelled),
-        FragmentBody::TraceqlSeries(query) => trace::traceql_series(reader, query, &limits, cancelled),
+        FragmentBody::TraceqlSeries(_) => match prepared {
+            PreparedBody::TraceMetric(query) => trace::traceql_series(reader, query, cancelled),
+            _ => Err(invalid("TraceQL fragment was not parsed before evaluation")),
+        },
         FragmentBody::TraceqlValues(query) => trace::traceql_values(reader, query, cancelled),
         FragmentBody::Catalog(query) => catalog::evaluate(reader, *query),
         FragmentBody::LogLines(query) => match prepared {

@@ -82,6 +82,15 @@ impl WorkerProgress {
     }
 }
 
+/// The shards that a worker has claimed.
+struct ShardBatch<'a> {
+    shards: &'a [ShardId],
+    /// The index of the pass. Only a trace search visits the shards more than once.
+    pass: usize,
+    /// The number of unclaimed shards in this pass.
+    remaining: usize,
+}
+
 /// The execution state of one fragment, shared by its workers.
 pub(crate) struct FragmentTask {
     store: Arc<Store>,
@@ -93,7 +102,7 @@ pub(crate) struct FragmentTask {
     shards: Vec<ShardId>,
     /// The default number of shards per batch.
     batch_size: usize,
-    /// The index of the first unclaimed shard.
+    /// The number of claimed shards, summed over all passes.
     next_shard: AtomicUsize,
     budget: FragmentBudget,
     max_io_worker_bytes: u64,
@@ -142,6 +151,17 @@ impl FragmentTask {
             }
             FragmentBody::Profiles(_) => {
                 PreparedBody::Profiles(ProfileBudget::new(fragment.limits, memory, &cancelled))
+            }
+            FragmentBody::TraceSearch(_) | FragmentBody::Traceql(_) => {
+                PreparedBody::TraceSearch(Box::new(trace::prepare_search(&fragment, &cancelled)?))
+            }
+            FragmentBody::TraceqlSeries(query) => {
+                let (_, window_ms) = store.layout();
+                PreparedBody::TraceMetric(Box::new(trace::MetricQuery::new(
+                    query,
+                    window_ms,
+                    fragment.limits,
+                )?))
             }
             _ => PreparedBody::None,
         };
@@ -202,8 +222,16 @@ impl FragmentTask {
         self.shards.len().div_ceil(self.batch_size)
     }
 
-    /// Claims the next batch. Returns its shards and the number of shards that remain.
-    fn next_batch(&self, progress: Option<WorkerProgress>) -> Option<(&[ShardId], usize)> {
+    /// Returns the value of `next_shard` after the last batch was claimed.
+    fn total_shard_visits(&self) -> usize {
+        match &self.prepared {
+            PreparedBody::TraceSearch(search) => self.shards.len() * search.pass_count(),
+            _ => self.shards.len(),
+        }
+    }
+
+    /// Claims the next batch.
+    fn next_batch(&self, progress: Option<WorkerProgress>) -> Option<ShardBatch<'_>> {
         let batch_size = match progress {
             // The first batch is small and serves to estimate the cost of the rest.
             None if self.batch_size < self.shards.len() => self.batch_size.div_ceil(4),
@@ -216,10 +244,14 @@ impl FragmentTask {
             }
             _ => self.batch_size,
         };
-        let start = self.next_shard.fetch_add(batch_size, Ordering::Relaxed);
-        let (batch, remaining) =
-            self.shards.get(start..)?.split_at_checked(batch_size).unwrap_or((&self.shards[start..], &[]));
-        (!batch.is_empty()).then_some((batch, remaining.len()))
+
+        let shard_count = self.shards.len();
+        let batch_len = |start: usize| batch_size.min(shard_count - start % shard_count);
+        let advance = |start: usize| (start < self.total_shard_visits()).then(|| start + batch_len(start));
+        let start = self.next_shard.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance).ok()?;
+
+        let (shards, unclaimed) = self.shards[start % shard_count..].split_at(batch_len(start));
+        Some(ShardBatch { shards, pass: start / shard_count, remaining: unclaimed.len() })
     }
 
     /// Runs batches until none remain or the worker yields. Any number of threads can call this concurrently.
@@ -230,7 +262,7 @@ impl FragmentTask {
     pub(crate) fn work(&self, request_workers: &dyn Fn(WorkerKind)) -> Result<WorkerOutcome, Error> {
         let result = self.run_batches(request_workers);
         if result.is_err() {
-            self.next_shard.store(self.shards.len(), Ordering::Relaxed);
+            self.next_shard.store(self.total_shard_visits(), Ordering::Relaxed);
         }
         result
     }
@@ -243,7 +275,7 @@ impl FragmentTask {
 
         loop {
             if progress.is_some()
-                && self.next_shard.load(Ordering::Relaxed) < self.shards.len()
+                && self.next_shard.load(Ordering::Relaxed) < self.total_shard_visits()
                 && fair_scheduler::should_deprioritize()
             {
                 outcome = WorkerOutcome::Yielded;
@@ -251,14 +283,17 @@ impl FragmentTask {
             }
             fair_scheduler::yield_if_throttled();
 
-            let Some((shards, remaining)) = self.next_batch(progress) else { break };
+            let Some(ShardBatch { shards, pass, remaining }) = self.next_batch(progress) else { break };
             let batch_start = Instant::now();
             if self.cancelled.load(Ordering::Relaxed) {
                 return Err(Error::new(tricord_wire::ErrorKind::Cancelled, "the query was cancelled"));
             }
 
             let reader = self.reader(shards)?;
-            let partial = self.evaluate(&reader)?;
+            let partial = match &self.prepared {
+                PreparedBody::TraceSearch(search) => self.search(search, &reader, shards, pass)?,
+                _ => self.evaluate(&reader)?,
+            };
             // `bytes_read` omits some scans, but includes every sample block.
             let has_read_blocks =
                 !matches!(self.prepared, PreparedBody::Promql(_)) || reader.bytes_read() > 0;
@@ -345,6 +380,22 @@ impl FragmentTask {
         Ok(reader.with_log_retention(&self.fragment.expired_logs)?)
     }
 
+    /// Runs one batch of a trace search. If no batch of its pass remains unclaimed afterward, also evaluates the
+    /// deferred traces. The batch that finishes last always does, so no trace is left over.
+    fn search(
+        &self,
+        search: &trace::TraceSearch,
+        reader: &StoreReader,
+        shards: &[ShardId],
+        pass: usize,
+    ) -> Result<Partial, Error> {
+        let mut partial = trace::search(reader, search, shards, pass)?;
+        if self.next_shard.load(Ordering::Relaxed) >= (pass + 1) * self.shards.len() {
+            partial.stats.bytes += trace::assemble_deferred(search, |shards| self.reader(shards))?;
+        }
+        Ok(partial)
+    }
+
     /// Evaluates one batch and charges its partial to the budget.
     fn evaluate(&self, reader: &StoreReader) -> Result<Partial, Error> {
         let prepared = &self.prepared;
@@ -376,8 +427,14 @@ impl FragmentTask {
 
     fn finalize(&self, merger: PartialMerger) -> Result<Partial, Error> {
         let mut partial = merger.finish()?;
+        match &self.prepared {
+            PreparedBody::TraceSearch(search) => trace::finish_search(search, &mut partial)?,
+            PreparedBody::TraceMetric(query) => partial.body = PartialBody::SpanSeries(query.finish()?),
+            _ => {}
+        }
+
         limit::apply_limit(&self.fragment, &mut partial)?;
-        trace::enforce_limits(&self.fragment, &mut partial)?;
+        trace::apply_list_limit(&self.fragment, &mut partial);
         profile::enforce_limits(self.fragment.limits, &partial)?;
         self.apply_result_limit(&mut partial.body);
         if let Some(attempt) = &self.cold_reads {
@@ -405,6 +462,8 @@ fn can_split_into_batches(body: &FragmentBody) -> bool {
             | FragmentBody::LogStreams(_)
             | FragmentBody::SpanTags { .. }
             | FragmentBody::SpanTagValues { .. }
+            | FragmentBody::TraceSearch(_)
+            | FragmentBody::Traceql(_)
             | FragmentBody::TraceqlSeries(_)
             | FragmentBody::Sql(_)
             | FragmentBody::Profiles(_)

@@ -6,6 +6,7 @@ mod filter;
 mod indexed_lists;
 mod large_traces;
 mod lists;
+mod metrics;
 mod projected_columns;
 mod records;
 mod rollup;
@@ -17,18 +18,20 @@ mod tests;
 mod traceql;
 mod view;
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use tricord_fragment::trace::{
-    SearchQuery, SpanCondition, SpanField, TraceById, TraceqlSearch, TraceqlSeries, TraceqlValues,
-};
+use tricord_fragment::trace::{SpanCondition, SpanField, TraceById, TraceqlValues};
 use tricord_fragment::{Fragment, FragmentBody, FragmentStats, Partial, PartialBody, QueryLimits};
-use tricord_model::TraceId;
+use tricord_model::{ShardId, TraceId};
 
-use super::Error;
+use super::{Error, invalid};
 use filter::ConditionFilter;
 pub(super) use indexed_lists::is_indexed_list;
-use search::{ScanResult, end_or_unbounded};
+pub(super) use metrics::MetricQuery;
+pub(super) use search::TraceSearch;
+use search::{ConditionMatcher, ScanResult, TraceMatcher, end_or_unbounded};
+use traceql::TraceqlMatcher;
 use tricord_storage::StoreReader;
 
 /// Returns the spans of one trace. If the trace exceeds the byte limit, the partial has the spans that fit,
@@ -53,39 +56,63 @@ pub(super) fn by_id(
     Ok(partial)
 }
 
-/// Returns the traces that match the search conditions, newest first.
+/// Prepares a search by conditions or by TraceQL.
+///
+/// # Errors
+/// Returns `Invalid` if the fragment is not a valid search.
+pub(super) fn prepare_search(fragment: &Fragment, cancelled: &Arc<AtomicBool>) -> Result<TraceSearch, Error> {
+    let matcher: Box<dyn TraceMatcher> = match &fragment.body {
+        FragmentBody::TraceSearch(query) => Box::new(ConditionMatcher::new(query)?),
+        FragmentBody::Traceql(query) => Box::new(TraceqlMatcher::new(query)?),
+        _ => return Err(invalid("expected a trace search")),
+    };
+    Ok(TraceSearch::new(matcher, fragment.now_ms, fragment.limits, Arc::clone(cancelled)))
+}
+
+/// Runs one pass of a search over `shards`. The partial has only statistics; [`finish_search`] adds the traces.
 pub(super) fn search(
     reader: &StoreReader,
-    query: &SearchQuery,
-    limits: &QueryLimits,
-    cancelled: &AtomicBool,
+    search: &TraceSearch,
+    shards: &[ShardId],
+    pass: usize,
 ) -> Result<Partial, Error> {
-    Ok(build_partial(reader, search::search(reader, query, limits, cancelled)?, PartialBody::Traces))
+    search.scan(reader, shards, pass)?;
+    Ok(build_partial(reader, ScanResult::default(), PartialBody::Traces))
 }
 
-/// Returns the traces that match a TraceQL query, newest first.
-pub(super) fn traceql(
-    reader: &StoreReader,
-    query: &TraceqlSearch,
-    limits: &QueryLimits,
-    cancelled: &AtomicBool,
-) -> Result<Partial, Error> {
-    Ok(build_partial(reader, traceql::search(reader, query, limits, cancelled)?, PartialBody::Traces))
+/// Evaluates the traces that a search has deferred, and returns the number of bytes read.
+pub(super) fn assemble_deferred(
+    search: &TraceSearch,
+    open_reader: impl Fn(&[ShardId]) -> Result<StoreReader, Error>,
+) -> Result<u64, Error> {
+    let mut bytes = 0;
+    while let Some(trace) = search.pop_deferred() {
+        let reader = open_reader(&trace.shards)?;
+        search.assemble(&reader, &trace)?;
+        bytes += reader.bytes_read();
+    }
+    Ok(bytes)
 }
 
-/// Evaluates a TraceQL metrics query and returns its partial series.
+/// Moves the result of a search into the merged partial of its batches.
+pub(super) fn finish_search(search: &TraceSearch, partial: &mut Partial) -> Result<(), Error> {
+    let result = search.finish()?;
+    partial.stats.spans = result.spans;
+    partial.truncated = result.truncated;
+    partial.body = PartialBody::Traces(result.items);
+    Ok(())
+}
+
+/// Runs one batch of a TraceQL metrics query. The partial has only statistics; [`MetricQuery::finish`] returns the
+/// series.
 pub(super) fn traceql_series(
     reader: &StoreReader,
-    query: &TraceqlSeries,
-    limits: &QueryLimits,
+    query: &MetricQuery,
     cancelled: &AtomicBool,
 ) -> Result<Partial, Error> {
-    let result = traceql::evaluate_metric(reader, query, limits, cancelled)?;
-    let spans = result.spans;
-    let weighted_spans = result.weighted_spans;
-    let stats =
-        FragmentStats { spans, weighted_spans, bytes: reader.bytes_read(), ..FragmentStats::default() };
-    Ok(Partial { stats, ..Partial::new(PartialBody::SpanSeries(result.series)) })
+    let mut stats = query.scan(reader, cancelled)?;
+    stats.bytes = reader.bytes_read();
+    Ok(Partial { stats, ..Partial::new(PartialBody::SpanSeries(Default::default())) })
 }
 
 /// Lists the attribute names, or the values of one attribute, of the spans that pass a TraceQL query's
@@ -136,20 +163,13 @@ pub(super) fn tag_values(
     ))
 }
 
-/// Applies the fragment's limits to a partial that was merged from several batches. Lists are truncated.
-///
-/// # Errors
-/// Returns `Limit` if a metrics query read too many spans or its series use too much memory.
-pub(crate) fn enforce_limits(fragment: &Fragment, partial: &mut Partial) -> Result<(), Error> {
+/// Truncates a list that was merged from several batches to the fragment's limit.
+pub(crate) fn apply_list_limit(fragment: &Fragment, partial: &mut Partial) {
     let limit = match &fragment.body {
-        FragmentBody::TraceqlSeries(query) => {
-            let PartialBody::SpanSeries(series) = &partial.body else { return Ok(()) };
-            return traceql::check_merged_limits(&query.query, series, partial.stats.spans, &fragment.limits);
-        }
         FragmentBody::TraceqlValues(query) => query.limit,
         FragmentBody::SpanTagValues { limit, .. } => *limit,
         FragmentBody::SpanTags { .. } | FragmentBody::Operations { .. } => 0,
-        _ => return Ok(()),
+        _ => return,
     };
     let limit = lists::effective_limit(limit);
     partial.truncated |= match &mut partial.body {
@@ -157,7 +177,6 @@ pub(crate) fn enforce_limits(fragment: &Fragment, partial: &mut Partial) -> Resu
         PartialBody::Operations(operations) => truncate_list(operations, limit),
         _ => false,
     };
-    Ok(())
 }
 
 /// Truncates `list` to `limit` items and returns whether any were dropped.

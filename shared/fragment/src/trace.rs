@@ -33,6 +33,10 @@ pub struct SearchQuery {
     /// Fields to return for matching spans, in addition to those in the conditions.
     #[serde(default)]
     pub select: Vec<SpanField>,
+    /// Whether the caller reads only the ID and start time of each summary. Older data nodes ignore this field
+    /// and return complete summaries.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ids_only: bool,
 }
 
 /// A TraceQL search.

@@ -7,7 +7,7 @@ use tricord_model::agent_ids::parse_native_trace_id;
 use tricord_model::compile_anchored;
 
 use crate::ast::{Attribute, Expr, Intrinsic, Op, Scope};
-use crate::spans::{AttributeValues, SpanSource, TraceTree};
+use crate::spans::{AttributeValues, SERVICE_NAME, SpanSource, TraceTree};
 use crate::value::{Status, Value};
 
 /// A compiled expression that is evaluated on one span at a time. Besides filter conditions, it also
@@ -63,8 +63,16 @@ impl SpanFilter {
     }
 
     /// Returns the top-level conditions, all of which must be true.
-    fn required_nodes(&self) -> &[FilterNode] {
-        if let FilterNode::And(operands) = &self.node { operands } else { std::slice::from_ref(&self.node) }
+    fn required_nodes(&self) -> Vec<&FilterNode> {
+        let mut required = Vec::new();
+        let mut pending = vec![&self.node];
+        while let Some(node) = pending.pop() {
+            match node {
+                FilterNode::And(operands) => pending.extend(operands.iter().rev()),
+                node => required.push(node),
+            }
+        }
+        required
     }
 
     /// Returns the span and resource attributes that the filter requires to equal a nonempty string, as
@@ -81,7 +89,22 @@ impl SpanFilter {
             },
             _ => None,
         };
-        self.required_nodes().iter().filter_map(required_string).collect()
+        self.required_nodes().into_iter().filter_map(required_string).collect()
+    }
+
+    /// Returns the nonempty string that the filter requires `resource.service.name` to equal.
+    #[must_use]
+    pub fn required_service(&self) -> Option<&str> {
+        self.required_nodes().into_iter().find_map(|node| {
+            let FilterNode::Binary(Op::Equal, left, right) = node else { return None };
+            match (&**left, &**right) {
+                (
+                    FilterNode::Attribute(Attribute::Named(Scope::Resource, key)),
+                    FilterNode::Value(Value::Text(text)),
+                ) if key == SERVICE_NAME && !text.is_empty() => Some(&**text),
+                _ => None,
+            }
+        })
     }
 
     /// Returns whether the filter only matches spans with error status.
@@ -91,7 +114,7 @@ impl SpanFilter {
             matches!(node, FilterNode::Attribute(Attribute::Intrinsic(Intrinsic::Status)))
         };
         let is_error = |node: &FilterNode| matches!(node, FilterNode::Value(Value::Status(Status::Error)));
-        self.required_nodes().iter().any(|node| {
+        self.required_nodes().into_iter().any(|node| {
             matches!(node, FilterNode::Binary(Op::Equal, left, right)
                 if is_status(left) && is_error(right) || is_error(left) && is_status(right))
         })

@@ -123,9 +123,7 @@ impl PartialSeries {
     /// Returns the approximate memory usage in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        let series_bytes =
-            |(key, state): (&Vec<Value<'_>>, &SeriesState)| key.len() * 64 + state.memory_bytes();
-        self.series.iter().map(series_bytes).sum()
+        self.series.iter().map(|(key, state)| series_bytes(key, state)).sum()
     }
 
     /// Appends the binary encoding to `out`.
@@ -151,6 +149,11 @@ impl PartialSeries {
         }
         Ok(Self { series, exemplars: ExemplarSampler::decode(input)? })
     }
+}
+
+/// Returns the approximate memory usage of a series in bytes.
+fn series_bytes(key: &[Value<'_>], state: &SeriesState) -> usize {
+    key.len() * 64 + state.memory_bytes()
 }
 
 fn encode_values(values: &[Value<'_>], out: &mut Writer<'_>) {

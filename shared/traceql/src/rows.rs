@@ -47,6 +47,7 @@ impl RowSet {
     }
 
     /// Adds or removes a row.
+    #[inline]
     pub fn set(&mut self, row: usize, is_selected: bool) {
         let bit = 1 << (row % 64);
         let word = &mut self.words[row / 64];
@@ -55,6 +56,7 @@ impl RowSet {
 
     /// Returns whether the set contains a row.
     #[must_use]
+    #[inline]
     pub fn contains(&self, row: usize) -> bool {
         self.words[row / 64] >> (row % 64) & 1 == 1
     }

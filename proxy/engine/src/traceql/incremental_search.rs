@@ -180,6 +180,7 @@ mod tests {
             limit: 5,
             spans_per_trace: 1,
             select: vec![],
+            ids_only: false,
         };
         assert_eq!(count(TraceSearchRequest::Legacy(legacy)), 1);
     }

@@ -126,6 +126,7 @@ async fn conditions_are_translated_to_traceql() {
             limit: 1,
             spans_per_trace: 1,
             select: vec![],
+            ids_only: false,
         };
         backend.body(FragmentBody::TraceSearch(query)).await;
         assert_eq!(

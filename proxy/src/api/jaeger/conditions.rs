@@ -139,5 +139,6 @@ pub(super) fn build_search_query(
         limit,
         spans_per_trace: 0,
         select: vec![],
+        ids_only: false,
     }
 }

@@ -46,7 +46,7 @@ pub(super) async fn find_traces(
         let executor = proxy.start_trace_query(&context).await?;
         if let Some(query) = query {
             limit = u64::from(query.limit);
-            let result = executor.search(query).await?;
+            let result = executor.search(SearchQuery { ids_only: true, ..query }).await?;
             ids = result.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
             missing = result.missing;
         }
@@ -175,7 +175,8 @@ pub(super) async fn load_dependencies(
     executor: &TraceQueryExecutor<'_>,
     range: (u64, u64),
 ) -> Result<PartialList<((String, String), u64)>, Error> {
-    let result = executor.search(build_search_query(vec![], range, DEPENDENCY_TRACES)).await?;
+    let query = build_search_query(vec![], range, DEPENDENCY_TRACES);
+    let result = executor.search(SearchQuery { ids_only: true, ..query }).await?;
     let ids = result.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
     let items = count_calls(executor, ids).await?.into_iter().collect();
     Ok(PartialList { items, missing: executor.missing_shards(result.missing) })

@@ -106,6 +106,7 @@ pub(super) fn parse_search(context: &RequestContext) -> Result<TraceSearchReques
         limit,
         spans_per_trace,
         select: vec![],
+        ids_only: false,
     }))
 }
 

@@ -48,7 +48,7 @@ pub(super) fn scan(
 
 /// Converts the conditions of a scan into a predicate that skips blocks.
 fn block_predicate(scan: &TableScan) -> BlockPredicate {
-    let mut predicate = BlockPredicate::default();
+    let mut predicate = BlockPredicate::default().span_local(true);
     let mut trace_ids: Option<BTreeSet<TraceId>> = None;
     for condition in &scan.conditions {
         let ValueTest::OneOf(values) = &condition.test else { continue };
@@ -73,6 +73,10 @@ fn block_predicate(scan: &TableScan) -> BlockPredicate {
         let is_string = |text: &String| text.parse::<f64>().is_err() && text.parse::<bool>().is_err();
         if values.len() <= MAX_PROBED_VALUES && values.iter().all(is_string) {
             predicate = predicate.with_any_value(key, values.iter().map(String::as_str));
+        }
+
+        if condition.column == ScanColumn::Table(TableColumn::ServiceName) && values.len() == 1 {
+            predicate = predicate.with_service(values.first().map(String::as_str));
         }
     }
 

@@ -112,7 +112,9 @@ fn extend(body: &mut PartialBody, incoming: PartialBody) -> Result<(), Error> {
         (PartialBody::LogStreams(merged), PartialBody::LogStreams(incoming)) => merged.extend(incoming),
         (PartialBody::LogTotals(merged), PartialBody::LogTotals(incoming)) => merged.add(&incoming),
         (PartialBody::Operations(merged), PartialBody::Operations(incoming)) => merged.extend(incoming),
-        (PartialBody::SpanSeries(merged), PartialBody::SpanSeries(incoming)) => merged.merge(incoming),
+        // These bodies are empty, because the batches add their results to shared state.
+        (PartialBody::SpanSeries(_), PartialBody::SpanSeries(_))
+        | (PartialBody::Traces(_), PartialBody::Traces(_)) => {}
         (PartialBody::Sql(merged), PartialBody::Sql(incoming)) => merged.append(incoming),
         _ => return Err(mismatched_kinds_error()),
     }

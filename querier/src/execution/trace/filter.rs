@@ -2,6 +2,7 @@
 
 use tricord_fragment::trace::{SpanCondition, SpanField, TraceSummary};
 use tricord_model::{SpanRecord, with_regex_budget};
+use tricord_storage::traces::column;
 use tricord_traceql::value::format_duration;
 
 use super::super::{Error, invalid};
@@ -20,7 +21,7 @@ pub(super) struct ConditionFilter {
 }
 
 /// Returns whether a field describes the entire trace instead of one span.
-fn is_trace_level(field: &SpanField) -> bool {
+pub(super) fn is_trace_level(field: &SpanField) -> bool {
     matches!(field, SpanField::RootName | SpanField::RootServiceName | SpanField::TraceDuration)
 }
 
@@ -43,6 +44,23 @@ impl ConditionFilter {
             }
         }
         Ok(Self { span_conditions, trace_conditions, selected_fields })
+    }
+
+    /// Returns whether a block column is needed to match a span or to return it.
+    pub(super) fn reads_column(&self, name: &str) -> bool {
+        let is_kind_or_status = [column::KIND, column::CODE, column::MESSAGE].contains(&name);
+        let attribute_key = name.strip_prefix(|letter: char| letter.is_ascii_lowercase());
+
+        let is_read_by = |field: &SpanField| match field {
+            SpanField::Kind | SpanField::Status | SpanField::StatusMessage => is_kind_or_status,
+            SpanField::ParentId => true,
+            SpanField::Span(key) | SpanField::Any(key) => attribute_key == Some(key),
+            SpanField::Anywhere(key) => {
+                attribute_key == Some(key) || (is_kind_or_status && !is_plain_tag(key))
+            }
+            _ => false,
+        };
+        name == column::NAME || self.selected_fields.iter().any(is_read_by)
     }
 
     /// Returns whether the span satisfies all span-level conditions.
@@ -242,7 +260,15 @@ pub(super) fn field_values<'a>(field: &'a SpanField, record: &'a SpanRecord) -> 
     out
 }
 
-/// Appends the values of a tag that Jaeger derives from OTLP fields, such as `span.kind`.
+/// Returns `true` only if a Jaeger tag matches nothing but the attributes that have its exact key.
+pub(super) fn is_plain_tag(key: &str) -> bool {
+    let has_reserved_prefix =
+        ["span.", "otel.", "scope.", "resource."].iter().any(|prefix| key.starts_with(prefix));
+    !has_reserved_prefix && key != "error" && key != "event"
+}
+
+/// Appends the values of a tag that Jaeger derives from OTLP fields, such as `span.kind`. [`is_plain_tag`] must
+/// exclude all of these tags.
 fn push_synthetic_tags<'a>(key: &str, record: &'a SpanRecord, out: &mut ScalarValues<'a>) {
     let span = &record.span;
     match key {

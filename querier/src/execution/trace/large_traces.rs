@@ -26,6 +26,11 @@ pub(super) enum AssembledTrace {
 }
 
 impl AssembledTrace {
+    /// Returns whether any span has no parent.
+    pub(super) fn has_root(&self) -> bool {
+        self.with_spans(|spans| (0..spans.span_count()).any(|index| spans.header(index).parent_id == [0; 8]))
+    }
+
     /// Calls `visit` with the spans of the trace.
     pub(super) fn with_spans<T>(&self, visit: impl FnOnce(&dyn SpanSource) -> T) -> T {
         match self {

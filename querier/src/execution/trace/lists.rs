@@ -52,7 +52,7 @@ fn collect_distinct<T: Ord>(
     let mut truncated = false;
     let range = (start_ns, end_or_unbounded(end_ns));
 
-    source.visit_batches(range, 0, &block_predicate(filter), &mut |mut batch, _, _| {
+    source.visit_batches(range, 0, &block_predicate(filter).span_local(true), &mut |mut batch, _, _| {
         spans += batch.count() as u64;
         let rows = batch.matching_rows(filter, range)?;
         if !rows.is_empty() {

@@ -4,81 +4,121 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use tricord_model::TraceId;
+use tricord_model::{TraceId, span_weight};
 use tricord_storage as storage;
+use tricord_storage::traces::{SpanBlock, sort_spans};
 use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
 use tricord_traceql::columns::{DictionaryColumn, SpanColumns};
 use tricord_traceql::spans::{AttributeValues, SpanHeader, SpanSource};
 use tricord_traceql::value::{Kind, Value};
 
-use super::records::{intrinsic_from_header, required_columns};
-use super::span_reader::{BlockColumns, ScanBatch};
+use super::records::{RecordSpans, intrinsic_from_header, required_columns};
+use super::span_reader::{BlockColumns, ScanBatch, row_header};
 
-/// The columns of a block that a query needs.
-pub(super) struct ProjectedColumns {
-    headers: Vec<SpanHeader>,
+/// The columns of one block that a query needs. They are read when the first trace is evaluated.
+pub(super) struct ProjectedColumns<'q> {
+    /// The attributes whose columns have not been read yet.
+    unread: Option<&'q BTreeSet<Attribute>>,
+    /// Empty if columns cannot supply all attributes.
     columns: Vec<(Attribute, DictionaryColumn)>,
+    verbatim_rows: Vec<usize>,
 }
 
-impl ProjectedColumns {
-    /// Reads the columns for `attributes` and for the fields that every result includes. Returns `None` if
-    /// the columns cannot supply all of them.
-    pub(super) fn read(
+impl<'q> ProjectedColumns<'q> {
+    /// Creates a projection to `attributes` and the fields that every result includes. `None` selects complete
+    /// spans.
+    pub(super) fn new(attributes: Option<&'q BTreeSet<Attribute>>) -> Self {
+        Self { unread: attributes, columns: Vec::new(), verbatim_rows: Vec::new() }
+    }
+
+    /// Calls `visit` with the trace that occupies `rows`. Its spans are in the order of an assembled trace, so
+    /// that results do not depend on how the trace is divided into blocks.
+    pub(super) fn with_trace<T>(
+        &mut self,
         batch: &mut ScanBatch<'_>,
-        attributes: &BTreeSet<Attribute>,
-    ) -> Result<Option<Self>, storage::Error> {
-        let ScanBatch::Block(block) = batch else { return Ok(None) };
-        // Spans that are stored verbatim have no values in the columns.
-        if !block.verbatim_rows()?.is_empty() {
-            return Ok(None);
+        id: TraceId,
+        rows: Range<usize>,
+        visit: impl FnOnce(&dyn SpanSource) -> T,
+    ) -> Result<T, storage::Error> {
+        if let ScanBatch::Block(block) = batch {
+            self.read_columns(block)?;
+            if let Some(trace) = self.project(block, id, rows.clone()) {
+                return Ok(visit(&trace));
+            }
         }
 
-        let kind = Attribute::Intrinsic(Intrinsic::Kind);
+        let mut spans = batch.spans(rows)?.into_owned();
+        sort_spans(&mut spans);
+        Ok(visit(&RecordSpans(&spans)))
+    }
+
+    fn read_columns(&mut self, block: &mut SpanBlock<'_>) -> Result<(), storage::Error> {
+        let Some(attributes) = self.unread.take() else { return Ok(()) };
+
         let mut needed = required_columns(attributes);
-        needed.insert(kind.clone());
+        needed.insert(Attribute::Intrinsic(Intrinsic::Kind));
         let mut columns = Vec::with_capacity(needed.len());
         for attribute in needed {
-            let Some(column) = BlockColumns(block).column(&attribute)? else { return Ok(None) };
+            let Some(column) = BlockColumns(block).column(&attribute)? else { return Ok(()) };
             columns.push((attribute, column));
         }
 
-        let is_server =
-            |values: &AttributeValues<'_>| values.items.first() == Some(&Value::Kind(Kind::Server));
-        let kinds = columns.iter().find(|(attribute, _)| *attribute == kind);
-        let is_server_row =
-            |row: usize| kinds.is_some_and(|(_, kinds)| is_server(&kinds.values[kinds.codes[row] as usize]));
-
-        let header = |(row, header): (usize, &storage::traces::SpanHeader)| SpanHeader {
-            id: header.id,
-            parent_id: header.parent.unwrap_or_default(),
-            is_server: is_server_row(row),
-            start_ns: header.start_ns,
-            end_ns: header.end_ns,
-        };
-        let headers = block.headers().iter().enumerate().map(header).collect();
-        Ok(Some(Self { headers, columns }))
+        self.columns = columns;
+        self.verbatim_rows = block.verbatim_rows()?;
+        Ok(())
     }
 
-    /// Returns a view of the trace that occupies `rows`.
-    pub(super) fn trace(&self, id: TraceId, rows: Range<usize>) -> ProjectedBlockTrace<'_> {
-        ProjectedBlockTrace { block: self, id, rows }
+    /// Returns a view of a trace, or `None` if its spans must be decoded.
+    fn project(
+        &self,
+        block: &SpanBlock<'_>,
+        id: TraceId,
+        rows: Range<usize>,
+    ) -> Option<ProjectedBlockTrace<'_>> {
+        let kind = Attribute::Intrinsic(Intrinsic::Kind);
+        let (_, kinds) = self.columns.iter().find(|(attribute, _)| *attribute == kind)?;
+        // Spans that are stored verbatim have no values in the columns.
+        if rows.clone().any(|row| self.verbatim_rows.binary_search(&row).is_ok()) {
+            return None;
+        }
+
+        let span = |row: usize| {
+            let is_server =
+                kinds.values[kinds.codes[row] as usize].items.first() == Some(&Value::Kind(Kind::Server));
+            (row, SpanHeader { is_server, ..row_header(block, row) })
+        };
+        let sort_key = |(_, header): &(usize, SpanHeader)| (header.start_ns, header.id);
+        let mut spans: Vec<(usize, SpanHeader)> = rows.map(span).collect();
+        spans.sort_unstable_by_key(sort_key);
+
+        // Spans with equal keys are ordered by their encoded bytes.
+        let has_ties = spans.windows(2).any(|pair| sort_key(&pair[0]) == sort_key(&pair[1]));
+        (!has_ties).then_some(ProjectedBlockTrace { columns: &self.columns, id, spans })
     }
 }
 
 /// One trace within [`ProjectedColumns`].
-pub(super) struct ProjectedBlockTrace<'a> {
-    block: &'a ProjectedColumns,
+struct ProjectedBlockTrace<'a> {
+    columns: &'a [(Attribute, DictionaryColumn)],
     id: TraceId,
-    rows: Range<usize>,
+    /// The row and header of each span.
+    spans: Vec<(usize, SpanHeader)>,
 }
 
 impl SpanSource for ProjectedBlockTrace<'_> {
     fn span_count(&self) -> usize {
-        self.rows.len()
+        self.spans.len()
     }
 
     fn header(&self, span: usize) -> SpanHeader {
-        self.block.headers[self.rows.start + span]
+        self.spans[span].1
+    }
+
+    fn weight(&self, span: usize) -> u64 {
+        match self.values(span, &Attribute::Intrinsic(Intrinsic::TraceState), 0).items.first() {
+            Some(Value::Text(state)) => span_weight(&self.id, state),
+            _ => 1,
+        }
     }
 
     /// Queries on events and links never use projected columns.
@@ -92,13 +132,13 @@ impl SpanSource for ProjectedBlockTrace<'_> {
         {
             return value.into();
         }
-        let column = self.block.columns.iter().find(|(key, _)| key == attribute);
+        let column = self.columns.iter().find(|(key, _)| key == attribute);
         column.map_or_else(AttributeValues::default, |(_, column)| {
-            column.values[column.codes[self.rows.start + span] as usize].borrowed()
+            column.values[column.codes[self.spans[span].0] as usize].borrowed()
         })
     }
 
-    /// Only `compare()` queries list attribute names, and they are not searches.
+    /// Only `compare()` queries list attribute names, and they select complete spans.
     fn attribute_names(&self, _: usize, _: Scope) -> Vec<&str> {
         Vec::new()
     }

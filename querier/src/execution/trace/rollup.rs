@@ -1,10 +1,16 @@
 //! Feeds the span counts of rollups into TraceQL metrics queries.
 
+use tricord_series::StepGrid;
 use tricord_storage::traces::{RollupGroup, RollupKey, RollupResolution, SpanRollup};
 use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
 use tricord_traceql::metric::{RollupRequirements, SpanAggregator};
 use tricord_traceql::spans::{AttributeValues, SpanHeader, SpanSource, service_name};
 use tricord_traceql::value::{Kind, Status, Value};
+
+/// The longest cell of any rollup.
+const MAX_CELL_NS: u64 = 60_000_000_000;
+/// A query with more steps is not split into several scans, because each scan has a fixed cost per shard.
+const MAX_SPLIT_STEPS: usize = 200;
 
 /// A synthetic span with only the fields that the spans of a rollup group share.
 struct RollupSpan<'a> {
@@ -44,11 +50,46 @@ impl SpanSource for RollupSpan<'_> {
     }
 }
 
-/// Returns the rollup resolution that a metrics query needs, or `None` if the query must read spans.
-pub(super) fn required_resolution(aggregator: &SpanAggregator) -> Option<RollupResolution> {
-    aggregator.rollup_requirements().map(|RollupRequirements { unit_ns, needs_names, service }| {
-        RollupResolution { unit_ns, needs_names, service }
-    })
+/// Splits the inclusive `range` at window boundaries. Returns each part with the rollup resolution that it needs,
+/// or with `None` if the query must read spans.
+///
+/// Rollup cells must not cross a step boundary. In a window that is entirely within one step they never do,
+/// even if the steps are not aligned to cells.
+pub(super) fn plan_scans(
+    aggregator: &SpanAggregator,
+    range: (u64, u64),
+    grid: StepGrid,
+    window_ns: u64,
+) -> Vec<((u64, u64), Option<RollupResolution>)> {
+    let Some(RollupRequirements { unit_ns, needs_names, service }) = aggregator.rollup_requirements() else {
+        return vec![(range, None)];
+    };
+    let resolution = |unit_ns| Some(RollupResolution { unit_ns, needs_names, service: service.clone() });
+
+    let can_split = window_ns.is_multiple_of(MAX_CELL_NS) && grid.points <= MAX_SPLIT_STEPS;
+    if unit_ns.is_multiple_of(MAX_CELL_NS) || !can_split {
+        return vec![(range, resolution(unit_ns))];
+    }
+
+    let window_at_boundary = |step: usize| {
+        let time_ns = grid.after_ns().saturating_add(grid.step_ns.saturating_mul(step as i64));
+        u64::try_from(time_ns).unwrap_or(0) / window_ns * window_ns
+    };
+    let mut scans = Vec::new();
+    let mut next_ns = range.0;
+    for step in 0..grid.points {
+        let whole_windows = window_at_boundary(step) + window_ns..window_at_boundary(step + 1);
+        if !whole_windows.is_empty() {
+            if next_ns < whole_windows.start {
+                scans.push(((next_ns, whole_windows.start - 1), resolution(unit_ns)));
+            }
+            scans.push(((whole_windows.start, whole_windows.end - 1), resolution(MAX_CELL_NS)));
+            next_ns = whole_windows.end;
+        }
+    }
+
+    scans.push(((next_ns, range.1), resolution(unit_ns)));
+    scans
 }
 
 /// Adds the span counts of a rollup to `aggregator`.

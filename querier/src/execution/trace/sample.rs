@@ -189,7 +189,7 @@ pub(crate) fn evaluate_rules(
                 return Err(storage::Error::Cancelled);
             }
 
-            for (id, rows) in batch.traces() {
+            for (id, rows) in batch.traces().into_owned() {
                 if is_complete(&id, LookupRange::Nearby)? {
                     let spans = batch.spans(rows)?;
                     let bytes = spans.iter().map(|span| span.span.len() as u64).sum();

@@ -1,22 +1,20 @@
 //! Uniform access to spans in memory, in blocks and in rollups.
 
+mod block_columns;
+
 use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
 use std::slice::from_ref;
 
-use tricord_model::{HeadSampling, SpanRecord, TraceId, protobuf};
-use tricord_storage::traces::{
-    BlockPredicate, ContextVisitor, LongTraces, SpanBatch, SpanBlock, SpanContext, SpanRollup, column,
-};
+use tricord_model::{SpanRecord, TraceId};
+use tricord_storage::traces::{BlockPredicate, ContextVisitor, LongTraces, SpanBatch, SpanBlock, SpanRollup};
 use tricord_storage::{self as storage, StoreReader};
 use tricord_traceql::SpanFilter;
-use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
-use tricord_traceql::columns::{DictionaryColumn, SpanColumns, time_value};
 use tricord_traceql::rows::RowSet;
-use tricord_traceql::spans::AttributeValues;
-use tricord_traceql::value::{Kind, Status, Value};
+use tricord_traceql::spans::SpanSource as _;
 
-use super::records::{RecordSpans, decode_any_value, owned_context_values, owned_scope_field};
+use super::records::RecordSpans;
+pub(super) use block_columns::{BlockColumns, row_header};
 
 /// The range in which to search for other spans of a trace.
 #[derive(Clone, Copy)]
@@ -113,6 +111,7 @@ impl SpanReader for StoreReader {
 /// Returns the predicate that a block must satisfy to contain a span that passes `filter`.
 pub(super) fn block_predicate(filter: Option<&SpanFilter>) -> BlockPredicate {
     BlockPredicate::new(filter.map(SpanFilter::required_strings).unwrap_or_default())
+        .with_service(filter.and_then(SpanFilter::required_service))
 }
 
 /// A batch of spans that are stored together.
@@ -135,7 +134,7 @@ impl ScanBatch<'_> {
     }
 
     /// Returns each trace ID with its row range.
-    pub(super) fn traces(&self) -> Vec<(TraceId, Range<usize>)> {
+    pub(super) fn traces(&self) -> Cow<'_, [(TraceId, Range<usize>)]> {
         match self {
             Self::Records(spans) => {
                 let mut end = 0;
@@ -146,8 +145,27 @@ impl ScanBatch<'_> {
                 };
                 chunks.map(trace).collect()
             }
-            Self::Block(block) => block.traces().to_vec(),
-            Self::Rollup(_) => Vec::new(),
+            Self::Block(block) => Cow::Borrowed(block.traces()),
+            Self::Rollup(_) => Cow::Borrowed(&[]),
+        }
+    }
+
+    /// Returns the traces that have any of `rows`.
+    pub(super) fn traces_with_rows(&self, rows: &RowSet) -> Vec<(TraceId, Range<usize>)> {
+        if rows.is_empty() {
+            return Vec::new();
+        }
+
+        let has_row = |trace_rows: &Range<usize>| trace_rows.clone().any(|row| rows.contains(row));
+        self.traces().iter().filter(|(_, trace_rows)| has_row(trace_rows)).cloned().collect()
+    }
+
+    /// Returns whether the span in `row` has no parent.
+    pub(super) fn is_root(&self, row: usize) -> bool {
+        match self {
+            Self::Records(spans) => RecordSpans(spans).header(row).parent_id == [0; 8],
+            Self::Block(block) => row_header(block, row).parent_id == [0; 8],
+            Self::Rollup(_) => false,
         }
     }
 
@@ -168,11 +186,20 @@ impl ScanBatch<'_> {
 
     /// Returns the complete spans in `rows`.
     pub(super) fn spans(&mut self, rows: Range<usize>) -> Result<Cow<'_, [SpanRecord]>, storage::Error> {
+        self.partial_spans(rows, &|_| true)
+    }
+
+    /// Like [`ScanBatch::spans`], but may omit the block columns whose names `is_wanted` rejects.
+    pub(super) fn partial_spans(
+        &mut self,
+        rows: Range<usize>,
+        is_wanted: &dyn Fn(&str) -> bool,
+    ) -> Result<Cow<'_, [SpanRecord]>, storage::Error> {
         match self {
             Self::Records(spans) => Ok(Cow::Borrowed(&spans[rows])),
             Self::Block(block) => {
                 let mut spans = Vec::with_capacity(rows.len());
-                block.decode_spans(rows, &mut spans)?;
+                block.decode_partial_spans(rows, is_wanted, &mut spans)?;
                 Ok(Cow::Owned(spans))
             }
             Self::Rollup(_) => Ok(Cow::Borrowed(&[])),
@@ -203,7 +230,7 @@ impl ScanBatch<'_> {
                     }
                 };
 
-                if let Some(filter) = filter {
+                if let Some(filter) = filter.filter(|_| !rows.is_empty()) {
                     rows.intersect_with(&filter_block(block, filter)?);
                 }
                 Ok(rows)
@@ -225,196 +252,4 @@ fn filter_block(block: &mut SpanBlock<'_>, filter: &SpanFilter) -> Result<RowSet
         rows.set(row, filter.matches_locally(&RecordSpans(&span), 0));
     }
     Ok(rows)
-}
-
-/// Exposes a span block to the TraceQL evaluator as columns.
-pub(super) struct BlockColumns<'b, 'a>(pub(super) &'b mut SpanBlock<'a>);
-
-impl BlockColumns<'_, '_> {
-    /// Reads a string column and converts each distinct string with `value`. Rows without a value use the
-    /// empty string.
-    fn string_column(
-        &mut self,
-        name: &str,
-        value: impl Fn(&str) -> Value<'static>,
-    ) -> Result<DictionaryColumn, storage::Error> {
-        let Some(strings) = self.0.column(name)? else {
-            return Ok(DictionaryColumn { codes: vec![0; self.0.rows()], values: vec![value("").into()] });
-        };
-        let values = std::iter::once("").chain(strings.values.iter().map(String::as_str));
-        Ok(DictionaryColumn { codes: strings.codes, values: values.map(|text| value(text).into()).collect() })
-    }
-
-    /// Merges the per-type columns of a span attribute. Code 0 means that the attribute is absent.
-    fn attribute_column(&mut self, key: &str) -> Result<DictionaryColumn, storage::Error> {
-        let mut merged =
-            DictionaryColumn { codes: vec![0; self.0.rows()], values: vec![AttributeValues::default()] };
-        for kind in [column::TEXT, column::INT, column::FLOAT, column::BOOL, column::OTHER] {
-            let Some(strings) = self.0.column(&format!("{}{key}", char::from(kind)))? else { continue };
-            let offset = merged.values.len() as u32 - 1;
-            for (code, typed_code) in
-                merged.codes.iter_mut().zip(&strings.codes).filter(|(_, typed_code)| **typed_code > 0)
-            {
-                *code = offset + typed_code;
-            }
-            merged.values.extend(strings.values.into_iter().map(|text| attribute_value(kind, text)));
-        }
-        Ok(merged)
-    }
-
-    /// Builds a column from each row's resource and scope.
-    fn context_column(&self, value: impl Fn(&[u8], &[u8]) -> AttributeValues<'static>) -> DictionaryColumn {
-        let codes = self.0.headers().iter().map(|header| header.context).collect();
-        let contexts = self.0.contexts().iter();
-        DictionaryColumn {
-            codes,
-            values: contexts.map(|context| value(&context.resource, &context.scope)).collect(),
-        }
-    }
-
-    /// Builds a column of resource or scope schema URLs.
-    fn schema_column(&self, url: impl Fn(&SpanContext) -> &str) -> DictionaryColumn {
-        let codes = self.0.headers().iter().map(|header| header.context).collect();
-        let value = |context| Value::Text(url(context).to_owned().into()).into();
-        DictionaryColumn { codes, values: self.0.contexts().iter().map(value).collect() }
-    }
-
-    /// Builds a column with a separate value for each row.
-    fn per_row_column(&self, value: impl Fn(usize) -> Value<'static>) -> DictionaryColumn {
-        let rows = 0..self.0.rows();
-        DictionaryColumn {
-            codes: rows.clone().map(|row| row as u32).collect(),
-            values: rows.map(|row| value(row).into()).collect(),
-        }
-    }
-}
-
-fn attribute_value(kind: u8, text: String) -> AttributeValues<'static> {
-    match kind {
-        column::TEXT => Value::Text(text.into()).into(),
-        column::INT => Value::Int(text.parse().unwrap_or(0)).into(),
-        column::FLOAT => Value::Float(text.parse().unwrap_or(0.0)).into(),
-        column::BOOL => Value::Bool(text != "0").into(),
-        _ => {
-            let key_value = hex::decode(&text).unwrap_or_default();
-            decode_any_value(protobuf::bytes(&key_value, 2)).into_owned()
-        }
-    }
-}
-
-fn id_value(bytes: &[u8]) -> Value<'static> {
-    Value::Text(hex::encode(bytes).into())
-}
-
-impl SpanColumns for BlockColumns<'_, '_> {
-    type Error = storage::Error;
-
-    fn row_count(&self) -> usize {
-        self.0.rows()
-    }
-
-    fn column(&mut self, attribute: &Attribute) -> Result<Option<DictionaryColumn>, storage::Error> {
-        let text = |text: &str| Value::Text(text.to_owned().into());
-        let number = |text: &str| text.parse().unwrap_or(0);
-
-        Ok(Some(match attribute {
-            Attribute::Intrinsic(field) => match field {
-                Intrinsic::Name => self.string_column(column::NAME, text)?,
-                Intrinsic::StatusMessage => self.string_column(column::MESSAGE, text)?,
-                Intrinsic::TraceState => self.string_column(column::STATE, text)?,
-                Intrinsic::StartTime => self.per_row_column(|row| time_value(self.0.headers()[row].start_ns)),
-                Intrinsic::EndTime => self.per_row_column(|row| time_value(self.0.headers()[row].end_ns)),
-                Intrinsic::Status => {
-                    self.string_column(column::CODE, |text| Value::Status(Status::of_number(number(text))))?
-                }
-                Intrinsic::Kind => {
-                    self.string_column(column::KIND, |text| Value::Kind(Kind::of_number(number(text))))?
-                }
-                Intrinsic::SpanId => self.per_row_column(|row| id_value(&self.0.headers()[row].id)),
-                Intrinsic::ParentId => {
-                    self.per_row_column(|row| id_value(&self.0.headers()[row].parent.unwrap_or_default()))
-                }
-                Intrinsic::Duration => self.per_row_column(|row| Value::Duration(duration(self.0, row))),
-                Intrinsic::TraceId => {
-                    let traces = self.0.traces();
-                    let rows = traces
-                        .iter()
-                        .zip(0u32..)
-                        .flat_map(|((_, rows), index)| rows.clone().map(move |_| index));
-                    let trace = |(id, _): &(TraceId, _)| {
-                        Value::Text(id.to_string().trim_start_matches('0').to_owned().into()).into()
-                    };
-                    DictionaryColumn { codes: rows.collect(), values: traces.iter().map(trace).collect() }
-                }
-                Intrinsic::ScopeName | Intrinsic::ScopeVersion => {
-                    self.context_column(|_, scope| owned_scope_field(*field, scope))
-                }
-                Intrinsic::ResourceSchema => self.schema_column(|context| &context.resource_schema_url),
-                Intrinsic::ScopeSchema => self.schema_column(|context| &context.scope_schema_url),
-                _ => return Ok(None),
-            },
-            Attribute::Named(Scope::Span, key) => self.attribute_column(key)?,
-            Attribute::Named(Scope::Any, key) => {
-                let mut merged = self.attribute_column(key)?;
-                let resources =
-                    self.context_column(|resource, _| owned_context_values(Scope::Any, key, resource));
-                let offset = merged.values.len() as u32;
-                for (code, resource) in
-                    merged.codes.iter_mut().zip(resources.codes).filter(|(code, _)| **code == 0)
-                {
-                    *code = offset + resource;
-                }
-                merged.values.extend(resources.values);
-                merged
-            }
-            Attribute::Named(scope @ (Scope::Resource | Scope::Instrumentation), key) => {
-                self.context_column(|resource, scope_message| {
-                    owned_context_values(
-                        *scope,
-                        key,
-                        if *scope == Scope::Resource { resource } else { scope_message },
-                    )
-                })
-            }
-            Attribute::Named(Scope::Event | Scope::Link, _) | Attribute::OfParent(_) => return Ok(None),
-        }))
-    }
-
-    fn roots(&self) -> RowSet {
-        let headers = self.0.headers();
-        RowSet::from_predicate(headers.len(), |row| headers[row].parent.is_none_or(|parent| parent == [0; 8]))
-    }
-
-    fn durations(&self) -> Vec<i64> {
-        (0..self.0.rows()).map(|row| duration(self.0, row)).collect()
-    }
-
-    fn start_times(&self) -> Vec<u64> {
-        self.0.headers().iter().map(|header| header.start_ns).collect()
-    }
-
-    fn end_times(&self) -> Vec<u64> {
-        self.0.headers().iter().map(|header| header.end_ns).collect()
-    }
-
-    fn weights(&mut self) -> Result<Option<Vec<u64>>, storage::Error> {
-        let Some(states) = self.0.column(column::STATE)? else { return Ok(None) };
-        let sampling: Vec<HeadSampling> =
-            states.values.iter().map(|state| HeadSampling::from_trace_state(state)).collect();
-        if sampling.iter().all(|head_sampling| head_sampling.keeps_all()) {
-            return Ok(None);
-        }
-        let rows = self.0.traces().iter().flat_map(|(id, rows)| rows.clone().map(move |row| (id, row)));
-        let weight = |(id, row): (&TraceId, usize)| {
-            // Code 0 means that the span has no trace state.
-            let code = states.codes[row].checked_sub(1);
-            code.map_or(1, |code| sampling[code as usize].weight(id))
-        };
-        Ok(Some(rows.map(weight).collect()))
-    }
-}
-
-fn duration(block: &SpanBlock<'_>, row: usize) -> i64 {
-    let header = &block.headers()[row];
-    i64::try_from(header.end_ns.saturating_sub(header.start_ns)).unwrap_or(i64::MAX)
 }

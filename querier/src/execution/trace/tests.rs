@@ -1,5 +1,6 @@
 //! Tests for trace search on in-memory spans, including the queries of Jaeger's storage suite.
 
+mod fragments;
 mod indexed_lists;
 mod large_traces;
 mod rollup;
@@ -19,6 +20,7 @@ use tricord_fragment::trace::{
 use tricord_model::{SpanRecord, TraceId};
 
 use super::filter::ConditionFilter;
+use super::search::{ConditionMatcher, ScanResult, TraceMatcher, TraceSearch};
 use super::span_reader::{BatchVisitor, ScanBatch, SpanReader};
 use super::{lists, search};
 use tricord_storage::{
@@ -128,11 +130,22 @@ fn query(conditions: Vec<SpanCondition>) -> SearchQuery {
         limit: 20,
         spans_per_trace: 3,
         select: vec![],
+        ids_only: false,
     }
 }
 
-fn find(source: &InMemorySpans, query: &SearchQuery) -> Vec<TraceSummary> {
-    search::search(source, query, &QueryLimits::default(), &AtomicBool::new(false)).unwrap().items
+/// Runs a search in a single pass.
+fn run_search(source: &dyn SpanReader, matcher: impl TraceMatcher + 'static) -> ScanResult<TraceSummary> {
+    let search = TraceSearch::new(Box::new(matcher), 0, QueryLimits::default(), Default::default());
+    search.scan(source, &[], 0).unwrap();
+    while let Some(trace) = search.pop_deferred() {
+        search.assemble(source, &trace).unwrap();
+    }
+    search.finish().unwrap()
+}
+
+fn find(source: &dyn SpanReader, query: &SearchQuery) -> Vec<TraceSummary> {
+    run_search(source, ConditionMatcher::new(query).unwrap()).items
 }
 
 fn rich_span() -> SpanRecord {
@@ -332,8 +345,7 @@ fn early_termination_finds_newest_traces() {
     }
     let total = spans.len();
     let source = InMemorySpans(spans);
-    let found =
-        search::search(&source, &query(vec![]), &QueryLimits::default(), &AtomicBool::new(false)).unwrap();
+    let found = run_search(&source, ConditionMatcher::new(&query(vec![])).unwrap());
     let ids: Vec<u64> =
         found.items.iter().map(|trace| u64::from_be_bytes(trace.trace_id[8..].try_into().unwrap())).collect();
     assert_eq!(ids, (39_980..40_000).rev().collect::<Vec<_>>());

@@ -79,6 +79,9 @@ impl StoreReader {
             if window_ms.saturating_add(window_len_ms) <= (predicate.min_start_ns() / 1_000_000) as i64 {
                 break;
             }
+            if !predicate.includes_window(window_ms.saturating_add(window_len_ms)) {
+                continue;
+            }
 
             for sources in sources.chunk_by(SpanSource::is_same_shard) {
                 let mut locator = TraceLocator {

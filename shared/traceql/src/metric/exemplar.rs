@@ -49,25 +49,34 @@ impl ExemplarSampler {
         }
     }
 
-    /// Returns whether `offer` would keep this span.
-    pub(super) fn would_keep(&self, slice: u64, hash: u64, time_ns: i64) -> bool {
+    /// Returns whether `offer` may keep this span.
+    pub(super) fn may_keep(&self, slice: u64, hash: u64, time_ns: i64) -> bool {
         self.slices.get(&slice).is_none_or(|kept_exemplars| match kept_exemplars.get(&hash) {
             // Of several spans in one trace, keep the span that starts first. The choice must not depend on
-            // the order in which spans are offered, because that order differs between memtables and blocks.
-            Some(same_trace) => time_ns < same_trace.time_ns,
+            // the order in which spans are offered, because that order differs between blocks and assembled traces.
+            Some(same_trace) => time_ns <= same_trace.time_ns,
             None => {
                 kept_exemplars.len() < EXEMPLARS_PER_SLICE || kept_exemplars.keys().next_back() > Some(&hash)
             }
         })
     }
 
-    /// Offers a span as an exemplar. Calls `build` only if the span is kept.
+    /// Offers a span as an exemplar. Calls `build` only if the span may be kept.
     pub(super) fn offer(&mut self, slice: u64, hash: u64, time_ns: i64, build: impl FnOnce() -> Exemplar) {
-        if !self.would_keep(slice, hash, time_ns) {
+        if !self.may_keep(slice, hash, time_ns) {
             return;
         }
         let kept_exemplars = self.slices.entry(slice).or_default();
-        kept_exemplars.insert(hash, build());
+        let exemplar = build();
+        // The labels include the span ID, which breaks ties within a trace.
+        if kept_exemplars
+            .get(&hash)
+            .is_some_and(|kept| kept.time_ns == time_ns && kept.labels <= exemplar.labels)
+        {
+            return;
+        }
+
+        kept_exemplars.insert(hash, exemplar);
         while kept_exemplars.len() > EXEMPLARS_PER_SLICE {
             kept_exemplars.pop_last();
         }

@@ -7,13 +7,20 @@ use tricord_model::{Batch, BatchView, Epoch, ShardId, Tenant};
 use tricord_storage::{Store, StoreConfig, StoreReader, WalEntry};
 use tricord_traceql::metric::PartialSeries;
 
-use super::super::traceql::evaluate_metric;
+use super::super::MetricQuery;
 use super::*;
 
 pub(super) const SHARD: ShardId = ShardId(0);
-const WINDOW_S: u64 = 1800;
+pub(super) const WINDOW_S: u64 = 1800;
 /// A time in seconds that is aligned to a window and to a six-hour boundary.
 pub(super) const T0: u64 = 21_600 * 80_000;
+
+/// Returns the series of a metrics query and its read cost.
+pub(super) fn run_metric(source: &dyn SpanReader, request: &TraceqlSeries) -> (PartialSeries, u64) {
+    let query = MetricQuery::new(request, WINDOW_S as i64 * 1000, QueryLimits::default()).unwrap();
+    let stats = query.scan(source, &AtomicBool::new(false)).unwrap();
+    (query.finish().unwrap(), stats.spans)
+}
 
 /// A reader that ignores rollups and scans every span.
 struct FullScanReader<'a>(&'a StoreReader);
@@ -80,7 +87,7 @@ impl TestShard {
 
     /// Generates traces of three spans that start in the given range of seconds. Many spans start exactly on
     /// a second.
-    fn generate_traces(&mut self, count: u64, (from_s, until_s): (u64, u64)) -> Vec<SpanRecord> {
+    pub(super) fn generate_traces(&mut self, count: u64, (from_s, until_s): (u64, u64)) -> Vec<SpanRecord> {
         let mut spans = Vec::new();
         for _ in 0..count {
             let (id, start_s) =
@@ -106,15 +113,19 @@ impl TestShard {
     }
 
     pub(super) fn write(&self, spans: &[SpanRecord]) {
+        self.write_to(SHARD, spans);
+    }
+
+    pub(super) fn write_to(&self, shard: ShardId, spans: &[SpanRecord]) {
         let batch = Batch { spans: spans.to_vec(), ..Batch::default() }.encode();
         let now_ms = (T0 + 8 * WINDOW_S) as i64 * 1000;
         let batch = BatchView::read(&batch).unwrap();
-        let validated = self.store().validate(SHARD, &Tenant::default(), batch, now_ms).unwrap();
+        let validated = self.store().validate(shard, &Tenant::default(), batch, now_ms).unwrap();
         assert_eq!(validated.counts.rejected_spans, 0);
-        let seq = self.store().position(SHARD).seq.next();
-        let entry = WalEntry { shard: SHARD, seq, epoch: Epoch(1), payload: validated.payload };
+        let seq = self.store().position(shard).seq.next();
+        let entry = WalEntry { shard, seq, epoch: Epoch(1), payload: validated.payload };
         self.store().append(vec![entry]).blocking_recv().unwrap().unwrap();
-        self.store().commit(SHARD, seq);
+        self.store().commit(shard, seq);
     }
 
     /// Runs a query with and without rollups, and asserts that the results are equal. Returns the read cost
@@ -134,11 +145,7 @@ impl TestShard {
             points: grid.points as u32,
             exemplars: 0,
         };
-        let run = |source: &dyn SpanReader| -> (PartialSeries, u64) {
-            let accumulator =
-                evaluate_metric(source, &request, &QueryLimits::default(), &AtomicBool::new(false)).unwrap();
-            (accumulator.series, accumulator.spans)
-        };
+        let run = |source: &dyn SpanReader| run_metric(source, &request);
         let (with_rollups, full_scan) = (run(&reader), run(&FullScanReader(&reader)));
         assert_eq!(with_rollups.0, full_scan.0, "{query} with a step of {step_s} s");
         assert_ne!(full_scan.0, PartialSeries::default(), "{query} finds nothing");
@@ -155,7 +162,7 @@ impl TestShard {
             points: 1,
             exemplars: 0,
         };
-        evaluate_metric(&reader, &request, &QueryLimits::default(), &AtomicBool::new(false)).unwrap().series
+        run_metric(&reader, &request).0
     }
 
     /// Runs typical queries and returns whether rollups reduced the read cost of all of them.
@@ -207,6 +214,32 @@ fn rollups_match_full_scan() {
     shard.store().flush().unwrap();
     assert!(compact(&shard) > 0);
     assert!(shard.check_common_queries(), "after the second compaction");
+}
+
+#[test]
+fn unaligned_steps_read_the_rollups_of_their_whole_windows() {
+    let mut shard = TestShard::new();
+    let mut spans = shard.generate_traces(2_000, (T0 + WINDOW_S, T0 + 2 * WINDOW_S));
+    spans.extend(shard.generate_traces(100, (T0, T0 + 6 * WINDOW_S)));
+    shard.write(&spans);
+    shard.store().flush().unwrap();
+    let reader = shard.store().reader(&[SHARD], &Tenant::default(), i64::MIN);
+
+    let step_ns = 2 * WINDOW_S as i64 * 1_000_000_000 + 7;
+    for after_ns in [(T0 + 100) as i64 * 1_000_000_000, (T0 + WINDOW_S) as i64 * 1_000_000_000 - 1] {
+        let request = |query: &str| TraceqlSeries {
+            query: query.to_owned(),
+            first_ns: after_ns + step_ns,
+            step_ns,
+            points: 2,
+            exemplars: 0,
+        };
+        let (series, cost) = run_metric(&reader, &request("{} | rate() by(kind)"));
+        let (expected, full_cost) = run_metric(&reader, &request("{duration > 0s} | rate() by(kind)"));
+
+        assert_eq!(series, expected);
+        assert!(cost * 2 < full_cost, "read {cost} of {full_cost}");
+    }
 }
 
 #[test]
@@ -311,9 +344,8 @@ fn search_of_blocks_matches_search_of_records() {
         [vec![], vec![service.clone()], vec![service, equals(SpanField::Name, "op-3")], vec![error]]
     {
         let query = query(conditions);
-        let found =
-            search::search(&reader, &query, &QueryLimits::default(), &AtomicBool::new(false)).unwrap();
-        assert!(!found.items.is_empty(), "{query:?}");
-        assert_eq!(found.items, find(&records, &query), "{query:?}");
+        let found = find(&reader, &query);
+        assert!(!found.is_empty(), "{query:?}");
+        assert_eq!(found, find(&records, &query), "{query:?}");
     }
 }

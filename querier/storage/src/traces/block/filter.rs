@@ -4,8 +4,12 @@
 //! entry, the false positive rate is about 1 in 10,000. An empty filter matches everything. A block gets an
 //! empty filter if any of its spans is stored verbatim, because the attributes of that span are not in any
 //! column.
+//!
+//! For Jaeger's tag search, the filter also contains the *secondary keys*: the attribute keys of events, links and
+//! instrumentation scopes. Older releases omitted them; see [`has_secondary_keys`].
 
 use std::collections::{BTreeSet, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,6 +23,12 @@ const BITS_PER_ENTRY: usize = 20;
 const PROBES_PER_ENTRY: u64 = 10;
 /// Field number of `AnyValue.string_value`.
 const STRING_VALUE_FIELD: u32 = 1;
+/// Field numbers of a span's events and links, each with the field number of their attributes.
+const EVENT_AND_LINK_FIELDS: [(u32, u32); 2] = [(11, 3), (13, 4)];
+/// Field number of `InstrumentationScope.attributes`.
+const SCOPE_ATTRIBUTES_FIELD: u32 = 3;
+/// Distinguishes the hash of a secondary key from the hash of a span or resource attribute.
+const SECONDARY_KEY_SEED: u64 = 1;
 
 /// Describes what a query needs from span blocks, so that the reader can skip blocks or read smaller data
 /// instead.
@@ -26,6 +36,9 @@ const STRING_VALUE_FIELD: u32 = 1;
 pub struct BlockPredicate {
     /// For each required attribute, the hashes of which a block must have at least one.
     attribute_hashes: Vec<Vec<u64>>,
+    /// Like `attribute_hashes`, but valid only for filters with secondary keys.
+    tag_hashes: Vec<Vec<u64>>,
+    windows_ns: Option<Range<u64>>,
     trace_ids: Option<BTreeSet<TraceId>>,
     pub(super) service: Option<ServiceTag>,
     is_span_local: bool,
@@ -53,6 +66,32 @@ impl BlockPredicate {
         let values = values.into_iter().map(Some).chain([None]);
         self.attribute_hashes.push(values.map(|value| hash_attribute(key, value)).collect());
         self
+    }
+
+    /// Like [`BlockPredicate::with_any_value`] with one value, but an attribute of an event, a link or a scope also
+    /// satisfies the predicate.
+    #[must_use]
+    pub fn with_tag(mut self, key: &str, value: &str) -> Self {
+        let secondary_key = xxh3_64_with_seed(key.as_bytes(), SECONDARY_KEY_SEED);
+        self.tag_hashes.push(vec![
+            hash_attribute(key, Some(value)),
+            hash_attribute(key, None),
+            secondary_key,
+        ]);
+        self
+    }
+
+    /// Lets a scan skip the windows whose last nanosecond is outside `range_ns`. Unlike a shorter scan range, this
+    /// does not limit the search for the other spans of a trace.
+    #[must_use]
+    pub fn with_windows(self, range_ns: Range<u64>) -> Self {
+        Self { windows_ns: Some(range_ns), ..self }
+    }
+
+    /// Returns whether the query needs the window with the exclusive end `end_ms`.
+    pub(crate) fn includes_window(&self, end_ms: i64) -> bool {
+        let end_ns = u64::try_from(end_ms).unwrap_or(0).saturating_mul(1_000_000);
+        self.windows_ns.as_ref().is_none_or(|range| range.contains(&end_ns.saturating_sub(1)))
     }
 
     /// Sets the only traces that the query needs.
@@ -128,19 +167,23 @@ impl BlockPredicate {
 
     /// Returns whether the predicate requires any attributes.
     pub(crate) fn has_attributes(&self) -> bool {
-        !self.attribute_hashes.is_empty()
+        !self.attribute_hashes.is_empty() || !self.tag_hashes.is_empty()
     }
 
     /// Returns whether a block with this Bloom filter may contain all required attributes.
     pub(crate) fn may_match(&self, filter: &[u8]) -> bool {
         let contains =
             |hash: u64| bit_positions(hash, filter.len()).all(|bit| filter[bit / 8] >> (bit % 8) & 1 == 1);
-        filter.is_empty()
-            || self
-                .attribute_hashes
-                .iter()
-                .all(|alternatives| alternatives.iter().any(|hash| contains(*hash)))
+        let tags = self.tag_hashes.iter().filter(|_| has_secondary_keys(filter));
+        let mut required = self.attribute_hashes.iter().chain(tags);
+        filter.is_empty() || required.all(|alternatives| alternatives.iter().any(|hash| contains(*hash)))
     }
+}
+
+/// Returns whether a filter contains the secondary keys. Every bit of a filter is in use, so its length is the
+/// marker. Older releases wrote 2.5 bytes per entry, rounded up, or a single byte. Newer filters have one more byte.
+fn has_secondary_keys(filter: &[u8]) -> bool {
+    filter.len() > 1 && matches!(filter.len() % 5, 1 | 4)
 }
 
 /// Hashes an attribute. `None` hashes only the key, for a value such as an array that may contain any string.
@@ -189,9 +232,25 @@ impl BloomFilterBuilder {
         self.hashes.extend(values.iter().map(|value| hash_string_value(key_hash, value)));
     }
 
-    /// Adds the attributes of a resource.
-    pub(super) fn add_resource(&mut self, context: &SpanContext) {
+    /// Adds the attributes of a resource and the attribute keys of its scope.
+    pub(super) fn add_context(&mut self, context: &SpanContext) {
         self.hashes.extend(context.filter_hashes());
+        self.add_secondary_keys(&context.scope, SCOPE_ATTRIBUTES_FIELD);
+    }
+
+    /// Adds the attribute keys of the events and links in a span's remainder.
+    pub(super) fn add_events_and_links(&mut self, remainder: &[u8]) {
+        for (list_field, attributes_field) in EVENT_AND_LINK_FIELDS {
+            for message in protobuf::messages(remainder, list_field) {
+                self.add_secondary_keys(message, attributes_field);
+            }
+        }
+    }
+
+    fn add_secondary_keys(&mut self, message: &[u8], attributes_field: u32) {
+        let keys =
+            protobuf::messages(message, attributes_field).map(|attribute| protobuf::bytes(attribute, 1));
+        self.hashes.extend(keys.map(|key| xxh3_64_with_seed(key, SECONDARY_KEY_SEED)));
     }
 
     /// Makes the filter match everything, because the block has attributes that were not added.
@@ -203,7 +262,9 @@ impl BloomFilterBuilder {
         if self.is_disabled {
             return Vec::new();
         }
-        let mut filter = vec![0u8; (self.hashes.len() * BITS_PER_ENTRY).div_ceil(8).max(1)];
+
+        // The additional byte is the marker for `has_secondary_keys`.
+        let mut filter = vec![0u8; (self.hashes.len() * BITS_PER_ENTRY).div_ceil(8) + 1];
         for hash in &self.hashes {
             bit_positions(*hash, filter.len()).for_each(|bit| filter[bit / 8] |= 1 << (bit % 8));
         }
@@ -229,6 +290,19 @@ mod tests {
         assert!(false_positives < 50, "{false_positives}");
         assert!(!BlockPredicate::new([("user.id", "user-1"), ("order.id", "user-1")]).may_match(&filter));
         assert!(BlockPredicate::default().may_match(&filter));
+    }
+
+    #[test]
+    fn only_filters_with_secondary_keys_rule_out_a_tag() {
+        let predicate = BlockPredicate::default().with_tag("level", "warn");
+        for entries in 1..50usize {
+            let older_filter = vec![0; (entries * 20).div_ceil(8)];
+            assert!(predicate.may_match(&older_filter), "{entries} entries");
+
+            let mut filter = BloomFilterBuilder::default();
+            (0..entries).for_each(|entry| filter.add(&entry.to_string(), None));
+            assert!(!predicate.may_match(&vec![0; filter.finish().len()]), "{entries} entries");
+        }
     }
 
     #[test]

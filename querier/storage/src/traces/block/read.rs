@@ -202,7 +202,21 @@ impl<'a> SpanBlock<'a> {
     /// # Errors
     /// [`Error::Corrupt`] if the block is corrupt.
     pub fn decode_spans(&mut self, rows: Range<usize>, out: &mut Vec<SpanRecord>) -> Result<(), Error> {
-        self.visit_rows(rows, |block, RowParts { trace_id, header, values, remainder }| {
+        self.decode_partial_spans(rows, &|_| true, out)
+    }
+
+    /// Like [`SpanBlock::decode_spans`], but does not decompress the columns whose names `is_wanted` rejects. Only
+    /// the wanted columns and the remainder are certain to be in each span's message.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if the block is corrupt.
+    pub fn decode_partial_spans(
+        &mut self,
+        rows: Range<usize>,
+        is_wanted: &dyn Fn(&str) -> bool,
+        out: &mut Vec<SpanRecord>,
+    ) -> Result<(), Error> {
+        self.visit_rows(rows, is_wanted, |block, RowParts { trace_id, header, values, remainder }| {
             let pairs = block.columns.pairs(values)?;
             let message = message::encode(trace_id, &header, &pairs, remainder);
             out.push(block.contexts()[header.context as usize].record(trace_id, &header, message));
@@ -217,13 +231,14 @@ impl<'a> SpanBlock<'a> {
         Ok(spans)
     }
 
-    /// Loads all values of each of `rows`.
+    /// Loads the wanted columns of each of `rows`.
     pub(super) fn visit_rows(
         &mut self,
         rows: Range<usize>,
+        is_wanted: &dyn Fn(&str) -> bool,
         mut visit: impl FnMut(&Self, RowParts<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let names = self.columns.select_names(|_| true);
+        let names = self.columns.select_names(is_wanted);
         let mut values = MetadataBuffer::default();
         let mut trace = self.traces.partition_point(|(_, trace_rows)| trace_rows.end <= rows.start);
 

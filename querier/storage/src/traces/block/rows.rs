@@ -132,26 +132,30 @@ impl SpanRows {
         let names: Vec<u32> =
             block.all_column_names().iter().map(|name| self.names.find_or_add(name)).collect();
 
-        block.visit_rows(0..block.rows(), |_, RowParts { trace_id, mut header, values, remainder }| {
-            let (text, ends) = values.values();
-            let offset = self.text.len();
-            self.text.push_str(std::str::from_utf8(text).map_err(|_| malformed_block())?);
+        block.visit_rows(
+            0..block.rows(),
+            &|_| true,
+            |_, RowParts { trace_id, mut header, values, remainder }| {
+                let (text, ends) = values.values();
+                let offset = self.text.len();
+                self.text.push_str(std::str::from_utf8(text).map_err(|_| malformed_block())?);
 
-            let first_value = self.values.len();
-            let mut start = offset;
-            for (name, end) in ends {
-                self.values.push(ColumnValue {
-                    name: names[*name as usize],
-                    len: (offset + end - start) as u32,
-                    start,
-                });
-                start = offset + end;
-            }
+                let first_value = self.values.len();
+                let mut start = offset;
+                for (name, end) in ends {
+                    self.values.push(ColumnValue {
+                        name: names[*name as usize],
+                        len: (offset + end - start) as u32,
+                        start,
+                    });
+                    start = offset + end;
+                }
 
-            header.context = contexts[header.context as usize];
-            self.finish_row(trace_id, header, first_value, remainder);
-            Ok(())
-        })
+                header.context = contexts[header.context as usize];
+                self.finish_row(trace_id, header, first_value, remainder);
+                Ok(())
+            },
+        )
     }
 
     fn context_index(&mut self, context: &Arc<SpanContext>) -> u32 {

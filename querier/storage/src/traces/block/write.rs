@@ -140,9 +140,11 @@ impl BlockRows<'_> {
         }
 
         let mut filter = BloomFilterBuilder::default();
-        contexts.iter().for_each(|context| filter.add_resource(context));
+        contexts.iter().for_each(|context| filter.add_context(context));
         if rows.iter().any(|row| row.is_verbatim()) {
             filter.disable();
+        } else {
+            rows.iter().for_each(|row| filter.add_events_and_links(self.source.remainder(row)));
         }
 
         let is_small = rows.iter().map(|row| row.bytes).sum::<usize>() < MIN_COMPRESSED_BYTES;

@@ -52,9 +52,7 @@ impl SpanAggregator {
             **attribute == name || **attribute == service || rollup_fields.contains(attribute)
         };
         let unit_ns = gcd(self.grid.step_ns.unsigned_abs(), self.grid.after_ns().unsigned_abs());
-        // The service name is the only string attribute in rollups, so a required string must refer to it.
-        let service =
-            self.local_filter.as_ref()?.required_strings().first().map(|(_, text)| (*text).to_owned());
+        let service = self.local_filter.as_ref()?.required_service().map(str::to_owned);
         (needs_only_attributes && referenced.iter().all(is_in_rollups)).then(|| RollupRequirements {
             unit_ns,
             needs_names: referenced.contains(&name),
@@ -85,7 +83,7 @@ impl SpanAggregator {
             let slot = *cached_slot.get_or_insert_with(|| {
                 let mut key = self.group_values(representative, None, 0);
                 key.extend(bucket.filter(|_| self.is_bucketed).map(|bucket| Value::Int(i64::from(bucket))));
-                self.slot_for_key(key)
+                self.slot_for_key(&key)
             });
             self.states[slot as usize].add(step, 0.0, span_count);
         }
