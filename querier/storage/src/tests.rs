@@ -30,6 +30,7 @@ mod replay;
 mod replicas;
 mod retention_classes;
 mod sampling;
+mod span_blocks;
 mod span_scans;
 mod spilling;
 mod state_rows;
@@ -193,13 +194,18 @@ impl TestNode {
         self.select(&[]).into_iter().map(|(labels, points)| (labels, points.iter().collect())).collect()
     }
 
+    /// Returns the result of a scan. Each window is sorted, because its order depends on the sealing points.
     fn spans(&self) -> Vec<SpanRecord> {
-        let mut found = Vec::new();
+        let mut found: Vec<SpanRecord> = Vec::new();
         let visit = &mut |span: &SpanRecord| {
             found.push(span.clone());
             ControlFlow::Continue(())
         };
         self.reader().scan_spans(0, u64::MAX, visit).unwrap();
+
+        for window in found.chunk_by_mut(|a, b| a.start_ms() / WINDOW_MS == b.start_ms() / WINDOW_MS) {
+            window.sort_by_key(|span| (span.trace_id, span.start_ns, span.span_id));
+        }
         found
     }
 }

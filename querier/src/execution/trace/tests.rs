@@ -3,6 +3,7 @@
 mod fragments;
 mod indexed_lists;
 mod large_traces;
+mod maintenance;
 mod rollup;
 
 use std::path::Path;

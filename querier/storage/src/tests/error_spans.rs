@@ -15,7 +15,12 @@ fn error_span(trace: u8, id: u8, start_ms: i64) -> SpanRecord {
 }
 
 /// Writes traces of four spans. Each trace whose number is a multiple of `one_in` has one error span.
-fn write_traces_with_errors(node: &TestNode, traces: std::ops::Range<u8>, one_in: u8, start_ms: i64) {
+pub(super) fn write_traces_with_errors(
+    node: &TestNode,
+    traces: std::ops::Range<u8>,
+    one_in: u8,
+    start_ms: i64,
+) {
     let span = |trace: u8, id: u8| match trace.is_multiple_of(one_in) && id == 2 {
         true => error_span(trace, id, start_ms),
         false => named_span(trace, id, start_ms),
@@ -26,7 +31,7 @@ fn write_traces_with_errors(node: &TestNode, traces: std::ops::Range<u8>, one_in
 }
 
 /// Runs a query for error spans. Returns the number of spans read, and the trace number of each error span.
-fn read_error_spans(node: &TestNode) -> (usize, Vec<u8>) {
+pub(super) fn read_error_spans(node: &TestNode) -> (usize, Vec<u8>) {
     let (mut count, mut error_traces) = (0, Vec::new());
     let visit = &mut |span_batch: SpanBatch<'_>, _: &TraceLocator<'_>| {
         let mut spans = Vec::new();

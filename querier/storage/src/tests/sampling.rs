@@ -184,6 +184,10 @@ fn sampling_applies_to_unflushed_spans() {
     );
     let retained = vec![(1, 3), (3, 3), (5, 3), (7, 3), (9, 3)];
     assert_eq!(spans_per_trace(&node), retained);
+
+    let resolution = RollupResolution { unit_ns: 60_000_000_000, needs_names: false, service: None };
+    assert_eq!(count_spans(&node, Some(&resolution)), (0, 30, 30), "counts include the dropped spans");
+
     // Spans after the sampling entry are kept, even if they are flushed together with the earlier spans.
     write(&node, 2..3, 9..10, DAY_START_MS);
     let all = [&[retained[0], (2, 1)], &retained[1..]].concat();
@@ -193,10 +197,7 @@ fn sampling_applies_to_unflushed_spans() {
     assert_eq!(count_spans(&node, None).2, 15 * 3 + 1);
     assert!(node.store().clean_tombstones(LATER_MS, &|_| true).unwrap().windows > 0);
     assert_eq!((spans_per_trace(&node), count_spans(&node, None).2), (all, 15 * 3 + 1));
-    let rolled_up = count_spans(
-        &node,
-        Some(&RollupResolution { unit_ns: 60_000_000_000, needs_names: false, service: None }),
-    );
+    let rolled_up = count_spans(&node, Some(&resolution));
     assert_eq!(rolled_up.0 + rolled_up.1, 31);
 }
 

@@ -19,6 +19,9 @@ pub(super) const SPANS_PER_INDEX_LOOKUP: u64 = 64;
 const MAX_CACHED_SPANS: u64 = 2048;
 /// A window's blocks are not cached if they exceed this size.
 const MAX_CACHED_BYTES: usize = 128 << 10;
+/// The number of leading bytes of a block in the cache key of its index. A snapshot can replace a block during a
+/// query. These bytes include the time bounds and, unless the block has weights, the checksum of the headers.
+const BLOCK_IDENTITY_BYTES: usize = 64;
 
 /// Receives a block, and returns whether to continue.
 pub(super) type BlockVisitor<'v> = &'v mut dyn FnMut(StoredBlock<'_>) -> Result<bool, Error>;
@@ -144,6 +147,7 @@ impl GenerationReader<'_> {
 
         let mut key = self.cache_key(CacheKeyKind::SpanBlockIndex);
         key.number(section as u64).number(u64::from(number)).number(block.len() as u64);
+        key.bytes(&block[..block.len().min(BLOCK_IDENTITY_BYTES)]);
         self.cache.span_block_index(key.finish(), || BlockIndex::build(block, None)).map(Some)
     }
 }

@@ -61,6 +61,7 @@ impl StoreReader {
         (start_ns, end_ns): (u64, u64),
         visit: ContextVisitor<'_>,
     ) -> Result<(), Error> {
+        let start_ns = start_ns.max(self.horizon_ns());
         let predicate = BlockPredicate::default();
         let mut visited = BTreeSet::new();
         for source in self.span_sources((start_ns, end_ns), &predicate)?.values().flatten() {

@@ -87,7 +87,7 @@ impl DistinctSpanScan<'_> {
     /// Returns the part of the visitor's range that is within retention.
     fn time_range(&self) -> (u64, u64) {
         let (start_ns, end_ns) = self.visitor.time_range();
-        (start_ns.max(to_ns(self.reader.horizon_ms)), end_ns)
+        (start_ns.max(self.reader.horizon_ns()), end_ns)
     }
 
     /// Visits the sources of one shard in one window.

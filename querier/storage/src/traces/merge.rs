@@ -32,7 +32,7 @@ pub(super) struct WindowMerge {
 
 impl CompactionWriter<'_, '_> {
     /// Merges as many sources of a window as fit into memory, smallest first, and appends the first block of each of
-    /// their traces to `traces`. Returns `None` if fewer than two fit.
+    /// their traces to `traces`. Returns `None` if fewer than two fit or the window is sampled.
     pub(super) fn merge_small_sources(
         &self,
         shard_sources: &ShardSources,
@@ -46,7 +46,13 @@ impl CompactionWriter<'_, '_> {
             return Ok(None);
         }
 
-        // The spans of a trace in one block share a sampling weight, so sampled sources stay separate.
+        // The first part of a trace determines its sampling weight, so late spans must not move ahead of it.
+        let start_ms = self.plan.start_ms.saturating_add(self.core.config.window_ms * window as i64);
+        let sampled_until_ms = shard_sources.handle.state.read().tombstones.sampled_until(tenant);
+        if sampled_until_ms.is_some_and(|until_ms| until_ms >= start_ms) {
+            return Ok(None);
+        }
+
         let mut candidates = Vec::new();
         for (reader, window_index, _) in readers.iter().filter(|(_, _, sampling)| sampling.is_empty()) {
             let (from, to) = reader.block_range(KeySection::Spans, *window_index);
@@ -58,6 +64,9 @@ impl CompactionWriter<'_, '_> {
                 Ok(is_mergeable)
             })?;
             candidates.extend(is_mergeable.then_some((bytes, reader, from..to)));
+        }
+        if candidates.len() < 2 {
+            return Ok(None);
         }
         candidates.sort_by_key(|(bytes, ..)| *bytes);
 

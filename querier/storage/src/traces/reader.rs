@@ -130,8 +130,13 @@ impl StoreReader {
         Ok(false)
     }
 
+    /// Returns the earliest span start time that is within retention.
+    pub(super) fn horizon_ns(&self) -> u64 {
+        u64::try_from(self.horizon_ms).unwrap_or(0).saturating_mul(1_000_000)
+    }
+
     fn is_visible(&self, span_start_ns: u64, start_ns: u64, end_ns: u64) -> bool {
-        (start_ns..=end_ns).contains(&span_start_ns) && (span_start_ns / 1_000_000) as i64 >= self.horizon_ms
+        (start_ns..=end_ns).contains(&span_start_ns) && span_start_ns >= self.horizon_ns()
     }
 
     /// Visits the deduplicated spans that start in `[start_ns, end_ns]`, until the visitor breaks. Windows

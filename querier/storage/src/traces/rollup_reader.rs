@@ -66,8 +66,7 @@ impl StoreReader {
     ) -> Result<(), Error> {
         let mut existing = ExistingSpans::default();
         for other in earlier {
-            let unsampled = SpanSource { sampling: Default::default(), ..other.clone() };
-            self.visit_span_blocks(&unsampled, (0, u64::MAX), repeated, true, &mut |block| {
+            self.visit_span_blocks(&other.without_sampling(), (0, u64::MAX), repeated, true, &mut |block| {
                 let (spans, _) =
                     block.decode_traces(|id| repeated.trace_ids().is_some_and(|ids| ids.contains(id)))?;
                 for span in &spans {
@@ -77,7 +76,8 @@ impl StoreReader {
             })?;
         }
 
-        self.visit_span_blocks(source, (0, u64::MAX), &BlockPredicate::default(), true, &mut |block| {
+        let source = source.without_sampling();
+        self.visit_span_blocks(&source, (0, u64::MAX), &BlockPredicate::default(), true, &mut |block| {
             out.extend(block.decode()?.into_iter().filter(|span| !existing.contains(span)));
             Ok(true)
         })?;

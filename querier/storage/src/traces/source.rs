@@ -50,6 +50,11 @@ impl SpanSource<'_> {
         }
     }
 
+    /// Returns the source with the spans that its pending sampling hides.
+    pub(super) fn without_sampling(&self) -> Self {
+        Self { sampling: PendingSampling::default(), ..self.clone() }
+    }
+
     pub(super) fn is_same_shard(&self, other: &Self) -> bool {
         self.handle.id == other.handle.id
     }

@@ -113,8 +113,12 @@ impl<'a> TraceLocator<'a> {
         predicate: &BlockPredicate,
         visit: SpanBatchVisitor<'_>,
     ) -> Result<bool, Error> {
+        // Roll-ups also count expired spans, but nothing else counts the spans that sampling dropped.
+        let allows_rollups = self.window_ms >= self.reader.horizon_ms || self.source.is_sampled;
+
         let mut sources: Vec<_> = self.sources.iter().collect();
         if let Some(resolution) = predicate.rollup_resolution()
+            && allows_rollups
             && let Some(window) = self.reader.window_rollups(self.sources, resolution, true)?
         {
             self.is_rolled_up = true;
@@ -147,16 +151,24 @@ impl<'a> TraceLocator<'a> {
         predicate: &BlockPredicate,
         visit: SpanBatchVisitor<'_>,
     ) -> Result<bool, Error> {
-        let Self { reader, source, .. } = *self;
+        let reader = self.reader;
+        let horizon_ns = reader.horizon_ns();
+
+        // A segment without a roll-up must yield the same counts as a segment that has one.
+        let unsampled = self.is_rolled_up.then(|| self.source.without_sampling());
+        let source = unsampled.as_ref().unwrap_or(self.source);
+
         reader.visit_span_blocks(source, range, predicate, true, &mut |block| {
             if block.is_legacy() {
-                let spans = block.decode()?;
+                let mut spans = block.decode()?;
                 self.boundary_traces = [spans.first(), spans.last()].map(|span| Some(span?.trace_id));
+                spans.retain(|span| span.start_ns >= horizon_ns);
                 return Ok(visit(SpanBatch::Records(&spans), self)?.is_continue());
             }
 
             let index = block.load_index()?;
-            let Some(rows) = SpanBlock::open_matching(block.bytes, &index, predicate, range.0)? else {
+            let Some(rows) = SpanBlock::open_matching(block.bytes, &index, predicate, range.0, horizon_ns)?
+            else {
                 return Ok(true);
             };
             self.boundary_traces = index.boundary_traces(block.bytes);

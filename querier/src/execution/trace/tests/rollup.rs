@@ -68,7 +68,7 @@ impl TestShard {
         shard
     }
 
-    fn reopen(&mut self) {
+    pub(super) fn reopen(&mut self) {
         self.store = None;
         let mut config = StoreConfig::new(self.dir.path().join("store"));
         config.block_cache_bytes = 4 << 20;
@@ -79,7 +79,7 @@ impl TestShard {
         self.store.as_ref().unwrap()
     }
 
-    fn random_below(&mut self, end: u64) -> u64 {
+    pub(super) fn random_below(&mut self, end: u64) -> u64 {
         self.rng_state =
             self.rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.rng_state >> 33) % end

@@ -266,6 +266,14 @@ impl BlockIndex {
         }
 
         let layout = MetadataLayout::read(&mut Reader::new(encoded), self.layout.rows)?;
-        Ok(self.columns.get_or_init(|| layout).clone().into_reader(encoded))
+        let reader = layout.clone().into_reader(encoded);
+
+        // Decoders split each name after its type letter.
+        if !reader.names().iter().all(|name| name.is_char_boundary(1)) {
+            return Err(malformed_block());
+        }
+
+        self.columns.get_or_init(|| layout);
+        Ok(reader)
     }
 }

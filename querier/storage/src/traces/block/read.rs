@@ -119,17 +119,20 @@ impl<'a> SpanBlock<'a> {
         index: &Arc<BlockIndex>,
         traces: &[u32],
     ) -> Result<Self, Error> {
-        Self::open_rows(block, index, traces, None)
+        Self::open_rows(block, index, traces, None, 0)
     }
 
-    /// Opens the rows that a scan from `start_ns` needs. Returns `None` if there are none.
+    /// Opens the rows that a scan from `start_ns` needs, except those that start before `horizon_ns`. Returns
+    /// `None` if there are none.
     pub(crate) fn open_matching(
         block: &'a [u8],
         index: &Arc<BlockIndex>,
         predicate: &BlockPredicate,
         start_ns: u64,
+        horizon_ns: u64,
     ) -> Result<Option<Self>, Error> {
-        let mut traces = index.find_traces(predicate.service, start_ns.max(predicate.min_start_ns()));
+        let min_start_ns = start_ns.max(horizon_ns).max(predicate.min_start_ns());
+        let mut traces = index.find_traces(predicate.service, min_start_ns);
         if let Some(wanted) = predicate.trace_ids() {
             let ids = index.trace_ids(block);
             traces.retain(|trace| wanted.contains(&TraceId(ids[*trace as usize])));
@@ -138,51 +141,64 @@ impl<'a> SpanBlock<'a> {
         if traces.is_empty() {
             return Ok(None);
         }
-        Self::open_rows(block, index, &traces, predicate.only_service()).map(Some)
+
+        let selected = Self::open_rows(block, index, &traces, predicate.only_service(), horizon_ns)?;
+        Ok((selected.rows() > 0).then_some(selected))
     }
 
-    /// Opens the traces at ascending positions, without the spans that cannot belong to `only_service`.
+    /// Opens the traces at ascending positions, without the spans that cannot belong to `only_service` or that
+    /// start before `horizon_ns`.
     fn open_rows(
         block: &'a [u8],
         index: &Arc<BlockIndex>,
         positions: &[u32],
         only_service: Option<ServiceTag>,
+        horizon_ns: u64,
     ) -> Result<Self, Error> {
         let mut headers = Vec::new();
         for run in positions.chunk_by(|trace, next| trace + 1 == *next) {
             index.decode_headers(block, run, &mut headers);
         }
 
+        let StartTimeBounds { min_ns, max_ns } = bounds(block)?;
+        let selects_all = only_service.is_none() && min_ns >= horizon_ns;
+        let is_selected = |header: &SpanHeader| {
+            let service = index.context_services[header.context as usize];
+            header.start_ns >= horizon_ns && only_service.is_none_or(|wanted| service.may_be(wanted))
+        };
+
         let ids = index.trace_ids(block);
         let mut traces = Vec::with_capacity(positions.len());
+        let mut weights = Vec::new();
         let mut stored_rows = Vec::with_capacity(headers.len());
         let mut decoded_rows = 0..headers.len();
         for position in positions {
             let first_row = stored_rows.len();
             let rows = index.layout.trace_rows(*position).map(|row| row as u32);
-            match only_service {
-                None => stored_rows.extend(rows),
-                Some(service) => {
-                    for (stored_row, row) in rows.zip(&mut decoded_rows) {
-                        if index.context_services[headers[row].context as usize].may_be(service) {
-                            headers[stored_rows.len()] = headers[row];
-                            stored_rows.push(stored_row);
-                        }
+            if selects_all {
+                stored_rows.extend(rows);
+            } else {
+                for (stored_row, row) in rows.zip(&mut decoded_rows) {
+                    if is_selected(&headers[row]) {
+                        headers[stored_rows.len()] = headers[row];
+                        stored_rows.push(stored_row);
                     }
                 }
             }
-            traces.push((TraceId(ids[*position as usize]), first_row..stored_rows.len()));
+
+            if stored_rows.len() > first_row {
+                traces.push((TraceId(ids[*position as usize]), first_row..stored_rows.len()));
+                weights.extend(index.has_weights.then(|| index.weight(*position)));
+            }
         }
         headers.truncate(stored_rows.len());
 
-        let weighted_traces = if index.has_weights { positions } else { &[] };
         let contexts =
             (headers.len() < index.span_count()).then(|| renumber_contexts(&mut headers, &index.contexts));
-        let StartTimeBounds { min_ns, max_ns } = bounds(block)?;
         Ok(Self {
             index: Arc::clone(index),
             traces,
-            weights: weighted_traces.iter().map(|trace| index.weight(*trace)).collect(),
+            weights,
             headers,
             stored_rows,
             contexts,

@@ -30,8 +30,7 @@ impl StoreReader {
     /// # Errors
     /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`].
     pub fn list_operations(&self, mut query: OperationQuery<'_>) -> Result<OperationList, Error> {
-        let horizon_ns = u64::try_from(self.horizon_ms).unwrap_or(0).saturating_mul(1_000_000);
-        query.range.0 = query.range.0.max(horizon_ns);
+        query.range.0 = query.range.0.max(self.horizon_ns());
 
         let mut collector = OperationCollector::new(query);
         let groups = read_shards(self, &mut collector)?;

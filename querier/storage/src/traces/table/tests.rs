@@ -114,7 +114,8 @@ proptest! {
             let position = position % message.len();
             match edit {
                 0 => message[position] = byte,
-                1 => message.truncate(position),
+                // Blocks cannot represent an empty message. An ingested message has at least its IDs.
+                1 => message.truncate(position.max(1)),
                 2 => span.end_ns = u64::from(byte),
                 _ => {}
             }
@@ -137,7 +138,8 @@ fn skips_only_exact_duplicates() {
     let mut table = build_table(&spans);
     push(&mut table, &spans);
     assert_eq!(read_all(&table).len(), 100);
-    let variants = [span(0, 3, &resource(1)), SpanRecord { span: Bytes::new(), ..spans[3].clone() }];
+    let variants =
+        [span(0, 3, &resource(1)), SpanRecord { span: spans[3].span.slice(..28), ..spans[3].clone() }];
     push(&mut table, &variants);
     spans.extend(variants);
     assert_eq!(read_all(&table), sorted(spans));

@@ -1,0 +1,139 @@
+//! Tests of the span blocks that flushes and compaction write, and of the rows that a scan selects from them.
+
+use tricord_model::protobuf::put;
+
+use super::compaction::{DAY_START_MS, LATER_MS};
+use super::error_spans::{read_error_spans, write_traces_with_errors};
+use super::sampling::{SHARD, named_span, sample, write};
+use super::*;
+use crate::traces::{BlockPredicate, SpanBatch, SpanBlock, TraceLocator, sort_spans};
+
+/// Returns the result of `inspect` for each block of a scan.
+fn scan_blocks<T>(node: &TestNode, predicate: &BlockPredicate, inspect: fn(SpanBlock<'_>) -> T) -> Vec<T> {
+    let mut results = Vec::new();
+    let visit = &mut |span_batch: SpanBatch<'_>, _: &TraceLocator<'_>| {
+        let SpanBatch::Block(block) = span_batch else { panic!("expected a block") };
+        results.push(inspect(*block));
+        Ok(ControlFlow::Continue(()))
+    };
+
+    node.reader().scan_span_batches((0, u64::MAX / 2), 0, predicate, visit).unwrap();
+    results
+}
+
+fn rows_per_block(node: &TestNode) -> Vec<usize> {
+    scan_blocks(node, &BlockPredicate::default(), |block| block.rows())
+}
+
+/// Asserts that a scan and lookups by ID return the sorted `expected` spans, and that the store passes its check.
+fn assert_intact(mut node: TestNode, expected: &[SpanRecord]) {
+    assert!(node.spans() == expected);
+    for trace in expected.chunk_by(|a, b| a.trace_id == b.trace_id) {
+        let id = trace[0].trace_id;
+        assert!(node.reader().trace(&id, 0, u64::MAX).unwrap() == trace, "trace {id}");
+    }
+
+    node.store = None;
+    let report = crate::check(&node.config.dir, &|_| {}).unwrap();
+    assert!(report.findings.is_empty(), "{:?}", report.findings);
+}
+
+#[test]
+fn compaction_merges_small_generations_without_duplicates() {
+    let node = TestNode::new();
+    node.store().store_epoch(SHARD, Epoch(1)).unwrap();
+    for traces in [1..21, 11..31, 21..41] {
+        write_traces_with_errors(&node, traces, 10, DAY_START_MS);
+        node.store().flush().unwrap();
+    }
+    let expected = node.spans();
+    assert_eq!(rows_per_block(&node), [80, 80, 80]);
+
+    node.store().compact(LATER_MS, true, &|_| true).unwrap();
+
+    assert_eq!(rows_per_block(&node), [160]);
+    assert_eq!(read_error_spans(&node), (4, vec![10, 20, 30, 40]));
+    assert_intact(node, &expected);
+}
+
+#[test]
+fn compaction_keeps_the_weighted_part_of_a_trace_first() {
+    let node = TestNode::new();
+    node.store().store_epoch(SHARD, Epoch(1)).unwrap();
+    write(&node, 1..2, 1..4, DAY_START_MS);
+    node.store().flush().unwrap();
+    sample(&node, (DAY_START_MS, DAY_START_MS + WINDOW_MS - 1));
+    for late_ids in [4..5, 5..6] {
+        write(&node, 1..2, late_ids, DAY_START_MS);
+        node.store().flush().unwrap();
+    }
+
+    assert!(node.store().compact(LATER_MS, true, &|_| true).unwrap().windows > 0);
+
+    let weights =
+        scan_blocks(&node, &BlockPredicate::default(), |block| block.weights().map(<[u32]>::to_vec));
+    assert_eq!(weights[0], Some(vec![3]));
+}
+
+#[test]
+fn flush_in_slices_keeps_traces_intact() {
+    // A slice has 2 MiB. Trace 1 has 6 MB, and the other traces have 4.8 MB together.
+    let node = TestNode::with_config(|config| config.memory_limit_bytes = 64 << 20);
+    node.store().store_epoch(SHARD, Epoch(1)).unwrap();
+    let mut message = Vec::new();
+    put::bytes(5, &[b'x'; 60_000], &mut message);
+    let message = Bytes::from(message);
+    let large_span =
+        |trace: u8, id: u8| SpanRecord { span: message.clone(), ..span(trace, id, DAY_START_MS) };
+
+    // Each scan seals a segment that has a part of every trace.
+    let mut expected = Vec::new();
+    for round in 0..4u8 {
+        let mut spans: Vec<SpanRecord> = (1..=25u8).map(|id| large_span(1, 25 * round + id)).collect();
+        spans.extend((2..22).map(|trace| large_span(trace, round + 1)));
+        expected.extend_from_slice(&spans);
+        node.write(SHARD.0, Batch { spans, ..Batch::default() });
+        assert_eq!(rows_per_block(&node).iter().sum::<usize>(), expected.len());
+    }
+
+    node.store().flush().unwrap();
+
+    sort_spans(&mut expected);
+    assert_intact(node, &expected);
+}
+
+fn service_span(service: &str, trace: u8, id: u8) -> SpanRecord {
+    let mut value = Vec::new();
+    put::bytes(1, service.as_bytes(), &mut value);
+
+    let mut attribute = Vec::new();
+    put::bytes(1, b"service.name", &mut attribute);
+    put::bytes(2, &value, &mut attribute);
+
+    let mut resource = Vec::new();
+    put::bytes(1, &attribute, &mut resource);
+    SpanRecord { resource: resource.into(), ..named_span(trace, id, DAY_START_MS) }
+}
+
+#[test]
+fn scan_selects_the_rows_or_traces_of_one_service() {
+    let node = TestNode::new();
+    let spans = vec![
+        service_span("shop", 1, 1),
+        service_span("pay", 1, 2),
+        service_span("pay", 2, 1),
+        service_span("mail", 2, 2),
+        service_span("shop", 3, 1),
+    ];
+    node.write(SHARD.0, Batch { spans: spans.clone(), ..Batch::default() });
+
+    for stage in ["in memory", "on disk"] {
+        for (is_span_local, expected) in [(true, &spans[1..3]), (false, &spans[..4])] {
+            let predicate = BlockPredicate::default().with_service(Some("pay")).span_local(is_span_local);
+            let mut found = scan_blocks(&node, &predicate, |block| block.into_spans().unwrap()).concat();
+            found.sort_by_key(|span| (span.trace_id, span.span_id));
+            assert_eq!(found, expected, "{stage}");
+        }
+        node.store().flush().unwrap();
+    }
+}
