@@ -13,7 +13,7 @@ use syn::{Attribute, Item, ItemMod, ItemUse, Meta, UseTree};
 use super::{DependencyGraph, packages, short_name};
 
 /// Crates whose modules may still import each other. Remove a crate from this list when its cycles are gone.
-const CRATES_WITH_CYCLES: &[&str] = &["replication", "storage"];
+const CRATES_WITH_CYCLES: &[&str] = &["replication"];
 
 /// Collects the names directly below the crate root that a module and its submodules refer to.
 struct ImportCollector {
@@ -149,6 +149,22 @@ fn top_level_modules_have_no_import_cycles() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn storage_signals_are_imported_only_by_higher_layers() {
+    let signals = ["metrics", "traces", "logs", "profiles"];
+    let higher_layers = ["shard", "store_core", "flusher", "compactor", "recovery", "reader", "store"];
+
+    let storage = packages().into_iter().find(|package| short_name(package) == "storage").unwrap();
+    let graph = module_graph(Path::new(storage["targets"][0]["src_path"].as_str().unwrap()));
+    for signal in signals {
+        assert!(graph["shard"].contains(signal), "shard does not import {signal}");
+        for (module, imports) in &graph {
+            let is_higher = higher_layers.contains(&module.as_str());
+            assert!(is_higher || !imports.contains(signal), "{module} imports {signal}");
+        }
+    }
 }
 
 #[test]

@@ -438,7 +438,7 @@ impl FragmentTask {
         profile::enforce_limits(self.fragment.limits, &partial)?;
         self.apply_result_limit(&mut partial.body);
         if let Some(attempt) = &self.cold_reads {
-            partial.stats.cold = attempt.stats(&self.store, &self.tenant);
+            partial.stats.cold = self.store.cold_read_stats(attempt, &self.tenant);
         }
         Ok(partial)
     }

@@ -6,15 +6,11 @@
 //!
 //! Each table of a memtable updates its own [`CatalogBuilder`] while entries are applied. A flush or
 //! compaction writes one value per tenant and shard (`encoding`). Generations from older releases have no
-//! such value, and `generation` derives it from their data. `reader` combines all of these for a query, and
-//! `deletes` hides deleted and expired records.
+//! such value, so each signal can derive its records from its data. `reader::catalog` combines all of these
+//! for a query.
 
 mod builder;
-mod deletes;
-mod encoding;
-mod generation;
-mod identity;
-mod reader;
+pub(crate) mod encoding;
+pub(crate) mod identity;
 
-pub(crate) use builder::{CatalogBuilder, RecordId};
-pub(crate) use generation::{check, flush};
+pub(crate) use builder::{CatalogBuilder, ONLY_TENANT, RecordId};

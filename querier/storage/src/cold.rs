@@ -1,9 +1,7 @@
 //! The cold tier: generations whose data is in object storage.
 //!
-//! The unit is one day of one shard and retention class. The primary compacts it into an immutable *object*
-//! (`upload`, `writer`), and the replicas agree on the objects through the shard's WAL (`entry`; the protocol is
-//! in `tricord_replication::TieringLog`). Each replica then replaces its own generations of that day with a
-//! *cold generation* (`install`).
+//! An immutable *object* has one day of one shard and retention class. It replaces the local generations of
+//! that day with a *cold generation*; see `store::tiering`.
 //!
 //! An object holds the key-value pairs of a compacted generation in *pages*. A cold generation has an ordinary
 //! manifest entry, and one small *page descriptor* in RocksDB for each page. Snapshots, retention, recovery and
@@ -13,45 +11,24 @@
 
 mod cache;
 pub(crate) mod entry;
-mod fetch;
-mod install;
+pub(crate) mod fetch;
 pub(crate) mod object;
 mod page;
 mod prefetch;
 pub(crate) mod reads;
-mod schedule;
 pub(crate) mod source;
-mod sweep;
-mod upload;
-mod writer;
+pub(crate) mod writer;
 
 use std::collections::HashSet;
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::store_core::StoreCore;
-use crate::{Error, Store};
+use crate::Error;
+use crate::error::BucketError;
 use fetch::ObjectFetcher;
 pub use object::shard_directory;
 pub use reads::ColdReads;
-pub use schedule::{ColdProgress, ColdStats};
-pub use sweep::SweepReport;
-pub use upload::ColdUpload;
-
-/// The number of windows in a *day*, the time range of a cold generation.
-pub(crate) const WINDOWS_PER_DAY: u16 = 48;
-
-/// Returns the start of the day that contains `time_ms`.
-pub(crate) fn day_start(time_ms: i64, window_len_ms: i64) -> i64 {
-    let day_len_ms = day_len_ms(window_len_ms);
-    time_ms.div_euclid(day_len_ms).saturating_mul(day_len_ms)
-}
-
-pub(crate) fn day_len_ms(window_len_ms: i64) -> i64 {
-    window_len_ms.max(1).saturating_mul(i64::from(WINDOWS_PER_DAY))
-}
 
 /// The files of one cluster in object storage. Calls block, and fail within a bounded time.
 pub trait ColdBucket: Send + Sync {
@@ -101,45 +78,10 @@ pub struct BucketFile {
     pub bytes: u64,
 }
 
-/// A failed request to a [`ColdBucket`].
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BucketError {
-    /// A file does not exist or has the wrong content. Other files may be intact.
-    #[error("cold storage object {0} is missing or corrupt; restore it from a bucket version or a backup")]
-    Corrupt(String),
-    /// The bucket is unreachable or rejects requests.
-    #[error("cold storage is unavailable: {0}")]
-    Unavailable(String),
-}
-
-impl Store {
-    /// Connects the store to its cold storage, with a disk cache of `cache_bytes`. Only the first call has an
-    /// effect.
-    ///
-    /// # Errors
-    /// [`Error::Io`] if the cache directory is unusable, or [`Error::Invalid`] if a compacted window could
-    /// span two days.
-    pub fn attach_cold_storage(&self, bucket: Arc<dyn ColdBucket>, cache_bytes: u64) -> Result<(), Error> {
-        let config = &self.core.config;
-        if !config.compaction_windows.iter().all(|windows| WINDOWS_PER_DAY.is_multiple_of(*windows)) {
-            return Err(Error::Invalid(format!("compaction lengths must divide {WINDOWS_PER_DAY} windows")));
-        }
-        let _ = self.core.cold.set(ObjectFetcher::open(bucket, config, cache_bytes)?);
-        Ok(())
-    }
-}
-
 /// The connection to cold storage, which is set at most once after the store has opened.
 pub(crate) type ColdConnection = std::sync::OnceLock<ObjectFetcher>;
 
-impl StoreCore {
-    /// Returns the connection to cold storage.
-    pub(crate) fn cold(&self) -> Result<&ObjectFetcher, Error> {
-        self.cold.get().ok_or_else(not_configured)
-    }
-}
-
-fn not_configured() -> Error {
+pub(crate) fn not_configured() -> Error {
     Error::Invalid(
         "the shard has data in cold storage, but this data node has none; set --cold-storage on all data nodes"
             .to_owned(),

@@ -8,6 +8,9 @@ use tricord_model::{Epoch, RetentionPolicy, Seq, ShardId};
 
 use crate::signal::{RecordCounts, Signal};
 
+/// The tombstones and the metric metadata of a shard are limited to this multiple of one tenant's quota.
+pub(crate) const QUOTAS_PER_SHARD: usize = 8;
+
 /// Determines when the WAL is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FsyncMode {
@@ -87,6 +90,11 @@ impl StoreConfig {
     /// Returns the approximate size limit for each large buffer of a flush or a compaction, in bytes.
     pub(crate) fn work_buffer_bytes(&self) -> u64 {
         self.memory_limit_bytes / 16
+    }
+
+    /// The directory for SST files before ingestion. It is on the same file system as the database.
+    pub(crate) fn staging_dir(&self) -> PathBuf {
+        self.dir.join("staging")
     }
 }
 

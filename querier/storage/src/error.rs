@@ -4,8 +4,6 @@ use tricord_model::codec::CodecError;
 use tricord_model::{Seq, ShardId};
 use tricord_wire::ErrorKind;
 
-use crate::cold::BucketError;
-
 /// A failed or rejected storage operation.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
@@ -212,4 +210,15 @@ impl From<Error> for tricord_wire::Error {
         }
         wire_error
     }
+}
+
+/// A failed request to a [`ColdBucket`](crate::ColdBucket).
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BucketError {
+    /// A file does not exist or has the wrong content. Other files may be intact.
+    #[error("cold storage object {0} is missing or corrupt; restore it from a bucket version or a backup")]
+    Corrupt(String),
+    /// The bucket is unreachable or rejects requests.
+    #[error("cold storage is unavailable: {0}")]
+    Unavailable(String),
 }

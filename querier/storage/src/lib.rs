@@ -10,67 +10,76 @@
 //!
 //! `docs/internals/storage.md` describes the design, and `docs/internals/format.md` every key and block.
 //!
-//! Each signal has its own module. `Flusher`, `Compactor` and `Recovery` share a `StoreCore` and keep their
-//! own state private. `columns` has the column codecs, `metrics::downsampling` downsamples old series, and
-//! `checkpoint` saves metric memtables to shorten WAL replay.
+//! The modules form layers, and import nothing from a higher layer. From the bottom:
+//!
+//! 1. **Foundations**, which use no signal's code: the codecs (`block`, `columns`), the `wal`, the `keys` and
+//!    the `manifest`, the readers and writers of one `generation`, `cold` objects, `tombstone`s, `catalog`
+//!    records, in-memory `segments`, and the `ingest` interface.
+//! 2. **Signals**: `metrics`, `traces`, `logs` with `log_block`, and `profiles`. Each has its memtable, blocks,
+//!    flush, compaction, checks and the reads of one generation. No signal imports another.
+//! 3. **`shard`**, the state that results from applying the WAL, with one table per signal in each memtable.
+//! 4. **`store_core`**, which owns RocksDB, the WAL and the shards, and replays them.
+//! 5. **Components**, which share the core and keep their own state private: `ledger`, `flusher`, `compactor`,
+//!    `recovery`, and the query `reader`, which has one module per signal.
+//! 6. **`store`**, the API.
 
-mod ballast;
 pub mod block;
 mod catalog;
-mod checkpoint;
-mod checksum;
 mod cold;
 pub mod columns;
+mod compactor;
 mod config;
+mod disk_space;
 mod durable;
 mod error;
 mod expiry;
+mod fast_map;
+mod flusher;
 mod format;
-mod locks;
+mod generation;
+mod ingest;
+mod keys;
+mod ledger;
 pub mod log_block;
 pub mod logs;
-mod maintain;
-mod memory;
+mod manifest;
 pub mod metrics;
-mod open;
 mod parallel;
 mod profiles;
 mod reader;
 mod recovery;
-mod replay;
 mod segments;
 mod shard;
 mod signal;
-mod snapshot;
 mod store;
 mod store_core;
+mod tombstone;
 pub mod traces;
 pub mod wal;
-mod window;
 
 #[cfg(test)]
 mod tests;
 
-pub use crate::checksum::CHECKSUM_RANGE_MS;
-pub use crate::cold::{
-    BucketError, BucketFile, ColdBackupOptions, ColdBucket, ColdProgress, ColdReads, ColdStats, ColdUpload,
-    SweepReport, shard_directory,
-};
+pub use crate::cold::{BucketFile, ColdBackupOptions, ColdBucket, ColdReads, shard_directory};
 pub use crate::config::{
     ClassStats, CleanupReport, CompactionReport, FlushReport, FsyncMode, ReplayProgress, SeriesQuota,
     StoreConfig, StoreStats, ValidatedBatch, WalEntry, WalPosition, WriteCounts,
 };
-pub use crate::error::Error;
+pub use crate::error::{BucketError, Error};
 pub use crate::expiry::{ExpiryAges, ExpiryDecision, ExpiryTarget};
 pub use crate::format::{
     ARCHIVES_SINCE, COLD_TIER_SINCE, DENSE_COLUMNS_SINCE, EXPIRY_SINCE, LOGS_SINCE, PROFILES_SINCE,
     TRACE_SAMPLING_SINCE,
 };
-pub use crate::memory::MemoryUsage;
-pub use crate::profiles::ProfileVisitor;
+pub use crate::generation::CheckStats;
 pub use crate::reader::StoreReader;
+pub use crate::reader::profiles::ProfileVisitor;
+pub use crate::reader::traces::span_batches::{SpanBatchVisitor, TraceLocator};
 #[doc(hidden)]
 pub use crate::recovery::check::read_entry;
-pub use crate::recovery::check::{CheckFinding, CheckProgress, CheckReport, CheckStats, check};
-pub use crate::snapshot::send::SnapshotChunks;
+pub use crate::recovery::check::{CheckFinding, CheckProgress, CheckReport, check};
 pub use crate::store::Store;
+pub use crate::store::checksum::CHECKSUM_RANGE_MS;
+pub use crate::store::memory::MemoryUsage;
+pub use crate::store::snapshot::send::SnapshotChunks;
+pub use crate::store::tiering::{ColdProgress, ColdStats, ColdUpload, SweepReport};

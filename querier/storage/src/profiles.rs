@@ -10,59 +10,15 @@
 //! separate keys, so a query reads only the parts that it needs.
 
 mod block;
-mod check;
-mod compact;
-mod disk;
-mod entry;
-mod flush;
-mod index;
+pub(crate) mod check;
+pub(crate) mod compact;
+pub(crate) mod disk;
+pub(crate) mod entry;
+pub(crate) mod flush;
+pub(crate) mod index;
 mod quota;
-mod reader;
-mod rows;
-mod table;
+pub(crate) mod rows;
+pub(crate) mod table;
 mod writer;
 
-use tricord_model::Tenant;
-
-use crate::Error;
-use crate::metrics::registry::SeriesRegistry;
-use crate::recovery::check::{CheckStats, StoredTenant};
-use crate::signal::{SignalStorage, SignalTables};
-use crate::window::compact::{CompactionWriter, ShardSources};
-use crate::window::flush::{FlushJob, FlushWriter, MemtableNames};
-pub use reader::ProfileVisitor;
 pub(crate) use table::ProfileTable;
-
-/// The storage operations for the profiles signal.
-pub(crate) struct ProfileSignal;
-
-impl SignalStorage for ProfileSignal {
-    fn record_noun(&self) -> &'static str {
-        "profiles"
-    }
-
-    fn collect_names(&self, tables: &SignalTables, registry: &SeriesRegistry, names: &mut MemtableNames) {
-        for tenant_id in tables.profiles.tenant_ids() {
-            names.tenants.extend(registry.tenant_name(tenant_id).map(|name| (tenant_id, name.clone())));
-        }
-    }
-
-    fn flush(&self, job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Error> {
-        flush::flush(job, writer)
-    }
-
-    fn compact(
-        &self,
-        sources: &ShardSources,
-        tenant: &Tenant,
-        writer: &mut CompactionWriter<'_, '_>,
-    ) -> Result<Option<u64>, Error> {
-        compact::compact(sources, tenant, writer).map(Some)
-    }
-
-    fn check(&self, stored: &StoredTenant<'_>, stats: &mut CheckStats) -> Result<u64, Error> {
-        let count = check::check_partitions(stored)?;
-        stats.profiles += count;
-        Ok(count)
-    }
-}

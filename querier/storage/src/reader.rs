@@ -4,6 +4,12 @@
 //! the generations afterwards. It therefore sees a window exactly once, even if the window is flushed in
 //! between.
 
+mod catalog;
+mod logs;
+pub(crate) mod metrics;
+pub(crate) mod profiles;
+pub(crate) mod traces;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,16 +21,12 @@ use tricord_model::{ShardId, Tenant, allocation};
 
 use crate::Error;
 use crate::cold::ColdReads;
-use crate::metrics::deletes::Tombstone;
+use crate::generation::{DiskReadContext, GenerationReader, IoPolicy};
+use crate::manifest::{MAX_GENERATION_WINDOWS, ManifestEntry};
+use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
-use crate::shard::{ManifestEntry, Shard};
 use crate::store_core::StoreCore;
-use crate::window::disk::{DiskReadContext, GenerationReader, IoPolicy};
-use crate::window::flush::MAX_GENERATION_WINDOWS;
-
-/// If a series, label name or label value query selects at most this many series of a generation, it reads
-/// their labels directly.
-pub(crate) const DIRECT_SCAN_MAX_SERIES: u64 = 256;
+use crate::tombstone::Tombstone;
 
 /// Reads one tenant's data from a set of shards.
 pub struct StoreReader {

@@ -1,15 +1,12 @@
 //! Detects, fences and repairs lost or corrupt data.
 //!
-//! The `ledger`, which `ledger_writer` writes, records outside RocksDB which data must exist. At startup,
-//! `restore` compares it with RocksDB and the WAL and fences the missing data. At run time, `corruption`
-//! records the corruption that reads find. [`Recovery`] removes a shard, together with corrupt files that
+//! The ledger records outside RocksDB which data must exist. At startup, `restore` compares it with RocksDB
+//! and the WAL and fences the missing data. [`Recovery`] removes a shard, together with corrupt files that
 //! would block a new replica of it. `check` verifies an entire directory.
 
 pub(crate) mod check;
-pub(crate) mod corruption;
 mod drop_corrupt_files;
-pub(crate) mod ledger;
-pub(crate) mod ledger_writer;
+pub(crate) mod format_file;
 pub(crate) mod lost_files;
 mod repair;
 pub(crate) mod restore;
@@ -20,12 +17,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tricord_model::ShardId;
 
-use crate::checkpoint;
 use crate::error::Error;
-use crate::store_core::StoreCore;
-use crate::window::keys;
+use crate::keys;
+use crate::ledger::LedgerWriter;
+use crate::store_core::{StoreCore, checkpoint};
 use drop_corrupt_files::drop_corrupt_files;
-use ledger_writer::LedgerWriter;
 
 /// Removes shards in a crash-safe order and repairs the `state` column family.
 pub(crate) struct Recovery {

@@ -11,14 +11,14 @@ pub(crate) mod checkpoint;
 mod delete;
 pub(crate) mod handle;
 mod idempotent_batches;
-pub(crate) mod idle;
 pub(crate) mod memtable;
 pub(crate) mod payload;
 mod pending;
-mod primary;
+mod sampling;
 mod sealing;
 mod spill;
 pub(crate) mod state;
+mod tiering;
 mod validate;
 
 use std::collections::BTreeMap;
@@ -27,81 +27,22 @@ use tricord_model::{Epoch, MetricMetadata, Sample, Seq, ShardId, Tenant};
 use tricord_replication::TieringLog;
 
 use crate::cold::entry::RecordedObject;
-use crate::cold::object::ColdObject;
 use crate::expiry::ExpiryEntry;
-use crate::logs::DedupWindow;
-use crate::metrics::deletes::TombstoneSet;
+use crate::ingest::DedupWindow;
+use crate::manifest::ManifestEntry;
 use crate::metrics::delta::{DeltaState, DeltaTotals};
+use crate::metrics::idle::IdleThresholds;
 use crate::metrics::registry::SeriesRegistry;
 use crate::signal::RecordCounts;
+use crate::tombstone::TombstoneSet;
 use crate::traces::SpanMetricsBacklog;
-use crate::window::keys::GenerationId;
 use crate::{Error, WalPosition};
-pub(crate) use apply::ApplyContext;
 use checkpoint::CheckpointTracker;
-use idle::IdleThresholds;
 use memtable::HeadWindow;
-pub(crate) use payload::SectionChunks;
-pub(crate) use pending::{PendingRow, PendingRows};
-pub(crate) use spill::{has_disk_space, head_directory};
+pub(crate) use pending::PendingRow;
+use pending::PendingRows;
+pub(crate) use spill::head_directory;
 pub(crate) use state::put_tombstone;
-pub(crate) use validate::{ValidationContext, ValidationRules, add_rejection_reason};
-
-/// A shard's manifest record for one on-disk generation of a window.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ManifestEntry {
-    /// The number of the generation's retention class.
-    pub(crate) class: u8,
-    /// The generation number within the window.
-    pub(crate) number: u32,
-    /// The window's data from all WAL entries up to this one is in this generation or an earlier one.
-    pub(crate) through: Seq,
-    /// Deletes up to this WAL entry are already applied to the generation. Later deletes hide its data with
-    /// tombstones.
-    pub(crate) deletes_applied_through: Seq,
-    /// The number of records in the generation, by signal.
-    pub(crate) records: RecordCounts,
-    /// The number of windows that the generation covers: 1 after a flush, and usually more after a
-    /// compaction.
-    pub(crate) window_count: u16,
-    /// Whether the generation has the compacted layout. This also applies to a single window that was
-    /// rewritten.
-    pub(crate) is_compacted: bool,
-    /// The object in cold storage that has the generation's data, or `None` if the data is in RocksDB.
-    pub(crate) cold: Option<ColdObject>,
-}
-
-impl ManifestEntry {
-    /// Creates the entry for a newly flushed generation. All deletes up to `through` were already applied in
-    /// memory.
-    pub(crate) fn from_flush(generation: GenerationId, through: Seq) -> Self {
-        let GenerationId { class, number, .. } = generation;
-        Self {
-            class,
-            number,
-            through,
-            deletes_applied_through: through,
-            records: RecordCounts::default(),
-            window_count: 1,
-            is_compacted: false,
-            cold: None,
-        }
-    }
-
-    /// Returns the position of the generation among those of its window, oldest data first. A cold generation
-    /// comes first, although late data may have been flushed before it got its number.
-    pub(crate) fn write_order(&self) -> impl Ord + use<> {
-        (self.cold.is_none(), self.number, self.class)
-    }
-
-    /// Returns the ID of this generation in the window that starts at `window_ms`.
-    pub(crate) fn generation(&self, window_ms: i64) -> GenerationId {
-        GenerationId { class: self.class, window_ms, number: self.number }
-    }
-}
-
-/// The tombstones and the metric metadata of a shard are limited to this multiple of one tenant's quota.
-pub(crate) const QUOTAS_PER_SHARD: usize = 8;
 
 /// The in-memory state of one shard.
 #[derive(Default)]
@@ -235,6 +176,18 @@ impl Shard {
         let slot = self.registry.slot_of(id, u32::MAX);
         if let Some(totals) = slot.and_then(|slot| self.registry.totals_or_default(slot)) {
             *totals = DeltaTotals::from_restored(state);
+        }
+    }
+
+    /// Seals the open memtables of the selected windows. Empty memtables are left unchanged.
+    pub(crate) fn seal(&mut self, should_seal: &dyn Fn(&Self, i64) -> bool) {
+        let chosen: Vec<i64> =
+            self.windows.keys().copied().filter(|window| should_seal(self, *window)).collect();
+        let through = self.applied.seq;
+        for window in chosen {
+            if let Some(window) = self.windows.get_mut(&window) {
+                window.seal(through);
+            }
         }
     }
 }

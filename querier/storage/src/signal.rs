@@ -1,27 +1,10 @@
-//! The signals (metrics, traces, logs and profiles) and the operations that each must implement: applying
-//! entries, flushing, compaction and integrity checks.
-//!
-//! Each signal has its own directory and is listed in the tables here. The WAL, retention, snapshots and the
-//! rest of the store treat all signals identically.
+//! The signals (metrics, traces, logs and profiles) and their record counts.
 
 use std::fmt;
 use std::iter::Sum;
 use std::ops::{Index, IndexMut};
 
 use tricord_model::codec::{CodecError, Reader};
-use tricord_model::{BatchView, Tenant};
-
-use crate::catalog::CatalogBuilder;
-use crate::logs::{self, LogSignal};
-use crate::metrics::registry::SeriesRegistry;
-use crate::metrics::{self, MetricsSignal};
-use crate::profiles::{self, ProfileSignal};
-use crate::recovery::check::{CheckStats, StoredTenant};
-use crate::shard::{ApplyContext, SectionChunks, ValidationContext, ValidationRules};
-use crate::traces::{self, TraceSignal};
-use crate::window::compact::{CompactionWriter, ShardSources};
-use crate::window::flush::{FlushJob, FlushWriter, MemtableNames};
-use crate::{Error, WriteCounts};
 
 /// A signal. Its discriminant is its index in [`SIGNALS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,105 +16,17 @@ pub(crate) enum Signal {
 }
 
 /// All signals, in the order of [`Signal`]. Their record counts on disk have the same order.
-pub(crate) const SIGNALS: [(Signal, &dyn SignalStorage); 4] = [
-    (Signal::Metrics, &MetricsSignal),
-    (Signal::Traces, &TraceSignal),
-    (Signal::Logs, &LogSignal),
-    (Signal::Profiles, &ProfileSignal),
-];
+pub(crate) const SIGNALS: [Signal; 4] = [Signal::Metrics, Signal::Traces, Signal::Logs, Signal::Profiles];
 
-/// The signals with self-contained records, in the order of their sections in an entry. Metrics are not
-/// listed, because samples refer to the shard's series. They are encoded before these sections.
-pub(crate) const EVENT_SIGNALS: [(Signal, &dyn EventSignal); 3] =
-    [(Signal::Traces, &TraceSignal), (Signal::Logs, &LogSignal), (Signal::Profiles, &ProfileSignal)];
-
-/// The tables of one memtable, one per signal.
-#[derive(Clone, Default)]
-pub(crate) struct SignalTables {
-    pub(crate) metrics: metrics::MetricsTable,
-    pub(crate) traces: traces::SpanTable,
-    pub(crate) logs: logs::LogTable,
-    pub(crate) profiles: profiles::ProfileTable,
-}
-
-impl SignalTables {
-    /// Returns the estimated memory usage in bytes.
-    #[inline]
-    pub(crate) fn bytes(&self) -> usize {
-        let catalog_bytes: usize = self.catalogs().into_iter().map(CatalogBuilder::bytes).sum();
-        self.metrics.bytes() + self.traces.bytes + self.logs.bytes + self.profiles.bytes + catalog_bytes
-    }
-
-    /// Returns the catalog records of each table.
-    #[inline]
-    pub(crate) fn catalogs(&self) -> [&CatalogBuilder; SIGNALS.len()] {
-        [&self.metrics.catalog, &self.traces.catalog, &self.logs.catalog, &self.profiles.catalog]
-    }
-}
-
-/// The on-disk operations of a signal.
-pub(crate) trait SignalStorage: Sync {
-    /// Returns the plural noun for this signal's records, such as "samples".
-    fn record_noun(&self) -> &'static str;
-
-    /// Copies into `names` the tenant names and labels for the IDs that a memtable uses. The shard is locked
-    /// during this call.
-    fn collect_names(&self, tables: &SignalTables, registry: &SeriesRegistry, names: &mut MemtableNames);
-
-    /// Writes a shard's memtable data for one window and retention class. Returns the number of records.
-    ///
-    /// # Errors
-    /// [`Error`] if encoding fails.
-    fn flush(&self, job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Error>;
-
-    /// Compacts a tenant's data from several generations into one. Returns the number of records, or `None`
-    /// if they were copied unchanged and the count is therefore the same.
-    ///
-    /// # Errors
-    /// [`Error`] if stored data is corrupt, the disk fails, or the compaction is canceled.
-    fn compact(
-        &self,
-        sources: &ShardSources,
-        tenant: &Tenant,
-        writer: &mut CompactionWriter<'_, '_>,
-    ) -> Result<Option<u64>, Error>;
-
-    /// Reads all of a tenant's data in a generation and cross-checks redundant information. Returns the
-    /// number of records.
-    ///
-    /// # Errors
-    /// [`Error`] if the data is corrupt.
-    fn check(&self, stored: &StoredTenant<'_>, stats: &mut CheckStats) -> Result<u64, Error>;
-}
-
-/// The write path of a signal whose records have their own section in a WAL entry.
-pub(crate) trait EventSignal: Sync {
-    /// Takes this signal's records from a batch, counts the accepted and rejected records, and returns the
-    /// entry section, which may be empty.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if the batch is malformed.
-    fn validate<'a>(
-        &self,
-        batch: &mut BatchView<'a>,
-        context: &mut ValidationContext<'_>,
-        rules: ValidationRules,
-        counts: &mut WriteCounts,
-    ) -> Result<SectionChunks<'a>, Error>;
-
-    /// Adds the records of a section to the memtables.
-    ///
-    /// # Errors
-    /// [`Error`] if the section is corrupt.
-    fn apply(&self, section: &[u8], context: &mut ApplyContext<'_>) -> Result<(), Error>;
-}
+/// The plural noun for the records of each signal.
+const RECORD_NOUNS: [&str; SIGNALS.len()] = ["samples", "spans", "log records", "profiles"];
 
 /// The number of records of each signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecordCounts([u64; SIGNALS.len()]);
 
 impl RecordCounts {
-    #[cfg(test)]
+    /// Wraps counts that are in the order of [`SIGNALS`].
     pub(crate) fn new(counts: [u64; SIGNALS.len()]) -> Self {
         Self(counts)
     }
@@ -187,13 +82,13 @@ impl Sum for RecordCounts {
 impl fmt::Display for RecordCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let listed = self.used_signal_count().max(Signal::Logs as usize + 1);
-        for (index, (count, (_, signal))) in self.iter().zip(SIGNALS).take(listed).enumerate() {
+        for (index, (count, noun)) in self.iter().zip(RECORD_NOUNS).take(listed).enumerate() {
             let separator = match index {
                 0 => "",
                 _ if index + 1 == listed => " and ",
                 _ => ", ",
             };
-            write!(f, "{separator}{count} {}", signal.record_noun())?;
+            write!(f, "{separator}{count} {noun}")?;
         }
         Ok(())
     }
@@ -205,7 +100,7 @@ mod tests {
 
     #[test]
     fn signal_order_matches_discriminants() {
-        for (index, (signal, _)) in SIGNALS.into_iter().enumerate() {
+        for (index, signal) in SIGNALS.into_iter().enumerate() {
             assert_eq!(signal as usize, index);
         }
         assert_eq!(RecordCounts::new([7, 1, 2, 0]).to_string(), "7 samples, 1 spans and 2 log records");

@@ -1,5 +1,18 @@
 //! The public API of a data node's store. [`Store`] owns the shared core and the components that work on it.
 
+mod ballast;
+mod cache_warmup;
+pub(crate) mod checksum;
+mod expiry;
+mod maintain;
+pub(crate) mod memory;
+mod open;
+mod primary;
+mod sampling;
+pub(crate) mod snapshot;
+mod span_metrics;
+pub(crate) mod tiering;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,22 +22,21 @@ use tokio::sync::oneshot;
 use tricord_model::{Epoch, Seq, ShardId, Tenant};
 use tricord_rocks::RocksDb;
 
-use crate::checkpoint;
+use crate::compactor::Compactor;
 use crate::config::{ClassStats, FlushReport, StoreStats, WalEntry, WalPosition};
 use crate::error::Error;
+use crate::flusher::Flusher;
+use crate::keys;
+use crate::ledger::LedgerWriter;
+use crate::manifest::ARCHIVE_CLASS;
 use crate::reader::StoreReader;
 use crate::recovery::Recovery;
-use crate::recovery::ledger_writer::LedgerWriter;
-use crate::replay::{ensure_replayed, rebuild};
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
-use crate::store_core::StoreCore;
+use crate::store_core::replay::{ensure_replayed, rebuild};
+use crate::store_core::{StoreCore, checkpoint};
 use crate::wal::{AppendCallback, RecordKind};
-use crate::window::classes::ARCHIVE_CLASS;
-use crate::window::compact::Compactor;
-use crate::window::flush::Flusher;
-use crate::window::keys;
 
 /// The storage engine of one data node.
 pub struct Store {

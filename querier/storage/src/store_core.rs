@@ -13,31 +13,35 @@
 //!
 //! Every other lock is released before the function that acquired it returns.
 
+pub(crate) mod checkpoint;
+pub(crate) mod locks;
+pub(crate) mod replay;
+
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use tricord_model::{Epoch, Seq, ShardId};
+use tricord_model::downsampling::MAX_INTERVAL_MS;
+use tricord_model::{Epoch, RetentionClass, Seq, ShardId};
 use tricord_rocks::RocksDb;
 
-use crate::cold::ColdConnection;
+use crate::cold::fetch::ObjectFetcher;
 use crate::cold::source::ColdReadContext;
+use crate::cold::{ColdConnection, not_configured};
 use crate::config::{StoreConfig, WalEntry};
 use crate::error::Error;
-use crate::locks::MaintenanceLocks;
+use crate::expiry::{ExpiryDecision, ExpiryEntry, ExpiryTarget};
+use crate::generation::corruption::CorruptionRegistry;
+use crate::generation::{DiskReadContext, ReadCache};
 use crate::log_block::LogBlockVersion;
-use crate::recovery::corruption::CorruptionRegistry;
-use crate::replay::ensure_replayed;
+use crate::manifest::{GenerationAllocator, IsSuspectFn, RetentionClasses, StoredManifest};
+use crate::shard::Shard;
 use crate::shard::handle::{ShardHandle, ShardRegistry};
 use crate::shard::state::StateRows;
 use crate::signal::SIGNALS;
 use crate::wal::{EntryApplier, Wal};
-use crate::window::cache::ReadCache;
-use crate::window::classes::RetentionClasses;
-use crate::window::disk::DiskReadContext;
-use crate::window::generations::GenerationAllocator;
-use crate::window::manifest::{IsSuspectFn, StoredManifest};
+use locks::MaintenanceLocks;
+use replay::ensure_replayed;
 
 /// Shared state of a store.
 pub(crate) struct StoreCore {
@@ -114,11 +118,6 @@ impl StoreCore {
         } else {
             LogBlockVersion::V1
         }
-    }
-
-    /// The directory for SST files before ingestion. It is on the same file system as the database.
-    pub(crate) fn staging_dir(&self) -> PathBuf {
-        self.config.dir.join("staging")
     }
 
     pub(crate) fn memory(&self) -> u64 {
@@ -240,6 +239,42 @@ impl StoreCore {
             .iter()
             .for_each(|(window_ms, number)| self.generations.mark_used(*window_ms, *number));
         Ok(manifest)
+    }
+
+    /// Returns the retention period of a class in a shard, or `None` if it is unlimited.
+    pub(crate) fn retention_ms(&self, shard: &Shard, class: u8) -> Option<i64> {
+        let configured_ms = self.classes.retention_ms(class)?;
+        if self.config.has_explicit_retention || self.classes.name(class) != Some(RetentionClass::DEFAULT) {
+            return Some(configured_ms);
+        }
+
+        let target = ExpiryTarget::Class(RetentionClass::DEFAULT.to_owned());
+        let stored_ms = shard.expiry.as_ref().and_then(|entry| entry.decision.age_ms(&target)).unwrap_or(0);
+        (stored_ms != i64::MAX).then_some(configured_ms.max(stored_ms))
+    }
+
+    /// Returns the entry that determines what a shard may delete. Only a standalone store uses `now_ms`.
+    pub(crate) fn expiry(&self, shard: &Shard, now_ms: i64) -> ExpiryEntry {
+        if !self.config.requires_expiry_entries {
+            let decision = ExpiryDecision::new(&ExpiryTarget::ages(&self.config.retention), now_ms);
+            return ExpiryEntry { seq: Seq(u64::MAX), decision: Arc::new(decision) };
+        }
+
+        let mut entries = shard.expiry.iter().chain(&shard.previous_expiry);
+        let committed = entries.find(|entry| entry.seq <= shard.committed);
+        committed.cloned().unwrap_or_else(|| ExpiryEntry { seq: Seq(0), decision: Arc::default() })
+    }
+
+    /// Returns the connection to cold storage.
+    pub(crate) fn cold(&self) -> Result<&ObjectFetcher, Error> {
+        self.cold.get().ok_or_else(not_configured)
+    }
+
+    /// Returns whether compactions may store downsampled series. No interval may span two windows.
+    pub(crate) fn writes_downsampled(&self) -> bool {
+        !self.config.retention.downsampling().is_empty()
+            && self.allows_downsampling.load(Ordering::Relaxed)
+            && self.config.window_ms % MAX_INTERVAL_MS == 0
     }
 }
 

@@ -49,8 +49,7 @@ use tricord_model::{
 };
 
 use crate::wal::files::{OsFileSystem, WalFileSystem};
-use crate::window::keys;
-use crate::*;
+use crate::{keys, *};
 
 /// The start of a window.
 const T0: i64 = 1_800_000 * 1_000_000;
@@ -161,7 +160,7 @@ impl TestNode {
     fn checkpoint(&self) {
         let core = &self.store().core;
         let _flush_guard = core.locks.flush();
-        core.handles().iter().for_each(|handle| crate::checkpoint::write(core, handle).unwrap());
+        core.handles().iter().for_each(|handle| crate::store_core::checkpoint::write(core, handle).unwrap());
     }
 
     /// Returns the files in a shard's head directory in sorted order: its checkpoint and its scratch files.

@@ -26,7 +26,6 @@ use parking_lot::RwLock;
 use tokio::sync::oneshot;
 use tricord_model::{Epoch, Seq, ShardId};
 
-use crate::recovery::ledger::WalEnd;
 use crate::{Error, FsyncMode, WalEntry, WalPosition};
 use files::WalFileSystem;
 use index::WalIndex;
@@ -416,4 +415,13 @@ type SharedIndex = RwLock<WalIndex>;
 /// Returns the WAL directory of a store.
 pub fn directory(store: &Path) -> PathBuf {
     store.join("log")
+}
+
+/// The durable end of the WAL.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WalEnd {
+    /// Number of the last segment, or 0 if there was no WAL yet.
+    pub(crate) segment: u64,
+    /// Lower bound for the number of durable bytes in that segment.
+    pub(crate) len: u64,
 }

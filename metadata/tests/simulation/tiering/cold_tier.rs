@@ -1,5 +1,5 @@
 //! The bucket of one simulated shard, and the steps that its replicas take. Mirrors `querier/src/cold.rs` and
-//! `querier/storage/src/cold`.
+//! `querier/storage/src/store/tiering`.
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

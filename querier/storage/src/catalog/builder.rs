@@ -15,10 +15,10 @@ use tricord_model::{Labels, Signal};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::identity::{resource_identity, series_identity, stream_identity};
-use crate::metrics::registry::FastMap;
+use crate::fast_map::FastMap;
 
 /// The tenant number to use in a builder that holds the records of one tenant.
-pub(super) const ONLY_TENANT: u32 = 0;
+pub(crate) const ONLY_TENANT: u32 = 0;
 /// Memory per record in addition to its key and buckets: the struct, a hash table slot and padding.
 const RECORD_OVERHEAD_BYTES: usize = size_of::<Record>() + 16;
 /// Memory per entry of `CatalogBuilder::by_resource`.
@@ -182,13 +182,13 @@ impl CatalogBuilder {
     }
 
     /// Iterates over the key and buckets of each of a tenant's records that has data.
-    pub(super) fn records(&self, tenant: u32) -> impl Iterator<Item = (&[u8], &[TimeBounds])> {
+    pub(crate) fn records(&self, tenant: u32) -> impl Iterator<Item = (&[u8], &[TimeBounds])> {
         let has_data = move |record: &&Record| record.tenant == tenant && !record.buckets.is_empty();
         self.records.iter().filter(has_data).map(|record| (&*record.key, record.buckets.as_slice()))
     }
 
     /// Adds a record from another catalog to a builder with one tenant.
-    pub(super) fn add_record(&mut self, key: &[u8], buckets: &[TimeBounds]) {
+    pub(crate) fn add_record(&mut self, key: &[u8], buckets: &[TimeBounds]) {
         let id = self.key_record(ONLY_TENANT, key);
         buckets.iter().for_each(|bounds| self.add_bounds(id, *bounds));
     }

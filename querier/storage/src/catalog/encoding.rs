@@ -14,7 +14,7 @@ type RecordVisitor<'v> = &'v mut dyn FnMut(&[u8], &[TimeBounds]) -> Result<(), E
 
 /// Encodes a builder with one tenant. Returns `None` if it has no data. Records are sorted, so that the same
 /// data always gives the same bytes.
-pub(super) fn encode(catalog: &CatalogBuilder) -> Option<Vec<u8>> {
+pub(crate) fn encode(catalog: &CatalogBuilder) -> Option<Vec<u8>> {
     let mut records: Vec<_> = catalog.records(ONLY_TENANT).collect();
     records.sort_unstable_by_key(|(key, _)| *key);
     let mut bytes = vec![VERSION];
@@ -34,7 +34,7 @@ pub(super) fn encode(catalog: &CatalogBuilder) -> Option<Vec<u8>> {
 }
 
 /// Visits the records in the output of [`encode`]. An empty input has no records.
-pub(super) fn visit_records(bytes: &[u8], visit: RecordVisitor<'_>) -> Result<(), Error> {
+pub(crate) fn visit_records(bytes: &[u8], visit: RecordVisitor<'_>) -> Result<(), Error> {
     let input = &mut Reader::new(bytes);
     let mut buckets = Vec::new();
     if !input.is_empty() && input.u8()? != VERSION {
@@ -63,7 +63,7 @@ pub(super) fn visit_records(bytes: &[u8], visit: RecordVisitor<'_>) -> Result<()
 }
 
 /// Decodes the key of a record.
-pub(super) fn decode_key(key: &[u8]) -> Result<(Signal, Labels), Error> {
+pub(crate) fn decode_key(key: &[u8]) -> Result<(Signal, Labels), Error> {
     let input = &mut Reader::new(key);
     let signal = decode_signal(input)?;
     Ok((signal, Labels::decode_all(input.rest())?))

@@ -33,6 +33,6 @@ pub(super) fn resource_identity(resource: &[u8]) -> IdentityPairs<'_> {
 }
 
 /// Returns whether a record has the same value for the label `name` as all of its series or streams.
-pub(super) fn is_always_kept(signal: Signal, name: &str) -> bool {
+pub(crate) fn is_always_kept(signal: Signal, name: &str) -> bool {
     is_identity_name(signal, name) && (signal != Signal::Metrics || name != VERSION_LABEL)
 }

@@ -13,7 +13,7 @@ use quick_cache::sync::Cache;
 use quick_cache::{DefaultHashBuilder, Lifecycle, OptionsBuilder, Weighter};
 
 use crate::Error;
-use crate::shard::has_disk_space;
+use crate::disk_space::has_disk_space;
 
 /// The unit of caching, and the smallest read from object storage. Up to about this size, the duration of a
 /// request is dominated by its latency.
@@ -71,7 +71,7 @@ impl Lifecycle<ChunkKey, u64> for ChunkDirectory {
 }
 
 /// The cached chunks and their sizes.
-pub(super) struct ChunkCache {
+pub(crate) struct ChunkCache {
     directory: ChunkDirectory,
     index: Cache<ChunkKey, u64, ChunkDirectory, DefaultHashBuilder, ChunkDirectory>,
 }
@@ -135,13 +135,13 @@ impl ChunkCache {
     }
 
     /// Removes the chunks of the objects that `is_live` rejects.
-    pub(super) fn retain_objects(&self, is_live: &dyn Fn(u64) -> bool) {
+    pub(crate) fn retain_objects(&self, is_live: &dyn Fn(u64) -> bool) {
         let dead: Vec<ChunkKey> =
             self.index.iter().map(|(key, _)| key).filter(|key| !is_live(key.0)).collect();
         dead.into_iter().for_each(|key| self.remove(key));
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.index.weight()
     }
 }

@@ -1,18 +1,22 @@
 //! Reads pages through two caches: decoded pages in memory, and chunks of objects on disk.
 
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
+use tricord_model::ShardId;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::ColdBucket;
 use super::cache::{CHUNK_BYTES, ChunkCache};
-use super::object::{ObjectPath, SEGMENT_BYTES, read_range};
+use super::object::{ObjectPath, read_range};
 use super::page::Page;
 use super::reads::ReaderColdState;
-use super::sweep::GarbageTracker;
-use super::{BucketError, ColdBucket};
+use crate::error::BucketError;
+use crate::manifest::SEGMENT_BYTES;
 use crate::{Error, StoreConfig};
 
 /// The directory of the chunk cache, relative to the store.
@@ -36,15 +40,15 @@ impl Weighter<(u64, u64), Arc<Page>> for PageWeighter {
 /// A bucket with its caches.
 pub(crate) struct ObjectFetcher {
     pub(crate) bucket: Arc<dyn ColdBucket>,
-    pub(super) chunks: ChunkCache,
-    pub(super) garbage: GarbageTracker,
+    pub(crate) chunks: ChunkCache,
+    pub(crate) garbage: GarbageTracker,
     /// Decoded pages by object ID and offset, because consecutive lookups often need the same page.
     pages: Cache<(u64, u64), Arc<Page>, PageWeighter>,
     max_request_chunks: u64,
 }
 
 impl ObjectFetcher {
-    pub(super) fn open(
+    pub(crate) fn open(
         bucket: Arc<dyn ColdBucket>,
         config: &StoreConfig,
         cache_bytes: u64,
@@ -192,4 +196,29 @@ impl ObjectFetcher {
 /// Returns the indexes of the chunks that overlap a byte range.
 fn chunks_of(range: &Range<u64>) -> Range<u64> {
     range.start / CHUNK_BYTES..range.end.div_ceil(CHUNK_BYTES)
+}
+
+/// The time at which each garbage file of each shard was first found.
+#[derive(Default)]
+pub(crate) struct GarbageTracker(Mutex<HashMap<ShardId, HashMap<String, i64>>>);
+
+impl GarbageTracker {
+    /// Replaces the garbage of a shard with `names`. Returns those that were found at least `delay_ms` ago.
+    pub(crate) fn update(
+        &self,
+        shard: ShardId,
+        names: &HashSet<&String>,
+        now_ms: i64,
+        delay_ms: i64,
+    ) -> Vec<String> {
+        let mut shards = self.0.lock();
+        let found_at = shards.entry(shard).or_default();
+        found_at.retain(|name, _| names.contains(name));
+        let files = names.len() - found_at.len();
+        if files > 0 {
+            tracing::info!(shard = shard.0, files, delay_ms, "scheduled the deletion of unused cold files");
+        }
+        let is_due = |name: &&String| *found_at.entry((*name).clone()).or_insert(now_ms) <= now_ms - delay_ms;
+        names.iter().copied().filter(is_due).cloned().collect()
+    }
 }

@@ -7,48 +7,13 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 
 use bytes::Bytes;
-use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{Seq, ShardId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{BucketError, ColdBucket};
-
-/// The bytes of an object per segment. A segment is held in memory while it is transferred.
-pub(super) const SEGMENT_BYTES: u64 = if cfg!(test) { 16 << 10 } else { 16 << 20 };
-/// The size of the checksum at the end of each segment file.
-const CHECKSUM_BYTES: u64 = 8;
-
-/// Identifies an object among those of a shard and day.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ColdObject {
-    /// The freeze for which the object was uploaded.
-    pub(crate) freeze: Seq,
-    /// A random number that is unique to the upload.
-    pub(crate) id: NonZeroU64,
-    /// The length of the object.
-    pub(crate) bytes: u64,
-}
-
-impl ColdObject {
-    pub(crate) fn encode(&self, out: &mut Writer<'_>) {
-        [self.freeze.0, self.id.get(), self.bytes].into_iter().for_each(|number| out.u64(number));
-    }
-
-    pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let freeze = Seq(input.u64()?);
-        let id = NonZeroU64::new(input.u64()?).ok_or(CodecError::Invalid("cold object has the ID 0"))?;
-        Ok(Self { freeze, id, bytes: input.u64()? })
-    }
-
-    pub(crate) fn segment_count(&self) -> u64 {
-        self.bytes.div_ceil(SEGMENT_BYTES)
-    }
-
-    /// Returns the total size of the segment files.
-    pub(super) fn stored_bytes(&self) -> u64 {
-        self.bytes + self.segment_count() * CHECKSUM_BYTES
-    }
-}
+use super::ColdBucket;
+use crate::error::BucketError;
+use crate::manifest::cold::CHECKSUM_BYTES;
+use crate::manifest::{ColdObject, SEGMENT_BYTES};
 
 /// An object with everything that determines the names of its files.
 #[derive(Clone, Copy, Debug)]
@@ -69,7 +34,7 @@ impl<'a> ObjectPath<'a> {
 
     /// Parses the name of a file in a shard's directory. The length of the result's object is 0. Also accepts
     /// the temporary files that a directory uses for atomic writes.
-    pub(super) fn parse(shard: ShardId, file_name: &'a str) -> Option<Self> {
+    pub(crate) fn parse(shard: ShardId, file_name: &'a str) -> Option<Self> {
         let mut parts = file_name.split_once('.')?.0.splitn(4, '_');
         let day_ms = parts.next()?.parse().ok()?;
         let freeze = Seq(parts.next()?.parse().ok()?);
@@ -111,7 +76,7 @@ impl<'a> ObjectPath<'a> {
     }
 
     /// Returns the error for an object whose content is wrong at `offset`.
-    pub(super) fn corruption_at(&self, offset: u64) -> BucketError {
+    pub(crate) fn corruption_at(&self, offset: u64) -> BucketError {
         BucketError::Corrupt(self.segment_name(offset / SEGMENT_BYTES))
     }
 }

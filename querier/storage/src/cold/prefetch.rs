@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use super::reads::ColdGenerationId;
-use crate::window::keys::KeySection;
+use crate::keys::KeySection;
 
 /// The sections that a query reads in all of its generations. In other sections, a query may stop at its limit,
 /// so prefetching starts with the second miss and then doubles.
@@ -84,8 +84,8 @@ mod tests {
     use tricord_model::{Seq, ShardId};
 
     use super::*;
-    use crate::shard::ManifestEntry;
-    use crate::window::keys::GenerationId;
+    use crate::keys::GenerationId;
+    use crate::manifest::ManifestEntry;
 
     /// Reads one key of a section in 100 days, newest first. Returns the number of prefetched days for each miss.
     fn prefetch_counts(section: KeySection) -> Vec<usize> {

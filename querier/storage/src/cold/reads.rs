@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tricord_fragment::{ColdGap, ColdReadStats};
 use tricord_model::{ShardId, Tenant};
+use tricord_rocks::RocksDb;
 
 use super::prefetch::ReadPredictor;
-use super::{BucketError, day_len_ms};
-use crate::shard::ManifestEntry;
-use crate::window::keys;
-use crate::{Error, Store};
+use crate::error::BucketError;
+use crate::manifest::{ManifestEntry, day_len_ms};
+use crate::{Error, keys};
 
 /// After this many attempts have found corrupt objects, the next one omits all cold generations.
 const MAX_CORRUPT_ATTEMPTS: usize = 8;
@@ -86,16 +86,15 @@ impl ColdReads {
     }
 
     /// Returns the statistics of all attempts so far, and the ranges in which this one omitted data of `tenant`.
-    #[must_use]
-    pub fn stats(&self, store: &Store, tenant: &Tenant) -> ColdReadStats {
+    pub(crate) fn stats(&self, rocks: &RocksDb, window_len_ms: i64, tenant: &Tenant) -> ColdReadStats {
         let mut gaps: BTreeMap<ShardId, ColdGap> = BTreeMap::new();
         for (shard, day_ms, entry) in self.omitted.lock().values() {
             let prefix = keys::tenant(entry.generation(*day_ms), *shard, tenant);
-            let pages = store.core.rocks.cursor(keys::INDEX, &prefix, &keys::prefix_end(&prefix));
+            let pages = rocks.cursor(keys::INDEX, &prefix, &keys::prefix_end(&prefix));
             if pages.is_ok_and(|pages| pages.item().is_none() && pages.status().is_ok()) {
                 continue;
             }
-            let until_ms = day_ms.saturating_add(day_len_ms(store.core.config.window_ms));
+            let until_ms = day_ms.saturating_add(day_len_ms(window_len_ms));
             let gap = gaps.entry(*shard).or_insert(ColdGap { shard: *shard, from_ms: *day_ms, until_ms });
             (gap.from_ms, gap.until_ms) = (gap.from_ms.min(*day_ms), gap.until_ms.max(until_ms));
         }

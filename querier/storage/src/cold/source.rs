@@ -12,9 +12,8 @@ use super::page::{Page, PageDescriptor, PageLocation, section_len};
 use super::reads::{ColdGenerationId, ReaderColdState};
 use super::{ColdConnection, not_configured};
 use crate::Error;
-use crate::shard::ManifestEntry;
-use crate::window::classes::RetentionClasses;
-use crate::window::keys::{self, SHARD_PREFIX_BYTES};
+use crate::keys::{self, SHARD_PREFIX_BYTES};
+use crate::manifest::{ManifestEntry, RetentionClasses};
 
 /// The store's resources that are needed to read cold generations.
 #[derive(Clone, Copy)]

@@ -4,11 +4,11 @@ use tricord_model::codec::{Reader, Writer};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::ColdBucket;
-use super::object::{ColdObject, ObjectPath, SEGMENT_BYTES, append_checksum};
+use super::object::{ObjectPath, append_checksum};
 use super::page::{PageDescriptor, PageLocation, build_filter, encode_page, section_len};
 use crate::Error;
-use crate::window::compact::KeyValue;
-use crate::window::keys::{self, KeySection};
+use crate::keys::{self, KeySection, KeyValue};
+use crate::manifest::{ColdObject, SEGMENT_BYTES};
 
 /// A page ends once its keys and values have this size.
 const PAGE_BYTES: usize = if cfg!(test) { 1 << 10 } else { 64 << 10 };
@@ -20,7 +20,7 @@ const MAGIC: &[u8; 8] = b"TRCCOLD\x01";
 const TRAILER_BYTES: u64 = 24;
 
 /// Uploads an object segment by segment.
-pub(super) struct ObjectWriter<'a> {
+pub(crate) struct ObjectWriter<'a> {
     bucket: &'a dyn ColdBucket,
     /// The object, whose length is the number of bytes appended so far.
     path: ObjectPath<'a>,
@@ -31,12 +31,12 @@ pub(super) struct ObjectWriter<'a> {
 }
 
 impl<'a> ObjectWriter<'a> {
-    pub(super) fn new(bucket: &'a dyn ColdBucket, path: ObjectPath<'a>) -> Self {
+    pub(crate) fn new(bucket: &'a dyn ColdBucket, path: ObjectPath<'a>) -> Self {
         Self { bucket, path, segment: Vec::new(), descriptors: Vec::new() }
     }
 
     /// Appends sorted pairs of one shard's generation. The key ranges of two calls must not overlap.
-    pub(super) fn write(&mut self, family: &str, pairs: &[KeyValue]) -> Result<(), Error> {
+    pub(crate) fn write(&mut self, family: &str, pairs: &[KeyValue]) -> Result<(), Error> {
         let mut section = &[][..];
         let mut page = Vec::new();
         let mut page_bytes = 0;
@@ -104,7 +104,7 @@ impl<'a> ObjectWriter<'a> {
     }
 
     /// Appends the footer and uploads the rest of the object.
-    pub(super) fn finish(mut self) -> Result<ColdObject, Error> {
+    pub(crate) fn finish(mut self) -> Result<ColdObject, Error> {
         let mut descriptors = std::mem::take(&mut self.descriptors);
         let mut footer = Vec::new();
         descriptors.sort_unstable();
@@ -131,7 +131,7 @@ impl<'a> ObjectWriter<'a> {
 }
 
 /// Reads an object's footer. Visits the last key, which starts with the tenant, and the descriptor of each page.
-pub(super) fn read_footer(
+pub(crate) fn read_footer(
     bucket: &dyn ColdBucket,
     path: ObjectPath<'_>,
     visit: &mut dyn FnMut(&[u8], &[u8]),

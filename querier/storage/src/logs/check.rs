@@ -2,12 +2,12 @@
 
 use super::entry::ns_to_ms;
 use crate::Error;
+use crate::generation::StoredTenant;
+use crate::keys::{self, KeySection};
 use crate::log_block::{BloomFilter, MinuteCounts, for_each_row};
-use crate::recovery::check::StoredTenant;
-use crate::window::keys::{self, KeySection};
 
 /// Decodes and validates all of a tenant's log blocks, and returns the number of records.
-pub(super) fn check_blocks(stored: &StoredTenant<'_>) -> Result<u64, Error> {
+pub(crate) fn check(stored: &StoredTenant<'_>) -> Result<u64, Error> {
     let reader = stored.reader();
     let mut count = 0;
     for window_index in 0..stored.entry.window_count {

@@ -5,18 +5,17 @@ use std::sync::Arc;
 
 use tricord_model::Tenant;
 
+use super::cache::LogBlockHeaders;
 use super::deletes::applicable_tombstones;
 use super::merge::{BlockMerger, is_small_block};
 use super::{LogDeleteFilter, retention};
 use crate::Error;
 use crate::columns::frame_builder::Compression;
-use crate::log_block::LogBlock;
-use crate::metrics::deletes::Tombstone;
+use crate::generation::{CompactionInput, CompactionWriter, GenerationReader};
+use crate::keys::{self, BLOCKS_PER_WINDOW, KeySection};
+use crate::log_block::{LogBlock, LogBlockVersion};
 use crate::signal::Signal;
-use crate::window::cache::LogBlockHeaders;
-use crate::window::compact::{CompactionWriter, ShardSources};
-use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, BLOCKS_PER_WINDOW, KeySection};
+use crate::tombstone::Tombstone;
 
 /// The blocks that one generation has for a window.
 struct SourceBlocks<'a> {
@@ -27,40 +26,30 @@ struct SourceBlocks<'a> {
 
 impl CompactionWriter<'_, '_> {
     /// Writes a tenant's log blocks in generation order, and returns the number of records. Each source
-    /// window has its own range of block numbers.
-    pub(super) fn compact_logs(&mut self, shard: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
-        let prefix = keys::tenant(self.generation, shard.handle.id, tenant);
-        let core = self.core;
-        let window_ms = core.config.window_ms;
-        let version = core.log_block_version();
+    /// window has its own range of block numbers. `expired` has the tombstones of the due retention rules.
+    pub(crate) fn compact_logs(
+        &mut self,
+        input: &CompactionInput<'_>,
+        tenant: &Tenant,
+        expired: &[Arc<Tombstone>],
+        version: LogBlockVersion,
+    ) -> Result<u64, Error> {
+        let prefix = keys::tenant(self.generation, input.shard, tenant);
+        let window_ms = self.config.window_ms;
 
         let mut deletes: Vec<Arc<Tombstone>> =
-            shard.tombstones.iter().filter(|tombstone| tombstone.tenant == *tenant).cloned().collect();
-        let expired = retention::expired_rule_tombstones(
-            core,
-            shard,
-            tenant,
-            self.plan.end_ms(window_ms),
-            self.plan.now_ms,
-        )?;
+            input.tombstones.iter().filter(|tombstone| tombstone.tenant == *tenant).cloned().collect();
         deletes.extend(expired.iter().cloned());
 
         let mut sources = Vec::new();
-        for source in shard.sources.iter().filter(|(_, entry)| entry.records[Signal::Logs] > 0) {
-            let reader = GenerationReader::new(
-                core.read_context(),
-                &self.cache,
-                *source,
-                shard.handle.id,
-                tenant,
-                &self.bytes_read,
-            );
+        for source in input.sources.iter().filter(|(_, entry)| entry.records[Signal::Logs] > 0) {
+            let reader = input.reader(*source, tenant);
             let deletes = reader.pending_tombstones(&deletes)?;
             sources.push((*source, reader, deletes));
         }
 
         let mut records = 0;
-        let source_windows = self.plan.source_windows(sources.iter().map(|source| source.0), window_ms);
+        let source_windows = self.range.source_windows(sources.iter().map(|source| source.0));
         for window_sources in source_windows.chunk_by(|a, b| a.0 == b.0) {
             let mut inputs = Vec::new();
             for &(_, source_index, window_index) in window_sources {
@@ -75,7 +64,7 @@ impl CompactionWriter<'_, '_> {
 
             let first_number = window_sources[0].0 as u32 * BLOCKS_PER_WINDOW;
             let mut numbers = first_number..first_number + BLOCKS_PER_WINDOW;
-            let merger = BlockMerger::new(version, Compression::Zstd, core.config.work_buffer_bytes());
+            let merger = BlockMerger::new(version, Compression::Zstd, self.config.work_buffer_bytes());
             merge_window(inputs, merger, |block| {
                 let number = numbers.next().ok_or_else(too_many_blocks)?;
                 self.catalog.add_log_block(&block.header, &block.row_times()?);
@@ -94,7 +83,7 @@ impl CompactionWriter<'_, '_> {
         }
 
         if records > 0 && !expired.is_empty() {
-            self.index.put(keys::section(&prefix, KeySection::LogRules), retention::encode(&expired));
+            self.index.put(keys::section(&prefix, KeySection::LogRules), retention::encode(expired));
         }
         Ok(records)
     }

@@ -13,7 +13,7 @@ use super::LogsQuery;
 use super::entry::ns_to_ms;
 use crate::Error;
 use crate::log_block::{BlockHeader, StreamSummary};
-use crate::metrics::deletes::Tombstone;
+use crate::tombstone::Tombstone;
 
 /// The log deletes of one tenant and shard, compiled for testing individual records.
 #[derive(Default)]
@@ -90,7 +90,7 @@ impl LogDeleteFilter {
 }
 
 /// Returns whether a deletion matches the labels and overlaps the time range of any of `streams`.
-pub(super) fn applies_to_any_stream<'s>(
+pub(crate) fn applies_to_any_stream<'s>(
     streams: impl IntoIterator<Item = &'s StreamSummary>,
     deletion: &DeletionSpec,
 ) -> bool {
@@ -103,7 +103,7 @@ fn applies_to(deletion: &DeletionSpec, labels: &Labels, min_ns: i64, max_ns: i64
 
 /// Returns the log tombstones that may hide records of a generation in `from_ms..end_ms`. The generation
 /// already reflects all deletes up to the entry `applied_through`.
-pub(super) fn applicable_tombstones(
+pub(crate) fn applicable_tombstones(
     tombstones: &[Arc<Tombstone>],
     applied_through: Seq,
     from_ms: i64,

@@ -5,14 +5,17 @@ use std::sync::atomic::Ordering;
 
 use tricord_model::DeletionSpec;
 
+use super::cache::{BlockMinuteCounts, LogBlockFilters, LogBlockHeaders};
 use super::deletes::applies_to_any_stream;
 use crate::Error;
+use crate::catalog::{CatalogBuilder, ONLY_TENANT};
+use crate::generation::catalog::CancelCheck;
+use crate::generation::{CacheKeyKind, GenerationReader};
+use crate::keys::{self, KeySection};
 use crate::log_block::{BlockHeader, EncodedLogBlock, LogBlock, MinuteCounts, RowTimes};
-use crate::shard::ManifestEntry;
+use crate::logs::ns_to_ms;
+use crate::manifest::ManifestEntry;
 use crate::signal::Signal;
-use crate::window::cache::{BlockMinuteCounts, CacheKeyKind, LogBlockFilters, LogBlockHeaders};
-use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, KeySection};
 
 /// The maximum number of log records in a shard's generation for [`is_small_generation`].
 const MAX_SMALL_GENERATION_RECORDS: u64 = 32 << 10;
@@ -21,12 +24,12 @@ const MAX_CACHED_FILTER_BYTES: usize = 256 << 10;
 
 /// Returns whether a generation has so few log records that finding its blocks costs more than reading their
 /// headers and filters. These are then read and cached for all its windows together.
-pub(super) fn is_small_generation(entry: &ManifestEntry) -> bool {
+pub(crate) fn is_small_generation(entry: &ManifestEntry) -> bool {
     entry.records[Signal::Logs] <= MAX_SMALL_GENERATION_RECORDS
 }
 
 /// Returns the headers of one window of a compacted generation, or all headers if `window_index` is `None`.
-pub(super) fn headers_in_window(
+pub(crate) fn headers_in_window(
     headers: &[(u32, Arc<BlockHeader>)],
     window_index: Option<u16>,
 ) -> &[(u32, Arc<BlockHeader>)] {
@@ -77,28 +80,28 @@ impl GenerationReader<'_> {
     }
 
     /// Like [`Self::log_minute_counts`], but uses the read cache.
-    pub(super) fn cached_log_minute_counts(
+    pub(crate) fn cached_log_minute_counts(
         &self,
         window_index: Option<u16>,
         headers: &[(u32, Arc<BlockHeader>)],
     ) -> Result<Arc<BlockMinuteCounts>, Error> {
         let mut key = self.cache_key(CacheKeyKind::LogMinutes);
         key.number(window_index.map_or(u64::MAX, u64::from));
-        self.cache.minute_counts(key.finish(), || self.log_minute_counts(window_index, headers))
+        self.cache.get_or_load(key.finish(), || self.log_minute_counts(window_index, headers))
     }
 
     /// Like [`Self::log_headers`], but uses the read cache.
-    pub(super) fn cached_log_headers(
+    pub(crate) fn cached_log_headers(
         &self,
         window_index: Option<u16>,
     ) -> Result<Arc<LogBlockHeaders>, Error> {
         let mut key = self.cache_key(CacheKeyKind::LogHeaders);
         key.number(window_index.map_or(u64::MAX, u64::from));
-        self.cache.log_headers(key.finish(), || self.log_headers(window_index))
+        self.cache.get_or_load(key.finish(), || self.log_headers(window_index))
     }
 
     /// Returns the filters of all blocks from the read cache, or `None` if they are too large to be cached.
-    pub(super) fn cached_log_filters(&self) -> Result<Option<Arc<LogBlockFilters>>, Error> {
+    pub(crate) fn cached_log_filters(&self) -> Result<Option<Arc<LogBlockFilters>>, Error> {
         let load = || -> Result<LogBlockFilters, Error> {
             let (from, to) = self.block_range(KeySection::LogFilters, None);
             let mut filters = Vec::new();
@@ -110,7 +113,7 @@ impl GenerationReader<'_> {
             })?;
             Ok(if bytes <= MAX_CACHED_FILTER_BYTES { filters } else { Vec::new() })
         };
-        let filters = self.cache.log_filters(self.cache_key(CacheKeyKind::LogFilters).finish(), load)?;
+        let filters = self.cache.get_or_load(self.cache_key(CacheKeyKind::LogFilters).finish(), load)?;
         Ok((!filters.is_empty()).then_some(filters))
     }
 
@@ -139,5 +142,30 @@ impl GenerationReader<'_> {
             header,
             &self.required_block(keys::DATA, KeySection::LogHeads, number)?,
         ))
+    }
+
+    /// Derives catalog records from the headers and timestamps of all log blocks.
+    pub(crate) fn derive_stream_records(
+        &self,
+        catalog: &mut CatalogBuilder,
+        check_cancel: CancelCheck<'_>,
+    ) -> Result<(), Error> {
+        for (number, header) in self.log_headers(None)? {
+            check_cancel()?;
+            catalog.add_log_block(&header, &self.log_row_times(&header, number)?);
+        }
+        Ok(())
+    }
+}
+
+impl CatalogBuilder {
+    /// Adds the streams of a log block to a builder with one tenant.
+    pub(crate) fn add_log_block(&mut self, header: &BlockHeader, row_times: &RowTimes) {
+        for stream in &header.streams {
+            let id = self.stream_record(ONLY_TENANT, &stream.labels);
+            for time_ns in row_times.times.get(stream.rows.clone()).unwrap_or_default() {
+                self.add_time(id, ns_to_ms(*time_ns));
+            }
+        }
     }
 }

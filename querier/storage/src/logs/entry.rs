@@ -13,66 +13,66 @@ use tricord_model::logs::LogsChunk;
 
 use super::segment::BufferedChunk;
 use super::stream_times::StreamTimes;
-use super::{LogSignal, TenantDedupWindow};
-use crate::shard::{ApplyContext, SectionChunks, ValidationContext, ValidationRules, add_rejection_reason};
-use crate::signal::EventSignal;
+use super::table::LogTable;
+use crate::ingest::{
+    ApplyTarget, SectionChunks, TenantDedupWindow, ValidationContext, ValidationRules, add_rejection_reason,
+};
 use crate::{Error, WriteCounts};
 
-impl EventSignal for LogSignal {
-    fn validate<'a>(
-        &self,
-        batch: &mut BatchView<'a>,
-        context: &mut ValidationContext<'_>,
-        rules: ValidationRules,
-        counts: &mut WriteCounts,
-    ) -> Result<SectionChunks<'a>, Error> {
-        let encoded_chunks = std::mem::take(&mut batch.logs);
-        if encoded_chunks.is_empty() {
-            return Ok(SectionChunks::default());
-        }
-
-        counts.accepted_log_range_ms = Some(rules.accepted_range());
-        let malformed = |error| Error::Invalid(format!("cannot decode log records: {error}"));
-        let chunks: Vec<LogsChunk> = encoded_chunks
-            .into_iter()
-            .map(|chunk| LogsChunk::read(Bytes::copy_from_slice(chunk)))
-            .collect::<Result<_, _>>()
-            .map_err(malformed)?;
-
-        let mut section = Vec::new();
-        let mut accepted_chunks = Vec::new();
-        for chunk in chunks {
-            if let Some(accepted) = filter_chunk(chunk, &context.dedup, rules, counts).map_err(malformed)? {
-                Writer::new(&mut section).bytes(accepted.encoded());
-                accepted_chunks.push(accepted);
-            }
-        }
-
-        // Record only the hashes of accepted streams. A retry of rejected records may succeed after a clock
-        // is corrected or retention is extended.
-        let streams = accepted_chunks.iter().flat_map(LogsChunk::streams);
-        context.accepted_hashes.extend(streams.map(|stream| stream.hash));
-        Ok(section.into())
+/// Takes the log records from a batch, adds them to `counts`, and returns the entry section, which may be empty.
+pub(crate) fn validate<'a>(
+    batch: &mut BatchView<'a>,
+    context: &mut ValidationContext<'_>,
+    rules: ValidationRules,
+    counts: &mut WriteCounts,
+) -> Result<SectionChunks<'a>, Error> {
+    let encoded_chunks = std::mem::take(&mut batch.logs);
+    if encoded_chunks.is_empty() {
+        return Ok(SectionChunks::default());
     }
 
-    fn apply(&self, section: &[u8], target: &mut ApplyContext<'_>) -> Result<(), Error> {
-        let input = &mut Reader::new(section);
-        while !input.is_empty() {
-            // Copy the chunk, because a slice would keep the entire payload in memory.
-            let chunk = Arc::new(LogsChunk::read(Bytes::copy_from_slice(input.bytes()?))?);
-            target.record_part_hashes(chunk.streams().iter().map(|stream| stream.hash));
+    counts.accepted_log_range_ms = Some(rules.accepted_range());
+    let malformed = |error| Error::Invalid(format!("cannot decode log records: {error}"));
+    let chunks: Vec<LogsChunk> = encoded_chunks
+        .into_iter()
+        .map(|chunk| LogsChunk::read(Bytes::copy_from_slice(chunk)))
+        .collect::<Result<_, _>>()
+        .map_err(malformed)?;
 
-            let times = StreamTimes::from_chunk(&chunk, target.window_len_ms())?;
-            for (window_ms, records) in count_by_window(&chunk, target.window_len_ms())? {
-                let end_ms = window_ms.saturating_add(target.window_len_ms());
-                let buffered = BufferedChunk { records: Arc::clone(&chunk), window_ms: window_ms..end_ms };
-                target.insert_records(window_ms, records, |tables, tenant| {
-                    tables.logs.push(tenant, buffered, times.in_window(window_ms))
-                });
-            }
+    let mut section = Vec::new();
+    let mut accepted_chunks = Vec::new();
+    for chunk in chunks {
+        if let Some(accepted) = filter_chunk(chunk, &context.dedup, rules, counts).map_err(malformed)? {
+            Writer::new(&mut section).bytes(accepted.encoded());
+            accepted_chunks.push(accepted);
         }
-        Ok(())
     }
+
+    // Record only the hashes of accepted streams. A retry of rejected records may succeed after a clock
+    // is corrected or retention is extended.
+    let streams = accepted_chunks.iter().flat_map(LogsChunk::streams);
+    context.accepted_hashes.extend(streams.map(|stream| stream.hash));
+    Ok(section.into())
+}
+
+/// Adds the log records of a section to the memtables.
+pub(crate) fn apply(section: &[u8], target: &mut impl ApplyTarget<LogTable>) -> Result<(), Error> {
+    let input = &mut Reader::new(section);
+    while !input.is_empty() {
+        // Copy the chunk, because a slice would keep the entire payload in memory.
+        let chunk = Arc::new(LogsChunk::read(Bytes::copy_from_slice(input.bytes()?))?);
+        target.record_part_hashes(chunk.streams().iter().map(|stream| stream.hash));
+
+        let times = StreamTimes::from_chunk(&chunk, target.window_len_ms())?;
+        for (window_ms, records) in count_by_window(&chunk, target.window_len_ms())? {
+            let end_ms = window_ms.saturating_add(target.window_len_ms());
+            let buffered = BufferedChunk { records: Arc::clone(&chunk), window_ms: window_ms..end_ms };
+            target.insert_records(window_ms, records, |table, tenant| {
+                table.push(tenant, buffered, times.in_window(window_ms))
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Returns the chunk without rejected and duplicate records, or `None` if no record remains. Updates

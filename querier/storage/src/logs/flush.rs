@@ -1,24 +1,29 @@
 //! Flushes the log records of memtables. Large blocks are written as they are, and the rest is merged.
 
 use super::merge::BlockMerger;
+use super::table::LogTable;
 use crate::Error;
 use crate::columns::frame_builder::Compression;
-use crate::log_block::EncodedLogBlock;
+use crate::generation::{FlushJob, FlushWriter};
+use crate::keys::{self, KeySection};
+use crate::log_block::{EncodedLogBlock, LogBlockVersion};
 use crate::segments::SegmentContents;
-use crate::window::flush::{FlushJob, FlushWriter};
-use crate::window::keys::{self, KeySection};
 
 /// Writes the job's log records that belong to the writer's retention class, and returns their number.
-pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Error> {
-    let version = job.log_block_version;
+pub(crate) fn flush(
+    job: &FlushJob,
+    tables: &[&LogTable],
+    version: LogBlockVersion,
+    writer: &mut FlushWriter,
+) -> Result<u64, Error> {
     let mut count = 0;
-    for (tenant_id, tenant) in &job.names.tenants {
+    for (tenant_id, tenant) in &job.tenants {
         if job.classes.get(tenant) != Some(&writer.generation.class) {
             continue;
         }
 
         let mut merger = BlockMerger::new(version, Compression::Zstd, writer.max_decoded_bytes);
-        for list in job.memtables.iter().filter_map(|memtable| memtable.tables.logs.tenants.get(tenant_id)) {
+        for list in tables.iter().filter_map(|table| table.tenants.get(tenant_id)) {
             let SegmentContents { segments, buffer } = list.contents();
             segments.iter().try_for_each(|segment| segment.add_to(&mut merger, version))?;
             buffer.iter().try_for_each(|chunk| merger.add_chunk(&chunk.records, &chunk.window_ms))?;

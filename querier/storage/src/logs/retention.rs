@@ -5,22 +5,17 @@
 //! entire generation. The generation then records the rule, so that it is not searched again.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use tricord_logql::ParseError;
 use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::pipeline::{Pipeline, RequiredLabels};
 use tricord_model::codec::{CodecError, Reader as ByteReader, Writer};
-use tricord_model::{DeletionSpec, ExpiredLogs, LogRetention, Tenant};
+use tricord_model::{DeletionSpec, ExpiredLogs, Tenant};
 
-use crate::metrics::deletes::Tombstone;
-use crate::signal::Signal;
-use crate::store_core::StoreCore;
-use crate::window::cache::ReadCache;
-use crate::window::compact::ShardSources;
-use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, KeySection};
-use crate::{Error, ExpiryTarget, StoreReader};
+use crate::Error;
+use crate::generation::GenerationReader;
+use crate::keys::{self, KeySection};
+use crate::tombstone::Tombstone;
 
 /// The format version of a generation's list of applied rules.
 const VERSION: u8 = 1;
@@ -37,7 +32,7 @@ pub fn parse_retention_selector(selector: &str) -> Result<LogExpr, ParseError> {
 }
 
 /// Converts retention rules to tombstones that delete all matching records before each rule's cutoff.
-fn to_tombstones(tenant: &Tenant, rules: &[ExpiredLogs]) -> Result<Vec<Arc<Tombstone>>, Error> {
+pub(crate) fn to_tombstones(tenant: &Tenant, rules: &[ExpiredLogs]) -> Result<Vec<Arc<Tombstone>>, Error> {
     let to_tombstone = |rule: &ExpiredLogs| {
         let log = parse_retention_selector(&rule.selector)
             .map_err(|reason| Error::Invalid(format!("retention_logs, {}: {reason}", rule.selector)))?;
@@ -56,20 +51,9 @@ fn to_tombstones(tenant: &Tenant, rules: &[ExpiredLogs]) -> Result<Vec<Arc<Tombs
     rules.iter().map(to_tombstone).collect()
 }
 
-impl StoreReader {
-    /// Makes the reader hide the log records that `rules` have expired.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if a rule's query is invalid.
-    pub fn with_log_retention(mut self, rules: &[ExpiredLogs]) -> Result<Self, Error> {
-        self.log_retention_tombstones = to_tombstones(&self.tenant, rules)?;
-        Ok(self)
-    }
-}
-
 impl GenerationReader<'_> {
     /// Returns `deletes` without the retention rules that have already been applied to this generation.
-    pub(super) fn pending_tombstones(
+    pub(crate) fn pending_tombstones(
         &self,
         deletes: &[Arc<Tombstone>],
     ) -> Result<Vec<Arc<Tombstone>>, Error> {
@@ -85,62 +69,6 @@ impl GenerationReader<'_> {
         }
         Ok(pending)
     }
-}
-
-/// Returns tombstones for the tenant's retention rules that have expired all matching records before
-/// `end_ms`.
-pub(super) fn expired_rule_tombstones(
-    core: &StoreCore,
-    shard: &ShardSources,
-    tenant: &Tenant,
-    end_ms: i64,
-    now_ms: i64,
-) -> Result<Vec<Arc<Tombstone>>, Error> {
-    let decision = core.expiry(&shard.handle.state.read(), now_ms).decision;
-    let to_expired = |rule: &LogRetention| {
-        // Allow a margin for queries that started earlier or use a slower clock.
-        let before_ms =
-            decision.before_ms(&ExpiryTarget::from_log_rule(rule)).saturating_sub(core.config.window_ms);
-        ExpiredLogs { selector: rule.selector.clone(), before_ms }
-    };
-
-    let mut rules: Vec<ExpiredLogs> = core.config.retention.log_rules_for(tenant).map(to_expired).collect();
-    rules.retain(|rule| rule.before_ms >= end_ms);
-    to_tombstones(tenant, &rules)
-}
-
-/// Returns whether a shard's generations, which end before `end_ms`, have streams with expired records.
-pub(crate) fn has_expired_logs(
-    core: &StoreCore,
-    shard: &ShardSources,
-    end_ms: i64,
-    now_ms: i64,
-) -> Result<bool, Error> {
-    if core.config.retention.log_rules().is_empty() {
-        return Ok(false);
-    }
-
-    let cache = ReadCache::new(0, 0);
-    let bytes_read = AtomicU64::new(0);
-    for tenant in shard.tenants(core)? {
-        let expired = expired_rule_tombstones(core, shard, &tenant, end_ms, now_ms)?;
-        for source in shard.sources.iter().filter(|(_, entry)| entry.records[Signal::Logs] > 0) {
-            let reader = GenerationReader::new(
-                core.read_context(),
-                &cache,
-                *source,
-                shard.handle.id,
-                &tenant,
-                &bytes_read,
-            );
-            for tombstone in reader.pending_tombstones(&expired)? {
-                if reader.has_logs_matching(&tombstone.deletion)? {
-                    return Ok(true);
-                }
-            }
-        }
-    }
-    Ok(false)
 }
 
 /// Encodes the queries of the rules that have been applied to a generation.

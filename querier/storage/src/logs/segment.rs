@@ -30,7 +30,7 @@ const LABEL_OVERHEAD_BYTES: usize = 8;
 /// A chunk in the write buffer of one window. A chunk with records in several windows is shared by their
 /// buffers.
 pub(crate) struct BufferedChunk {
-    pub(super) records: Arc<LogsChunk>,
+    pub(crate) records: Arc<LogsChunk>,
     pub(super) window_ms: Range<i64>,
 }
 
@@ -55,7 +55,7 @@ impl DataSize for BufferedChunk {
 
 /// The log blocks of consecutive WAL entries.
 pub(crate) struct LogSegment {
-    pub(super) blocks: Vec<Arc<LogBlock>>,
+    pub(crate) blocks: Vec<Arc<LogBlock>>,
     uncompressed_bytes: usize,
     memory_bytes: usize,
 }

@@ -8,13 +8,23 @@ use super::compact::tombstone_filter::{DeletedExemplars, TombstoneFilter};
 use super::flush::cmp_by_name;
 use crate::Error;
 use crate::block::postings;
-use crate::recovery::check::StoredTenant;
+use crate::generation::{CheckStats, StoredTenant};
 
 /// Numbers of series and samples that were verified.
 #[derive(Default)]
-pub(super) struct CheckCounts {
-    pub(super) series: u64,
-    pub(super) samples: u64,
+struct CheckCounts {
+    series: u64,
+    samples: u64,
+}
+
+/// Verifies a tenant's metrics in a generation, and returns the number of samples.
+pub(crate) fn check(stored: &StoredTenant<'_>, stats: &mut CheckStats) -> Result<u64, Error> {
+    let counts = check_series(stored)?;
+    check_exemplars(stored)?;
+    stored.reader().applied_downsampling_rules()?;
+    stats.series += counts.series;
+    stats.samples += counts.samples;
+    Ok(counts.samples)
 }
 
 /// Hashes one posting, which is a label pair and a series. The wrapping sum of these hashes compares two sets
@@ -29,7 +39,7 @@ fn posting_hash(name: &str, value: &str, id: u32) -> u64 {
 }
 
 /// Reads all series with their samples and verifies that the postings match their labels.
-pub(super) fn check_series(stored: &StoredTenant<'_>) -> Result<CheckCounts, Error> {
+fn check_series(stored: &StoredTenant<'_>) -> Result<CheckCounts, Error> {
     let reader = stored.reader();
     let range = stored.range();
     let mut counts = CheckCounts::default();
@@ -81,7 +91,7 @@ pub(super) fn check_series(stored: &StoredTenant<'_>) -> Result<CheckCounts, Err
 }
 
 /// Reads all exemplars and verifies that their timestamps are inside the window.
-pub(super) fn check_exemplars(stored: &StoredTenant<'_>) -> Result<(), Error> {
+fn check_exemplars(stored: &StoredTenant<'_>) -> Result<(), Error> {
     let reader = stored.reader();
     let range = stored.range();
     let positions = (0..reader.series_count()?).collect();

@@ -4,55 +4,49 @@ pub(crate) mod source;
 mod times;
 pub(crate) mod tombstone_filter;
 
-use std::sync::atomic::Ordering;
-
 use tricord_model::codec::Writer;
 use tricord_model::downsampling::DownsamplingCutoff;
-use tricord_model::{Labels, Tenant};
+use tricord_model::{Labels, Tenant, encode_exemplars};
 use tricord_promql::downsampling::{BucketResets, downsample};
 
-use super::deletes::TombstoneMatcher;
-use super::downsampling::compact::{due_rules, encode_rules};
+use super::downsampling::rules::encode_rules;
 use super::flush::{EXEMPLAR_BLOCK_BYTES, INDEX_VERSION, build_index, sort_exemplars};
 use super::values::ValueBlockBuilder;
 use crate::Error;
 use crate::block::compress_block;
-use crate::shard::ManifestEntry;
-use crate::shard::payload::encode_exemplars;
-use crate::window::compact::{CompactionWriter, ShardSources};
-use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, KeySection};
+use crate::generation::{CompactionInput, CompactionWriter};
+use crate::keys::{self, KeySection};
+use crate::manifest::ManifestEntry;
+use crate::tombstone::TombstoneMatcher;
 use source::{ExemplarCursor, SeriesMerger};
 use times::TimestampColumnInterner;
 use tombstone_filter::{DeletedExemplars, TombstoneFilter};
 
 impl CompactionWriter<'_, '_> {
     /// Writes a tenant's series, exemplars and label index. Returns the number of samples written.
-    pub(crate) fn compact_series(&mut self, input: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
-        let prefix = keys::tenant(self.generation, input.handle.id, tenant);
-        let core = self.core;
-        let rules = due_rules(core, input, tenant, self.plan.now_ms);
-        let bucket_resets = self.find_bucket_resets(input, tenant, &rules)?;
+    pub(crate) fn compact_series(
+        &mut self,
+        input: &CompactionInput<'_>,
+        tenant: &Tenant,
+        rules: &[DownsamplingCutoff],
+        is_dense: bool,
+    ) -> Result<u64, Error> {
+        let prefix = keys::tenant(self.generation, input.shard, tenant);
+        let bucket_resets = self.find_bucket_resets(input, tenant, rules)?;
 
-        let shard = input.handle.id;
-        let cache = &self.cache;
-        let bytes_read = &self.bytes_read;
-        let open_reader = |generation: &(i64, ManifestEntry)| {
-            GenerationReader::new(core.read_context(), cache, *generation, shard, tenant, bytes_read)
-        };
+        let open_reader = |generation: &(i64, ManifestEntry)| input.reader(*generation, tenant);
         let (filter, deleted_exemplars) = self.tombstone_filter(input, tenant)?;
         let mut merged = SeriesMerger::new(input.sources.iter().map(open_reader).collect(), filter)?;
 
         let mut labels: Vec<Labels> = Vec::new();
         let mut locations: Vec<(u32, u32)> = Vec::new();
-        let mut times = TimestampColumnInterner::new(core.config.hash_seed);
-        let is_dense = self.writes_dense.load(Ordering::Relaxed);
+        let mut times = TimestampColumnInterner::new(self.config.hash_seed);
         let mut block = if is_dense { ValueBlockBuilder::dense() } else { ValueBlockBuilder::sliced() };
         let mut block_number = 0;
         let mut samples = 0;
 
         while let Some((series_labels, mut points)) = merged.next()? {
-            downsample(&series_labels, &mut points, &rules, &bucket_resets);
+            downsample(&series_labels, &mut points, rules, &bucket_resets);
             samples += points.len() as u64;
             locations.push((block_number, block.len() as u32));
             let times_number = times.intern(&points.t_ms)?;
@@ -85,7 +79,7 @@ impl CompactionWriter<'_, '_> {
             let labels: Vec<&Labels> = labels.iter().collect();
             build_index(&prefix, &labels, &locations, &mut |key, value| self.index.put(key, value))?;
             if !rules.is_empty() {
-                self.index.put(keys::section(&prefix, KeySection::DownsamplingRules), encode_rules(&rules));
+                self.index.put(keys::section(&prefix, KeySection::DownsamplingRules), encode_rules(rules));
             }
         }
 
@@ -97,7 +91,7 @@ impl CompactionWriter<'_, '_> {
     /// of a histogram are not adjacent in storage order, so this takes a separate pass.
     fn find_bucket_resets(
         &self,
-        input: &ShardSources,
+        input: &CompactionInput<'_>,
         tenant: &Tenant,
         rules: &[DownsamplingCutoff],
     ) -> Result<BucketResets, Error> {
@@ -106,18 +100,7 @@ impl CompactionWriter<'_, '_> {
             return Ok(resets);
         }
 
-        let core = self.core;
-        let shard = input.handle.id;
-        let open_reader = |generation: &(i64, ManifestEntry)| {
-            GenerationReader::new(
-                core.read_context(),
-                &self.cache,
-                *generation,
-                shard,
-                tenant,
-                &self.bytes_read,
-            )
-        };
+        let open_reader = |generation: &(i64, ManifestEntry)| input.reader(*generation, tenant);
 
         let (filter, _) = self.tombstone_filter(input, tenant)?;
         let mut merged = SeriesMerger::new(input.sources.iter().map(open_reader).collect(), filter)?;
@@ -131,7 +114,7 @@ impl CompactionWriter<'_, '_> {
     /// generation.
     fn tombstone_filter(
         &self,
-        input: &ShardSources,
+        input: &CompactionInput<'_>,
         tenant: &Tenant,
     ) -> Result<(TombstoneFilter, Vec<DeletedExemplars>), Error> {
         let deletes: Vec<_> =
@@ -142,14 +125,7 @@ impl CompactionWriter<'_, '_> {
         }
 
         let open_reader = |generation: &(i64, ManifestEntry)| {
-            let reader = GenerationReader::new(
-                self.core.read_context(),
-                &self.cache,
-                *generation,
-                input.handle.id,
-                tenant,
-                &self.bytes_read,
-            );
+            let reader = input.reader(*generation, tenant);
             (reader, generation.1.deletes_applied_through)
         };
         TombstoneFilter::read(
@@ -162,22 +138,14 @@ impl CompactionWriter<'_, '_> {
     /// series and its deleted exemplars.
     fn compact_exemplars(
         &mut self,
-        input: &ShardSources,
+        input: &CompactionInput<'_>,
         tenant: &Tenant,
         positions: impl Iterator<Item = (Vec<u32>, DeletedExemplars)>,
     ) -> Result<(), Error> {
-        let prefix = keys::tenant(self.generation, input.handle.id, tenant);
-        let core = self.core;
+        let prefix = keys::tenant(self.generation, input.shard, tenant);
         let mut sources = Vec::new();
         for (generation, (positions, deleted)) in input.sources.iter().zip(positions) {
-            let reader = GenerationReader::new(
-                core.read_context(),
-                &self.cache,
-                *generation,
-                input.handle.id,
-                tenant,
-                &self.bytes_read,
-            );
+            let reader = input.reader(*generation, tenant);
             sources.push(ExemplarCursor::new(&reader, positions, deleted)?);
         }
 

@@ -8,17 +8,21 @@ use std::sync::atomic::Ordering;
 
 use roaring::RoaringBitmap;
 use tricord_model::codec::Reader;
-use tricord_model::{Exemplar, Labels, MatchOp, Matcher};
+use tricord_model::{Exemplar, Labels, MatchOp, Matcher, decode_exemplars};
 
+use super::cache::{CachedSeries, TimestampColumns, ValueLocation};
 use super::flush::{INDEX_VERSION, SERIES_PER_INDEX_BLOCK};
 use super::values;
 use crate::Error;
 use crate::block::{decompress_block, postings, times};
-use crate::shard::payload::decode_exemplars;
-use crate::window::cache::{CacheKeyKind, CachedSeries, TimestampColumns, ValueLocation};
-use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, KeySection};
-use crate::window::source::StoredValue;
+use crate::catalog::CatalogBuilder;
+use crate::generation::catalog::CancelCheck;
+use crate::generation::{CacheKeyKind, GenerationReader, StoredValue};
+use crate::keys::{self, KeySection};
+use crate::metrics::sample_runs::LoadedBlocks;
+
+/// Maximum number of timestamp blocks that stay loaded while a catalog is derived.
+const MAX_LOADED_TIME_BLOCKS: usize = 64;
 
 /// Receives a label value and its encoded postings. Returns whether to continue.
 type LabelValueVisitor<'v> = &'v mut dyn FnMut(&str, &[u8]) -> Result<bool, Error>;
@@ -77,7 +81,7 @@ impl<'a> GenerationReader<'a> {
     /// Reads a value block through the cache.
     pub(crate) fn value_block(&self, number: u32) -> Result<Arc<values::ValueBlock>, Error> {
         let key = self.cache_key(CacheKeyKind::Block).number(u64::from(number)).finish();
-        self.attribute_corruption(self.cache.block(key, || {
+        self.attribute_corruption(self.cache.get_or_load(key, || {
             let block =
                 values::ValueBlock::open(&self.required_block(keys::DATA, KeySection::Values, number)?)?;
             self.bytes_read.fetch_add(block.bytes() as u64, Ordering::Relaxed);
@@ -91,7 +95,7 @@ impl<'a> GenerationReader<'a> {
         let section = if self.is_compacted() { KeySection::LongTimes } else { KeySection::Times };
         self.attribute_corruption(
             self.cache
-                .timestamps(key, || times::decode(&self.required_block(keys::DATA, section, number)?)),
+                .get_or_load(key, || times::decode(&self.required_block(keys::DATA, section, number)?)),
         )
     }
 
@@ -111,7 +115,7 @@ impl<'a> GenerationReader<'a> {
         mut cached_labels: impl FnMut(u128) -> Option<Labels>,
     ) -> Result<SelectedSeries, Error> {
         let key = self.selection_cache_key(CacheKeyKind::Series, matchers);
-        if let Some(rows) = self.cache.cached_series(key) {
+        if let Some(rows) = self.cache.get(key) {
             return Ok(SelectedSeries::Rows(rows));
         }
 
@@ -120,7 +124,7 @@ impl<'a> GenerationReader<'a> {
             return Ok(SelectedSeries::Positions(positions));
         }
 
-        let rows = self.cache.series(key, || {
+        let rows = self.cache.get_or_load(key, || {
             let mut rows = Vec::with_capacity(positions.len() as usize);
             self.scan_series(&positions, &mut |_, series| {
                 rows.push(series.to_row_cached(&mut cached_labels)?);
@@ -134,8 +138,9 @@ impl<'a> GenerationReader<'a> {
     /// Returns the positions of the series that satisfy all matchers. This is a cached
     /// [`GenerationReader::select`].
     pub(crate) fn select_cached(&self, matchers: &[Matcher]) -> Result<Arc<RoaringBitmap>, Error> {
-        self.cache
-            .positions(self.selection_cache_key(CacheKeyKind::Positions, matchers), || self.select(matchers))
+        self.cache.get_or_load(self.selection_cache_key(CacheKeyKind::Positions, matchers), || {
+            self.select(matchers)
+        })
     }
 
     fn selection_cache_key(&self, kind: CacheKeyKind, matchers: &[Matcher]) -> u128 {
@@ -297,6 +302,25 @@ impl<'a> GenerationReader<'a> {
                 .filter(|(id, _)| ids.contains(*id))
                 .for_each(|(id, exemplars)| visit(id, exemplars));
             Ok(true)
+        })
+    }
+
+    /// Derives catalog records from the labels and timestamps of all series. Values are not decoded.
+    pub(crate) fn derive_series_records(
+        &self,
+        catalog: &mut CatalogBuilder,
+        check_cancel: CancelCheck<'_>,
+    ) -> Result<(), Error> {
+        let mut positions = RoaringBitmap::new();
+        let mut blocks = LoadedBlocks::default();
+        positions.insert_range(0..self.series_count()?);
+        self.scan_series(&positions, &mut |_, series| {
+            check_cancel()?;
+            blocks.release_blocks(MAX_LOADED_TIME_BLOCKS);
+            if let Some(run) = blocks.find_run(self, series.location, i64::MIN, i64::MAX)? {
+                catalog.add_series(&series.labels()?, blocks.times_number(run)?, blocks.timestamps(run)?);
+            }
+            Ok(())
         })
     }
 }

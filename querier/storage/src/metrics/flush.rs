@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
 use tricord_model::codec::Writer;
-use tricord_model::{Exemplar, Labels, SeriesPoints, Tenant};
+use tricord_model::{Exemplar, Labels, SeriesPoints, Tenant, encode_exemplars};
 
-use super::label_sets::{SortedSeries, SortedSeriesEntry};
+use super::label_sets::{LabelSnapshot, SortedSeries, SortedSeriesEntry};
 use super::merge::merge;
 use super::scratch_file::ScratchFileReader;
+use super::table::MetricsTable;
 use super::values::ValueBlockBuilder;
 use crate::Error;
 use crate::block::times::TimesBuilder;
 use crate::block::{compress_block, postings};
-use crate::shard::payload::encode_exemplars;
-use crate::window::flush::{FlushJob, FlushWriter};
-use crate::window::keys::{self, KeySection};
+use crate::generation::{FlushJob, FlushWriter};
+use crate::keys::{self, KeySection};
 
 /// Number of series in an index block.
 pub(crate) const SERIES_PER_INDEX_BLOCK: u32 = 256;
@@ -27,16 +27,18 @@ pub(crate) const INDEX_VERSION: u8 = 1;
 
 /// Writes the job's series that belong to the writer's retention class. Returns the number of samples
 /// written.
-pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Error> {
+pub(crate) fn flush(
+    job: &FlushJob,
+    tables: &[&MetricsTable],
+    series: &BTreeMap<u32, LabelSnapshot>,
+    writer: &mut FlushWriter,
+) -> Result<u64, Error> {
     let mut samples = 0;
-    for (tenant_number, snapshot) in &job.names.series {
+    for (tenant_number, snapshot) in series {
         let is_in_class = |tenant: &&Tenant| job.classes.get(*tenant) == Some(&writer.generation.class);
-        let Some(tenant) = job.names.tenants.get(tenant_number).filter(is_in_class) else { continue };
-        samples += writer.write_series(
-            &keys::tenant(writer.generation, job.shard, tenant),
-            job,
-            &snapshot.sorted(),
-        )?;
+        let Some(tenant) = job.tenants.get(tenant_number).filter(is_in_class) else { continue };
+        let prefix = keys::tenant(writer.generation, job.shard, tenant);
+        samples += writer.write_series(&prefix, tables, &snapshot.sorted())?;
     }
     Ok(samples)
 }
@@ -46,7 +48,7 @@ impl FlushWriter {
     fn write_series(
         &mut self,
         prefix: &[u8],
-        job: &FlushJob,
+        tables: &[&MetricsTable],
         series: &SortedSeries<'_>,
     ) -> Result<u64, Error> {
         let mut times = TimesBuilder::default();
@@ -58,7 +60,8 @@ impl FlushWriter {
         let mut samples = 0;
 
         for (_, entries) in series.label_sets() {
-            let (points, exemplars) = collect_series(job, entries, &mut file_reader)?;
+            let (points, exemplars) =
+                collect_series(tables, self.generation.window_ms, entries, &mut file_reader)?;
             if !exemplars.is_empty() {
                 with_exemplars.push((locations.len(), exemplars));
             }
@@ -198,15 +201,16 @@ pub(crate) fn cmp_by_name(a: &Labels, b: &Labels) -> Ordering {
 /// Collects the samples and exemplars of all series IDs that share one label set. IDs ascend in WAL order, so
 /// the samples of the smaller ID take precedence.
 fn collect_series<'a>(
-    job: &'a FlushJob,
+    tables: &[&'a MetricsTable],
+    window_ms: i64,
     entries: &[SortedSeriesEntry],
     file_reader: &mut ScratchFileReader<'a>,
 ) -> Result<(SeriesPoints, Vec<Exemplar>), Error> {
     let mut columns = Vec::new();
     let mut exemplars = Vec::new();
-    for memtable in &job.memtables {
-        for column in entries.iter().filter_map(|series| memtable.tables.metrics.columns.get(&series.id)) {
-            columns.push(column.points(file_reader, job.window_ms, i64::MIN, i64::MAX)?);
+    for table in tables {
+        for column in entries.iter().filter_map(|series| table.columns.get(&series.id)) {
+            columns.push(column.points(file_reader, window_ms, i64::MIN, i64::MAX)?);
             exemplars.extend(column.exemplars().iter().cloned());
         }
     }

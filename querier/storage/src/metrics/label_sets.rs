@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::{Labels, METRIC_NAME};
 
-use super::registry::FastMap;
+use crate::fast_map::FastMap;
 
 /// A label's name and value.
 pub(crate) type LabelPair = (Arc<str>, Arc<str>);

@@ -5,7 +5,6 @@ mod unix_seconds;
 
 use std::collections::HashMap;
 
-use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use roaring::RoaringBitmap;
@@ -13,20 +12,17 @@ use tricord_model::codec::{CodecError, Writer};
 use tricord_model::{Epoch, Labels, Matcher, Tenant};
 
 use super::delta::DeltaTotals;
+use super::idle::IdleThresholds;
 use super::label_sets::LabelSetPool;
 use super::paged_vec::PagedVec;
 use super::postings::HeadPostings;
-use crate::shard::idle::IdleThresholds;
+use crate::fast_map::FastMap;
 pub(crate) use series::{HeadSeries, SeriesFlag};
 
 /// Approximate memory used by the running totals of one delta series.
 const TOTALS_BYTES: usize = 400;
 /// Memory per series, excluding labels: its slot and its entries in two hash tables.
 const SERIES_OVERHEAD_BYTES: usize = size_of::<Option<HeadSeries>>() + 16;
-
-/// A fast hash map without protection against collision attacks. Use it only for keys that clients cannot
-/// choose, such as IDs and fingerprints.
-pub(crate) type FastMap<K, V> = HashMap<K, V, FixedState>;
 
 /// Hashes a series ID so that consecutive IDs are spread over the table.
 #[inline]

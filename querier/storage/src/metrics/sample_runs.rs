@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::deletes::DeletedRanges;
+use super::cache::{TimestampColumns, ValueLocation};
 use super::merge::SampleMerger;
-use super::registry::FastMap;
 use super::values::{DecodeBuffers, ValueBlock};
 use crate::Error;
-use crate::window::cache::{TimestampColumns, ValueLocation};
-use crate::window::disk::GenerationReader;
+use crate::fast_map::FastMap;
+use crate::generation::GenerationReader;
+use crate::tombstone::DeletedRanges;
 
 /// When the loaded blocks exceed this size, pending runs are decoded. Tests use a small limit so that they
 /// reach it too.

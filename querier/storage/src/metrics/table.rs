@@ -1,5 +1,6 @@
 //! The in-memory samples and exemplars of one window, by series.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use roaring::RoaringBitmap;
@@ -7,11 +8,11 @@ use tricord_model::codec::{Reader, Writer};
 use tricord_model::{Exemplar, Sample};
 
 use super::columns::MemtableColumns;
+use super::label_sets::LabelSnapshot;
 use super::registry::SeriesRegistry;
 use super::scratch_file::ScratchFileReader;
 use crate::Error;
 use crate::catalog::{CatalogBuilder, RecordId};
-use crate::shard::payload::SingleSample;
 
 /// The metrics part of a memtable.
 #[derive(Clone, Default)]
@@ -130,7 +131,7 @@ impl MetricsTable {
         let Self { columns, samples, catalog } = self;
         columns.encode(out);
         out.u64(*samples);
-        catalog.encode_checkpoint(registry, out);
+        catalog.encode_checkpoint(|tenant| registry.tenant_name(tenant), out);
     }
 
     /// Decodes the output of [`MetricsTable::encode`]. `dir` is the directory of the scratch file.
@@ -141,7 +142,21 @@ impl MetricsTable {
     ) -> Result<Self, Error> {
         let columns = MemtableColumns::decode(input, dir)?;
         let samples = input.u64()?;
-        Ok(Self { columns, samples, catalog: CatalogBuilder::decode_checkpoint(input, registry)? })
+        let catalog = CatalogBuilder::decode_checkpoint(input, |tenant| registry.intern_tenant(tenant))?;
+        Ok(Self { columns, samples, catalog })
+    }
+
+    /// Adds the IDs and labels of the table's series to `snapshots`, by tenant number.
+    pub(crate) fn collect_labels(
+        &self,
+        registry: &SeriesRegistry,
+        snapshots: &mut BTreeMap<u32, LabelSnapshot>,
+    ) {
+        for id in self.columns.keys() {
+            let Some(series) = registry.get(*id) else { continue };
+            let snapshot = snapshots.entry(series.tenant).or_default();
+            snapshot.add(*id, registry.label_sets(series.tenant), series.labels);
+        }
     }
 }
 
@@ -149,4 +164,13 @@ impl MetricsTable {
 fn find_catalog_record(catalog: &mut CatalogBuilder, registry: &SeriesRegistry, id: u32) -> RecordId {
     let Some(series) = registry.get(id) else { return RecordId::UNKNOWN };
     catalog.series_record(series.tenant, registry.label_sets(series.tenant).pairs(series.labels))
+}
+
+/// One float sample of a known series, without a start timestamp.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SingleSample {
+    /// The series ID in the shard.
+    pub(crate) id: u32,
+    pub(crate) t_ms: i64,
+    pub(crate) value: f64,
 }

@@ -4,10 +4,10 @@ use tricord_fragment::catalog::TimeBounds;
 
 use super::disk::{StoredPartition, list_partitions};
 use crate::Error;
-use crate::recovery::check::StoredTenant;
+use crate::generation::StoredTenant;
 
 /// Decodes all of a tenant's profiles, compares them with the indexes, and returns their number.
-pub(super) fn check_partitions(stored: &StoredTenant<'_>) -> Result<u64, Error> {
+pub(crate) fn check(stored: &StoredTenant<'_>) -> Result<u64, Error> {
     let reader = stored.reader();
     let range = stored.range();
     let mut count = 0;

@@ -9,31 +9,26 @@ use tricord_profile::SymbolRemap;
 use super::disk::{StoredPartition, list_partitions};
 use super::writer::PartitionWriter;
 use crate::Error;
+use crate::generation::{CompactionInput, CompactionWriter};
+use crate::keys::{self, KeySection};
 use crate::signal::Signal;
-use crate::window::compact::{CompactionWriter, ShardSources};
-use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, KeySection};
 
 /// Writes a tenant's profiles with merged symbol tables, and returns their number.
-pub(super) fn compact(
-    shard: &ShardSources,
+pub(crate) fn compact(
+    input: &CompactionInput<'_>,
     tenant: &Tenant,
     output: &mut CompactionWriter<'_, '_>,
 ) -> Result<u64, Error> {
-    let core = output.core;
     let throttle_fn = output.throttle_fn;
-    let shard_id = shard.handle.id;
-    let prefix = keys::tenant(output.generation, shard_id, tenant);
-    let cache = &output.cache;
-    let bytes_read = &output.bytes_read;
+    let prefix = keys::tenant(output.generation, input.shard, tenant);
     let index = &mut output.index;
     let data = &mut output.data;
 
     let mut readers = Vec::new();
     // The reader position and the number of each service's partitions.
     let mut services: BTreeMap<String, Vec<(usize, u32)>> = BTreeMap::new();
-    for source in shard.sources.iter().filter(|(_, entry)| entry.records[Signal::Profiles] > 0) {
-        let reader = GenerationReader::new(core.read_context(), cache, *source, shard_id, tenant, bytes_read);
+    for source in input.sources.iter().filter(|(_, entry)| entry.records[Signal::Profiles] > 0) {
+        let reader = input.reader(*source, tenant);
         for (number, summary) in list_partitions(&reader)? {
             services.entry(summary.service).or_default().push((readers.len(), number));
         }
@@ -47,7 +42,7 @@ pub(super) fn compact(
         }
         CompactionWriter::throttle(index, data, throttle_fn)
     };
-    let mut writer = PartitionWriter::new(core.config.work_buffer_bytes(), &mut sink);
+    let mut writer = PartitionWriter::new(output.config.work_buffer_bytes(), &mut sink);
 
     for partitions in services.into_values() {
         for (position, number) in partitions {

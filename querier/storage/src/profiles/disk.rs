@@ -7,11 +7,11 @@ use super::block::{IndexedHeader, decode_headers, decompress_columns};
 use super::index::{BlockEntry, PartitionIndex, PartitionSummary};
 use super::rows::RowColumns;
 use crate::Error;
-use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, KeySection};
+use crate::generation::GenerationReader;
+use crate::keys::{self, KeySection};
 
 /// Returns the number and summary of each of the tenant's partitions.
-pub(super) fn list_partitions(reader: &GenerationReader<'_>) -> Result<Vec<(u32, PartitionSummary)>, Error> {
+pub(crate) fn list_partitions(reader: &GenerationReader<'_>) -> Result<Vec<(u32, PartitionSummary)>, Error> {
     let (from, to) = reader.block_range(KeySection::ProfileSeries, None);
     let mut partitions = Vec::new();
     reader.scan(keys::INDEX, &from, &to, &mut |key, value| {
@@ -22,15 +22,15 @@ pub(super) fn list_partitions(reader: &GenerationReader<'_>) -> Result<Vec<(u32,
 }
 
 /// A partition on disk whose index has been read.
-pub(super) struct StoredPartition<'r> {
-    pub(super) reader: &'r GenerationReader<'r>,
-    pub(super) index: PartitionIndex,
+pub(crate) struct StoredPartition<'r> {
+    pub(crate) reader: &'r GenerationReader<'r>,
+    pub(crate) index: PartitionIndex,
     number: u32,
 }
 
 impl<'r> StoredPartition<'r> {
     /// Reads the index of a partition.
-    pub(super) fn open(reader: &'r GenerationReader<'r>, number: u32) -> Result<Self, Error> {
+    pub(crate) fn open(reader: &'r GenerationReader<'r>, number: u32) -> Result<Self, Error> {
         let value = reader.required_block(keys::INDEX, KeySection::ProfileSeries, number)?;
         Ok(Self { reader, index: reader.attribute_corruption(PartitionIndex::decode(&value))?, number })
     }
@@ -46,7 +46,7 @@ impl<'r> StoredPartition<'r> {
     }
 
     /// Reads the symbol table.
-    pub(super) fn symbols(&self) -> Result<Symbols, Error> {
+    pub(crate) fn symbols(&self) -> Result<Symbols, Error> {
         self.read(KeySection::ProfileSymbols, self.number, |value| {
             let [encoded] = decompress_columns::<1>(value)?;
             Symbols::decode(&mut Reader::new(&encoded)).map_err(Error::from)
@@ -54,18 +54,18 @@ impl<'r> StoredPartition<'r> {
     }
 
     /// Reads the headers of a block.
-    pub(super) fn headers(&self, block: &BlockEntry) -> Result<Vec<IndexedHeader>, Error> {
+    pub(crate) fn headers(&self, block: &BlockEntry) -> Result<Vec<IndexedHeader>, Error> {
         self.read(KeySection::ProfileHeaders, block.number, |value| decode_headers(value, &self.index))
     }
 
     /// Reads the row columns of a block into `columns`.
-    pub(super) fn read_rows(&self, block: &BlockEntry, columns: &mut RowColumns) -> Result<(), Error> {
+    pub(crate) fn read_rows(&self, block: &BlockEntry, columns: &mut RowColumns) -> Result<(), Error> {
         columns.rows = self.read(KeySection::ProfileRows, block.number, decompress_columns::<2>)?;
         Ok(())
     }
 
     /// Reads the span columns of a block into `columns`, if it has spans.
-    pub(super) fn read_spans(&self, block: &BlockEntry, columns: &mut RowColumns) -> Result<(), Error> {
+    pub(crate) fn read_spans(&self, block: &BlockEntry, columns: &mut RowColumns) -> Result<(), Error> {
         if block.has_spans {
             columns.spans = self.read(KeySection::ProfileSpans, block.number, decompress_columns::<3>)?;
         }

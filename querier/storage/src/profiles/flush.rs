@@ -4,19 +4,23 @@ use std::collections::BTreeMap;
 
 use tricord_profile::{Profile, SymbolRemap};
 
-use super::table::HeadPartition;
+use super::table::{HeadPartition, ProfileTable};
 use super::writer::PartitionWriter;
 use crate::Error;
-use crate::window::flush::{FlushJob, FlushWriter};
-use crate::window::keys::{self, KeySection};
+use crate::generation::{FlushJob, FlushWriter};
+use crate::keys::{self, KeySection};
 
 /// Writes the job's profiles that belong to the writer's retention class, and returns their number.
-pub(super) fn flush(job: &FlushJob, output: &mut FlushWriter) -> Result<u64, Error> {
+pub(crate) fn flush(
+    job: &FlushJob,
+    tables: &[&ProfileTable],
+    output: &mut FlushWriter,
+) -> Result<u64, Error> {
     let generation = output.generation;
     let buffer_bytes = output.max_decoded_bytes;
     let mut count = 0;
     let mut profile = Profile::default();
-    for (tenant_id, tenant) in &job.names.tenants {
+    for (tenant_id, tenant) in &job.tenants {
         if job.classes.get(tenant) != Some(&generation.class) {
             continue;
         }
@@ -32,7 +36,7 @@ pub(super) fn flush(job: &FlushJob, output: &mut FlushWriter) -> Result<u64, Err
         };
         let mut writer = PartitionWriter::new(buffer_bytes, &mut sink);
 
-        for partitions in partitions_by_service(job, *tenant_id).into_values() {
+        for partitions in partitions_by_service(tables, *tenant_id).into_values() {
             for partition in partitions {
                 let symbols = partition.interner.symbols();
                 let mut remap = SymbolRemap::new(symbols);
@@ -48,10 +52,13 @@ pub(super) fn flush(job: &FlushJob, output: &mut FlushWriter) -> Result<u64, Err
     Ok(count)
 }
 
-fn partitions_by_service(job: &FlushJob, tenant_id: u32) -> BTreeMap<&str, Vec<&HeadPartition>> {
+fn partitions_by_service<'t>(
+    tables: &[&'t ProfileTable],
+    tenant_id: u32,
+) -> BTreeMap<&'t str, Vec<&'t HeadPartition>> {
     let mut services: BTreeMap<&str, Vec<&HeadPartition>> = BTreeMap::new();
-    for memtable in &job.memtables {
-        let Some(profiles) = memtable.tables.profiles.tenants.get(&tenant_id) else { continue };
+    for table in tables {
+        let Some(profiles) = table.tenants.get(&tenant_id) else { continue };
         for (service, partitions) in &profiles.services {
             services.entry(service.as_str()).or_default().extend(partitions);
         }

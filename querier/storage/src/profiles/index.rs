@@ -12,32 +12,32 @@ use crate::columns::ZSTD_LEVEL;
 pub(super) const VERSION: u8 = 1;
 
 /// The uncompressed start of an index, which is enough to skip the partitions of other services.
-pub(super) struct PartitionSummary {
-    pub(super) service: String,
-    pub(super) bounds: TimeBounds,
+pub(crate) struct PartitionSummary {
+    pub(crate) service: String,
+    pub(crate) bounds: TimeBounds,
 }
 
 /// A series with the times of its earliest and latest profile in the partition.
-pub(super) struct SeriesEntry {
-    pub(super) labels: Labels,
-    pub(super) bounds: TimeBounds,
+pub(crate) struct SeriesEntry {
+    pub(crate) labels: Labels,
+    pub(crate) bounds: TimeBounds,
 }
 
 /// A block with the times of its earliest and latest profile.
-pub(super) struct BlockEntry {
+pub(crate) struct BlockEntry {
     pub(super) number: u32,
-    pub(super) bounds: TimeBounds,
+    pub(crate) bounds: TimeBounds,
     /// Whether the block has a key for spans.
     pub(super) has_spans: bool,
     /// The positions in [`PartitionIndex::series`] of the block's series, in ascending order.
-    pub(super) series: Vec<usize>,
+    pub(crate) series: Vec<usize>,
 }
 
 /// The series and blocks of a partition.
 #[derive(Default)]
-pub(super) struct PartitionIndex {
-    pub(super) series: Vec<SeriesEntry>,
-    pub(super) blocks: Vec<BlockEntry>,
+pub(crate) struct PartitionIndex {
+    pub(crate) series: Vec<SeriesEntry>,
+    pub(crate) blocks: Vec<BlockEntry>,
 }
 
 impl PartitionSummary {

@@ -5,8 +5,7 @@ use std::collections::HashSet;
 use foldhash::fast::RandomState;
 use tricord_model::Labels;
 
-use super::table::TenantProfiles;
-use crate::shard::ValidationContext;
+use super::table::{ProfileTable, TenantProfiles};
 
 /// Admits the series of one batch. The series of entries that are not applied yet are not counted, so
 /// concurrent writes can exceed the limit.
@@ -21,9 +20,8 @@ pub(super) struct SeriesLimiter<'a> {
 }
 
 impl<'a> SeriesLimiter<'a> {
-    pub(super) fn new(context: &ValidationContext<'a>, limit: u64) -> Self {
-        let tenant = context.tenant;
-        let tables = context.tables().filter_map(|tables| tables.profiles.tenants.get(&tenant)).collect();
+    pub(super) fn new(tables: impl Iterator<Item = &'a ProfileTable>, tenant: u32, limit: u64) -> Self {
+        let tables = tables.filter_map(|table| table.tenants.get(&tenant)).collect();
         Self { limit, tables, stored_count: None, admitted: HashSet::default() }
     }
 

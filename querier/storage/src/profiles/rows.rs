@@ -11,7 +11,7 @@ const TRACE_ID_BYTES: usize = 16;
 
 /// Uncompressed columns. Each profile appends to all of them.
 #[derive(Default)]
-pub(super) struct RowColumns {
+pub(crate) struct RowColumns {
     /// The row count and stack deltas; the divisor and the divided values.
     pub(super) rows: [Vec<u8>; 2],
     /// The span count and, unless it is 0, the span of each row; the span IDs; the trace IDs.
@@ -55,7 +55,7 @@ impl RowColumns {
     }
 
     /// Iterates over the spans of all profiles.
-    pub(super) fn span_refs(&self) -> impl Iterator<Item = SpanRef> {
+    pub(crate) fn span_refs(&self) -> impl Iterator<Item = SpanRef> {
         let [_, span_ids, trace_ids] = &self.spans;
         zip_spans(span_ids, trace_ids)
     }
@@ -69,7 +69,7 @@ impl RowColumns {
     }
 
     /// Returns a reader at the first profile. It decodes spans unless their columns are empty.
-    pub(super) fn reader(&self) -> RowReader<'_> {
+    pub(crate) fn reader(&self) -> RowReader<'_> {
         let [references, ..] = &self.spans;
         RowReader {
             rows: self.rows.each_ref().map(|column| Reader::new(column)),
@@ -79,7 +79,7 @@ impl RowColumns {
 }
 
 /// Decodes [`RowColumns`], one profile at a time.
-pub(super) struct RowReader<'a> {
+pub(crate) struct RowReader<'a> {
     rows: [Reader<'a>; 2],
     spans: Option<[Reader<'a>; 3]>,
 }
@@ -101,7 +101,7 @@ impl<'a> RowReader<'a> {
 
     /// Replaces the rows and spans of `profile` with those of the next profile, whose header it must already
     /// have. `stack_count` is the size of the symbol table.
-    pub(super) fn read(&mut self, stack_count: usize, profile: &mut Profile) -> Result<(), Error> {
+    pub(crate) fn read(&mut self, stack_count: usize, profile: &mut Profile) -> Result<(), Error> {
         let [stacks, values] = &mut self.rows;
         let count = stacks.count(1)?;
         let divisor = values.u64()?;

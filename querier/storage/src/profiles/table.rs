@@ -26,7 +26,7 @@ const PROFILE_OVERHEAD_BYTES: usize = size_of::<HeadProfile>() + 40;
 /// The profile data of a memtable.
 #[derive(Clone, Default)]
 pub(crate) struct ProfileTable {
-    pub(super) tenants: BTreeMap<u32, TenantProfiles>,
+    pub(crate) tenants: BTreeMap<u32, TenantProfiles>,
     /// The catalog records of the profiles in this window.
     pub(crate) catalog: CatalogBuilder,
     /// The estimated memory usage in bytes, excluding the catalog.
@@ -35,32 +35,32 @@ pub(crate) struct ProfileTable {
 
 /// One tenant's profiles in a memtable.
 #[derive(Clone, Default)]
-pub(super) struct TenantProfiles {
+pub(crate) struct TenantProfiles {
     /// The catalog record of each series.
     pub(super) series: HashMap<Labels, RecordId, RandomState>,
     /// The partitions of each service. The last one receives new profiles.
-    pub(super) services: BTreeMap<String, Vec<HeadPartition>>,
+    pub(crate) services: BTreeMap<String, Vec<HeadPartition>>,
 }
 
 /// Profiles of one service with their symbols.
 #[derive(Clone, Default)]
-pub(super) struct HeadPartition {
+pub(crate) struct HeadPartition {
     /// Queries share the interner so that they can release the shard lock. A write during a query copies it.
-    pub(super) interner: Arc<SymbolInterner>,
+    pub(crate) interner: Arc<SymbolInterner>,
     /// The profiles of each series, in WAL order.
-    pub(super) series: BTreeMap<Labels, Vec<Arc<HeadProfile>>>,
+    pub(crate) series: BTreeMap<Labels, Vec<Arc<HeadProfile>>>,
 }
 
 /// A profile with encoded rows and spans.
-pub(super) struct HeadProfile {
-    pub(super) header: ProfileHeader,
+pub(crate) struct HeadProfile {
+    pub(crate) header: ProfileHeader,
     /// The output of [`RowColumns::pack`].
     columns: Box<[u8]>,
 }
 
 impl HeadProfile {
     /// Replaces the contents of `profile`. `symbols` is the table of this profile's partition.
-    pub(super) fn decode(
+    pub(crate) fn decode(
         &self,
         symbols: &Symbols,
         with_spans: bool,
@@ -78,7 +78,7 @@ impl ProfileTable {
     }
 
     /// Iterates over the numbers of the tenants that have profiles.
-    pub(super) fn tenant_ids(&self) -> impl Iterator<Item = u32> {
+    pub(crate) fn tenant_ids(&self) -> impl Iterator<Item = u32> {
         self.tenants.keys().copied()
     }
 

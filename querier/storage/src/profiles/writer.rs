@@ -12,7 +12,7 @@ use super::block::{BlockBuilder, compress_columns, encode_headers};
 use super::index::{BlockEntry, PartitionIndex, PartitionSummary, SeriesEntry, time_bounds};
 use super::table::series_bytes;
 use crate::Error;
-use crate::window::keys::KeySection;
+use crate::keys::KeySection;
 
 /// Bounds for the memory usage of a partition's symbols and index while it is written.
 const MIN_PARTITION_BYTES: u64 = 1 << 20;

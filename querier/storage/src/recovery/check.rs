@@ -14,11 +14,12 @@ use std::path::Path;
 use serde::Serialize;
 use tricord_rocks::RocksDb;
 
-use super::ledger::{self, Ledger};
-use super::safe_open;
+use super::{format_file, safe_open};
+use crate::generation::CheckStats;
+use crate::ledger::{self, Ledger};
 use crate::{Error, StoreConfig, format};
 pub use wal::read_entry;
-pub(crate) use windows::{StoredTenant, is_generation_intact};
+pub(crate) use windows::is_generation_intact;
 
 /// Maximum number of findings in a report. Further findings are only counted.
 const MAX_FINDINGS: usize = 1000;
@@ -49,31 +50,6 @@ pub struct CheckFinding {
     pub lost: String,
     /// The recommended remedy.
     pub advice: String,
-}
-
-/// Counts of the items that a check verified.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct CheckStats {
-    /// WAL segments.
-    pub log_segments: u64,
-    /// WAL entries.
-    pub log_entries: u64,
-    /// Shards that have state rows.
-    pub shards: u64,
-    /// State rows.
-    pub rows: u64,
-    /// Generations, counted once per shard.
-    pub windows: u64,
-    /// Series in those generations.
-    pub series: u64,
-    /// Samples in those generations.
-    pub samples: u64,
-    /// Spans in those generations.
-    pub spans: u64,
-    /// Log records in those generations.
-    pub logs: u64,
-    /// Profiles in those generations.
-    pub profiles: u64,
 }
 
 /// The result of a check.
@@ -153,7 +129,7 @@ impl StoreChecker<'_> {
             self.window_ms
         );
 
-        match format::read(self.dir) {
+        match format_file::read(self.dir) {
             Ok(Some((version, window_ms))) if window_ms == self.window_ms => {
                 return Ok(version >= format::LEDGER_SINCE);
             }

@@ -13,14 +13,13 @@ use std::sync::Arc;
 use tricord_model::ShardId;
 use tricord_rocks::CorruptSst;
 
-use super::ledger_writer::LedgerWriter;
 use super::lost_files::{LostFiles, remove_lost_manifest_entries};
 use crate::Error;
-use crate::shard::ManifestEntry;
+use crate::keys::{self, GenerationId};
+use crate::ledger::LedgerWriter;
+use crate::manifest::{ManifestEntry, generations_of};
 use crate::shard::handle::ShardHandle;
 use crate::store_core::StoreCore;
-use crate::window::keys::{self, GenerationId};
-use crate::window::manifest::generations_of;
 
 /// Batch size for rewriting a key range.
 const REWRITE_BATCH_BYTES: usize = 8 << 20;

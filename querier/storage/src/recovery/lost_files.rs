@@ -17,9 +17,9 @@ use tricord_rocks::CorruptSst;
 
 use super::check;
 use super::safe_open::{self, LOST_DIR};
-use crate::shard::ManifestEntry;
+use crate::keys::{self, GenerationId};
+use crate::manifest::ManifestEntry;
 use crate::store_core::StoreCore;
-use crate::window::keys::{self, GenerationId};
 use crate::{Error, StoreConfig, durable};
 
 /// File name, relative to the store directory.

@@ -12,8 +12,8 @@ use tricord_rocks::ColumnFamilyRewrite;
 
 use super::safe_open::{LOST_DIR, quarantine_file};
 use crate::error::Error;
+use crate::keys::{self, StateRowKind};
 use crate::store_core::StoreCore;
-use crate::window::keys::{self, StateRowKind};
 
 enum RowRecovery {
     Copied,

@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use tricord_model::{Seq, ShardId};
 
 use super::drop_corrupt_files::fence_lost;
-use super::ledger::{Ledger, ShardLedger};
 use super::lost_files::{self, LostFiles, is_generation_lost};
+use crate::compactor::obsolete::delete_shard_generations;
 use crate::error::Error;
-use crate::replay::fence_for_corrupt_rows;
+use crate::keys::{self, GenerationId};
+use crate::ledger::{Ledger, ShardLedger};
+use crate::manifest::{ScanStep, StoredManifest, generations_of, scan_generations};
 use crate::shard::Shard;
 use crate::shard::handle::{PendingReplay, ShardHandle};
 use crate::shard::state::{ShardMeta, StoredShard, list_stored_shards};
 use crate::store_core::StoreCore;
+use crate::store_core::replay::fence_for_corrupt_rows;
 use crate::wal::RecoveredWal;
-use crate::window::compact::obsolete::delete_shard_generations;
-use crate::window::keys::{self, GenerationId};
-use crate::window::manifest::{ScanStep, StoredManifest, generations_of, scan_generations};
 
 /// Creates the shards from their rows and manifest entries and sets their WAL bases. Fences data that the
 /// ledger lists but that is missing from RocksDB. Returns the shards to erase.

@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 
 use tricord_rocks::{RocksDb, RocksOptions};
 
-use super::ledger::Ledger;
 use super::lost_files::LostFiles;
-use crate::window::keys;
-use crate::window::manifest::StoredManifest;
-use crate::{Error, StoreConfig};
+use crate::ledger::Ledger;
+use crate::manifest::StoredManifest;
+use crate::{Error, StoreConfig, keys};
 
 /// The directory that preserves corrupt or unlisted SST files for manual recovery.
 pub(crate) const LOST_DIR: &str = "lost";

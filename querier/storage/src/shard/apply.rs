@@ -4,17 +4,18 @@ use bytes::Bytes;
 use tricord_model::{Epoch, Exemplar, Sample, Seq, Tenant, span_note};
 
 use super::checkpoint::Checkpoint;
-use super::memtable::MemTable;
-use super::payload::{DecodedSeries, NonSeriesSections, PayloadReader, SingleSample};
+use super::memtable::{EventTable, MemTable, SignalTables};
+use super::payload::{DecodedSeries, NonSeriesSections, PayloadReader};
 use super::{ApplyStats, PendingRow, Shard};
 use crate::cold::entry::is_tiering_entry;
 use crate::expiry::is_expiry_entry;
-use crate::metrics;
-use crate::metrics::deletes::is_delete;
+use crate::ingest::ApplyTarget;
 use crate::metrics::registry::{SeriesFlag, SeriesRegistry};
-use crate::signal::{EVENT_SIGNALS, Signal, SignalTables};
-use crate::traces::EntryMetadata;
-use crate::{Error, WalEntry, WalPosition};
+use crate::metrics::table::SingleSample;
+use crate::signal::{RecordCounts, Signal};
+use crate::tombstone::is_delete;
+use crate::traces::{self, EntryMetadata};
+use crate::{Error, WalEntry, WalPosition, logs, metrics, profiles};
 
 /// A window is packed once the next window's sample count reaches this multiple of the earlier window's
 /// series count. By then, late samples for the earlier window are rare.
@@ -74,8 +75,8 @@ fn push_run(
     Ok(RunOutcome { pushed, remaining: Some(sample) })
 }
 
-/// The interface through which a signal applies its section of an entry to a shard.
-pub(crate) struct ApplyContext<'s> {
+/// A shard and the entry whose sections are being applied to it.
+struct ApplyContext<'s> {
     shard: &'s mut Shard,
     cursor: &'s mut ApplyCursor,
     /// The payload of the entry.
@@ -83,44 +84,47 @@ pub(crate) struct ApplyContext<'s> {
     seq: Seq,
     tenant: u32,
     tenant_name: &'s Tenant,
-    record_count: u64,
+    records: &'s mut RecordCounts,
 }
 
 impl ApplyContext<'_> {
-    /// Calls `push` with the tenant's number and the open memtable of the window that contains `time_ms`.
-    /// Does nothing if the entry's data for that window is already on disk.
-    pub(crate) fn insert_records(
-        &mut self,
-        time_ms: i64,
-        records: u64,
-        push: impl FnOnce(&mut SignalTables, u32),
-    ) {
+    /// Applies the entry's metadata, which is stored in its span section.
+    fn apply_metadata(&mut self, section: &[u8]) -> Result<(), Error> {
+        match span_note(section).map(EntryMetadata::decode).transpose()? {
+            Some(EntryMetadata::CountSpans(hash)) => {
+                self.record_hashes([hash]);
+                self.shard.span_metrics_backlog.push_spans(self.seq, self.payload);
+            }
+            Some(EntryMetadata::PeriodEnd { delivered, .. }) => {
+                self.shard.span_metrics_backlog.end_period(self.seq, delivered);
+            }
+            Some(EntryMetadata::BatchHashes(hashes)) => self.record_hashes(hashes),
+            Some(EntryMetadata::Internal | EntryMetadata::Unknown) | None => {}
+        }
+        Ok(())
+    }
+
+    fn record_hashes(&mut self, hashes: impl IntoIterator<Item = u64>) {
+        let mut dedup = self.shard.dedup.for_tenant(self.tenant_name);
+        hashes.into_iter().for_each(|hash| dedup.apply(self.seq, hash));
+    }
+}
+
+impl<T: EventTable> ApplyTarget<T> for ApplyContext<'_> {
+    fn insert_records(&mut self, time_ms: i64, records: u64, push: impl FnOnce(&mut T, u32)) {
         let window = self.shard.window_at(time_ms, self.seq, self.cursor);
         if !window.is_flushed {
             let tenant = self.tenant;
-            self.shard.update_open_memtable(window, self.seq, |tables, _| push(tables, tenant));
-            self.record_count += records;
+            self.shard.update_open_memtable(window, self.seq, |tables, _| push(T::select(tables), tenant));
+            self.records[T::SIGNAL] += records;
         }
     }
 
-    /// Records the hashes of the entry's request parts, so that retries are deduplicated.
-    pub(crate) fn record_part_hashes(&mut self, hashes: impl Iterator<Item = u64>) {
-        let mut dedup = self.shard.dedup.for_tenant(self.tenant_name);
-        hashes.for_each(|hash| dedup.apply(self.seq, hash));
+    fn record_part_hashes(&mut self, hashes: impl Iterator<Item = u64>) {
+        self.record_hashes(hashes);
     }
 
-    /// Queues the entry's spans to be counted for span metrics.
-    pub(crate) fn queue_for_span_metrics(&mut self) {
-        self.shard.span_metrics_backlog.push_spans(self.seq, self.payload);
-    }
-
-    /// Records that the entry ends a span metrics period, and that the periods up to entry `delivered` are
-    /// stored.
-    pub(crate) fn end_span_period(&mut self, delivered: Seq) {
-        self.shard.span_metrics_backlog.end_period(self.seq, delivered);
-    }
-
-    pub(crate) fn window_len_ms(&self) -> i64 {
+    fn window_len_ms(&self) -> i64 {
         self.shard.window_len_ms
     }
 }
@@ -211,17 +215,22 @@ impl Shard {
             self.insert_metadata(&tenant_name, family, metadata);
         }
 
-        for ((signal, events), section) in EVENT_SIGNALS.into_iter().zip(&sections.events) {
-            let shard = &mut *self;
-            let cursor = &mut cursor;
-            let seq = entry.seq;
-            let payload = &entry.payload;
-            let tenant_name = &tenant_name;
-            let mut context =
-                ApplyContext { shard, cursor, payload, seq, tenant, tenant_name, record_count: 0 };
-            events.apply(section.as_slice(), &mut context)?;
-            applied.records[signal] += context.record_count;
+        let [span_section, log_section, profile_section] = &sections.events;
+        let context = &mut ApplyContext {
+            shard: self,
+            cursor: &mut cursor,
+            payload: &entry.payload,
+            seq: entry.seq,
+            tenant,
+            tenant_name: &tenant_name,
+            records: &mut applied.records,
+        };
+        if !span_section.is_empty() {
+            context.apply_metadata(span_section.as_slice())?;
+            traces::entry::apply(span_section.as_slice(), context)?;
         }
+        logs::entry::apply(log_section.as_slice(), context)?;
+        profiles::entry::apply(profile_section.as_slice(), context)?;
 
         for id in &sections.evicted {
             // The memtables of a checkpoint hold no references to their series until they are installed.

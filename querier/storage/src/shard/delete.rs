@@ -1,5 +1,5 @@
-//! Applies delete entries. Matching data is removed from memory immediately, with the same result on every
-//! replica.
+//! Applies delete and expiry entries. A delete removes the matching data from memory immediately, with the same
+//! result on every replica.
 
 use std::sync::Arc;
 
@@ -8,8 +8,9 @@ use tricord_model::{DeletionSpec, Seq};
 
 use super::memtable::MemTable;
 use super::{ApplyStats, PendingRow, Shard};
+use crate::expiry::ExpiryEntry;
 use crate::logs::LogDeleteFilter;
-use crate::metrics::deletes::{Tombstone, decode_payload};
+use crate::tombstone::{Tombstone, decode_payload};
 use crate::{Error, WalEntry};
 
 impl Shard {
@@ -123,5 +124,17 @@ impl Shard {
 
         to_release.into_iter().for_each(|(id, window_ms)| self.registry.release(id, window_ms));
         Ok(deleted)
+    }
+
+    /// Applies an expiry entry, unless the state row already had it or a later one.
+    pub(crate) fn apply_expiry(&mut self, entry: &WalEntry) -> Result<(), Error> {
+        if self.expiry.as_ref().is_some_and(|latest| latest.seq >= entry.seq) {
+            return Ok(());
+        }
+
+        let decoded = ExpiryEntry::decode(&entry.payload, entry.seq)?;
+        self.pending_rows.push(entry.seq, PendingRow::Expiry(decoded.clone()));
+        self.previous_expiry = self.expiry.replace(decoded);
+        Ok(())
     }
 }

@@ -10,6 +10,8 @@ use tricord_model::{Seq, ShardId};
 
 use super::Shard;
 use crate::Error;
+use crate::generation::LiveGenerations;
+use crate::manifest::ManifestEntry;
 
 /// All shards of a store, including those that are not replayed yet.
 #[derive(Default)]
@@ -105,6 +107,19 @@ impl ShardRegistry {
     pub(crate) fn restore(&self, shards: BTreeMap<ShardId, Arc<ShardHandle>>) {
         self.pending_replays.store(shards.len(), Ordering::Release);
         *self.list.write() = ShardList::from_map(shards);
+    }
+}
+
+impl LiveGenerations for ShardRegistry {
+    fn is_live(&self, shard: ShardId, window_ms: i64, entry: &ManifestEntry) -> bool {
+        let Some(handle) = self.find(shard) else { return false };
+        // The caller may already hold this lock. Ignore `deletes_applied_through`, which a purge may have
+        // updated in the meantime.
+        let state = handle.state.read_recursive();
+        let mut manifest = state.manifest.get(&window_ms).into_iter().flatten();
+        manifest.any(|listed| {
+            ManifestEntry { deletes_applied_through: entry.deletes_applied_through, ..*listed } == *entry
+        })
     }
 }
 

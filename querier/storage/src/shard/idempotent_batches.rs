@@ -6,8 +6,9 @@
 
 use tricord_model::{BatchView, Exemplar, IdempotencyKeys, Labels, SampleValue, SeriesView, Tenant};
 
+use super::Shard;
 use super::payload::{NonSeriesSections, PayloadSeries, PayloadWriter};
-use super::{Shard, ValidationRules};
+use crate::ingest::ValidationRules;
 use crate::metrics::delta;
 use crate::traces::EntryMetadata;
 use crate::{Error, ValidatedBatch, WriteCounts};

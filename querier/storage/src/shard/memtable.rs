@@ -5,7 +5,69 @@ use std::sync::Arc;
 
 use tricord_model::Seq;
 
-use crate::signal::SignalTables;
+use crate::catalog::CatalogBuilder;
+use crate::signal::{SIGNALS, Signal};
+use crate::{logs, metrics, profiles, traces};
+
+/// The tables of one memtable, one per signal.
+#[derive(Clone, Default)]
+pub(crate) struct SignalTables {
+    pub(crate) metrics: metrics::MetricsTable,
+    pub(crate) traces: traces::SpanTable,
+    pub(crate) logs: logs::LogTable,
+    pub(crate) profiles: profiles::ProfileTable,
+}
+
+impl SignalTables {
+    /// Returns the estimated memory usage in bytes.
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        let catalog_bytes: usize = self.catalogs().into_iter().map(CatalogBuilder::bytes).sum();
+        self.metrics.bytes() + self.traces.bytes + self.logs.bytes + self.profiles.bytes + catalog_bytes
+    }
+
+    /// Returns the catalog records of each table.
+    #[inline]
+    pub(crate) fn catalogs(&self) -> [&CatalogBuilder; SIGNALS.len()] {
+        [&self.metrics.catalog, &self.traces.catalog, &self.logs.catalog, &self.profiles.catalog]
+    }
+
+    /// Iterates over the tenants that have spans, log records or profiles. A tenant may be repeated.
+    pub(crate) fn event_tenant_ids(&self) -> impl Iterator<Item = u32> {
+        self.traces.spans.keys().chain(self.logs.tenants.keys()).copied().chain(self.profiles.tenant_ids())
+    }
+}
+
+/// The table of a signal that has its own section in a WAL entry.
+pub(super) trait EventTable {
+    const SIGNAL: Signal;
+
+    fn select(tables: &mut SignalTables) -> &mut Self;
+}
+
+impl EventTable for traces::SpanTable {
+    const SIGNAL: Signal = Signal::Traces;
+
+    fn select(tables: &mut SignalTables) -> &mut Self {
+        &mut tables.traces
+    }
+}
+
+impl EventTable for logs::LogTable {
+    const SIGNAL: Signal = Signal::Logs;
+
+    fn select(tables: &mut SignalTables) -> &mut Self {
+        &mut tables.logs
+    }
+}
+
+impl EventTable for profiles::ProfileTable {
+    const SIGNAL: Signal = Signal::Profiles;
+
+    fn select(tables: &mut SignalTables) -> &mut Self {
+        &mut tables.profiles
+    }
+}
 
 /// In-memory records of one window.
 #[derive(Clone, Default)]

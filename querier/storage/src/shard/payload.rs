@@ -5,18 +5,16 @@
 //! only the ID. Series are encoded one at a time during validation, and decoded one at a time while the entry
 //! is applied.
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::{
-    Exemplar, Labels, MetricKind, MetricMetadata, PlainSamples, Sample, Tenant, decode_samples,
-    decode_samples_into, encode_samples,
+    Exemplar, Labels, MetricKind, MetricMetadata, PlainSamples, Sample, Tenant, decode_exemplars,
+    decode_samples, decode_samples_into, encode_exemplars, encode_samples,
 };
-pub(crate) use tricord_model::{decode_exemplars, encode_exemplars};
 
 use crate::Error;
-use crate::signal::EVENT_SIGNALS;
+use crate::ingest::SectionChunks;
+use crate::metrics::table::SingleSample;
 
 /// The payload format version. Version 2 denotes a delete entry.
 const VERSION: u8 = 3;
@@ -67,8 +65,8 @@ pub(crate) struct NonSeriesSections<'a> {
     pub(crate) evicted: Vec<u32>,
     /// New or changed metadata by metric family.
     pub(crate) metadata: Vec<(String, MetricMetadata)>,
-    /// One section for each of the signals in [`EVENT_SIGNALS`].
-    pub(crate) events: [SectionChunks<'a>; EVENT_SIGNALS.len()],
+    /// The sections of traces, logs and profiles, in this order.
+    pub(crate) events: [SectionChunks<'a>; 3],
 }
 
 impl NonSeriesSections<'_> {
@@ -76,31 +74,6 @@ impl NonSeriesSections<'_> {
     pub(crate) fn is_empty(&self) -> bool {
         let Self { evicted, metadata, events } = self;
         evicted.is_empty() && metadata.is_empty() && events.iter().all(SectionChunks::is_empty)
-    }
-}
-
-/// One signal's section of an entry, as chunks that are concatenated when the payload is encoded.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SectionChunks<'a>(pub(crate) Vec<Cow<'a, [u8]>>);
-
-impl From<Vec<u8>> for SectionChunks<'_> {
-    fn from(bytes: Vec<u8>) -> Self {
-        Self(vec![bytes.into()])
-    }
-}
-
-impl SectionChunks<'_> {
-    pub(crate) fn len(&self) -> usize {
-        self.0.iter().map(|chunk| chunk.len()).sum()
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    /// Returns the bytes of a decoded section, which always consists of a single chunk.
-    pub(crate) fn as_slice(&self) -> &[u8] {
-        self.0.first().map_or(&[], |chunk| chunk)
     }
 }
 
@@ -218,15 +191,6 @@ pub(crate) struct DecodedSeries<'a> {
     /// For a delta series, the increments that were added, with their start and end times.
     pub(crate) increments: Option<Vec<Sample>>,
     pub(crate) exemplars: Vec<Exemplar>,
-}
-
-/// One float sample of a known series, without a start timestamp.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SingleSample {
-    /// The series ID in the shard.
-    pub(crate) id: u32,
-    pub(crate) t_ms: i64,
-    pub(crate) value: f64,
 }
 
 impl<'a> PayloadReader<'a> {

@@ -7,13 +7,12 @@ use tricord_model::ShardId;
 use super::Shard;
 use super::memtable::HeadWindow;
 use crate::Error;
+use crate::disk_space::has_disk_space;
 use crate::metrics::columns::MemtableColumns;
 
 /// The maximum number of scratch files per shard: one each for the current window, the previous window and a
 /// window that is being flushed. A backfill opens many more memtables, but they are flushed within minutes.
 const MAX_SPILL_FILES: usize = 3;
-/// Disk space reserved for the WAL, which rejects all further writes once it finds the disk full.
-const MIN_FREE_DISK_BYTES: u64 = 256 << 20;
 
 impl Shard {
     fn columns(&self) -> impl Iterator<Item = &MemtableColumns> {
@@ -67,10 +66,4 @@ impl Shard {
 /// Returns the directory of a shard's scratch files and checkpoint. It is created on first use.
 pub(crate) fn head_directory(store_dir: &Path, shard: ShardId) -> PathBuf {
     store_dir.join("head").join(shard.0.to_string())
-}
-
-/// Returns whether the disk has enough free space for an optional file of `file_bytes`.
-pub(crate) fn has_disk_space(dir: &Path, file_bytes: usize) -> bool {
-    let needed = file_bytes as u64 + MIN_FREE_DISK_BYTES;
-    rustix::fs::statvfs(dir).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >= needed)
 }

@@ -13,14 +13,13 @@ use super::memtable::HeadWindow;
 use super::payload::{decode_metadata, encode_metadata};
 use super::{PendingRow, Shard};
 use crate::expiry::ExpiryEntry;
-use crate::metrics::deletes::{self, Tombstone};
+use crate::keys::{self, StateRowKind};
 use crate::metrics::delta::DeltaState;
 use crate::metrics::intervals::CountedIntervals;
-use crate::metrics::registry::SeriesFlag;
-use crate::metrics::registry::SeriesRegistry;
+use crate::metrics::registry::{SeriesFlag, SeriesRegistry};
 use crate::shard::handle::ShardHandle;
+use crate::tombstone::{self, Tombstone};
 use crate::wal::Wal;
-use crate::window::keys::{self, StateRowKind};
 use crate::{Error, WalPosition, cold};
 
 const VERSION: u8 = 1;
@@ -273,7 +272,7 @@ impl StateRows {
 
         let (from, to) = range(StateRowKind::Tombstone);
         self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
-            shard.tombstones.insert(Arc::new(deletes::decode(row_reader(row)?.rest(), parse_seq(key)?)?));
+            shard.tombstones.insert(Arc::new(tombstone::decode(row_reader(row)?.rest(), parse_seq(key)?)?));
             Ok(true)
         })?;
 
@@ -510,7 +509,7 @@ pub(crate) fn put_tombstone(
     tombstone: &Tombstone,
 ) {
     let mut value = vec![VERSION];
-    deletes::encode(
+    tombstone::encode(
         &tombstone.tenant,
         &tombstone.deletion,
         tombstone.sampling.as_ref(),

@@ -3,63 +3,19 @@
 
 mod series;
 
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
-
 use tricord_model::downsampling::DownsamplingCutoff;
-use tricord_model::{BatchView, Labels, MetricMetadata, Tenant, format_timestamp};
+use tricord_model::{BatchView, Labels, MetricMetadata, Tenant};
 
 use self::series::{is_fully_accepted, reject_over_quota};
 use super::Shard;
 use super::memtable::HeadWindow;
 use super::payload::{NonSeriesSections, PayloadWriter};
-use crate::logs::TenantDedupWindow;
-use crate::signal::{EVENT_SIGNALS, SignalTables};
-use crate::traces::EntryMetadata;
-use crate::{Error, SeriesQuota, ValidatedBatch, WriteCounts};
+use crate::config::QUOTAS_PER_SHARD;
+use crate::ingest::{MAX_REASONS, ValidationContext, ValidationRules};
+use crate::traces::{self, EntryMetadata};
+use crate::{Error, ValidatedBatch, WriteCounts, logs, profiles};
 
-/// The limits and context for validating one batch.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ValidationRules {
-    /// The retention period in milliseconds, or `None` for unlimited retention.
-    pub(crate) retention_ms: Option<i64>,
-    /// How far in the future a timestamp may be, in milliseconds.
-    pub(crate) max_future_ms: i64,
-    /// The primary's clock, in milliseconds.
-    pub(crate) now_ms: i64,
-    /// Whether span metrics are derived from the batch's spans.
-    pub(crate) counts_spans: bool,
-    /// The tenant's series quota, if it has one.
-    pub(crate) series_quota: Option<SeriesQuota>,
-    /// Whether the cluster itself generated the batch.
-    pub(crate) is_internal: bool,
-}
-
-/// The state of a shard against which a signal validates its records.
-pub(crate) struct ValidationContext<'s> {
-    /// The tenant's number in the shard.
-    pub(crate) tenant: u32,
-    /// The hashes of earlier batches.
-    pub(crate) dedup: TenantDedupWindow<'s>,
-    /// The hashes of this batch's accepted parts. They are added to `dedup` after all signals are validated,
-    /// so that a malformed batch leaves no trace.
-    pub(crate) accepted_hashes: Vec<u64>,
-    windows: &'s BTreeMap<i64, HeadWindow>,
-}
-
-impl<'s> ValidationContext<'s> {
-    /// Iterates over the tables of all memtables.
-    pub(crate) fn tables(&self) -> impl Iterator<Item = &'s SignalTables> + use<'s> {
-        let windows = self.windows;
-        windows.values().flat_map(HeadWindow::memtables).map(|memtable| &memtable.tables)
-    }
-}
-
-/// The maximum number of rejection reasons reported per batch. Further reasons would mostly be repetitions.
-const MAX_REASONS: usize = 5;
 const MAX_EVICTIONS_PER_ENTRY: usize = 1000;
-/// A timestamp further than this from 1970 (about 140,000 years) must be in the wrong unit.
-const MAX_TIME_MS: i64 = 1 << 52;
 /// The maximum number of metric families with metadata per shard and tenant. Metadata for further families
 /// is dropped.
 const MAX_METRIC_FAMILIES: usize = 100_000;
@@ -73,49 +29,6 @@ enum SeriesLookup {
     /// The series is unknown and was sent without labels. All of its samples are rejected, so the labels need
     /// not be resent.
     Rejected,
-}
-
-impl ValidationRules {
-    /// Returns the range of timestamps for which [`ValidationRules::rejection_reason`] returns `None`.
-    pub(crate) fn accepted_range(&self) -> RangeInclusive<i64> {
-        let latest = self.now_ms.saturating_add(self.max_future_ms).min(MAX_TIME_MS);
-        let horizon = self.retention_ms.map(|retention| self.now_ms.saturating_sub(retention));
-        horizon.unwrap_or(i64::MIN).max(-MAX_TIME_MS)..=latest
-    }
-
-    /// Returns the reason why a timestamp is rejected, or `None` if it is accepted.
-    pub(crate) fn rejection_reason(&self, time_ms: i64) -> Option<String> {
-        let Self { retention_ms, max_future_ms, now_ms, .. } = *self;
-        if time_ms.unsigned_abs() > MAX_TIME_MS.unsigned_abs() {
-            return Some(format!(
-                "timestamp {time_ms} ms is out of range; check that its unit is milliseconds"
-            ));
-        }
-
-        if time_ms > now_ms.saturating_add(max_future_ms) {
-            let time = format_timestamp(time_ms);
-            let max_future_s = max_future_ms / 1000;
-            return Some(format!(
-                "timestamp {time} is more than {max_future_s} s in the future; check the clocks of the \
-                 client and the server"
-            ));
-        }
-
-        let horizon = retention_ms.map(|retention| now_ms.saturating_sub(retention));
-        horizon.filter(|horizon| time_ms < *horizon).map(|horizon| {
-            format!(
-                "timestamp {} is outside the retention period, which starts at {}",
-                format_timestamp(time_ms),
-                format_timestamp(horizon)
-            )
-        })
-    }
-}
-
-pub(crate) fn add_rejection_reason(counts: &mut WriteCounts, subject: &dyn std::fmt::Display, reason: &str) {
-    if counts.reasons.len() < MAX_REASONS {
-        counts.reasons.push(format!("{subject}: {reason}"));
-    }
 }
 
 impl Shard {
@@ -159,11 +72,14 @@ impl Shard {
             tenant: tenant_number,
             dedup: self.dedup.for_tenant(tenant),
             accepted_hashes: Vec::new(),
-            windows: &self.windows,
         };
-        for ((_, signal), section) in EVENT_SIGNALS.into_iter().zip(&mut sections.events) {
-            *section = signal.validate(&mut batch, &mut context, rules, &mut event_counts)?;
-        }
+        let memtables = self.windows.values().flat_map(HeadWindow::memtables);
+        let profile_tables = memtables.map(|memtable| &memtable.tables.profiles);
+        sections.events = [
+            traces::entry::validate(&mut batch, &mut context, rules, &mut event_counts)?,
+            logs::entry::validate(&mut batch, &mut context, rules, &mut event_counts)?,
+            profiles::entry::validate(&mut batch, &mut context, profile_tables, rules, &mut event_counts)?,
+        ];
         for hash in context.accepted_hashes {
             context.dedup.insert(hash);
         }
@@ -259,7 +175,7 @@ impl Shard {
             None => {
                 let has_quota =
                     self.family_counts.get(tenant).is_none_or(|count| *count < MAX_METRIC_FAMILIES);
-                has_quota && self.metadata.len() < super::QUOTAS_PER_SHARD * MAX_METRIC_FAMILIES
+                has_quota && self.metadata.len() < QUOTAS_PER_SHARD * MAX_METRIC_FAMILIES
             }
         }
     }
@@ -287,8 +203,6 @@ impl Shard {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
 
     #[test]
@@ -303,23 +217,5 @@ mod tests {
 
         assert!(!shard.should_store_metadata(&busy, "new", &metadata));
         assert!(shard.should_store_metadata(&Tenant::default(), "new", &metadata));
-    }
-
-    proptest! {
-        #[test]
-        fn accepted_range_matches_rejection_reason(
-            retention_ms in proptest::option::of(0i64..1 << 40),
-            max_future_ms in 0i64..1 << 40,
-            now_ms in prop_oneof![any::<i64>(), 0i64..1 << 42],
-            near in -3i64..4,
-        ) {
-            let rules = ValidationRules { retention_ms, max_future_ms, now_ms, counts_spans: false, series_quota: None, is_internal: false };
-            let horizon = now_ms.saturating_sub(retention_ms.unwrap_or(0));
-            let edges = [0, MAX_TIME_MS, -MAX_TIME_MS, now_ms.saturating_add(max_future_ms), horizon, i64::MIN, i64::MAX];
-            for edge in edges {
-                let time_ms = edge.saturating_add(near);
-                prop_assert_eq!(rules.accepted_range().contains(&time_ms), rules.rejection_reason(time_ms).is_none());
-            }
-        }
     }
 }

@@ -9,7 +9,7 @@ use tricord_model::{ExpiredLogs, Signal};
 use super::compaction::{DAY_START_MS, LATER_MS};
 use super::deletes::metric_deletion;
 use super::*;
-use crate::window::keys::KeySection;
+use crate::keys::KeySection;
 
 const ALL_MINUTES: (i64, i64) = (0, 1_000);
 /// The resources that have data in every signal, and the minutes of that data in arrival order.

@@ -289,7 +289,8 @@ fn writing_a_checkpoint_keeps_the_file_of_a_concurrent_spill() {
     {
         let core = &node.store().core;
         let handle = core.handle(SHARD).unwrap();
-        let pending = crate::checkpoint::PendingCheckpoint::encode(core, &handle).unwrap().unwrap();
+        let pending =
+            crate::store_core::checkpoint::PendingCheckpoint::encode(core, &handle).unwrap().unwrap();
         core.spill(&handle).unwrap();
         pending.write(core).unwrap();
     }

@@ -147,7 +147,7 @@ impl ColdNode {
             let result = run(&self.reader().with_cold_reads(Some(Arc::clone(&attempt))));
             match attempt.next_attempt() {
                 Some(next) => attempt = Arc::new(next),
-                None => return (result.unwrap(), attempt.stats(self.store(), &Tenant::default())),
+                None => return (result.unwrap(), self.store().cold_read_stats(&attempt, &Tenant::default())),
             }
         }
     }

@@ -59,7 +59,7 @@ fn query_results(node: &TestNode) -> impl PartialEq + std::fmt::Debug + use<> {
 fn generations(node: &TestNode) -> Vec<(i64, u16, u32)> {
     let handles = node.store().core.handles();
     let manifest = handles.iter().flat_map(|handle| handle.state.read().manifest.clone()).collect::<Vec<_>>();
-    let describe = |(start, manifest): (i64, Vec<crate::shard::ManifestEntry>)| {
+    let describe = |(start, manifest): (i64, Vec<crate::manifest::ManifestEntry>)| {
         manifest
             .into_iter()
             .map(move |entry| ((start - DAY_START_MS) / WINDOW_MS, entry.window_count, entry.number))

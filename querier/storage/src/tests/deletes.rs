@@ -4,7 +4,7 @@ use tricord_model::Exemplar;
 
 use super::compaction::{DAY_START_MS, LATER_MS, fill};
 use super::*;
-use crate::metrics::deletes::MAX_TOMBSTONES;
+use crate::tombstone::MAX_TOMBSTONES;
 
 pub(super) fn metric_deletion(name: &str, start_ms: i64, end_ms: i64) -> DeletionSpec {
     DeletionSpec {

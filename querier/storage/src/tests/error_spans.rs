@@ -5,8 +5,9 @@ use tricord_model::time_units::HOUR_MS;
 use super::compaction::{DAY_START_MS, LATER_MS};
 use super::sampling::{SHARD, named_span, sample, write};
 use super::*;
-use crate::traces::{BlockPredicate, RollupResolution, SpanBatch, TraceLocator, rollup};
-use crate::window::keys::{self, GenerationId};
+use crate::keys::{self, GenerationId};
+use crate::reader::traces::span_batches::TraceLocator;
+use crate::traces::{BlockPredicate, RollupResolution, SpanBatch, rollup};
 
 /// Returns a span with an error status.
 fn error_span(trace: u8, id: u8, start_ms: i64) -> SpanRecord {

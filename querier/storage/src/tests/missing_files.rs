@@ -6,9 +6,8 @@ use std::sync::atomic::AtomicU64;
 use tricord_wire::ErrorKind;
 
 use super::*;
-use crate::window::cache::ReadCache;
-use crate::window::disk::GenerationReader;
-use crate::window::keys::GenerationId;
+use crate::generation::{GenerationReader, ReadCache};
+use crate::keys::GenerationId;
 
 /// The start of a window that ended long before the current one.
 const OLD_WINDOW_MS: i64 = T0 - 20 * WINDOW_MS;
@@ -51,7 +50,7 @@ fn missing_block_of_live_generation_is_corruption() {
     let entry = core.find(ShardId(0)).unwrap().state.read().manifest[&T0][0];
     // Simulate a read that began before deletes were marked as applied in the manifest entry. The outdated
     // entry must still identify the live generation.
-    let older = crate::shard::ManifestEntry { deletes_applied_through: Seq(0), ..entry };
+    let older = crate::manifest::ManifestEntry { deletes_applied_through: Seq(0), ..entry };
     let reader = GenerationReader::new(core.read_context(), &cache, (T0, older), ShardId(0), &tenant, &bytes);
     assert!(reader.value_block(7).err().is_some_and(|error| error.is_corruption()));
     assert!(node.store().corruption(ShardId(0)).is_some());

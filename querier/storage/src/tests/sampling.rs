@@ -6,10 +6,10 @@ use tricord_model::time_units::MINUTE_MS;
 
 use super::compaction::{DAY_START_MS, LATER_MS};
 use super::*;
-use crate::metrics::deletes;
-use crate::traces::{
-    BlockPredicate, RollupResolution, SamplingDecision, SpanBatch, SpanRollup, TraceLocator,
-};
+use crate::reader::traces::span_batches::TraceLocator;
+use crate::tombstone;
+use crate::tombstone::sampling::SamplingDecision;
+use crate::traces::{BlockPredicate, RollupResolution, SpanBatch, SpanRollup};
 
 pub(super) const SHARD: ShardId = ShardId(0);
 
@@ -176,7 +176,7 @@ fn sampling_applies_to_unflushed_spans() {
     write(&node, 1..11, 1..4, DAY_START_MS);
     append(
         &node,
-        deletes::sampling_payload(
+        tombstone::sampling_payload(
             &Tenant::default(),
             (DAY_START_MS, DAY_START_MS + WINDOW_MS - 1),
             &keep_odd_traces(),

@@ -6,7 +6,8 @@ use super::compaction::{DAY_START_MS, LATER_MS};
 use super::error_spans::{read_error_spans, write_traces_with_errors};
 use super::sampling::{SHARD, named_span, sample, write};
 use super::*;
-use crate::traces::{BlockPredicate, SpanBatch, SpanBlock, TraceLocator, sort_spans};
+use crate::reader::traces::span_batches::TraceLocator;
+use crate::traces::{BlockPredicate, SpanBatch, SpanBlock, sort_spans};
 
 /// Returns the result of `inspect` for each block of a scan.
 fn scan_blocks<T>(node: &TestNode, predicate: &BlockPredicate, inspect: fn(SpanBlock<'_>) -> T) -> Vec<T> {

@@ -3,7 +3,8 @@
 use super::compaction::{DAY_START_MS, LATER_MS};
 use super::sampling::{SHARD, count_spans, sample, write};
 use super::*;
-use crate::traces::{BlockPredicate, RollupResolution, SpanBatch, TraceLocator};
+use crate::reader::traces::span_batches::TraceLocator;
+use crate::traces::{BlockPredicate, RollupResolution, SpanBatch};
 
 #[test]
 fn scan_ends_at_the_minimum_start_time() {

@@ -9,12 +9,11 @@ use super::block::{BlockIndex, BlockPredicate, EncodedBlock};
 use super::segment::IndexedBlock;
 use super::spans::{self, StoredBlock};
 use crate::Error;
-use crate::window::cache::CacheKeyKind;
-use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, KeySection};
+use crate::generation::{CacheKeyKind, GenerationReader};
+use crate::keys::{self, KeySection};
 
 /// A lookup in the trace index is assumed to cost as much as scanning this many spans.
-pub(super) const SPANS_PER_INDEX_LOOKUP: u64 = 64;
+pub(crate) const SPANS_PER_INDEX_LOOKUP: u64 = 64;
 /// A generation's blocks are cached only if its windows have at most this many spans on average.
 const MAX_CACHED_SPANS: u64 = 2048;
 /// A window's blocks are not cached if they exceed this size.
@@ -24,22 +23,22 @@ const MAX_CACHED_BYTES: usize = 128 << 10;
 const BLOCK_IDENTITY_BYTES: usize = 64;
 
 /// Receives a block, and returns whether to continue.
-pub(super) type BlockVisitor<'v> = &'v mut dyn FnMut(StoredBlock<'_>) -> Result<bool, Error>;
+pub(crate) type BlockVisitor<'v> = &'v mut dyn FnMut(StoredBlock<'_>) -> Result<bool, Error>;
 
 /// A scan of one window of a generation.
-pub(super) struct BlockScan<'a> {
+pub(crate) struct BlockScan<'a> {
     /// Set if the generation is compacted.
-    pub(super) window_index: Option<u16>,
+    pub(crate) window_index: Option<u16>,
     /// The average number of spans in the generation's windows.
-    pub(super) window_spans: u64,
-    pub(super) predicate: &'a BlockPredicate,
-    pub(super) caches_indexes: bool,
-    pub(super) is_in_range: &'a dyn Fn(&[u8]) -> Result<bool, Error>,
+    pub(crate) window_spans: u64,
+    pub(crate) predicate: &'a BlockPredicate,
+    pub(crate) caches_indexes: bool,
+    pub(crate) is_in_range: &'a dyn Fn(&[u8]) -> Result<bool, Error>,
 }
 
 impl BlockScan<'_> {
     /// Visits the blocks that may satisfy the predicate, until `visit` returns `false`.
-    pub(super) fn run(&self, reader: &GenerationReader<'_>, visit: BlockVisitor<'_>) -> Result<(), Error> {
+    pub(crate) fn run(&self, reader: &GenerationReader<'_>, visit: BlockVisitor<'_>) -> Result<(), Error> {
         let Self { window_index, predicate, .. } = *self;
         if predicate.is_errors_only() && reader.has_block(KeySection::FailedSpans, window_index)? {
             return self.visit_section(reader, KeySection::FailedSpans, visit);
@@ -114,7 +113,7 @@ impl BlockScan<'_> {
 
         let mut key = reader.cache_key(CacheKeyKind::SpanWindow);
         let key = key.number(self.window_index.map_or(u64::MAX, u64::from)).finish();
-        let window = reader.cache.span_window(key, || CachedSpanWindow::read(reader, self.window_index))?;
+        let window = reader.cache.get_or_load(key, || CachedSpanWindow::read(reader, self.window_index))?;
         let Some(blocks) = &window.blocks else { return Ok(false) };
 
         // A block that has a Bloom filter but no data is corruption, which the uncached read reports.
@@ -148,7 +147,7 @@ impl GenerationReader<'_> {
         let mut key = self.cache_key(CacheKeyKind::SpanBlockIndex);
         key.number(section as u64).number(u64::from(number)).number(block.len() as u64);
         key.bytes(&block[..block.len().min(BLOCK_IDENTITY_BYTES)]);
-        self.cache.span_block_index(key.finish(), || BlockIndex::build(block, None)).map(Some)
+        self.cache.get_or_load(key.finish(), || BlockIndex::build(block, None)).map(Some)
     }
 }
 

@@ -5,15 +5,25 @@ use std::collections::{HashMap, HashSet};
 use tricord_model::TraceId;
 
 use super::compact::TraceIndexCursor;
+use super::operations;
 use crate::Error;
-use crate::recovery::check::StoredTenant;
-use crate::window::keys::BLOCKS_PER_WINDOW;
+use crate::generation::{CheckStats, StoredTenant};
+use crate::keys::BLOCKS_PER_WINDOW;
 
 /// Maximum number of blocks whose trace IDs are cached. Many index entries point to the same block.
 const MAX_CACHED_BLOCKS: usize = 128;
 
+/// Verifies a tenant's traces in a generation, and returns the number of spans.
+pub(crate) fn check(stored: &StoredTenant<'_>, stats: &mut CheckStats) -> Result<u64, Error> {
+    let count = check_spans(stored)?;
+    check_trace_index(stored)?;
+    operations::check_index(&stored.reader())?;
+    stats.spans += count;
+    Ok(count)
+}
+
 /// Decodes all spans, verifies that each starts within its window, and returns their count.
-pub(super) fn check_spans(stored: &StoredTenant<'_>) -> Result<u64, Error> {
+fn check_spans(stored: &StoredTenant<'_>) -> Result<u64, Error> {
     let reader = stored.reader();
     let mut count = 0;
     for window_index in 0..stored.entry.window_count {
@@ -37,7 +47,7 @@ pub(super) fn check_spans(stored: &StoredTenant<'_>) -> Result<u64, Error> {
 }
 
 /// Verifies that each block listed in the trace index contains the trace.
-pub(super) fn check_trace_index(stored: &StoredTenant<'_>) -> Result<(), Error> {
+fn check_trace_index(stored: &StoredTenant<'_>) -> Result<(), Error> {
     let reader = stored.reader();
     let manifest_entry = stored.entry;
     let mut blocks: HashMap<u32, HashSet<TraceId>> = HashMap::new();

@@ -11,38 +11,29 @@ use tricord_model::{Tenant, TraceId};
 use super::block::{self, BoundaryFlags};
 use super::merge::{MergedSources, WindowMerge};
 use super::operations::OperationIndexBuilder;
-use super::rollup;
 use super::sampling_compaction::{BlockRemap, write_sampled_blocks};
-use super::{PendingSampling, spans};
+use super::{rollup, spans};
 use crate::Error;
-use crate::window::compact::{CompactionWriter, ShardSources};
-use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, BLOCKS_PER_WINDOW, KeySection};
-use crate::window::source::{GenerationCursor, GenerationSource};
+use crate::generation::{CompactionInput, CompactionWriter, GenerationCursor, GenerationSource};
+use crate::keys::{self, BLOCKS_PER_WINDOW, KeySection};
+use crate::tombstone::PendingSampling;
 
 impl CompactionWriter<'_, '_> {
     /// Writes a tenant's span blocks. Each window keeps its own range of block numbers, because most searches
     /// cover a short time range. Traces that sampling drops are removed, but stay counted in the roll-ups.
     pub(crate) fn compact_spans(
         &mut self,
-        shard_sources: &ShardSources,
+        input: &CompactionInput<'_>,
         tenant: &Tenant,
+        sampled_until_ms: Option<i64>,
     ) -> Result<(), Error> {
-        let prefix = keys::tenant(self.generation, shard_sources.handle.id, tenant);
-        let core = self.core;
-        let mut block_counts = vec![0u32; usize::from(self.plan.windows)];
+        let prefix = keys::tenant(self.generation, input.shard, tenant);
+        let mut block_counts = vec![0u32; usize::from(self.range.windows)];
         let mut readers = Vec::new();
         let mut long_spans = BTreeSet::new();
 
-        for generation in &shard_sources.sources {
-            let reader = GenerationReader::new(
-                core.read_context(),
-                &self.cache,
-                *generation,
-                shard_sources.handle.id,
-                tenant,
-                &self.bytes_read,
-            );
+        for generation in input.sources {
+            let reader = input.reader(*generation, tenant);
             if !reader.has_traces()? {
                 continue;
             }
@@ -53,7 +44,7 @@ impl CompactionWriter<'_, '_> {
             readers.push((*generation, reader, Vec::<BlockRemap>::new()));
         }
 
-        let windows = self.plan.source_windows(readers.iter().map(|source| source.0), core.config.window_ms);
+        let windows = self.range.source_windows(readers.iter().map(|source| source.0));
         let mut merges: BTreeMap<usize, Option<MergedSources>> = BTreeMap::new();
         let mut merged_traces: Vec<(TraceId, u32)> = Vec::new();
         let mut operations = OperationIndexBuilder::default();
@@ -68,7 +59,8 @@ impl CompactionWriter<'_, '_> {
 
             let mut blocks = Vec::new();
             if let Entry::Vacant(entry) = merges.entry(window) {
-                let merge = self.merge_small_sources(shard_sources, tenant, window, &mut merged_traces)?;
+                let merge =
+                    self.merge_small_sources(input, tenant, window, sampled_until_ms, &mut merged_traces)?;
                 entry.insert(merge.map(|WindowMerge { sources, encoded, duplicates }| {
                     self.dropped_spans += duplicates;
                     blocks = encoded;
@@ -96,10 +88,10 @@ impl CompactionWriter<'_, '_> {
             let compacted_index = generation.1.is_compacted.then_some(source_window);
             let (from, to) = reader.block_range(KeySection::Spans, compacted_index);
             let start_ms =
-                generation.0.saturating_add(core.config.window_ms.saturating_mul(i64::from(source_window)));
-            let until_ms = start_ms.saturating_add(core.config.window_ms - 1);
+                generation.0.saturating_add(self.config.window_ms.saturating_mul(i64::from(source_window)));
+            let until_ms = start_ms.saturating_add(self.config.window_ms - 1);
             let sampling = PendingSampling::new(
-                shard_sources.tombstones.iter(),
+                input.tombstones.iter(),
                 tenant,
                 generation.1.deletes_applied_through,
                 start_ms,
@@ -138,15 +130,15 @@ impl CompactionWriter<'_, '_> {
 
         let mut sources = Vec::new();
         for (generation, reader, remaps) in readers {
-            let source = core.read_context().source(shard_sources.handle.id, generation);
+            let source = input.context.source(input.shard, generation);
             sources.push((TraceIndexCursor::new(source, reader.prefix())?, remaps));
         }
 
         if !sources.is_empty() {
-            self.compact_rollups(shard_sources, tenant, &prefix)?;
+            self.compact_rollups(input, tenant, &prefix, sampled_until_ms)?;
         }
-        for window in 0..usize::from(self.plan.windows) {
-            self.compact_error_spans(shard_sources, tenant, window, merges.remove(&window).flatten())?;
+        for window in 0..usize::from(self.range.windows) {
+            self.compact_error_spans(input, tenant, window, merges.remove(&window).flatten())?;
         }
         if let Some(encoded) = operations.encode_for_storage(span_count) {
             self.index.put(keys::section(&prefix, KeySection::Operations), encoded);
@@ -163,25 +155,25 @@ impl CompactionWriter<'_, '_> {
     /// one window are in memory at a time.
     fn compact_rollups(
         &mut self,
-        shard_sources: &ShardSources,
+        input: &CompactionInput<'_>,
         tenant: &Tenant,
         prefix: &[u8],
+        sampled_until_ms: Option<i64>,
     ) -> Result<(), Error> {
-        let sampled_until_ms = shard_sources.handle.state.read().tombstones.sampled_until(tenant);
-        for window in 0..usize::from(self.plan.windows) {
+        for window in 0..usize::from(self.range.windows) {
             let mut merger = rollup::RollupMerger::default();
-            for (reader, window_index, _) in self.window_readers(shard_sources, tenant, window) {
+            for (reader, window_index, _) in self.window_readers(input, tenant, window) {
                 merger.add(&reader, window_index)?;
             }
 
             if merger.is_incomplete() {
                 // Without a roll-up, queries count and deduplicate the spans themselves. That is not possible
                 // after sampling has dropped spans, so build the missing roll-up in that case.
-                let start_ms = self.plan.start_ms.saturating_add(self.core.config.window_ms * window as i64);
+                let start_ms = self.range.start_ms.saturating_add(self.config.window_ms * window as i64);
                 if sampled_until_ms.is_none_or(|until_ms| until_ms < start_ms) {
                     continue;
                 }
-                merger.add_missing_counts(self.build_missing_rollup(shard_sources, tenant, window)?);
+                merger.add_missing_counts(self.build_missing_rollup(input, tenant, window)?);
             }
 
             for (level, encoded) in merger.encode().into_iter().enumerate() {
@@ -194,10 +186,10 @@ impl CompactionWriter<'_, '_> {
     }
 
     /// Counts a tenant's spans in the sources, including duplicates, as the manifest entries do.
-    pub(crate) fn count_spans(&self, shard_sources: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
+    pub(crate) fn count_spans(&self, input: &CompactionInput<'_>, tenant: &Tenant) -> Result<u64, Error> {
         let mut count = 0;
-        for window in 0..usize::from(self.plan.windows) {
-            for (reader, window_index, _) in self.window_readers(shard_sources, tenant, window) {
+        for window in 0..usize::from(self.range.windows) {
+            for (reader, window_index, _) in self.window_readers(input, tenant, window) {
                 reader.scan_span_blocks(window_index, 0, u64::MAX, &mut |spans| {
                     count += spans.len() as u64;
                     Ok(true)

@@ -8,11 +8,14 @@ use tricord_model::codec::Reader as ByteReader;
 use tricord_model::{SpanRecord, TraceId};
 
 use super::block::{self, BlockPredicate};
+use super::cache::SpanFilters;
 use super::spans::{self, StoredBlock};
 use crate::Error;
-use crate::window::cache::{CacheKeyKind, SpanFilters};
-use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, KeySection};
+use crate::catalog::{CatalogBuilder, ONLY_TENANT};
+use crate::generation::catalog::CancelCheck;
+use crate::generation::{CacheKeyKind, GenerationReader};
+use crate::keys::{self, KeySection};
+use crate::traces::SpanBlock;
 
 impl GenerationReader<'_> {
     /// Visits the spans of a trace, block by block.
@@ -117,7 +120,7 @@ impl GenerationReader<'_> {
 
     /// Returns the numbers of the blocks that may contain the given traces, in ascending order.
     /// `window_index` selects a window of a compacted generation.
-    pub(super) fn trace_blocks(
+    pub(crate) fn trace_blocks(
         &self,
         ids: &BTreeSet<TraceId>,
         window_index: Option<u16>,
@@ -152,7 +155,7 @@ impl GenerationReader<'_> {
     }
 
     /// Visits the IDs in the trace index.
-    pub(super) fn visit_trace_ids(&self, visit: &mut dyn FnMut(TraceId)) -> Result<(), Error> {
+    pub(crate) fn visit_trace_ids(&self, visit: &mut dyn FnMut(TraceId)) -> Result<(), Error> {
         let from = keys::section(self.prefix(), KeySection::Traces);
         self.scan(keys::INDEX, &from, &keys::prefix_end(&from), &mut |key, _| {
             let id = key.get(from.len()..).and_then(|id| <[u8; 16]>::try_from(id).ok());
@@ -164,7 +167,7 @@ impl GenerationReader<'_> {
     }
 
     /// Returns whether the generation has spans of a trace. A trace that sampling dropped has an empty block list.
-    pub(super) fn has_trace(&self, id: &TraceId) -> Result<bool, Error> {
+    pub(crate) fn has_trace(&self, id: &TraceId) -> Result<bool, Error> {
         Ok(self.get(keys::INDEX, &keys::trace(self.prefix(), id))?.is_some_and(|blocks| !blocks.is_empty()))
     }
 
@@ -178,7 +181,7 @@ impl GenerationReader<'_> {
 
     /// Returns the numbers of the blocks whose Bloom filters match. Returns `None` if all blocks must be
     /// read, because the predicate has no attributes or the blocks have no filters.
-    pub(super) fn candidate_blocks(
+    pub(crate) fn candidate_blocks(
         &self,
         predicate: &BlockPredicate,
         window_index: Option<u16>,
@@ -189,7 +192,7 @@ impl GenerationReader<'_> {
 
         let mut key = self.cache_key(CacheKeyKind::SpanFilters);
         let key = key.number(window_index.map_or(u64::MAX, u64::from)).finish();
-        let filters = self.cache.span_filters(key, || {
+        let filters = self.cache.get_or_load(key, || {
             let (from, to) = self.block_range(KeySection::SpanFilters, window_index);
             let mut filters = SpanFilters::default();
             self.scan(keys::INDEX, &from, &to, &mut |key, filter| {
@@ -212,7 +215,7 @@ impl GenerationReader<'_> {
     }
 
     /// Returns whether a section has at least one block.
-    pub(super) fn has_block(&self, section: KeySection, window_index: Option<u16>) -> Result<bool, Error> {
+    pub(crate) fn has_block(&self, section: KeySection, window_index: Option<u16>) -> Result<bool, Error> {
         let number = u32::from(window_index.unwrap_or(0)) * keys::BLOCKS_PER_WINDOW;
         self.get(keys::DATA, &keys::block(self.prefix(), section, number))
             .map(|first_block| first_block.is_some())
@@ -233,7 +236,7 @@ impl GenerationReader<'_> {
     /// blocks.
     pub(crate) fn scattered_traces(&self) -> Result<Arc<Vec<TraceId>>, Error> {
         let from = keys::section(self.prefix(), KeySection::Traces);
-        self.cache.traces(self.cache_key(CacheKeyKind::ScatteredTraces).finish(), || {
+        self.cache.get_or_load(self.cache_key(CacheKeyKind::ScatteredTraces).finish(), || {
             let mut found = Vec::new();
             self.scan(keys::INDEX, &from, &keys::prefix_end(&from), &mut |key, first_blocks| {
                 let first_blocks = &mut ByteReader::new(first_blocks);
@@ -275,6 +278,34 @@ impl GenerationReader<'_> {
             }
             self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
             visit(spans::decode(block)?)
+        })
+    }
+
+    /// Derives catalog records from the resources and start times of all span blocks.
+    pub(crate) fn derive_span_records(
+        &self,
+        catalog: &mut CatalogBuilder,
+        check_cancel: CancelCheck<'_>,
+    ) -> Result<(), Error> {
+        let (from, to) = self.block_range(KeySection::Spans, None);
+        self.scan(keys::DATA, &from, &to, &mut |_, block| {
+            check_cancel()?;
+            if spans::is_legacy(block) {
+                for span in spans::decode(block)? {
+                    let id = catalog.resource_record(ONLY_TENANT, &span.resource);
+                    catalog.add_time(id, span.start_ms());
+                }
+                return Ok(true);
+            }
+
+            let block = SpanBlock::read(block)?;
+            let contexts = block.contexts().iter();
+            let ids: Vec<_> =
+                contexts.map(|context| catalog.resource_record(ONLY_TENANT, &context.resource)).collect();
+            for header in block.headers() {
+                catalog.add_time(ids[header.context as usize], (header.start_ns / 1_000_000) as i64);
+            }
+            Ok(true)
         })
     }
 }

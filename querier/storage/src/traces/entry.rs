@@ -9,91 +9,76 @@ use tricord_model::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{EntryMetadata, SpanContext, TraceSignal};
-use crate::shard::{ApplyContext, SectionChunks, ValidationContext, ValidationRules, add_rejection_reason};
-use crate::signal::EventSignal;
+use super::table::SpanTable;
+use super::{EntryMetadata, SpanContext};
+use crate::ingest::{ApplyTarget, SectionChunks, ValidationContext, ValidationRules, add_rejection_reason};
 use crate::{Error, WriteCounts};
 
-impl EventSignal for TraceSignal {
-    fn validate<'a>(
-        &self,
-        batch: &mut BatchView<'a>,
-        context: &mut ValidationContext<'_>,
-        rules: ValidationRules,
-        counts: &mut WriteCounts,
-    ) -> Result<SectionChunks<'a>, Error> {
-        let invalid = |error: CodecError| Error::Invalid(format!("cannot decode spans: {error}"));
-        let receipts = accepted_receipts(std::mem::take(&mut batch.receipts), rules)?;
-        let spans: Cow<'a, [u8]> = match accept_without_copying(batch, rules).map_err(invalid)? {
-            Some((section, span_count)) => {
-                counts.spans += span_count;
-                section.into()
+/// Takes the spans from a batch, adds them to `counts`, and returns the entry section, which may be empty.
+pub(crate) fn validate<'a>(
+    batch: &mut BatchView<'a>,
+    context: &mut ValidationContext<'_>,
+    rules: ValidationRules,
+    counts: &mut WriteCounts,
+) -> Result<SectionChunks<'a>, Error> {
+    let invalid = |error: CodecError| Error::Invalid(format!("cannot decode spans: {error}"));
+    let receipts = accepted_receipts(std::mem::take(&mut batch.receipts), rules)?;
+    let spans: Cow<'a, [u8]> = match accept_without_copying(batch, rules).map_err(invalid)? {
+        Some((section, span_count)) => {
+            counts.spans += span_count;
+            section.into()
+        }
+        None => {
+            let spans = retain_accepted(batch.decode_spans().map_err(invalid)?, rules, counts);
+            if spans.is_empty() && receipts.bytes().is_empty() {
+                return Ok(SectionChunks::default());
             }
-            None => {
-                let spans = retain_accepted(batch.decode_spans().map_err(invalid)?, rules, counts);
-                if spans.is_empty() && receipts.bytes().is_empty() {
-                    return Ok(SectionChunks::default());
-                }
-                encode_spans(&spans).into()
-            }
-        };
-        // Internal spans produce no span metrics, so their note is free for the marker.
-        if rules.is_internal {
-            let marked = add_note(&spans, EntryMetadata::Internal.encode()).map_err(invalid)?.concat();
-            return Ok(marked.into());
+            encode_spans(&spans).into()
         }
-        if !rules.counts_spans {
-            return Ok(SectionChunks(vec![spans]));
-        }
-
-        let mut hasher = Xxh3::new();
-        [&spans, receipts.bytes()].into_iter().for_each(|bytes| hasher.update(bytes));
-        let hash = hasher.digest();
-        if context.dedup.contains(hash) {
-            // Skip the spans of a retried request. Queries deduplicate spans, but span metrics would count
-            // them twice.
-            counts.duplicates += counts.spans;
-            counts.spans = 0;
-            return Ok(SectionChunks::default());
-        }
-        context.accepted_hashes.push(hash);
-
-        let mut metadata = EntryMetadata::CountSpans(hash).encode();
-        metadata.extend_from_slice(receipts.bytes());
-        Ok(match spans {
-            Cow::Borrowed(spans) => SectionChunks(add_note(spans, metadata).map_err(invalid)?.into()),
-            Cow::Owned(spans) => add_note(&spans, metadata).map_err(invalid)?.concat().into(),
-        })
+    };
+    // Internal spans produce no span metrics, so their note is free for the marker.
+    if rules.is_internal {
+        let marked = add_note(&spans, EntryMetadata::Internal.encode()).map_err(invalid)?.concat();
+        return Ok(marked.into());
+    }
+    if !rules.counts_spans {
+        return Ok(SectionChunks(vec![spans]));
     }
 
-    fn apply(&self, section: &[u8], context: &mut ApplyContext<'_>) -> Result<(), Error> {
-        if !section.is_empty() {
-            match span_note(section).map(EntryMetadata::decode).transpose()? {
-                Some(EntryMetadata::CountSpans(hash)) => {
-                    context.record_part_hashes([hash].into_iter());
-                    context.queue_for_span_metrics();
-                }
-                Some(EntryMetadata::PeriodEnd { delivered: delivered_seq, .. }) => {
-                    context.end_span_period(delivered_seq)
-                }
-                Some(EntryMetadata::BatchHashes(hashes)) => context.record_part_hashes(hashes.into_iter()),
-                Some(EntryMetadata::Internal | EntryMetadata::Unknown) | None => {}
-            }
-
-            let span_contexts = read_span_contexts(section)?;
-            let spans = SpansView::read(section)?.collect::<Result<Vec<_>, CodecError>>()?;
-            let window_len_ms = context.window_len_ms();
-            let start_ms = |span: &SpanView<'_>| (span.start_ns / 1_000_000) as i64;
-            let run_key = |span: &SpanView<'_>| (span.resource_index, start_ms(span) / window_len_ms);
-            for run in spans.chunk_by(|a, b| run_key(a) == run_key(b)) {
-                let span_context = SpanContext::intern(span_contexts[run[0].resource_index].encoded)?;
-                context.insert_records(start_ms(&run[0]), run.len() as u64, |tables, tenant| {
-                    tables.traces.push(tenant, span_context, run);
-                });
-            }
-        }
-        Ok(())
+    let mut hasher = Xxh3::new();
+    [&spans, receipts.bytes()].into_iter().for_each(|bytes| hasher.update(bytes));
+    let hash = hasher.digest();
+    if context.dedup.contains(hash) {
+        // Skip the spans of a retried request. Queries deduplicate spans, but span metrics would count
+        // them twice.
+        counts.duplicates += counts.spans;
+        counts.spans = 0;
+        return Ok(SectionChunks::default());
     }
+    context.accepted_hashes.push(hash);
+
+    let mut metadata = EntryMetadata::CountSpans(hash).encode();
+    metadata.extend_from_slice(receipts.bytes());
+    Ok(match spans {
+        Cow::Borrowed(spans) => SectionChunks(add_note(spans, metadata).map_err(invalid)?.into()),
+        Cow::Owned(spans) => add_note(&spans, metadata).map_err(invalid)?.concat().into(),
+    })
+}
+
+/// Adds the spans of a non-empty section to the memtables.
+pub(crate) fn apply(section: &[u8], context: &mut impl ApplyTarget<SpanTable>) -> Result<(), Error> {
+    let span_contexts = read_span_contexts(section)?;
+    let spans = SpansView::read(section)?.collect::<Result<Vec<_>, CodecError>>()?;
+    let window_len_ms = context.window_len_ms();
+    let start_ms = |span: &SpanView<'_>| (span.start_ns / 1_000_000) as i64;
+    let run_key = |span: &SpanView<'_>| (span.resource_index, start_ms(span) / window_len_ms);
+    for run in spans.chunk_by(|a, b| run_key(a) == run_key(b)) {
+        let span_context = SpanContext::intern(span_contexts[run[0].resource_index].encoded)?;
+        context.insert_records(start_ms(&run[0]), run.len() as u64, |table, tenant| {
+            table.push(tenant, span_context, run);
+        });
+    }
+    Ok(())
 }
 
 /// Fast path: returns the batch's encoded spans and their count if all spans are accepted, which is the usual

@@ -88,6 +88,11 @@ impl EntryMetadata {
             _ => Self::Unknown,
         })
     }
+
+    /// Encodes a span section with this metadata and no spans.
+    pub(crate) fn to_span_section(&self) -> Vec<u8> {
+        tricord_model::encode_spans_with_note(&[], &self.encode())
+    }
 }
 
 /// Returns the encoded span link receipts in an entry's span section, to be read with

@@ -10,8 +10,8 @@ use super::merge::MergedSources;
 use super::sampling_compaction::write_sampled_blocks;
 use super::spans::TARGET_BLOCK_BYTES;
 use crate::Error;
-use crate::window::compact::{CompactionWriter, ShardSources};
-use crate::window::keys::{self, BLOCKS_PER_WINDOW, KeySection};
+use crate::generation::{CompactionInput, CompactionWriter};
+use crate::keys::{self, BLOCKS_PER_WINDOW, KeySection};
 
 /// No copy is written if more than one in this many spans is an error, because reading all spans is then
 /// about as fast.
@@ -58,12 +58,12 @@ impl CompactionWriter<'_, '_> {
     /// replace those of its sources.
     pub(super) fn compact_error_spans(
         &mut self,
-        shard_sources: &ShardSources,
+        input: &CompactionInput<'_>,
         tenant: &Tenant,
         window: usize,
         merged: Option<MergedSources>,
     ) -> Result<(), Error> {
-        let prefix = keys::tenant(self.generation, shard_sources.handle.id, tenant);
+        let prefix = keys::tenant(self.generation, input.shard, tenant);
         let key = |number| keys::block(&prefix, KeySection::FailedSpans, number);
         let mut has_any = merged.is_some();
         let MergedSources { prefixes, error_blocks: mut blocks } = merged.unwrap_or_default();
@@ -72,7 +72,7 @@ impl CompactionWriter<'_, '_> {
         }
         blocks.retain(|block| !block.is_empty());
 
-        for (reader, window_index, sampling) in self.window_readers(shard_sources, tenant, window) {
+        for (reader, window_index, sampling) in self.window_readers(input, tenant, window) {
             if prefixes.contains(reader.prefix()) || !reader.has_spans(window_index)? {
                 continue;
             }

@@ -15,10 +15,11 @@ use super::long_spans::LongSpan;
 use super::rollup::{self, ExistingSpans, RollupBuilder};
 use super::segment::{IndexedBlock, SpanSegment, TraceLocation};
 use super::spans::{TARGET_BLOCK_BYTES, max_merged_bytes};
+use super::table::SpanTable;
 use crate::Error;
+use crate::generation::{FlushJob, FlushWriter};
+use crate::keys::{self, KeySection};
 use crate::segments::DataSize;
-use crate::window::flush::{FlushJob, FlushWriter};
-use crate::window::keys::{self, KeySection};
 
 /// The unflushed spans of one tenant.
 #[derive(Default)]
@@ -28,9 +29,14 @@ struct TenantInput {
 }
 
 /// Writes the job's spans that belong to the writer's retention class, and returns their count.
-pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Error> {
+pub(crate) fn flush(
+    job: &FlushJob,
+    tables: &[&SpanTable],
+    existing_spans: &BTreeMap<Tenant, ExistingSpans>,
+    writer: &mut FlushWriter,
+) -> Result<u64, Error> {
     let mut count = 0;
-    for (tenant, input) in inputs_by_tenant(writer.generation.class, job)? {
+    for (tenant, input) in inputs_by_tenant(writer.generation.class, job, tables)? {
         let prefix = keys::tenant(writer.generation, job.shard, tenant);
         for long_span in input.long_spans {
             writer.put_index(long_span.key(&prefix), Vec::new());
@@ -44,7 +50,7 @@ pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Err
             span_count: 0,
             first_blocks: Vec::new(),
             errors: ErrorSpanBlocks::new(plan.blocks.iter().map(|block| block.index.span_count()).sum()),
-            existing: job.existing_spans.get(tenant),
+            existing: existing_spans.get(tenant),
             rollup: RollupBuilder::default(),
         };
 
@@ -65,11 +71,15 @@ pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Err
 }
 
 /// Returns the spans of each tenant whose data is written to `class`.
-fn inputs_by_tenant(class: u8, job: &FlushJob) -> Result<BTreeMap<&Tenant, TenantInput>, Error> {
+fn inputs_by_tenant<'a>(
+    class: u8,
+    job: &'a FlushJob,
+    tables: &[&SpanTable],
+) -> Result<BTreeMap<&'a Tenant, TenantInput>, Error> {
     let mut tenants: BTreeMap<&Tenant, TenantInput> = BTreeMap::new();
-    for table in job.memtables.iter().map(|memtable| &memtable.tables.traces) {
+    for table in tables {
         for (tenant_id, list) in &table.spans {
-            let Some(tenant) = job.names.tenants.get(tenant_id) else { continue };
+            let Some(tenant) = job.tenants.get(tenant_id) else { continue };
             if job.classes.get(tenant) == Some(&class) {
                 let input = tenants.entry(tenant).or_default();
                 input.segments.extend(list.read(|_| true)?);

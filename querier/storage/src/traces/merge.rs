@@ -9,8 +9,8 @@ use super::block::{BoundaryFlags, EncodedBlock, SpanBlock, SpanRows};
 use super::error_spans::ErrorSpanBlocks;
 use super::spans::{self, TARGET_BLOCK_BYTES, max_merged_bytes};
 use crate::Error;
-use crate::window::compact::{CompactionWriter, ShardSources};
-use crate::window::keys::{self, BLOCKS_PER_WINDOW, KeySection};
+use crate::generation::{CompactionInput, CompactionWriter};
+use crate::keys::{self, BLOCKS_PER_WINDOW, KeySection};
 
 /// The sources of a window that were merged.
 #[derive(Default)]
@@ -35,20 +35,20 @@ impl CompactionWriter<'_, '_> {
     /// their traces to `traces`. Returns `None` if fewer than two fit or the window is sampled.
     pub(super) fn merge_small_sources(
         &self,
-        shard_sources: &ShardSources,
+        input: &CompactionInput<'_>,
         tenant: &Tenant,
         window: usize,
+        sampled_until_ms: Option<i64>,
         traces: &mut Vec<(TraceId, u32)>,
     ) -> Result<Option<WindowMerge>, Error> {
-        let max_bytes = max_merged_bytes(self.core.config.work_buffer_bytes());
-        let readers: Vec<_> = self.window_readers(shard_sources, tenant, window).collect();
+        let max_bytes = max_merged_bytes(self.config.work_buffer_bytes());
+        let readers: Vec<_> = self.window_readers(input, tenant, window).collect();
         if readers.len() < 2 || size_of_val(traces.as_slice()) > max_bytes {
             return Ok(None);
         }
 
         // The first part of a trace determines its sampling weight, so late spans must not move ahead of it.
-        let start_ms = self.plan.start_ms.saturating_add(self.core.config.window_ms * window as i64);
-        let sampled_until_ms = shard_sources.handle.state.read().tombstones.sampled_until(tenant);
+        let start_ms = self.range.start_ms.saturating_add(self.config.window_ms * window as i64);
         if sampled_until_ms.is_some_and(|until_ms| until_ms >= start_ms) {
             return Ok(None);
         }

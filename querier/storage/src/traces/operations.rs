@@ -5,12 +5,10 @@
 //! operations that no index confirms or rules out: the range is between both seconds, pending sampling may have
 //! dropped the spans, or the index is incomplete. A list therefore does not depend on where spans are stored.
 
-mod builder;
-mod collector;
-mod generation;
-mod index;
-mod reader;
-mod rows;
+pub(crate) mod builder;
+pub(crate) mod generation;
+pub(crate) mod index;
+pub(crate) mod rows;
 
 use hashbrown::Equivalent;
 use tricord_model::codec::non_dangling;
@@ -56,7 +54,7 @@ pub enum OperationFields {
 }
 
 impl OperationFields {
-    fn project(self, operation: Operation<&str>) -> Operation<&str> {
+    pub(crate) fn project(self, operation: Operation<&str>) -> Operation<&str> {
         match self {
             Self::Service => Operation { service: operation.service, ..Operation::default() },
             Self::Name => Operation { name: operation.name, ..Operation::default() },

@@ -108,7 +108,7 @@ impl RollupKey<'_> {
 }
 
 /// Returns the `service.name` of an encoded resource, or an empty string if it is missing.
-pub(super) fn service_name(resource: &[u8]) -> &str {
+pub(crate) fn service_name(resource: &[u8]) -> &str {
     let mut attributes = protobuf::messages(resource, 1);
     let found = attributes.find(|key_value| protobuf::text(key_value, 1) == "service.name");
     found.map_or("", |key_value| protobuf::text(protobuf::bytes(key_value, 2), 1))

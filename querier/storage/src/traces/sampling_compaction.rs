@@ -8,11 +8,10 @@ use tricord_model::{SpanRecord, Tenant, TraceId};
 
 use super::block::{EncodedBlock, RetainedSpans};
 use super::rollup::{FINEST_LEVEL, RollupBuilder, SpanRollup};
-use super::{PendingSampling, spans};
-use crate::Error;
-use crate::window::compact::{CompactionWriter, ShardSources};
-use crate::window::disk::GenerationReader;
-use crate::window::keys;
+use super::spans;
+use crate::generation::{CompactionInput, CompactionWriter, GenerationReader};
+use crate::tombstone::PendingSampling;
+use crate::{Error, keys};
 
 /// Maps the blocks of one source window to blocks of the compacted generation.
 pub(super) enum BlockRemap {
@@ -90,7 +89,7 @@ impl CompactionWriter<'_, '_> {
     /// sampling will drop.
     pub(super) fn build_missing_rollup(
         &self,
-        shard_sources: &ShardSources,
+        input: &CompactionInput<'_>,
         tenant: &Tenant,
         window: usize,
     ) -> Result<SpanRollup, Error> {
@@ -105,7 +104,7 @@ impl CompactionWriter<'_, '_> {
             }
         };
 
-        for (reader, window_index, _) in self.window_readers(shard_sources, tenant, window) {
+        for (reader, window_index, _) in self.window_readers(input, tenant, window) {
             if reader.rollup(window_index, FINEST_LEVEL)?.is_none() {
                 reader.scan_span_blocks(window_index, 0, u64::MAX, &mut |spans| {
                     spans.iter().for_each(&mut add);
@@ -120,29 +119,22 @@ impl CompactionWriter<'_, '_> {
     /// generation and the pending sampling.
     pub(super) fn window_readers<'d>(
         &'d self,
-        shard_sources: &'d ShardSources,
+        input: &'d CompactionInput<'_>,
         tenant: &'d Tenant,
         window: usize,
     ) -> impl Iterator<Item = (GenerationReader<'d>, Option<u16>, PendingSampling)> + 'd {
-        let window_len_ms = self.core.config.window_ms;
-        let start_ms = self.plan.start_ms.saturating_add(window_len_ms.saturating_mul(window as i64));
+        let window_len_ms = self.config.window_ms;
+        let start_ms = self.range.start_ms.saturating_add(window_len_ms.saturating_mul(window as i64));
         let until_ms = start_ms.saturating_add(window_len_ms - 1);
-        shard_sources.sources.iter().filter_map(move |generation| {
-            let first_window = self.plan.window_index(generation.0, window_len_ms);
+        input.sources.iter().filter_map(move |generation| {
+            let first_window = self.range.window_index(generation.0);
             let window_index = window
                 .checked_sub(first_window)
                 .filter(|index| *index < usize::from(generation.1.window_count))?;
 
-            let reader = GenerationReader::new(
-                self.core.read_context(),
-                &self.cache,
-                *generation,
-                shard_sources.handle.id,
-                tenant,
-                &self.bytes_read,
-            );
+            let reader = input.reader(*generation, tenant);
             let sampling = PendingSampling::new(
-                shard_sources.tombstones.iter(),
+                input.tombstones.iter(),
                 tenant,
                 generation.1.deletes_applied_through,
                 start_ms,

@@ -34,8 +34,8 @@ pub(crate) type SpanSegments = SegmentList<SpanSegment>;
 
 /// Spans of one WAL entry that have the same context and window.
 pub(crate) struct SpanChunk {
-    pub(super) context: Arc<SpanContext>,
-    pub(super) bounds: StartTimeBounds,
+    pub(crate) context: Arc<SpanContext>,
+    pub(crate) bounds: StartTimeBounds,
     /// Each span without its message, and the length of the message.
     spans: Vec<(SpanView<'static>, usize)>,
     messages: Vec<u8>,
@@ -54,7 +54,7 @@ impl SpanChunk {
         }
     }
 
-    pub(super) fn spans(&self) -> impl Iterator<Item = SpanView<'_>> {
+    pub(crate) fn spans(&self) -> impl Iterator<Item = SpanView<'_>> {
         let mut messages = self.messages.as_slice();
         self.spans
             .iter()
@@ -62,7 +62,7 @@ impl SpanChunk {
     }
 
     /// Iterates over the trace ID of each span.
-    pub(super) fn trace_ids(&self) -> impl Iterator<Item = TraceId> {
+    pub(crate) fn trace_ids(&self) -> impl Iterator<Item = TraceId> {
         self.spans.iter().map(|(span, _)| span.trace_id)
     }
 }
@@ -81,9 +81,9 @@ impl DataSize for SpanChunk {
 }
 
 /// A block in memory, with its Bloom filter and index.
-pub(super) struct IndexedBlock {
-    pub(super) bytes: Box<[u8]>,
-    pub(super) filter: Vec<u8>,
+pub(crate) struct IndexedBlock {
+    pub(crate) bytes: Box<[u8]>,
+    pub(crate) filter: Vec<u8>,
     pub(super) index: Arc<BlockIndex>,
 }
 
@@ -94,7 +94,7 @@ impl IndexedBlock {
         Ok(Self { bytes: encoded.block.as_slice().into(), filter: encoded.filter, index })
     }
 
-    pub(super) fn stored(&self) -> StoredBlock<'_> {
+    pub(crate) fn stored(&self) -> StoredBlock<'_> {
         StoredBlock { bytes: &self.bytes, index: Some(&self.index) }
     }
 
@@ -126,12 +126,12 @@ impl TraceLocation {
 /// Span blocks in memory, with an index of their traces.
 pub(crate) struct SpanSegment {
     /// Identifies the segment in cache keys.
-    pub(super) id: u64,
-    pub(super) blocks: Vec<IndexedBlock>,
-    pub(super) bounds: StartTimeBounds,
+    pub(crate) id: u64,
+    pub(crate) blocks: Vec<IndexedBlock>,
+    pub(crate) bounds: StartTimeBounds,
     /// Sorted by trace ID and block.
     pub(super) traces: Vec<TraceLocation>,
-    pub(super) rollups: EncodedLevels,
+    pub(crate) rollups: EncodedLevels,
     operations: OnceLock<Arc<OperationIndex>>,
     uncompressed_bytes: usize,
     memory_bytes: usize,
@@ -179,7 +179,7 @@ impl SpanSegment {
     }
 
     /// Returns the operation index, and builds it if necessary.
-    pub(super) fn operation_index(&self) -> Result<Arc<OperationIndex>, Error> {
+    pub(crate) fn operation_index(&self) -> Result<Arc<OperationIndex>, Error> {
         if let Some(index) = self.operations.get() {
             return Ok(Arc::clone(index));
         }
@@ -210,17 +210,17 @@ impl SpanSegment {
         self.traces[first..].iter().take_while(move |trace| trace.id == id)
     }
 
-    pub(super) fn contains_trace(&self, id: &TraceId) -> bool {
+    pub(crate) fn contains_trace(&self, id: &TraceId) -> bool {
         self.locate(*id).next().is_some()
     }
 
     /// Iterates over the sorted trace IDs. A trace occurs once for each block that has it.
-    pub(super) fn trace_ids(&self) -> impl Iterator<Item = TraceId> {
+    pub(crate) fn trace_ids(&self) -> impl Iterator<Item = TraceId> {
         self.traces.iter().map(|trace| trace.id)
     }
 
     /// Visits the spans of a trace, block by block.
-    pub(super) fn visit_trace(
+    pub(crate) fn visit_trace(
         &self,
         id: &TraceId,
         visit: &mut dyn FnMut(Vec<SpanRecord>) -> Result<(), Error>,
@@ -331,14 +331,14 @@ impl Segment for SpanSegment {
 
 impl SpanSegments {
     /// Returns the IDs of all traces, without sealing the buffer.
-    pub(super) fn trace_ids(&self) -> BTreeSet<TraceId> {
+    pub(crate) fn trace_ids(&self) -> BTreeSet<TraceId> {
         let contents = self.contents();
         let sealed = contents.segments.iter().flat_map(|segment| segment.trace_ids());
         sealed.chain(contents.buffer.iter().flat_map(|chunk| chunk.trace_ids())).collect()
     }
 
     /// Returns whether a trace has spans in the list, without sealing the buffer.
-    pub(super) fn contains_trace(&self, id: &TraceId) -> bool {
+    pub(crate) fn contains_trace(&self, id: &TraceId) -> bool {
         let contents = self.contents();
         contents.segments.iter().any(|segment| segment.contains_trace(id))
             || contents.buffer.iter().flat_map(|chunk| chunk.trace_ids()).any(|buffered| buffered == *id)

@@ -115,7 +115,7 @@ impl<'a> StoredBlock<'a> {
     }
 
     /// Visits the trace ID and span ID of each span of the given traces.
-    pub(super) fn visit_span_ids(
+    pub(crate) fn visit_span_ids(
         self,
         traces: &BTreeSet<TraceId>,
         visit: &mut dyn FnMut((TraceId, [u8; 8])),

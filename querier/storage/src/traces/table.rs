@@ -20,7 +20,7 @@ pub(crate) struct SpanTable {
     /// Spans by tenant.
     pub(crate) spans: BTreeMap<u32, Arc<SpanSegments>>,
     /// Long spans by tenant. They are also in `spans`.
-    pub(super) long_spans: BTreeMap<u32, Vec<LongSpan>>,
+    pub(crate) long_spans: BTreeMap<u32, Vec<LongSpan>>,
     /// The catalog records of the spans.
     pub(crate) catalog: CatalogBuilder,
     /// Allocated memory in bytes, excluding the catalog.

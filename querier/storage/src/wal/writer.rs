@@ -16,8 +16,7 @@ use super::files::{WalFile, WalFileSystem};
 use super::index::{EntryLocation, WalIndex};
 use super::segment::{self, MAGIC, SegmentFile};
 use super::summary::{self, SegmentSummary};
-use super::{AppendCallback, EntryApplier, RecordKind, SharedIndex, WalConfig, record};
-use crate::recovery::ledger::WalEnd;
+use super::{AppendCallback, EntryApplier, RecordKind, SharedIndex, WalConfig, WalEnd, record};
 use crate::{Error, FsyncMode, WalEntry, WalPosition};
 
 /// A queued operation and its completion callback.

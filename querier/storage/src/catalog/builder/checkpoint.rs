@@ -7,7 +7,6 @@ use tricord_model::codec::{CodecError, Reader, Writer};
 
 use super::{CatalogBuilder, RecordId};
 use crate::Error;
-use crate::metrics::registry::SeriesRegistry;
 
 impl RecordId {
     /// Encodes the ID for a checkpoint.
@@ -24,11 +23,15 @@ impl RecordId {
 }
 
 impl CatalogBuilder {
-    /// Encodes the records for a checkpoint. `registry` resolves their tenant numbers.
-    pub(crate) fn encode_checkpoint(&self, registry: &SeriesRegistry, out: &mut Writer<'_>) {
+    /// Encodes the records for a checkpoint. `tenant_name` resolves their tenant numbers.
+    pub(crate) fn encode_checkpoint<'t>(
+        &self,
+        tenant_name: impl Fn(u32) -> Option<&'t Tenant>,
+        out: &mut Writer<'_>,
+    ) {
         out.u64(self.records.len() as u64);
         for record in &self.records {
-            out.str(registry.tenant_name(record.tenant).map_or("", Tenant::as_str));
+            out.str(tenant_name(record.tenant).map_or("", Tenant::as_str));
             out.bytes(&record.key);
             out.u64(record.buckets.len() as u64);
             for bounds in &record.buckets {
@@ -38,16 +41,16 @@ impl CatalogBuilder {
         }
     }
 
-    /// Decodes the output of [`CatalogBuilder::encode_checkpoint`], and adds its tenants to `registry`.
+    /// Decodes the output of [`CatalogBuilder::encode_checkpoint`]. `intern_tenant` numbers its tenants.
     pub(crate) fn decode_checkpoint(
         input: &mut Reader<'_>,
-        registry: &mut SeriesRegistry,
+        mut intern_tenant: impl FnMut(&Tenant) -> u32,
     ) -> Result<Self, Error> {
         let mut catalog = Self::default();
         for _ in 0..input.count(3)? {
             let tenant = Tenant::from_internal_name(input.str()?)
                 .map_err(|error| Error::corrupt(error.to_string()))?;
-            let id = catalog.key_record(registry.intern_tenant(&tenant), input.bytes()?);
+            let id = catalog.key_record(intern_tenant(&tenant), input.bytes()?);
             for _ in 0..input.count(2)? {
                 catalog.add_bounds(id, TimeBounds { first_ms: input.i64()?, last_ms: input.i64()? });
             }

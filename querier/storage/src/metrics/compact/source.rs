@@ -9,15 +9,13 @@ use tricord_model::{Exemplar, Labels, SeriesPoints};
 
 use super::tombstone_filter::{DROPPED_POSITION, DeletedExemplars, TombstoneFilter};
 use crate::Error;
-use crate::metrics::deletes::DeletedRanges;
+use crate::generation::{GenerationCursor, GenerationReader, StoredValue};
+use crate::keys::{self, KeySection};
 use crate::metrics::disk::{decode_exemplar_block, series_at};
 use crate::metrics::flush::{SERIES_PER_INDEX_BLOCK, cmp_by_name};
 use crate::metrics::merge::SampleMerger;
 use crate::metrics::sample_runs::{LoadedBlocks, SampleRun};
-use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, KeySection};
-use crate::window::source::GenerationCursor;
-use crate::window::source::StoredValue;
+use crate::tombstone::DeletedRanges;
 
 /// Maximum number of timestamp blocks that a source keeps loaded between series.
 const MAX_LOADED_TIME_BLOCKS: usize = 64;

@@ -6,8 +6,8 @@ use roaring::RoaringBitmap;
 use tricord_model::{Labels, Seq};
 
 use crate::Error;
-use crate::metrics::deletes::{DeletedRanges, TombstoneMatcher};
-use crate::window::disk::GenerationReader;
+use crate::generation::GenerationReader;
+use crate::tombstone::{DeletedRanges, TombstoneMatcher};
 
 /// The new position of a series that is omitted from the compacted generation.
 pub(crate) const DROPPED_POSITION: u32 = u32::MAX;

@@ -6,13 +6,13 @@ use tricord_model::{Labels, Seq, ShardId, Tenant};
 use tricord_rocks::RocksDb;
 
 use super::{CheckFinding, RESTORE_DIRECTORY_ADVICE, RESYNC_SHARD_ADVICE, StoreChecker};
-use crate::Error;
 use crate::expiry::ExpiryEntry;
-use crate::metrics::deletes;
+use crate::keys::{self, StateRowKind};
 use crate::shard::payload::decode_metadata;
-use crate::shard::state::StateRowsHealth;
-use crate::shard::state::{StoredShard, decode_delta_row, list_stored_shards, parse_series_id, row_reader};
-use crate::window::keys::{self, StateRowKind};
+use crate::shard::state::{
+    StateRowsHealth, StoredShard, decode_delta_row, list_stored_shards, parse_series_id, row_reader,
+};
+use crate::{Error, tombstone};
 
 /// Decodes the key and value of a row.
 type RowDecoder<'r> = &'r dyn Fn(&[u8], &[u8]) -> Result<(), Error>;
@@ -104,7 +104,7 @@ impl StoreChecker<'_> {
             decode_delta_row(row).and_then(|_| parse_series_id(key)).map(drop)
         })?;
         scan_rows(StateRowKind::Tombstone, &|_, row| {
-            deletes::decode(row_reader(row)?.rest(), Seq(0)).map(drop)
+            tombstone::decode(row_reader(row)?.rest(), Seq(0)).map(drop)
         })?;
         scan_rows(StateRowKind::Tiering, &|_, row| {
             crate::cold::entry::decode(row_reader(row)?.rest(), Seq(0)).map(drop)

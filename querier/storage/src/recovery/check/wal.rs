@@ -6,14 +6,12 @@ use tricord_model::{Seq, ShardId};
 
 use super::rows::ShardBases;
 use super::{CheckFinding, RESTORE_DIRECTORY_ADVICE, StoreChecker};
-use crate::Error;
-use crate::cold;
 use crate::expiry::{ExpiryEntry, is_expiry_entry};
-use crate::metrics::deletes;
 use crate::shard::payload::PayloadReader;
 use crate::wal::files::{OsFileSystem, WalFileSystem};
 use crate::wal::segment::{self, MAGIC, SegmentFile};
 use crate::wal::{self, RecordHeader, RecordKind, record};
+use crate::{Error, cold, tombstone};
 
 /// The range of a shard's entries that the scan has seen.
 #[derive(Default)]
@@ -224,8 +222,8 @@ fn find_next_record(bytes: &[u8]) -> Option<(usize, bool)> {
 /// # Errors
 /// [`Error::Corrupt`] if the payload is malformed.
 pub fn read_entry(payload: &[u8]) -> Result<(), Error> {
-    if deletes::is_delete(payload) {
-        return deletes::decode_payload(payload, Seq(0)).map(drop);
+    if tombstone::is_delete(payload) {
+        return tombstone::decode_payload(payload, Seq(0)).map(drop);
     }
     if is_expiry_entry(payload) {
         return ExpiryEntry::decode(payload, Seq(0)).map(drop);

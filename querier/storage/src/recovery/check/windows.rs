@@ -8,16 +8,13 @@ use tricord_model::{ShardId, Tenant, format_timestamp};
 use tricord_rocks::RocksDb;
 
 use super::rows::ShardBases;
-use super::{CheckFinding, CheckStats, RESYNC_SHARD_ADVICE, StoreChecker};
+use super::{CheckFinding, RESYNC_SHARD_ADVICE, StoreChecker};
 use crate::cold::source::check_descriptors;
-use crate::recovery::corruption::CorruptionRegistry;
-use crate::shard::ManifestEntry;
-use crate::signal::{RecordCounts, SIGNALS};
-use crate::window::cache::ReadCache;
-use crate::window::disk::{DiskReadContext, GenerationReader};
-use crate::window::keys;
-use crate::window::manifest::StoredManifest;
-use crate::{Error, catalog};
+use crate::generation::corruption::CorruptionRegistry;
+use crate::generation::{CheckStats, DiskReadContext, ReadCache, StoredTenant, catalog};
+use crate::manifest::{ManifestEntry, StoredManifest};
+use crate::signal::{RecordCounts, Signal};
+use crate::{Error, keys, logs, metrics, profiles, traces};
 
 /// One generation of one shard.
 #[derive(Clone, Copy)]
@@ -206,37 +203,6 @@ fn check_record_counts(actual: RecordCounts, entry: &ManifestEntry) -> Result<()
     )))
 }
 
-/// One tenant's data in a generation that is being checked.
-pub(crate) struct StoredTenant<'a> {
-    pub(crate) window_ms: i64,
-    pub(crate) entry: ManifestEntry,
-    pub(crate) window_len_ms: i64,
-    context: DiskReadContext<'a>,
-    shard: ShardId,
-    tenant: &'a Tenant,
-    cache: &'a ReadCache,
-    bytes_read: &'a AtomicU64,
-}
-
-impl<'a> StoredTenant<'a> {
-    pub(crate) fn reader(&self) -> GenerationReader<'a> {
-        GenerationReader::new(
-            self.context,
-            self.cache,
-            (self.window_ms, self.entry),
-            self.shard,
-            self.tenant,
-            self.bytes_read,
-        )
-    }
-
-    /// Returns the time range of the generation in milliseconds.
-    pub(crate) fn range(&self) -> std::ops::Range<i64> {
-        let len_ms = self.window_len_ms.saturating_mul(i64::from(self.entry.window_count));
-        self.window_ms..self.window_ms.saturating_add(len_ms)
-    }
-}
-
 /// Reads and verifies an entire generation, and returns its record counts. For a cold generation, verifies only
 /// the page descriptors.
 fn read_generation(
@@ -270,10 +236,15 @@ fn read_generation(
         let bytes_read = &AtomicU64::new(0);
         let stored_tenant =
             StoredTenant { window_ms, entry, window_len_ms, context, shard, tenant, cache, bytes_read };
-        for (signal, storage) in SIGNALS {
-            records[signal] += storage.check(&stored_tenant, stats)?;
-        }
+
+        records[Signal::Metrics] += metrics::check::check(&stored_tenant, stats)?;
+        records[Signal::Traces] += traces::check::check(&stored_tenant, stats)?;
+        records[Signal::Logs] += logs::check::check(&stored_tenant)?;
+        records[Signal::Profiles] += profiles::check::check(&stored_tenant)?;
         catalog::check(&stored_tenant)?;
     }
+
+    stats.logs += records[Signal::Logs];
+    stats.profiles += records[Signal::Profiles];
     Ok(records)
 }

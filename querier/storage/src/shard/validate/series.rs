@@ -8,7 +8,8 @@ use tricord_model::{
     format_timestamp,
 };
 
-use super::{SeriesLookup, ValidationRules, add_rejection_reason};
+use super::SeriesLookup;
+use crate::ingest::{ValidationRules, add_rejection_reason};
 use crate::metrics::delta::{self, DeltaOutcome};
 use crate::shard::Shard;
 use crate::shard::payload::{PayloadSeries, PayloadWriter};

@@ -1,7 +1,7 @@
 //! Corrupt profile data must fail the reads that need it, and no others.
 
 use super::*;
-use crate::window::keys::KeySection;
+use crate::keys::KeySection;
 
 /// Flushes two windows, and applies `corrupt` to a value of the first. `None` deletes the value.
 fn node_with_corrupt_value(section: KeySection, corrupt: fn(Vec<u8>) -> Option<Vec<u8>>) -> TestNode {

@@ -6,10 +6,9 @@ use tricord_fragment::catalog::CatalogQuery;
 use tricord_model::{RetentionClass, Signal};
 
 use super::*;
-use crate::shard::ManifestEntry;
+use crate::manifest::{ManifestEntry, decode_manifest_entry, encode_manifest_entry};
 use crate::signal::RecordCounts;
 use crate::tests::replicas::replicate;
-use crate::window::flush::{decode_manifest_entry, encode_manifest_entry};
 
 /// Returns the profiles of one chunk: two services, two types, and one profile in the next window.
 fn round_profiles(round: u8) -> Vec<TestProfile> {

@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use foldhash::fast::RandomState;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::spans::{StoredBlock, sort_spans};
-use super::super::{PendingSampling, spans};
+use super::super::spans::{self, StoredBlock, sort_spans};
 use super::{BoundaryFlags, EncodedBlock, encode_sampled};
 use crate::Error;
+use crate::tombstone::PendingSampling;
 
 /// Collects the spans that sampling retains from consecutive blocks.
 #[derive(Default)]

@@ -11,7 +11,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 
 /// The seconds in which the first and the last of some spans start.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct StartSeconds {
+pub(crate) struct StartSeconds {
     pub(super) first: u64,
     last: u64,
 }
@@ -21,20 +21,20 @@ impl StartSeconds {
         Self { first: start_ns / SECOND_NS, last: start_ns / SECOND_NS }
     }
 
-    pub(super) fn extend(&mut self, other: Self) {
+    pub(crate) fn extend(&mut self, other: Self) {
         self.first = self.first.min(other.first);
         self.last = self.last.max(other.last);
     }
 
     /// Returns the part of an inclusive range in which the spans may start.
-    pub(super) fn intersect(self, (start_ns, end_ns): (u64, u64)) -> Option<(u64, u64)> {
+    pub(crate) fn intersect(self, (start_ns, end_ns): (u64, u64)) -> Option<(u64, u64)> {
         let start_ns = start_ns.max(second_range(self.first).0);
         let end_ns = end_ns.min(second_range(self.last).1);
         (start_ns <= end_ns).then_some((start_ns, end_ns))
     }
 
     /// Returns whether one of the spans is certain to start in an inclusive range.
-    pub(super) fn has_start_in(self, (start_ns, end_ns): (u64, u64)) -> bool {
+    pub(crate) fn has_start_in(self, (start_ns, end_ns): (u64, u64)) -> bool {
         let seconds = [self.first, self.last].map(second_range);
         seconds.iter().any(|(first_ns, last_ns)| start_ns <= *first_ns && *last_ns <= end_ns)
     }
@@ -60,9 +60,9 @@ fn second_range(second: u64) -> (u64, u64) {
 #[derive(Debug)]
 pub(crate) struct OperationIndex {
     encoded: Box<[u8]>,
-    pub(super) starts: StartSeconds,
+    pub(crate) starts: StartSeconds,
     /// Whether all services fit into the index.
-    pub(super) has_all_services: bool,
+    pub(crate) has_all_services: bool,
     /// The hash of each service's name and the offset of its entry, in hash order.
     directory: Box<[(u64, usize)]>,
 }
@@ -93,7 +93,7 @@ impl OperationIndex {
     }
 
     /// Returns the name hashes and entry offsets of all services, or of the services with the hash of `service`.
-    pub(super) fn directory(&self, service: Option<&str>) -> &[(u64, usize)] {
+    pub(crate) fn directory(&self, service: Option<&str>) -> &[(u64, usize)] {
         let Some(wanted) = service.map(service_hash) else { return &self.directory };
 
         let rest = &self.directory[self.directory.partition_point(|(hash, _)| *hash < wanted)..];
@@ -101,7 +101,7 @@ impl OperationIndex {
     }
 
     /// Decodes the entry at an offset from the directory.
-    pub(super) fn service_at(&self, offset: usize) -> Result<ServiceEntry<'_>, Error> {
+    pub(crate) fn service_at(&self, offset: usize) -> Result<ServiceEntry<'_>, Error> {
         ServiceEntry::read(self.starts.first, &mut Reader::new(&self.encoded[offset..]))
     }
 }
@@ -111,9 +111,9 @@ fn service_hash(name: &str) -> u64 {
 }
 
 /// One service in an index.
-pub(super) struct ServiceEntry<'a> {
-    pub(super) name: &'a str,
-    pub(super) starts: StartSeconds,
+pub(crate) struct ServiceEntry<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) starts: StartSeconds,
     /// The encoded operations. Empty if they did not fit into the index.
     operations: &'a [u8],
 }
@@ -124,11 +124,11 @@ impl<'a> ServiceEntry<'a> {
     }
 
     /// Returns whether the index has the service's operations.
-    pub(super) fn has_operations(&self) -> bool {
+    pub(crate) fn has_operations(&self) -> bool {
         !self.operations.is_empty()
     }
 
-    pub(super) fn visit_operations(
+    pub(crate) fn visit_operations(
         &self,
         mut visit: impl FnMut(Operation<&'a str>, StartSeconds),
     ) -> Result<(), Error> {

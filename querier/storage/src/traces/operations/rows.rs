@@ -22,7 +22,7 @@ const MAX_KIND: u64 = 5;
 type OperationVisitor<'v> = &'v mut dyn FnMut(Operation<&str>, StartSeconds);
 
 /// Visits the operations of the spans that start in an inclusive range.
-pub(super) fn visit_records(
+pub(crate) fn visit_records(
     spans: &[SpanRecord],
     (start_ns, end_ns): (u64, u64),
     visit: OperationVisitor<'_>,
@@ -34,7 +34,7 @@ pub(super) fn visit_records(
 }
 
 /// Like [`visit_records`], for the rows of a block.
-pub(super) fn visit_block(
+pub(crate) fn visit_block(
     block: &mut SpanBlock<'_>,
     (start_ns, end_ns): (u64, u64),
     visit: OperationVisitor<'_>,
@@ -73,7 +73,7 @@ pub(super) fn visit_block(
 }
 
 /// Returns the operation of an encoded span.
-pub(super) fn parse_operation<'a>(service: &'a str, span: &'a [u8]) -> Operation<&'a str> {
+pub(crate) fn parse_operation<'a>(service: &'a str, span: &'a [u8]) -> Operation<&'a str> {
     let kind = known_kind(protobuf::number(span, KIND_FIELD));
     Operation { service, name: protobuf::text(span, NAME_FIELD), kind }
 }

@@ -12,10 +12,8 @@ use super::super::block::{SpanRow, SpanRows};
 use super::super::spans::estimated_size;
 use super::FINEST_LEVEL;
 use crate::Error;
-use crate::store_core::StoreCore;
-use crate::window::cache::ReadCache;
-use crate::window::disk::GenerationReader;
-use crate::window::flush::FlushJob;
+use crate::generation::{DiskReadContext, FlushJob, GenerationReader, ReadCache};
+use crate::traces::table::SpanTable;
 
 /// If the stored spans of the traces exceed this size, deduplication is abandoned and queries read spans
 /// instead of roll-ups.
@@ -74,28 +72,37 @@ impl ExistingSpans {
 
     /// Reads the stored spans of a flush job's traces, by tenant. Omits the tenants for which no roll-up can
     /// be written.
-    pub(crate) fn for_flush(core: &StoreCore, job: &FlushJob) -> BTreeMap<Tenant, Self> {
-        let tenant_ids: BTreeSet<&u32> =
-            job.memtables.iter().flat_map(|memtable| memtable.tables.traces.spans.keys()).collect();
-        let tenants = tenant_ids.into_iter().filter_map(|tenant_id| job.names.tenants.get(tenant_id));
-        tenants.filter_map(|tenant| Some((tenant.clone(), Self::for_tenant(core, job, tenant)?))).collect()
+    pub(crate) fn for_flush(
+        context: DiskReadContext<'_>,
+        job: &FlushJob,
+        tables: &[&SpanTable],
+    ) -> BTreeMap<Tenant, Self> {
+        let tenant_ids: BTreeSet<&u32> = tables.iter().flat_map(|table| table.spans.keys()).collect();
+        let tenants = tenant_ids.into_iter().filter_map(|tenant_id| job.tenants.get(tenant_id));
+        tenants
+            .filter_map(|tenant| Some((tenant.clone(), Self::for_tenant(context, job, tables, tenant)?)))
+            .collect()
     }
 
     /// Reads the spans that the window's earlier generations have for a tenant's traces in the job. Returns
     /// `None` if one of the generations has no roll-up, because queries could then not use a new roll-up
     /// either.
-    fn for_tenant(core: &StoreCore, job: &FlushJob, tenant: &Tenant) -> Option<Self> {
+    fn for_tenant(
+        context: DiskReadContext<'_>,
+        job: &FlushJob,
+        tables: &[&SpanTable],
+        tenant: &Tenant,
+    ) -> Option<Self> {
         let cache = ReadCache::new(0, 0);
         let bytes = AtomicU64::new(0);
         let mut readers = Vec::new();
         for generation in &job.existing_generations {
             // The caller holds the flush lock, so it must not wait for timeouts.
-            if generation.1.cold.is_some() && core.cold().ok()?.bucket.has_outage() {
+            if generation.1.cold.is_some() && context.cold?.connection.get()?.bucket.has_outage() {
                 return None;
             }
 
-            let reader =
-                GenerationReader::new(core.read_context(), &cache, *generation, job.shard, tenant, &bytes);
+            let reader = GenerationReader::new(context, &cache, *generation, job.shard, tenant, &bytes);
             let window_index =
                 generation.1.is_compacted.then(|| (job.window_ms - generation.0) / job.window_len_ms.max(1));
             // Corruption only disables the roll-up here. The queries that need the data report it.
@@ -116,8 +123,8 @@ impl ExistingSpans {
             return Some(Self::default());
         }
 
-        let traces = job.memtables.iter().flat_map(|memtable| &memtable.tables.traces.spans);
-        let tenant_traces = traces.filter(|(tenant_id, _)| job.names.tenants.get(*tenant_id) == Some(tenant));
+        let traces = tables.iter().flat_map(|table| &table.spans);
+        let tenant_traces = traces.filter(|(tenant_id, _)| job.tenants.get(*tenant_id) == Some(tenant));
         Self::read(&readers, &tenant_traces.flat_map(|(_, traces)| traces.trace_ids()).collect()).ok()?
     }
 }

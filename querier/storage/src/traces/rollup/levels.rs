@@ -1,12 +1,13 @@
 //! Roll-up levels. Each level counts all spans at a different resolution, so that a query reads no more than
 //! it needs.
 
+use std::sync::Arc;
+
 use super::encoding::{decode, encode, satisfies};
 use super::{RollupResolution, SpanRollup};
 use crate::Error;
-use crate::window::cache::CacheKeyKind;
-use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, KeySection};
+use crate::generation::{CacheKeyKind, GenerationReader};
+use crate::keys::{self, KeySection};
 
 struct RollupLevel {
     /// Candidate resolutions as `(cell length in seconds, has span names)`, finest first. The first
@@ -180,7 +181,7 @@ impl GenerationReader<'_> {
         let mut key = self.cache_key(CacheKeyKind::MissingRollup);
         key.number(window_index.map_or(u64::MAX, u64::from)).number(resolution.unit_ns);
         let key = key.number(u64::from(resolution.needs_names)).finish();
-        if let Some(is_empty) = self.cache.cached_flag(key) {
+        if let Some(is_empty) = self.cache.get::<bool>(key).as_deref().copied() {
             return Ok(is_empty.then(empty_rollup));
         }
 
@@ -197,7 +198,7 @@ impl GenerationReader<'_> {
         }
 
         let is_empty = !has_any_level && !self.has_spans(window_index)?;
-        self.cache.put_flag(key, is_empty);
+        self.cache.put(key, Arc::new(is_empty));
         Ok(is_empty.then(empty_rollup))
     }
 }

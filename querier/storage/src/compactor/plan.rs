@@ -1,0 +1,226 @@
+//! Chooses the windows to compact.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use parking_lot::Mutex;
+use tricord_model::{Seq, Tenant};
+
+use crate::generation::{CompactionInput, GenerationSource, ReadCache};
+use crate::manifest::ManifestEntry;
+use crate::shard::handle::ShardHandle;
+use crate::store_core::StoreCore;
+use crate::tombstone::Tombstone;
+use crate::{Error, keys};
+
+/// Maximum source generations per shard. The next compaction handles the rest.
+const MAX_SOURCES: usize = 256;
+/// A compacted window is compacted again if it has this many late generations, which hold data that arrived
+/// after the compaction.
+const MIN_LATE_GENERATIONS: usize = 8;
+/// A compacted window is also compacted again if its late generations have at least `1 / LATE_DATA_DIVISOR`
+/// times as many records as the compacted generation.
+pub(crate) const LATE_DATA_DIVISOR: u64 = 8;
+
+/// The window start and manifest entry of each source generation, in WAL order.
+pub(super) type SourceGenerations = Vec<(i64, ManifestEntry)>;
+
+/// The retention class, start time and window count of each compaction that found corruption. These
+/// compactions are not retried until a restart.
+pub(super) type CorruptRanges = Mutex<HashSet<(u8, i64, u16)>>;
+
+/// The input of a compaction from one shard.
+pub(crate) struct ShardSources {
+    pub(crate) handle: Arc<ShardHandle>,
+    pub(crate) sources: SourceGenerations,
+    /// The tombstones up to the shard's base, the position after which WAL replay starts. The compaction
+    /// omits the data that they hide.
+    pub(crate) tombstones: Vec<Arc<Tombstone>>,
+}
+
+impl ShardSources {
+    /// Returns the last WAL entry whose tombstone the compaction applies.
+    pub(super) fn deletes_applied_through(&self) -> Seq {
+        let already_applied = self.sources.iter().map(|(_, entry)| entry.deletes_applied_through);
+        already_applied.chain(self.tombstones.last().map(|tombstone| tombstone.seq)).max().unwrap_or_default()
+    }
+
+    /// Returns whether `tenant` is an archive whose deletion the compaction applies.
+    pub(super) fn is_deleted_archive(&self, tenant: &Tenant) -> bool {
+        self.tombstones.iter().any(|tombstone| tombstone.tenant == *tenant && tombstone.deletes_archive())
+    }
+
+    /// Returns the tenants that have data in the sources. For a cold generation, the keys of its page
+    /// descriptors name them.
+    pub(crate) fn tenants(&self, core: &StoreCore) -> Result<BTreeSet<Tenant>, Error> {
+        let source = GenerationSource::Local(&core.rocks);
+        let mut tenants = BTreeSet::new();
+        for (window_ms, entry) in &self.sources {
+            let generation = entry.generation(*window_ms);
+            let prefix = keys::shard(generation, self.handle.id);
+            source.skip_scan(keys::INDEX, &prefix, &keys::prefix_end(&prefix), &mut |key| {
+                let name =
+                    keys::parse_tenant(&prefix, key).and_then(|name| Tenant::from_internal_name(name).ok());
+                let tenant = name.ok_or_else(|| Error::corrupt("malformed key in a generation's index"))?;
+                let next = keys::prefix_end(&keys::tenant(generation, self.handle.id, &tenant));
+                tenants.insert(tenant);
+                Ok(Some(next))
+            })?;
+        }
+        Ok(tenants)
+    }
+
+    /// Opens the sources for reading.
+    pub(super) fn open<'a>(&'a self, core: &'a StoreCore) -> CompactionInput<'a> {
+        CompactionInput {
+            context: core.read_context(),
+            shard: self.handle.id,
+            sources: &self.sources,
+            tombstones: &self.tombstones,
+            cache: ReadCache::new(0, 0),
+            bytes_read: AtomicU64::new(0),
+        }
+    }
+}
+
+/// A planned compaction.
+pub(crate) struct CompactionPlan {
+    /// The number of the retention class.
+    pub(crate) class: u8,
+    /// The start of the first window, in milliseconds.
+    pub(crate) start_ms: i64,
+    /// The number of windows covered.
+    pub(crate) windows: u16,
+    pub(crate) shards: Vec<ShardSources>,
+    /// The time against which log retention rules are evaluated.
+    pub(crate) now_ms: i64,
+}
+
+/// The retention class and time range of a planned compaction.
+struct PlannedRange {
+    class: u8,
+    start_ms: i64,
+    end_ms: i64,
+}
+
+/// Returns the compactions that are due, longest first, then oldest first.
+///
+/// If `forced` is set, compactions that cost more than they save are included, and compactions of the
+/// shortest length may cover a time range that has not ended yet.
+pub(super) fn plan_compactions(
+    core: &StoreCore,
+    corrupt: &CorruptRanges,
+    now_ms: i64,
+    forced: bool,
+) -> Vec<CompactionPlan> {
+    let mut plans = Vec::new();
+    // Skip shorter compactions within the range of a longer one.
+    let mut planned_ranges: Vec<PlannedRange> = Vec::new();
+    let mut lengths = core.config.compaction_windows.clone();
+    lengths.sort_unstable_by(|a, b| b.cmp(a));
+
+    for (length_index, windows) in lengths.iter().copied().enumerate() {
+        let range_len_ms = core.config.window_ms.saturating_mul(i64::from(windows));
+        let is_shortest = length_index + 1 == lengths.len();
+        for ((class, start_ms), shards) in group_by_range(core, windows, range_len_ms) {
+            // Retention drops whole generations, so their length must be small relative to the retention
+            // period.
+            if core.classes.retention_ms(class).is_some_and(|retention_ms| range_len_ms > retention_ms / 4) {
+                continue;
+            }
+
+            let end_ms = start_ms.saturating_add(range_len_ms);
+            let has_ended = end_ms.saturating_add(2 * core.config.window_ms) <= now_ms;
+            let is_eligible = has_ended || (forced && is_shortest);
+            let is_corrupt = corrupt.lock().contains(&(class, start_ms, windows));
+            let is_disjoint = |planned: &PlannedRange| {
+                planned.class != class || end_ms <= planned.start_ms || start_ms >= planned.end_ms
+            };
+            let is_available = !is_corrupt && planned_ranges.iter().all(is_disjoint);
+
+            if is_eligible
+                && is_available
+                && (is_worthwhile(&shards, windows) || (forced && !shards.is_empty()))
+            {
+                planned_ranges.push(PlannedRange { class, start_ms, end_ms });
+                plans.push(CompactionPlan { class, start_ms, windows, shards, now_ms });
+            }
+        }
+    }
+    plans
+}
+
+/// Groups local generations by retention class and by time range, where each range is `windows` windows long. A
+/// shard is included in a group if it has several generations in the range and all of them can be compacted.
+fn group_by_range(
+    core: &StoreCore,
+    windows: u16,
+    range_len_ms: i64,
+) -> BTreeMap<(u8, i64), Vec<ShardSources>> {
+    let mut groups: BTreeMap<(u8, i64), Vec<ShardSources>> = BTreeMap::new();
+    for handle in core.handles() {
+        let mut shard_groups: BTreeMap<(u8, i64), (SourceGenerations, bool)> = BTreeMap::new();
+        let tombstones = {
+            let shard = handle.state.read();
+            if shard.corruption.is_some() {
+                continue;
+            }
+
+            for (window_ms, manifest) in &shard.manifest {
+                let start_ms = window_ms.div_euclid(range_len_ms) * range_len_ms;
+                for entry in manifest.iter().filter(|entry| entry.cold.is_none()) {
+                    let group = shard_groups.entry((entry.class, start_ms));
+                    let (sources, is_compactable) = group.or_insert_with(|| (Vec::new(), true));
+                    // WAL replay starts at the shard's base. If a generation has data from later entries,
+                    // replay needs its per-window manifest entry, so it cannot be compacted yet.
+                    *is_compactable &= entry.window_count <= windows && entry.through <= shard.base.seq;
+                    *is_compactable &= !shard.is_frozen(*window_ms, entry);
+                    sources.push((*window_ms, *entry));
+                }
+            }
+            shard.tombstones.up_to(shard.base.seq)
+        };
+
+        for (group_key, (mut sources, is_compactable)) in shard_groups {
+            // A compaction would fail on corrupt data, and its output would appear to include lost data.
+            let (_, start_ms) = group_key;
+            let is_intact = !core.corruptions.has_corruption_in(
+                handle.id,
+                start_ms,
+                start_ms.saturating_add(range_len_ms),
+            );
+            if is_compactable && is_intact && sources.len() > 1 {
+                sources.truncate(MAX_SOURCES);
+                let shard_sources =
+                    ShardSources { handle: Arc::clone(&handle), sources, tombstones: tombstones.clone() };
+                groups.entry(group_key).or_default().push(shard_sources);
+            }
+        }
+    }
+    groups
+}
+
+/// Returns whether a compaction saves more than it costs.
+fn is_worthwhile(shards: &[ShardSources], windows: u16) -> bool {
+    let mut compacted_records = 0;
+    let mut late_records = 0;
+    let mut max_late_generations = 0;
+    for shard_sources in shards {
+        let (compacted, late): (Vec<_>, Vec<_>) =
+            shard_sources.sources.iter().partition(|(_, entry)| entry.window_count == windows);
+        if compacted.is_empty() {
+            return true;
+        }
+        compacted_records += compacted.iter().map(|(_, entry)| entry.records.total()).sum::<u64>();
+        late_records += late.iter().map(|(_, entry)| entry.records.total()).sum::<u64>();
+        max_late_generations = max_late_generations.max(late.len());
+    }
+    max_late_generations >= MIN_LATE_GENERATIONS
+        || (max_late_generations > 0 && late_records * LATE_DATA_DIVISOR >= compacted_records)
+}
+
+/// Returns the WAL entry up to which the sources contain all data of their windows.
+pub(super) fn max_flushed_seq(sources: &[(i64, ManifestEntry)]) -> Seq {
+    sources.iter().map(|(_, entry)| entry.through).max().unwrap_or_default()
+}

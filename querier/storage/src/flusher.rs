@@ -1,0 +1,225 @@
+//! Flushes memtables to SST files and ingests them into RocksDB.
+//!
+//! Each retention class has its own files. The index files are ingested first, followed by the data files,
+//! whose manifest entries commit the generation. A crash in between leaves indexes without manifest entries.
+//! Startup removes them and replays the data from the WAL.
+
+mod job;
+pub(crate) mod policy;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tricord_model::Tenant;
+
+use super::keys::{self, GenerationId, KeySection};
+use crate::config::{FlushReport, StoreStats};
+use crate::error::Error;
+use crate::generation::{FlushJob, FlushWriter, flush_writer};
+use crate::ledger::LedgerWriter;
+use crate::shard::Shard;
+use crate::signal::Signal;
+use crate::store_core::StoreCore;
+use job::ShardFlush;
+
+/// Flushes memtables to RocksDB, and trims the flushed entries from the WAL.
+pub(crate) struct Flusher {
+    core: Arc<StoreCore>,
+    ledger: Arc<LedgerWriter>,
+    flushed_windows: AtomicU64,
+    duplicate_samples: AtomicU64,
+    /// WAL bytes that the last trim retained only for lagging replicas.
+    wal_retained_bytes: AtomicU64,
+}
+
+impl Flusher {
+    pub(crate) fn new(core: Arc<StoreCore>, ledger: Arc<LedgerWriter>) -> Self {
+        let (flushed_windows, duplicate_samples, wal_retained_bytes) = Default::default();
+        Self { core, ledger, flushed_windows, duplicate_samples, wal_retained_bytes }
+    }
+
+    /// Adds the flush counters to `stats`.
+    pub(crate) fn add_stats(&self, stats: &mut StoreStats) {
+        stats.flushed_windows += self.flushed_windows.load(Ordering::Relaxed);
+        stats.duplicate_samples += self.duplicate_samples.load(Ordering::Relaxed);
+        stats.wal_retained_bytes += self.wal_retained_bytes.load(Ordering::Relaxed);
+    }
+
+    /// Flushes the windows that [`policy`] chooses.
+    pub(crate) fn flush_due(&self, now_ms: i64) -> Result<FlushReport, Error> {
+        let chosen = policy::windows_to_seal(&self.core, now_ms);
+        self.flush(&|shard, window_ms| chosen.contains(&(shard.id, window_ms)))
+    }
+
+    /// Seals the selected windows, and flushes every sealed memtable that is committed.
+    pub(crate) fn flush(&self, should_seal: &dyn Fn(&Shard, i64) -> bool) -> Result<FlushReport, Error> {
+        self.flush_while(should_seal, &|| true)
+    }
+
+    /// Like [`Flusher::flush`], but stops when `should_continue` returns `false`. The rest stays in memory
+    /// and in the WAL.
+    pub(crate) fn flush_while(
+        &self,
+        should_seal: &dyn Fn(&Shard, i64) -> bool,
+        should_continue: &dyn Fn() -> bool,
+    ) -> Result<FlushReport, Error> {
+        let _flush_guard = self.core.locks.flush();
+        let mut windows: BTreeMap<i64, u64> = BTreeMap::new();
+        let handles = self.core.handles();
+        for handle in &handles {
+            let mut shard = handle.state.write();
+            if shard.corruption.is_some() {
+                continue;
+            }
+
+            shard.seal(should_seal);
+            for (window_ms, window) in &shard.windows {
+                if !window.sealed.is_empty() {
+                    let uncommitted = window
+                        .sealed
+                        .iter()
+                        .filter(|memtable| memtable.last_modified_seq() > shard.committed)
+                        .count();
+                    *windows.entry(*window_ms).or_default() += uncommitted as u64;
+                }
+            }
+        }
+
+        let mut report = FlushReport::default();
+        for (window_ms, uncommitted) in windows {
+            if !should_continue() {
+                break;
+            }
+            report.uncommitted += uncommitted;
+            while self.flush_window(window_ms, &mut report)? {}
+        }
+
+        // The ledger, which records the data that must exist on disk, must list the new generations before a
+        // shard's base (the start of WAL replay) advances past the flushed entries.
+        self.ledger.write_if_stale()?;
+        self.core.state_rows.write_rows(self.core.wal()?, &handles)?;
+        Ok(report)
+    }
+
+    /// Writes one generation of a window. Returns whether the window has more to flush.
+    fn flush_window(&self, window_ms: i64, report: &mut FlushReport) -> Result<bool, Error> {
+        let handles = self.core.handles();
+        let mut flushes: Vec<ShardFlush> =
+            handles.iter().filter_map(|handle| handle.state.read().prepare_flush(window_ms)).collect();
+        if flushes.is_empty() {
+            return Ok(false);
+        }
+
+        flushes.iter_mut().try_for_each(|flush| self.choose_classes(&mut flush.job))?;
+        flushes.iter_mut().for_each(|flush| flush.read_existing_spans(self.core.read_context()));
+        // After a power loss, the SST files must not contain entries that the WAL has lost.
+        self.core.sync_wal()?;
+
+        let number = self.core.next_generation(window_ms);
+        let mut files = Vec::new();
+        let mut manifest = Vec::with_capacity(flushes.len());
+        for class in self.core.classes.numbers() {
+            let in_class: Vec<_> = flushes.iter().filter(|flush| flush.job.includes_class(class)).collect();
+            if in_class.is_empty() {
+                continue;
+            }
+            let generation = GenerationId { class, window_ms, number };
+            let mut writer = FlushWriter::create(&self.core.rocks, &self.core.config, generation)?;
+            for flush in in_class {
+                manifest.push((flush.job.shard, flush.write(&mut writer, self.core.log_block_version())?));
+            }
+            files.push(writer.finish()?);
+        }
+
+        self.ledger.mark_stale();
+        // Ingest all classes atomically, because a manifest entry asserts that its window is flushed up to a
+        // WAL entry in every class.
+        report.bytes += flush_writer::ingest(&self.core.rocks, files)?;
+
+        let memtables = flushes.iter().flat_map(|flush| &flush.memtables);
+        let memtable_samples: u64 = memtables.map(|memtable| memtable.tables.metrics.samples).sum();
+        let written_samples: u64 = manifest.iter().map(|(_, entry)| entry.records[Signal::Metrics]).sum();
+        for (shard, entry) in manifest {
+            report.add(entry.records);
+            if let Some(handle) = self.core.find(shard) {
+                handle.state.write().mark_flushed(window_ms, entry);
+                handle.update_memory_usage();
+            }
+        }
+
+        // Mark the ledger stale again, because it may have been written in the meantime without the new
+        // manifest entries.
+        self.ledger.mark_stale();
+        report.windows += 1;
+        self.duplicate_samples.fetch_add(memtable_samples - written_samples, Ordering::Relaxed);
+        self.flushed_windows.fetch_add(1, Ordering::Relaxed);
+        Ok(flushes.iter().any(|flush| flush.has_more))
+    }
+
+    /// Chooses the retention class for each tenant's data, which is normally the tenant's own class. If the
+    /// tenant has changed class, late data goes to the class that holds the rest of the window, unless that
+    /// class expires sooner.
+    fn choose_classes(&self, job: &mut FlushJob) -> Result<(), Error> {
+        for tenant in job.tenants.values() {
+            let tenant_class = self.core.classes.number_for_tenant(tenant);
+            let mut class = tenant_class;
+            if job.existing_generations.iter().any(|(_, entry)| entry.class != class) {
+                let mut shortest = self.min_generation_window_count(job, tenant, class)?;
+                for candidate in
+                    self.core.classes.numbers().filter(|candidate| {
+                        self.core.classes.retains_at_least_as_long(*candidate, tenant_class)
+                    })
+                {
+                    let windows = self.min_generation_window_count(job, tenant, candidate)?;
+                    if windows < shortest {
+                        (class, shortest) = (candidate, windows);
+                    }
+                }
+            }
+            job.classes.insert(tenant.clone(), class);
+        }
+        Ok(())
+    }
+
+    /// Among the generations of `class` that cover the job's window and have series of the tenant, finds the
+    /// shortest and returns its window count, or `u16::MAX` if there is none. The shortest is used because
+    /// the series in a longer generation are more likely to belong to other windows.
+    fn min_generation_window_count(&self, job: &FlushJob, tenant: &Tenant, class: u8) -> Result<u16, Error> {
+        let mut shortest = u16::MAX;
+        for (start_ms, entry) in job.existing_generations.iter().filter(|(_, entry)| entry.class == class) {
+            let prefix = keys::tenant(entry.generation(*start_ms), job.shard, tenant);
+            let header = keys::section(&prefix, KeySection::Header);
+            // A cold generation has a page descriptor under the same key.
+            if entry.window_count < shortest && self.core.rocks.get(keys::INDEX, &header)?.is_some() {
+                shortest = entry.window_count;
+            }
+        }
+        Ok(shortest)
+    }
+
+    /// Removes the WAL segments that neither this node nor a lagging replica needs.
+    pub(crate) fn trim_wal(&self) -> Result<(), Error> {
+        if self.core.locks.is_pinned() {
+            return Ok(());
+        }
+
+        let wal = self.core.wal()?;
+        let max_retained_segments = self.core.config.max_retained_segments;
+        let replicated = |shard| self.core.find(shard).and_then(|handle| handle.retain_wal_after());
+        let mut trim_stats =
+            wal.preview_trim(max_retained_segments, &|shard| self.core.base_seq(shard), &replicated);
+        if trim_stats.removed > 0 {
+            // The ledger must record each shard's base before the WAL entries up to that base are removed.
+            self.ledger.write()?;
+            trim_stats =
+                wal.trim(max_retained_segments, &|shard| self.ledger.recorded_base(shard), &replicated)?;
+        }
+
+        self.wal_retained_bytes.store(trim_stats.retained_bytes, Ordering::Relaxed);
+        if trim_stats.removed > 0 {
+            tracing::debug!(removed = trim_stats.removed, "removed flushed WAL segments");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,120 @@
+//! Selects a shard's memtables for a flush, and passes their tables to the signals.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tricord_model::{Seq, Tenant};
+
+use crate::error::Error;
+use crate::generation::{DiskReadContext, FlushJob, FlushWriter, catalog};
+use crate::log_block::LogBlockVersion;
+use crate::manifest::{MAX_GENERATION_WINDOWS, ManifestEntry, manifest_entry_pair};
+use crate::metrics::label_sets::LabelSnapshot;
+use crate::shard::Shard;
+use crate::shard::memtable::{MemTable, SignalTables};
+use crate::signal::RecordCounts;
+use crate::traces::rollup::ExistingSpans;
+use crate::{logs, metrics, profiles, traces};
+
+/// The input of a flush from one shard for one window.
+pub(super) struct ShardFlush {
+    pub(super) job: FlushJob,
+    pub(super) memtables: Vec<Arc<MemTable>>,
+    /// The last WAL entry that `memtables` cover.
+    through: Seq,
+    /// Whether the shard has more committed memtables for the window, which need a separate generation.
+    pub(super) has_more: bool,
+    /// The series IDs and labels of each tenant. A series appears once for each memtable that contains it.
+    series: BTreeMap<u32, LabelSnapshot>,
+    /// The spans of the job's traces that earlier generations already store. No span roll-up is written for a
+    /// tenant that is missing from this map.
+    existing_spans: BTreeMap<Tenant, ExistingSpans>,
+}
+
+impl ShardFlush {
+    fn tables<T>(&self, select: impl Fn(&SignalTables) -> &T) -> Vec<&T> {
+        self.memtables.iter().map(|memtable| select(&memtable.tables)).collect()
+    }
+
+    /// Reads the spans that roll-ups must not count again. Call this after the job's classes are chosen.
+    pub(super) fn read_existing_spans(&mut self, context: DiskReadContext<'_>) {
+        let tables = self.tables(|tables| &tables.traces);
+        self.existing_spans = ExistingSpans::for_flush(context, &self.job, &tables);
+    }
+
+    /// Writes the shard's data for the writer's retention class, and returns its manifest entry.
+    pub(super) fn write(
+        &self,
+        writer: &mut FlushWriter,
+        log_version: LogBlockVersion,
+    ) -> Result<ManifestEntry, Error> {
+        let Self { job, series, existing_spans, .. } = self;
+        let mut entry = ManifestEntry::from_flush(writer.generation, self.through);
+        entry.records = RecordCounts::new([
+            metrics::flush::flush(job, &self.tables(|tables| &tables.metrics), series, writer)?,
+            traces::flush::flush(job, &self.tables(|tables| &tables.traces), existing_spans, writer)?,
+            logs::flush::flush(job, &self.tables(|tables| &tables.logs), log_version, writer)?,
+            profiles::flush::flush(job, &self.tables(|tables| &tables.profiles), writer)?,
+        ]);
+
+        let catalogs: Vec<_> =
+            self.memtables.iter().flat_map(|memtable| memtable.tables.catalogs()).collect();
+        catalog::flush(job, &catalogs, writer);
+
+        let (key, value) = manifest_entry_pair(writer.generation, job.shard, &entry);
+        writer.put_data(key, value);
+        Ok(entry)
+    }
+}
+
+impl Shard {
+    /// Returns the flush of the window's sealed and committed memtables, or `None` if there are none.
+    pub(super) fn prepare_flush(&self, window_ms: i64) -> Option<ShardFlush> {
+        let window = self.windows.get(&window_ms).filter(|_| self.corruption.is_none())?;
+        let committed = self.committed;
+        let first_sealed_seq = window.sealed.first()?.through;
+        let until_ms = window_ms.saturating_add(self.window_len_ms() - 1);
+        let boundary_seq =
+            self.tombstones.generation_boundaries(window_ms, until_ms).find(|seq| *seq > first_sealed_seq);
+        let boundary_seq =
+            boundary_seq.into_iter().chain(self.next_freeze(window_ms, first_sealed_seq)).min();
+
+        let is_flushable = |memtable: &&Arc<MemTable>| {
+            memtable.last_modified_seq() <= committed && boundary_seq.is_none_or(|seq| memtable.through < seq)
+        };
+        let memtables: Vec<_> = window.sealed.iter().take_while(is_flushable).cloned().collect();
+        let through = memtables.last()?.through;
+        let next_memtable = window.sealed.get(memtables.len());
+        let has_more = next_memtable.is_some_and(|memtable| memtable.last_modified_seq() <= committed);
+
+        let mut series = BTreeMap::new();
+        let mut tenant_ids = BTreeSet::new();
+        for memtable in &memtables {
+            memtable.tables.metrics.collect_labels(&self.registry, &mut series);
+            tenant_ids.extend(memtable.tables.event_tenant_ids());
+        }
+        tenant_ids.extend(series.keys());
+        let with_name = |id| Some((id, self.registry.tenant_name(id)?.clone()));
+
+        let longest_ms = self.window_len_ms().saturating_mul(MAX_GENERATION_WINDOWS as i64);
+        let covers = |start_ms: i64, entry: &ManifestEntry| {
+            start_ms.saturating_add(self.window_len_ms().saturating_mul(i64::from(entry.window_count)))
+                > window_ms
+        };
+        let manifest = self.manifest.range(window_ms.saturating_sub(longest_ms)..=window_ms);
+        let existing_generations =
+            manifest.flat_map(|(start_ms, manifest)| manifest.iter().map(|entry| (*start_ms, *entry)));
+        let existing_generations =
+            existing_generations.filter(|(start_ms, entry)| covers(*start_ms, entry)).collect();
+
+        let job = FlushJob {
+            shard: self.id,
+            window_ms,
+            tenants: tenant_ids.into_iter().filter_map(with_name).collect(),
+            existing_generations,
+            window_len_ms: self.window_len_ms(),
+            classes: BTreeMap::new(),
+        };
+        Some(ShardFlush { job, memtables, through, has_more, series, existing_spans: BTreeMap::new() })
+    }
+}

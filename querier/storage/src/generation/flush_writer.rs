@@ -1,0 +1,116 @@
+//! Writes the two SST files of a flushed generation: the index, and the data with the manifest entries that
+//! commit it.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use tricord_model::{ShardId, Tenant};
+use tricord_rocks::{RocksDb, SstWriter};
+
+use crate::Error;
+use crate::config::StoreConfig;
+use crate::keys::{self, GenerationId};
+use crate::manifest::ManifestEntry;
+
+/// Describes the flush of one window of a shard. Each signal receives it together with its tables.
+pub(crate) struct FlushJob {
+    pub(crate) shard: ShardId,
+    /// The start of the window, in milliseconds.
+    pub(crate) window_ms: i64,
+    /// The tenants with data in the memtables, by ID.
+    pub(crate) tenants: BTreeMap<u32, Tenant>,
+    /// The shard's generations that already cover the window.
+    pub(crate) existing_generations: Vec<(i64, ManifestEntry)>,
+    /// The length of a window, in milliseconds.
+    pub(crate) window_len_ms: i64,
+    /// The retention class number under which each tenant's data is written.
+    pub(crate) classes: BTreeMap<Tenant, u8>,
+}
+
+impl FlushJob {
+    /// Returns whether the job writes to a class. A job without data still needs a manifest entry, which goes
+    /// to class 0.
+    pub(crate) fn includes_class(&self, class: u8) -> bool {
+        if self.classes.is_empty() {
+            class == 0
+        } else {
+            self.classes.values().any(|tenant_class| *tenant_class == class)
+        }
+    }
+}
+
+/// Writes one generation of a window.
+pub(crate) struct FlushWriter {
+    pub(crate) generation: GenerationId,
+    /// The approximate limit for memtable data that is decompressed at the same time, in bytes.
+    pub(crate) max_decoded_bytes: u64,
+    index: (SstWriter, PathBuf),
+    data: (SstWriter, PathBuf),
+}
+
+/// The files of a generation, complete but not yet ingested.
+pub(crate) struct FlushOutput {
+    index: Option<PathBuf>,
+    data: PathBuf,
+    bytes: u64,
+}
+
+/// Ingests all index files atomically, and then all data files atomically. Returns their total size in bytes.
+pub(crate) fn ingest(rocks: &RocksDb, files: Vec<FlushOutput>) -> Result<u64, Error> {
+    let mut indexes = Vec::new();
+    let mut data = Vec::new();
+    let mut bytes = 0;
+    for file in files {
+        indexes.extend(file.index);
+        data.push(file.data);
+        bytes += file.bytes;
+    }
+    if !indexes.is_empty() {
+        rocks.ingest(keys::INDEX, &indexes)?;
+    }
+    rocks.ingest(keys::DATA, &data)?;
+    Ok(bytes)
+}
+
+impl FlushWriter {
+    /// Creates both files in the staging directory.
+    pub(crate) fn create(
+        rocks: &RocksDb,
+        config: &StoreConfig,
+        generation: GenerationId,
+    ) -> Result<Self, Error> {
+        let dir = &config.staging_dir();
+        std::fs::create_dir_all(dir).map_err(|error| Error::io("create directory", dir, &error))?;
+        let file = |family: &str| -> Result<(SstWriter, PathBuf), Error> {
+            let path = dir.join(format!(
+                "{}-{}-{}-{family}.sst",
+                generation.class, generation.window_ms, generation.number
+            ));
+            Ok((rocks.sst_writer(family, &path)?, path))
+        };
+        let max_decoded_bytes = config.work_buffer_bytes();
+        Ok(Self { generation, max_decoded_bytes, index: file(keys::INDEX)?, data: file(keys::DATA)? })
+    }
+
+    /// Adds a key-value pair to the index file. Keys may be added in any order.
+    pub(crate) fn put_index(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        self.index.0.put(key, value);
+    }
+
+    /// Adds a key-value pair to the data file. Keys may be added in any order.
+    pub(crate) fn put_data(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        self.data.0.put(key, value);
+    }
+
+    /// Writes both files to disk. An empty index file is skipped.
+    pub(crate) fn finish(self) -> Result<FlushOutput, Error> {
+        let Self { index: (index, index_path), data: (data, data_path), .. } = self;
+        let mut output = FlushOutput { index: None, data: data_path, bytes: 0 };
+        if !index.is_empty() {
+            output.bytes += index.finish()?;
+            output.index = Some(index_path);
+        }
+        output.bytes += data.finish()?;
+        Ok(output)
+    }
+}

@@ -1,0 +1,185 @@
+//! Deduplicates retried writes.
+//!
+//! Clients retry a request if they miss the response. Each stream's part of a request has a hash, and a shard
+//! keeps the most recent hashes so that it stores each part only once. The hashes are part of the shard's
+//! state, so this also works after a failover or a restart.
+
+use std::collections::VecDeque;
+use std::hash::BuildHasher;
+
+use hashbrown::HashTable;
+use tricord_model::{Seq, Tenant};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The number of hashes that a shard keeps, which covers a few minutes at a typical write rate.
+const MAX_HASHES: usize = 1 << 15;
+const _: () = assert!(MAX_HASHES <= u16::MAX as usize);
+/// The size of a hash in the shard's state row.
+const HASH_BYTES: usize = 8;
+
+/// The hashes of the request parts that a shard accepted most recently, in WAL order. Replicas that have
+/// applied the same entries have the same hashes.
+#[derive(Default)]
+pub(crate) struct DedupWindow {
+    /// A ring buffer of at most [`MAX_HASHES`] hashes.
+    hashes: Vec<u64>,
+    /// The position in `hashes` for the next hash. If the buffer is full, the oldest hash is there.
+    next_position: usize,
+    /// The positions in `hashes`, by hash.
+    positions: HashTable<u16>,
+    hasher: foldhash::fast::RandomState,
+    /// The hashes that are not yet in the shard's state row, in WAL order.
+    pending: VecDeque<u64>,
+    /// The entries of `pending`, each with its number of hashes.
+    pending_entries: VecDeque<(Seq, usize)>,
+}
+
+/// One tenant's view of a [`DedupWindow`]. Identical data from different tenants is not a duplicate.
+pub(crate) struct TenantDedupWindow<'r> {
+    window: &'r mut DedupWindow,
+    tenant_hash: u64,
+}
+
+impl TenantDedupWindow<'_> {
+    /// Returns whether a part with this hash has already been accepted.
+    pub(crate) fn contains(&self, hash: u64) -> bool {
+        self.window.contains(hash ^ self.tenant_hash)
+    }
+
+    /// Records the hash of a part that is about to be appended to the WAL.
+    pub(crate) fn insert(&mut self, hash: u64) {
+        self.window.insert(hash ^ self.tenant_hash);
+    }
+
+    /// Records the hash of a part in the applied entry `seq`, and queues it for the state row.
+    pub(crate) fn apply(&mut self, seq: Seq, hash: u64) {
+        self.insert(hash);
+        let DedupWindow { pending, pending_entries, .. } = self.window;
+        if pending.len() >= MAX_HASHES {
+            pending.pop_front();
+            match pending_entries.front_mut() {
+                Some((_, count)) if *count > 1 => *count -= 1,
+                _ => _ = pending_entries.pop_front(),
+            }
+        }
+        pending.push_back(hash ^ self.tenant_hash);
+        match pending_entries.back_mut() {
+            Some((last_seq, count)) if *last_seq == seq => *count += 1,
+            _ => pending_entries.push_back((seq, 1)),
+        }
+    }
+}
+
+impl DedupWindow {
+    /// Returns a view for one tenant.
+    pub(crate) fn for_tenant(&mut self, tenant: &Tenant) -> TenantDedupWindow<'_> {
+        TenantDedupWindow { window: self, tenant_hash: xxh3_64(tenant.as_str().as_bytes()) }
+    }
+
+    fn contains(&self, hash: u64) -> bool {
+        let is_match = |position: &u16| self.hashes[usize::from(*position)] == hash;
+        self.positions.find(self.hasher.hash_one(hash), is_match).is_some()
+    }
+
+    fn insert(&mut self, hash: u64) {
+        if self.contains(hash) {
+            return;
+        }
+        let Self { hashes, next_position, positions, hasher, .. } = self;
+        let position = *next_position as u16;
+        if let Some(slot) = hashes.get_mut(*next_position) {
+            let oldest = std::mem::replace(slot, hash);
+            if let Ok(entry) = positions.find_entry(hasher.hash_one(oldest), |other| *other == position) {
+                entry.remove();
+            }
+        } else {
+            hashes.push(hash);
+        }
+        let rehash = |other: &u16| hasher.hash_one(hashes[usize::from(*other)]);
+        positions.insert_unique(hasher.hash_one(hash), position, rehash);
+        *next_position = (*next_position + 1) % MAX_HASHES;
+    }
+
+    /// Returns the state row to persist so that replay can skip the entries up to `through`, or `None` if the
+    /// row is unchanged. `read_row` returns the current row.
+    pub(crate) fn updated_row(&self, through: Seq, read_row: impl FnOnce() -> Vec<u8>) -> Option<Vec<u8>> {
+        let count = self.pending_count(through);
+        if count == 0 {
+            return None;
+        }
+        let mut row = read_row();
+        row.extend(self.pending.iter().take(count).flat_map(|hash| hash.to_le_bytes()));
+        row.drain(..row.len().saturating_sub(MAX_HASHES * HASH_BYTES));
+        Some(row)
+    }
+
+    /// Records that the state row has the hashes of all entries up to `through`.
+    pub(crate) fn mark_persisted(&mut self, through: Seq) {
+        self.pending.drain(..self.pending_count(through));
+        self.pending.shrink_to(2 * self.pending.len());
+        self.pending_entries.retain(|(seq, _)| *seq > through);
+        self.pending_entries.shrink_to(2 * self.pending_entries.len());
+    }
+
+    /// Returns the number of pending hashes in the entries up to `through`.
+    fn pending_count(&self, through: Seq) -> usize {
+        self.pending_entries.iter().take_while(|(seq, _)| *seq <= through).map(|(_, count)| count).sum()
+    }
+
+    /// Loads the hashes from a state row.
+    pub(crate) fn restore(&mut self, row: &[u8]) {
+        row.as_chunks::<HASH_BYTES>().0.iter().for_each(|hash| self.insert(u64::from_le_bytes(*hash)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_only_most_recent_hashes() {
+        let (mut window, tenant) = (DedupWindow::default(), Tenant::default());
+        for hash in 0..MAX_HASHES as u64 + 10 {
+            assert!(!window.for_tenant(&tenant).contains(hash));
+            window.for_tenant(&tenant).insert(hash);
+            window.for_tenant(&tenant).apply(Seq(hash), hash);
+        }
+        let assert_has_latest = |mut window: DedupWindow| {
+            let tenant_window = window.for_tenant(&tenant);
+            assert!(
+                !tenant_window.contains(9)
+                    && tenant_window.contains(10)
+                    && tenant_window.contains(MAX_HASHES as u64 + 9)
+            );
+            assert_eq!((window.hashes.len(), window.positions.len()), (MAX_HASHES, MAX_HASHES));
+        };
+        let mut row = window.updated_row(Seq(20_000), Vec::new).unwrap();
+        window.mark_persisted(Seq(20_000));
+        assert_eq!(window.updated_row(Seq(20_000), Vec::new), None);
+        row = window.updated_row(Seq(u64::MAX), || row).unwrap();
+        assert_has_latest(window);
+        let mut restored = DedupWindow::default();
+        restored.restore(&row);
+        assert_has_latest(restored);
+    }
+
+    #[test]
+    fn persists_whole_entries_after_the_oldest_hashes_are_dropped() {
+        let (mut window, tenant) = (DedupWindow::default(), Tenant::default());
+        for hash in 0..MAX_HASHES as u64 + 6 {
+            window.for_tenant(&tenant).apply(Seq(hash / 4), hash);
+        }
+        let row_len = |window: &DedupWindow, seq| window.updated_row(Seq(seq), Vec::new).map(|row| row.len());
+        assert_eq!((row_len(&window, 0), row_len(&window, 2)), (None, Some(6 * HASH_BYTES)));
+        window.mark_persisted(Seq(1));
+        assert_eq!(row_len(&window, 2), Some(4 * HASH_BYTES));
+    }
+
+    #[test]
+    fn tenants_are_deduplicated_separately() {
+        let mut window = DedupWindow::default();
+        window.for_tenant(&Tenant::default()).insert(7);
+        assert!(!window.for_tenant(&Tenant::self_monitoring()).contains(7));
+        assert!(window.for_tenant(&Tenant::default()).contains(7));
+    }
+}

@@ -1,0 +1,143 @@
+//! Scans log records window by window, selecting them by stream labels, time range and required strings.
+
+mod counts;
+mod minute_counts;
+mod prune;
+mod select;
+mod visit;
+
+use std::collections::BTreeMap;
+
+use tricord_model::{ExpiredLogs, Labels};
+
+use crate::log_block::ProjectionCache;
+use crate::logs::retention::to_tombstones;
+use crate::logs::{LogsQuery, LogsVisitor, StreamCounts};
+use crate::{Error, StoreReader};
+use counts::StreamTotals;
+
+/// The maximum number of windows whose blocks are selected and pruned together.
+const MAX_WINDOWS_PER_PASS: usize = 64;
+
+impl StoreReader {
+    /// Visits the records that a query selects, window by window. Within a window, the blocks with
+    /// the newest records come first, or those with the oldest if the query is forward. A visitor that has
+    /// reached its limit can therefore skip the rest.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if stored data is corrupt, [`Error::Cancelled`], or the visitor's error.
+    pub fn scan_logs(&self, query: &LogsQuery, visitor: &mut dyn LogsVisitor) -> Result<(), Error> {
+        let start_ns = self.retained_start_ns(query.start_ns);
+        // The retention cutoff may fall in the middle of a minute, which rules out per-minute counts.
+        let by_minute = query.by_minute && start_ns == query.start_ns;
+        let query = &LogsQuery { start_ns, by_minute, ..query.clone() };
+        let mut windows = self.log_windows(query)?;
+        let mut projections = ProjectionCache::new(query.projector.as_ref());
+
+        // Start with few windows, because the first ones often satisfy the query, and increase the number
+        // with each pass.
+        let mut windows_per_pass = 3;
+        while !windows.is_empty() {
+            let mut batch = Vec::new();
+            while batch.len() < windows_per_pass
+                && let Some((window_ms, sources)) =
+                    if query.forward { windows.pop_first() } else { windows.pop_last() }
+            {
+                self.check_cancel()?;
+                let window = (window_ms, window_ms.saturating_add(self.core.config.window_ms));
+                let last_ns = window.1.saturating_mul(1_000_000).saturating_sub(1);
+                if ranges_overlap(visitor.time_range(), (window.0.saturating_mul(1_000_000), last_ns)) {
+                    batch.push((window, self.select_log_blocks(query, sources)?));
+                }
+            }
+            windows_per_pass = (4 * windows_per_pass).min(MAX_WINDOWS_PER_PASS);
+
+            if !query.required_strings.is_empty() {
+                self.prune_blocks(query, batch.iter_mut().map(|(_, blocks)| blocks))?;
+            }
+
+            for (window, mut blocks) in batch {
+                if query.uses_minute_counts() {
+                    self.visit_minute_counts(query, window, &mut blocks, visitor)?;
+                }
+
+                match query.forward {
+                    // The sort is stable, so a stream's records at the start of the range stay in arrival
+                    // order.
+                    true => blocks.sort_by_key(|block| block.min_ns.max(query.start_ns)),
+                    false => blocks.sort_by_key(|block| std::cmp::Reverse(block.max_ns)),
+                }
+
+                for block in &blocks {
+                    self.check_cancel()?;
+                    let times = (block.min_ns.max(query.start_ns), block.max_ns.min(query.end_ns - 1));
+                    if ranges_overlap(visitor.time_range(), times) {
+                        self.visit_log_block(query, block, &mut projections, visitor)?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the record and byte counts of each stream that a query selects. Ignores the query's required
+    /// strings.
+    ///
+    /// # Errors
+    /// Same as [`StoreReader::scan_logs`].
+    pub fn log_streams(&self, query: &LogsQuery) -> Result<BTreeMap<Labels, StreamCounts>, Error> {
+        Ok(self.count_streams(query, StreamTotals::default())?.by_stream.into_iter().collect())
+    }
+
+    /// Returns the sorted label sets of the selected streams that have records in the query range. Unlike
+    /// [`StoreReader::log_streams`], this rarely needs to read timestamps.
+    ///
+    /// # Errors
+    /// Same as [`StoreReader::scan_logs`].
+    pub fn log_labels(&self, query: &LogsQuery) -> Result<Vec<Labels>, Error> {
+        let mut labels: Vec<Labels> =
+            self.count_streams(query, StreamTotals::for_presence())?.by_stream.into_keys().collect();
+        labels.sort_unstable();
+        Ok(labels)
+    }
+
+    fn count_streams(&self, query: &LogsQuery, mut totals: StreamTotals) -> Result<StreamTotals, Error> {
+        let query = &LogsQuery {
+            start_ns: self.retained_start_ns(query.start_ns),
+            required_strings: Vec::new(),
+            ..query.clone()
+        };
+
+        for sources in self.log_windows(query)?.into_values() {
+            for block in &self.select_log_blocks(query, sources)? {
+                self.check_cancel()?;
+                if block.tombstones.is_empty() {
+                    totals.add_block(self, query, block)?;
+                } else {
+                    // The records must be decoded to determine which of them are deleted.
+                    self.visit_log_block(query, block, &mut ProjectionCache::default(), &mut totals)?;
+                }
+            }
+        }
+        Ok(totals)
+    }
+
+    /// Returns `start_ns` or the retention horizon, whichever is later.
+    fn retained_start_ns(&self, start_ns: i64) -> i64 {
+        start_ns.max(self.horizon_ms.saturating_mul(1_000_000))
+    }
+
+    /// Makes the reader hide the log records that `rules` have expired.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if a rule's query is invalid.
+    pub fn with_log_retention(mut self, rules: &[ExpiredLogs]) -> Result<Self, Error> {
+        self.log_retention_tombstones = to_tombstones(&self.tenant, rules)?;
+        Ok(self)
+    }
+}
+
+/// Returns whether two inclusive time ranges overlap.
+fn ranges_overlap(left: (i64, i64), right: (i64, i64)) -> bool {
+    left.0 <= right.1 && right.0 <= left.1
+}

@@ -1,0 +1,301 @@
+//! Finds the blocks, in memory and on disk, in which a query selects at least one stream.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tricord_model::ShardId;
+
+use crate::keys::{self, KeySection};
+use crate::log_block::{BlockHeader, LogBlock, MinuteCounts, StreamSummary};
+use crate::logs::cache::LogBlockHeaders;
+use crate::logs::deletes::{applicable_tombstones, applies_to_any_stream};
+use crate::logs::disk::{headers_in_window, is_small_generation};
+use crate::logs::query::{ROW_BITS, SHARD_SHIFT};
+use crate::logs::segment::{BufferedChunk, LogSegment};
+use crate::logs::{LogsQuery, ns_to_ms};
+use crate::manifest::ManifestEntry;
+use crate::reader::TimeRange;
+use crate::segments::SegmentList;
+use crate::shard::handle::ShardHandle;
+use crate::signal::Signal;
+use crate::tombstone::Tombstone;
+use crate::{Error, StoreReader};
+
+/// The sources of each window by its start time. A shard's sources are in WAL order.
+pub(super) type WindowSources = BTreeMap<i64, Vec<(ShardId, BlockSource)>>;
+
+/// A memtable or generation that holds some of a shard's log records for one window.
+pub(super) enum BlockSource {
+    Memory(Arc<SegmentList<LogSegment>>),
+    Disk(GenerationWindow),
+}
+
+/// One window of a generation.
+pub(super) struct GenerationWindow {
+    generation: (i64, ManifestEntry),
+    /// The index of the window, or `None` if the generation is not compacted.
+    window_index: Option<u16>,
+    tombstones: Vec<Arc<Tombstone>>,
+    /// For a small generation, the block headers of all its windows, which are loaded on first use.
+    all_headers: Option<Rc<OnceCell<Arc<LogBlockHeaders>>>>,
+}
+
+/// The location of a block's encoded parts.
+pub(super) enum BlockLocation {
+    Memory(Arc<LogBlock>),
+    Disk { generation: (i64, ManifestEntry), number: u32 },
+}
+
+/// A block in which the query selects at least one stream.
+pub(super) struct SelectedBlock {
+    pub(super) shard: ShardId,
+    pub(super) location: BlockLocation,
+    /// The tiebreaker of the first row. See [`LogsVisitor::accepts`](super::LogsVisitor::accepts).
+    pub(super) order: u64,
+    /// The earliest and latest timestamp of the selected streams.
+    pub(super) min_ns: i64,
+    pub(super) max_ns: i64,
+    pub(super) header: Arc<BlockHeader>,
+    /// The header indexes of the selected streams.
+    pub(super) selected: Vec<u32>,
+    /// The tombstones that may hide some of the block's records.
+    pub(super) tombstones: Vec<Arc<Tombstone>>,
+    /// The per-minute counts, if they are loaded and no tombstone applies.
+    pub(super) minute_counts: Option<Arc<MinuteCounts>>,
+}
+
+impl SelectedBlock {
+    /// Returns the selected streams.
+    pub(super) fn streams(&self) -> impl Iterator<Item = &StreamSummary> {
+        self.selected.iter().map(|index| &self.header.streams[*index as usize])
+    }
+}
+
+/// Collects the selected blocks of one shard and window.
+struct BlockSelector<'a> {
+    query: &'a LogsQuery,
+    shard: ShardId,
+    blocks: &'a mut Vec<SelectedBlock>,
+}
+
+impl BlockSelector<'_> {
+    /// Adds a block if the query selects any of its streams.
+    fn add(
+        &mut self,
+        header: &Arc<BlockHeader>,
+        minute_counts: Option<&Arc<MinuteCounts>>,
+        tombstones: &[Arc<Tombstone>],
+        location: impl FnOnce() -> BlockLocation,
+    ) {
+        let mut selected = Vec::new();
+        let mut min_ns = i64::MAX;
+        let mut max_ns = i64::MIN;
+        for (stream, index) in header.streams.iter().zip(0u32..) {
+            if self.query.selects(&stream.labels, stream.min_ns, stream.max_ns) {
+                selected.push(index);
+                min_ns = min_ns.min(stream.min_ns);
+                max_ns = max_ns.max(stream.max_ns);
+            }
+        }
+        if selected.is_empty() {
+            return;
+        }
+
+        let streams = || selected.iter().map(|index| &header.streams[*index as usize]);
+        let applicable =
+            tombstones.iter().filter(|tombstone| applies_to_any_stream(streams(), &tombstone.deletion));
+        let tombstones: Vec<_> = applicable.cloned().collect();
+
+        let order = (u64::from(self.shard.0) << SHARD_SHIFT) | ((self.blocks.len() as u64) << ROW_BITS);
+        self.blocks.push(SelectedBlock {
+            shard: self.shard,
+            location: location(),
+            order,
+            min_ns,
+            max_ns,
+            header: Arc::clone(header),
+            selected,
+            minute_counts: minute_counts.filter(|_| tombstones.is_empty()).cloned(),
+            tombstones,
+        });
+    }
+}
+
+impl StoreReader {
+    /// Returns the generations and memtables that have log records in the query range.
+    pub(super) fn log_windows(&self, query: &LogsQuery) -> Result<WindowSources, Error> {
+        let mut windows = WindowSources::new();
+        if query.start_ns >= query.end_ns {
+            return Ok(windows);
+        }
+        let Some(range) = self.retained_range(ns_to_ms(query.start_ns), ns_to_ms(query.end_ns - 1)) else {
+            return Ok(windows);
+        };
+
+        for handle in self.handles.iter() {
+            self.check_cancel()?;
+            self.collect_shard_windows(handle, range, &mut windows)?;
+        }
+        Ok(windows)
+    }
+
+    fn collect_shard_windows(
+        &self,
+        handle: &ShardHandle,
+        range: TimeRange,
+        windows: &mut WindowSources,
+    ) -> Result<(), Error> {
+        let shard = self.lock_shard(handle)?;
+        let window_ms = self.core.config.window_ms;
+        let mut deletes = shard.tombstones.for_logs(
+            &self.tenant,
+            range.from_ms.saturating_sub(window_ms),
+            range.until_ms.saturating_add(window_ms),
+        );
+        deletes.extend(self.log_retention_tombstones.iter().cloned());
+
+        for generation in self.generations(&shard, range, |entry| entry.records[Signal::Logs] > 0)? {
+            let (first_ms, entry) = generation;
+            let all_headers = is_small_generation(&entry).then(|| Rc::new(OnceCell::new()));
+            for window_index in 0..entry.window_count {
+                let start_ms = first_ms.saturating_add(window_ms.saturating_mul(i64::from(window_index)));
+                let end_ms = start_ms.saturating_add(window_ms);
+                if start_ms <= range.until_ms && end_ms > range.from_ms {
+                    let window = GenerationWindow {
+                        generation,
+                        window_index: entry.is_compacted.then_some(window_index),
+                        tombstones: applicable_tombstones(
+                            &deletes,
+                            entry.deletes_applied_through,
+                            start_ms,
+                            end_ms,
+                        ),
+                        all_headers: all_headers.clone(),
+                    };
+                    windows.entry(start_ms).or_default().push((handle.id, BlockSource::Disk(window)));
+                }
+            }
+        }
+
+        let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(()) };
+        for (start_ms, window) in self.overlapping_windows(&shard.windows, range) {
+            for list in window.memtables().filter_map(|memtable| memtable.tables.logs.tenants.get(&tenant)) {
+                windows.entry(start_ms).or_default().push((handle.id, BlockSource::Memory(Arc::clone(list))));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the selected blocks of one window. Seals the write buffers that have selected streams.
+    pub(super) fn select_log_blocks(
+        &self,
+        query: &LogsQuery,
+        sources: Vec<(ShardId, BlockSource)>,
+    ) -> Result<Vec<SelectedBlock>, Error> {
+        let mut blocks = Vec::new();
+        for (shard, source) in sources {
+            let selector = &mut BlockSelector { query, shard, blocks: &mut blocks };
+            match source {
+                BlockSource::Memory(list) => self.select_logs_in_memory(&list, selector)?,
+                BlockSource::Disk(window) => self.select_logs_on_disk(&window, selector)?,
+            }
+        }
+        Ok(blocks)
+    }
+
+    fn select_logs_in_memory(
+        &self,
+        list: &SegmentList<LogSegment>,
+        selector: &mut BlockSelector<'_>,
+    ) -> Result<(), Error> {
+        self.check_cancel()?;
+        let segments = list.read(|chunk: &BufferedChunk| {
+            let mut streams = chunk.records.streams().iter();
+            streams.any(|stream| selector.query.selects(&stream.labels, stream.min_ns, stream.max_ns))
+        })?;
+
+        // Deletes are already applied to memtables, unlike retention rules.
+        let tombstones = &self.log_retention_tombstones;
+        for block in segments.iter().flat_map(|segment| &segment.blocks) {
+            let location = || BlockLocation::Memory(Arc::clone(block));
+            selector.add(&block.header, block.minute_counts.as_ref(), tombstones, location);
+        }
+        Ok(())
+    }
+
+    fn select_logs_on_disk(
+        &self,
+        window: &GenerationWindow,
+        selector: &mut BlockSelector<'_>,
+    ) -> Result<(), Error> {
+        let GenerationWindow { generation, window_index, .. } = *window;
+        let reader = self.generation_reader(generation, selector.shard);
+        let loaded = match window.all_headers.as_deref() {
+            None => reader.cached_log_headers(window_index)?,
+            Some(cell) => match cell.get() {
+                Some(loaded) => Arc::clone(loaded),
+                None => {
+                    let loaded = reader.cached_log_headers(None)?;
+                    Arc::clone(cell.get_or_init(|| loaded))
+                }
+            },
+        };
+        let headers = headers_in_window(&loaded, window_index);
+        if headers.is_empty() {
+            return Ok(());
+        }
+
+        let tombstones = reader.pending_tombstones(&window.tombstones)?;
+        let uses_counts = selector.query.uses_minute_counts() || selector.query.uses_metadata_names();
+        let minute_counts =
+            uses_counts.then(|| reader.cached_log_minute_counts(window_index, headers)).transpose()?;
+
+        for (index, (number, header)) in headers.iter().enumerate() {
+            let counts = minute_counts.as_ref().and_then(|counts| counts.get(index)?.as_ref());
+            selector.add(header, counts, &tombstones, || BlockLocation::Disk { generation, number: *number });
+        }
+        Ok(())
+    }
+
+    /// Calls `read` with a block's encoded `row_times` and `texts` parts. The latter may be empty unless
+    /// `needs_texts` is set.
+    pub(super) fn read_log_block(
+        &self,
+        block: &SelectedBlock,
+        needs_texts: bool,
+        read: impl FnOnce(&[u8], &[u8]) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        match &block.location {
+            BlockLocation::Memory(loaded) => read(&loaded.encoded.row_times, &loaded.encoded.texts),
+            BlockLocation::Disk { generation, number } => {
+                let reader = self.generation_reader(*generation, block.shard);
+                let get = |section| reader.required_block(keys::DATA, section, *number);
+                let row_times = get(KeySection::LogHeads)?;
+                let texts = needs_texts.then(|| get(KeySection::LogTexts)).transpose()?;
+
+                reader.attribute_corruption(read(&row_times, texts.as_deref().unwrap_or_default()))
+            }
+        }
+    }
+
+    /// Passes a result through, but reports a corruption error against the generation that stores `block`.
+    pub(super) fn attribute_to_log_block(
+        &self,
+        block: &SelectedBlock,
+        result: Result<(), Error>,
+    ) -> Result<(), Error> {
+        match block.location {
+            BlockLocation::Disk { generation, .. } if result.is_err() => {
+                self.generation_reader(generation, block.shard).attribute_corruption(result)
+            }
+            _ => result,
+        }
+    }
+
+    /// Adds the selected streams of a block to the counts of skipped records.
+    pub(super) fn skip_log_block(&self, block: &SelectedBlock) {
+        block.streams().for_each(|stream| self.record_skipped(stream.rows.len() as u64, stream.bytes));
+    }
+}

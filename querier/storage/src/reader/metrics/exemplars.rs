@@ -1,0 +1,97 @@
+//! Selects exemplars by label matchers and time range.
+
+use std::collections::BTreeMap;
+
+use tricord_model::{Exemplar, Labels, Matcher};
+
+use super::samples::{limit_to_usize, selectors_or_all};
+use crate::Error;
+use crate::metrics::flush::sort_exemplars;
+use crate::reader::{StoreReader, TimeRange};
+use crate::shard::handle::ShardHandle;
+
+impl StoreReader {
+    /// Returns the exemplars in `[start_ms, end_ms]` of the series that match any selector, sorted by labels
+    /// and then by time. An empty `matchers` selects all series. Returns at most `limit` series; 0 means
+    /// unlimited.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`] if the query is canceled.
+    pub fn exemplars(
+        &self,
+        matchers: &[Vec<Matcher>],
+        start_ms: i64,
+        end_ms: i64,
+        limit: u64,
+    ) -> Result<Vec<(Labels, Vec<Exemplar>)>, Error> {
+        let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(Vec::new()) };
+        let mut by_labels: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
+        for handle in self.handles.iter() {
+            for matchers in selectors_or_all(matchers) {
+                self.check_cancel()?;
+                self.collect_shard_exemplars(handle, matchers, range, &mut by_labels)?;
+            }
+        }
+
+        for exemplars in by_labels.values_mut() {
+            exemplars.retain(|exemplar| (range.from_ms..=range.until_ms).contains(&exemplar.t_ms));
+            sort_exemplars(exemplars);
+        }
+        let by_labels = by_labels.into_iter().filter(|(_, exemplars)| !exemplars.is_empty());
+        Ok(by_labels.take(limit_to_usize(limit)).collect())
+    }
+
+    fn collect_shard_exemplars(
+        &self,
+        handle: &ShardHandle,
+        matchers: &[Matcher],
+        range: TimeRange,
+        by_labels: &mut BTreeMap<Labels, Vec<Exemplar>>,
+    ) -> Result<(), Error> {
+        let (generations, mut deletes) = {
+            let shard = self.lock_shard(handle)?;
+            if let Some(tenant) = shard.registry.find_tenant(&self.tenant) {
+                for id in shard.registry.select(tenant, matchers) {
+                    let Some(series) = shard.registry.get(id) else { continue };
+                    for (_, window) in self.overlapping_windows(&shard.windows, range) {
+                        let columns = window
+                            .memtables()
+                            .filter_map(|memtable| memtable.tables.metrics.columns.get(&id));
+                        for column in columns.filter(|column| !column.exemplars().is_empty()) {
+                            by_labels
+                                .entry(shard.registry.labels(series))
+                                .or_default()
+                                .extend(column.exemplars().iter().cloned());
+                        }
+                    }
+                }
+            }
+            (self.generations(&shard, range, |_| true)?, self.tombstone_matcher(&shard, range))
+        };
+
+        for generation in generations {
+            let has_tombstones = self.has_tombstones(&deletes, &generation);
+            let reader = self.generation_reader(generation, handle.id);
+            let ids = reader.select(matchers)?;
+            let mut by_id = BTreeMap::new();
+            reader.scan_exemplars(&ids, &mut |id, exemplars| drop(by_id.insert(id, exemplars)))?;
+
+            let ids = by_id.keys().copied().collect();
+            reader.scan_series(&ids, &mut |id, series| {
+                let labels = series.labels()?;
+                let mut exemplars = by_id.remove(&id).unwrap_or_default();
+                if has_tombstones {
+                    let deleted_ranges = deletes.deleted_ranges(
+                        labels.fingerprint(),
+                        &labels,
+                        generation.1.deletes_applied_through,
+                    );
+                    exemplars.retain(|exemplar| !deleted_ranges.contains(exemplar.t_ms));
+                }
+                by_labels.entry(labels).or_default().extend(exemplars);
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+}

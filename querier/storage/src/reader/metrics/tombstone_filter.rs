@@ -1,0 +1,122 @@
+//! Applies tombstones to reads of generations. The head needs no filtering, because deletes remove its data
+//! immediately.
+
+use roaring::RoaringBitmap;
+use tricord_model::DeletionSpec;
+
+use crate::Error;
+use crate::generation::GenerationReader;
+use crate::logs::LogsQuery;
+use crate::manifest::ManifestEntry;
+use crate::metrics::sample_runs::LoadedBlocks;
+use crate::reader::{StoreReader, TimeRange};
+use crate::shard::Shard;
+use crate::tombstone::TombstoneMatcher;
+
+impl StoreReader {
+    /// Returns a matcher for the shard's tombstones that may affect a query of this tenant over `range`.
+    pub(super) fn tombstone_matcher(&self, shard: &Shard, range: TimeRange) -> TombstoneMatcher {
+        if shard.tombstones.len() == 0 {
+            return TombstoneMatcher::default();
+        }
+        // Widen the range, because some queries consider entire windows, which can extend beyond either end.
+        let longest_ms = self.max_generation_span_ms();
+        let from_ms = range.from_ms.saturating_sub(longest_ms);
+        let until_ms = range.until_ms.saturating_add(longest_ms);
+        shard.tombstones.for_samples(&self.tenant, from_ms, until_ms)
+    }
+
+    /// Returns whether any tombstone may hide data in a generation. Called once per generation.
+    pub(super) fn has_tombstones(
+        &self,
+        deletes: &TombstoneMatcher,
+        generation: &(i64, ManifestEntry),
+    ) -> bool {
+        let (from_ms, until_ms) = self.generation_range(generation);
+        deletes.applicable(generation.1.deletes_applied_through, from_ms, until_ms).next().is_some()
+    }
+
+    /// Returns the inclusive time range of a generation.
+    fn generation_range(&self, (window_ms, entry): &(i64, ManifestEntry)) -> (i64, i64) {
+        (*window_ms, window_ms.saturating_add(self.span_ms(entry) - 1))
+    }
+
+    /// Returns the positions of the series in a generation whose samples are all deleted.
+    pub(super) fn fully_deleted_series(
+        &self,
+        reader: &GenerationReader<'_>,
+        generation: &(i64, ManifestEntry),
+        deletes: &mut TombstoneMatcher,
+    ) -> Result<RoaringBitmap, Error> {
+        if !self.has_tombstones(deletes, generation) {
+            return Ok(RoaringBitmap::new());
+        }
+
+        let (from_ms, until_ms) = self.generation_range(generation);
+        let mut ids = RoaringBitmap::new();
+        for tombstone in deletes.applicable(generation.1.deletes_applied_through, from_ms, until_ms) {
+            for selector in &tombstone.deletion.selectors {
+                ids |= reader.select(selector)?;
+            }
+        }
+
+        let mut deleted = RoaringBitmap::new();
+        let mut blocks = LoadedBlocks::default();
+        reader.scan_series(&ids, &mut |id, series| {
+            let row = series.to_row(series.labels()?);
+            let ranges =
+                deletes.deleted_ranges(row.fingerprint, &row.labels, generation.1.deletes_applied_through);
+            let is_deleted = ranges.covers(from_ms, until_ms)
+                || match blocks.find_run(reader, row.location, i64::MIN, i64::MAX)? {
+                    Some(run) => blocks.without_ranges(run, &ranges)?.is_empty(),
+                    None => false,
+                };
+            if is_deleted {
+                deleted.insert(id);
+            }
+
+            if blocks.is_over_limit() {
+                self.check_cancel()?;
+                blocks.clear();
+            }
+            Ok(())
+        })?;
+        Ok(deleted)
+    }
+
+    /// Returns whether a deletion matches any series or log stream, in the head or in a generation that
+    /// overlaps its time range.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`] if the query is canceled.
+    pub fn has_matching_data(&self, deletion: &DeletionSpec) -> Result<bool, Error> {
+        if deletion.log_query.is_some() {
+            return Ok(!self.log_labels(&LogsQuery::from_deletion(deletion))?.is_empty());
+        }
+
+        let Some(range) = self.retained_range(deletion.start_ms, deletion.end_ms) else { return Ok(false) };
+        for handle in self.handles.iter() {
+            let generations = {
+                let shard = self.lock_shard(handle)?;
+                if let Some(tenant) = shard.registry.find_tenant(&self.tenant) {
+                    let selects = |selector| !shard.registry.select(tenant, selector).is_empty();
+                    if deletion.selectors.iter().any(|selector| selects(selector)) {
+                        return Ok(true);
+                    }
+                }
+                self.generations(&shard, range, |_| true)?
+            };
+
+            for generation in generations {
+                self.check_cancel()?;
+                let reader = self.generation_reader(generation, handle.id);
+                for selector in &deletion.selectors {
+                    if !reader.select(selector)?.is_empty() {
+                        return Ok(true);
+                    }
+                }
+            }
+        }
+        Ok(false)
+    }
+}

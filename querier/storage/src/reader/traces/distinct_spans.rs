@@ -1,0 +1,177 @@
+//! Scans each stored span exactly once, without assembling traces. SQL reads spans this way.
+
+use tricord_model::SpanRecord;
+
+use super::duplicates::DuplicateFilter;
+use super::source::SpanSource;
+use crate::Error;
+use crate::reader::StoreReader;
+use crate::traces::spans::{self, StoredBlock};
+use crate::traces::{BlockPredicate, DistinctSpans, DistinctSpansVisitor, LazySpanBlock};
+
+const NANOS_PER_MS: u64 = 1_000_000;
+
+/// The state of a scan.
+struct DistinctSpanScan<'s> {
+    reader: &'s StoreReader,
+    predicate: &'s BlockPredicate,
+    visitor: &'s mut dyn DistinctSpansVisitor,
+    is_finished: bool,
+}
+
+impl StoreReader {
+    /// Visits the retained spans in the visitor's time range, without duplicates. Spans that do not satisfy
+    /// `predicate` may be omitted. If it allows roll-ups, they replace the spans of the windows that are
+    /// entirely in the range and were not sampled.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if stored data is corrupt, [`Error::Cancelled`], or the visitor's error.
+    pub fn scan_distinct_spans(
+        &self,
+        predicate: &BlockPredicate,
+        visitor: &mut dyn DistinctSpansVisitor,
+    ) -> Result<(), Error> {
+        let prefers_oldest = visitor.prefers_oldest();
+        let mut scan = DistinctSpanScan { reader: self, predicate, visitor, is_finished: false };
+        let mut windows = self.span_sources(scan.time_range(), predicate)?;
+
+        while let Some((window_ms, sources)) =
+            if prefers_oldest { windows.pop_first() } else { windows.pop_last() }
+        {
+            // The sources of a shard are adjacent, and a trace never spans shards.
+            for shard_sources in sources.chunk_by(SpanSource::is_same_shard) {
+                self.check_cancel()?;
+                scan.visit_window(window_ms, shard_sources)?;
+                if scan.is_finished {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn to_ns(ms: i64) -> u64 {
+    u64::try_from(ms).unwrap_or(0).saturating_mul(NANOS_PER_MS)
+}
+
+impl DistinctSpanScan<'_> {
+    /// Returns the part of the visitor's range that is within retention.
+    fn time_range(&self) -> (u64, u64) {
+        let (start_ns, end_ns) = self.visitor.time_range();
+        (start_ns.max(self.reader.horizon_ns()), end_ns)
+    }
+
+    /// Visits the sources of one shard in one window.
+    fn visit_window(&mut self, window_ms: i64, sources: &[SpanSource<'_>]) -> Result<(), Error> {
+        let reader = self.reader;
+        let predicate = self.predicate;
+        let first_ns = to_ns(window_ms);
+        let last_ns = to_ns(window_ms.saturating_add(reader.core.config.window_ms)).saturating_sub(1);
+        let (start_ns, end_ns) = self.time_range();
+        if start_ns.max(first_ns) > end_ns.min(last_ns) {
+            return Ok(());
+        }
+
+        let is_sampled = sources.iter().any(|source| source.is_sampled);
+        let mut duplicates = DuplicateFilter::default();
+        let mut sources = if let Some(resolution) = predicate.rollup_resolution()
+            && !is_sampled
+            && start_ns <= first_ns
+            && last_ns <= end_ns
+            && let Some(counted) = reader.exact_rollups(sources, resolution)?
+        {
+            for rollup in &counted.rollups {
+                self.emit(DistinctSpans::Counts(rollup))?;
+            }
+            self.visit_records(&counted.spans, &mut duplicates)?;
+            counted.segments
+        } else {
+            duplicates = reader.duplicate_filter(sources, predicate.trace_ids())?;
+            sources.iter().collect()
+        };
+
+        // Later sources tend to have newer spans. After sampling, the oldest copy of a span has its weight.
+        if !is_sampled && !self.visitor.prefers_oldest() {
+            sources.reverse();
+        }
+
+        for source in sources {
+            if self.is_finished {
+                break;
+            }
+
+            let range = self.time_range();
+            reader.visit_span_blocks(source, range, predicate, false, &mut |block| {
+                self.visit_block(block, &mut duplicates)?;
+                Ok(!self.is_finished)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn visit_records(&mut self, spans: &[SpanRecord], duplicates: &mut DuplicateFilter) -> Result<(), Error> {
+        let (start_ns, end_ns) = self.time_range();
+        let in_range = spans.iter().filter(|span| (start_ns..=end_ns).contains(&span.start_ns));
+        let trace_ids = self.predicate.trace_ids();
+        let selected = in_range.filter(|span| trace_ids.is_none_or(|ids| ids.contains(&span.trace_id)));
+        let spans: Vec<&SpanRecord> = selected.filter(|span| duplicates.insert(span)).collect();
+        if spans.is_empty() { Ok(()) } else { self.emit(DistinctSpans::Records(spans)) }
+    }
+
+    fn visit_block(
+        &mut self,
+        stored: StoredBlock<'_>,
+        duplicates: &mut DuplicateFilter,
+    ) -> Result<(), Error> {
+        let (start_ns, end_ns) = self.time_range();
+        let bounds = spans::bounds(stored.bytes)?;
+        if bounds.max_ns < start_ns || bounds.min_ns > end_ns {
+            return Ok(());
+        }
+        if stored.is_legacy() {
+            return self.visit_records(&stored.decode()?, duplicates);
+        }
+
+        let mut block = LazySpanBlock::read(stored)?;
+        let trace_ids = self.predicate.trace_ids();
+        let mut rows: Vec<u32> = Vec::with_capacity(block.rows());
+        let mut shared_rows: Vec<u32> = Vec::new();
+        if trace_ids.is_none() && !duplicates.is_enabled() {
+            rows.extend(0..block.rows() as u32);
+        } else {
+            for (id, trace_rows) in block.traces()? {
+                if trace_ids.is_none_or(|ids| ids.contains(&id)) {
+                    let trace_rows = trace_rows.start as u32..trace_rows.end as u32;
+                    if duplicates.may_have_duplicates(&id) {
+                        shared_rows.extend(trace_rows.clone());
+                    }
+                    rows.extend(trace_rows);
+                }
+            }
+        }
+
+        let shared_spans = block.spans(&shared_rows)?;
+        let copies = shared_rows.iter().zip(&shared_spans).filter(|(_, span)| !duplicates.insert(span));
+        let copies: Vec<u32> = copies.map(|(row, _)| *row).collect();
+        if !copies.is_empty() {
+            rows.retain(|row| copies.binary_search(row).is_err());
+        }
+
+        let (min_ns, max_ns) = block.start_range();
+        if !rows.is_empty() && (min_ns < start_ns || max_ns > end_ns) {
+            let times = block.start_times()?;
+            rows.retain(|row| (start_ns..=end_ns).contains(&times[*row as usize]));
+        }
+
+        if rows.is_empty() { Ok(()) } else { self.emit(DistinctSpans::Block(Box::new(block), rows)) }
+    }
+
+    fn emit(&mut self, spans: DistinctSpans<'_>) -> Result<(), Error> {
+        if !self.is_finished {
+            self.is_finished = self.visitor.visit(spans)?.is_break();
+            self.predicate.raise_min_start(self.visitor.time_range().0);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,87 @@
+//! Validates expiry entries on the primary, and counts the data that they would delete.
+
+use std::sync::Arc;
+
+use tricord_model::ShardId;
+use tricord_model::codec::Writer;
+
+use crate::compactor::purge::generation_end_ms;
+use crate::expiry::{ExpiryDecision, ExpiryTarget, encode};
+use crate::manifest::ManifestEntry;
+use crate::signal::Signal;
+use crate::{Error, Store, ValidatedBatch};
+
+impl Store {
+    /// Returns a shard's latest decision, which may be uncommitted.
+    #[must_use]
+    pub fn last_expiry(&self, shard: ShardId) -> Option<Arc<ExpiryDecision>> {
+        let handle = self.core.find(shard)?;
+        let state = handle.state.read();
+        state.expiry.as_ref().map(|entry| Arc::clone(&entry.decision))
+    }
+
+    /// Returns whether a shard was created empty after the store was opened.
+    #[must_use]
+    pub fn is_new_shard(&self, shard: ShardId) -> bool {
+        self.core.find(shard).is_some_and(|handle| handle.state.read().is_new)
+    }
+
+    /// Counts the records that `target` may affect in the generations that end in `(after_ms, before_ms]`. It
+    /// does not evaluate selectors, so the result is an upper bound for rules.
+    #[must_use]
+    pub fn count_expiring(
+        &self,
+        shard: ShardId,
+        target: &ExpiryTarget,
+        after_ms: i64,
+        before_ms: i64,
+    ) -> u64 {
+        let core = &self.core;
+        let Some(handle) = core.find(shard) else { return 0 };
+        let count_records = |entry: &ManifestEntry| match target {
+            ExpiryTarget::Class(name) if core.classes.number(name) == Some(entry.class) => {
+                entry.records.total()
+            }
+            ExpiryTarget::Class(_) | ExpiryTarget::Clock => 0,
+            ExpiryTarget::TraceSampling => entry.records[Signal::Traces],
+            ExpiryTarget::LogRule(_) => entry.records[Signal::Logs],
+            ExpiryTarget::DownsamplingRule(_) => entry.records[Signal::Metrics],
+        };
+
+        let state = handle.state.read();
+        let mut records = 0;
+        for (window_ms, manifest) in state.manifest.range(..before_ms) {
+            for entry in manifest.iter().filter(|entry| entry.is_tierable()) {
+                let end_ms = generation_end_ms(core, *window_ms, entry);
+                if after_ms < end_ms && end_ms <= before_ms {
+                    records += count_records(entry);
+                }
+            }
+        }
+        records
+    }
+
+    /// Validates an expiry entry on the primary. All earlier entries must have been applied.
+    ///
+    /// # Errors
+    /// [`Error::Cancelled`] if `previous` is no longer the latest decision; [`Error::Closed`] after an earlier
+    /// failure; [`Error::UnknownShard`].
+    pub fn validate_expiry(
+        &self,
+        shard: ShardId,
+        previous: Option<&ExpiryDecision>,
+        decision: &ExpiryDecision,
+    ) -> Result<ValidatedBatch, Error> {
+        if let Some(error) = self.core.wal()?.failure() {
+            return Err(error);
+        }
+        self.core.handle(shard)?.state.read().check_not_fenced()?;
+        if self.last_expiry(shard).as_deref() != previous {
+            return Err(Error::Cancelled);
+        }
+
+        let mut payload = Vec::new();
+        encode(decision, &mut Writer::new(&mut payload));
+        Ok(ValidatedBatch { payload: payload.into(), ..ValidatedBatch::default() })
+    }
+}

@@ -1,0 +1,136 @@
+//! The store's API for the primary: validates batches, deletes and series evictions, and returns their WAL
+//! payloads.
+
+use bytes::Bytes;
+use tricord_model::{BatchView, DeletionSpec, ShardId, Tenant};
+
+use crate::ingest::ValidationRules;
+use crate::store::Store;
+use crate::tombstone::{self, TombstoneKind};
+use crate::{Error, SeriesQuota, StoreConfig, ValidatedBatch};
+
+impl Store {
+    /// Validates a batch on the primary. Rejects data that is too old, too far in the future or malformed,
+    /// converts increments to totals, and assigns series IDs.
+    ///
+    /// The caller must store the shard's epoch first, validate batches in the order of their entries, and
+    /// append every nonempty result.
+    ///
+    /// # Errors
+    /// [`Error::Overloaded`] at the memory limit, in which case nothing is changed; [`Error::Closed`] after
+    /// an earlier failure; [`Error::UnknownShard`].
+    pub fn validate(
+        &self,
+        shard: ShardId,
+        tenant: &Tenant,
+        batch: BatchView<'_>,
+        now_ms: i64,
+    ) -> Result<ValidatedBatch, Error> {
+        self.validate_with_quota(shard, tenant, batch, None, false, now_ms)
+    }
+
+    /// Like [`Store::validate`], but enforces an optional series quota. `is_internal` marks data that the
+    /// cluster generated.
+    ///
+    /// # Errors
+    /// Same as [`Store::validate`].
+    pub fn validate_with_quota(
+        &self,
+        shard: ShardId,
+        tenant: &Tenant,
+        batch: BatchView<'_>,
+        series_quota: Option<SeriesQuota>,
+        is_internal: bool,
+        now_ms: i64,
+    ) -> Result<ValidatedBatch, Error> {
+        let limit = self.core.config.memory_limit_bytes;
+        let used = self.core.memory();
+        if used > limit {
+            return Err(Error::Overloaded { used, limit });
+        }
+        if let Some(error) = self.core.wal()?.failure() {
+            return Err(error);
+        }
+
+        let StoreConfig { retention, max_future_ms: future_ms, count_spans, .. } = &self.core.config;
+        let future_ms = *future_ms;
+        // Self-monitoring spans produce no span metrics, because deriving them would cause more work to
+        // monitor. The spans in an archive are copies, which have already been counted.
+        let counts_spans = *count_spans && *tenant != Tenant::self_monitoring() && !tenant.is_archive();
+
+        let handle = self.core.handle(shard)?;
+        let mut state = handle.state.write();
+        state.check_not_fenced()?;
+
+        let retention_ms = self.core.retention_ms(&state, self.core.classes.number_for_tenant(tenant));
+        state.validate(
+            tenant,
+            batch,
+            ValidationRules {
+                retention_ms,
+                max_future_ms: future_ms,
+                now_ms,
+                counts_spans,
+                series_quota,
+                is_internal,
+            },
+            &retention.downsampling().cutoffs(tenant, now_ms),
+        )
+    }
+
+    /// Validates a delete or a trace pin on the primary. The caller has the same obligations as for
+    /// [`Store::validate`].
+    ///
+    /// # Errors
+    /// An error of the kind `Limit` if a quota is used up, in which case nothing is changed;
+    /// [`Error::Closed`] after an earlier failure; [`Error::UnknownShard`].
+    pub fn validate_delete(
+        &self,
+        shard: ShardId,
+        tenant: &Tenant,
+        deletion: &DeletionSpec,
+    ) -> Result<ValidatedBatch, Error> {
+        let payload = tombstone::delete_payload(tenant, deletion);
+        let kind = if deletion.pin_query.is_some() { TombstoneKind::Pin } else { TombstoneKind::Delete };
+        self.validate_tombstone(shard, tenant, kind, payload)
+    }
+
+    /// Validates an entry that creates a tombstone.
+    pub(crate) fn validate_tombstone(
+        &self,
+        shard: ShardId,
+        tenant: &Tenant,
+        kind: TombstoneKind,
+        payload: Bytes,
+    ) -> Result<ValidatedBatch, Error> {
+        if let Some(error) = self.core.wal()?.failure() {
+            return Err(error);
+        }
+        let handle = self.core.handle(shard)?;
+        let state = handle.state.read();
+        state.check_not_fenced()?;
+        state.tombstones.check_quota(shard, tenant, kind, payload.len())?;
+        Ok(ValidatedBatch { payload, ..ValidatedBatch::default() })
+    }
+
+    /// Returns an entry that evicts some of the idle series found by [`Store::maintain`], or an empty result
+    /// if there are none.
+    ///
+    /// Evictions are normally included in write entries. A shard needs a separate entry if it receives no
+    /// writes, or rejects them at the memory limit.
+    ///
+    /// # Errors
+    /// [`Error::Closed`] after an earlier failure; [`Error::UnknownShard`].
+    pub fn validate_eviction(&self, shard: ShardId, now_ms: i64) -> Result<ValidatedBatch, Error> {
+        if let Some(error) = self.core.wal()?.failure() {
+            return Err(error);
+        }
+        let handle = self.core.handle(shard)?;
+        if handle.state.read().evictable.is_empty() {
+            return Ok(ValidatedBatch { is_empty: true, ..ValidatedBatch::default() });
+        }
+        let mut state = handle.state.write();
+        state.check_not_fenced()?;
+        Ok(state.validate_eviction(now_ms))
+    }
+}

@@ -1,0 +1,96 @@
+//! Deletes a shard's garbage from cold storage, and checks that its objects exist.
+//!
+//! A file is deleted only on positive evidence: a committed record has superseded it, or its day has expired. The
+//! mere absence of a reference is not enough, so a stale or incomplete replica cannot delete live data.
+
+use std::collections::HashMap;
+
+use tricord_model::ShardId;
+use tricord_replication::DayContents;
+
+use crate::cold::object::ObjectPath;
+use crate::cold::shard_directory;
+use crate::manifest::day_len_ms;
+use crate::{Error, Store};
+
+/// The result of a sweep.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SweepReport {
+    /// The files that were deleted.
+    pub removed_files: u64,
+    /// The objects that the shard refers to but whose files are missing or have the wrong size.
+    pub missing_objects: u64,
+}
+
+impl Store {
+    /// Deletes the files that have been garbage for at least `delay_ms`: replaced objects, expired objects and
+    /// the remains of interrupted uploads. The delay protects running queries, backups and lagging replicas. It
+    /// starts when this process first finds a file to be garbage. If the store requires expiry entries,
+    /// `now_ms` only measures the delay, and should come from a monotonic clock.
+    ///
+    /// # Errors
+    /// [`Error::Cold`] if a request fails; [`Error::UnknownShard`]; [`Error`] if the shard is fenced.
+    pub fn sweep_cold_storage(
+        &self,
+        shard: ShardId,
+        now_ms: i64,
+        delay_ms: i64,
+    ) -> Result<SweepReport, Error> {
+        let core = &self.core;
+        let handle = self.core.handle(shard)?;
+
+        // Read the references before the listing, which then includes all of their files.
+        let mut live = HashMap::new();
+        let mut days = HashMap::<i64, DayContents>::new();
+        {
+            let state = handle.state.read();
+            state.check_not_fenced()?;
+            // A lost manifest entry would make a live object look superseded.
+            core.corruptions.check_not_lost(shard, i64::MIN, i64::MAX)?;
+            for (day_ms, manifest) in &state.manifest {
+                for path in
+                    manifest.iter().filter_map(|entry| core.cold_context().path(shard, *day_ms, entry))
+                {
+                    live.insert(path.object.id, (path, 0));
+                    days.insert(*day_ms, state.day_contents(*day_ms));
+                }
+            }
+        }
+
+        let cold = core.cold()?;
+        let directory = shard_directory(shard);
+        let files = cold.bucket.list(&directory)?;
+
+        let mut unreferenced = Vec::new();
+        for file in &files {
+            let Some(path) = ObjectPath::parse(shard, &file.name) else { continue };
+            match live.get_mut(&path.object.id) {
+                // A temporary file, which an interrupted restore can leave in a directory.
+                Some(_) if file.name.matches('.').count() > 1 => {}
+                Some((_, listed_bytes)) => *listed_bytes += file.bytes,
+                None => unreferenced.push((path, &file.name)),
+            }
+        }
+
+        let mut report = SweepReport::default();
+        for (path, _) in live.values().filter(|(path, bytes)| *bytes != path.object.stored_bytes()) {
+            tracing::error!(shard = shard.0, error = %path.corruption_at(0), "cold storage has lost data");
+            report.missing_objects += 1;
+            // An older object of the day may help to recover the data.
+            days.remove(&path.day_ms);
+        }
+
+        let decision = core.expiry(&handle.state.read(), now_ms).decision;
+        let is_garbage = |ObjectPath { day_ms, class, object, .. }: &ObjectPath<'_>| {
+            day_ms.saturating_add(day_len_ms(core.config.window_ms)) <= decision.class_before_ms(class)
+                || days.get(day_ms).is_some_and(|day| day.supersedes(object.freeze))
+        };
+
+        let garbage = unreferenced.into_iter().filter(|(path, _)| is_garbage(path)).map(|(_, name)| name);
+        for name in cold.garbage.update(shard, &garbage.collect(), now_ms, delay_ms) {
+            cold.bucket.remove(&format!("{directory}/{name}"))?;
+            report.removed_files += 1;
+        }
+        Ok(report)
+    }
+}
