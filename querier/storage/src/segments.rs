@@ -35,8 +35,8 @@ const NOT_SEEN: i64 = i64::MIN;
 pub(crate) enum MaintenanceMode {
     /// Seals the buffers that are full or old at this time.
     Periodic { now_ms: i64 },
-    /// Seals all buffers. The WAL replay uses it, because it has no clock.
-    SealAll,
+    /// Seals buffers regardless of their age. The WAL replay uses it, because it has no clock.
+    Replay,
 }
 
 /// The size of a chunk or segment.
@@ -74,6 +74,13 @@ impl<S: Segment> SegmentContents<S> {
         let segments = self.segments.iter().map(|segment| segment.memory_bytes());
         let chunks = self.buffer.iter().map(|chunk| chunk.memory_bytes());
         segments.chain(chunks).sum()
+    }
+
+    /// Returns whether the buffer is large enough for maintenance to seal it. A tiny chunk counts with its memory
+    /// usage, which is many times the size of its records.
+    fn is_worth_sealing(&self) -> bool {
+        let sizes = self.buffer.iter().map(|chunk| chunk.uncompressed_bytes().max(chunk.memory_bytes()));
+        sizes.sum::<usize>() >= MIN_SEALED_BYTES
     }
 }
 
@@ -185,7 +192,7 @@ impl<S: Segment> SegmentList<S> {
             MaintenanceMode::Periodic { now_ms } => {
                 self.has_changed.load(Ordering::Relaxed) || self.is_buffer_old(now_ms)
             }
-            MaintenanceMode::SealAll => true,
+            MaintenanceMode::Replay => true,
         }
     }
 
@@ -200,12 +207,21 @@ impl<S: Segment> SegmentList<S> {
         let contents = self.contents.lock();
         self.has_changed.store(false, Ordering::Relaxed);
         let bytes: usize = contents.buffer.iter().map(|chunk| chunk.uncompressed_bytes()).sum();
-        if bytes >= MIN_SEALED_BYTES && self.first_seen_ms.load(Ordering::Relaxed) == NOT_SEEN {
+        if self.first_seen_ms.load(Ordering::Relaxed) == NOT_SEEN && contents.is_worth_sealing() {
             self.first_seen_ms.store(now_ms, Ordering::Relaxed);
         }
         drop(contents);
 
         if bytes >= S::FULL_BUFFER_BYTES || self.is_buffer_old(now_ms) {
+            self.seal()?;
+        }
+        self.run_due_merges()
+    }
+
+    /// Like [`SegmentList::maintain`], but treats the buffer as old.
+    pub(crate) fn maintain_for_replay(&self) -> Result<(), Error> {
+        let is_worth_sealing = self.contents.lock().is_worth_sealing();
+        if is_worth_sealing {
             self.seal()?;
         }
         self.run_due_merges()

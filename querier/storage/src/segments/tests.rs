@@ -50,6 +50,24 @@ fn small_buffer_is_idle_until_it_is_old() {
 }
 
 #[test]
+fn tiny_chunks_are_sealed_only_if_they_use_much_memory() {
+    for (count, remaining) in [(1, 1), (100, 0)] {
+        let live = list_with(0);
+        let replayed = list_with(0);
+        for _ in 0..count {
+            live.push(Numbers(Vec::new()));
+            replayed.push(Numbers(Vec::new()));
+        }
+
+        live.maintain(0).unwrap();
+        live.maintain(MAX_BUFFER_AGE_MS).unwrap();
+        replayed.maintain_for_replay().unwrap();
+        assert_eq!(live.contents().buffer.len(), remaining);
+        assert_eq!(replayed.contents().buffer.len(), remaining);
+    }
+}
+
+#[test]
 fn full_buffer_is_sealed_into_bounded_segments() {
     let list = list_with(2 * MAX_SEGMENT_BYTES / RECORD_BYTES + 1);
     list.maintain(0).unwrap();

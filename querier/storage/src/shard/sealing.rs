@@ -60,7 +60,7 @@ fn due_job<S: Segment + 'static>(
     let list = list.is_due(mode).then(|| Arc::clone(list))?;
     Some(Box::new(move || match mode {
         MaintenanceMode::Periodic { now_ms } => list.maintain(now_ms),
-        MaintenanceMode::SealAll => list.seal().and_then(|()| list.run_due_merges()),
+        MaintenanceMode::Replay => list.maintain_for_replay(),
     }))
 }
 

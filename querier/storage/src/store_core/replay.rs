@@ -43,7 +43,7 @@ impl ReplaySealer {
         self.unsealed_bytes += entry.payload.len();
         if self.unsealed_bytes >= SEAL_INTERVAL_BYTES {
             self.unsealed_bytes = 0;
-            let _ = maintain(MaintenanceMode::SealAll);
+            let _ = maintain(MaintenanceMode::Replay);
         }
     }
 }
@@ -60,7 +60,7 @@ pub(crate) fn ensure_replayed<'h>(core: &StoreCore, handle: &'h ShardHandle) -> 
 
         // Seal and spill now, or the raw records of all shards would be in memory together. If either fails,
         // maintenance retries it and reports the error.
-        let _ = handle.maintain_segments(MaintenanceMode::SealAll);
+        let _ = handle.maintain_segments(MaintenanceMode::Replay);
         let _ = core.spill(handle);
         core.shards.finish_replay();
         result
