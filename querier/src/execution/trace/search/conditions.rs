@@ -101,8 +101,8 @@ impl TraceMatcher for ConditionMatcher {
     }
 
     fn observe_span(&self, span: &SpanRecord, matches: &mut SpanMatches) {
-        let range = self.query.start_ns..=end_or_unbounded(self.query.end_ns);
-        if range.contains(&span.start_ns) && self.filter.span_matches(span) {
+        let (start_ns, end_ns) = self.range();
+        if (start_ns..=end_ns).contains(&span.start_ns) && self.filter.span_matches(span) {
             let max_spans = self.query.spans_per_trace.min(MAX_SPANS_PER_TRACE) as usize;
             matches.add(span, max_spans, || matched_span(span, &self.filter));
         }

@@ -48,7 +48,12 @@ impl NewestTraces {
     }
 
     pub(super) fn add(&mut self, trace: TraceSummary) {
-        self.seen.insert(TraceId(trace.trace_id));
+        // Passes read a shard at different times. If a span arrives in between, one pass can evaluate a trace from
+        // its only block after the other has deferred it.
+        let is_new = self.seen.insert(TraceId(trace.trace_id));
+        if !is_new && self.traces.iter().any(|other| other.trace_id == trace.trace_id) {
+            return;
+        }
 
         let order = |other: &TraceSummary| {
             other.start_ns.cmp(&trace.start_ns).reverse().then(other.trace_id.cmp(&trace.trace_id))
@@ -91,4 +96,20 @@ fn estimate_size(trace: &TraceSummary) -> u64 {
         |span: &MatchedSpan| 100 + span.name.len() + span.attributes.iter().map(Vec::len).sum::<usize>();
     let sets = trace.sets.iter().flat_map(|set| &set.spans);
     (200 + trace.matched.iter().chain(sets).map(span_bytes).sum::<usize>()) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trace_that_two_passes_find_is_returned_once() {
+        let mut newest = NewestTraces::new(2);
+        for (id, start_ns) in [(1, 10), (2, 30), (2, 20)] {
+            newest.add(TraceSummary { trace_id: [id; 16], start_ns, ..TraceSummary::default() });
+        }
+
+        let ids: Vec<u8> = newest.traces.iter().map(|trace| trace.trace_id[0]).collect();
+        assert_eq!(ids, [2, 1]);
+    }
 }
