@@ -4,7 +4,6 @@
 use bytes::Bytes;
 
 use super::frame::{self, EncodedFrame};
-use super::rows::read_shapes;
 use super::writer::{LogsWriter, VERSION};
 use super::{LogRow, LogRows};
 use crate::Labels;
@@ -86,19 +85,6 @@ impl LogsChunk {
         let header = &mut Reader::new(&header);
         skip_streams(header)?;
         read_row_keys(header, &self.streams)
-    }
-
-    /// Returns whether any row has metadata with one of these names, without decompressing lines or values.
-    ///
-    /// # Errors
-    /// [`CodecError`] if the chunk is corrupt.
-    pub fn has_any_metadata(&self, names: &[String]) -> Result<bool, CodecError> {
-        let input = &mut Reader::new(&self.encoded);
-        input.u8()?;
-        EncodedFrame::skip(input)?;
-        let layout = frame::read(input)?;
-        let shapes = read_shapes(&mut Reader::new(&layout))?;
-        Ok(shapes.iter().flatten().any(|name| names.contains(name)))
     }
 
     /// Decompresses all rows, including their lines and metadata.

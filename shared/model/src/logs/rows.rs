@@ -138,7 +138,7 @@ impl LogRows {
     }
 }
 
-pub(super) fn read_shapes(input: &mut Reader<'_>) -> Result<Vec<Vec<String>>, CodecError> {
+fn read_shapes(input: &mut Reader<'_>) -> Result<Vec<Vec<String>>, CodecError> {
     let count = input.count(1)?;
     let mut shapes = Vec::with_capacity(count);
     for _ in 0..count {

@@ -25,6 +25,15 @@ use crate::codec::Writer;
 pub(super) const VERSION: u8 = 1;
 /// A low level, to keep the ingester's CPU use down.
 const ZSTD_LEVEL: i32 = 1;
+/// SDKs often send only a few records at a time. For a smaller frame, zstd's fixed cost outweighs the saving.
+const MIN_COMPRESSED_BYTES: usize = 1 << 10;
+
+fn write_frame(content: &[u8], out: &mut Vec<u8>) {
+    match content.len() {
+        ..MIN_COMPRESSED_BYTES => frame::write_uncompressed(content, out),
+        _ => frame::write(ZSTD_LEVEL, content, out),
+    }
+}
 
 /// Encodes the log records of one tenant for one shard as a chunk.
 ///
@@ -192,16 +201,16 @@ impl LogsWriter {
     pub fn finish(self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.lines.len() / 4 + 256);
         out.push(VERSION);
-        frame::write(ZSTD_LEVEL, &self.encode_header(), &mut out);
+        write_frame(&self.encode_header(), &mut out);
         let mut layout = Vec::with_capacity(self.line_lens.len() * 2 + self.value_lens.len() + 256);
         let writer = &mut Writer::new(&mut layout);
         self.shapes.write(writer);
         writer.bytes(&self.line_lens);
         writer.bytes(&self.row_shapes);
         writer.bytes(&self.value_lens);
-        frame::write(ZSTD_LEVEL, &layout, &mut out);
-        frame::write(ZSTD_LEVEL, &self.values, &mut out);
-        frame::write(ZSTD_LEVEL, &self.lines, &mut out);
+        write_frame(&layout, &mut out);
+        write_frame(&self.values, &mut out);
+        write_frame(&self.lines, &mut out);
         out
     }
 
