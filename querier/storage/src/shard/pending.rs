@@ -35,6 +35,8 @@ pub(crate) struct PendingRows {
     /// entry, which can take an hour.
     evicted: VecDeque<(Seq, RoaringBitmap)>,
     evicted_bytes: usize,
+    /// The number of rows that remained after rows were last removed.
+    retained_rows: usize,
 }
 
 impl PendingRows {
@@ -53,6 +55,27 @@ impl PendingRows {
             }
             _ => self.push(seq, PendingRow::Series(id..=id)),
         }
+    }
+
+    /// Removes the running totals that a later total, up to the committed entry `through`, replaces. Does nothing
+    /// until the queue has grown by half, so the cost per row is constant.
+    pub(crate) fn remove_superseded_totals(&mut self, through: Seq) {
+        if self.pending.len() <= self.retained_rows + self.retained_rows / 2 {
+            return;
+        }
+
+        let mut latest = foldhash::HashMap::default();
+        for (seq, row) in self.pending.iter().take_while(|(seq, _)| *seq <= through) {
+            if let PendingRow::Delta(id, _) = row {
+                latest.insert(*id, *seq);
+            }
+        }
+
+        self.pending.retain(|(seq, row)| match row {
+            PendingRow::Delta(id, _) => latest.get(id).is_none_or(|latest_seq| seq >= latest_seq),
+            _ => true,
+        });
+        self.retained_rows = self.pending.len();
     }
 
     /// Queues the deletion of the rows of the series that entry `seq` evicts.
@@ -88,6 +111,8 @@ impl PendingRows {
     pub(crate) fn mark_persisted(&mut self, through: Seq, evicted_through: Seq) {
         let count = self.pending.partition_point(|(entry_seq, _)| *entry_seq <= through);
         self.pending.drain(..count);
+        self.retained_rows = self.pending.len();
+
         let count = self.evicted.partition_point(|(entry_seq, _)| *entry_seq <= evicted_through);
         self.evicted_bytes -= self.evicted.drain(..count).map(|(_, ids)| evicted_bytes(&ids)).sum::<usize>();
         self.pending.shrink_to(2 * self.pending.len());
@@ -106,7 +131,28 @@ fn evicted_bytes(ids: &RoaringBitmap) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use tricord_model::SampleValue;
+
     use super::*;
+
+    #[test]
+    fn keeps_the_latest_committed_total_and_all_uncommitted_ones() {
+        let total = |id, end_ms| {
+            let state = DeltaState {
+                start_ms: 0,
+                end_ms,
+                total: SampleValue::Float(1.0),
+                counted: Default::default(),
+            };
+            PendingRow::Delta(id, state)
+        };
+        let mut rows = PendingRows::default();
+        rows.push(Seq(1), total(8, 1));
+        (1..=5).for_each(|seq| rows.push(Seq(seq), total(7, seq as i64)));
+
+        rows.remove_superseded_totals(Seq(3));
+        assert!(rows.rows_through(Seq(5)).eq(&[total(8, 1), total(7, 3), total(7, 4), total(7, 5)]));
+    }
 
     #[test]
     fn pending_evictions_use_less_than_one_byte_per_series() {

@@ -363,6 +363,11 @@ impl StateRows {
         while batch.size_bytes() < TARGET_BATCH_BYTES
             && let Some(handle) = handles.next()
         {
+            let mut shard = handle.state.write();
+            let committed = shard.committed;
+            shard.pending_rows.remove_superseded_totals(committed);
+            drop(shard);
+
             if let Some((through, base)) = self.collect_rows(wal, &handle.state.read(), &mut batch) {
                 written.push((handle, through, base));
             }
@@ -451,15 +456,16 @@ impl StateRows {
 }
 
 impl Shard {
-    /// Returns whether all pending rows up to `through` are for expiry entries or for series that are still in
-    /// memory. Those rows can wait, because the WAL has their contents. Writing them on arrival would make
+    /// Returns whether all pending rows up to `through` are for expiry entries, running totals, or series that
+    /// are still in memory.
+    ///
+    /// Those rows can wait, because the WAL has their contents. Writing them on arrival would make
     /// RocksDB rewrite all earlier series rows of the shard every few seconds.
     fn can_defer_rows(&self, through: Seq) -> bool {
         !self.registry.has_pending_rows()
-            && self
-                .pending_rows
-                .rows_through(through)
-                .all(|row| matches!(row, PendingRow::Series(_) | PendingRow::Expiry(_)))
+            && self.pending_rows.rows_through(through).all(|row| {
+                matches!(row, PendingRow::Series(_) | PendingRow::Delta(..) | PendingRow::Expiry(_))
+            })
     }
 }
 
