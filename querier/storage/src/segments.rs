@@ -17,14 +17,20 @@ use tricord_model::allocation;
 
 use crate::Error;
 
+/// A buffer of this size is sealed regardless of its age. Its segment is too large to be merged, so a high write
+/// rate causes no merges.
+pub(crate) const FULL_BUFFER_BYTES: usize = 2 << 20;
+/// A buffer of this size is sealed at [`MAX_LARGE_BUFFER_AGE_MS`], so that a query has little left to seal.
+const LARGE_BUFFER_BYTES: usize = 256 << 10;
+const MAX_LARGE_BUFFER_AGE_MS: i64 = 5_000;
 /// The age at which a buffer is sealed. Every block has a fixed cost, so smaller blocks are not worthwhile.
-const MAX_BUFFER_AGE_MS: i64 = 15_000;
+const MAX_BUFFER_AGE_MS: i64 = 20_000;
 /// Only a query or a flush seals a smaller buffer, because its block would take more memory than its chunks.
 const MIN_SEALED_BYTES: usize = 8 << 10;
 /// The approximate limit for the uncompressed size of a segment. It bounds the memory of sealing and merging.
 const MAX_SEGMENT_BYTES: usize = 8 << 20;
 /// A segment is merged with the newer ones when they are together this many times its size.
-const MERGE_RATIO: usize = 2;
+const MERGE_RATIO: usize = 4;
 /// Adjacent segments of at most this total uncompressed size are always merged.
 const SMALL_SEGMENTS_BYTES: usize = 16 << 10;
 /// The value of `first_seen_ms` if maintenance has not seen the current buffer.
@@ -52,9 +58,6 @@ pub(crate) trait DataSize {
 pub(crate) trait Segment: DataSize + Sized {
     /// The records that one WAL entry adds to the buffer.
     type Chunk: DataSize;
-
-    /// A buffer of this uncompressed size is sealed regardless of its age.
-    const FULL_BUFFER_BYTES: usize = 128 << 10;
 
     /// Encodes `chunks`, which follow the `earlier` segments in the WAL.
     fn seal(chunks: &[Arc<Self::Chunk>], earlier: &[Arc<Self>]) -> Result<Self, Error>;
@@ -190,16 +193,16 @@ impl<S: Segment> SegmentList<S> {
     pub(crate) fn is_due(&self, mode: MaintenanceMode) -> bool {
         match mode {
             MaintenanceMode::Periodic { now_ms } => {
-                self.has_changed.load(Ordering::Relaxed) || self.is_buffer_old(now_ms)
+                self.has_changed.load(Ordering::Relaxed) || self.is_buffer_older(MAX_BUFFER_AGE_MS, now_ms)
             }
             MaintenanceMode::Replay => true,
         }
     }
 
-    fn is_buffer_old(&self, now_ms: i64) -> bool {
+    fn is_buffer_older(&self, max_age_ms: i64, now_ms: i64) -> bool {
         // A negative age means that the clock was set back.
         let first_seen_ms = self.first_seen_ms.load(Ordering::Relaxed);
-        first_seen_ms != NOT_SEEN && !(0..MAX_BUFFER_AGE_MS).contains(&now_ms.saturating_sub(first_seen_ms))
+        first_seen_ms != NOT_SEEN && !(0..max_age_ms).contains(&now_ms.saturating_sub(first_seen_ms))
     }
 
     /// Seals the buffer if it is full or old, and runs the merges that are due.
@@ -212,7 +215,9 @@ impl<S: Segment> SegmentList<S> {
         }
         drop(contents);
 
-        if bytes >= S::FULL_BUFFER_BYTES || self.is_buffer_old(now_ms) {
+        let max_age_ms =
+            if bytes >= LARGE_BUFFER_BYTES { MAX_LARGE_BUFFER_AGE_MS } else { MAX_BUFFER_AGE_MS };
+        if bytes >= FULL_BUFFER_BYTES || self.is_buffer_older(max_age_ms, now_ms) {
             self.seal()?;
         }
         self.run_due_merges()

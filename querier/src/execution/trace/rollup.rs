@@ -15,7 +15,7 @@ const MAX_SPLIT_STEPS: usize = 200;
 /// A synthetic span with only the fields that the spans of a rollup group share.
 struct RollupSpan<'a> {
     key: &'a RollupKey<'static>,
-    service: Attribute,
+    service: &'a Attribute,
 }
 
 impl SpanSource for RollupSpan<'_> {
@@ -40,7 +40,7 @@ impl SpanSource for RollupSpan<'_> {
             Attribute::Intrinsic(Intrinsic::Status) => {
                 Value::Status(Status::of_number(self.key.status)).into()
             }
-            attribute if *attribute == self.service => Value::text(&self.key.service).into(),
+            attribute if attribute == self.service => Value::text(&self.key.service).into(),
             _ => AttributeValues::default(),
         }
     }
@@ -94,10 +94,11 @@ pub(super) fn plan_scans(
 
 /// Adds the span counts of a rollup to `aggregator`.
 pub(super) fn add_rollup(aggregator: &mut SpanAggregator, rollup: &SpanRollup) {
+    let service = service_name();
     for RollupGroup { key, duration_log2, cells } in &rollup.groups {
         let time_ns = |end_s: u64| i64::try_from(end_s.saturating_mul(1_000_000_000)).unwrap_or(i64::MAX);
         let counts = cells.iter().map(|(end_s, spans)| (time_ns(*end_s), *spans));
         let bucket = Some(*duration_log2).filter(|bucket| *bucket > 0);
-        aggregator.add_rollup(&RollupSpan { key, service: service_name() }, bucket, counts);
+        aggregator.add_rollup(&RollupSpan { key, service: &service }, bucket, counts);
     }
 }

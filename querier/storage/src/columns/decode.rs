@@ -175,6 +175,10 @@ impl<'a> ColumnReader<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), Error> {
         let (sections, values, position) = self.resolve(column, position)?;
+        if values.prefix.is_empty() && values.suffix.is_empty() {
+            return values.append_value(sections, position, time_ns, out);
+        }
+
         out.extend_from_slice(&sections.kinds[values.prefix.clone()]);
         values.append_value(sections, position, time_ns, out)?;
         out.extend_from_slice(&sections.kinds[values.suffix.clone()]);
@@ -355,14 +359,14 @@ impl ColumnSections<'_> {
 fn decode_dictionary_indexes(planes: BytePlanes, section: &[u8], distinct: usize) -> Result<Vec<u16>, Error> {
     let mut seen = 0usize;
     let mut is_valid = distinct <= 1 << u16::BITS;
-    let mut entries = Vec::new();
-    entries.reserve_exact(planes.count());
-    planes.for_each(section, |distance| {
+    let mut entries = vec![0; planes.count()];
+    for (entry, distance) in entries.iter_mut().zip(planes.to_vec(section)) {
         seen += usize::from(distance == 0);
         let position = seen.wrapping_sub(distance.max(1) as usize);
         is_valid &= position < distinct;
-        entries.push(position as u16);
-    });
+        *entry = position as u16;
+    }
+
     if is_valid { Ok(entries) } else { Err(corrupt()) }
 }
 

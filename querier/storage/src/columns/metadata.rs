@@ -170,10 +170,12 @@ impl<'a> MetadataReader<'a> {
         let mut recent = [0u32; RECENT_VALUE_SLOTS];
         let mut next_row = 0;
         for (row, code) in rows.zip(&mut column.codes) {
-            position += match is_in_every_row {
-                true => (row - next_row) as u32,
-                false => (next_row..row).map(|skipped| counts[self.row_index.shape(skipped)]).sum(),
-            };
+            if row > next_row {
+                position += match is_in_every_row {
+                    true => (row - next_row) as u32,
+                    false => self.row_index.sum_by_shape(next_row..row, &counts),
+                };
+            }
             next_row = row + 1;
 
             let count = if is_in_every_row { 1 } else { counts[self.row_index.shape(row)] };

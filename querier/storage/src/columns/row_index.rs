@@ -4,6 +4,7 @@
 //! Positions are computed on demand for a range of rows. Earlier rows are only counted by shape.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::byte_planes::BytePlanes;
 use crate::Error;
@@ -23,7 +24,7 @@ pub(crate) struct RowIndex {
     /// For each row, the number of earlier rows with the first shape. Empty until it is needed.
     first_shape_positions: Vec<u32>,
     /// The shape of each row, as byte planes.
-    row_shapes: Vec<u8>,
+    row_shapes: Arc<[u8]>,
     planes: BytePlanes,
     /// The number of rows of each shape before `next_row`.
     rows_per_shape: Vec<u32>,
@@ -63,7 +64,7 @@ impl RowIndex {
             first_shape_positions: Vec::new(),
             columns,
             ends,
-            row_shapes: row_shapes.to_vec(),
+            row_shapes: row_shapes.into(),
             planes,
             rows_per_shape,
             next_row: 0,
@@ -83,6 +84,14 @@ impl RowIndex {
     #[inline]
     pub(crate) fn shape(&self, row: usize) -> usize {
         self.planes.get(&self.row_shapes, row) as usize
+    }
+
+    /// Returns the sum of the numbers that `per_shape` has for the shapes of `rows`.
+    pub(crate) fn sum_by_shape(&self, rows: Range<usize>, per_shape: &[u32]) -> u32 {
+        match self.planes.is_single_byte() {
+            true => self.row_shapes[rows].iter().map(|shape| per_shape[usize::from(*shape)]).sum(),
+            false => rows.map(|row| per_shape[self.shape(row)]).sum(),
+        }
     }
 
     #[inline]

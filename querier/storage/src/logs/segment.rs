@@ -10,14 +10,14 @@ use super::merge::{BlockMerger, is_small_block};
 use crate::Error;
 use crate::columns::frame_builder::Compression;
 use crate::log_block::{LogBlock, LogBlockVersion, MAX_BLOCK_BYTES};
-use crate::segments::{DataSize, Segment};
+use crate::segments::{DataSize, FULL_BUFFER_BYTES, Segment};
 
 /// The version of the blocks in memory. A flush converts them if the cluster does not allow it yet.
 const SEGMENT_VERSION: LogBlockVersion = LogBlockVersion::V2;
 /// Smaller segments are not compressed. They are merged soon, and zstd has a fixed cost for every column.
 const MIN_COMPRESSED_BYTES: usize = 32 << 10;
 /// The uncompressed size from which a segment groups its streams well enough to be stored as it is.
-const LARGE_SEGMENT_BYTES: usize = 2 * MAX_BLOCK_BYTES;
+const LARGE_SEGMENT_BYTES: usize = FULL_BUFFER_BYTES;
 /// The size that a record adds to its text, so that empty lines also fill a segment.
 const ROW_OVERHEAD_BYTES: usize = 16;
 /// The estimated memory usage of each stream in a chunk, excluding its labels, in bytes.
@@ -119,9 +119,6 @@ impl DataSize for LogSegment {
 
 impl Segment for LogSegment {
     type Chunk = BufferedChunk;
-
-    /// Chunks are compressed, so a large buffer is cheap. Most of its records are encoded only once.
-    const FULL_BUFFER_BYTES: usize = LARGE_SEGMENT_BYTES;
 
     fn seal(chunks: &[Arc<BufferedChunk>], _earlier: &[Arc<Self>]) -> Result<Self, Error> {
         Self::build(chunks, |chunk, merger| merger.add_chunk(&chunk.records, &chunk.window_ms))

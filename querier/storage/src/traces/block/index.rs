@@ -241,7 +241,6 @@ impl BlockIndex {
         let to_ns = |zigzag: u64| (zigzag_decode(zigzag) as u64).wrapping_mul(layout.unit);
         let mut outside_parents = ids[self.traces[*first as usize].first_outside_parent as usize..].iter();
 
-        out.reserve(rows.len());
         for (row, id) in ids[rows].iter().enumerate() {
             let (parent, base_ns) = match parents[row] {
                 PARENT_NONE => (None, layout.min_start_ns),

@@ -31,6 +31,9 @@ pub struct SpanBlock<'a> {
     start_range: (u64, u64),
     remainders: LazyRemainders<'a>,
     columns: MetadataReader<'a>,
+    /// The column that was read last, if few rows are selected. Queries often filter and group by the same column,
+    /// and locating its values costs more than copying them.
+    last_column: Option<(String, DictionaryColumn)>,
 }
 
 /// The parts of one row.
@@ -155,7 +158,8 @@ impl<'a> SpanBlock<'a> {
         only_service: Option<ServiceTag>,
         horizon_ns: u64,
     ) -> Result<Self, Error> {
-        let mut headers = Vec::new();
+        let row_count = positions.iter().map(|trace| index.layout.trace_rows(*trace).len()).sum();
+        let mut headers = Vec::with_capacity(row_count);
         for run in positions.chunk_by(|trace, next| trace + 1 == *next) {
             index.decode_headers(block, run, &mut headers);
         }
@@ -209,6 +213,7 @@ impl<'a> SpanBlock<'a> {
                 decoded: OnceCell::new(),
             },
             columns: index.columns(block)?,
+            last_column: None,
         })
     }
 
@@ -324,7 +329,15 @@ impl<'a> SpanBlock<'a> {
     /// # Errors
     /// [`Error::Corrupt`] if the column is corrupt.
     pub fn column(&mut self, name: &str) -> Result<Option<DictionaryColumn>, Error> {
-        self.columns.column(name, self.stored_rows.iter().map(|row| *row as usize))
+        if let Some((_, column)) = self.last_column.as_ref().filter(|(last_name, _)| last_name == name) {
+            return Ok(Some(column.clone()));
+        }
+
+        let column = self.columns.column(name, self.stored_rows.iter().map(|row| *row as usize))?;
+        if let Some(column) = column.as_ref().filter(|_| self.rows() < self.index.span_count() / 2) {
+            self.last_column = Some((name.to_owned(), column.clone()));
+        }
+        Ok(column)
     }
 
     /// Returns the encoded fields of a span that are not in its header or columns: events, links and dropped
