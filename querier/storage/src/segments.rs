@@ -54,6 +54,11 @@ pub(crate) trait DataSize {
     fn memory_bytes(&self) -> usize;
 }
 
+/// Returns the total uncompressed size of chunks or segments.
+pub(crate) fn uncompressed_bytes<T: DataSize>(items: &[Arc<T>]) -> usize {
+    items.iter().map(|item| item.uncompressed_bytes()).sum()
+}
+
 /// An immutable set of columnar blocks.
 pub(crate) trait Segment: DataSize + Sized {
     /// The records that one WAL entry adds to the buffer.
@@ -209,7 +214,7 @@ impl<S: Segment> SegmentList<S> {
     pub(crate) fn maintain(&self, now_ms: i64) -> Result<(), Error> {
         let contents = self.contents.lock();
         self.has_changed.store(false, Ordering::Relaxed);
-        let bytes: usize = contents.buffer.iter().map(|chunk| chunk.uncompressed_bytes()).sum();
+        let bytes = uncompressed_bytes(&contents.buffer);
         if self.first_seen_ms.load(Ordering::Relaxed) == NOT_SEEN && contents.is_worth_sealing() {
             self.first_seen_ms.store(now_ms, Ordering::Relaxed);
         }

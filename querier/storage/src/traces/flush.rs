@@ -1,6 +1,7 @@
 //! Flushes spans: merges a tenant's segments into the blocks, the trace index and the roll-up of a generation.
 //!
-//! Consecutive segments form a slice, and one slice is decoded at a time. A trace is written with the first slice
+//! Spans that fit into memory are decoded together, including those that are still buffered. Otherwise,
+//! consecutive segments form a slice, and one slice is decoded at a time. A trace is written with the first slice
 //! that has any of its spans, so that it is contiguous. The newest slice comes first, because queries favor it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,19 +13,20 @@ use tricord_model::{Tenant, TraceId};
 use super::block::{BoundaryFlags, SpanRows};
 use super::error_spans::ErrorSpanBlocks;
 use super::long_spans::LongSpan;
+use super::operations::OperationIndexBuilder;
 use super::rollup::{self, ExistingSpans, RollupBuilder};
-use super::segment::{IndexedBlock, SpanSegment, TraceLocation};
+use super::segment::{IndexedBlock, SpanSegment, SpanSegments, TraceLocation, decode_sorted};
 use super::spans::{TARGET_BLOCK_BYTES, max_merged_bytes};
 use super::table::SpanTable;
 use crate::Error;
 use crate::generation::{FlushJob, FlushWriter};
 use crate::keys::{self, KeySection};
-use crate::segments::DataSize;
+use crate::segments::{DataSize, uncompressed_bytes};
 
 /// The unflushed spans of one tenant.
 #[derive(Default)]
 struct TenantInput {
-    segments: Vec<Arc<SpanSegment>>,
+    lists: Vec<Arc<SpanSegments>>,
     long_spans: BTreeSet<LongSpan>,
 }
 
@@ -36,35 +38,25 @@ pub(crate) fn flush(
     writer: &mut FlushWriter,
 ) -> Result<u64, Error> {
     let mut count = 0;
-    for (tenant, input) in inputs_by_tenant(writer.generation.class, job, tables)? {
+    for (tenant, input) in inputs_by_tenant(writer.generation.class, job, tables) {
         let prefix = keys::tenant(writer.generation, job.shard, tenant);
         for long_span in input.long_spans {
             writer.put_index(long_span.key(&prefix), Vec::new());
         }
 
-        let plan = FlushPlan::new(&input.segments, max_merged_bytes(writer.max_decoded_bytes));
         let mut spans = SpanWriter {
             writer,
             prefix,
             block_count: 0,
             span_count: 0,
             first_blocks: Vec::new(),
-            errors: ErrorSpanBlocks::new(plan.blocks.iter().map(|block| block.index.span_count()).sum()),
+            errors: ErrorSpanBlocks::new(input.lists.iter().map(|list| list.span_count()).sum()),
+            operations: OperationIndexBuilder::default(),
             existing: existing_spans.get(tenant),
             rollup: RollupBuilder::default(),
         };
 
-        for slice in plan.slices.iter().rev() {
-            spans.write(plan.read(slice)?, BoundaryFlags::default())?;
-        }
-        for parts in &plan.large_traces {
-            spans.write_large_trace(&plan, parts)?;
-        }
-
-        let operations = SpanSegment::collect_operations(input.segments.iter().map(Arc::as_ref))?;
-        if let Some(encoded) = operations.encode_for_storage(spans.span_count) {
-            spans.writer.put_index(keys::section(&spans.prefix, KeySection::Operations), encoded);
-        }
+        spans.write_lists(&input.lists)?;
         count += spans.finish();
     }
     Ok(count)
@@ -75,19 +67,19 @@ fn inputs_by_tenant<'a>(
     class: u8,
     job: &'a FlushJob,
     tables: &[&SpanTable],
-) -> Result<BTreeMap<&'a Tenant, TenantInput>, Error> {
+) -> BTreeMap<&'a Tenant, TenantInput> {
     let mut tenants: BTreeMap<&Tenant, TenantInput> = BTreeMap::new();
     for table in tables {
         for (tenant_id, list) in &table.spans {
             let Some(tenant) = job.tenants.get(tenant_id) else { continue };
             if job.classes.get(tenant) == Some(&class) {
                 let input = tenants.entry(tenant).or_default();
-                input.segments.extend(list.read(|_| true)?);
+                input.lists.push(Arc::clone(list));
                 input.long_spans.extend(table.long_spans.get(tenant_id).into_iter().flatten());
             }
         }
     }
-    Ok(tenants)
+    tenants
 }
 
 /// Divides the traces of segments into parts of limited size. All locations refer to `blocks`.
@@ -152,7 +144,12 @@ impl<'a> FlushPlan<'a> {
         let mut locations = locations.to_vec();
         locations.sort_unstable_by_key(|location| (location.block, location.position));
 
-        let mut rows = SpanRows::default();
+        let span_counts = locations.iter().map(|location| {
+            let block = self.blocks[location.block as usize];
+            block.index.span_ids(&block.bytes, location.position).len()
+        });
+
+        let mut rows = SpanRows::with_capacity(span_counts.sum());
         for same_block in locations.chunk_by(|a, b| a.block == b.block) {
             let positions: Vec<u32> = same_block.iter().map(|location| location.position).collect();
             rows.add_block(self.blocks[same_block[0].block as usize].open_traces(&positions)?)?;
@@ -171,12 +168,35 @@ struct SpanWriter<'a> {
     span_count: u64,
     first_blocks: Vec<(TraceId, u32)>,
     errors: ErrorSpanBlocks,
+    operations: OperationIndexBuilder,
     /// The spans that the roll-ups of earlier generations count. If `None`, no roll-up is written.
     existing: Option<&'a ExistingSpans>,
     rollup: RollupBuilder,
 }
 
 impl SpanWriter<'_> {
+    fn write_lists(&mut self, lists: &[Arc<SpanSegments>]) -> Result<(), Error> {
+        let max_bytes = max_merged_bytes(self.writer.max_decoded_bytes);
+        if let [list] = lists {
+            let contents = list.contents();
+            if uncompressed_bytes(&contents.segments) + uncompressed_bytes(&contents.buffer) <= max_bytes {
+                return self
+                    .write(decode_sorted(&contents.segments, &contents.buffer)?, BoundaryFlags::default());
+            }
+        }
+
+        let mut segments = Vec::new();
+        for list in lists {
+            segments.extend(list.read(|_| true)?);
+        }
+
+        let plan = FlushPlan::new(&segments, max_bytes);
+        for slice in plan.slices.iter().rev() {
+            self.write(plan.read(slice)?, BoundaryFlags::default())?;
+        }
+        plan.large_traces.iter().try_for_each(|parts| self.write_large_trace(&plan, parts))
+    }
+
     /// Writes sorted rows. `boundary` tells whether their only trace also has rows in the previous or next call.
     fn write(&mut self, rows: SpanRows, boundary: BoundaryFlags) -> Result<(), Error> {
         for block in rows.blocks(TARGET_BLOCK_BYTES, boundary) {
@@ -185,6 +205,7 @@ impl SpanWriter<'_> {
             self.first_blocks.extend(block.new_trace_ids().map(|id| (id, number)));
 
             let encoded = block.encode();
+            self.operations.add_block(encoded.block.as_slice().into())?;
             self.writer.put_index(keys::block(&self.prefix, KeySection::SpanFilters, number), encoded.filter);
             self.writer.put_data(keys::block(&self.prefix, KeySection::Spans, number), encoded.block);
         }
@@ -223,10 +244,14 @@ impl SpanWriter<'_> {
         )
     }
 
-    /// Writes the error spans, the trace index and the roll-up. Returns the number of spans.
+    /// Writes the error spans, the indexes and the roll-up. Returns the number of spans.
     fn finish(mut self) -> u64 {
         for (number, block) in (0..).zip(self.errors.finish()) {
             self.writer.put_data(keys::block(&self.prefix, KeySection::FailedSpans, number), block);
+        }
+
+        if let Some(encoded) = self.operations.encode_for_storage(self.span_count) {
+            self.writer.put_index(keys::section(&self.prefix, KeySection::Operations), encoded);
         }
 
         self.first_blocks.sort_unstable();

@@ -189,7 +189,7 @@ impl SpanSegment {
     }
 
     /// Combines the operations of segments. Reads only the blocks of the segments that have no index yet.
-    pub(super) fn collect_operations<'a>(
+    fn collect_operations<'a>(
         segments: impl IntoIterator<Item = &'a Self>,
     ) -> Result<OperationIndexBuilder, Error> {
         let mut builder = OperationIndexBuilder::default();
@@ -264,6 +264,26 @@ impl SpanSegment {
     }
 }
 
+fn count_spans(segments: &[Arc<SpanSegment>], chunks: &[Arc<SpanChunk>]) -> usize {
+    let sealed = segments.iter().flat_map(|segment| &segment.blocks).map(|block| block.index.span_count());
+    sealed.chain(chunks.iter().map(|chunk| chunk.spans.len())).sum()
+}
+
+/// Returns the sorted, distinct spans of segments and chunks.
+pub(super) fn decode_sorted(
+    segments: &[Arc<SpanSegment>],
+    chunks: &[Arc<SpanChunk>],
+) -> Result<SpanRows, Error> {
+    let mut rows = SpanRows::with_capacity(count_spans(segments, chunks));
+    for block in segments.iter().flat_map(|segment| &segment.blocks) {
+        rows.add_block(block.stored().open()?)?;
+    }
+    chunks.iter().for_each(|chunk| rows.add_messages(&chunk.context, chunk.spans()));
+
+    rows.sort_and_deduplicate();
+    Ok(rows)
+}
+
 /// Encodes the roll-up of a segment, unless its spans are too sparse.
 fn encode_rollups(rows: &SpanRows, blocks: &[IndexedBlock], bounds: StartTimeBounds) -> EncodedLevels {
     let contexts = blocks.iter().flat_map(|block| block.index.contexts());
@@ -293,9 +313,7 @@ impl Segment for SpanSegment {
     type Chunk = SpanChunk;
 
     fn seal(chunks: &[Arc<SpanChunk>], earlier: &[Arc<Self>]) -> Result<Self, Error> {
-        let mut rows = SpanRows::default();
-        chunks.iter().for_each(|chunk| rows.add_messages(&chunk.context, chunk.spans()));
-        rows.sort_and_deduplicate();
+        let mut rows = decode_sorted(&[], chunks)?;
 
         let bounds: StartTimeBounds = rows.rows().iter().map(|row| row.header.start_ns).collect();
         let mut existing = ExistingSpans::default();
@@ -313,13 +331,7 @@ impl Segment for SpanSegment {
     }
 
     fn merge(segments: &[Arc<Self>]) -> Result<Self, Error> {
-        let mut rows = SpanRows::default();
-        for block in segments.iter().flat_map(|segment| &segment.blocks) {
-            rows.add_block(block.stored().open()?)?;
-        }
-
-        rows.sort_and_deduplicate();
-        let mut merged = Self::encode(&rows)?;
+        let mut merged = Self::encode(&decode_sorted(segments, &[])?)?;
 
         if merged.uncompressed_bytes >= MIN_OPERATION_INDEX_BYTES {
             let operations = Self::collect_operations(segments.iter().map(Arc::as_ref))?;
@@ -330,6 +342,12 @@ impl Segment for SpanSegment {
 }
 
 impl SpanSegments {
+    /// Returns the number of spans, including any duplicates in the buffer.
+    pub(super) fn span_count(&self) -> usize {
+        let contents = self.contents();
+        count_spans(&contents.segments, &contents.buffer)
+    }
+
     /// Returns the IDs of all traces, without sealing the buffer.
     pub(crate) fn trace_ids(&self) -> BTreeSet<TraceId> {
         let contents = self.contents();

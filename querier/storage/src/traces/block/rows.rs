@@ -21,6 +21,9 @@ use crate::Error;
 
 /// The OTLP status code for errors.
 const STATUS_CODE_ERROR: u64 = 2;
+/// Preallocation estimates. Most spans need less.
+const TYPICAL_VALUES_PER_SPAN: usize = 16;
+const TYPICAL_TEXT_BYTES_PER_SPAN: usize = 256;
 
 /// A list of decomposed spans.
 #[derive(Default)]
@@ -69,6 +72,16 @@ impl SpanRow {
 }
 
 impl SpanRows {
+    /// Creates a list with space for a number of typical spans.
+    pub(crate) fn with_capacity(spans: usize) -> Self {
+        Self {
+            rows: Vec::with_capacity(spans),
+            values: Vec::with_capacity(spans * TYPICAL_VALUES_PER_SPAN),
+            text: String::with_capacity(spans * TYPICAL_TEXT_BYTES_PER_SPAN),
+            ..Self::default()
+        }
+    }
+
     /// Adds spans that have the same context.
     pub(crate) fn add_messages<'a>(
         &mut self,
@@ -167,9 +180,9 @@ impl SpanRows {
 
     /// Adds the row that has the values from `first_value`.
     fn finish_row(&mut self, trace_id: TraceId, header: SpanHeader, first_value: usize, remainder: &[u8]) {
-        let value_bytes = self.values[first_value..].iter().map(|value| {
-            self.names.names[value.name as usize].len() + value.len as usize + PAIR_OVERHEAD_BYTES
-        });
+        let value_bytes = self.values[first_value..]
+            .iter()
+            .map(|value| self.name(value).len() + value.len as usize + PAIR_OVERHEAD_BYTES);
         let bytes = SPAN_OVERHEAD_BYTES + HEADER_BYTES + value_bytes.sum::<usize>() + remainder.len();
 
         let remainder_start = self.remainders.len();
@@ -204,12 +217,15 @@ impl SpanRows {
 
     /// Iterates over a row's values, each with an index into [`SpanRows::column_names`].
     pub(super) fn values(&self, row: &SpanRow) -> impl ExactSizeIterator<Item = (u32, &str)> {
-        let text = |value: &ColumnValue| self.text.get(value.start..value.start + value.len as usize);
-        self.values[row.values.clone()].iter().map(move |value| (value.name, text(value).unwrap_or_default()))
+        self.values[row.values.clone()].iter().map(|value| (value.name, self.text(value)))
     }
 
-    fn pairs(&self, row: &SpanRow) -> impl Iterator<Item = (&str, &str)> {
-        self.values(row).map(|(name, text)| (self.names.names[name as usize].as_str(), text))
+    fn name(&self, value: &ColumnValue) -> &str {
+        &self.names.names[value.name as usize]
+    }
+
+    fn text(&self, value: &ColumnValue) -> &str {
+        self.text.get(value.start..value.start + value.len as usize).unwrap_or_default()
     }
 
     pub(super) fn remainder(&self, row: &SpanRow) -> &[u8] {
@@ -222,7 +238,10 @@ impl SpanRows {
 
     /// Returns the complete span of a row.
     pub(crate) fn record(&self, row: &SpanRow) -> SpanRecord {
-        let pairs: Vec<_> = self.pairs(row).collect();
+        let pairs: Vec<_> = self.values[row.values.clone()]
+            .iter()
+            .map(|value| (self.name(value), self.text(value)))
+            .collect();
         let message = message::encode(row.trace_id, &row.header, &pairs, self.remainder(row));
         self.context(row).record(row.trace_id, &row.header, message)
     }
@@ -233,8 +252,10 @@ impl SpanRows {
         }
 
         let mut fields = RollupFields { name: "", kind: 0, status: 0, is_root: row.is_root(), weight: 1 };
-        for (name, text) in self.pairs(row) {
-            match name {
+        // The names of fields have one letter.
+        for value in self.values[row.values.clone()].iter().filter(|value| self.name(value).len() == 1) {
+            let text = self.text(value);
+            match self.name(value) {
                 column::NAME => fields.name = text,
                 column::KIND => fields.kind = text.parse().unwrap_or(0),
                 column::CODE => fields.status = text.parse().unwrap_or(0),
@@ -247,7 +268,12 @@ impl SpanRows {
 
     /// Returns whether a row has error status.
     pub(crate) fn is_error(&self, row: &SpanRow) -> bool {
-        self.fields(row).status == STATUS_CODE_ERROR
+        // Only the flags follow the status.
+        let mut last_values = self.values[row.values.clone()].iter().rev().take(2);
+        match last_values.find(|value| self.name(value) == column::CODE) {
+            Some(code) => self.text(code).parse() == Ok(STATUS_CODE_ERROR),
+            None => row.is_verbatim() && self.fields(row).status == STATUS_CODE_ERROR,
+        }
     }
 
     /// Counts a row in a roll-up.

@@ -193,12 +193,17 @@ impl BlockRows<'_> {
         self.traces.iter().for_each(|trace| writer.u64(trace.len() as u64));
 
         let power = time_unit_power(headers);
-        let unit = 1000u64.pow(power);
         writer.u8(power as u8);
         writer.u64(min_start_ns);
 
+        // Constant divisors compile to multiplications.
+        let to_units = |ns: u64| match power {
+            0 => ns,
+            1 => ns / 1_000,
+            _ => ns / 1_000_000,
+        };
         let difference =
-            |later: u64, earlier: u64| zigzag_encode((later / unit).wrapping_sub(earlier / unit) as i64);
+            |later, earlier| zigzag_encode(to_units(later).wrapping_sub(to_units(earlier)) as i64);
         let parent_code = |(row, parent): (usize, &Option<u32>)| match parent {
             Some(parent) => row as u64 - u64::from(*parent) + 1,
             None if headers[row].parent.is_none() => PARENT_NONE,
@@ -340,11 +345,7 @@ fn tree_order<'a>(traces: &[&'a [SpanRow]]) -> (Vec<&'a SpanRow>, Vec<Option<u32
 
 /// Returns the highest power of 1,000 that divides all times, up to 2 (milliseconds).
 fn time_unit_power(rows: &[SpanHeader]) -> u32 {
-    let mut power = 2;
-    for row in rows {
-        while power > 0 && [row.start_ns, row.end_ns].iter().any(|time| time % 1000u64.pow(power) != 0) {
-            power -= 1;
-        }
-    }
-    power
+    let divides_all =
+        |unit| rows.iter().all(|row| row.start_ns.is_multiple_of(unit) && row.end_ns.is_multiple_of(unit));
+    u32::from(divides_all(1_000)) + u32::from(divides_all(1_000_000))
 }
