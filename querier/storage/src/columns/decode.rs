@@ -15,6 +15,9 @@ use super::timestamps::TimestampFormat;
 use crate::Error;
 use crate::block::integers::zigzag_decode;
 
+/// Integers up to this value, such as span kinds and HTTP status codes, can be their own codes.
+const MAX_INTEGER_CODE: u64 = 1023;
+
 /// A set of columns whose sections are decompressed on first access.
 #[derive(Debug)]
 pub(crate) struct ColumnReader<'a> {
@@ -198,19 +201,26 @@ impl<'a> ColumnReader<'a> {
         Ok(u16::try_from(index).ok().filter(|_| has_few_values))
     }
 
-    /// Like [`ColumnReader::value_code`], but for all values of a column. The list is empty if they have no codes.
+    /// Returns a code for each value of a column, or an empty list if it has many distinct values. Values with equal
+    /// codes are equal.
     pub(crate) fn value_codes(&mut self, column: u32) -> Result<Vec<u16>, Error> {
-        if self.value_code(column, 0)?.is_none() {
-            return Ok(Vec::new());
-        }
+        self.resolve(column, 0)?;
+
         let ColumnState { count, values, indexes, .. } = &self.columns[column as usize];
-        match (&values.encoding, indexes) {
-            (_, Some(indexes)) => Ok(indexes.entries.clone()),
-            (ColumnEncoding::Constant(_), None) => Ok(vec![0; *count]),
-            _ => (0..*count as u32)
-                .map(|position| Ok(self.value_code(column, position)?.unwrap_or(0)))
-                .collect(),
-        }
+        let to_codes = |numbers: &[u64]| numbers.iter().map(|number| *number as u16).collect();
+        Ok(match (&values.encoding, indexes) {
+            (_, Some(indexes)) => indexes.entries.clone(),
+            (ColumnEncoding::Constant(_), None) => vec![0; *count],
+            (ColumnEncoding::Integers { planes, .. }, None) if planes.is_single_byte() => {
+                to_codes(&planes.to_vec(self.sections.numbers.get()?))
+            }
+            (ColumnEncoding::Deltas { sums, .. }, None)
+                if sums.iter().all(|number| *number <= MAX_INTEGER_CODE) =>
+            {
+                to_codes(sums)
+            }
+            _ => Vec::new(),
+        })
     }
 
     /// Returns the bytes and strings that a column's values can contain.

@@ -13,8 +13,8 @@ use crate::Error;
 #[derive(Clone, Debug)]
 pub(crate) struct RowIndex {
     /// The concatenated column lists of all shapes. `ends` has the end offset of each list.
-    columns: Vec<u32>,
-    ends: Vec<u32>,
+    columns: Arc<[u32]>,
+    ends: Arc<[u32]>,
     /// Whether all rows have the same shape without repeated columns, so that a position equals the row
     /// number.
     is_uniform: bool,
@@ -62,8 +62,8 @@ impl RowIndex {
                 && columns.iter().enumerate().all(|(index, column)| !columns[..index].contains(column)),
             is_first_shape_separate: ends.first() == Some(&1) && !columns[1..].contains(&columns[0]),
             first_shape_positions: Vec::new(),
-            columns,
-            ends,
+            columns: columns.into(),
+            ends: ends.into(),
             row_shapes: row_shapes.into(),
             planes,
             rows_per_shape,

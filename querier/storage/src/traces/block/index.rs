@@ -216,8 +216,8 @@ impl BlockIndex {
         };
 
         let mut traces = Vec::new();
-        for wanted in [ServiceTag::UNKNOWN, service] {
-            let first = self.service_traces.partition_point(|(tag, _)| *tag < wanted);
+        let service_start = self.service_traces.partition_point(|(tag, _)| *tag < service);
+        for (wanted, first) in [(ServiceTag::UNKNOWN, 0), (service, service_start)] {
             let entries = self.service_traces[first..].iter().take_while(|(tag, _)| *tag == wanted);
             traces.extend(entries.map(|(_, trace)| *trace).filter(is_recent));
         }

@@ -15,6 +15,9 @@ use super::{BlockIndex, BlockPredicate, BoundaryFlags, message};
 use crate::Error;
 use crate::columns::metadata::{DictionaryColumn, MetadataBuffer, MetadataReader};
 
+/// A column with more distinct values is not kept for reuse.
+const MAX_REUSED_VALUES: usize = 16;
+
 /// The selected rows of a span block, numbered from 0. Columns are decompressed on first use.
 pub struct SpanBlock<'a> {
     index: Arc<BlockIndex>,
@@ -31,7 +34,7 @@ pub struct SpanBlock<'a> {
     start_range: (u64, u64),
     remainders: LazyRemainders<'a>,
     columns: MetadataReader<'a>,
-    /// The column that was read last, if few rows are selected. Queries often filter and group by the same column,
+    /// The column that was read last, if it has few values. Queries often use a column twice,
     /// and locating its values costs more than copying them.
     last_column: Option<(String, DictionaryColumn)>,
 }
@@ -334,7 +337,7 @@ impl<'a> SpanBlock<'a> {
         }
 
         let column = self.columns.column(name, self.stored_rows.iter().map(|row| *row as usize))?;
-        if let Some(column) = column.as_ref().filter(|_| self.rows() < self.index.span_count() / 2) {
+        if let Some(column) = column.as_ref().filter(|column| column.values.len() <= MAX_REUSED_VALUES) {
             self.last_column = Some((name.to_owned(), column.clone()));
         }
         Ok(column)
