@@ -101,6 +101,8 @@ pub(crate) struct SegmentList<S: Segment> {
     has_changed: AtomicBool,
     /// The time at which maintenance first saw the current buffer. It is written under the lock of `contents`.
     first_seen_ms: AtomicI64,
+    /// Whether the buffer had at least [`LARGE_BUFFER_BYTES`] at the last maintenance.
+    is_buffer_large: AtomicBool,
     /// Serializes sealing.
     sealing: Mutex<()>,
     /// Serializes merging.
@@ -120,6 +122,7 @@ impl<S: Segment> SegmentList<S> {
             contents: Mutex::new(contents),
             has_changed: AtomicBool::new(true),
             first_seen_ms: AtomicI64::new(NOT_SEEN),
+            is_buffer_large: AtomicBool::new(false),
             sealing: Mutex::new(()),
             merging: Mutex::new(()),
         }
@@ -146,9 +149,9 @@ impl<S: Segment> SegmentList<S> {
 
     /// Returns the segments. If `is_needed` accepts a buffered chunk, the buffer is sealed first.
     pub(crate) fn read(&self, is_needed: impl Fn(&S::Chunk) -> bool) -> Result<Vec<Arc<S>>, Error> {
-        let contents = self.contents();
+        let contents = self.contents.lock();
         if !contents.buffer.iter().any(|chunk| is_needed(chunk)) {
-            return Ok(contents.segments);
+            return Ok(contents.segments.clone());
         }
 
         // The segment outlives the query, so the query's memory budget must not include it.
@@ -198,43 +201,45 @@ impl<S: Segment> SegmentList<S> {
     pub(crate) fn is_due(&self, mode: MaintenanceMode) -> bool {
         match mode {
             MaintenanceMode::Periodic { now_ms } => {
-                self.has_changed.load(Ordering::Relaxed) || self.is_buffer_older(MAX_BUFFER_AGE_MS, now_ms)
+                self.has_changed.load(Ordering::Relaxed) || self.is_buffer_old(now_ms)
             }
             MaintenanceMode::Replay => true,
         }
     }
 
-    fn is_buffer_older(&self, max_age_ms: i64, now_ms: i64) -> bool {
+    fn is_buffer_old(&self, now_ms: i64) -> bool {
+        let is_large = self.is_buffer_large.load(Ordering::Relaxed);
+        let max_age_ms = if is_large { MAX_LARGE_BUFFER_AGE_MS } else { MAX_BUFFER_AGE_MS };
+
         // A negative age means that the clock was set back.
         let first_seen_ms = self.first_seen_ms.load(Ordering::Relaxed);
         first_seen_ms != NOT_SEEN && !(0..max_age_ms).contains(&now_ms.saturating_sub(first_seen_ms))
     }
 
-    /// Seals the buffer if it is full or old, and runs the merges that are due.
-    pub(crate) fn maintain(&self, now_ms: i64) -> Result<(), Error> {
-        let contents = self.contents.lock();
-        self.has_changed.store(false, Ordering::Relaxed);
-        let bytes = uncompressed_bytes(&contents.buffer);
-        if self.first_seen_ms.load(Ordering::Relaxed) == NOT_SEEN && contents.is_worth_sealing() {
-            self.first_seen_ms.store(now_ms, Ordering::Relaxed);
-        }
-        drop(contents);
-
-        let max_age_ms =
-            if bytes >= LARGE_BUFFER_BYTES { MAX_LARGE_BUFFER_AGE_MS } else { MAX_BUFFER_AGE_MS };
-        if bytes >= FULL_BUFFER_BYTES || self.is_buffer_older(max_age_ms, now_ms) {
+    /// Seals the buffer if `mode` selects it, and runs the merges that are due.
+    pub(crate) fn maintain(&self, mode: MaintenanceMode) -> Result<(), Error> {
+        let should_seal = match mode {
+            MaintenanceMode::Periodic { now_ms } => self.inspect_buffer(now_ms),
+            MaintenanceMode::Replay => self.contents.lock().is_worth_sealing(),
+        };
+        if should_seal {
             self.seal()?;
         }
         self.run_due_merges()
     }
 
-    /// Like [`SegmentList::maintain`], but treats the buffer as old.
-    pub(crate) fn maintain_for_replay(&self) -> Result<(), Error> {
-        let is_worth_sealing = self.contents.lock().is_worth_sealing();
-        if is_worth_sealing {
-            self.seal()?;
+    /// Records the state of the buffer for [`SegmentList::is_due`]. Returns whether the buffer is full or old.
+    fn inspect_buffer(&self, now_ms: i64) -> bool {
+        let contents = self.contents.lock();
+        let bytes = uncompressed_bytes(&contents.buffer);
+
+        self.has_changed.store(false, Ordering::Relaxed);
+        self.is_buffer_large.store(bytes >= LARGE_BUFFER_BYTES, Ordering::Relaxed);
+        if self.first_seen_ms.load(Ordering::Relaxed) == NOT_SEEN && contents.is_worth_sealing() {
+            self.first_seen_ms.store(now_ms, Ordering::Relaxed);
         }
-        self.run_due_merges()
+
+        bytes >= FULL_BUFFER_BYTES || self.is_buffer_old(now_ms)
     }
 
     /// Merges adjacent segments until no merge is due.

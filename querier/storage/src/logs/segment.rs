@@ -10,7 +10,7 @@ use super::merge::{BlockMerger, is_small_block};
 use crate::Error;
 use crate::columns::frame_builder::Compression;
 use crate::log_block::{LogBlock, LogBlockVersion, MAX_BLOCK_BYTES};
-use crate::segments::{DataSize, FULL_BUFFER_BYTES, Segment};
+use crate::segments::{self, DataSize, FULL_BUFFER_BYTES, Segment};
 
 /// The version of the blocks in memory. A flush converts them if the cluster does not allow it yet.
 const SEGMENT_VERSION: LogBlockVersion = LogBlockVersion::V2;
@@ -66,7 +66,7 @@ impl LogSegment {
         inputs: &[Arc<T>],
         mut add: impl FnMut(&T, &mut BlockMerger) -> Result<(), Error>,
     ) -> Result<Self, Error> {
-        let input_bytes: usize = inputs.iter().map(|input| input.uncompressed_bytes()).sum();
+        let input_bytes = segments::uncompressed_bytes(inputs);
         let compression =
             if input_bytes < MIN_COMPRESSED_BYTES { Compression::None } else { Compression::Zstd };
 

@@ -34,17 +34,32 @@ fn list_with(count: usize) -> SegmentList<Numbers> {
     list
 }
 
+fn periodic(now_ms: i64) -> MaintenanceMode {
+    MaintenanceMode::Periodic { now_ms }
+}
+
+#[test]
+fn large_buffer_is_sealed_early_without_further_writes() {
+    let list = list_with(LARGE_BUFFER_BYTES / RECORD_BYTES);
+    list.maintain(periodic(0)).unwrap();
+    assert!(!list.is_due(periodic(MAX_LARGE_BUFFER_AGE_MS - 1)));
+    assert!(list.is_due(periodic(MAX_LARGE_BUFFER_AGE_MS)));
+
+    list.maintain(periodic(MAX_LARGE_BUFFER_AGE_MS)).unwrap();
+    assert!(list.contents().buffer.is_empty());
+}
+
 #[test]
 fn small_buffer_is_idle_until_it_is_old() {
     for now_ms in [MAX_BUFFER_AGE_MS, -1] {
         let list = list_with(2);
         assert!(list.is_due(MaintenanceMode::Periodic { now_ms: 0 }));
-        list.maintain(0).unwrap();
+        list.maintain(periodic(0)).unwrap();
         assert!(!list.is_due(MaintenanceMode::Periodic { now_ms: MAX_BUFFER_AGE_MS - 1 }));
         assert_eq!((list.contents().buffer.len(), list.memory_bytes()), (2, 202));
 
         assert!(list.is_due(MaintenanceMode::Periodic { now_ms }));
-        list.maintain(now_ms).unwrap();
+        list.maintain(periodic(now_ms)).unwrap();
         assert_eq!((list.contents().buffer.len(), list.memory_bytes()), (0, 102));
     }
 }
@@ -59,9 +74,9 @@ fn tiny_chunks_are_sealed_only_if_they_use_much_memory() {
             replayed.push(Numbers(Vec::new()));
         }
 
-        live.maintain(0).unwrap();
-        live.maintain(MAX_BUFFER_AGE_MS).unwrap();
-        replayed.maintain_for_replay().unwrap();
+        live.maintain(periodic(0)).unwrap();
+        live.maintain(periodic(MAX_BUFFER_AGE_MS)).unwrap();
+        replayed.maintain(MaintenanceMode::Replay).unwrap();
         assert_eq!(live.contents().buffer.len(), remaining);
         assert_eq!(replayed.contents().buffer.len(), remaining);
     }
@@ -70,7 +85,7 @@ fn tiny_chunks_are_sealed_only_if_they_use_much_memory() {
 #[test]
 fn full_buffer_is_sealed_into_bounded_segments() {
     let list = list_with(2 * MAX_SEGMENT_BYTES / RECORD_BYTES + 1);
-    list.maintain(0).unwrap();
+    list.maintain(periodic(0)).unwrap();
 
     let sizes: Vec<_> = list.contents().segments.iter().map(|segment| segment.uncompressed_bytes()).collect();
     assert_eq!(sizes, [MAX_SEGMENT_BYTES, MAX_SEGMENT_BYTES, RECORD_BYTES]);
@@ -95,11 +110,11 @@ fn reads_see_all_records_in_order_during_maintenance() {
             }
         });
         for round in (0..).take_while(|_| !writer.is_finished()) {
-            list.maintain(round * MAX_BUFFER_AGE_MS).unwrap();
+            list.maintain(periodic(round * MAX_BUFFER_AGE_MS)).unwrap();
         }
     });
 
-    list.maintain(0).unwrap();
+    list.maintain(periodic(0)).unwrap();
     let count = list.contents().segments.len();
     assert!(count <= 16, "{count} segments");
     assert_eq!(list.memory_bytes(), 100 * count + 500);

@@ -58,10 +58,7 @@ fn due_job<S: Segment + 'static>(
     mode: MaintenanceMode,
 ) -> Option<MaintenanceJob> {
     let list = list.is_due(mode).then(|| Arc::clone(list))?;
-    Some(Box::new(move || match mode {
-        MaintenanceMode::Periodic { now_ms } => list.maintain(now_ms),
-        MaintenanceMode::Replay => list.maintain_for_replay(),
-    }))
+    Some(Box::new(move || list.maintain(mode)))
 }
 
 /// Runs all jobs, even if one fails, and returns the first error.
