@@ -9,12 +9,13 @@ import { after, test } from "node:test";
 import type { Page } from "playwright-core";
 import { msToNanos } from "../src/lib/time";
 import { closeBrowser, settle, walk } from "./support/browser";
-import { freePort, ManagedProcess, poll, startServer, temporaryDirectory } from "./support/server";
+import { reservePort } from "./support/ports";
+import { ManagedProcess, poll, startServer, temporaryDirectory } from "./support/server";
 import { post, sendLogs, sendSamples, sendSpans } from "./support/telemetry";
 
 const TRACE_ID = "e".repeat(32);
 const NOBODY = { uid: 65534, gid: 65534 };
-const port = await freePort();
+const port = await reservePort();
 const base = `http://127.0.0.1:${port}/tools/tricord`;
 
 // This server stands in for Alertmanager, and records the alerts that it receives.
@@ -23,7 +24,7 @@ const alertmanager = createServer(async (request, response) => {
   notifications.push(...((await json(request)) as typeof notifications));
   response.end();
 });
-const alertmanagerPort = await freePort();
+const alertmanagerPort = await reservePort();
 alertmanager.listen(alertmanagerPort, "127.0.0.1").unref();
 const server = await startServer(
   `--external-url=${base}`,

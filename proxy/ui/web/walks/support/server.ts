@@ -3,12 +3,13 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
-import { type AddressInfo, createServer } from "node:net";
+import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { bundle } from "../../build.mjs";
 import { startDevServer } from "../../tools/devServer";
+import { reservePort } from "./ports";
 
 const POLL_TIMEOUT_MS = 60_000;
 const running = new Set<ChildProcess>();
@@ -32,14 +33,6 @@ export function temporaryDirectory(): string {
   return directory;
 }
 
-export async function freePort(): Promise<number> {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address() as AddressInfo;
-  await once(server.close(), "close");
-  return port;
-}
-
 /** Calls `check` until it returns a true value without throwing, and returns that value. */
 export async function poll<T>(description: string, check: () => T | Promise<T>): Promise<NonNullable<T>> {
   const deadline = Date.now() + POLL_TIMEOUT_MS;
@@ -60,6 +53,8 @@ export async function poll<T>(description: string, check: () => T | Promise<T>):
 export class ManagedProcess {
   output = "";
   private child?: ChildProcess;
+  /** The exit code or signal. It is set once the process has exited and `output` is complete. */
+  private exitStatus?: string;
 
   constructor(
     private readonly command: string,
@@ -79,7 +74,12 @@ export class ManagedProcess {
         this.output += chunk;
       });
     }
+
     this.child = child;
+    this.exitStatus = undefined;
+    child.on("close", (code, signal) => {
+      if (this.child === child) this.exitStatus = signal ?? `code ${code}`;
+    });
     return this;
   }
 
@@ -87,11 +87,17 @@ export class ManagedProcess {
     if (this.child && running.has(this.child) && this.child.kill(signal)) await once(this.child, "exit");
   }
 
-  /** Polls like `poll`, and adds the process's output to the error. */
+  /** Polls like `poll`, but fails as soon as the process exits. The error includes the process's output. */
   async waitFor(description: string, check: () => unknown): Promise<void> {
-    await poll(description, check).catch((cause) => {
+    await poll(description, () => this.exitStatus ?? check()).catch((cause) => {
       throw new Error(`${cause.message}; output:\n${this.output}`, { cause });
     });
+
+    if (this.exitStatus) {
+      throw new Error(
+        `process exited with ${this.exitStatus} while waiting for ${description}; output:\n${this.output}`,
+      );
+    }
   }
 }
 
@@ -99,7 +105,7 @@ export class ManagedProcess {
 export async function listenFlags(): Promise<{ url: string; flags: string[] }> {
   const flags: string[] = [];
   for (const name of ["http", "rpc", "otlp-grpc", "otlp-http"]) {
-    flags.push(`--${name}-listen`, `127.0.0.1:${await freePort()}`);
+    flags.push(`--${name}-listen`, `127.0.0.1:${await reservePort()}`);
   }
   return { url: `http://${flags[1]}`, flags };
 }
