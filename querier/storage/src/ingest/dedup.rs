@@ -30,8 +30,11 @@ pub(crate) struct DedupWindow {
     hasher: foldhash::fast::RandomState,
     /// The hashes that are not yet in the shard's state row, in WAL order.
     pending: VecDeque<u64>,
-    /// The entries of `pending`, each with its number of hashes.
-    pending_entries: VecDeque<(Seq, usize)>,
+    /// The low 32 bits of the sequence number of each hash in `pending`. They identify the entry relative to
+    /// `last_seq`, because the WAL never holds 2^32 entries of one shard.
+    pending_seqs: VecDeque<u32>,
+    /// The entry of the newest hash in `pending`.
+    last_seq: Seq,
 }
 
 /// One tenant's view of a [`DedupWindow`]. Identical data from different tenants is not a duplicate.
@@ -54,19 +57,15 @@ impl TenantDedupWindow<'_> {
     /// Records the hash of a part in the applied entry `seq`, and queues it for the state row.
     pub(crate) fn apply(&mut self, seq: Seq, hash: u64) {
         self.insert(hash);
-        let DedupWindow { pending, pending_entries, .. } = self.window;
+
+        let DedupWindow { pending, pending_seqs, last_seq, .. } = self.window;
         if pending.len() >= MAX_HASHES {
             pending.pop_front();
-            match pending_entries.front_mut() {
-                Some((_, count)) if *count > 1 => *count -= 1,
-                _ => _ = pending_entries.pop_front(),
-            }
+            pending_seqs.pop_front();
         }
         pending.push_back(hash ^ self.tenant_hash);
-        match pending_entries.back_mut() {
-            Some((last_seq, count)) if *last_seq == seq => *count += 1,
-            _ => pending_entries.push_back((seq, 1)),
-        }
+        pending_seqs.push_back(seq.0 as u32);
+        *last_seq = seq;
     }
 }
 
@@ -115,15 +114,18 @@ impl DedupWindow {
 
     /// Records that the state row has the hashes of all entries up to `through`.
     pub(crate) fn mark_persisted(&mut self, through: Seq) {
-        self.pending.drain(..self.pending_count(through));
+        let count = self.pending_count(through);
+        self.pending.drain(..count);
         self.pending.shrink_to(2 * self.pending.len());
-        self.pending_entries.retain(|(seq, _)| *seq > through);
-        self.pending_entries.shrink_to(2 * self.pending_entries.len());
+        self.pending_seqs.drain(..count);
+        self.pending_seqs.shrink_to(2 * self.pending_seqs.len());
     }
 
     /// Returns the number of pending hashes in the entries up to `through`.
     fn pending_count(&self, through: Seq) -> usize {
-        self.pending_entries.iter().take_while(|(seq, _)| *seq <= through).map(|(_, count)| count).sum()
+        let min_age = self.last_seq.0.saturating_sub(through.0);
+        let age = |low_bits: u32| u64::from((self.last_seq.0 as u32).wrapping_sub(low_bits));
+        self.pending_seqs.iter().take_while(|low_bits| age(**low_bits) >= min_age).count()
     }
 
     /// Loads the hashes from a state row.
@@ -173,6 +175,18 @@ mod tests {
         assert_eq!((row_len(&window, 0), row_len(&window, 2)), (None, Some(6 * HASH_BYTES)));
         window.mark_persisted(Seq(1));
         assert_eq!(row_len(&window, 2), Some(4 * HASH_BYTES));
+    }
+
+    #[test]
+    fn counts_pending_hashes_across_a_32_bit_boundary() {
+        let mut window = DedupWindow::default();
+        let first = u64::from(u32::MAX) - 1;
+        for seq in first..first + 4 {
+            window.for_tenant(&Tenant::default()).apply(Seq(seq), seq);
+        }
+
+        let counts = [0, first, first + 2, u64::MAX].map(|seq| window.pending_count(Seq(seq)));
+        assert_eq!(counts, [0, 1, 3, 4]);
     }
 
     #[test]
