@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::execution::ExecutorLimits;
 use crate::expiry::ExpirySettings;
 use crate::span_metrics::SpanMetricsConfig;
+use crate::write::WriteLimits;
 use tricord_storage::logs::parse_retention_selector;
 use tricord_storage::{ExpiryTarget, FsyncMode, StoreConfig};
 
@@ -50,6 +51,9 @@ pub struct Config {
     pub fsync: Fsync,
     /// Interval between WAL syncs if `fsync` is `interval`.
     pub fsync_interval: HumanDuration,
+    /// Maximum time for which a small write waits to share a WAL sync with other writes, which saves CPU. Writes
+    /// wait only while many independent clients are sending. 0 disables the delay.
+    pub max_commit_delay: HumanDuration,
     /// Memory limit for data that has not been flushed yet. 0 uses a quarter of the machine's memory.
     #[serde(skip)]
     pub memory_limit_bytes: ByteSize,
@@ -135,6 +139,7 @@ impl Default for Config {
             retention_classes: RetentionSettings::default(),
             fsync: Fsync::Always,
             fsync_interval: HumanDuration::from_secs(1),
+            max_commit_delay: HumanDuration::from_millis(40),
             memory_limit_bytes: ByteSize::default(),
             block_cache_bytes: ByteSize::default(),
             read_cache_bytes: ByteSize::default(),
@@ -189,6 +194,14 @@ impl Config {
         }
 
         Ok(ExpirySettings { ages, omitted, grace_ms: self.retention_grace.as_millis().cast_signed() })
+    }
+
+    pub(crate) fn write_limits(&self) -> WriteLimits {
+        WriteLimits {
+            max_concurrent: self.max_concurrent_writes,
+            timeout: self.write_timeout.into(),
+            max_commit_delay: self.max_commit_delay.into(),
+        }
     }
 
     pub(crate) fn executor_limits(&self) -> ExecutorLimits {

@@ -26,6 +26,7 @@ pub(crate) struct QuerierMetrics {
     pub(crate) writes: Family<MetricLabels, Counter>,
     pub(crate) write_seconds: Histogram,
     pub(crate) write_bytes: Histogram,
+    pub(crate) delayed_writes: Counter,
     pub(crate) samples: Counter,
     pub(crate) spans: Counter,
     pub(crate) logs: Counter,
@@ -85,6 +86,8 @@ impl QuerierMetrics {
                 "Size of write requests",
                 &SIZE_BUCKETS,
             ),
+            delayed_writes: metrics
+                .counter("tricord_querier_delayed_writes", "Write requests that waited for a group commit"),
             samples: metrics.counter("tricord_querier_samples", "Samples and histograms accepted"),
             spans: metrics.counter("tricord_querier_spans", "Spans accepted"),
             logs: metrics.counter("tricord_querier_log_records", "Log records accepted"),

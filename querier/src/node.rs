@@ -176,8 +176,7 @@ pub async fn start_with_gate(
     ));
     let writer = ShardWriter::new(
         replicas.clone(),
-        config.max_concurrent_writes,
-        config.write_timeout.into(),
+        config.write_limits(),
         memory_guard.clone(),
         deps.scheduler.clone(),
         &deps.metrics,

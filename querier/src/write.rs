@@ -2,7 +2,10 @@
 //! `append_lock`, and is acknowledged when every in-sync replica has stored it.
 
 mod background;
+mod commit_delay;
 mod evict_idle;
+mod group_commit;
+mod outcome;
 mod span_periods;
 
 use std::sync::Arc;
@@ -10,7 +13,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tricord_model::codec::Reader;
 use tricord_model::{BatchView, DeletionSpec, Epoch, Seq, ShardId, Tenant};
 use tricord_replication::{ShardStateMachine, WriteRejection};
@@ -22,7 +25,9 @@ use tricord_wire::{Error, ErrorKind};
 
 use crate::memory_guard::MemoryGuard;
 use crate::metrics::QuerierMetrics;
-use crate::replica::{AckPosition, ReplicaHandle, ReplicaManager, shard_not_hosted};
+use crate::replica::{ReplicaHandle, ReplicaManager, shard_not_hosted};
+use group_commit::GroupCommitQueue;
+use outcome::{AppendOutcome, PendingAppend, wait_for_acks};
 use tricord_storage::{self as storage, SeriesQuota, Store, ValidatedBatch, WalEntry, WriteCounts};
 
 /// Estimated memory use of an in-flight write, as a multiple of its encoded size.
@@ -35,24 +40,24 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// Maximum time for which a write waits for memory. It never waits for more than half of its timeout.
 const MEMORY_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The settings of a [`ShardWriter`].
+pub(crate) struct WriteLimits {
+    pub(crate) max_concurrent: usize,
+    pub(crate) timeout: Duration,
+    pub(crate) max_commit_delay: Duration,
+}
+
 /// Accepts writes and deletes for the shards on this node.
 pub(crate) struct ShardWriter {
     replicas: Arc<ReplicaManager>,
     /// Threads for validation. It is CPU-bound, so the pool is only slightly larger than the CPU count.
     pool: BlockingPool,
+    group_commit: Arc<GroupCommitQueue>,
     in_flight: Arc<Semaphore>,
     pub(crate) memory: Arc<MemoryGuard>,
     write_timeout: Duration,
     metrics: QuerierMetrics,
     scheduler: FairScheduler,
-}
-
-/// An appended entry that is not acknowledged yet.
-struct PendingAppend {
-    handle: Arc<ReplicaHandle>,
-    seq: Seq,
-    tenure: u64,
-    counts: WriteCounts,
 }
 
 /// An admitted request: the state that its per-shard appends share on a blocking thread.
@@ -66,43 +71,37 @@ struct WriteJob {
     runtime: Handle,
 }
 
-/// The result of validating and appending one shard's part of a request.
-enum AppendOutcome {
-    Appended(PendingAppend),
-    /// There was nothing to append.
-    Empty(WriteCounts),
-    Failed(Error),
-}
-
-impl AppendOutcome {
-    /// Returns an outcome that waits for the shard's last entry. Used when an earlier request already
-    /// appended the same change. The earlier request's entry may still be replicating, and the retry must not
-    /// be acknowledged before that entry is.
-    fn wait_for_last_entry(handle: &Arc<ReplicaHandle>, counts: WriteCounts) -> Self {
-        let tenure = handle.acknowledged.borrow().tenure;
-        let seq = handle.inspect_machine(|machine| machine.last_position().seq);
-        Self::Appended(PendingAppend { handle: Arc::clone(handle), seq, tenure, counts })
-    }
-}
-
 impl ShardWriter {
     pub(crate) fn new(
         replicas: Arc<ReplicaManager>,
-        max_concurrent: usize,
-        write_timeout: Duration,
+        limits: WriteLimits,
         memory: Arc<MemoryGuard>,
         scheduler: FairScheduler,
         registry: &Registry,
         metrics: QuerierMetrics,
     ) -> Self {
         let threads = std::thread::available_parallelism().map_or(4, |n| n.get() + 2);
+        let pool = BlockingPool::with_metrics("writes", threads, registry);
+
+        // Delayed writes hold concurrency permits, so most permits are left for other writes.
+        let max_delayed = limits.max_concurrent / 4;
+        let store = Arc::clone(&replicas.store);
+        let group_commit = GroupCommitQueue::new(
+            limits.max_commit_delay,
+            max_delayed,
+            pool.clone(),
+            scheduler.clone(),
+            move || store.wake_wal(),
+        );
+
         Self {
             replicas,
             scheduler,
-            pool: BlockingPool::with_metrics("writes", threads, registry),
-            in_flight: Arc::new(Semaphore::new(max_concurrent.max(1))),
+            pool,
+            group_commit,
+            in_flight: Arc::new(Semaphore::new(limits.max_concurrent.max(1))),
             memory,
-            write_timeout: write_timeout.max(Duration::from_millis(1)),
+            write_timeout: limits.timeout.max(Duration::from_millis(1)),
             metrics,
         }
     }
@@ -121,15 +120,29 @@ impl ShardWriter {
             self.wait_for_memory(&request, started).await?;
         }
 
-        let _write = self.scheduler.begin_write();
+        let timeout = self.effective_timeout(request.timeout_ms);
+        let deadline = started + timeout;
+        let run_inline = bytes <= MAX_INLINE_BYTES && self.replicas.store.is_replayed();
+        // Internal writers send requests in sequence, so their delays would add up.
+        let may_wait = run_inline && !request.internal;
+        let slot = if may_wait { self.group_commit.reserve(bytes, timeout) } else { None };
+
         let scheduler = self.scheduler.clone();
-        let validate = move || {
+        let validate = move || -> Vec<AppendOutcome> {
             scheduler.run_write(&job.tenant, || {
                 request.shards.into_iter().map(|part| job.start_write(part, request.internal)).collect()
             })
         };
-        let run_inline = bytes <= MAX_INLINE_BYTES && self.replicas.store.is_replayed();
-        let response = self.append_and_wait(shards, run_inline, validate, started, request.timeout_ms).await;
+
+        let start_at = slot.as_ref().and_then(|slot| slot.start_at);
+        let results = if let Some(start_at) = start_at {
+            self.metrics.delayed_writes.inc();
+            self.group_commit.run(start_at, move || wait_for_acks(validate(), deadline)).await?
+        } else {
+            let _write = self.scheduler.begin_write();
+            self.append_and_wait(run_inline, validate, deadline).await
+        };
+        let response = self.build_response(shards, results);
 
         let counts = response.shards.iter().filter_map(|result| result.counts.as_ref());
         self.memory.spans.record(counts.map(|counts| counts.spans).sum(), bytes);
@@ -179,20 +192,20 @@ impl ShardWriter {
         let job = self.admit(tenant, request.deletion.len() as u64)?;
         let validate =
             move || request.shards.into_iter().map(|target| job.start_delete(target, &deletion)).collect();
-        Ok(self.append_and_wait(shards, false, validate, started, request.timeout_ms).await)
+
+        let deadline = started + self.effective_timeout(request.timeout_ms);
+        let results = self.append_and_wait(false, validate, deadline).await;
+        Ok(self.build_response(shards, results))
     }
 
     /// Runs `validate`, which appends each shard's part, and waits until every part is acknowledged, fails or
     /// times out.
     async fn append_and_wait(
         &self,
-        shards: Vec<u32>,
         run_inline: bool,
         validate: impl FnOnce() -> Vec<AppendOutcome> + Send + 'static,
-        started: Instant,
-        timeout_ms: u64,
-    ) -> pb::WriteResponse {
-        let deadline = started + self.effective_timeout(timeout_ms);
+        deadline: Instant,
+    ) -> Vec<Result<WriteCounts, Error>> {
         let replicas = self.replicas.clone();
         // Once started, validation continues even if the caller disconnects, so that every appended entry is
         // recorded.
@@ -206,12 +219,17 @@ impl ShardWriter {
             false => self.pool.run(validate).await,
         };
 
-        let mut results = Vec::with_capacity(parts.len());
-        for (shard, part) in shards.into_iter().zip(parts) {
-            let outcome = self.wait_for_ack(part, deadline).await;
-            results.push(self.record_result(shard, outcome));
-        }
-        pb::WriteResponse { shards: results }
+        wait_for_acks(parts, deadline).await
+    }
+
+    fn build_response(
+        &self,
+        shards: Vec<u32>,
+        results: Vec<Result<WriteCounts, Error>>,
+    ) -> pb::WriteResponse {
+        let results =
+            shards.into_iter().zip(results).map(|(shard, result)| self.record_result(shard, result));
+        pb::WriteResponse { shards: results.collect() }
     }
 
     fn admit(&self, tenant: Tenant, bytes: u64) -> Result<WriteJob, Error> {
@@ -231,34 +249,6 @@ impl ShardWriter {
         let replicas = self.replicas.clone();
         let memory = self.memory.clone();
         Ok(WriteJob { replicas, memory, tenant, admission, runtime: Handle::current() })
-    }
-
-    /// Waits until one shard's part is acknowledged.
-    async fn wait_for_ack(&self, part: AppendOutcome, deadline: Instant) -> Result<WriteCounts, Error> {
-        let appended = match part {
-            AppendOutcome::Appended(appended) => appended,
-            AppendOutcome::Empty(counts) => return Ok(counts),
-            AppendOutcome::Failed(error) => return Err(error),
-        };
-
-        let tenure = appended.tenure;
-        let seq = appended.seq;
-        let mut acknowledged = appended.handle.acknowledged.subscribe();
-        let is_settled = |position: &AckPosition| position.tenure != tenure || position.seq >= seq;
-        let shard = appended.handle.id;
-        match timeout_at(deadline, acknowledged.wait_for(is_settled)).await {
-            Ok(Ok(position)) if position.tenure == tenure => Ok(appended.counts),
-            Ok(_) => {
-                let message =
-                    format!("the primary of shard {shard} changed during the write; retry the write");
-                Err(Error::new(ErrorKind::NotServing, message))
-            }
-            Err(_) => {
-                let message =
-                    format!("timeout waiting for all in-sync replicas of shard {shard} to store the write");
-                Err(Error::new(ErrorKind::Timeout, message))
-            }
-        }
     }
 
     fn record_result(&self, shard: u32, outcome: Result<WriteCounts, Error>) -> pb::ShardWriteResult {

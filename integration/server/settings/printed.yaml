@@ -135,6 +135,7 @@ ingester:
 querier:
   fsync: interval
   fsync_interval: 200ms
+  max_commit_delay: 10ms
   block_cache_bytes: 64MiB
   read_cache_bytes: 8MiB
   log_segment_bytes: 1MiB

@@ -103,6 +103,7 @@ ingester:
 querier:
   fsync: interval
   fsync_interval_ms: 200
+  max_commit_delay: 10ms
   block_cache_bytes: 67108864
   read_cache_bytes: 8388608
   log_segment_bytes: 1048576

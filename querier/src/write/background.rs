@@ -76,7 +76,7 @@ impl ShardWriter {
         validate: impl FnOnce(&Store) -> Result<ValidatedBatch, storage::Error> + Send + 'static,
     ) -> Result<(), Error> {
         let outcome = self.pool.run(move || job.append_after_applied(&handle, validate)).await;
-        self.wait_for_ack(outcome, Instant::now() + self.write_timeout).await.map(drop)
+        outcome.wait_for_ack(Instant::now() + self.write_timeout).await.map(drop)
     }
 }
 

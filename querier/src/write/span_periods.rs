@@ -19,7 +19,7 @@ impl ShardWriter {
         let outcomes = self.pool.run(move || job.end_span_periods(&shards)).await;
         let deadline = Instant::now() + self.write_timeout;
         for outcome in outcomes {
-            if let Err(error) = self.wait_for_ack(outcome, deadline).await {
+            if let Err(error) = outcome.wait_for_ack(deadline).await {
                 tracing::debug!(%error, "cannot end the span metrics period; extending it");
             }
         }

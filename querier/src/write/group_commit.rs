@@ -1,0 +1,188 @@
+//! Collects small writes, and starts them together.
+//!
+//! Most of the cost of a small write is fixed: thread wakeups, a WAL sync and cold CPU caches. The writes of a
+//! group share that cost. They wait before validation, so they hold no lock and no log position, and neither
+//! the WAL nor replication is ever delayed.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, FutureExt, join_all};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::time::{Instant, sleep_until};
+use tricord_runtime::{BlockingPool, FairScheduler};
+use tricord_wire::Error;
+
+use super::commit_delay::CommitDelayPolicy;
+
+/// Larger writes are never delayed, because the fixed cost is a small part of their cost.
+const MAX_DELAYED_BYTES: u64 = 64 << 10;
+
+/// Appends a write's entries, and returns a future that responds when they are acknowledged.
+type QueuedWrite = Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send>;
+
+/// Responds to each write of a group as soon as that write is acknowledged.
+struct GroupResponses(BoxFuture<'static, ()>);
+
+/// The small writes that wait for the next group commit.
+pub(super) struct GroupCommitQueue {
+    policy: Mutex<CommitDelayPolicy>,
+    max_delay: Duration,
+    waiting: Mutex<Vec<QueuedWrite>>,
+    /// Has `capacity` permits. A small write holds one while it is in flight, or else it is not delayed.
+    slots: Semaphore,
+    capacity: usize,
+    pool: BlockingPool,
+    scheduler: FairScheduler,
+    wake_wal: Box<dyn Fn() + Send + Sync>,
+}
+
+/// Counts a small write as in flight until it is dropped.
+pub(super) struct GroupSlot<'a> {
+    /// The time until which the write should wait, if any.
+    pub(super) start_at: Option<Instant>,
+    _permit: SemaphorePermit<'a>,
+}
+
+impl GroupCommitQueue {
+    pub(super) fn new(
+        max_delay: Duration,
+        capacity: usize,
+        pool: BlockingPool,
+        scheduler: FairScheduler,
+        wake_wal: impl Fn() + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            policy: Mutex::new(CommitDelayPolicy::new(max_delay, Instant::now())),
+            max_delay,
+            waiting: Mutex::default(),
+            slots: Semaphore::new(capacity),
+            capacity,
+            pool,
+            scheduler,
+            wake_wal: Box::new(wake_wal),
+        })
+    }
+
+    /// Records the arrival of a write. Returns `None` if it is large, its timeout is short or no slot is free.
+    pub(super) fn reserve(&self, bytes: u64, timeout: Duration) -> Option<GroupSlot<'_>> {
+        if bytes > MAX_DELAYED_BYTES || timeout / 2 < self.max_delay {
+            return None;
+        }
+
+        let is_concurrent = self.slots.available_permits() < self.capacity;
+        let start_at = self.policy.lock().record_write(Instant::now(), is_concurrent);
+        Some(GroupSlot { start_at, _permit: self.slots.try_acquire().ok()? })
+    }
+
+    /// Runs `append` with the waiting group, or with a new group at `start_at`, and then awaits the future that
+    /// it returns. `append` may block, and runs even if the caller disconnects. Fails if it panics.
+    pub(super) async fn run<R, F>(
+        self: &Arc<Self>,
+        start_at: Instant,
+        append: impl FnOnce() -> F + Send + 'static,
+    ) -> Result<R, Error>
+    where
+        R: Send + 'static,
+        F: Future<Output = R> + Send + 'static,
+    {
+        let (sender, receiver) = oneshot::channel();
+        let respond = move |result: R| {
+            // The caller may have disconnected.
+            let _ = sender.send(result);
+        };
+
+        self.push(start_at, Box::new(move || append().map(respond).boxed()));
+        receiver.await.map_err(|_| Error::internal("the write was aborted during validation"))
+    }
+
+    fn push(self: &Arc<Self>, start_at: Instant, write: QueuedWrite) {
+        let mut waiting = self.waiting.lock();
+        waiting.push(write);
+        if waiting.len() == 1 {
+            tokio::spawn(Arc::clone(self).commit_group(start_at));
+        }
+    }
+
+    async fn commit_group(self: Arc<Self>, start_at: Instant) {
+        sleep_until(start_at).await;
+
+        let _write = self.scheduler.begin_write();
+        let queue = Arc::clone(&self);
+        let GroupResponses(responses) = self.pool.run_in_place(move || queue.append_waiting()).await;
+        responses.await;
+    }
+
+    /// Appends the waiting writes in arrival order, and then wakes the WAL writer.
+    fn append_waiting(&self) -> GroupResponses {
+        let writes = std::mem::take(&mut *self.waiting.lock());
+
+        // A panic must not fail the other writes of the group.
+        let responses: Vec<_> =
+            writes.into_iter().filter_map(|write| catch_unwind(AssertUnwindSafe(write)).ok()).collect();
+        (self.wake_wal)();
+
+        GroupResponses(join_all(responses).map(drop).boxed())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{Ready, pending, ready};
+
+    use tricord_runtime::Metrics;
+
+    use super::*;
+
+    const MAX_DELAY: Duration = Duration::from_millis(40);
+
+    fn new_queue(wake_wal: impl Fn() + Send + Sync + 'static) -> Arc<GroupCommitQueue> {
+        let pool = BlockingPool::with_metrics("writes", 1, &Metrics::new());
+        GroupCommitQueue::new(MAX_DELAY, 1, pool, FairScheduler::new(), wake_wal)
+    }
+
+    #[tokio::test]
+    async fn a_group_appends_in_order_and_wakes_the_wal_once() {
+        let events = Arc::new(Mutex::new(Vec::new()));
+        let wal_events = Arc::clone(&events);
+        let queue = new_queue(move || wal_events.lock().push("wake"));
+        let write = |name: &'static str| {
+            let events = Arc::clone(&events);
+            queue.run(Instant::now(), move || {
+                events.lock().push(name);
+                ready(name)
+            })
+        };
+
+        let (first, second) = tokio::join!(write("first"), write("second"));
+        assert_eq!(first.unwrap(), "first");
+        assert_eq!(second.unwrap(), "second");
+
+        write("third").await.unwrap();
+        assert_eq!(*events.lock(), ["first", "second", "wake", "third", "wake"]);
+    }
+
+    #[tokio::test]
+    async fn abandoned_and_panicking_writes_do_not_affect_their_group() {
+        let queue = new_queue(|| ());
+        let now = Instant::now();
+        assert!(queue.run(now, pending::<()>).now_or_never().is_none());
+
+        let panicking = queue.run(now, || -> Ready<()> { panic!("injected failure") });
+        let (panicked, healthy) = tokio::join!(panicking, queue.run(now, || ready(7)));
+        assert!(panicked.is_err());
+        assert_eq!(healthy.unwrap(), 7);
+    }
+
+    #[test]
+    fn large_urgent_and_excess_writes_get_no_slot() {
+        let queue = new_queue(|| ());
+        assert!(queue.reserve(MAX_DELAYED_BYTES + 1, Duration::MAX).is_none());
+        assert!(queue.reserve(1, MAX_DELAY).is_none());
+
+        let _slot = queue.reserve(1, Duration::MAX).unwrap();
+        assert!(queue.reserve(1, Duration::MAX).is_none());
+    }
+}
