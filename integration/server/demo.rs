@@ -41,10 +41,16 @@ pub(crate) struct LocalDemo {
 impl LocalDemo {
     /// Starts the demo with additional `flags`, and waits until it is ready.
     pub(crate) async fn start(flags: &[&str]) -> Result<Self> {
-        let (dir, [port]) = (tempfile::tempdir()?, free_ports::<1>()?);
-        let address = format!("127.0.0.1:{port}");
-        let mut all_flags = vec!["--http-listen", address.as_str()];
-        all_flags.extend_from_slice(flags);
+        // The demo would choose ephemeral ports, which another test can take before the server binds them.
+        let addresses = free_ports::<4>()?.map(|port| format!("127.0.0.1:{port}"));
+        let names = ["--http-listen", "--rpc-listen", "--otlp-grpc-listen", "--otlp-http-listen"];
+        let mut all_flags = flags.to_vec();
+        for (name, address) in names.into_iter().zip(&addresses) {
+            all_flags.extend([name, address.as_str()]);
+        }
+
+        let dir = tempfile::tempdir()?;
+        let address = addresses[0].clone();
         let process = start_demo(dir.path(), &all_flags, &format!("http://{address}/ui/overview")).await?;
         Ok(Self { process, address, dir })
     }

@@ -12,6 +12,9 @@ use crate::ports::free_base_port;
 use crate::process::TestProcess;
 use crate::wait::{START_TIMEOUT, eventually};
 
+/// The number of consecutive ports that `tricord local-cluster` assigns to each process.
+const PORTS_PER_PROCESS: u16 = 10;
+
 /// The size and settings of a test cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterTopology {
@@ -95,6 +98,9 @@ impl LocalCluster {
     pub async fn start(binary: impl Into<PathBuf>, topology: &ClusterTopology) -> Result<Self> {
         let dir = TempDir::new().context("cannot create a temporary directory")?;
         let processes = topology.metadata + topology.data_nodes + topology.ingesters + topology.proxies;
+        // The node of `add_node` uses the ports after those of the initial processes.
+        let base_port = free_base_port((processes + 1) * PORTS_PER_PROCESS)?;
+
         let mut args = vec!["local-cluster".to_owned()];
         args.extend((!topology.auto_restart).then(|| "--no-restart".to_owned()));
         let numeric_flags = [
@@ -105,7 +111,7 @@ impl LocalCluster {
             ("shards", topology.shards),
             ("replicas", topology.replicas),
             ("min-insync", topology.min_insync),
-            ("base-port", u32::from(free_base_port(processes * 10)?)),
+            ("base-port", u32::from(base_port)),
         ];
         args.extend(numeric_flags.iter().map(|(name, number)| format!("--{name}={number}")));
         args.push(format!("--data-dir={}", dir.path().join("cluster").display()));
@@ -238,7 +244,7 @@ impl LocalCluster {
             .with_context(|| format!("{name} is not ready after its restart"))
     }
 
-    /// Adds a data node to the running cluster and returns its name.
+    /// Adds a data node to the running cluster and returns its name. Ports are reserved for only one such node.
     ///
     /// # Errors
     /// Fails if the node does not become ready.
