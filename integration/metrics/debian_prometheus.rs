@@ -3,7 +3,7 @@
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -120,7 +120,7 @@ const QUERIES: [&str; 44] = [
     "quantile(0.5, node_cpu_seconds_total)",
     "stddev by (mode) (node_cpu_seconds_total)",
     "count_values(\"value\", up)",
-    "max_over_time(rate(node_cpu_seconds_total{mode=\"user\"}[10s])[15s:3s])",
+    "max_over_time(rate(node_cpu_seconds_total{mode=\"user\"}[10s] offset $SUBQUERY_OFFSET)[15s:3s])",
     "avg_over_time(sum by (job) (up)[15s:5s] offset 2s)",
 ];
 
@@ -161,6 +161,21 @@ fn ensure_same_result(query: &str, ours: &Value, theirs: &Value) -> Result<()> {
     Ok(())
 }
 
+/// Returns an evaluation time up to which Tricord has all samples. Its millisecond part differs from that of
+/// every scrape, because ranges are left-open in Prometheus 3 but closed in Debian's 2.42.
+async fn choose_end_ms(client: &TestClient) -> Result<i64> {
+    // Skip the newest scrapes, whose samples may still be in flight.
+    let end_s = client.value("min(timestamp(up))", None).await? as i64 - 3;
+
+    let scrapes = client.api("/api/v1/query", &[("query", "up[5m]")]).await?;
+    let points = parse_series(&scrapes).into_iter().flat_map(|(_, points)| points);
+    let used_ms: Vec<i64> = points.map(|(time_s, _)| (time_s * 1000.0).round() as i64 % 1000).collect();
+    let unused_ms =
+        (1..1000_i64).find(|ms| !used_ms.contains(ms)).context("every millisecond has a scrape")?;
+
+    Ok(end_s * 1000 + unused_ms)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Prometheus"]
 async fn query_results_match_prometheus() -> Result<()> {
@@ -174,15 +189,18 @@ async fn query_results_match_prometheus() -> Result<()> {
         Ok(())
     };
     eventually(TIMEOUT, has_enough_scrapes).await?;
-    // Avoid evaluating exactly at a scrape timestamp, because ranges are left-open in Prometheus 3 but closed
-    // in Debian's 2.42. Skip the last seconds, whose samples may still be in flight.
-    let now_s = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs_f64().floor() - 4.0 + 0.0137;
-    let (start, end) = (format!("{:.4}", now_s - 10.0), format!("{now_s:.4}"));
-    for query in QUERIES {
+
+    let end_ms = choose_end_ms(&client).await?;
+    let [start, end] = [end_ms - 10_000, end_ms].map(|time_ms| format!("{:.3}", time_ms as f64 / 1000.0));
+    // The steps of a subquery are whole seconds. This offset moves its ranges to the milliseconds of `end_ms`.
+    let subquery_offset = format!("{}ms", 1000 - end_ms % 1000);
+
+    for template in QUERIES {
+        let query = template.replace("$SUBQUERY_OFFSET", &subquery_offset);
+        let query = query.as_str();
         let parameters = [("query", query), ("start", start.as_str()), ("end", end.as_str()), ("step", "2")];
-        let ours = client.api("/api/v1/query_range", &parameters).await.with_context(|| query)?;
-        let theirs =
-            fixture.prometheus.api("/api/v1/query_range", &parameters).await.with_context(|| query)?;
+        let ours = client.api("/api/v1/query_range", &parameters).await.context(template)?;
+        let theirs = fixture.prometheus.api("/api/v1/query_range", &parameters).await.context(template)?;
         ensure_same_result(query, &ours, &theirs)?;
     }
     compare_promtool_output(fixture.tricord.http(), &fixture.prometheus_address)
