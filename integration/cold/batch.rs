@@ -1,5 +1,7 @@
 //! Deterministic test data with every signal.
 
+use std::sync::LazyLock;
+
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 pub(super) use tricord_model::time_units::DAY_MS;
@@ -16,6 +18,10 @@ pub(super) const STEPS: i64 = 40;
 /// Enough series and streams to cover all shards.
 const INSTANCES: i64 = 8;
 
+/// The start of the current day (UTC). It is read once, so that batches stay on distinct days if a test runs
+/// across midnight.
+static TODAY_MS: LazyLock<i64> = LazyLock::new(|| now_ms() / DAY_MS * DAY_MS);
+
 /// The data of one tenant in a time range.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TestBatch {
@@ -31,7 +37,7 @@ pub(super) struct TestBatch {
 impl TestBatch {
     /// Returns a batch that covers most of a past day (UTC).
     pub(super) fn days_ago(days: i64) -> Self {
-        let start_ms = (now_ms() / DAY_MS - days) * DAY_MS + 3_600_000;
+        let start_ms = *TODAY_MS - days * DAY_MS + 3_600_000;
         Self { tenant: DEFAULT_TENANT, start_ms, step_ms: 1_800_000, seed: days, bulk_records: 0 }
     }
 

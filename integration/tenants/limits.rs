@@ -1,6 +1,7 @@
 //! Tests of per-tenant limits, which the metadata group stores. Ingesters keep enforcing them while the
 //! metadata group is down.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -121,10 +122,13 @@ async fn series_limit_rejects_only_new_series() -> Result<()> {
     eventually(TIMEOUT, || async { shop.import(&series(0, 100, 1)).await }).await?;
     eventually(TIMEOUT, || async { tenant_command(&["limits", "shop", "--max-series", "120"]).await })
         .await?;
-    // The ingester learns the series counts of the shards from its first write responses.
+
+    // The ingester accepts series until it has learned the limit and the series counts of the shards, so each
+    // attempt needs new series.
+    let series_count = AtomicU32::new(300);
     let is_limited = async || {
-        let error =
-            shop.import(&series(0, 300, 2)).await.err().context("all new series were accepted")?.to_string();
+        let body = series(0, series_count.fetch_add(200, Ordering::Relaxed), 2);
+        let error = shop.import(&body).await.err().context("all new series were accepted")?.to_string();
         ensure!(error.contains("limit of 120 active series") && error.contains("--max-series"), "{error}");
         Ok(())
     };

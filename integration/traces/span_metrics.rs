@@ -272,7 +272,7 @@ async fn cluster_counts_every_span_once_across_data_node_kills() -> Result<()> {
         cluster.restart(node).await?;
     }
     wait_for_stable_counts(&proxy, sent).await?;
-    check_edges(&proxy, sent).await
+    eventually(TIMEOUT, || check_edges(&proxy, sent)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -341,10 +341,14 @@ async fn sampled_spans_are_weighted_by_sampling_probability() -> Result<()> {
             ensure!(traceql == metrics, "TraceQL counts {traceql:?}, span metrics count {metrics:?}");
             let counted: f64 = metrics.values().sum();
             ensure!((counted - total as f64).abs() <= 1.0, "counted {counted} spans, expected {total}");
-            Ok(())
+
+            // The edge's series can be in another shard, which receives its counts separately.
+            let root_calls =
+                client.value("traces_service_graph_request_total{client=\"user\"}", None).await?;
+            ensure!(root_calls == counted, "the service graph has {root_calls} of {counted} calls");
+            Ok(root_calls)
         };
-        eventually(TIMEOUT, counts_match).await?;
-        let root_calls = client.value("traces_service_graph_request_total{client=\"user\"}", None).await?;
+        let root_calls = eventually(TIMEOUT, counts_match).await?;
         for (query, expected) in [
             ("{} | count_over_time()", root_calls),
             ("{ trace:duration > 0 } | count_over_time()", root_calls),

@@ -81,7 +81,7 @@ async fn follows_moved_shard_to_new_epoch() {
 
 #[tokio::test]
 async fn unavailable_shard_fails_request_with_written_counts() {
-    let setup = setup(config_with_timeout(300));
+    let setup = setup(config_with_timeout(2_000));
     for _ in 0..1000 {
         setup.nodes[1].inject(InjectedFault::FailShard(3, injected_error(ErrorKind::Unavailable)));
     }

@@ -155,7 +155,7 @@ async fn start_node(cluster: &ClusterHandle, dir: &Path, node: u64, config: Conf
         // Tasks of a node that was just killed may still hold the directory.
         match crate::start(config.clone(), deps, Shutdown::new()).await {
             Ok(querier) => return querier,
-            Err(error) => assert!(started.elapsed() < Duration::from_secs(10), "{error}"),
+            Err(error) => assert!(started.elapsed() < DEADLINE, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

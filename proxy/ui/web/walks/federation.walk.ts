@@ -67,7 +67,8 @@ test("the keyboard selects clusters, and the selection follows to other screens"
 
     await page.getByRole("button", { name: "Request options" }).last().click();
     await page.getByRole("menuitem", { name: "Copy as curl" }).click();
-    assert.match(await page.evaluate(() => navigator.clipboard.readText()), /X-Tricord-Clusters: eu,us/);
+    const command = await poll("the command", () => page.evaluate(() => navigator.clipboard.readText()));
+    assert.match(command, /X-Tricord-Clusters: eu,us/);
 
     await page.getByRole("link", { name: "Logs", exact: true }).click();
     await page.getByRole("button", { name: "Clusters: eu, us" }).waitFor();

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
-import { startServer } from "./support/server";
+import { poll, startServer } from "./support/server";
 import { sendSamples } from "./support/telemetry";
 
 const server = await startServer();
@@ -95,7 +95,8 @@ test("a copied link shows identical data in another time zone", async () => {
     async (page) => {
       const data = await readData(page);
       await page.getByRole("button", { name: "Copy link" }).click();
-      return [await page.evaluate(() => navigator.clipboard.readText()), data] as const;
+      const copied = await poll("the link", () => page.evaluate(() => navigator.clipboard.readText()));
+      return [copied, data] as const;
     },
     { timezoneId: "America/Los_Angeles" },
   );
