@@ -3,6 +3,7 @@
 
 mod drain_body;
 mod idle_timeout;
+mod repoll;
 mod service;
 mod tls_accept;
 mod wrong_protocol;
@@ -27,6 +28,7 @@ use crate::error::Error;
 use crate::request_line::RequestLineFilter;
 use crate::write_timeout::WriteTimeoutStream;
 use idle_timeout::{IdleTracker, TimeoutKind, TrackedSocket};
+use repoll::repoll_on_wake;
 pub use service::panic_message;
 use service::{ConnectionService, RouterProvider, fixed_routes};
 use tls_accept::MaybeTlsStream;
@@ -193,7 +195,7 @@ async fn serve_routes(
             shutdown: shutdown.clone(),
         };
         let (tls, allows_plaintext) = (authenticator.tls(), authenticator.accepts_plaintext());
-        connections.spawn(async move {
+        connections.spawn(repoll_on_wake(async move {
             let _permit = permit;
             let Some(tls) = tls else {
                 return state
@@ -211,7 +213,7 @@ async fn serve_routes(
                 Some(MaybeTlsStream::Plain(stream)) => state.serve_connection(stream, || ()).await,
                 None => {}
             }
-        });
+        }));
     }
     drop(listener);
     let drained = async { while connections.join_next().await.is_some() {} };
