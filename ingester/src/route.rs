@@ -265,7 +265,8 @@ impl ShardRouter {
     fn writer_for(&mut self, shard: ShardId, additional_bytes: usize) -> &mut BatchWriter {
         if self.builders.get(self.last_builder).is_none_or(|builder| builder.shard != shard) {
             self.last_builder = *self.builder_by_shard.entry(shard).or_insert_with(|| {
-                let batch = BatchWriter::with_capacity(self.initial_capacity_bytes);
+                let capacity = self.initial_capacity_bytes + additional_bytes;
+                let batch = BatchWriter::with_capacity(capacity.min(MAX_INITIAL_CAPACITY_BYTES));
                 self.builders.push(ShardBatchBuilder {
                     shard,
                     batch,

@@ -213,7 +213,7 @@ impl<'s> RecordCollector<'s> {
             budget,
             rejected: Rejections::default(),
             now_ns,
-            metadata_buffer: Vec::new(),
+            metadata_buffer: Vec::with_capacity(fields::TYPICAL_FIELDS),
             unchecked_bytes: 0,
         }
     }

@@ -75,6 +75,8 @@ impl ChunkBuilders {
 
     fn set_last_stream(&mut self, stream: &[(&str, &str)]) {
         self.last_stream.clear();
+        self.last_stream.reserve(stream.iter().map(|(name, value)| name.len() + value.len() + 8).sum());
+
         let out = &mut Writer::new(&mut self.last_stream);
         for string in stream.iter().flat_map(|(name, value)| [name, value]) {
             out.raw(&(string.len() as u32).to_le_bytes());

@@ -13,6 +13,8 @@ const MAX_RECORD_FIELD_BYTES: usize = 16 << 20;
 const FIELD_OVERHEAD_BYTES: usize = 128;
 /// Maximum number of fields in a record, or of labels in a stream.
 pub(super) const MAX_FIELDS: usize = MAX_RECORD_FIELD_BYTES / FIELD_OVERHEAD_BYTES;
+/// Number of fields for which buffers are preallocated.
+pub(super) const TYPICAL_FIELDS: usize = 32;
 
 /// Returns the rejection reason for fields that exceed the memory limit.
 pub(super) fn oversized_reason() -> String {
@@ -44,6 +46,16 @@ pub(crate) struct RecordFields<'a> {
 }
 
 impl<'a> RecordFields<'a> {
+    /// Creates buffers that fit a typical record, because growing them dominates the cost of a small request.
+    pub(super) fn with_typical_capacity() -> Self {
+        Self {
+            buffer: String::with_capacity(TYPICAL_FIELDS * 32),
+            pairs: Vec::with_capacity(TYPICAL_FIELDS),
+            is_oversized: false,
+            keys: Vec::with_capacity(TYPICAL_FIELDS),
+        }
+    }
+
     /// Removes all fields but keeps the allocations.
     pub(crate) fn clear(&mut self) {
         self.buffer.clear();

@@ -67,7 +67,7 @@ fn charge_attributes(fields: &RecordFields<'_>, collector: &mut RecordCollector<
 }
 
 fn decode_resource_logs(bytes: &[u8], collector: &mut RecordCollector<'_>) -> Result<(), Error> {
-    let mut fields = RecordFields::default();
+    let mut fields = RecordFields::with_typical_capacity();
     // Protobuf fields may appear in any order, so read the resource in a separate pass.
     for_each_message(bytes, 1, |resource| {
         for_each_message(resource, 1, |attribute| {
@@ -75,11 +75,12 @@ fn decode_resource_logs(bytes: &[u8], collector: &mut RecordCollector<'_>) -> Re
         })
     })?;
     charge_attributes(&fields, collector)?;
+
     let mut duplicate_names = Vec::new();
-    let (labels, metadata): (LabelPairs<'_>, LabelPairs<'_>) = fields
-        .sorted_pairs(&mut duplicate_names)
-        .into_iter()
-        .partition(|(name, _)| LABEL_ATTRIBUTES.binary_search(name).is_ok());
+    let mut metadata = fields.sorted_pairs(&mut duplicate_names);
+    let mut labels = LabelPairs::with_capacity(LABEL_ATTRIBUTES.len());
+    labels.extend(metadata.extract_if(.., |pair| LABEL_ATTRIBUTES.binary_search(&pair.0).is_ok()));
+
     let stream = LogStream::new(labels).map_err(Error::Invalid)?;
     for_each_message(bytes, 2, |scope_logs| {
         self::decode_scope_logs(scope_logs, &stream, &metadata, collector)
@@ -118,7 +119,7 @@ fn decode_scope_logs(
     fields.append_to(&mut shared);
     sort_fields(&mut shared, &mut duplicate_names);
 
-    let mut record_fields = RecordFields::default();
+    let mut record_fields = RecordFields::with_typical_capacity();
     for_each_message(bytes, 2, |record| {
         record_fields.clear();
         let OtlpRecord { time_ns, observed_ns, line } =

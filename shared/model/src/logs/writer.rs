@@ -15,6 +15,7 @@
 //! 4. The concatenated lines.
 
 use std::collections::{HashMap, HashSet};
+use std::ops::Range;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128, xxh3_128_with_seed};
 
@@ -27,6 +28,10 @@ pub(super) const VERSION: u8 = 1;
 const ZSTD_LEVEL: i32 = 1;
 /// SDKs often send only a few records at a time. For a smaller frame, zstd's fixed cost outweighs the saving.
 const MIN_COMPRESSED_BYTES: usize = 1 << 10;
+/// The buffers start with space for a few records, because growing them dominates the cost of a small chunk.
+const INITIAL_CAPACITY_BYTES: usize = 1 << 10;
+/// Approximate memory of a shape's column, excluding its name.
+const COLUMN_OVERHEAD_BYTES: usize = 48;
 
 fn write_frame(content: &[u8], out: &mut Vec<u8>) {
     match content.len() {
@@ -75,7 +80,8 @@ impl LogsWriter {
     /// Creates an empty writer.
     #[must_use]
     pub fn new() -> Self {
-        Self::default()
+        let buffer = || Vec::with_capacity(INITIAL_CAPACITY_BYTES);
+        Self { value_lens: buffer(), values: buffer(), lines: buffer(), scratch: buffer(), ..Self::default() }
     }
 
     /// Appends a record to the stream with these labels, which must be sorted by name and have no empty
@@ -148,14 +154,14 @@ impl LogsWriter {
         let shape = self.shapes.intern(metadata);
         Writer::new(&mut self.row_shapes).u64(shape as u64);
         let lens = &mut Writer::new(&mut self.value_lens);
-        for ((_, value), last) in metadata.iter().zip(&mut self.shapes.shapes[shape].last_ranges) {
+        for ((_, value), column) in metadata.iter().zip(&mut self.shapes.shapes[shape].columns) {
             let value = value.as_bytes();
-            if last.as_ref().is_some_and(|(from, to)| self.values[*from..*to] == *value) {
+            if column.last_value.is_some_and(|(from, to)| self.values[from..to] == *value) {
                 lens.u64(0);
                 continue;
             }
             lens.u64(value.len() as u64 + 1);
-            *last = Some((self.values.len(), self.values.len() + value.len()));
+            column.last_value = Some((self.values.len(), self.values.len() + value.len()));
             self.values.extend_from_slice(value);
         }
     }
@@ -199,10 +205,11 @@ impl LogsWriter {
     /// Compresses the rows and returns the encoded chunk.
     #[must_use]
     pub fn finish(self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(self.lines.len() / 4 + 256);
+        let mut out = Vec::with_capacity(self.lines.len() / 4 + INITIAL_CAPACITY_BYTES);
         out.push(VERSION);
         write_frame(&self.encode_header(), &mut out);
-        let mut layout = Vec::with_capacity(self.line_lens.len() * 2 + self.value_lens.len() + 256);
+        let mut layout =
+            Vec::with_capacity(self.line_lens.len() * 2 + self.value_lens.len() + INITIAL_CAPACITY_BYTES);
         let writer = &mut Writer::new(&mut layout);
         self.shapes.write(writer);
         writer.bytes(&self.line_lens);
@@ -215,7 +222,8 @@ impl LogsWriter {
     }
 
     fn encode_header(&self) -> Vec<u8> {
-        let mut header = Vec::with_capacity(self.times.len() * 5 + self.streams.len() * 128 + 16);
+        let mut header =
+            Vec::with_capacity(self.times.len() * 5 + self.streams.len() * 128 + INITIAL_CAPACITY_BYTES);
         let writer = &mut Writer::new(&mut header);
         writer.u64(self.streams.len() as u64);
         for stream in &self.streams {
@@ -285,41 +293,59 @@ struct ShapeInterner {
 }
 
 struct MetadataShape {
-    names: Vec<String>,
-    /// For each name, the byte range of its most recent value.
-    last_ranges: Vec<Option<(usize, usize)>>,
+    /// The concatenated, length-prefixed names.
+    names: Vec<u8>,
+    columns: Vec<ShapeColumn>,
+}
+
+struct ShapeColumn {
+    /// The byte range of the name in [`MetadataShape::names`].
+    name: Range<usize>,
+    /// The byte range of the most recent value.
+    last_value: Option<(usize, usize)>,
+}
+
+impl MetadataShape {
+    fn new(metadata: &[(&str, &str)]) -> Self {
+        let mut names = Vec::with_capacity(metadata.iter().map(|(name, _)| name.len() + 1).sum());
+        let mut columns = Vec::with_capacity(metadata.len());
+        for (name, _) in metadata {
+            Writer::new(&mut names).str(name);
+            columns.push(ShapeColumn { name: names.len() - name.len()..names.len(), last_value: None });
+        }
+
+        Self { names, columns }
+    }
+
+    fn has_names(&self, metadata: &[(&str, &str)]) -> bool {
+        let names = self.columns.iter().map(|column| &self.names[column.name.clone()]);
+        names.eq(metadata.iter().map(|(name, _)| name.as_bytes()))
+    }
 }
 
 impl ShapeInterner {
     fn intern(&mut self, metadata: &[(&str, &str)]) -> usize {
-        let names = metadata.iter().map(|(name, _)| *name);
-        if self
-            .shapes
-            .get(self.last_index)
-            .is_some_and(|last| names.clone().eq(last.names.iter().map(String::as_str)))
-        {
+        if self.shapes.get(self.last_index).is_some_and(|last| last.has_names(metadata)) {
             return self.last_index;
         }
-        let mut key = Vec::new();
-        names.clone().for_each(|name| Writer::new(&mut key).str(name));
-        self.last_index = *self.indexes.entry(key).or_insert_with(|| {
+
+        let shape = MetadataShape::new(metadata);
+        self.last_index = self.indexes.get(&shape.names).copied().unwrap_or(self.shapes.len());
+        if self.last_index == self.shapes.len() {
             // Each name is stored twice: in the key and in the shape.
-            let overhead = size_of::<String>() + size_of::<Option<(usize, usize)>>();
-            self.bytes += names.clone().map(|name| 2 * name.len() + overhead).sum::<usize>();
-            self.shapes.push(MetadataShape {
-                names: names.map(str::to_owned).collect(),
-                last_ranges: vec![None; metadata.len()],
-            });
-            self.shapes.len() - 1
-        });
+            self.bytes +=
+                metadata.iter().map(|(name, _)| 2 * name.len() + COLUMN_OVERHEAD_BYTES).sum::<usize>();
+            self.indexes.insert(shape.names.clone(), self.last_index);
+            self.shapes.push(shape);
+        }
         self.last_index
     }
 
     fn write(&self, writer: &mut Writer<'_>) {
         writer.u64(self.shapes.len() as u64);
         for shape in &self.shapes {
-            writer.u64(shape.names.len() as u64);
-            shape.names.iter().for_each(|name| writer.str(name));
+            writer.u64(shape.columns.len() as u64);
+            writer.raw(&shape.names);
         }
     }
 }
