@@ -227,7 +227,13 @@ pub async fn start_with_gate(
     if config.span_metrics.enabled {
         let cluster = deps.cluster.clone();
         let settings = config.span_metrics.clone();
-        tokio::spawn(span_metrics::run(service.clone(), cluster, settings, background_shutdown.clone()));
+        tokio::spawn(span_metrics::run(
+            service.clone(),
+            cluster,
+            settings,
+            config.max_concurrent_writes,
+            background_shutdown.clone(),
+        ));
     }
 
     let latest_report =

@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::time::Instant;
 use tricord_metadata_client::{ClusterHandle, PrimaryMessage, PrimaryRequest};
 use tricord_model::{Epoch, Seq, ShardId, Tenant};
@@ -47,6 +48,8 @@ const MAX_READ_BYTES: u64 = 16 << 20;
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of undelivered periods per shard. At this limit, the current period is extended.
 const MAX_PENDING_PERIODS: usize = 4;
+/// The span metrics of all nodes together may use a node's `max_concurrent_writes` divided by this value.
+const CONCURRENCY_DIVISOR: usize = 16;
 
 /// A shard for which this node is primary and counts spans.
 struct SourceShard {
@@ -76,16 +79,22 @@ pub(crate) async fn run(
     service: Arc<QuerierService>,
     cluster: ClusterHandle,
     config: SpanMetricsConfig,
+    max_concurrent_writes: usize,
     shutdown: Shutdown,
 ) {
     tokio::select! {
         () = shutdown.cancelled() => {}
         // The next primary of each shard resends any counts that were in flight.
-        () = run_generator(service, cluster, config) => {}
+        () = run_generator(service, cluster, config, max_concurrent_writes) => {}
     }
 }
 
-async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, config: SpanMetricsConfig) {
+async fn run_generator(
+    service: Arc<QuerierService>,
+    cluster: ClusterHandle,
+    config: SpanMetricsConfig,
+    max_concurrent_writes: usize,
+) {
     let interval = Duration::from(config.interval);
     let mut generator = SpanMetricsGenerator {
         counter_config: Arc::new(CounterConfig::new(&config)),
@@ -132,7 +141,7 @@ async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, con
         })
         .await;
 
-        generator = generator.send(&cluster, config.interval.as_millis(), ends_interval).await;
+        generator = generator.send(&cluster, max_concurrent_writes, ends_interval).await;
         service.metrics.spans_over_limit.inc_by(generator.take_over_limit());
     }
 }
@@ -196,35 +205,35 @@ impl SpanMetricsGenerator {
         count
     }
 
-    /// Sends the pending counts and, if `includes_idle` is set, zero samples for idle series. Builds the message
-    /// of one tenant at a time, to limit memory. Undelivered periods stay in the outbox for the next call.
-    async fn send(mut self, cluster: &ClusterHandle, interval_ms: u64, includes_idle: bool) -> Self {
-        let mut sent: Vec<(TenantMessage, BTreeSet<ShardId>)> = Vec::new();
-        for tenant in self.outbox.tenants_to_send(includes_idle) {
-            let shard_count = cluster.map().shard_count();
-            let idle_hash: Option<u64> = includes_idle.then(rand::random);
-            let (generator, mut message) = blocking(move || {
-                let message = self.outbox.build_message(tenant, shard_count, interval_ms, idle_hash);
-                (self, message)
+    /// Sends the pending counts and, if `includes_idle` is set, zero samples for idle series. The messages of
+    /// small tenants are sent concurrently, so that they share WAL syncs and thread wakeups. Undelivered periods
+    /// stay in the outbox for the next call.
+    async fn send(
+        mut self,
+        cluster: &ClusterHandle,
+        max_concurrent_writes: usize,
+        includes_idle: bool,
+    ) -> Self {
+        // Every node sends to every other node, so each takes the share that corresponds to its shards.
+        let shard_count = cluster.map().shard_count();
+        let cluster_limit = max_concurrent_writes / CONCURRENCY_DIVISOR;
+        let max_messages =
+            (cluster_limit.saturating_mul(self.sources.len()) / shard_count.max(1) as usize).max(1);
+
+        let mut sent = Vec::new();
+        let mut tenants = self.outbox.tenants_to_send(includes_idle);
+        while !tenants.is_empty() {
+            let (generator, remaining, messages) = blocking(move || {
+                let messages =
+                    self.outbox.build_group(&mut tenants, max_messages, shard_count, includes_idle);
+                (self, tenants, messages)
             })
             .await;
             self = generator;
-            if message.batches.is_empty() {
-                continue;
-            }
+            tenants = remaining;
 
-            let deadline = Instant::now() + SEND_TIMEOUT;
-            let batches = std::mem::take(&mut message.batches);
-            let results = cluster.call_primaries(&DeltaWrite(&message.tenant), batches, deadline).await;
-
-            let failed = results.into_iter().filter_map(|(shard, result)| Some((shard, result.err()?)));
-            let failed: BTreeSet<ShardId> = failed
-                .inspect(|(shard, error)| {
-                    tracing::debug!(shard = shard.0, %error, "cannot write span metrics");
-                })
-                .map(|(shard, _)| shard)
-                .collect();
-            sent.push((message, failed));
+            let writes = join_all(messages.into_iter().map(|message| send_message(cluster, message)));
+            sent.extend(writes.await);
         }
 
         for (shard, end) in self.outbox.remove_delivered(&sent) {
@@ -234,6 +243,25 @@ impl SpanMetricsGenerator {
         }
         self
     }
+}
+
+/// Sends the batches of a message. Returns the message without its batches, and the shards that failed.
+async fn send_message(
+    cluster: &ClusterHandle,
+    mut message: TenantMessage,
+) -> (TenantMessage, BTreeSet<ShardId>) {
+    let deadline = Instant::now() + SEND_TIMEOUT;
+    let batches = std::mem::take(&mut message.batches);
+    let results = cluster.call_primaries(&DeltaWrite(&message.tenant), batches, deadline).await;
+
+    let mut failed = BTreeSet::new();
+    for (shard, result) in results {
+        if let Err(error) = result {
+            tracing::debug!(shard = shard.0, %error, "cannot write span metrics");
+            failed.insert(shard);
+        }
+    }
+    (message, failed)
 }
 
 impl SourceShard {

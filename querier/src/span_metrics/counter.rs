@@ -15,7 +15,7 @@ use super::edges::{EdgeStats, ServiceGraph};
 use super::labels::{KeyBuffer, LabelKey};
 use super::roots::{PendingSpan, RootResolver, RootSpan};
 use super::settings::SpanMetricsConfig;
-use super::span::{SpanFields, resource_attribute};
+use super::span::{SpanFields, resource_attribute, resource_attributes};
 
 /// Maximum number of spans per shard and tenant that are tracked for deduplication.
 const MAX_DEDUP_SPANS: usize = 1 << 21;
@@ -71,7 +71,6 @@ struct TenantCounter {
 
 /// The service and resource that the spans of one process share.
 struct SpanOrigin<'a> {
-    service: Arc<str>,
     node: Arc<GraphNode>,
     resource: &'a [u8],
     is_counted: bool,
@@ -79,17 +78,24 @@ struct SpanOrigin<'a> {
 
 impl<'a> SpanOrigin<'a> {
     fn new(resource: &'a [u8], config: &CounterConfig) -> Self {
-        let service = resource_attribute(resource, "service.name").unwrap_or(UNKNOWN_SERVICE.into());
-        let environment = resource_attribute(resource, "deployment.environment.name")
-            .or_else(|| resource_attribute(resource, "deployment.environment"));
+        let keys = [
+            "service.name",
+            "service.namespace",
+            "deployment.environment.name",
+            "deployment.environment",
+            OPT_OUT_ATTRIBUTE,
+        ];
+        let [service, namespace, environment, legacy_environment, opt_out] =
+            resource_attributes(resource, keys);
+
         let node = GraphNode {
-            name: Box::from(&*service),
-            namespace: resource_attribute(resource, "service.namespace").unwrap_or_default().into(),
-            environment: environment.unwrap_or_default().into(),
+            name: service.as_deref().unwrap_or(UNKNOWN_SERVICE).into(),
+            namespace: namespace.unwrap_or_default().into(),
+            environment: environment.or(legacy_environment).unwrap_or_default().into(),
         };
-        let is_counted = resource_attribute(resource, OPT_OUT_ATTRIBUTE).as_deref() != Some("false")
-            && (config.count_captures || !is_capture_resource(resource));
-        Self { service: Arc::from(&*service), node: Arc::new(node), resource, is_counted }
+        let is_counted =
+            opt_out.as_deref() != Some("false") && (config.count_captures || !is_capture_resource(resource));
+        Self { node: Arc::new(node), resource, is_counted }
     }
 }
 
@@ -174,7 +180,7 @@ impl TenantCounter {
             return;
         }
 
-        let key = self.key.begin(origin.service.as_bytes()).push(span.name).push(&[span.kind, span.status]);
+        let key = self.key.begin(origin.node.name.as_bytes()).push(span.name).push(&[span.kind, span.status]);
         for name in &config.dimensions {
             let value = span.attribute(name).or_else(|| resource_attribute(origin.resource, name));
             key.push(value.unwrap_or_default().as_bytes());
@@ -184,7 +190,7 @@ impl TenantCounter {
         let bytes = view.span.len() as u64;
         if config.by_trace_root {
             if span.parent.is_none() {
-                let root = RootSpan { service: Arc::clone(&origin.service), name: span.name.into() };
+                let root = RootSpan { service: Arc::clone(&origin.node), name: span.name.into() };
                 self.roots.insert(view.trace_id, root);
             }
             let pending = PendingSpan { key: key.key().into(), span: exemplar, bytes };
@@ -230,7 +236,7 @@ impl TenantCounter {
         for (PendingSpan { key, span, bytes }, root) in self.roots.end_period() {
             let key = self.key.resume(&key);
             if let Some(RootSpan { service, name }) = root {
-                key.push(service.as_bytes()).push(&name);
+                key.push(service.name.as_bytes()).push(&name);
             }
             record_call(&mut self.calls, key.key(), span, bytes, &config.span_bounds);
         }

@@ -24,6 +24,10 @@ const EVICT_AFTER_PERIODS: u64 = 240;
 /// Approximate memory of a label set's series, times three because a node also holds replicas of the label sets
 /// that other nodes create.
 const LABEL_SET_BYTES: u64 = 3 * 10_000;
+/// Approximate size of a label set's series in a batch, with the default buckets.
+const ENCODED_LABEL_SET_BYTES: usize = 6 << 10;
+/// A group of messages that are sent concurrently is complete when it reaches this size.
+const TARGET_GROUP_BYTES: usize = 1 << 20;
 
 /// One tenant's undelivered counts for one period of a source shard.
 #[derive(Debug)]
@@ -39,6 +43,9 @@ pub(super) struct PendingPeriod {
 
 /// The destination shards of each part, by the part's index.
 type ShardsByPart = BTreeMap<usize, BTreeSet<ShardId>>;
+
+/// The tenants whose messages are still to be built, each with the indexes of its periods in the outbox.
+pub(super) type TenantQueue = BTreeMap<Tenant, Vec<usize>>;
 
 /// The batches to send for one tenant.
 #[derive(Debug)]
@@ -56,6 +63,7 @@ pub(super) struct TenantMessage {
 #[derive(Debug)]
 pub(super) struct PeriodOutbox {
     names: SeriesNames,
+    interval_ms: u64,
     max_label_sets: usize,
     /// The number of new label sets that fit in memory, for all tenants together.
     new_label_sets: u64,
@@ -77,13 +85,21 @@ struct ActiveLabelSets {
 struct ShardBatches<'a> {
     shard_resolver: ShardResolver,
     parts: &'a IdempotencyKeys,
+    /// The initial capacity of each batch.
+    capacity_bytes: usize,
     by_shard: BTreeMap<ShardId, BatchWriter>,
     shards_by_part: ShardsByPart,
 }
 
 impl<'a> ShardBatches<'a> {
-    fn new(shard_resolver: ShardResolver, parts: &'a IdempotencyKeys) -> Self {
-        Self { shard_resolver, parts, by_shard: BTreeMap::new(), shards_by_part: BTreeMap::new() }
+    fn new(shard_resolver: ShardResolver, parts: &'a IdempotencyKeys, capacity_bytes: usize) -> Self {
+        Self {
+            shard_resolver,
+            parts,
+            capacity_bytes,
+            by_shard: BTreeMap::new(),
+            shards_by_part: BTreeMap::new(),
+        }
     }
 
     /// Returns the batch for the shard of a label set, and records that `parts` write to this shard.
@@ -94,7 +110,7 @@ impl<'a> ShardBatches<'a> {
             self.shards_by_part.entry(*part).or_default().insert(shard);
         }
         self.by_shard.entry(shard).or_insert_with(|| {
-            let mut batch = BatchWriter::default();
+            let mut batch = BatchWriter::with_capacity(self.capacity_bytes);
             batch.push_idempotency_keys(self.parts);
             batch
         })
@@ -171,6 +187,7 @@ impl PeriodOutbox {
     pub(super) fn new(config: &SpanMetricsConfig) -> Self {
         Self {
             names: SeriesNames::new(config),
+            interval_ms: config.interval.as_millis(),
             max_label_sets: config.max_label_sets,
             new_label_sets: u64::MAX,
             pending: Vec::new(),
@@ -201,27 +218,57 @@ impl PeriodOutbox {
 
     /// Returns the tenants with undelivered counts and, if `includes_idle` is set, those with active label
     /// sets.
-    pub(super) fn tenants_to_send(&self, includes_idle: bool) -> BTreeSet<Tenant> {
-        let mut tenants: BTreeSet<Tenant> = self.pending.iter().map(|period| period.tenant.clone()).collect();
+    pub(super) fn tenants_to_send(&self, includes_idle: bool) -> TenantQueue {
+        let mut tenants = TenantQueue::new();
         if includes_idle {
-            tenants.extend(self.active.keys().cloned());
+            tenants.extend(self.active.keys().map(|tenant| (tenant.clone(), Vec::new())));
+        }
+
+        for (index, period) in self.pending.iter().enumerate() {
+            tenants.entry(period.tenant.clone()).or_default().push(index);
         }
         tenants
     }
 
+    /// Removes tenants from the queue and builds their messages, until there are `max_messages` or they reach
+    /// [`TARGET_GROUP_BYTES`]. If `includes_idle` is set, idle series get zero samples.
+    pub(super) fn build_group(
+        &mut self,
+        tenants: &mut TenantQueue,
+        max_messages: usize,
+        shard_count: u32,
+        includes_idle: bool,
+    ) -> Vec<TenantMessage> {
+        let mut messages = Vec::new();
+        let mut bytes = 0;
+        while let Some((tenant, outbox_indexes)) = tenants.pop_first() {
+            let idle_hash: Option<u64> = includes_idle.then(rand::random);
+            let message = self.build_message(tenant, &outbox_indexes, shard_count, idle_hash);
+            if message.batches.is_empty() {
+                continue;
+            }
+
+            bytes += message.batches.iter().map(|(_, batch)| batch.len()).sum::<usize>();
+            messages.push(message);
+            if messages.len() >= max_messages || bytes >= TARGET_GROUP_BYTES {
+                break;
+            }
+        }
+        messages
+    }
+
     /// Builds a tenant's message. If `idle_hash` is set, idle series get zero samples in a part with that
     /// hash, which must be unique for each call.
-    pub(super) fn build_message(
+    fn build_message(
         &mut self,
         tenant: Tenant,
+        outbox_indexes: &[usize],
         shard_count: u32,
-        interval_ms: u64,
         idle_hash: Option<u64>,
     ) -> TenantMessage {
-        let (outbox_indexes, pending): (Vec<usize>, Vec<&PendingPeriod>) =
-            self.pending.iter().enumerate().filter(|(_, period)| period.tenant == tenant).unzip();
+        let pending: Vec<&PendingPeriod> = outbox_indexes.iter().map(|index| &self.pending[*index]).collect();
         let hashes = pending.iter().map(|period| period.hash).chain(idle_hash).collect();
-        let parts = IdempotencyKeys { hashes, interval_ms };
+        let parts = IdempotencyKeys { hashes, interval_ms: self.interval_ms };
 
         let active = self.active.entry(tenant.clone()).or_default();
         let mut limits = LabelSetLimit {
@@ -248,19 +295,21 @@ impl PeriodOutbox {
         );
         self.new_label_sets = limits.new_label_sets;
 
-        let mut batches = ShardBatches::new(ShardResolver::new(tenant.clone(), shard_count), &parts);
+        let sets_per_shard = (calls.len() + edges.len()).div_ceil(shard_count.max(1) as usize);
+        let shard_resolver = ShardResolver::new(tenant.clone(), shard_count);
+        let mut batches = ShardBatches::new(shard_resolver, &parts, sets_per_shard * ENCODED_LABEL_SET_BYTES);
         for (key, part_values) in &calls {
             let set = self.names.call_labels(key);
-            SeriesWriter { names: &self.names, batch: batches.batch_for(&set, part_values) }
-                .write_calls(&set, part_values);
+            let batch = batches.batch_for(&set, part_values);
+            SeriesWriter::new(&self.names, &set, batch).write_calls(part_values);
         }
         for (key, part_values) in &edges {
             let set = self.names.edge_labels(key);
-            SeriesWriter { names: &self.names, batch: batches.batch_for(&set, part_values) }
-                .write_edge(&set, part_values);
+            let batch = batches.batch_for(&set, part_values);
+            SeriesWriter::new(&self.names, &set, batch).write_edge(part_values);
         }
 
-        let (batches, shards_by_part) = batches.finish(&outbox_indexes);
+        let (batches, shards_by_part) = batches.finish(outbox_indexes);
         TenantMessage { tenant, batches, shards_by_part, over_limit: overflow_calls + overflow_edges }
     }
 
@@ -290,5 +339,31 @@ impl PeriodOutbox {
             is_undelivered
         });
         delivered
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_in_a_group_keeps_only_the_periods_of_that_tenant() {
+        let mut outbox = PeriodOutbox::new(&SpanMetricsConfig::default());
+        for (hash, name) in [(1, "b"), (2, "c"), (3, "a"), (4, "b")] {
+            let mut counts = PeriodCounts::default();
+            counts.calls.insert(name.as_bytes().into(), CallStats::default());
+            let tenant = Tenant::new(name).unwrap();
+            outbox.pending.push(PendingPeriod { hash, source: ShardId(0), end: Seq(hash), tenant, counts });
+        }
+
+        let mut tenants = outbox.tenants_to_send(false);
+        let first = outbox.build_group(&mut tenants, 2, 1, false);
+        let second = outbox.build_group(&mut tenants, 2, 1, false);
+        assert_eq!((first.len(), second.len(), tenants.len()), (2, 1, 0));
+
+        let failed = [BTreeSet::new(), BTreeSet::from([ShardId(0)]), BTreeSet::new()];
+        let sent: Vec<_> = first.into_iter().chain(second).zip(failed).collect();
+        assert_eq!(outbox.remove_delivered(&sent), [(ShardId(0), Seq(2)), (ShardId(0), Seq(3))]);
+        assert_eq!(outbox.pending.len(), 2);
     }
 }

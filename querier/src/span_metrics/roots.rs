@@ -7,6 +7,7 @@ use foldhash::HashMap;
 use tricord_model::TraceId;
 
 use super::durations::ExemplarSpan;
+use super::edge_key::GraphNode;
 use super::labels::LabelKey;
 
 /// Maximum number of waiting spans per period. Additional spans are counted without their root.
@@ -15,7 +16,7 @@ const MAX_PENDING_SPANS: usize = 1 << 20;
 /// The service and the name of a trace's root span.
 #[derive(Clone, Debug)]
 pub(super) struct RootSpan {
-    pub(super) service: Arc<str>,
+    pub(super) service: Arc<GraphNode>,
     pub(super) name: LabelKey,
 }
 

@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 
 use tricord_model::{
-    BatchWriter, Exemplar, Labels, METRIC_NAME, MetricKind, MetricMetadata, Sample, SampleValue, SeriesData,
+    BatchWriter, Exemplar, HumanDuration, Labels, METRIC_NAME, MetricKind, MetricMetadata, Sample,
+    SampleValue, SeriesData,
 };
 
 use super::counter::CallStats;
@@ -11,7 +12,7 @@ use super::durations::DurationHistogram;
 use super::edge_key::EDGE_LABELS;
 use super::edges::EdgeStats;
 use super::labels::{OVERFLOW_LABEL, ROOT_LABELS, key_values, kind_label, status_label, to_label_name};
-use super::settings::SpanMetricsConfig;
+use super::settings::{Histograms, SpanMetricsConfig};
 
 const CALLS: &str = "traces_spanmetrics_calls_total";
 const SIZE: &str = "traces_spanmetrics_size_total";
@@ -32,13 +33,38 @@ const FAMILIES: [(&str, MetricKind, &str, &str); 7] = [
     (SERVER_SECONDS, MetricKind::Histogram, "seconds", "Duration of requests, as measured by the server"),
 ];
 
-/// Precomputed dimension label names and `le` values.
+/// Precomputed metric names, dimension label names and `le` values.
 #[derive(Debug)]
 pub(super) struct SeriesNames {
     dimensions: Vec<String>,
-    buckets: Vec<String>,
-    graph_buckets: Vec<String>,
-    config: SpanMetricsConfig,
+    histograms: Histograms,
+    latency: HistogramNames,
+    client_seconds: HistogramNames,
+    server_seconds: HistogramNames,
+}
+
+/// The metric names and classic buckets of a histogram family.
+#[derive(Debug)]
+struct HistogramNames {
+    family: &'static str,
+    bucket: String,
+    count: String,
+    sum: String,
+    /// The finite upper bounds in seconds, each with its `le` value.
+    bounds: Vec<(f64, String)>,
+}
+
+impl HistogramNames {
+    fn new(family: &'static str, bounds: &[HumanDuration]) -> Self {
+        let bounds_s = bounds.iter().map(|bound| bound.as_millis() as f64 / 1e3);
+        Self {
+            family,
+            bucket: format!("{family}_bucket"),
+            count: format!("{family}_count"),
+            sum: format!("{family}_sum"),
+            bounds: bounds_s.map(|bound_s| (bound_s, bound_s.to_string())).collect(),
+        }
+    }
 }
 
 /// Label pairs without the metric name.
@@ -49,21 +75,25 @@ pub(super) type PartValues<'a, T> = [(usize, &'a T)];
 
 /// Writes the series of a label set into a batch.
 pub(super) struct SeriesWriter<'a> {
-    pub(super) names: &'a SeriesNames,
-    pub(super) batch: &'a mut BatchWriter,
+    names: &'a SeriesNames,
+    batch: &'a mut BatchWriter,
+    /// The sorted labels of the current series.
+    labels: Vec<(&'a str, &'a str)>,
+    /// The index of the metric name in `labels`.
+    name_index: usize,
+    /// Buffer that is reused for the samples of each series.
+    samples: Vec<Sample>,
 }
 
 impl SeriesNames {
     pub(super) fn new(config: &SpanMetricsConfig) -> Self {
-        let seconds = |bounds: &[tricord_model::HumanDuration]| {
-            bounds.iter().map(|bound| (bound.as_millis() as f64 / 1e3).to_string()).collect()
-        };
         let root = ROOT_LABELS.iter().filter(|_| config.by_trace_root).map(|name| (*name).to_owned());
         Self {
             dimensions: config.dimensions.iter().map(|name| to_label_name(name)).chain(root).collect(),
-            buckets: seconds(&config.buckets),
-            graph_buckets: seconds(&config.graph_buckets),
-            config: config.clone(),
+            histograms: config.histograms,
+            latency: HistogramNames::new(LATENCY, &config.buckets),
+            client_seconds: HistogramNames::new(CLIENT_SECONDS, &config.graph_buckets),
+            server_seconds: HistogramNames::new(SERVER_SECONDS, &config.graph_buckets),
         }
     }
 
@@ -121,116 +151,116 @@ pub(super) fn write_metadata(batch: &mut BatchWriter) {
     }
 }
 
-impl SeriesWriter<'_> {
-    /// Writes the call count, size and latency series of one label set.
-    pub(super) fn write_calls(&mut self, set: &LabelSet<'_>, parts: &PartValues<'_, CallStats>) {
-        self.write_counter(CALLS, set, parts, |calls| calls.durations.count);
-        self.write_counter(SIZE, set, parts, |calls| calls.bytes);
-        let durations: Vec<_> = parts.iter().map(|(part, calls)| (*part, &calls.durations)).collect();
-        self.write_histogram(LATENCY, set, &durations, &self.names.buckets);
+impl<'a> SeriesWriter<'a> {
+    pub(super) fn new(names: &'a SeriesNames, set: &'a LabelSet<'a>, batch: &'a mut BatchWriter) -> Self {
+        let mut labels: Vec<(&str, &str)> = Vec::with_capacity(set.len() + 2);
+        labels.extend(set.iter().map(|(name, value)| (*name, &**value)));
+
+        let name_index = labels.partition_point(|(name, _)| *name < METRIC_NAME);
+        labels.insert(name_index, (METRIC_NAME, ""));
+        Self { names, batch, labels, name_index, samples: Vec::new() }
     }
 
-    /// Writes the series of one service graph edge.
-    pub(super) fn write_edge(&mut self, set: &LabelSet<'_>, parts: &PartValues<'_, EdgeStats>) {
-        self.write_counter(REQUESTS, set, parts, |edge| edge.count);
-        self.write_counter(FAILED, set, parts, |edge| edge.failed);
-        for (name, side) in [
-            (CLIENT_SECONDS, (|edge| &edge.client) as fn(&EdgeStats) -> &DurationHistogram),
-            (SERVER_SECONDS, |edge| &edge.server),
+    /// Writes the call count, size and latency series.
+    pub(super) fn write_calls(&mut self, parts: &PartValues<'_, CallStats>) {
+        self.write_counter(CALLS, parts, &[], |calls| calls.durations.count as f64);
+        self.write_counter(SIZE, parts, &[], |calls| calls.bytes as f64);
+
+        let durations: Vec<_> = parts.iter().map(|(part, calls)| (*part, &calls.durations)).collect();
+        self.write_histogram(&self.names.latency, &durations);
+    }
+
+    /// Writes the series of a service graph edge.
+    pub(super) fn write_edge(&mut self, parts: &PartValues<'_, EdgeStats>) {
+        self.write_counter(REQUESTS, parts, &[], |edge| edge.count as f64);
+        self.write_counter(FAILED, parts, &[], |edge| edge.failed as f64);
+
+        for (names, side) in [
+            (&self.names.client_seconds, (|edge| &edge.client) as fn(&EdgeStats) -> &DurationHistogram),
+            (&self.names.server_seconds, |edge| &edge.server),
         ] {
             let durations: Vec<_> = parts.iter().map(|(part, edge)| (*part, side(edge))).collect();
             // A caller outside the system has no span, so it has no durations.
             if durations.iter().any(|(_, durations)| durations.count > 0) {
-                self.write_histogram(name, set, &durations, &self.names.graph_buckets);
+                self.write_histogram(names, &durations);
             }
         }
     }
 
-    fn write_histogram(
-        &mut self,
-        family: &str,
-        set: &LabelSet<'_>,
-        parts: &PartValues<'_, DurationHistogram>,
-        bounds: &[String],
-    ) {
+    fn write_histogram(&mut self, names: &'a HistogramNames, parts: &PartValues<'_, DurationHistogram>) {
         let longest = parts.iter().filter_map(|(_, durations)| durations.exemplar).max();
-        let exemplar = longest.map(|longest| Exemplar {
+        let mut exemplar = longest.map(|longest| Exemplar {
             labels: Labels::from_pairs([("traceID", &*longest.trace.to_string())]),
             t_ms: longest.end_ms,
             value: longest.duration_ns as f64 / 1e9,
         });
 
-        let histograms = self.names.config.histograms;
-        if histograms.has_native() {
-            let values = parts.iter().map(|(part, durations)| (*part, durations.to_native()));
-            self.write_series(family, None, set, values, exemplar.as_slice());
+        if self.names.histograms.has_native() {
+            self.samples
+                .extend(parts.iter().map(|(part, durations)| part_sample(*part, durations.to_native())));
+            self.finish_series(names.family, exemplar.as_slice());
         }
-        if !histograms.has_classic() {
+        if !self.names.histograms.has_classic() {
             return;
         }
 
-        let bucket = format!("{family}_bucket");
-        let mut exemplar = exemplar;
-        for (index, bound) in bounds.iter().enumerate() {
-            let values = parts
-                .iter()
-                .map(|(part, durations)| (*part, float(durations.cumulative_count(index) as f64)));
+        // `le` sorts after the metric name, so `name_index` stays valid.
+        let le_index = self.labels.partition_point(|(name, _)| *name < "le");
+        self.labels.insert(le_index, ("le", ""));
+        for (index, (bound_s, le)) in names.bounds.iter().enumerate() {
             // Attach the exemplar to the first bucket that contains it.
-            let is_inside =
-                |exemplar: &mut Exemplar| bound.parse().is_ok_and(|bound: f64| exemplar.value <= bound);
-            let bucket_exemplar = exemplar.take_if(is_inside);
-            self.write_series(&bucket, Some(bound), set, values, bucket_exemplar.as_slice());
+            let bucket_exemplar = exemplar.take_if(|exemplar| exemplar.value <= *bound_s);
+            let count = |durations: &DurationHistogram| durations.cumulative_count(index) as f64;
+            self.labels[le_index].1 = le.as_str();
+            self.write_counter(&names.bucket, parts, bucket_exemplar.as_slice(), count);
         }
 
-        let count = |(part, durations): &(usize, &DurationHistogram)| (*part, float(durations.count as f64));
-        self.write_series(&bucket, Some("+Inf"), set, parts.iter().map(count), exemplar.as_slice());
-        self.write_series(&format!("{family}_count"), None, set, parts.iter().map(count), &[]);
-        let sums = parts.iter().map(|(part, durations)| (*part, float(durations.sum())));
-        self.write_series(&format!("{family}_sum"), None, set, sums, &[]);
+        let count = |durations: &DurationHistogram| durations.count as f64;
+        self.labels[le_index].1 = "+Inf";
+        self.write_counter(&names.bucket, parts, exemplar.as_slice(), count);
+        self.labels.remove(le_index);
+
+        self.write_counter(&names.count, parts, &[], count);
+        self.write_counter(&names.sum, parts, &[], DurationHistogram::sum);
     }
 
     fn write_counter<T>(
         &mut self,
-        name: &str,
-        set: &LabelSet<'_>,
+        name: &'a str,
         parts: &PartValues<'_, T>,
-        count: fn(&T) -> u64,
+        exemplars: &[Exemplar],
+        increment: impl Fn(&T) -> f64,
     ) {
-        let values = parts.iter().map(|(part, stats)| (*part, float(count(stats) as f64)));
-        self.write_series(name, None, set, values, &[]);
+        for &(part, stats) in parts {
+            // Most parts add nothing to most buckets, so drop zeros. Keep the first sample, so that the series
+            // exists.
+            let value = increment(stats);
+            if value != 0.0 || self.samples.is_empty() {
+                self.samples.push(part_sample(part, SampleValue::Float(value)));
+            }
+        }
+
+        self.finish_series(name, exemplars);
     }
 
-    fn write_series(
-        &mut self,
-        name: &str,
-        bound: Option<&str>,
-        set: &LabelSet<'_>,
-        values: impl Iterator<Item = (usize, SampleValue)>,
-        exemplars: &[Exemplar],
-    ) {
-        let mut labels: Vec<(&str, &str)> = set.iter().map(|(name, value)| (*name, &**value)).collect();
-        labels.push((METRIC_NAME, name));
-        labels.extend(bound.map(|bound| ("le", bound)));
-        labels.sort_unstable();
-
-        // In a batch with idempotency keys, the timestamp field holds the index of the sample's part.
-        let sample = |(part, value)| Sample { t_ms: part as i64, start_ms: 0, value };
-        let mut samples: Vec<Sample> = values.map(sample).collect();
-        // Most parts add nothing to most buckets, so drop zeros. Keep the first sample, so that the series
-        // exists.
-        let mut is_first = true;
-        samples.retain(|sample| std::mem::take(&mut is_first) || sample.value != SampleValue::Float(0.0));
-
-        self.batch.push_series(labels.into_iter(), &SeriesData { samples: &samples, exemplars, delta: true });
+    /// Writes the buffered samples as a series of the metric `name`.
+    fn finish_series(&mut self, name: &'a str, exemplars: &[Exemplar]) {
+        self.labels[self.name_index].1 = name;
+        let data = SeriesData { samples: &self.samples, exemplars, delta: true };
+        self.batch.push_series(self.labels.iter().copied(), &data);
+        self.samples.clear();
     }
 }
 
-fn float(value: f64) -> SampleValue {
-    SampleValue::Float(value)
+/// Returns a sample for a batch with idempotency keys, whose timestamp field holds the index of its part.
+fn part_sample(part: usize, value: SampleValue) -> Sample {
+    Sample { t_ms: part as i64, start_ms: 0, value }
 }
 
 #[cfg(test)]
 mod tests {
+    use tricord_model::BatchView;
+
     use super::super::edge_key::build_key;
     use super::super::labels::KeyBuffer;
     use super::*;
@@ -247,6 +277,34 @@ mod tests {
         ];
         assert_eq!(names.edge_labels(key), expected.map(|(name, value)| (name, Cow::from(value))));
         assert_eq!(names.edge_labels(b"web"), overflow_labels("client", "web"));
+    }
+
+    #[test]
+    fn metric_name_and_bound_are_sorted_between_dimensions() {
+        let buckets = vec![HumanDuration::from_millis(2)];
+        let names = SeriesNames::new(&SpanMetricsConfig { buckets, ..SpanMetricsConfig::default() });
+        let set: LabelSet<'_> = vec![("Zone", "a".into()), ("host", "b".into()), ("service", "c".into())];
+        let mut batch = BatchWriter::default();
+        SeriesWriter::new(&names, &set, &mut batch).write_calls(&[(0, &CallStats::default())]);
+
+        let batch = batch.finish();
+        let mut written = Vec::new();
+        for series in BatchView::read(&batch).unwrap().series {
+            assert_eq!(series.samples().len(), 1);
+            let labels = series.decode_labels().unwrap();
+            let values: Vec<&str> = labels.iter().map(|(_, value)| value).collect();
+            written.push(values.join(" "));
+        }
+
+        let expected = [
+            "a traces_spanmetrics_calls_total b c",
+            "a traces_spanmetrics_size_total b c",
+            "a traces_spanmetrics_latency_bucket b 0.002 c",
+            "a traces_spanmetrics_latency_bucket b +Inf c",
+            "a traces_spanmetrics_latency_count b c",
+            "a traces_spanmetrics_latency_sum b c",
+        ];
+        assert_eq!(written, expected);
     }
 
     #[test]

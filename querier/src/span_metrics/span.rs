@@ -140,3 +140,19 @@ fn parse_span_id(bytes: &[u8]) -> Option<[u8; 8]> {
 pub(super) fn resource_attribute<'a>(resource: &'a [u8], key: &str) -> Option<Cow<'a, str>> {
     attribute_text(resource, RESOURCE_ATTRIBUTES, key)
 }
+
+/// Like [`resource_attribute`] for each of `keys`, but parses the resource only once.
+pub(super) fn resource_attributes<'a, const N: usize>(
+    resource: &'a [u8],
+    keys: [&str; N],
+) -> [Option<Cow<'a, str>>; N] {
+    let mut pairs: [Option<&'a [u8]>; N] = [None; N];
+    for pair in messages(resource, RESOURCE_ATTRIBUTES) {
+        let pair_key = messages(pair, 1).next();
+        if let Some(index) = keys.iter().position(|key| pair_key == Some(key.as_bytes())) {
+            pairs[index].get_or_insert(pair);
+        }
+    }
+
+    pairs.map(|pair| pair.and_then(value_text))
+}
