@@ -16,8 +16,16 @@ use crate::{Error, ValidatedBatch, WriteCounts};
 /// A series with the sum of its increments in the new parts of a batch.
 struct SeriesIncrement<'a> {
     series: &'a SeriesView<'a>,
-    labels: Labels,
+    target: IncrementTarget,
     value: SampleValue,
+}
+
+/// The series to which an increment is added.
+enum IncrementTarget {
+    /// The series is in this registry slot.
+    Known(u32),
+    /// The series is new and has these valid labels.
+    New(Labels),
 }
 
 impl Shard {
@@ -43,11 +51,23 @@ impl Shard {
         let tenant_number = self.registry.intern_tenant(tenant);
         let increments = self.sum_new_increments(tenant_number, &batch.series, &is_new)?;
         let mut payload = PayloadWriter::with_capacity(increments.len());
-        for SeriesIncrement { series, labels, value } in increments {
-            let (id, needs_labels) =
-                self.get_or_create_series_id(tenant_number, series.fingerprint, &labels, rules.now_ms);
-            let slot = self.registry.find(tenant_number, series.fingerprint, u32::MAX);
-            let Some(totals) = slot.and_then(|slot| self.registry.totals_or_default(slot)) else { continue };
+        for SeriesIncrement { series, target, value } in increments {
+            let (slot, usage) = match target {
+                IncrementTarget::Known(slot) => (Some(slot), self.mark_used(slot, rules.now_ms)),
+                IncrementTarget::New(labels) => {
+                    let usage = self.get_or_create_series_id(
+                        tenant_number,
+                        series.fingerprint,
+                        &labels,
+                        rules.now_ms,
+                    );
+                    (self.registry.find(tenant_number, series.fingerprint, u32::MAX), Some(usage))
+                }
+            };
+            let Some(slot) = slot else { continue };
+            let Some((id, needs_labels)) = usage else { continue };
+
+            let Some(totals) = self.registry.totals_or_default(slot) else { continue };
             let (state, samples) =
                 delta::add_period_count(totals.latest(), &value, rules.now_ms, idempotency_keys.interval_ms);
             totals.set_validated(state);
@@ -61,10 +81,10 @@ impl Shard {
             let exemplars: Vec<Exemplar> = accepted.cloned().collect();
             counts.exemplars += exemplars.len() as u64;
 
-            let labels = needs_labels.then_some(&labels);
+            let labels = if needs_labels { self.registry.labels_at(slot) } else { None };
             payload.write_series(&PayloadSeries {
                 id,
-                labels,
+                labels: labels.as_ref(),
                 samples: &samples,
                 increments: Some(&[]),
                 exemplars: &exemplars,
@@ -116,14 +136,15 @@ impl Shard {
             })?;
 
             let slot = self.registry.find(tenant, series.fingerprint, slot_hint);
-            let labels = match slot.and_then(|slot| self.registry.labels_at(slot)) {
-                Some(labels) => labels,
+            let target = match slot {
+                Some(slot) => IncrementTarget::Known(slot),
                 None => series
                     .decode_labels()
+                    .map(IncrementTarget::New)
                     .map_err(|error| Error::Invalid(format!("cannot decode series labels: {error}")))?,
             };
             slot_hint = slot.map_or(slot_hint, |slot| slot + 1);
-            increments.push(SeriesIncrement { series, labels, value });
+            increments.push(SeriesIncrement { series, target, value });
         }
         Ok(increments)
     }

@@ -97,7 +97,7 @@ impl Shard {
     /// Marks a known series as used by the next entry. Returns its ID and whether the entry must include its
     /// labels.
     #[inline]
-    fn mark_used(&mut self, slot: u32, now_ms: i64) -> Option<(u32, bool)> {
+    pub(in crate::shard) fn mark_used(&mut self, slot: u32, now_ms: i64) -> Option<(u32, bool)> {
         let series = self.registry.series_mut(slot)?;
         series.record_write(now_ms);
         let needs_labels = must_include_labels(series.announced_epoch, self.epoch);
