@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 use parking_lot::Mutex;
+use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tricord_metadata_client::{
@@ -303,19 +304,19 @@ impl Forwarder {
 struct InFlightGuard {
     _permit: OwnedSemaphorePermit,
     bytes: i64,
-    metrics: IngesterMetrics,
+    gauge: Gauge,
 }
 
 impl InFlightGuard {
     fn new(permit: OwnedSemaphorePermit, bytes: usize, metrics: &IngesterMetrics) -> Self {
         metrics.node_in_flight_bytes.inc_by(bytes as i64);
-        Self { _permit: permit, bytes: bytes as i64, metrics: metrics.clone() }
+        Self { _permit: permit, bytes: bytes as i64, gauge: metrics.node_in_flight_bytes.clone() }
     }
 }
 
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        self.metrics.node_in_flight_bytes.dec_by(self.bytes);
+        self.gauge.dec_by(self.bytes);
     }
 }
 

@@ -361,7 +361,7 @@ impl Ingester {
 
         let error = shard_failure_error(&failed, *shard, shard_error, written, rejected);
         if let Some(suppressed) = self.failure_log_limiter.should_log() {
-            tracing::warn!(%error, suppressed, "shards did not acknowledge a write");
+            tracing::warn!(%error, %tenant, protocol, suppressed, "shards did not acknowledge a write");
         }
         Err(error)
     }
@@ -460,7 +460,14 @@ pub(crate) fn unavailable(message: String) -> Error {
     }
 }
 
+/// Returns the span for forwarding a request. Outside a trace, the span is sampled.
 fn forward_span(tenant: &Tenant, rounds: &BatchRounds, items: u64) -> tracing::Span {
+    // The self-monitoring tenant always needs its span, which excludes the write's log lines from collection.
+    let is_optional = tracing::Span::current().is_none() && tenant.as_str() != Tenant::SELF_MONITORING;
+    if is_optional && !tricord_http_server::should_trace_write("forward") {
+        return tracing::Span::none();
+    }
+
     tracing::info_span!(
         target: "tricord::request",
         "write",

@@ -31,9 +31,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, State};
-use axum::middleware::from_fn;
+use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
+use futures::future::{BoxFuture, FutureExt};
 use http::HeaderMap;
 use http::header::RETRY_AFTER;
 use parking_lot::Mutex;
@@ -54,41 +54,38 @@ pub use syslog::split_messages;
 /// Returns the HTTP routes for remote write, OTLP, the Prometheus text format, Zipkin, the log protocols and
 /// profiles. Every listener that uses this router serves all of the paths.
 pub fn router(ingester: Arc<Ingester>) -> Router {
-    let otlp = |signal: OtlpSignal| move |State(ingester), request| otlp::export(ingester, signal, request);
+    let otlp = |signal: OtlpSignal| handler(move |ingester, request| otlp::export(ingester, signal, request));
 
     let routes = Router::new()
-        .bind(&routes::ingestion::REMOTE_WRITE, |State(ingester), request| {
-            remote_write::write(ingester, request)
-        })
-        .bind(&routes::ingestion::IMPORT_JSON, |State(ingester), request| {
-            json_lines::import(ingester, request)
-        })
-        .bind(&routes::ingestion::IMPORT_TEXT, |State(ingester), request| text::import(ingester, request))
-        .bind(&routes::ingestion::ZIPKIN, |State(ingester), request| zipkin::post_spans(ingester, request))
-        .bind(&routes::ingestion::PYROSCOPE_PUSH, |State(ingester), request| {
-            pyroscope::push_profiles(ingester, request)
-        })
-        .bind(&routes::ingestion::PYROSCOPE_INGEST, |State(ingester), request| {
-            pyroscope::ingest_profile(ingester, request)
-        })
-        .bind(&routes::ingestion::LOKI_PUSH, |State(ingester), request| loki::push(ingester, request))
-        .bind(&routes::ingestion::JOURNALD, |State(ingester), request| journald::upload(ingester, request))
-        .bind(&routes::ingestion::ELASTICSEARCH, |State(ingester), request| {
-            elasticsearch::serve(ingester, request)
-        })
+        .bind(&routes::ingestion::REMOTE_WRITE, handler(remote_write::write))
+        .bind(&routes::ingestion::IMPORT_JSON, handler(json_lines::import))
+        .bind(&routes::ingestion::IMPORT_TEXT, handler(text::import))
+        .bind(&routes::ingestion::ZIPKIN, handler(zipkin::post_spans))
+        .bind(&routes::ingestion::PYROSCOPE_PUSH, handler(pyroscope::push_profiles))
+        .bind(&routes::ingestion::PYROSCOPE_INGEST, handler(pyroscope::ingest_profile))
+        .bind(&routes::ingestion::LOKI_PUSH, handler(loki::push))
+        .bind(&routes::ingestion::JOURNALD, handler(journald::upload))
+        .bind(&routes::ingestion::ELASTICSEARCH, handler(elasticsearch::serve))
         .bind(&routes::ingestion::HEALTH, async || "OK\n")
         .bind(&routes::ingestion::READY, async || "ready\n")
         .bind(&routes::ingestion::OTLP_METRICS, otlp(OtlpSignal::Metrics))
         .bind(&routes::ingestion::OTLP_TRACES, otlp(OtlpSignal::Traces))
         .bind(&routes::ingestion::OTLP_LOGS, otlp(OtlpSignal::Logs))
-        .bind(&routes::ingestion::OTLP_PROFILES, |State(ingester), request| {
-            otlp_profiles::export(ingester, request)
-        })
-        .with_state(Arc::clone(&ingester))
-        // Each receiver enforces its own body size limit.
-        .layer(DefaultBodyLimit::disable())
-        .layer(from_fn(throttle_delay::apply_delay));
+        .bind(&routes::ingestion::OTLP_PROFILES, handler(otlp_profiles::export))
+        .with_state(Arc::clone(&ingester));
     ingester.config().cors().apply(routes)
+}
+
+/// Wraps a receiver in a handler that delays rate-limited responses. A router layer could do the same, but
+/// would be boxed and cloned for every request.
+fn handler<R, F>(
+    receive: R,
+) -> impl Fn(State<Arc<Ingester>>, Request) -> BoxFuture<'static, Response> + Clone + Send + Sync + 'static
+where
+    R: Fn(Arc<Ingester>, Request) -> F + Clone + Send + Sync + 'static,
+    F: Future<Output = Response> + Send + 'static,
+{
+    move |State(ingester), request| receive(ingester, request).then(throttle_delay::apply_delay).boxed()
 }
 
 /// Returns the tenant in the `X-Scope-OrgID` header, or the default tenant if the header is absent.
@@ -144,7 +141,7 @@ impl<'a> RequestMetricsGuard<'a> {
     }
 
     fn record_response(&self, response: Response) -> Response {
-        self.record_code(response.status().as_u16().to_string());
+        self.record_code(response.status().as_str().to_owned());
         response
     }
 

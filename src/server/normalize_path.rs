@@ -29,8 +29,14 @@ pub(crate) fn normalize_uri(uri: &mut Uri) {
     }
 }
 
-/// Fast path for the most common requests: returns true for a `/api/v1/` path that needs no normalization.
+/// Fast path for the most common requests: returns true for the usual write paths, and for a `/api/v1/` path
+/// that needs no normalization.
 fn is_common_normalized_path(path: &str) -> bool {
+    // Byte patterns need no function calls, even at this crate's low optimization level.
+    if matches!(path.as_bytes(), b"/v1/logs" | b"/v1/metrics" | b"/v1/traces" | b"/loki/api/v1/push") {
+        return true;
+    }
+
     let Some(rest) = path.strip_prefix("/api/v1/") else { return false };
     let name = rest.strip_prefix("label/").and_then(|rest| rest.strip_suffix("/values")).unwrap_or(rest);
     !name.is_empty() && !name.contains('/')
@@ -115,6 +121,8 @@ mod tests {
             ("/tempo/api/search/tag/a%2Fb+c/values", "/tempo/api/search/tag/a%2Fb+c/values"),
             ("/jaeger/api/services/shop/cart/operations", "/jaeger/api/services/shop%2Fcart/operations"),
             ("/api/v1/label/a/b/values", "/api/v1/label/a%2Fb/values"),
+            ("/v1/logs", "/v1/logs"),
+            ("/v1/logs/", "/v1/logs"),
             ("/ui/", "/ui/"),
             ("/", "/"),
             ("//", "/"),

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::middleware::from_fn;
 use axum::response::Response;
 use axum::routing::post;
 use bytes::{Buf, Bytes};
+use futures::FutureExt;
 use http::HeaderName;
 use tonic::service::Routes;
 
@@ -40,7 +40,7 @@ pub fn routes(ingester: Arc<Ingester>) -> Routes {
     let router = std::mem::take(routes.axum_router_mut());
     let handler = |service: ExportService| {
         let ingester = Arc::clone(&ingester);
-        post(move |request| export(ingester, service, request))
+        post(move |request| export(ingester, service, request).then(throttle_delay::apply_delay))
     };
     let service = |signal: OtlpSignal| handler(ExportService::Signal(signal));
 
@@ -56,7 +56,7 @@ pub fn routes(ingester: Arc<Ingester>) -> Routes {
         .route("/opentelemetry.proto.collector.trace.v1.TraceService/Export", service(OtlpSignal::Traces))
         .route("/opentelemetry.proto.collector.logs.v1.LogsService/Export", service(OtlpSignal::Logs));
 
-    *routes.axum_router_mut() = router.layer(from_fn(throttle_delay::apply_delay));
+    *routes.axum_router_mut() = router;
     routes
 }
 
@@ -66,16 +66,7 @@ async fn export(ingester: Arc<Ingester>, service: ExportService, request: Reques
     }
 
     let metrics_guard = RequestMetricsGuard::new(&ingester, "otlp_grpc");
-    let tenant = request.headers().get(tricord_model::Tenant::HEADER).and_then(|name| name.to_str().ok());
-    let span = tracing::info_span!(
-        target: "tricord::request",
-        "otlp_grpc",
-        otel.name = format!("Export {}", service.as_str()),
-        otel.kind = "server",
-        traceparent = header_value(request.headers(), &HeaderName::from_static("traceparent")),
-        tenant = tenant.unwrap_or(tricord_model::Tenant::DEFAULT),
-        otel.status = tracing::field::Empty,
-    );
+    let span = export_span(service, &request);
 
     let result =
         tracing::Instrument::instrument(ingest(&metrics_guard, service, request), span.clone()).await;
@@ -92,6 +83,25 @@ async fn export(ingester: Arc<Ingester>, service: ExportService, request: Reques
             response
         }
     }
+}
+
+/// Returns the span of a call. Calls without a `traceparent` are sampled.
+fn export_span(service: ExportService, request: &Request) -> tracing::Span {
+    let traceparent = header_value(request.headers(), &HeaderName::from_static("traceparent"));
+    if traceparent.is_empty() && !tricord_http_server::should_trace_write(service.as_str()) {
+        return tracing::Span::none();
+    }
+
+    let tenant = request.headers().get(tricord_model::Tenant::HEADER).and_then(|name| name.to_str().ok());
+    tracing::info_span!(
+        target: "tricord::request",
+        "otlp_grpc",
+        otel.name = format!("Export {}", service.as_str()),
+        otel.kind = "server",
+        traceparent,
+        tenant = tenant.unwrap_or(tricord_model::Tenant::DEFAULT),
+        otel.status = tracing::field::Empty,
+    )
 }
 
 /// Writes the request of a call, and returns the encoded response message.

@@ -3,8 +3,6 @@
 
 use std::time::Duration;
 
-use axum::extract::Request;
-use axum::middleware::Next;
 use axum::response::Response;
 
 use crate::error::Error;
@@ -24,9 +22,8 @@ pub(super) fn delay_if_rate_limited(response: &mut Response, error: &Error) {
     }
 }
 
-/// Middleware that delays marked responses. The request's memory has been released before the delay starts.
-pub(super) async fn apply_delay(request: Request, next: Next) -> Response {
-    let response = next.run(request).await;
+/// Delays a response if it is marked. The request's memory has been released before the delay starts.
+pub(super) async fn apply_delay(response: Response) -> Response {
     if let Some(ResponseDelay(wait)) = response.extensions().get() {
         tokio::time::sleep(*wait).await;
     }

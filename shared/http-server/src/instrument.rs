@@ -1,4 +1,4 @@
-//! Records a span and a latency observation for each HTTP request.
+//! Traces HTTP requests and records their latency.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -16,9 +16,12 @@ use tower::Service;
 use tower::layer::layer_fn;
 use tracing::field::Empty;
 use tracing::{Instrument, Span};
+use tricord_auth::RouteAccess;
 use tricord_model::Tenant;
 use tricord_runtime::{Metrics, latency_histogram};
 use tricord_telemetry::is_collecting_spans;
+
+use crate::write_sampler::should_trace_write;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct RouteLabels {
@@ -30,7 +33,7 @@ struct RouteLabels {
 type LatencyHistograms = Family<RouteLabels, Histogram, fn() -> Histogram>;
 
 /// Wraps a router so that each request creates a span (continuing the caller's `traceparent`) and is counted
-/// by method, route and status in `tricord_http_request_duration_seconds`.
+/// by method, route and status in `tricord_http_request_duration_seconds`. The spans of writes are sampled.
 pub fn instrument_router(router: Router, metrics: &Metrics) -> Router {
     let help = "HTTP request latency, measured until the response starts";
     let latencies: LatencyHistograms =
@@ -51,16 +54,25 @@ fn method_label(method: &axum::http::Method) -> &'static str {
     }
 }
 
-/// Returns the request's span and its method and route labels.
-fn request_span(request: &Request) -> (Span, &'static str, String) {
+/// Returns whether a request gets a span. Only writes without a `traceparent` are sampled.
+fn should_trace(request: &Request, route: &str) -> bool {
+    let access = tricord_auth::Route::from_request(request).map(|declared| declared.access);
+    access != Some(RouteAccess::Write)
+        || request.headers().contains_key("traceparent")
+        || should_trace_write(route)
+}
+
+fn request_span(request: &Request, method: &str, route: &str) -> Span {
+    if !should_trace(request, route) {
+        return Span::none();
+    }
+
     let header = |name: &str| request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or_default();
-    let method = method_label(request.method());
-    let route = request.extensions().get::<MatchedPath>().map_or("unmatched", MatchedPath::as_str).to_owned();
     let tenant = Some(header(Tenant::HEADER)).filter(|tenant| !tenant.is_empty()).unwrap_or(Tenant::DEFAULT);
-    let span = tracing::info_span!(
+    tracing::info_span!(
         target: "tricord::request",
         "http",
-        otel.name = [method, " ", &route].concat(),
+        otel.name = [method, " ", route].concat(),
         otel.kind = "server",
         traceparent = header("traceparent"),
         tenant,
@@ -68,8 +80,7 @@ fn request_span(request: &Request) -> (Span, &'static str, String) {
         http.route = route,
         http.response.status_code = Empty,
         otel.status = Empty,
-    );
-    (span, method, route)
+    )
 }
 
 /// A route whose requests are traced and counted.
@@ -89,7 +100,11 @@ impl Service<Request> for InstrumentedRoute {
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        let (span, method, route) = request_span(&request);
+        let method = method_label(request.method());
+        let route =
+            request.extensions().get::<MatchedPath>().map_or("unmatched", MatchedPath::as_str).to_owned();
+        let span = request_span(&request, method, &route);
+
         let (start, latencies) = (Instant::now(), self.latencies.clone());
         let pending_response = self.route.call(request).instrument(span.clone());
         Box::pin(async move {
@@ -116,6 +131,21 @@ mod tests {
     use tower::ServiceExt;
 
     use super::*;
+
+    #[test]
+    fn samples_only_writes_without_a_trace_context() {
+        static READ: tricord_auth::Route = tricord_auth::Route::without_path(RouteAccess::Read, &[]);
+        static WRITE: tricord_auth::Route = tricord_auth::Route::without_path(RouteAccess::Write, &[]);
+        let is_always_traced = |route: &'static tricord_auth::Route, header: &str| {
+            let request =
+                Request::post("/").extension(route).header(header, "1").body(Body::empty()).unwrap();
+            (0..10_000).all(|_| should_trace(&request, "/sampled"))
+        };
+
+        assert!(!is_always_traced(&WRITE, "accept"));
+        assert!(is_always_traced(&WRITE, "traceparent"));
+        assert!(is_always_traced(&READ, "accept"));
+    }
 
     #[tokio::test]
     async fn counts_by_route_and_status() {

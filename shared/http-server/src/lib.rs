@@ -16,6 +16,7 @@ mod instrument;
 mod peers;
 mod request_line;
 mod server;
+mod write_sampler;
 mod write_timeout;
 
 pub use cors::CorsPolicy;
@@ -27,3 +28,4 @@ pub use server::{
     ServerLimits, bind, grpc_only_response, grpc_unimplemented_response, is_grpc, panic_message, serve_grpc,
     serve_http, serve_with_dynamic_routes, serve_with_limits,
 };
+pub use write_sampler::should_trace_write;
