@@ -17,10 +17,13 @@ pub(crate) const INDEX: &str = "index";
 pub(crate) const DATA: &str = "data";
 
 /// All column families. The set is fixed: there are none per shard or window.
+///
+/// Most values in `data` are compressed already, and RocksDB stores their SST blocks unchanged. Its compression
+/// removes the redundancy among small adjacent values.
 pub(crate) const FAMILIES: [ColumnFamilySpec; 3] = [
     ColumnFamilySpec { name: STATE, compress: true, bloom: false, block_bytes: 16 << 10 },
     ColumnFamilySpec { name: INDEX, compress: true, bloom: true, block_bytes: 16 << 10 },
-    ColumnFamilySpec { name: DATA, compress: false, bloom: false, block_bytes: 16 << 10 },
+    ColumnFamilySpec { name: DATA, compress: true, bloom: false, block_bytes: 16 << 10 },
 ];
 
 const KIND_MANIFEST: u8 = 0;

@@ -15,7 +15,7 @@ const TOLERANT_L0_SLOWDOWN_FILES: i32 = 1000;
 pub struct ColumnFamilySpec {
     /// Name by which callers refer to the column family.
     pub name: &'static str,
-    /// Whether blocks are compressed. Disable it if the values are already compressed.
+    /// Whether blocks are compressed. A block that shrinks by less than an eighth is stored uncompressed.
     pub compress: bool,
     /// Whether to build a whole-key Bloom filter, for point reads that mostly miss.
     pub bloom: bool,

@@ -39,7 +39,9 @@ pub(super) fn encode_page(pairs: &[(&[u8], &[u8])], should_compress: bool) -> Re
         out.bytes(key);
         out.bytes(value);
     }
-    if should_compress { compress_block(PACKED_PAGE, &page[1..]) } else { Ok(page) }
+
+    let packed = should_compress.then(|| compress_block(PACKED_PAGE, &page[1..])).transpose()?;
+    Ok(packed.filter(|packed| packed.len() < page.len()).unwrap_or(page))
 }
 
 /// A decoded page.

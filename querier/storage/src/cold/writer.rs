@@ -59,8 +59,10 @@ impl<'a> ObjectWriter<'a> {
         };
 
         let is_section = |kind: KeySection| section.last() == Some(&(kind as u8));
-        // The blocks in the data family are compressed already.
-        let page = encode_page(pairs, family == keys::INDEX)?;
+        // Large blocks in the data family are compressed already.
+        let has_small_values = pairs.iter().all(|(_, value)| value.len() < PAGE_BYTES);
+        let page = encode_page(pairs, family == keys::INDEX || has_small_values)?;
+
         // A trace search reads the long spans of all days, and a trace lookup reads the trace index of all
         // days. Neither may need a request for a day that has nothing for it.
         // A list of services reads the operations of all days.

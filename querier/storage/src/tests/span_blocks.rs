@@ -138,3 +138,21 @@ fn scan_selects_the_rows_or_traces_of_one_service() {
         node.store().flush().unwrap();
     }
 }
+
+#[test]
+fn small_tenants_do_not_repeat_common_text_on_disk() {
+    // The scope is incompressible on its own.
+    let scope: Bytes =
+        (0..128_u8).flat_map(|seed| xxhash_rust::xxh3::xxh3_64(&[seed]).to_le_bytes()).collect();
+    let spans = vec![SpanRecord { scope: scope.clone(), ..named_span(1, 1, T0) }];
+
+    let node = TestNode::new();
+    let others = (1..50).map(|number| Tenant::new(&format!("tenant-{number}")).unwrap());
+    for tenant in others.chain([Tenant::default()]) {
+        node.write_as(&tenant, 0, Batch { spans: spans.clone(), ..Batch::default() });
+    }
+
+    let bytes = node.store().flush().unwrap().bytes as usize;
+    assert!(bytes < 50 * scope.len() / 2, "{bytes} bytes");
+    assert_eq!(node.spans(), spans);
+}

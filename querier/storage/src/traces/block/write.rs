@@ -44,6 +44,12 @@ use crate::columns::metadata;
 
 /// The columns of a smaller block in memory are not compressed, because zstd has a fixed cost for each.
 const MIN_COMPRESSED_BYTES: usize = 256 << 10;
+/// A smaller block on disk consists mostly of names and values that its neighbors also have. It is left to RocksDB,
+/// which compresses adjacent blocks together.
+const MIN_COMPRESSED_DISK_BYTES: usize = 16 << 10;
+/// A zstd level without entropy coding. It removes the copies of a resource within a block, and RocksDB can still
+/// match the remaining text with other blocks.
+const MATCHES_ONLY_ZSTD_LEVEL: i32 = -1;
 
 /// Parent code of a root span.
 pub(super) const PARENT_NONE: u64 = 0;
@@ -124,6 +130,13 @@ impl BlockRows<'_> {
         let header_frame = self.encode_headers(&headers, &parents, min_start_ns);
         let ids = self.encode_ids(&headers, &parents);
 
+        let min_compressed_bytes = match location {
+            BlockLocation::Memory => MIN_COMPRESSED_BYTES,
+            BlockLocation::Disk => MIN_COMPRESSED_DISK_BYTES,
+        };
+        let is_small = rows.iter().map(|row| row.bytes).sum::<usize>() < min_compressed_bytes;
+        let compression = if is_small { Compression::None } else { Compression::Zstd };
+
         match location {
             BlockLocation::Memory => {
                 for content in [&header_frame.bytes[..], &ids, &[]] {
@@ -133,9 +146,10 @@ impl BlockRows<'_> {
             BlockLocation::Disk => {
                 let encoded_contexts: Vec<&[u8]> =
                     contexts.iter().map(|context| &context.encoded[..]).collect();
-                header_frame.write(&mut block);
-                frame::write(ZSTD_LEVEL, &ids, &mut block);
-                frame::write(ZSTD_LEVEL, &encoded_contexts.concat(), &mut block);
+                let level = if is_small { MATCHES_ONLY_ZSTD_LEVEL } else { ZSTD_LEVEL };
+                header_frame.write_with(compression, &mut block);
+                frame::write(level, &ids, &mut block);
+                frame::write(level, &encoded_contexts.concat(), &mut block);
             }
         }
 
@@ -146,12 +160,6 @@ impl BlockRows<'_> {
         } else {
             rows.iter().for_each(|row| filter.add_events_and_links(self.source.remainder(row)));
         }
-
-        let is_small = rows.iter().map(|row| row.bytes).sum::<usize>() < MIN_COMPRESSED_BYTES;
-        let compression = match location {
-            BlockLocation::Memory if is_small => Compression::None,
-            _ => Compression::Zstd,
-        };
 
         self.write_remainders(&rows, &mut block);
         self.write_columns(&rows, compression, &mut filter, &mut block);
