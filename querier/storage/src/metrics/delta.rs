@@ -4,7 +4,7 @@
 //! its own timestamp. A late increment is also added, and the updated total is written one millisecond after
 //! the latest total.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use tricord_model::{CounterResetHint, FloatHistogram, Sample, SampleValue, is_stale};
 use tricord_series::histogram::checked_sum;
@@ -15,6 +15,9 @@ use super::intervals::{CountedIntervals, IntervalStatus};
 /// they fill a range of four periods, the minimum of Grafana's `$__rate_interval`. The rate then equals that
 /// of a series without a gap.
 const IDLE_PADDING_SAMPLES: u64 = 3;
+
+/// The intervals of all totals that count periods instead of increments.
+static NO_INTERVALS: LazyLock<Arc<CountedIntervals>> = LazyLock::new(Arc::default);
 
 /// The running total of a delta series.
 #[derive(Clone, Debug, PartialEq)]
@@ -162,7 +165,7 @@ pub(crate) fn add_period_count(
     }
 
     let start_ms = now_ms.saturating_sub_unsigned(period_ms).max(earliest_ms);
-    let counted = Arc::new(CountedIntervals::default());
+    let counted = Arc::clone(&*NO_INTERVALS);
     let state = DeltaState { start_ms, end_ms, total: increment.clone(), counted };
     let zero_sample = Sample { t_ms: start_ms, start_ms, value: zero_like(increment) };
     let samples = [zero_sample, state.sample()].into_iter().skip(usize::from(start_ms >= end_ms));

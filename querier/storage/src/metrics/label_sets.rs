@@ -34,6 +34,11 @@ impl LabelSetPool {
         self.pairs.get(pair_id as usize)?.as_ref().map(|(name, value)| (&**name, &**value))
     }
 
+    /// Iterates over all pairs with their IDs.
+    pub(crate) fn all_pairs(&self) -> impl Iterator<Item = (u32, &LabelPair)> {
+        (0_u32..).zip(&self.pairs).filter_map(|(pair_id, pair)| Some((pair_id, pair.as_ref()?)))
+    }
+
     /// Stores a pair and returns its ID.
     pub(crate) fn add_pair(&mut self, pair: LabelPair) -> u32 {
         let pair_id = self.free_ids.pop().unwrap_or(self.pairs.len() as u32);

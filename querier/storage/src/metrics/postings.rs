@@ -1,24 +1,30 @@
 //! The inverted index of the head, from label pairs to series IDs.
+//!
+//! A small tenant has only a few series in each shard, and their postings lists would take several times the memory
+//! of their labels. Such series are therefore matched one by one, and are indexed only when that becomes necessary.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use roaring::{MultiOps, RoaringBitmap};
 use smallvec::SmallVec;
 use tricord_model::codec::{CodecError, Reader};
-use tricord_model::{Labels, MatchOp, Matcher};
+use tricord_model::{Labels, MatchOp, Matcher, allocation};
 
-use super::label_sets::{LabelSetPool, LabelSetRef};
+use super::label_sets::{LabelPair, LabelSetPool, LabelSetRef};
 
-/// Approximate memory per label pair, excluding the bytes of its value.
+/// Approximate memory per label pair, excluding the bytes of its value. It always includes the index, because a
+/// query can build that at any time.
 const PAIR_BYTES: usize = 360;
 /// Approximate memory per label of a series.
 const POSTING_BYTES: usize = 5;
 /// A roaring container stores up to this many IDs as a sorted array, and more as a bitset.
 const ARRAY_CONTAINER_LIMIT: u64 = 4096;
+/// The index is built if there are more series or more label pairs than this.
+const MAX_UNINDEXED_LEN: usize = 64;
 
 /// The label pair IDs of one series.
 type PairIds = SmallVec<[u32; 32]>;
@@ -26,16 +32,61 @@ type PairIds = SmallVec<[u32; 32]>;
 /// The labels and postings of one tenant's series in a shard.
 #[derive(Default)]
 pub(crate) struct HeadPostings {
-    all_series: RoaringBitmap,
     sets: LabelSetPool,
-    /// The postings list of each pair, indexed by pair ID.
-    series_by_pair: Vec<RoaringBitmap>,
     /// Pair IDs, hashed by name and value for point lookups.
     by_pair: HashTable<u32>,
-    /// Pair IDs by name and then by value, for sorted iteration.
-    by_name: BTreeMap<Arc<str>, BTreeMap<Arc<str>, u32>>,
+    /// The ID and labels of each series. It is used only until `index` is built.
+    unindexed: Vec<(u32, LabelSetRef)>,
+    index: OnceLock<Box<PostingsIndex>>,
     hasher: RandomState,
     bytes: usize,
+}
+
+/// The postings lists and the sorted label pairs.
+#[derive(Default)]
+struct PostingsIndex {
+    all_series: RoaringBitmap,
+    /// The postings list of each pair, indexed by pair ID.
+    series_by_pair: Vec<RoaringBitmap>,
+    /// Pair IDs by name and then by value, for sorted iteration.
+    by_name: BTreeMap<Arc<str>, BTreeMap<Arc<str>, u32>>,
+}
+
+impl PostingsIndex {
+    fn new(sets: &LabelSetPool, series: &[(u32, LabelSetRef)]) -> Self {
+        let mut index = Self::default();
+        sets.all_pairs().for_each(|(pair_id, pair)| index.add_pair(pair_id, pair.clone()));
+        series.iter().for_each(|(id, set)| index.add_series(*id, sets.pair_ids(*set)));
+        index
+    }
+
+    fn add_pair(&mut self, pair_id: u32, (name, value): LabelPair) {
+        let len = self.series_by_pair.len().max(pair_id as usize + 1);
+        self.series_by_pair.resize_with(len, RoaringBitmap::new);
+        self.by_name.entry(name).or_default().insert(value, pair_id);
+    }
+
+    fn add_series(&mut self, id: u32, pair_ids: impl Iterator<Item = u32>) {
+        // IDs usually ascend, so appending is fastest. For a bitset container, though, `try_push` would have
+        // to search for the highest bit.
+        let put = |ids: &mut RoaringBitmap| {
+            ids.len() < ARRAY_CONTAINER_LIMIT && ids.try_push(id).is_ok() || ids.insert(id)
+        };
+        put(&mut self.all_series);
+        for pair_id in pair_ids {
+            put(&mut self.series_by_pair[pair_id as usize]);
+        }
+    }
+
+    fn remove_pair(&mut self, pair_id: u32, name: &str, value: &str) {
+        self.series_by_pair[pair_id as usize] = RoaringBitmap::new();
+
+        let Some(values) = self.by_name.get_mut(name) else { return };
+        values.remove(value);
+        if values.is_empty() {
+            self.by_name.remove(name);
+        }
+    }
 }
 
 fn as_bytes<'a>((name, value): (&'a str, &'a str)) -> (&'a [u8], &'a [u8]) {
@@ -53,15 +104,29 @@ impl HeadPostings {
         self.bytes
     }
 
+    /// Returns the index, and builds it if necessary.
+    fn index(&self) -> &PostingsIndex {
+        // The index outlives a query, so the query's memory budget must not include it.
+        let build = || Box::new(PostingsIndex::new(&self.sets, &self.unindexed));
+        self.index.get_or_init(|| allocation::without_account(build)).as_ref()
+    }
+
+    /// Builds the index if it does not exist, and frees the list of series that it replaces.
+    fn ensure_indexed(&mut self) {
+        self.index();
+        self.unindexed = Vec::new();
+    }
+
     /// Returns the label names in sorted order.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.by_name.keys().map(|name| &**name)
+        self.index().by_name.keys().map(|name| &**name)
     }
 
     /// Returns the values of a label in sorted order, each with its series.
     pub(crate) fn values(&self, name: &str) -> impl Iterator<Item = (&str, &RoaringBitmap)> {
-        let values = self.by_name.get(name).into_iter().flatten();
-        values.map(|(value, pair_id)| (&**value, &self.series_by_pair[*pair_id as usize]))
+        let index = self.index();
+        let values = index.by_name.get(name).into_iter().flatten();
+        values.map(move |(value, pair_id)| (&**value, &index.series_by_pair[*pair_id as usize]))
     }
 
     #[inline]
@@ -71,14 +136,23 @@ impl HeadPostings {
     }
 
     fn add_pair(&mut self, (name, value): (&str, &str)) -> u32 {
-        let Self { sets, series_by_pair: series, by_pair, by_name, hasher, bytes, .. } = self;
+        if self.by_pair.len() >= MAX_UNINDEXED_LEN {
+            self.ensure_indexed();
+        }
+
+        let Self { sets, by_pair, index, hasher, bytes, .. } = self;
+        let shared_name = match index.get() {
+            Some(index) => index.by_name.get_key_value(name).map(|(existing, _)| existing),
+            None => sets.all_pairs().find(|(_, pair)| *pair.0 == *name).map(|(_, pair)| &pair.0),
+        };
+        let pair: LabelPair = (shared_name.map_or_else(|| name.into(), Arc::clone), value.into());
+
         *bytes += PAIR_BYTES + value.len();
-        let name =
-            by_name.get_key_value(name).map_or_else(|| name.into(), |(existing, _)| Arc::clone(existing));
-        let value: Arc<str> = value.into();
-        let pair_id = sets.add_pair((Arc::clone(&name), Arc::clone(&value)));
-        series.resize_with(series.len().max(pair_id as usize + 1), RoaringBitmap::new);
-        by_name.entry(name).or_default().insert(value, pair_id);
+        let pair_id = sets.add_pair(pair.clone());
+        if let Some(index) = index.get_mut() {
+            index.add_pair(pair_id, pair);
+        }
+
         let hash = |pair_id: &u32| sets.pair(*pair_id).map_or(0, |pair| hasher.hash_one(as_bytes(pair)));
         by_pair.insert_unique(hash(&pair_id), pair_id, hash);
         pair_id
@@ -118,27 +192,38 @@ impl HeadPostings {
     }
 
     fn add_pair_ids(&mut self, id: u32, pair_ids: &[u32]) -> LabelSetRef {
-        // IDs usually ascend, so appending is fastest. For a bitset container, though, `try_push` would have
-        // to search for the highest bit.
-        let put = |ids: &mut RoaringBitmap| {
-            ids.len() < ARRAY_CONTAINER_LIMIT && ids.try_push(id).is_ok() || ids.insert(id)
-        };
-        put(&mut self.all_series);
-        for pair_id in pair_ids {
-            put(&mut self.series_by_pair[*pair_id as usize]);
+        if self.unindexed.len() >= MAX_UNINDEXED_LEN {
+            self.ensure_indexed();
         }
+
         self.bytes += pair_ids.len() * POSTING_BYTES;
-        self.sets.add(pair_ids)
+        let set = self.sets.add(pair_ids);
+        match self.index.get_mut() {
+            Some(index) => index.add_series(id, pair_ids.iter().copied()),
+            None => self.unindexed.push((id, set)),
+        }
+        set
     }
 
     /// Removes a series. The few bytes of its label set stay allocated until the registry is compacted.
     pub(crate) fn remove(&mut self, id: u32, set: LabelSetRef) {
-        self.all_series.remove(id);
+        match self.index.get_mut() {
+            Some(index) => _ = index.all_series.remove(id),
+            None => self.unindexed.retain(|(other, _)| *other != id),
+        }
+
         for pair_id in self.sets.pair_ids(set).collect::<PairIds>() {
             self.bytes -= POSTING_BYTES;
-            let ids = &mut self.series_by_pair[pair_id as usize];
-            if ids.remove(id) && ids.is_empty() {
-                *ids = RoaringBitmap::new();
+            let is_unused = match self.index.get_mut() {
+                Some(index) => {
+                    let ids = &mut index.series_by_pair[pair_id as usize];
+                    ids.remove(id) && ids.is_empty()
+                }
+                None => {
+                    self.unindexed.iter().all(|(_, set)| self.sets.pair_ids(*set).all(|used| used != pair_id))
+                }
+            };
+            if is_unused {
                 self.remove_pair(pair_id);
             }
         }
@@ -147,14 +232,13 @@ impl HeadPostings {
     fn remove_pair(&mut self, pair_id: u32) {
         let Some((name, value)) = self.sets.remove_pair(pair_id) else { return };
         self.bytes -= PAIR_BYTES + value.len();
+
         let hash = self.hasher.hash_one(as_bytes((&name, &value)));
         if let Ok(entry) = self.by_pair.find_entry(hash, |existing| *existing == pair_id) {
             entry.remove();
         }
-        let Some(values) = self.by_name.get_mut(&name) else { return };
-        values.remove(&value);
-        if values.is_empty() {
-            self.by_name.remove(&name);
+        if let Some(index) = self.index.get_mut() {
+            index.remove_pair(pair_id, &name, &value);
         }
     }
 
@@ -166,14 +250,17 @@ impl HeadPostings {
         labels: impl Fn(u32) -> Option<LabelSetRef>,
     ) -> RoaringBitmap {
         let is_exact = |matcher: &&Matcher| matcher.op == MatchOp::Equal && !matcher.value.is_empty();
-        let mut exact: SmallVec<[&RoaringBitmap; 8]> = SmallVec::new();
-        for Matcher { name, value, .. } in matchers.iter().filter(is_exact) {
-            let Some(pair_id) = self.find_pair(as_bytes((name, value))) else {
-                return RoaringBitmap::new();
-            };
-            exact.push(&self.series_by_pair[pair_id as usize]);
-        }
+        let find = |matcher: &Matcher| self.find_pair(as_bytes((&matcher.name, &matcher.value)));
+        let exact_pairs: Option<PairIds> = matchers.iter().filter(is_exact).map(find).collect();
+        let Some(exact_pairs) = exact_pairs else { return RoaringBitmap::new() };
 
+        let Some(index) = self.index.get() else {
+            let matches_all = |set: LabelSetRef| matchers.iter().all(|matcher| self.is_match(set, matcher));
+            return self.unindexed.iter().filter(|(_, set)| matches_all(*set)).map(|(id, _)| *id).collect();
+        };
+
+        let mut exact: SmallVec<[&RoaringBitmap; 8]> =
+            exact_pairs.iter().map(|pair_id| &index.series_by_pair[*pair_id as usize]).collect();
         exact.sort_by_key(|ids| ids.len());
         let mut selected = match exact.as_slice() {
             [] => None,
@@ -184,20 +271,23 @@ impl HeadPostings {
         };
 
         for matcher in matchers.iter().filter(|matcher| !is_exact(matcher)) {
-            let value_count = self.by_name.get(&*matcher.name).map_or(0, BTreeMap::len);
+            let value_count = index.by_name.get(&*matcher.name).map_or(0, BTreeMap::len);
             selected = Some(match selected {
                 Some(selected) if selected.is_empty() => return selected,
                 Some(selected) if selected.len() <= value_count as u64 => {
-                    let pair = |set| self.sets.pairs(set).find(|(name, _)| *name == matcher.name);
-                    let value = |id| labels(id).map(|set| pair(set).map_or("", |(_, value)| value));
-                    let matches = |id: &u32| value(*id).is_some_and(|value| matcher.matches(value));
+                    let matches = |id: &u32| labels(*id).is_some_and(|set| self.is_match(set, matcher));
                     selected.iter().filter(matches).collect()
                 }
                 Some(selected) => selected & self.select_one(matcher),
                 None => self.select_one(matcher),
             });
         }
-        selected.unwrap_or_else(|| self.all_series.clone())
+        selected.unwrap_or_else(|| index.all_series.clone())
+    }
+
+    fn is_match(&self, set: LabelSetRef, matcher: &Matcher) -> bool {
+        let pair = self.sets.pairs(set).find(|(name, _)| *name == matcher.name);
+        matcher.matches(pair.map_or("", |(_, value)| value))
     }
 
     fn select_one(&self, matcher: &Matcher) -> RoaringBitmap {
@@ -205,7 +295,7 @@ impl HeadPostings {
         let matches_empty = matcher.matches_empty();
         let values = self.values(&matcher.name).filter(|(value, _)| matcher.matches(value) != matches_empty);
         let differing = values.map(|(_, ids)| ids).union();
-        if matches_empty { &self.all_series - differing } else { differing }
+        if matches_empty { &self.index().all_series - differing } else { differing }
     }
 }
 
@@ -219,8 +309,9 @@ mod tests {
         /// Every selection strategy must give the same result as testing the matchers on each series.
         #[test]
         fn selection_matches_naive_filter(
-            series in prop::collection::vec((0u8..4, 0u8..12), 0..40),
+            series in prop::collection::vec((0u8..4, 0u8..12), 0..2 * MAX_UNINDEXED_LEN),
             matcher_specs in prop::collection::vec((0u8..3, 0u8..4, 0u8..5), 0..4),
+            lists_labels in any::<bool>(),
         ) {
             let value = |n: u8| if n == 0 { String::new() } else { n.to_string() };
             let label_sets: Vec<Labels> = series
@@ -240,6 +331,12 @@ mod tests {
             };
             let expected: RoaringBitmap =
                 (0..).zip(&label_sets).filter(|(_, labels)| satisfies(labels)).map(|(id, _)| id).collect();
+            prop_assert_eq!(&postings.select(&matchers, |id| sets.get(id as usize).copied()), &expected);
+            prop_assert_eq!(postings.index.get().is_some(), series.len() > MAX_UNINDEXED_LEN);
+
+            if lists_labels {
+                prop_assert!(postings.names().is_sorted());
+            }
             prop_assert_eq!(postings.select(&matchers, |id| sets.get(id as usize).copied()), expected);
             for ((id, set), labels) in (0..).zip(sets).zip(&label_sets) {
                 prop_assert_eq!(&postings.sets().labels(set), labels);

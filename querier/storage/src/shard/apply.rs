@@ -6,6 +6,7 @@ use tricord_model::{Epoch, Exemplar, Sample, Seq, Tenant, span_note};
 use super::checkpoint::Checkpoint;
 use super::memtable::{EventTable, MemTable, SignalTables};
 use super::payload::{DecodedSeries, NonSeriesSections, PayloadReader};
+use super::pending::MetadataRow;
 use super::{ApplyStats, PendingRow, Shard};
 use crate::cold::entry::is_tiering_entry;
 use crate::expiry::is_expiry_entry;
@@ -210,8 +211,12 @@ impl Shard {
         self.has_client_data = self.has_client_data || is_client_data(entry, &tenant_name, &sections);
 
         for (family, metadata) in sections.metadata {
-            self.pending_rows
-                .push(entry.seq, PendingRow::Metadata(tenant_name.clone(), family.clone(), metadata.clone()));
+            let row = MetadataRow {
+                tenant: tenant_name.clone(),
+                family: family.clone(),
+                metadata: metadata.clone(),
+            };
+            self.pending_rows.push(entry.seq, PendingRow::Metadata(Box::new(row)));
             self.insert_metadata(&tenant_name, family, metadata);
         }
 

@@ -16,8 +16,8 @@ pub(crate) enum PendingRow {
     Series(RangeInclusive<u32>),
     /// The running total of a delta series.
     Delta(u32, DeltaState),
-    /// The metadata of a metric family.
-    Metadata(Tenant, String, MetricMetadata),
+    /// The metadata of a metric family. It is boxed, because it would double the size of all rows.
+    Metadata(Box<MetadataRow>),
     /// The tombstone that the entry with this sequence number created. The row is written only if the shard
     /// still has the tombstone.
     Tombstone(Seq),
@@ -25,6 +25,14 @@ pub(crate) enum PendingRow {
     Tiering(Seq),
     /// An expiry entry, which replaces the row of the previous one.
     Expiry(ExpiryEntry),
+}
+
+/// The contents of a [`PendingRow::Metadata`].
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct MetadataRow {
+    pub(crate) tenant: Tenant,
+    pub(crate) family: String,
+    pub(crate) metadata: MetricMetadata,
 }
 
 /// The state rows to write and to delete, in WAL order.
@@ -47,6 +55,14 @@ impl PendingRows {
     /// Queues the row of a series. An entry usually introduces consecutive IDs, which are stored as one
     /// range.
     pub(crate) fn push_series(&mut self, seq: Seq, id: u32) {
+        // The total of the previous series must not interrupt the range. The rows of one entry have no order.
+        if let Some(index) = self.pending.len().checked_sub(2)
+            && matches!(&self.pending[index], (entry_seq, PendingRow::Series(_)) if *entry_seq == seq)
+            && matches!(self.pending.back(), Some((_, PendingRow::Delta(..))))
+        {
+            self.pending.swap(index, index + 1);
+        }
+
         match self.pending.back_mut() {
             Some((entry_seq, PendingRow::Series(ids)))
                 if *entry_seq == seq && ids.end().checked_add(1) == Some(id) =>
@@ -135,17 +151,26 @@ mod tests {
 
     use super::*;
 
+    fn total(id: u32, end_ms: i64) -> PendingRow {
+        let state =
+            DeltaState { start_ms: 0, end_ms, total: SampleValue::Float(1.0), counted: Default::default() };
+        PendingRow::Delta(id, state)
+    }
+
+    #[test]
+    fn delta_series_of_one_entry_share_a_range() {
+        let mut rows = PendingRows::default();
+        for (seq, id) in [(1, 0), (1, 1), (1, 2), (2, 3)] {
+            rows.push_series(Seq(seq), id);
+            rows.push(Seq(seq), total(id, 1));
+        }
+
+        assert!(rows.series_through(Seq(1)).eq(0..3));
+        assert_eq!(rows.rows_through(Seq(1)).count(), 4);
+    }
+
     #[test]
     fn keeps_the_latest_committed_total_and_all_uncommitted_ones() {
-        let total = |id, end_ms| {
-            let state = DeltaState {
-                start_ms: 0,
-                end_ms,
-                total: SampleValue::Float(1.0),
-                counted: Default::default(),
-            };
-            PendingRow::Delta(id, state)
-        };
         let mut rows = PendingRows::default();
         rows.push(Seq(1), total(8, 1));
         (1..=5).for_each(|seq| rows.push(Seq(seq), total(7, seq as i64)));

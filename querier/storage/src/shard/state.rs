@@ -500,10 +500,10 @@ fn put_row(batch: &mut tricord_rocks::RocksBatch<'_>, shard: &Shard, row: &Pendi
             entry.encode_row(&mut Writer::new(&mut value));
             batch.put(keys::STATE, &keys::row(shard.id, StateRowKind::Expiry), &value);
         }
-        PendingRow::Metadata(tenant, family, metadata) => {
+        PendingRow::Metadata(row) => {
             let mut value = vec![VERSION];
-            encode_metadata(family, metadata, &mut Writer::new(&mut value));
-            batch.put(keys::STATE, &keys::metadata_row(shard.id, tenant, family), &value);
+            encode_metadata(&row.family, &row.metadata, &mut Writer::new(&mut value));
+            batch.put(keys::STATE, &keys::metadata_row(shard.id, &row.tenant, &row.family), &value);
         }
     }
 }
