@@ -15,6 +15,7 @@ pub(crate) mod memtable;
 pub(crate) mod payload;
 mod pending;
 mod sampling;
+mod scan_throttle;
 mod sealing;
 mod spill;
 pub(crate) mod state;

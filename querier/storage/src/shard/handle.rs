@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tricord_model::{Seq, ShardId};
 
 use super::Shard;
+use super::scan_throttle::ScanThrottle;
 use crate::Error;
 use crate::generation::LiveGenerations;
 use crate::manifest::ManifestEntry;
@@ -148,6 +149,7 @@ pub(crate) struct ShardHandle {
     retain_wal_after: AtomicU64,
     /// The shard's base as recorded in the ledger.
     ledger_base: AtomicU64,
+    pub(super) scan_throttle: Mutex<ScanThrottle>,
 }
 
 impl ShardHandle {
@@ -171,8 +173,16 @@ impl ShardHandle {
         let ledger_base = AtomicU64::new(0);
         let id = shard.id;
         let state = RwLock::new(shard);
-        let handle =
-            Self { id, state, pending_replay, replay_result, memory_bytes, retain_wal_after, ledger_base };
+        let handle = Self {
+            id,
+            state,
+            pending_replay,
+            replay_result,
+            memory_bytes,
+            retain_wal_after,
+            ledger_base,
+            scan_throttle: Mutex::default(),
+        };
         handle.update_memory_usage();
         Arc::new(handle)
     }

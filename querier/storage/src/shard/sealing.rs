@@ -13,7 +13,15 @@ type MaintenanceJob = Box<dyn FnOnce() -> Result<(), Error>>;
 impl ShardHandle {
     /// Seals and merges without holding the shard's lock, and then updates its memory usage.
     pub(crate) fn maintain_segments(&self, mode: MaintenanceMode) -> Result<(), Error> {
-        let jobs = self.state.read().segment_jobs(mode);
+        let shard = self.state.read();
+        if let MaintenanceMode::Periodic { now_ms } = mode
+            && !self.scan_throttle.lock().should_scan(now_ms, shard.list_count(), shard.memtable_bytes)
+        {
+            return Ok(());
+        }
+
+        let jobs = shard.segment_jobs(mode);
+        drop(shard);
         if jobs.is_empty() {
             return Ok(());
         }
@@ -32,6 +40,11 @@ impl Shard {
         let result = run_all(self.segment_jobs(mode));
         self.refresh_segment_bytes();
         result
+    }
+
+    fn list_count(&self) -> usize {
+        let open = self.windows.values().filter_map(|window| window.open.as_ref());
+        open.map(|memtable| memtable.tables.logs.tenants.len() + memtable.tables.traces.spans.len()).sum()
     }
 
     fn segment_jobs(&self, mode: MaintenanceMode) -> Vec<MaintenanceJob> {
