@@ -13,4 +13,4 @@ mod builder;
 pub(crate) mod encoding;
 pub(crate) mod identity;
 
-pub(crate) use builder::{CatalogBuilder, ONLY_TENANT, RecordId};
+pub(crate) use builder::{CatalogBuilder, ONLY_TENANT, RecordId, resource_key};

@@ -12,6 +12,7 @@ pub(crate) mod block;
 pub(crate) mod block_scan;
 mod cache;
 pub(crate) mod check;
+pub(crate) mod chunk;
 mod compact;
 mod disk;
 pub(crate) mod entry;

@@ -4,25 +4,21 @@ mod checkpoint;
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
+use std::sync::Arc;
 
-use bytes::Bytes;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 use tricord_fragment::catalog::{BUCKET_MS, TimeBounds, bucket_number, encode_signal};
 use tricord_model::codec::Writer;
 use tricord_model::{Labels, Signal};
-use xxhash_rust::xxh3::xxh3_128;
 
 use super::identity::{resource_identity, series_identity, stream_identity};
-use crate::fast_map::FastMap;
 
 /// The tenant number to use in a builder that holds the records of one tenant.
 pub(crate) const ONLY_TENANT: u32 = 0;
 /// Memory per record in addition to its key and buckets: the struct, a hash table slot and padding.
 const RECORD_OVERHEAD_BYTES: usize = size_of::<Record>() + 16;
-/// Memory per entry of `CatalogBuilder::by_resource`.
-const RESOURCE_BYTES: usize = 64;
 
 /// The index of a record in its [`CatalogBuilder`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -36,8 +32,8 @@ impl RecordId {
 #[derive(Clone)]
 struct Record {
     tenant: u32,
-    /// The encoded signal and identity labels.
-    key: Box<[u8]>,
+    /// The encoded signal and identity labels. All shards and windows share the key of a span resource.
+    key: Arc<[u8]>,
     /// The bounds of each bucket that has data, in ascending order. A window usually has three buckets.
     buckets: SmallVec<[TimeBounds; 3]>,
 }
@@ -50,10 +46,6 @@ pub(crate) struct CatalogBuilder {
     /// Indexes into `records`, hashed by tenant and key.
     by_key: HashTable<u32>,
     hasher: RandomState,
-    /// Records by tenant and hash of an encoded OTLP resource, so that each resource is parsed only once.
-    by_resource: FastMap<(u32, u128), RecordId>,
-    /// The latest lookup in `by_resource`. Consecutive spans usually have the same resource.
-    last_resource: Option<(u32, Bytes, RecordId)>,
     /// The combinations of record and timestamp column that were added. The series of a scrape target usually
     /// share one column.
     added_columns: HashSet<(RecordId, u32), RandomState>,
@@ -87,30 +79,15 @@ impl CatalogBuilder {
         self.identity_record(tenant, Signal::Profiles, &stream_identity(labels))
     }
 
-    /// Returns the record of an encoded OTLP resource.
-    pub(crate) fn resource_record(&mut self, tenant: u32, resource: &Bytes) -> RecordId {
-        if let Some((last_tenant, last_resource, id)) = &self.last_resource
-            && *last_tenant == tenant
-            && last_resource == resource
-        {
-            return *id;
-        }
-        let lookup_key = (tenant, xxh3_128(resource));
-        let id = self.by_resource.get(&lookup_key).copied().unwrap_or_else(|| {
-            let id = self.identity_record(tenant, Signal::Traces, &resource_identity(resource));
-            self.by_resource.insert(lookup_key, id);
-            self.bytes += RESOURCE_BYTES;
-            id
-        });
-        self.last_resource = Some((tenant, resource.clone(), id));
-        id
+    /// Returns the record of a span resource, given its [`resource_key`].
+    pub(crate) fn resource_record(&mut self, tenant: u32, key: &Arc<[u8]>) -> RecordId {
+        self.find_or_insert(tenant, key, || Arc::clone(key))
     }
 
     fn identity_record(&mut self, tenant: u32, signal: Signal, identity: &[(&str, &str)]) -> RecordId {
         let mut key = std::mem::take(&mut self.key_buffer);
         key.clear();
-        encode_signal(signal, &mut Writer::new(&mut key));
-        Labels::encode_pairs(identity.iter().copied(), &mut Writer::new(&mut key));
+        encode_key(signal, identity, &mut key);
         let id = self.key_record(tenant, &key);
         self.key_buffer = key;
         id
@@ -118,6 +95,10 @@ impl CatalogBuilder {
 
     /// Returns the record with this key, and creates it if necessary.
     fn key_record(&mut self, tenant: u32, key: &[u8]) -> RecordId {
+        self.find_or_insert(tenant, key, || key.into())
+    }
+
+    fn find_or_insert(&mut self, tenant: u32, key: &[u8], owned_key: impl FnOnce() -> Arc<[u8]>) -> RecordId {
         let Self { records, by_key, hasher, bytes, .. } = self;
         let hash = hasher.hash_one((tenant, key));
         let is_match = |index: &u32| {
@@ -127,9 +108,12 @@ impl CatalogBuilder {
         if let Some(index) = by_key.find(hash, is_match) {
             return RecordId(*index);
         }
+
+        let key = owned_key();
+        *bytes += RECORD_OVERHEAD_BYTES + key.len() / Arc::strong_count(&key);
+
         let new_index = records.len() as u32;
-        records.push(Record { tenant, key: key.into(), buckets: SmallVec::new() });
-        *bytes += RECORD_OVERHEAD_BYTES + key.len();
+        records.push(Record { tenant, key, buckets: SmallVec::new() });
         by_key.insert_unique(hash, new_index, |index| {
             let record = &records[*index as usize];
             hasher.hash_one((record.tenant, &*record.key))
@@ -192,6 +176,19 @@ impl CatalogBuilder {
         let id = self.key_record(ONLY_TENANT, key);
         buckets.iter().for_each(|bounds| self.add_bounds(id, *bounds));
     }
+}
+
+/// Returns the record key of an encoded OTLP resource.
+pub(crate) fn resource_key(resource: &[u8]) -> Arc<[u8]> {
+    let mut key = Vec::new();
+    encode_key(Signal::Traces, &resource_identity(resource), &mut key);
+    key.into()
+}
+
+fn encode_key(signal: Signal, identity: &[(&str, &str)], key: &mut Vec<u8>) {
+    let out = &mut Writer::new(key);
+    encode_signal(signal, out);
+    Labels::encode_pairs(identity.iter().copied(), out);
 }
 
 impl Record {

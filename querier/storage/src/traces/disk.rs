@@ -11,7 +11,7 @@ use super::block::{self, BlockPredicate};
 use super::cache::SpanFilters;
 use super::spans::{self, StoredBlock};
 use crate::Error;
-use crate::catalog::{CatalogBuilder, ONLY_TENANT};
+use crate::catalog::{CatalogBuilder, ONLY_TENANT, resource_key};
 use crate::generation::catalog::CancelCheck;
 use crate::generation::{CacheKeyKind, GenerationReader};
 use crate::keys::{self, KeySection};
@@ -292,7 +292,7 @@ impl GenerationReader<'_> {
             check_cancel()?;
             if spans::is_legacy(block) {
                 for span in spans::decode(block)? {
-                    let id = catalog.resource_record(ONLY_TENANT, &span.resource);
+                    let id = catalog.resource_record(ONLY_TENANT, &resource_key(&span.resource));
                     catalog.add_time(id, span.start_ms());
                 }
                 return Ok(true);
@@ -301,7 +301,7 @@ impl GenerationReader<'_> {
             let block = SpanBlock::read(block)?;
             let contexts = block.contexts().iter();
             let ids: Vec<_> =
-                contexts.map(|context| catalog.resource_record(ONLY_TENANT, &context.resource)).collect();
+                contexts.map(|context| catalog.resource_record(ONLY_TENANT, context.catalog_key())).collect();
             for header in block.headers() {
                 catalog.add_time(ids[header.context as usize], (header.start_ns / 1_000_000) as i64);
             }

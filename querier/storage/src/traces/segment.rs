@@ -1,4 +1,4 @@
-//! Segments of span blocks in memory, and the buffered chunks that they are sealed from.
+//! Segments of span blocks in memory.
 //!
 //! Sealing drops the spans that the list already has, so the segments of one list never contain duplicates. A
 //! trace can have spans in several segments, but within a segment they are contiguous.
@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use foldhash::HashSet;
-use tricord_model::{SpanRecord, SpanView, TraceId};
+use tricord_model::{SpanRecord, TraceId};
 
 use super::block::{BlockIndex, BoundaryFlags, EncodedBlock, SpanBlock, SpanContext, SpanRows};
+use super::chunk::SpanChunk;
 use super::operations::{OperationIndex, OperationIndexBuilder};
 use super::rollup::{self, EncodedLevels, ExistingSpans, RollupBuilder};
-use super::spans::{SPAN_OVERHEAD_BYTES, StartTimeBounds, StoredBlock};
+use super::spans::{StartTimeBounds, StoredBlock};
 use crate::Error;
 use crate::segments::{DataSize, Segment, SegmentList};
 
@@ -31,54 +32,6 @@ static NEXT_SEGMENT_ID: AtomicU64 = AtomicU64::new(0);
 
 /// The spans of one tenant in a memtable.
 pub(crate) type SpanSegments = SegmentList<SpanSegment>;
-
-/// Spans of one WAL entry that have the same context and window.
-pub(crate) struct SpanChunk {
-    pub(crate) context: Arc<SpanContext>,
-    pub(crate) bounds: StartTimeBounds,
-    /// Each span without its message, and the length of the message.
-    spans: Vec<(SpanView<'static>, usize)>,
-    messages: Vec<u8>,
-}
-
-impl SpanChunk {
-    pub(super) fn new(context: Arc<SpanContext>, spans: &[SpanView<'_>]) -> Self {
-        let mut messages = Vec::with_capacity(spans.iter().map(|span| span.span.len()).sum());
-        spans.iter().for_each(|span| messages.extend_from_slice(span.span));
-
-        Self {
-            context,
-            bounds: spans.iter().map(|span| span.start_ns).collect(),
-            spans: spans.iter().map(|span| (SpanView { span: &[], ..*span }, span.span.len())).collect(),
-            messages,
-        }
-    }
-
-    pub(crate) fn spans(&self) -> impl Iterator<Item = SpanView<'_>> {
-        let mut messages = self.messages.as_slice();
-        self.spans
-            .iter()
-            .filter_map(move |(span, len)| Some(SpanView { span: messages.split_off(..*len)?, ..*span }))
-    }
-
-    /// Iterates over the trace ID of each span.
-    pub(crate) fn trace_ids(&self) -> impl Iterator<Item = TraceId> {
-        self.spans.iter().map(|(span, _)| span.trace_id)
-    }
-}
-
-impl DataSize for SpanChunk {
-    fn uncompressed_bytes(&self) -> usize {
-        self.messages.len() + self.spans.len() * SPAN_OVERHEAD_BYTES
-    }
-
-    fn memory_bytes(&self) -> usize {
-        size_of::<Self>()
-            + size_of_val(self.spans.as_slice())
-            + self.messages.len()
-            + self.context.shared_bytes()
-    }
-}
 
 /// A block in memory, with its Bloom filter and index.
 pub(crate) struct IndexedBlock {
@@ -266,7 +219,7 @@ impl SpanSegment {
 
 fn count_spans(segments: &[Arc<SpanSegment>], chunks: &[Arc<SpanChunk>]) -> usize {
     let sealed = segments.iter().flat_map(|segment| &segment.blocks).map(|block| block.index.span_count());
-    sealed.chain(chunks.iter().map(|chunk| chunk.spans.len())).sum()
+    sealed.chain(chunks.iter().map(|chunk| chunk.span_count())).sum()
 }
 
 /// Returns the sorted, distinct spans of segments and chunks.
@@ -278,7 +231,9 @@ pub(super) fn decode_sorted(
     for block in segments.iter().flat_map(|segment| &segment.blocks) {
         rows.add_block(block.stored().open()?)?;
     }
-    chunks.iter().for_each(|chunk| rows.add_messages(&chunk.context, chunk.spans()));
+    for chunk in chunks {
+        rows.add_messages(&chunk.context, chunk.decode()?.spans());
+    }
 
     rows.sort_and_deduplicate();
     Ok(rows)

@@ -9,10 +9,14 @@ use std::sync::Arc;
 use tricord_model::SpanView;
 
 use super::block::SpanContext;
+use super::chunk::SpanChunk;
 use super::long_spans::LongSpan;
-use super::segment::{SpanChunk, SpanSegments};
+use super::segment::SpanSegments;
 use crate::catalog::CatalogBuilder;
 use crate::segments::DataSize;
+
+/// A chunk is compressed only if its list stays below this size. The chunks of a larger list are usually sealed soon.
+const SMALL_LIST_BYTES: usize = 16 << 10;
 
 /// The trace data of a memtable.
 #[derive(Clone, Default)]
@@ -30,7 +34,7 @@ pub(crate) struct SpanTable {
 impl SpanTable {
     /// Appends spans that have the same context.
     pub(super) fn push(&mut self, tenant: u32, context: Arc<SpanContext>, spans: &[SpanView<'_>]) {
-        let record = self.catalog.resource_record(tenant, &context.resource);
+        let record = self.catalog.resource_record(tenant, context.catalog_key());
         for span in spans {
             self.catalog.add_time(record, (span.start_ns / 1_000_000) as i64);
             if let Some(long_span) = LongSpan::new(span.trace_id, span.start_ns, span.end_ns) {
@@ -38,9 +42,14 @@ impl SpanTable {
             }
         }
 
-        let chunk = SpanChunk::new(context, spans);
+        let list = self.spans.entry(tenant).or_default();
+        let mut chunk = SpanChunk::new(context, spans);
+        if list.memory_bytes() + chunk.uncompressed_bytes() < SMALL_LIST_BYTES {
+            chunk.compress();
+        }
+
         self.bytes += chunk.memory_bytes();
-        self.spans.entry(tenant).or_default().push(chunk);
+        list.push(chunk);
     }
 
     /// Iterates over the segment lists of all tenants.

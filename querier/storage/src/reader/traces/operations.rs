@@ -15,10 +15,11 @@ use crate::manifest::ManifestEntry;
 use crate::reader::StoreReader;
 use crate::signal::Signal;
 use crate::tombstone::PendingSampling;
+use crate::traces::chunk::SpanChunk;
 use crate::traces::operations::builder::OperationIndexBuilder;
 use crate::traces::operations::generation::{index_blocks, read_stored_index};
 use crate::traces::operations::rows;
-use crate::traces::segment::{SpanChunk, SpanSegment};
+use crate::traces::segment::SpanSegment;
 use crate::traces::{
     BlockPredicate, Operation, OperationFields, OperationIndex, OperationList, OperationQuery, SpanBatch,
 };
@@ -97,7 +98,7 @@ fn read_shards(
 
         for spans in head {
             let contents = spans.list.contents();
-            contents.buffer.iter().for_each(|chunk| add_chunk(chunk, &spans.sampling, collector));
+            contents.buffer.iter().try_for_each(|chunk| add_chunk(chunk, &spans.sampling, collector))?;
 
             let segments =
                 contents.segments.into_iter().filter(|segment| segment.bounds.overlaps(start_ns, end_ns));
@@ -111,24 +112,29 @@ fn read_shards(
     Ok(groups)
 }
 
-fn add_chunk(chunk: &SpanChunk, sampling: &PendingSampling, collector: &mut OperationCollector<'_>) {
+fn add_chunk(
+    chunk: &SpanChunk,
+    sampling: &PendingSampling,
+    collector: &mut OperationCollector<'_>,
+) -> Result<(), Error> {
     let service = &*chunk.context.service;
     if !collector.is_selected(service) || collector.is_truncated() {
-        return;
+        return Ok(());
     }
 
     let range = collector.query.range.0..=collector.query.range.1;
     let lists_services = collector.query.fields == OperationFields::Service;
     if lists_services && sampling.is_empty() && range.contains(&chunk.bounds.max_ns) {
         collector.add(Operation { service, ..Operation::default() });
-        return;
+        return Ok(());
     }
 
-    for span in chunk.spans() {
+    for span in chunk.decode()?.spans() {
         if range.contains(&span.start_ns) && sampling.keeps(&span.trace_id, span.start_ns) {
             collector.add(rows::parse_operation(service, span.span));
         }
     }
+    Ok(())
 }
 
 fn run_scan(

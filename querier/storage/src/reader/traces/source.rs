@@ -16,7 +16,8 @@ use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::tombstone::PendingSampling;
 use crate::traces::block_scan::{BlockScan, BlockVisitor};
-use crate::traces::segment::{SpanChunk, SpanSegment, SpanSegments};
+use crate::traces::chunk::SpanChunk;
+use crate::traces::segment::{SpanSegment, SpanSegments};
 use crate::traces::spans::{self, StoredBlock};
 use crate::traces::{BlockPredicate, block};
 

@@ -18,6 +18,7 @@ use super::super::rollup::service_name;
 use super::SpanHeader;
 use super::filter::resource_hashes;
 use crate::Error;
+use crate::catalog::resource_key;
 
 /// The interner removes the entries of dropped contexts only if it has at least this many entries.
 const MIN_SWEEP_ENTRIES: usize = 1024;
@@ -41,6 +42,9 @@ pub struct SpanContext {
     /// The first four fields as they are encoded in WAL entries and blocks.
     pub(super) encoded: Bytes,
     pub(super) service_tag: ServiceTag,
+    /// The compression dictionary of buffered chunks.
+    pub(crate) dictionary: OnceLock<Vec<u8>>,
+    catalog_key: OnceLock<Arc<[u8]>>,
     filter_hashes: OnceLock<Vec<u64>>,
 }
 
@@ -143,6 +147,8 @@ impl SpanContext {
             service: service.into(),
             encoded: encoded.clone(),
             service_tag: ServiceTag::new(service),
+            dictionary: OnceLock::new(),
+            catalog_key: OnceLock::new(),
             filter_hashes: OnceLock::new(),
         })
     }
@@ -162,6 +168,11 @@ impl SpanContext {
         }
     }
 
+    /// Returns the key of the resource's catalog record.
+    pub(crate) fn catalog_key(&self) -> &Arc<[u8]> {
+        self.catalog_key.get_or_init(|| resource_key(&self.resource))
+    }
+
     /// Returns the Bloom filter entries of the resource.
     pub(super) fn filter_hashes(&self) -> &[u64] {
         self.filter_hashes.get_or_init(|| resource_hashes(&self.resource))
@@ -170,6 +181,8 @@ impl SpanContext {
     /// Returns the memory usage divided by the current number of owners.
     pub(crate) fn shared_bytes(self: &Arc<Self>) -> usize {
         // The schema URLs, the service and the hashes are assumed to take half as much as the encoded form.
-        (size_of::<Self>() + self.encoded.len() * 3 / 2) / Arc::strong_count(self)
+        let context_bytes = size_of::<Self>() + self.encoded.len() * 3 / 2;
+        let dictionary_bytes = self.dictionary.get().map_or(0, Vec::len);
+        (context_bytes + dictionary_bytes) / Arc::strong_count(self)
     }
 }

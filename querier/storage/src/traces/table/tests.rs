@@ -169,6 +169,9 @@ fn tables_share_resources() {
     let resource_address = |table: &SpanTable| read_all(table)[0].resource.as_ptr();
     assert_eq!(resource_address(&tables[0]), resource_address(&tables[1]));
     assert!(tables[1].bytes < tables[0].bytes);
+
+    let key_address = |table: &SpanTable| table.catalog.records(TENANT).next().unwrap().0.as_ptr();
+    assert_eq!(key_address(&tables[0]), key_address(&tables[1]));
 }
 
 #[test]
@@ -186,4 +189,28 @@ fn resource_attributes_cost_less_than_a_tenth_of_their_size() {
     };
     assert!(memory_bytes(&spans) - memory_bytes(&bare_spans) < max_bytes);
     assert!(disk_bytes(&spans) - disk_bytes(&bare_spans) < max_bytes);
+}
+
+#[test]
+fn small_buffers_share_a_dictionary() {
+    // The message is incompressible on its own.
+    let message: Bytes =
+        (0..128_u8).flat_map(|seed| xxhash_rust::xxh3::xxh3_64(&[seed]).to_le_bytes()).collect();
+    let mut table = SpanTable::default();
+
+    for tenant in 0..100 {
+        let records = [0, 1, 0]
+            .map(|trace| SpanRecord { span: message.clone(), ..span(trace, tenant, &resource(2000)) });
+        let section = encode_spans(&records);
+        let context = SpanContext::intern(read_span_contexts(&section).unwrap()[0].encoded).unwrap();
+        let spans: Vec<_> = SpansView::read(&section)
+            .unwrap()
+            .map(|span| SpanView { resource_index: 0, ..span.unwrap() })
+            .collect();
+        table.push(tenant, context, &spans);
+
+        let buffer = table.spans[&tenant].contents().buffer;
+        assert_eq!(buffer[0].decode().unwrap().spans().collect::<Vec<_>>(), spans);
+    }
+    assert!(table.bytes < 100 * message.len(), "{} bytes", table.bytes);
 }
