@@ -3,6 +3,7 @@
 pub(crate) mod demo;
 mod heavy_queries;
 mod help;
+mod long_aggregations;
 pub(crate) mod manual;
 pub(crate) mod memory;
 mod memory_limit;

@@ -76,6 +76,7 @@ async fn data_node_limit_error_names_the_setting() -> Result<()> {
     for (path, query, setting) in [
         ("/api/v1/query", "rate(m[5m])", "max_samples"),
         ("/api/v1/query", "m[5m]", "max_samples"),
+        ("/api/v1/query", r#"sum(rate(m{n=~"1|2"}[5m])) + sum(rate(m{n="3"}[5m]))"#, "max_samples"),
         ("/api/v1/query", "m{n=\"1\"}[5m]", ""),
         ("/api/v1/query", "once", "max_series"),
         ("/api/v1/query", "once[5m]", "max_series"),

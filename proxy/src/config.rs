@@ -20,8 +20,12 @@ pub struct Config {
     pub max_queued_queries: usize,
     /// Maximum duration of a query. A request's `timeout` parameter can only shorten it.
     pub query_timeout: HumanDuration,
-    /// Maximum number of raw samples that one query may load into memory.
+    /// Maximum number of raw samples that one query may read. Unless it is set explicitly, the PromQL
+    /// aggregations that run on data nodes may read any number of samples, within the memory limit and the timeout.
     pub max_samples: u64,
+    /// Whether `max_samples` was set. If so, it also limits the samples that aggregations read.
+    #[serde(skip)]
+    pub has_explicit_max_samples: bool,
     /// Maximum number of series that a selector may match on one data node. Also limits the number of results
     /// of one metadata request.
     pub max_series: u64,
@@ -91,6 +95,7 @@ impl Default for Config {
             max_queued_queries: 512,
             query_timeout: HumanDuration::from_secs(120),
             max_samples: 50_000_000,
+            has_explicit_max_samples: false,
             max_series: 2_000_000,
             max_partial_bytes: ByteSize::mib(512),
             max_fragments_in_flight: 256,
@@ -166,6 +171,7 @@ impl Config {
                 max_samples: self.max_samples,
                 max_series: self.max_series,
                 max_bytes: self.max_partial_bytes.as_u64(),
+                exempts_aggregations: !self.has_explicit_max_samples,
             },
             max_fragments_in_flight: self.max_fragments_in_flight,
             missing_shard_wait: self.missing_shard_wait.into(),

@@ -40,8 +40,10 @@ impl TenantQueryLimits {
     /// Applies a tenant's overrides. An override of 0 is ignored.
     fn with_overrides(self, overrides: &LimitOverrides) -> Self {
         let nonzero = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
+        let max_samples = nonzero(overrides.max_query_samples);
         let limits = QueryLimits {
-            max_samples: nonzero(overrides.max_query_samples).unwrap_or(self.limits.max_samples),
+            max_samples: max_samples.unwrap_or(self.limits.max_samples),
+            exempts_aggregations: self.limits.exempts_aggregations && max_samples.is_none(),
             max_bytes: nonzero(overrides.max_query_bytes).unwrap_or(self.limits.max_bytes),
             ..self.limits
         };
@@ -60,6 +62,7 @@ impl TenantQueryLimits {
             max_samples: self.limits.max_samples.min(other.limits.max_samples),
             max_series: self.limits.max_series.min(other.limits.max_series),
             max_bytes: self.limits.max_bytes.min(other.limits.max_bytes),
+            exempts_aggregations: self.limits.exempts_aggregations && other.limits.exempts_aggregations,
         };
         Self {
             limits,
@@ -75,7 +78,8 @@ mod tests {
 
     #[test]
     fn applies_overrides_and_uses_lowest_limit_of_several_tenants() {
-        let limits = QueryLimits { max_samples: 10, max_series: 20, max_bytes: 30 };
+        let limits =
+            QueryLimits { max_samples: 10, max_series: 20, max_bytes: 30, exempts_aggregations: true };
         let defaults = TenantQueryLimits { limits, timeout: Duration::from_secs(9), max_concurrent: 5 };
         let raised =
             defaults.with_overrides(&LimitOverrides { max_query_samples: Some(50), ..Default::default() });
@@ -89,7 +93,9 @@ mod tests {
             (lowered.limits, lowered.timeout, lowered.max_concurrent),
             (defaults.limits, Duration::from_millis(7), 1)
         );
-        assert_eq!(raised.strictest(lowered), lowered);
+        assert!(!raised.limits.exempts_aggregations);
+        let limits = QueryLimits { exempts_aggregations: false, ..limits };
+        assert_eq!(raised.strictest(lowered), TenantQueryLimits { limits, ..lowered });
         let zero_overrides =
             LimitOverrides { max_query_samples: Some(0), max_query_ms: Some(0), ..Default::default() };
         assert_eq!(defaults.with_overrides(&zero_overrides), defaults);

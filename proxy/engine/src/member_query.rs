@@ -46,6 +46,7 @@ pub async fn execute(
         max_samples: own.max_samples.min(requested.max_samples.max(1)),
         max_series: own.max_series.min(requested.max_series.max(1)),
         max_bytes: own.max_bytes.min(requested.max_bytes.max(1)),
+        exempts_aggregations: own.exempts_aggregations && requested.exempts_aggregations,
     };
 
     let body = fragment.body;

@@ -112,6 +112,8 @@ pub struct QueryResult {
     /// The query's permit and memory reservation. The caller must keep them for as long as it keeps the
     /// value.
     pub resources: QueryResources,
+    /// The samples in `stats` that do not count toward `max_samples`, because data nodes aggregated them.
+    exempt_samples: u64,
 }
 
 /// Up to this many values are evaluated on the async threads, which is faster than handing them to the
@@ -160,6 +162,9 @@ async fn run_query(engine: &Engine, request: &QueryRequest) -> Result<QueryResul
         run_subplan(engine, request, shards, subplan, &tags)
     });
     let mut scattered = try_join_all(runs).await?;
+    let limits = request.context.limits;
+    let exempt_samples =
+        if limits.exempts_aggregations { count_aggregated_samples(&plan, &scattered) } else { 0 };
 
     let mut output = QueryResult {
         value: QueryValue::Vector(vec![]),
@@ -176,6 +181,7 @@ async fn run_query(engine: &Engine, request: &QueryRequest) -> Result<QueryResul
         },
         plan,
         resources,
+        exempt_samples,
     };
 
     for response in &mut scattered {
@@ -184,9 +190,10 @@ async fn run_query(engine: &Engine, request: &QueryRequest) -> Result<QueryResul
         output.subplans.push(report);
     }
     output.check_absent(&request.expr)?;
+    output.check_samples(limits.max_samples)?;
 
     let started = Instant::now();
-    let subplan_results = merge_subplans(&mut output, scattered, request.context.limits.max_samples).await?;
+    let subplan_results = merge_subplans(&mut output, scattered).await?;
     output.timings.merge = started.elapsed();
 
     let started = Instant::now();
@@ -271,16 +278,18 @@ async fn run_fragment(
     fetch(engine, &request.context, ShardSelection::All, ReplicaSelection::Even, body).await
 }
 
+/// Returns the number of samples that the data nodes read for pushed-down aggregations.
+fn count_aggregated_samples(plan: &PromqlPlan, scattered: &[ScatterResult]) -> u64 {
+    let aggregations =
+        plan.subplans.iter().zip(scattered).filter(|(subplan, _)| subplan.fragment.aggregate.is_some());
+    aggregations.flat_map(|(_, response)| &response.calls).map(|call| call.stats.samples).sum()
+}
+
 /// Merges the partials of each subplan, in the blocking pool if they are large.
 async fn merge_subplans(
     output: &mut QueryResult,
     scattered: Vec<ScatterResult>,
-    max_samples: u64,
 ) -> Result<SubplanResults, Error> {
-    if output.stats.samples > max_samples {
-        return Err(too_many_samples(max_samples));
-    }
-
     let subplans = output.plan.subplans.clone();
     let step_samples: Vec<Option<StepSamples>> =
         subplans.iter().zip(&output.subplans).map(|(subplan, report)| report.step_samples(subplan)).collect();
@@ -406,10 +415,7 @@ async fn fetch_raw(
         fetched.insert(pending, merge::lists::merge_raw_samples(response.partials)?);
     }
 
-    if output.stats.samples > request.context.limits.max_samples {
-        return Err(too_many_samples(request.context.limits.max_samples));
-    }
-    Ok(())
+    output.check_samples(request.context.limits.max_samples)
 }
 
 impl QueryResult {
@@ -422,6 +428,14 @@ impl QueryResult {
         self.missing.append(&mut scattered.missing);
         self.missing.sort_unstable();
         self.missing.dedup();
+    }
+
+    /// Fails if the query has read too many samples.
+    fn check_samples(&self, max_samples: u64) -> Result<(), Error> {
+        if self.stats.samples.saturating_sub(self.exempt_samples) > max_samples {
+            return Err(too_many_samples(max_samples));
+        }
+        Ok(())
     }
 
     /// Fails if the query uses `absent` and shards are missing, so that a node failure cannot fire an alert.

@@ -20,7 +20,7 @@ async fn query_error(config: Config, path: &str) -> (StatusCode, String, String)
 
 #[tokio::test]
 async fn sample_limit_error_names_setting() {
-    let low_limit = || Config { max_samples: 20, ..Config::default() };
+    let low_limit = || Config { max_samples: 20, has_explicit_max_samples: true, ..Config::default() };
     for query in
         ["up[10m]", "sum(sum(requests_total))", "quantile_over_time(scalar(k) / 4, requests_total[1m])"]
     {
@@ -30,6 +30,20 @@ async fn sample_limit_error_names_setting() {
         assert_eq!(got, (StatusCode::UNPROCESSABLE_ENTITY, "execution"), "{query}: {text}");
         assert!(text.contains("would load too many samples into memory"), "{query}: {text}");
         assert!(text.contains("raise the proxy's max_samples"), "{query}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn default_sample_limit_exempts_only_aggregations() {
+    for (query, has_explicit_max_samples, expected) in [
+        ("sum(rate(requests_total[5m]))", false, StatusCode::OK),
+        ("sum(rate(requests_total[5m]))", true, StatusCode::UNPROCESSABLE_ENTITY),
+        ("sum(up) or rate(requests_total[5m])", false, StatusCode::UNPROCESSABLE_ENTITY),
+    ] {
+        let config = Config { max_samples: 100, has_explicit_max_samples, ..Config::default() };
+        let (status, _, text) =
+            query_error(config, &format!("query?time=400&query={}", url_encode(query))).await;
+        assert_eq!(status, expected, "{query}: {text}");
     }
 }
 

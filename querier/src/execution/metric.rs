@@ -2,7 +2,10 @@
 
 pub(super) mod labels;
 mod series_limit;
+#[cfg(test)]
+mod tests;
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -10,9 +13,12 @@ use parking_lot::Mutex;
 use tricord_fragment::{
     AggregateSpec, FragmentStats, LabelQuery, Partial, PartialBody, PromqlFragment, QueryLimits,
 };
-use tricord_model::{Labels, SeriesPoints, TagMapping};
+use tricord_model::{Labels, Matcher, SeriesPoints, TagMapping};
+use tricord_promql::aggregate::{MergedGroups, retain_selected_series};
 use tricord_promql::ast::{Expr, ExprKind, RangeMode, VectorSelector};
-use tricord_promql::eval::{self, AggregateParam, EvalError, EvalOptions, NoRemoteParts, PartialSpec};
+use tricord_promql::eval::{
+    self, AggregateParam, AnnotationCollector, EvalError, EvalOptions, EvalStats, NoRemoteParts, PartialSpec,
+};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError};
 use tricord_promql::value::EvalGrid;
@@ -22,7 +28,7 @@ use tricord_wire::ErrorKind;
 use super::Error;
 use super::limit::{LimitCutoff, truncate_to_live_series};
 use series_limit::run_with_series_limit;
-use tricord_storage::StoreReader;
+use tricord_storage::{SeriesPartition, StoreReader};
 
 /// The limits that all batches of a fragment share, and their usage so far.
 pub(crate) struct FragmentBudget {
@@ -44,14 +50,12 @@ impl FragmentBudget {
         self.limits.max_samples.saturating_sub(self.samples.load(Ordering::Relaxed))
     }
 
-    /// Charges the series and their samples to the budget. Fails if either limit is exceeded.
-    fn charge_read(&self, series: &[(Labels, SeriesPoints)]) -> Result<(), String> {
-        let samples: u64 = series.iter().map(|(_, points)| points.len() as u64).sum();
+    /// Charges series and samples to the budget. Fails if either limit is exceeded.
+    fn charge_read(&self, series: u64, samples: u64) -> Result<(), String> {
         if self.samples.fetch_add(samples, Ordering::Relaxed) + samples > self.limits.max_samples {
             return Err(too_many_samples(self.limits.max_samples));
         }
-        let count = series.len() as u64;
-        if self.series.fetch_add(count, Ordering::Relaxed) + count > self.limits.max_series {
+        if self.series.fetch_add(series, Ordering::Relaxed) + series > self.limits.max_series {
             return Err(format!(
                 "the query's selectors match more than {} series on one data node: narrow them, or raise the proxy's \
                  max_series",
@@ -90,18 +94,62 @@ fn too_many_samples(limit: u64) -> String {
     )
 }
 
+fn count_samples(series: &[(Labels, SeriesPoints)]) -> u64 {
+    series.iter().map(|(_, points)| points.len() as u64).sum()
+}
+
+/// A read that exceeded the limit of its partition.
+struct OversizedRead {
+    matchers: Vec<Matcher>,
+    range: (i64, i64),
+}
+
 /// Implements the PromQL evaluator's storage trait over a storage reader.
 struct StorageAdapter<'a> {
     reader: &'a StoreReader,
     budget: &'a FragmentBudget,
     /// Series that sort after these labels are skipped.
     last_series: Option<&'a Labels>,
+    /// The series to read. Only aggregations have a partition.
+    partition: Option<&'a SeriesPartition<'a>>,
+    oversized_read: Cell<Option<OversizedRead>>,
+    charged_series: Cell<u64>,
+    charged_samples: Cell<u64>,
     /// The first corruption error. The evaluator's error type has no kind for corruption, but the caller
     /// needs it to retry on another replica.
     corruption_error: Mutex<Option<Error>>,
 }
 
-impl StorageAdapter<'_> {
+impl<'a> StorageAdapter<'a> {
+    fn new(reader: &'a StoreReader, budget: &'a FragmentBudget) -> Self {
+        Self {
+            reader,
+            budget,
+            last_series: None,
+            partition: None,
+            oversized_read: Cell::new(None),
+            charged_series: Cell::new(0),
+            charged_samples: Cell::new(0),
+            corruption_error: Mutex::new(None),
+        }
+    }
+
+    fn charge(&self, series: &[(Labels, SeriesPoints)]) -> Result<(), StorageError> {
+        let is_exempt = self.partition.is_some() && self.budget.limits.exempts_aggregations;
+        let samples = if is_exempt { 0 } else { count_samples(series) };
+        let series = series.len() as u64;
+
+        self.charged_series.set(self.charged_series.get() + series);
+        self.charged_samples.set(self.charged_samples.get() + samples);
+        self.budget.charge_read(series, samples).map_err(StorageError::Limit)
+    }
+
+    /// Reverts all charges, because the reads will be repeated.
+    fn refund(&self) {
+        self.budget.series.fetch_sub(self.charged_series.take(), Ordering::Relaxed);
+        self.budget.samples.fetch_sub(self.charged_samples.take(), Ordering::Relaxed);
+    }
+
     /// Converts an evaluation error to an RPC error. A recorded corruption error takes precedence.
     fn map_error(&self, error: &EvalError) -> Error {
         self.corruption_error.lock().take().unwrap_or_else(|| to_wire_error(error))
@@ -112,8 +160,13 @@ impl Storage for StorageAdapter<'_> {
     fn select(&self, selection: &SelectRequest<'_>) -> Result<Vec<(Labels, SeriesPoints)>, StorageError> {
         let max_samples = selection.max_samples.min(self.budget.remaining_samples());
         let SelectRequest { matchers, after_ms, until_ms, .. } = *selection;
+        let range = (after_ms, until_ms);
         let series =
-            self.reader.select_with_margin(matchers, (after_ms, until_ms), max_samples, self.last_series);
+            self.reader.select_with_margin(matchers, range, max_samples, self.last_series, self.partition);
+        if matches!(series, Err(tricord_storage::Error::PartitionTooLarge)) {
+            self.oversized_read.set(Some(OversizedRead { matchers: matchers.to_vec(), range }));
+        }
+
         let mut series = series.map_err(|error| match error.kind() {
             ErrorKind::Limit => StorageError::Limit(too_many_samples(self.budget.limits.max_samples)),
             ErrorKind::Cancelled => StorageError::Cancelled,
@@ -126,7 +179,7 @@ impl Storage for StorageAdapter<'_> {
             }
         })?;
 
-        self.budget.charge_read(&series).map_err(StorageError::Limit)?;
+        self.charge(&series)?;
         if !selection.any_order && self.last_series.is_none() {
             fair_scheduler::sort_by(&mut series, |(a, _), (b, _)| a.cmp(b));
         }
@@ -147,6 +200,8 @@ pub(crate) struct PreparedFragment {
     aggregate: Option<PartialSpec>,
     /// The maximum number of result series. 0 is unlimited.
     series_limit: u64,
+    /// The memory for the samples that each worker of an aggregation holds at a time.
+    max_partition_bytes: u64,
 }
 
 impl PreparedFragment {
@@ -155,6 +210,7 @@ impl PreparedFragment {
         fragment: &PromqlFragment,
         tags: Option<Arc<TagMapping>>,
         limits: QueryLimits,
+        max_partition_bytes: u64,
         cancelled: &Arc<AtomicBool>,
     ) -> Result<Self, Error> {
         let mut expr = parse(&fragment.expr, &ParserOptions::default())
@@ -174,7 +230,14 @@ impl PreparedFragment {
             ..EvalOptions::new(fragment.query_grid)
         };
         let aggregate = fragment.aggregate.as_ref().map(|spec| partial_spec(spec, node_count));
-        Ok(Self { expr, options, grid: fragment.grid, aggregate, series_limit: fragment.series_limit })
+        Ok(Self {
+            expr,
+            options,
+            grid: fragment.grid,
+            aggregate,
+            series_limit: fragment.series_limit,
+            max_partition_bytes,
+        })
     }
 
     /// Evaluates the expression and aggregates it if requested. If only the first series are needed, series
@@ -185,6 +248,10 @@ impl PreparedFragment {
         budget: &FragmentBudget,
         cutoff: &LimitCutoff,
     ) -> Result<Partial, Error> {
+        if let Some(spec) = &self.aggregate {
+            return self.run_aggregation(spec, reader, budget);
+        }
+
         // Any downsampled series adds an annotation, so none may be skipped.
         let limitable = self.limitable_selector().filter(|(_, range)| !reader.has_downsampling_from(range.0));
         let Some((selector, range)) = limitable else {
@@ -203,50 +270,83 @@ impl PreparedFragment {
     /// any series.
     fn limitable_selector(&self) -> Option<(&VectorSelector, (i64, i64))> {
         let ExprKind::VectorSelector(selector) = &self.expr.without_parens().kind else { return None };
-        let is_plain = selector.mode == RangeMode::Default && self.aggregate.is_none();
+        let is_plain = selector.mode == RangeMode::Default;
         let can_limit = self.series_limit > 0 && is_plain && !self.options.count_steps;
         can_limit.then(|| Some((selector, eval::instant_range(selector, self.grid, &self.options)?)))?
     }
 
-    /// Like [`PreparedFragment::run`], but skips the series after `last_series`.
+    /// Evaluates the expression without an aggregation, and skips the series after `last_series`.
     fn run_up_to(
         &self,
         reader: &StoreReader,
         budget: &FragmentBudget,
         last_series: Option<&Labels>,
     ) -> Result<Partial, Error> {
-        let storage = StorageAdapter { reader, budget, last_series, corruption_error: Mutex::new(None) };
-        let (body, annotations, stats) = match &self.aggregate {
-            None => {
-                let (columns, annotations, stats) =
-                    eval::evaluate_part(&self.expr, self.grid, &storage, &NoRemoteParts, &self.options)
-                        .map_err(|error| storage.map_error(&error))?;
-                (PartialBody::Columns(columns), annotations, stats)
-            }
-            Some(spec) => {
-                let (groups, annotations, stats) = eval::evaluate_partial(
-                    spec,
-                    &self.expr,
-                    self.grid,
-                    &storage,
-                    &NoRemoteParts,
-                    &self.options,
-                )
+        let storage = StorageAdapter { last_series, ..StorageAdapter::new(reader, budget) };
+        let (columns, annotations, stats) =
+            eval::evaluate_part(&self.expr, self.grid, &storage, &NoRemoteParts, &self.options)
                 .map_err(|error| storage.map_error(&error))?;
-                (PartialBody::Groups(groups), annotations, stats)
-            }
-        };
-
-        let stats = FragmentStats {
-            series: stats.series,
-            samples: stats.samples_read,
-            bytes: reader.bytes_read(),
-            peak_samples: stats.peak_samples,
-            steps: stats.steps,
-            ..FragmentStats::default()
-        };
-        Ok(Partial { annotations, stats, truncated: false, body })
+        Ok(build_partial(PartialBody::Columns(columns), annotations, stats, reader))
     }
+
+    /// Aggregates the series one partition at a time. The first partition has all series, and a partition whose
+    /// samples do not fit in memory is replaced by smaller partitions.
+    fn run_aggregation(
+        &self,
+        spec: &PartialSpec,
+        reader: &StoreReader,
+        budget: &FragmentBudget,
+    ) -> Result<Partial, Error> {
+        let steps = self.grid.steps();
+        let mut pending =
+            vec![SeriesPartition::new(self.max_partition_bytes, steps, self.options.tags.as_deref())];
+        let mut has_split = false;
+        let mut merged = MergedGroups::from_distinct(spec.op, Vec::new());
+        let mut all_annotations = AnnotationCollector::default();
+        let mut total_stats = EvalStats::default();
+
+        while let Some(partition) = pending.pop() {
+            let storage =
+                StorageAdapter { partition: Some(&partition), ..StorageAdapter::new(reader, budget) };
+            let result =
+                eval::evaluate_partial(spec, &self.expr, self.grid, &storage, &NoRemoteParts, &self.options);
+            if let Some(read) = storage.oversized_read.take() {
+                storage.refund();
+                pending.extend(partition.split(reader, &read.matchers, read.range)?);
+                has_split = true;
+                continue;
+            }
+
+            let (groups, annotations, stats) = result.map_err(|error| storage.map_error(&error))?;
+            if !has_split {
+                return Ok(build_partial(PartialBody::Groups(groups), annotations, stats, reader));
+            }
+            merged.add(groups).map_err(|error| super::invalid(error.to_string()))?;
+            all_annotations.merge(annotations);
+            total_stats.merge(stats);
+        }
+
+        let mut groups = merged.finish();
+        retain_selected_series(spec, &mut groups, steps);
+        Ok(build_partial(PartialBody::Groups(groups), all_annotations, total_stats, reader))
+    }
+}
+
+fn build_partial(
+    body: PartialBody,
+    annotations: AnnotationCollector,
+    stats: EvalStats,
+    reader: &StoreReader,
+) -> Partial {
+    let stats = FragmentStats {
+        series: stats.series,
+        samples: stats.samples_read,
+        bytes: reader.bytes_read(),
+        peak_samples: stats.peak_samples,
+        steps: stats.steps,
+        ..FragmentStats::default()
+    };
+    Partial { annotations, stats, truncated: false, body }
 }
 
 /// Returns the raw samples of the series that match the query's single matcher set. With a limit, returns
@@ -267,7 +367,7 @@ pub(crate) fn evaluate_raw(
         // The query's start is inclusive, but the reader's start is exclusive.
         let range = (query.start_ms.saturating_sub(1), query.end_ms);
         let series = match query.limit {
-            0 => reader.select_with_margin(matchers, range, budget.remaining_samples(), last_series),
+            0 => reader.select_with_margin(matchers, range, budget.remaining_samples(), last_series, None),
             _ => reader.select_up_to(matchers, range, budget.remaining_samples(), last_series),
         };
         let mut series = series.map_err(|error| match error.kind() {
@@ -275,7 +375,7 @@ pub(crate) fn evaluate_raw(
             _ => error.into(),
         })?;
 
-        budget.charge_read(&series).map_err(limit_error)?;
+        budget.charge_read(series.len() as u64, count_samples(&series)).map_err(limit_error)?;
         series.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         let result_count =
             if query.limit == 0 { 0 } else { truncate_to_live_series(&mut series, query.limit) };
@@ -288,7 +388,7 @@ pub(crate) fn evaluate_raw(
         limit => run_with_series_limit(reader, (matchers, range), limit, cutoff, select)?,
     };
 
-    let samples = series.iter().map(|(_, points)| points.len() as u64).sum();
+    let samples = count_samples(&series);
     let stats = FragmentStats {
         series: series.len() as u64,
         samples,

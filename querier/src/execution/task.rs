@@ -45,6 +45,10 @@ const MAX_GROWTH_RANGE_MS: i64 = 6 * 3_600_000;
 const WORKER_BYTES_PER_LINE: u64 = 2 << 10;
 /// The I/O workers of a log query should together need at most the query budget divided by this value.
 const IO_WORKER_MEMORY_DIVISOR: u64 = 8;
+/// The series partitions of a PromQL aggregation together need at most the query budget divided by this value.
+const PARTITION_MEMORY_DIVISOR: u64 = 4;
+/// Maximum size of a series partition, which keeps it far below the default of `max_samples`.
+const MAX_PARTITION_BYTES: u64 = 64 << 20;
 
 /// The kind of additional workers that a task needs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -134,7 +138,14 @@ impl FragmentTask {
 
         let prepared = match &fragment.body {
             FragmentBody::Promql(promql) => {
-                let prepared = PreparedFragment::new(promql, tags.clone(), fragment.limits, &cancelled)?;
+                let partition_bytes = max_partition_bytes(memory, shards.len());
+                let prepared = PreparedFragment::new(
+                    promql,
+                    tags.clone(),
+                    fragment.limits,
+                    partition_bytes,
+                    &cancelled,
+                )?;
                 PreparedBody::Promql(Box::new(prepared))
             }
             FragmentBody::LogLines(query) => {
@@ -442,6 +453,12 @@ impl FragmentTask {
         }
         Ok(partial)
     }
+}
+
+/// Returns the memory for one worker's series partition, assuming that all batches run concurrently.
+fn max_partition_bytes(memory: &MemoryBudget, shard_count: usize) -> u64 {
+    let workers = shard_count.clamp(1, TARGET_BATCH_COUNT) as u64;
+    (memory.limit() / PARTITION_MEMORY_DIVISOR / workers).min(MAX_PARTITION_BYTES)
 }
 
 fn can_split_into_batches(body: &FragmentBody) -> bool {

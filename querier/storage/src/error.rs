@@ -29,6 +29,9 @@ pub enum Error {
         /// The maximum amount.
         limit: u64,
     },
+    /// A read exceeds the memory limit of its series partition, which the caller must split.
+    #[error("the samples of a series partition exceed its memory limit")]
+    PartitionTooLarge,
     /// A tenant has reached the limit on the number or size of deletes that are not yet applied on disk.
     #[error(
         "shard {shard} has too many pending deletes ({deletes}); apply them first with POST \
@@ -153,6 +156,7 @@ impl Error {
         match self {
             Self::Overloaded { .. } => ErrorKind::Overloaded,
             Self::QueryLimit { .. }
+            | Self::PartitionTooLarge
             | Self::ColdReadLimit { .. }
             | Self::TooManyDeletes { .. }
             | Self::TooManyPins { .. }

@@ -73,6 +73,7 @@ pub use crate::format::{
 };
 pub use crate::generation::CheckStats;
 pub use crate::reader::StoreReader;
+pub use crate::reader::metrics::partition::SeriesPartition;
 pub use crate::reader::profiles::ProfileVisitor;
 pub use crate::reader::traces::span_batches::{SpanBatchVisitor, TraceLocator};
 #[doc(hidden)]

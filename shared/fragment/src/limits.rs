@@ -13,11 +13,20 @@ pub struct QueryLimits {
     pub max_series: u64,
     /// Maximum size of the encoded partial in bytes.
     pub max_bytes: u64,
+    /// Whether `max_samples` limits only the samples that a PromQL aggregation holds at a time, instead of all
+    /// samples that it reads. Older releases ignore this field, and count all samples.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub exempts_aggregations: bool,
 }
 
 impl Default for QueryLimits {
     fn default() -> Self {
-        Self { max_samples: 50_000_000, max_series: 2_000_000, max_bytes: 512 << 20 }
+        Self {
+            max_samples: 50_000_000,
+            max_series: 2_000_000,
+            max_bytes: 512 << 20,
+            exempts_aggregations: false,
+        }
     }
 }
 

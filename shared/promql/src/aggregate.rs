@@ -13,11 +13,10 @@ mod spec;
 mod state;
 mod sums;
 
-pub use finish::finish;
 pub(crate) use finish::finish_groups;
+pub use finish::{finish, retain_selected_series};
 pub use histograms::HistogramSum;
 pub use spec::{AggregateParam, PartialSpec};
 pub use state::{GroupState, MergedGroups, StateMismatchError};
 
-pub(crate) use select::select_series;
 pub(crate) use state::{StepStates, count_values_labels, group_labels};

@@ -64,6 +64,7 @@ pub fn load(sources: &SettingsSources<'_>) -> Result<Settings> {
     })?;
     settings.has_explicit_retention = merged.find_ref("retention").is_some();
     settings.has_explicit_traces_full_retention = merged.find_ref("traces_full_retention").is_some();
+    settings.proxy.has_explicit_max_samples = merged.find_ref("proxy.max_samples").is_some();
 
     settings.validate()?;
     Ok(settings)

@@ -7,7 +7,7 @@ use super::raw_samples::{PendingSelection, RawSampleCache};
 use super::{QueryRequest, QueryResult};
 use crate::catalog::CatalogQuery;
 use crate::engine::Engine;
-use crate::error::{Error, too_many_samples};
+use crate::error::Error;
 use crate::plan::promql::PromqlPlan;
 use crate::plan::tree::{SampleRead, build_tree};
 use crate::resources::QueryResources;
@@ -58,9 +58,7 @@ pub(super) async fn generate_info_samples(
             metric.select(&pending.matchers, pending.after_ms, pending.until_ms, options.lookback_ms);
         let samples = selection.max_samples();
         output.stats.samples = output.stats.samples.saturating_add(samples);
-        if output.stats.samples > options.max_samples {
-            return Err(too_many_samples(options.max_samples));
-        }
+        output.check_samples(options.max_samples)?;
 
         let mut memory = QueryResources::default();
         memory.resize(samples.saturating_mul(SAMPLE_BYTES), engine.memory())?;

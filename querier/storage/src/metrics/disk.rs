@@ -55,6 +55,10 @@ impl IndexedSeries<'_> {
         Ok(())
     }
 
+    pub(crate) fn fingerprint(&self) -> u128 {
+        Labels::fingerprint_encoded(self.labels)
+    }
+
     pub(crate) fn labels(&self) -> Result<Labels, Error> {
         Ok(Labels::decode(&mut Reader::new(self.labels))?)
     }
@@ -65,14 +69,14 @@ impl IndexedSeries<'_> {
         self,
         cached_labels: &mut dyn FnMut(u128) -> Option<Labels>,
     ) -> Result<CachedSeries, Error> {
-        let fingerprint = Labels::fingerprint_encoded(self.labels);
+        let fingerprint = self.fingerprint();
         let labels = cached_labels(fingerprint).map_or_else(|| self.labels(), Ok)?;
         Ok(CachedSeries { fingerprint, labels, location: self.location })
     }
 
     /// Converts the series to a row, using labels that the caller has already decoded.
     pub(crate) fn to_row(self, labels: Labels) -> CachedSeries {
-        let fingerprint = Labels::fingerprint_encoded(self.labels);
+        let fingerprint = self.fingerprint();
         CachedSeries { fingerprint, labels, location: self.location }
     }
 }

@@ -139,6 +139,11 @@ impl LoadedBlocks {
         column.get(run.from as usize..run.to as usize).ok_or_else(missing_block_error)
     }
 
+    /// Returns whether a run's series has native histograms in its generation.
+    pub(crate) fn has_histograms(&self, run: SampleRun) -> Result<bool, Error> {
+        self.values(run.block)?.has_histograms(run.slot as usize)
+    }
+
     /// Returns the number of a run's timestamp column in its generation.
     pub(crate) fn times_number(&self, run: SampleRun) -> Result<u32, Error> {
         self.values(run.block)?.times_number(run.slot as usize)

@@ -4,6 +4,7 @@ mod counts;
 mod downsampling;
 mod exemplars;
 mod label_values;
+pub(crate) mod partition;
 pub(crate) mod samples;
 mod series;
 mod sorted_merge;

@@ -93,7 +93,7 @@ impl TestNode {
                 for (from_ms, until_ms) in [(-1, DAY_MS), (4_600_000, 4_700_000), (400_000, 410_000)] {
                     let range = (DAY_START_MS + from_ms, DAY_START_MS + until_ms);
                     results.push(reader.select_up_to(&matchers, range, u64::MAX, None).unwrap());
-                    results.push(reader.select_with_margin(&matchers, range, u64::MAX, None).unwrap());
+                    results.push(reader.select_with_margin(&matchers, range, u64::MAX, None, None).unwrap());
                 }
             }
         }

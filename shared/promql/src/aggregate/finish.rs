@@ -32,6 +32,16 @@ pub fn finish(
     Ok((columns, annotations))
 }
 
+/// Removes the values that an aggregation such as `topk` does not select. The states remain mergeable.
+pub fn retain_selected_series(spec: &PartialSpec, groups: &mut [GroupState], steps: usize) {
+    let params = spec.param.values(steps);
+    for group in groups {
+        if let StepStates::Series(series) = &mut group.steps {
+            *series = select_series(spec.op, std::mem::take(series), &params);
+        }
+    }
+}
+
 pub(crate) fn finish_groups(
     spec: &PartialSpec,
     groups: Vec<GroupState>,

@@ -28,7 +28,7 @@ fn series_limit(param: f64) -> usize {
 
 /// Selects the series of one group at each step and clears all other values. Returns the series that still
 /// have a value, sorted by labels.
-pub(crate) fn select_series(
+pub(super) fn select_series(
     op: AggregateOp,
     mut columns: Vec<SeriesColumn>,
     params: &[f64],

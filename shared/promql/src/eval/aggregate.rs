@@ -8,7 +8,7 @@ use tricord_model::Labels;
 use super::count_values::is_sparse;
 use super::{EvalError, Evaluator, Result, string_arg};
 use crate::aggregate::{
-    AggregateParam, GroupState, PartialSpec, StepStates, finish_groups, group_labels, select_series,
+    AggregateParam, GroupState, PartialSpec, StepStates, finish_groups, group_labels, retain_selected_series,
 };
 use crate::ast::{Aggregate, AggregateOp, Expr, ExprKind, Pos};
 use crate::value::{EvalGrid, QueryValue, SeriesColumn};
@@ -96,12 +96,7 @@ impl Evaluator<'_> {
         }
         let mut groups: Vec<GroupState> = groups.into_values().collect();
         groups.sort_by(|a, b| a.labels.cmp(&b.labels));
-        let params = spec.param.values(steps);
-        for group in &mut groups {
-            if let StepStates::Series(series) = &mut group.steps {
-                *series = select_series(spec.op, std::mem::take(series), &params);
-            }
-        }
+        retain_selected_series(spec, &mut groups, steps);
         Ok(groups)
     }
 

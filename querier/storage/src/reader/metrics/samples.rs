@@ -9,6 +9,7 @@ use tricord_model::downsampling::READ_MARGIN_MS;
 use tricord_model::{Labels, Matcher, Seq, SeriesPoints, ShardId, allocation};
 use tricord_promql::storage::set_reset_hints;
 
+use super::partition::{PartitionFilter, SeriesPartition};
 use crate::Error;
 use crate::fast_map::FastMap;
 use crate::generation::CacheKeyKind;
@@ -38,6 +39,7 @@ pub(crate) struct SampleSelection<'a> {
     pub(crate) max_samples: u64,
     /// Series whose labels sort after this label set are skipped.
     pub(crate) max_labels: Option<&'a Labels>,
+    pub(crate) partition: Option<&'a SeriesPartition<'a>>,
 }
 
 /// Series with their samples, in unspecified order.
@@ -63,26 +65,28 @@ struct CollectedSeries {
 }
 
 /// Collects the series of one query and enforces its sample limit.
-struct SampleCollector {
+struct SampleCollector<'a> {
     by_fingerprint: FastMap<u128, u32>,
     series: Vec<CollectedSeries>,
     blocks: LoadedBlocks,
     samples: u64,
     max_samples: u64,
     /// Series whose labels sort after this label set are skipped.
-    max_labels: Option<Labels>,
+    max_labels: Option<&'a Labels>,
+    partition: PartitionFilter<'a>,
 }
 
-impl SampleCollector {
-    fn new(max_samples: u64, max_labels: Option<Labels>) -> Self {
+impl<'a> SampleCollector<'a> {
+    fn new(SampleSelection { max_samples, max_labels, partition, .. }: SampleSelection<'a>) -> Self {
         let by_fingerprint = FastMap::default();
         let series = Vec::new();
         let blocks = LoadedBlocks::default();
-        Self { by_fingerprint, series, blocks, samples: 0, max_samples, max_labels }
+        let partition = PartitionFilter::new(partition);
+        Self { by_fingerprint, series, blocks, samples: 0, max_samples, max_labels, partition }
     }
 
     fn should_collect(&self, labels: &Labels) -> bool {
-        self.max_labels.as_ref().is_none_or(|max_labels| labels <= max_labels)
+        self.max_labels.is_none_or(|max_labels| labels <= max_labels)
     }
 
     fn labels(&self, fingerprint: u128) -> Option<Labels> {
@@ -95,6 +99,7 @@ impl SampleCollector {
         &mut self,
         fingerprint: u128,
         samples: usize,
+        has_histograms: bool,
         labels: &Labels,
     ) -> Result<&mut CollectedSeries, Error> {
         self.samples += samples as u64;
@@ -116,6 +121,7 @@ impl SampleCollector {
                 *vacant.insert(index)
             }
         };
+        self.partition.charge(samples, has_histograms, self.series.len())?;
 
         self.series
             .get_mut(index as usize)
@@ -124,7 +130,8 @@ impl SampleCollector {
 
     fn add_run(&mut self, row: &CachedSeries, run: SampleRun, range: TimeRange) -> Result<(), Error> {
         let samples = range.count(self.blocks.timestamps(run)?);
-        self.charge_series(row.fingerprint, samples, &row.labels)?.pending_runs.push(run);
+        let has_histograms = self.blocks.has_histograms(run)?;
+        self.charge_series(row.fingerprint, samples, has_histograms, &row.labels)?.pending_runs.push(run);
         Ok(())
     }
 
@@ -205,19 +212,22 @@ impl StoreReader {
         max_samples: u64,
         max_labels: Option<&Labels>,
     ) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
-        self.select_retained(SampleSelection { matchers, max_samples, max_labels }, range, 0)
+        self.select_retained(SampleSelection { matchers, max_samples, max_labels, partition: None }, range, 0)
     }
 
     /// Like [`StoreReader::select_up_to`], but a downsampled series also has its samples for at least
-    /// [`READ_MARGIN_MS`] before and after the range, between which PromQL interpolates.
+    /// [`READ_MARGIN_MS`] before and after the range, between which PromQL interpolates. With a `partition`,
+    /// reads only its series, and fails with [`Error::PartitionTooLarge`] if they exceed its limit.
     pub fn select_with_margin(
         &self,
         matchers: &[Matcher],
         range: (i64, i64),
         max_samples: u64,
         max_labels: Option<&Labels>,
+        partition: Option<&SeriesPartition<'_>>,
     ) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
-        self.select_retained(SampleSelection { matchers, max_samples, max_labels }, range, READ_MARGIN_MS)
+        let selection = SampleSelection { matchers, max_samples, max_labels, partition };
+        self.select_retained(selection, range, READ_MARGIN_MS)
     }
 
     fn select_retained(
@@ -238,11 +248,12 @@ impl StoreReader {
     /// whether any matching series is stored downsampled in a generation that overlaps the range.
     pub(crate) fn read_series(
         &self,
-        SampleSelection { matchers, max_samples, max_labels }: SampleSelection<'_>,
+        selection: SampleSelection<'_>,
         range: TimeRange,
         finish: FinishSeriesFn<'_>,
     ) -> Result<(SeriesList, bool), Error> {
-        let mut collector = SampleCollector::new(max_samples, max_labels.cloned());
+        let matchers = selection.matchers;
+        let mut collector = SampleCollector::new(selection);
         let mut generations = Vec::new();
         let mut shards = Vec::with_capacity(self.handles.len());
         for handle in self.handles.iter() {
@@ -326,7 +337,7 @@ impl StoreReader {
     /// Decodes the pending runs and merges them with the samples from the head. Omits series without samples.
     fn assemble_series(
         &self,
-        collector: SampleCollector,
+        collector: SampleCollector<'_>,
         finish: FinishSeriesFn<'_>,
     ) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
         let SampleCollector { series, mut blocks, .. } = collector;
@@ -355,7 +366,7 @@ impl StoreReader {
         matchers: &[Matcher],
         range: TimeRange,
         generations: &mut Vec<(i64, ManifestEntry)>,
-        collector: &mut SampleCollector,
+        collector: &mut SampleCollector<'_>,
     ) -> Result<TombstoneMatcher, Error> {
         let shard = self.lock_shard(handle)?;
         self.add_generations(&shard, range, |entry| entry.records[Signal::Metrics] > 0, generations)?;
@@ -376,6 +387,11 @@ impl StoreReader {
             if collector.max_labels.is_some() && !collector.should_collect(&labels) {
                 continue;
             }
+            if collector.partition.has_bounds()
+                && !collector.partition.contains(series.fingerprint, || Ok(Labels::clone(&labels)))?
+            {
+                continue;
+            }
 
             for (window_ms, window) in &windows {
                 for column in
@@ -385,11 +401,15 @@ impl StoreReader {
                         self.io_policy.begin_file_read()?;
                     }
                     // Counter reset hints also need the histograms before the range.
-                    let from_ms = if column.has_histograms() { *window_ms } else { range.from_ms };
+                    let has_histograms = column.has_histograms();
+                    let from_ms = if has_histograms { *window_ms } else { range.from_ms };
                     let points = column.points(&mut file_reader, *window_ms, from_ms, range.until_ms)?;
                     if !points.is_empty() {
                         let counted = range.count(&points.t_ms);
-                        collector.charge_series(series.fingerprint, counted, &labels)?.head.push(points);
+                        collector
+                            .charge_series(series.fingerprint, counted, has_histograms, &labels)?
+                            .head
+                            .push(points);
                     }
                 }
             }
@@ -406,10 +426,18 @@ impl StoreReader {
         mut deletes: Option<&mut TombstoneMatcher>,
         matchers: &[Matcher],
         range: TimeRange,
-        collector: &mut SampleCollector,
+        collector: &mut SampleCollector<'_>,
     ) -> Result<bool, Error> {
         let reader = self.generation_reader(generation, shard);
-        let rows = match reader.select_rows(matchers, |fingerprint| collector.labels(fingerprint))? {
+        // A partition skips most series, so their labels are not worth decoding and caching.
+        let is_partitioned = collector.partition.has_bounds();
+        let selected = if is_partitioned {
+            SelectedSeries::Positions(reader.select_cached(matchers)?)
+        } else {
+            reader.select_rows(matchers, |fingerprint| collector.labels(fingerprint))?
+        };
+
+        let rows = match selected {
             SelectedSeries::Rows(rows) => rows,
             SelectedSeries::Positions(positions) => {
                 collector.blocks.start_generation();
@@ -418,6 +446,11 @@ impl StoreReader {
                     self.check_cancel_at(index)?;
                     index += 1;
                     if collector.max_labels.is_some() && !collector.should_collect(&series.labels()?) {
+                        return Ok(());
+                    }
+                    if is_partitioned
+                        && !collector.partition.contains(series.fingerprint(), || series.labels())?
+                    {
                         return Ok(());
                     }
 
@@ -438,7 +471,7 @@ impl StoreReader {
                     )?;
                     collector.enforce_memory_limit()
                 })?;
-                return Ok(true);
+                return Ok(!positions.is_empty());
             }
         };
 

@@ -66,7 +66,8 @@ pub(super) fn sum_samples(reader: &StoreReader, range: &Range<i64>) -> Result<Wi
         while from_ms < range.end {
             let slice = TimeRange { from_ms, until_ms: from_ms.saturating_add(slice_ms).min(range.end) - 1 };
             let max_samples = if slice_ms > 1 { MAX_SAMPLES_PER_READ } else { u64::MAX };
-            let selection = SampleSelection { matchers: &matchers, max_samples, max_labels: None };
+            let selection =
+                SampleSelection { matchers: &matchers, max_samples, max_labels: None, partition: None };
             let finish = |_: &Labels, points: &mut SeriesPoints| finish_histograms(points, slice);
 
             match reader.read_series(selection, slice, &finish) {
