@@ -6,6 +6,7 @@ pub(super) mod file_encoding;
 pub(super) mod line;
 
 use cursor::{LineCursor, parse_value};
+use foldhash::HashMap;
 use line::{MetadataComment, family_name, parse_exemplar, parse_timestamp};
 use tricord_model::{MetricMetadata, Sample, SeriesBatch};
 
@@ -42,8 +43,13 @@ pub fn decode(
     let text = file_encoding::to_utf8(bytes, budget)?;
     let bytes = text.as_ref();
     let openmetrics = options.openmetrics || bytes.trim_ascii_end().ends_with(b"# EOF");
-    let mut parser =
-        TextParser { options, openmetrics, families: Vec::new(), decoded: DecodedRequest::default() };
+    let mut parser = TextParser {
+        options,
+        openmetrics,
+        families: Vec::new(),
+        series_by_text: HashMap::default(),
+        decoded: DecodedRequest::default(),
+    };
 
     // Some editors end lines with only a carriage return.
     let separator = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
@@ -98,15 +104,18 @@ struct TextParser<'a> {
     openmetrics: bool,
     /// Metadata in input order. The lines of a metric family are expected to be adjacent.
     families: Vec<(String, MetricMetadata)>,
+    /// The index in `decoded` of each series, by the text of its name and labels. An import of history repeats
+    /// a series on many lines, and its labels are parsed, routed and written only once.
+    series_by_text: HashMap<&'a str, usize>,
     decoded: DecodedRequest,
 }
 
-impl TextParser<'_> {
+impl<'a> TextParser<'a> {
     /// Parses a line. Returns `Ok(Err(reason))` if the line is rejected, and `Ok(Ok(Some(reason)))` if only
     /// its exemplar is.
     fn parse_line(
         &mut self,
-        line: &str,
+        line: &'a str,
         budget: &mut DecodeBudget,
     ) -> Result<Result<Option<String>, String>, Error> {
         if let Some(comment) = line.strip_prefix('#') {
@@ -123,10 +132,7 @@ impl TextParser<'_> {
             .charge(self.options.extra_labels.iter().map(|(name, value)| name.len() + value.len()).sum())?;
         budget.charge_items(line.len(), || line.matches('=').count())?;
 
-        Ok(self.parse_sample(line).map(|(series, exemplar_error)| {
-            self.decoded.batch.series.push(series);
-            exemplar_error
-        }))
+        Ok(self.parse_sample(line))
     }
 
     fn parse_comment(&mut self, comment: &str, budget: &mut DecodeBudget) -> Result<(), Error> {
@@ -142,11 +148,14 @@ impl TextParser<'_> {
         Ok(())
     }
 
-    /// Parses a sample line. If the exemplar is invalid, returns the sample without it, together with the
-    /// reason.
-    fn parse_sample(&self, line: &str) -> Result<(SeriesBatch, Option<String>), String> {
-        let mut cursor = LineCursor::new(line);
-        let labels = cursor.read_series()?;
+    /// Adds the sample of a line. If the exemplar is invalid, adds the sample without it and returns the reason.
+    fn parse_sample(&mut self, line: &'a str) -> Result<Option<String>, String> {
+        let (series_text, rest) = split_after_labels(line);
+        let known_index = self.series_by_text.get(series_text).copied();
+        let mut cursor = LineCursor::new(if known_index.is_some() { rest } else { line });
+        let labels = if known_index.is_some() { Vec::new() } else { cursor.read_series()? };
+        let is_split_correct = cursor.rest().len() == rest.len();
+
         let value = parse_value(cursor.read_word("a value")?)?;
         let mut t_ms = self.options.now_ms;
         if !cursor.rest().is_empty() && !cursor.rest().starts_with('#') {
@@ -164,15 +173,38 @@ impl TextParser<'_> {
             None => (None, None),
         };
 
-        let mut pairs: Vec<(&str, &str)> = labels.iter().map(|(name, value)| (&**name, &**value)).collect();
-        override_labels(&mut pairs, &self.options.extra_labels);
-        let labels = build_series_labels(&mut pairs)?;
-        let samples = vec![Sample::float(t_ms, value)];
-        Ok((
-            SeriesBatch { labels, samples, exemplars: exemplar.into_iter().collect(), delta: false },
-            exemplar_error,
-        ))
+        let sample = Sample::float(t_ms, value);
+        let all_series = &mut self.decoded.batch.series;
+        let labels = match known_index.and_then(|index| all_series.get_mut(index)) {
+            Some(series) if series.samples.last().is_some_and(|last| last.t_ms < t_ms) => {
+                series.samples.push(sample);
+                series.exemplars.extend(exemplar);
+                return Ok(exemplar_error);
+            }
+            Some(series) => series.labels.clone(),
+            None => {
+                let mut pairs: Vec<(&str, &str)> =
+                    labels.iter().map(|(name, value)| (&**name, &**value)).collect();
+                override_labels(&mut pairs, &self.options.extra_labels);
+                build_series_labels(&mut pairs)?
+            }
+        };
+
+        if is_split_correct {
+            self.series_by_text.insert(series_text, all_series.len());
+        }
+        let exemplars = exemplar.into_iter().collect();
+        all_series.push(SeriesBatch { labels, samples: vec![sample], exemplars, delta: false });
+        Ok(exemplar_error)
     }
+}
+
+/// Splits a line after the first closing brace that precedes a space, which usually ends the labels. Without
+/// such a brace, the first half is empty.
+fn split_after_labels(line: &str) -> (&str, &str) {
+    let mut ends = line.match_indices('}').map(|(index, _)| index + 1);
+    let end = ends.find(|end| line[*end..].starts_with(' ')).unwrap_or(0);
+    (&line[..end], line[end..].trim_start())
 }
 
 #[cfg(test)]
@@ -210,6 +242,28 @@ mod tests {
         check(r#"{"my.metric", "a.b"="c"} 1e3"#, &[("__name__", "my.metric"), ("a.b", "c")], 7, 1000.0);
         check("up 1 1.5\n# EOF\n", &[("__name__", "up")], 1500, 1.0);
         check("  spaced\t2\t3 ", &[("__name__", "spaced")], 3, 2.0);
+    }
+
+    #[test]
+    fn groups_the_ascending_samples_of_a_series() {
+        let text = r#"a{x="1"} 0 1
+            a{x="} 2"} 0 2
+            a{x="1"} 0 3
+            a{x="} 4"} 0 4
+            a{x="1"} 0 3
+            a{x="1"} invalid
+            a{x="1"} 0 5"#;
+        let decoded = decode_text(text);
+
+        let times = |series: &SeriesBatch| series.samples.iter().map(|sample| sample.t_ms).collect();
+        let series: Vec<(&str, Vec<i64>)> = decoded
+            .batch
+            .series
+            .iter()
+            .map(|series| (series.labels.get("x").unwrap(), times(series)))
+            .collect();
+        assert_eq!(series, [("1", vec![1, 3]), ("} 2", vec![2]), ("} 4", vec![4]), ("1", vec![3, 5])]);
+        assert_eq!(decoded.rejected.samples, 1);
     }
 
     #[test]
