@@ -68,7 +68,7 @@ class Query:
 def build_queries(start_s: int) -> list[Query]:
     def range_url(path: str, days: int, **parameters: Any) -> str:
         period = {"start": start_s, "end": start_s + days * DAY_S}
-        return f"{path}?{urllib.parse.urlencode(parameters | period)}"
+        return f"{path}?{urllib.parse.urlencode(parameters | period)}&nocache=1"
 
     trace = cold_data.trace_id(start_s + DAYS // 2 * DAY_S, 1234)
     rate = "sum(rate(requests_total[1h]))"

@@ -84,6 +84,7 @@ def measure(server: Server, tenant: str, query: str, start_s: int) -> Measuremen
         "start": start_s + 3600,
         "end": start_s + DAYS * DAY_S,
         "step": 3600,
+        "nocache": 1,
     }
     body = urllib.parse.urlencode(parameters).encode()
     response = send(server, tenant, "/api/v1/query_range", body)

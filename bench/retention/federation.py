@@ -44,7 +44,7 @@ class Query:
     expected: float
 
     def url(self) -> str:
-        return f"{self.path}?{urllib.parse.urlencode(self.parameters)}"
+        return f"{self.path}?{urllib.parse.urlencode(self.parameters)}&nocache=1"
 
 
 def count_series(body: Any) -> int:

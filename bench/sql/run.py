@@ -177,9 +177,8 @@ def comparisons(
 
     def logql(line_filter: str, _repetition: int) -> list[Row]:
         query = f'sum by (service_name) (count_over_time({{service_name=~".+"}} {line_filter} [{last_s - first_s}s]))'
-        result = json.loads(server.get("/loki/api/v1/query", query=query, time=last_s))[
-            "data"
-        ]["result"]
+        body = server.get("/loki/api/v1/query", query=query, time=last_s, nocache=1)
+        result = json.loads(body)["data"]["result"]
         return [
             [series["metric"]["service_name"], int(series["value"][1])]
             for series in result

@@ -37,7 +37,7 @@ pub(crate) fn command() -> Command {
         .arg(list("servers", "tricord,victoria-metrics,prometheus", "metrics servers to benchmark"))
         .arg(list(
             "parts",
-            "ingest,query,cold,month,million,window,copies,cluster,growth,lists,churn",
+            "ingest,small,query,cold,month,million,window,copies,cluster,growth,lists,churn",
             "benchmarks to run; correlation, tenants and rules run only if listed",
         ))
         .arg(list("scenarios", "A,B", "load scenarios for the ingest part"))

@@ -96,7 +96,7 @@ fn build_all_batches(
 pub(crate) struct AckStats {
     pub(crate) samples: u64,
     /// The latency of each request.
-    latencies: Vec<Duration>,
+    pub(crate) latencies: Vec<Duration>,
 }
 
 impl AckStats {

@@ -46,7 +46,7 @@ use crate::load::LoadScenario;
 use crate::server::{ServerBinaries, ServerKind};
 use crate::suites::{BenchRunner, cluster, live_queries};
 
-const PART_NAMES: &str = "ingest, query, cold, month, million, window, copies, cluster, growth, lists, churn, correlation, tenants or rules";
+const PART_NAMES: &str = "ingest, small, query, cold, month, million, window, copies, cluster, growth, lists, churn, correlation, tenants or rules";
 
 fn main() -> Result<()> {
     let matches = command().get_matches();
@@ -98,6 +98,7 @@ async fn run(matches: &ArgMatches) -> Result<()> {
     for part in &parts {
         let text = match part.as_str() {
             "ingest" => bench.run_ingest(&scenarios, &protocols).await?,
+            "small" => live_queries::run_small_writes(&bench).await?,
             "query" if matches.get_flag("flushed") => bench.run_queries(LoadScenario::A, false).await?,
             "query" => live_queries::run(&mut bench).await?,
             "cold" => bench.run_queries(LoadScenario::A, true).await?,

@@ -29,10 +29,10 @@ pub(crate) struct MetricsQuery {
 pub(crate) struct MetricsQueryTiming {
     pub(crate) query: &'static str,
     pub(crate) server: &'static str,
-    /// `warm` or `cold`.
+    /// `warm` or `cold` without the result cache, or `refresh` with it.
     pub(crate) kind: &'static str,
     pub(crate) wall_ms: Vec<f64>,
-    /// Server CPU time per run. `None` for cold queries, which restart the server.
+    /// Server CPU time per run. `None` for cold queries and refreshes.
     pub(crate) cpu_ms: Option<f64>,
     /// Number of series or label values in the result.
     pub(crate) items: usize,
@@ -122,7 +122,8 @@ pub(crate) fn build_queries(scenario: LoadScenario, start_ms: i64) -> Vec<Metric
 const RESULT_POINTERS: [&str; 5] =
     ["/data/result", "/data", "/data/seriesCountByMetricName", "/cardinality", "/labels"];
 
-/// Runs a query once, and returns its latency in milliseconds and the number of items in the result.
+/// Runs a query once without the result cache, and returns its latency in milliseconds and the number of items
+/// in the result.
 ///
 /// # Errors
 /// Fails if the query fails or its result is empty.
@@ -131,9 +132,19 @@ pub(crate) async fn run_query(
     kind: ServerKind,
     query: &MetricsQuery,
 ) -> Result<(f64, usize)> {
+    run_with_parameters(client, kind, query, kind.no_cache_parameters()).await
+}
+
+/// Like [`run_query`], but adds only `extra_parameters` to the query's parameters.
+pub(crate) async fn run_with_parameters(
+    client: &TestClient,
+    kind: ServerKind,
+    query: &MetricsQuery,
+    extra_parameters: &[(&str, &str)],
+) -> Result<(f64, usize)> {
     let mut parameters: Vec<(&str, &str)> =
         query.parameters.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    parameters.extend(kind.no_cache_parameters());
+    parameters.extend_from_slice(extra_parameters);
     let started = Instant::now();
     let response = client.get(query.path, &parameters).await?.success()?;
     let latency_ms = started.elapsed().as_secs_f64() * 1e3;

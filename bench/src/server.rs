@@ -52,7 +52,7 @@ impl ServerKind {
 
     /// Returns the query parameters that bypass the server's result cache.
     pub(crate) fn no_cache_parameters(self) -> &'static [(&'static str, &'static str)] {
-        if self == Self::Victoria { &[("nocache", "1")] } else { &[] }
+        if self == Self::Prometheus { &[] } else { &[("nocache", "1")] }
     }
 }
 

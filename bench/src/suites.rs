@@ -39,7 +39,9 @@ impl BenchRunner {
     pub(crate) fn servers_for(&self, part: &str) -> Vec<ServerKind> {
         let without = |excluded| self.servers.iter().copied().filter(|kind| *kind != excluded).collect();
         match part {
-            "ingest" | "query" | "cold" | "month" | "million" | "lists" | "churn" => self.servers.clone(),
+            "ingest" | "small" | "query" | "cold" | "month" | "million" | "lists" | "churn" => {
+                self.servers.clone()
+            }
             "window" => without(ServerKind::Prometheus),
             "rules" => without(ServerKind::Victoria),
             _ => vec![ServerKind::Tricord],

@@ -170,7 +170,8 @@ async fn refresh_dashboard(
         let now_s = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
         let (start, end) = ((now_s - 3_600).to_string(), now_s.to_string());
         let panel = async |query: &str| {
-            let range = [("query", query), ("start", &start), ("end", &end), ("step", "15")];
+            let range =
+                [("query", query), ("start", &start), ("end", &end), ("step", "15"), ("nocache", "1")];
             client.post_form("/api/v1/query_range", &range).await?.success().map(drop)
         };
         futures::future::try_join_all(DASHBOARD_QUERIES.iter().map(|query| panel(query))).await?;

@@ -26,7 +26,8 @@ class Call:
     def fetch(
         self, connection: http.client.HTTPConnection, tenant: str = "default"
     ) -> bytes:
-        url = f"{self.path}?{urllib.parse.urlencode(self.parameters)}"
+        # Repeated runs would otherwise measure only the result cache.
+        url = f"{self.path}?{urllib.parse.urlencode(self.parameters)}&nocache=1"
         connection.request("GET", url, headers={"X-Scope-OrgID": tenant})
         response = connection.getresponse()
         body = response.read()
