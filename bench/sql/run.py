@@ -186,7 +186,13 @@ def comparisons(
 
     def traceql(query: str, _repetition: int) -> list[Row]:
         result = json.loads(
-            server.get("/tempo/api/metrics/query", q=query, start=first_s, end=last_s)
+            server.get(
+                "/tempo/api/metrics/query",
+                q=query,
+                start=first_s,
+                end=last_s,
+                nocache=1,
+            )
         )["series"]
         return [
             [series["labels"][0]["value"]["stringValue"], int(series["value"])]
