@@ -4,4 +4,5 @@ mod configuration_store;
 mod data_nodes;
 mod failover;
 mod metadata_group;
+mod result_cache;
 mod status_page;

@@ -31,6 +31,9 @@ pub struct Config {
     pub max_series: u64,
     /// Maximum size of the partial result that one data node may return for one query fragment.
     pub max_partial_bytes: ByteSize,
+    /// Maximum size of the cache for the results of PromQL, LogQL and TraceQL range queries. The cache also uses at
+    /// most an eighth of the memory for queries. 0 disables it.
+    pub result_cache_bytes: ByteSize,
     /// Maximum number of concurrent requests to data nodes, across all queries.
     pub max_fragments_in_flight: usize,
     /// How long a query waits for a live replica before it reports a shard as missing. The wait is five times
@@ -98,6 +101,7 @@ impl Default for Config {
             has_explicit_max_samples: false,
             max_series: 2_000_000,
             max_partial_bytes: ByteSize::mib(512),
+            result_cache_bytes: ByteSize::mib(128),
             max_fragments_in_flight: 256,
             missing_shard_wait: HumanDuration::from_secs(2),
             hedge_after: HumanDuration::from_secs(2),
@@ -173,6 +177,7 @@ impl Config {
                 max_bytes: self.max_partial_bytes.as_u64(),
                 exempts_aggregations: !self.has_explicit_max_samples,
             },
+            result_cache_bytes: self.result_cache_bytes.as_u64(),
             max_fragments_in_flight: self.max_fragments_in_flight,
             missing_shard_wait: self.missing_shard_wait.into(),
             hedge_after: none_if_zero(self.hedge_after),

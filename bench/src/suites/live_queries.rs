@@ -168,8 +168,8 @@ async fn load_dashboard(servers: &[MetricsServer]) -> Result<Vec<MetricsQueryTim
         }
 
         for server in servers {
-            let (latency_ms, items) =
-                queries::run_with_parameters(&server.probe, server.kind, &query, &[]).await?;
+            let client = server.probe.clone().with_result_cache();
+            let (latency_ms, items) = queries::run_with_parameters(&client, server.kind, &query, &[]).await?;
             timings.push(MetricsQueryTiming {
                 query: query.name,
                 server: server.kind.name(),

@@ -30,6 +30,7 @@ pub struct QueryContext {
     /// `None` if the query reads only the local cluster, without the cluster label.
     pub(crate) federation: Option<Arc<FederatedQuery>>,
     allows_partial: bool,
+    allows_result_cache: bool,
 }
 
 impl QueryContext {
@@ -47,6 +48,7 @@ impl QueryContext {
             is_internal: true,
             federation: None,
             allows_partial: false,
+            allows_result_cache: false,
         }
     }
 
@@ -65,6 +67,20 @@ impl QueryContext {
     pub fn with_partial_results(mut self, allowed: bool) -> Self {
         self.allows_partial = allowed;
         self
+    }
+
+    /// Sets whether range queries may use the result cache. By default, they do not.
+    #[must_use]
+    pub fn with_result_cache(mut self, allowed: bool) -> Self {
+        self.allows_result_cache = allowed;
+        self
+    }
+
+    /// Returns the tenant whose cached results the query may use, if any.
+    pub(crate) fn cached_tenant(&self) -> Option<&Tenant> {
+        let [tenant] = self.tenants.all() else { return None };
+        let is_allowed = self.allows_result_cache && self.virtual_labels().is_empty() && !tenant.is_archive();
+        is_allowed.then_some(tenant)
     }
 
     /// Marks the context as that of a client's request. A restore never replaces the data that is written

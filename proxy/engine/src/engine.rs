@@ -16,6 +16,7 @@ use crate::federation::{FederatedQuery, Federation};
 use crate::limits::TenantQueryLimits;
 use crate::metrics::EngineMetrics;
 use crate::resources::QueryResources;
+use crate::result_cache::ResultCache;
 use crate::scatter::{ScatterConfig, ScatterExecutor};
 use crate::settings::EngineSettings;
 use crate::tenants::TenantSet;
@@ -28,6 +29,7 @@ pub struct Engine {
     memory: MemoryBudget,
     metrics: EngineMetrics,
     documents: DocumentCache,
+    results: Option<ResultCache>,
     federation: RwLock<Arc<Federation>>,
 }
 
@@ -56,7 +58,18 @@ impl Engine {
         );
 
         let documents = DocumentCache::new(memory.clone());
-        Self { scatter, settings, admission, memory, metrics, documents, federation: RwLock::default() }
+        let results =
+            ResultCache::new(settings.result_cache_bytes, memory.clone(), metrics.cache_bytes.clone());
+        Self {
+            scatter,
+            settings,
+            admission,
+            memory,
+            metrics,
+            documents,
+            results,
+            federation: RwLock::default(),
+        }
     }
 
     /// Returns the context for one query over `tenants`, and starts its timeout. `now_ms` determines which
@@ -132,6 +145,11 @@ impl Engine {
 
     pub(crate) fn document_cache(&self) -> &DocumentCache {
         &self.documents
+    }
+
+    /// Returns the result cache, unless it is disabled.
+    pub(crate) fn result_cache(&self) -> Option<&ResultCache> {
+        self.results.as_ref()
     }
 
     /// Returns the component that sends fragments to data nodes.

@@ -61,7 +61,12 @@ fn foreign_kind(body: &FragmentBody) -> Option<MemberKind> {
         | B::Traceql(_)
         | B::TraceqlSeries(_)
         | B::TraceqlValues(_) => Some(MemberKind::Tempo),
-        B::Tagged { .. } | B::Downsampled { .. } | B::Catalog(_) | B::Sql(_) | B::Profiles(_) => None,
+        B::Tagged { .. }
+        | B::Downsampled { .. }
+        | B::Catalog(_)
+        | B::Changes(_)
+        | B::Sql(_)
+        | B::Profiles(_) => None,
     }
 }
 

@@ -26,7 +26,7 @@
 //! the query on all data nodes.
 //!
 //! The engine knows no client protocol. Its only state is the shard map, the admission queue, recent latencies
-//! and cached documents.
+//! and the caches of documents and results.
 //!
 //! `plan::pushdown` is the table of pushdown rules.
 
@@ -55,6 +55,7 @@ pub mod plan;
 pub mod profiles;
 pub mod promql;
 pub mod resources;
+mod result_cache;
 pub mod rules;
 pub mod scatter;
 pub mod scheduled_jobs;
@@ -62,6 +63,7 @@ pub mod series_reader;
 mod session;
 mod settings;
 pub mod sql;
+mod step_reuse;
 pub mod tags;
 mod tenant_fanout;
 mod tenants;

@@ -1,5 +1,6 @@
 //! Executes LogQL queries, and the volume and pattern queries that are built on them.
 
+mod caching;
 mod executor;
 mod patterns;
 mod volume;

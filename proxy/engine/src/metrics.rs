@@ -28,6 +28,12 @@ pub struct EngineMetrics {
     pub stale_shards: Counter,
     /// Raw samples that queries have read.
     pub samples: Counter,
+    /// Result cache lookups that found reusable steps.
+    pub cache_hits: Counter,
+    /// Result cache lookups that found no reusable step.
+    pub cache_misses: Counter,
+    /// Size of the result cache.
+    pub cache_bytes: Gauge,
 }
 
 impl EngineMetrics {
@@ -64,6 +70,15 @@ impl EngineMetrics {
                 "Shards that were possibly stale in query results",
             ),
             samples: r.counter("tricord_proxy_samples_read_total", "Raw samples read by queries"),
+            cache_hits: r.counter(
+                "tricord_proxy_result_cache_hits_total",
+                "Result cache lookups that found reusable steps",
+            ),
+            cache_misses: r.counter(
+                "tricord_proxy_result_cache_misses_total",
+                "Result cache lookups that found no reusable step",
+            ),
+            cache_bytes: r.gauge("tricord_proxy_result_cache_bytes", "Size of the result cache in bytes"),
         }
     }
 }

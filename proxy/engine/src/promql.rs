@@ -1,6 +1,7 @@
 //! Executes PromQL queries: plans a query, scatters and merges its subplans, and evaluates the rest of the
 //! expression.
 
+mod caching;
 mod raw_samples;
 mod tag_support;
 
@@ -144,7 +145,28 @@ pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryRes
 
 async fn run_query(engine: &Engine, request: &QueryRequest) -> Result<QueryResult, Error> {
     let arrived = Instant::now();
-    let mut resources = engine.admit(&request.context).await?;
+    let resources = engine.admit(&request.context).await?;
+    let queue_time = arrived.elapsed();
+
+    let lookup = caching::look_up(engine, request).await;
+    let remaining = lookup.as_ref().map(|lookup| caching::remaining_request(lookup, request));
+    let mut output = evaluate_query(engine, remaining.as_ref().unwrap_or(request), resources).await?;
+    if let Some(lookup) = lookup {
+        caching::complete(lookup, &mut output);
+    }
+
+    output.timings.queue = queue_time;
+    output.resources.resize(estimate_value_bytes(&output.value), engine.memory())?;
+    Ok(output)
+}
+
+/// Evaluates all steps of an admitted query.
+#[tricord_runtime::boxed_future]
+async fn evaluate_query(
+    engine: &Engine,
+    request: &QueryRequest,
+    mut resources: QueryResources,
+) -> Result<QueryResult, Error> {
     let admitted = Instant::now();
 
     let canceled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
@@ -174,11 +196,7 @@ async fn run_query(engine: &Engine, request: &QueryRequest) -> Result<QueryResul
         raw_calls: vec![],
         stats: FragmentStats::default(),
         evaluation: EvalStats::default(),
-        timings: QueryTimings {
-            queue: admitted - arrived,
-            scatter: admitted.elapsed(),
-            ..QueryTimings::default()
-        },
+        timings: QueryTimings { scatter: admitted.elapsed(), ..QueryTimings::default() },
         plan,
         resources,
         exempt_samples,
@@ -207,7 +225,6 @@ async fn run_query(engine: &Engine, request: &QueryRequest) -> Result<QueryResul
     }
     output.timings.evaluation = started.elapsed();
 
-    output.resources.resize(estimate_value_bytes(&output.value), engine.memory())?;
     engine.metrics().samples.inc_by(output.stats.samples);
     output.annotations.warnings.extend(request.context.federation_warnings());
     output.missing = request.context.check_missing(output.missing)?;

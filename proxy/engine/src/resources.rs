@@ -191,7 +191,7 @@ pub fn estimate_partial_bytes(partial: &Partial, encoded: u64) -> u64 {
     encoded.saturating_add(items as u64 * SERIES_BYTES)
 }
 
-fn estimate_columns_bytes(columns: &[SeriesColumn]) -> u64 {
+pub(crate) fn estimate_columns_bytes(columns: &[SeriesColumn]) -> u64 {
     let column_bytes = |column: &SeriesColumn| {
         SERIES_BYTES + column.floats.len() as u64 * 8 + column.histograms.len() as u64 * HISTOGRAM_BYTES
     };

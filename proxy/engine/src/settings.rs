@@ -21,6 +21,8 @@ pub struct EngineSettings {
     pub query_timeout: Duration,
     /// Limits on samples, series and bytes, sent with each fragment.
     pub limits: QueryLimits,
+    /// Maximum size of the result cache. 0 disables it.
+    pub result_cache_bytes: u64,
     /// Maximum number of requests to data nodes in flight, over all queries.
     pub max_fragments_in_flight: usize,
     /// How long to retry before a shard counts as missing.

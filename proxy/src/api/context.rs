@@ -32,6 +32,8 @@ pub struct RequestContext {
     pub origin: GrafanaOrigin,
     /// The condition in the `If-Match` header.
     pub precondition: Precondition,
+    /// Whether the `Cache-Control` header forbids a cached result.
+    pub has_no_cache_header: bool,
     /// The time of the request, in Unix milliseconds.
     pub now_ms: i64,
 }
@@ -71,6 +73,12 @@ pub(super) fn read_tenants(headers: &HeaderMap) -> Result<TenantSet, Error> {
 /// Returns the value of a header, or an empty string if it is missing or not ASCII.
 pub(super) fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+fn has_no_cache_header(headers: &HeaderMap) -> bool {
+    let values = headers.get_all("cache-control").into_iter().filter_map(|value| value.to_str().ok());
+    let mut directives = values.flat_map(|value| value.split(',')).map(str::trim);
+    directives.any(|name| name.eq_ignore_ascii_case("no-cache") || name.eq_ignore_ascii_case("no-store"))
 }
 
 /// The parameter that restricts a query to some members of a federation.
@@ -140,6 +148,7 @@ impl RequestContext {
             params,
             origin: GrafanaOrigin::from_headers(&parts.headers),
             precondition: Precondition::from_if_match(parts.headers.get_all("if-match")),
+            has_no_cache_header: has_no_cache_header(&parts.headers),
             now_ms: now_ms(),
         })
     }
@@ -177,6 +186,7 @@ impl RequestContext {
             params,
             origin: GrafanaOrigin::from_headers(headers),
             precondition: Precondition::from_if_match(headers.get_all("if-match")),
+            has_no_cache_header: has_no_cache_header(headers),
             now_ms: now_ms(),
         })
     }
@@ -191,6 +201,11 @@ impl RequestContext {
              clusters parameter"
                 .to_owned(),
         ))
+    }
+
+    /// Returns whether a range query may use the result cache.
+    pub(super) fn allows_result_cache(&self) -> bool {
+        !self.has_no_cache_header && matches!(self.params.get("nocache"), "" | "0" | "false")
     }
 
     /// Returns whether missing shards must fail the request.

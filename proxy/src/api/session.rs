@@ -54,6 +54,11 @@ impl Proxy {
         self.query_context(context).with_partial_results(!context.denies_partial())
     }
 
+    /// Like [`Proxy::executor_context`], but uses the result cache unless the request bypasses it.
+    pub(super) fn caching_context(&self, context: &RequestContext) -> QueryContext {
+        self.executor_context(context).with_result_cache(context.allows_result_cache())
+    }
+
     /// Waits for a permit to query logs.
     pub(super) async fn start_log_query(
         &self,

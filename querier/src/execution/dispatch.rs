@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use tricord_fragment::{Fragment, FragmentBody, Partial};
+use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
 use tricord_model::TagMapping;
 use tricord_storage::StoreReader;
 use tricord_wire::Error;
@@ -87,6 +87,7 @@ pub(crate) fn evaluate(
             _ => Err(invalid("TraceQL fragment was not parsed before evaluation")),
         },
         FragmentBody::TraceqlValues(query) => trace::traceql_values(reader, query, cancelled),
+        FragmentBody::Changes(probe) => Ok(Partial::new(PartialBody::Changes(reader.changes(probe)?))),
         FragmentBody::Catalog(query) => catalog::evaluate(reader, *query),
         FragmentBody::LogLines(query) => match prepared {
             PreparedBody::LogLines(prepared) => {

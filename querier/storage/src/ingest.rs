@@ -119,6 +119,8 @@ impl SectionChunks<'_> {
 pub(crate) trait ApplyTarget<T> {
     /// Calls `push` with the tenant's number and the open table of the window that contains `time_ms`. Does
     /// nothing if the entry's data for that window is already on disk.
+    ///
+    /// No span or log record may be older than `time_ms`, because cached results before that time stay valid.
     fn insert_records(&mut self, time_ms: i64, records: u64, push: impl FnOnce(&mut T, u32));
 
     /// Records the hashes of the entry's request parts, so that retries are deduplicated.

@@ -5,6 +5,7 @@
 //! between.
 
 mod catalog;
+mod changes;
 mod logs;
 pub(crate) mod metrics;
 pub(crate) mod profiles;

@@ -7,6 +7,7 @@
 //! `state`).
 
 mod apply;
+mod changes;
 pub(crate) mod checkpoint;
 mod delete;
 pub(crate) mod handle;
@@ -24,6 +25,7 @@ mod validate;
 
 use std::collections::BTreeMap;
 
+use parking_lot::Mutex;
 use tricord_model::{Epoch, MetricMetadata, Sample, Seq, ShardId, Tenant};
 use tricord_replication::TieringLog;
 
@@ -38,6 +40,7 @@ use crate::signal::RecordCounts;
 use crate::tombstone::TombstoneSet;
 use crate::traces::SpanMetricsBacklog;
 use crate::{Error, WalPosition};
+use changes::ChangeTracker;
 use checkpoint::CheckpointTracker;
 use memtable::HeadWindow;
 pub(crate) use pending::PendingRow;
@@ -96,6 +99,8 @@ pub(crate) struct Shard {
     pub(crate) last_idle_scan_ms: Option<i64>,
     /// The changes that the next checkpoint must cover.
     pub(crate) checkpoint: CheckpointTracker,
+    /// The recent changes, for the result cache. Probes update the tracker under the shard's read lock.
+    pub(crate) changes: Mutex<ChangeTracker>,
     /// The total size of all memtables.
     pub(crate) memtable_bytes: usize,
     window_len_ms: i64,

@@ -15,6 +15,17 @@ pub(crate) enum Signal {
     Profiles,
 }
 
+impl From<Signal> for tricord_model::Signal {
+    fn from(signal: Signal) -> Self {
+        match signal {
+            Signal::Metrics => Self::Metrics,
+            Signal::Traces => Self::Traces,
+            Signal::Logs => Self::Logs,
+            Signal::Profiles => Self::Profiles,
+        }
+    }
+}
+
 /// All signals, in the order of [`Signal`]. Their record counts on disk have the same order.
 pub(crate) const SIGNALS: [Signal; 4] = [Signal::Metrics, Signal::Traces, Signal::Logs, Signal::Profiles];
 

@@ -10,6 +10,7 @@ use tricord_promql::ast::{AggregateOp, Grouping};
 use tricord_promql::value::EvalGrid;
 
 use crate::catalog::CatalogQuery;
+use crate::changes::ChangeProbe;
 use crate::error::Error;
 use crate::limits::{QueryLimits, is_default};
 use crate::log::{LogLinesQuery, LogSeriesQuery, LogStreamsQuery};
@@ -155,6 +156,8 @@ pub enum FragmentBody {
     Sql(SqlFragment),
     /// A query of profiles. Returns `Profiles`.
     Profiles(ProfileQuery),
+    /// A change probe of the result cache. Returns `Changes`.
+    Changes(ChangeProbe),
 }
 
 /// Selects series by label matchers and a time range.

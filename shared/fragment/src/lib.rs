@@ -9,6 +9,7 @@
 //! that different releases can run side by side.
 
 pub mod catalog;
+pub mod changes;
 mod error;
 mod fragment;
 mod limits;

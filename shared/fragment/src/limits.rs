@@ -5,7 +5,7 @@ use tricord_model::ShardId;
 use tricord_promql::eval::StepSamples;
 
 /// Resource limits for one fragment on one data node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct QueryLimits {
     /// Maximum number of raw samples to read.
     pub max_samples: u64,

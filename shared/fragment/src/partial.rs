@@ -18,6 +18,7 @@ use tricord_promql::value::SeriesColumn;
 use tricord_traceql::metric::PartialSeries as SpanSeries;
 
 use crate::catalog::PartialRecord;
+use crate::changes::ChangeSummary;
 use crate::error::Error;
 use crate::limits::{CostEstimate, FragmentStats};
 use crate::log::{LogLines, LogStreamSummary, LogTotals};
@@ -91,6 +92,8 @@ pub enum PartialBody {
     Sql(SqlRows),
     /// The result of a query of profiles.
     Profiles(ProfileResult),
+    /// The response to a change probe.
+    Changes(ChangeSummary),
 }
 
 /// Cardinality statistics for the `status/tsdb` endpoint. The lists of several shards are merged by summing
@@ -284,6 +287,7 @@ impl PartialBody {
                 out.u8(19);
                 result.encode(out);
             }
+            Self::Changes(summary) => write_msgpack(21, summary, out)?,
         }
         Ok(())
     }
@@ -312,6 +316,7 @@ impl PartialBody {
             18 => Self::Sql(SqlRows::decode(input, buffer)?),
             19 => Self::Profiles(ProfileResult::decode(input)?),
             20 => Self::Raw(bulk::read_list(input, bulk::decode_downsampled)?),
+            21 => Self::Changes(from_msgpack(input.bytes()?)?),
             _ => return Err(encoding_error(&"unknown result type")),
         };
         if input.is_empty() { Ok(body) } else { Err(encoding_error(&"trailing bytes after the result")) }

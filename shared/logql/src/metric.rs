@@ -18,8 +18,7 @@ mod windows;
 
 use crate::ast::{Grouping, RangeAggregation};
 
-pub use evaluate::evaluate;
-use evaluate::merge_equal_series;
+pub use evaluate::{evaluate, merge_equal_series};
 pub use partial_series::PartialSeries;
 pub use pushdown::pushed_aggregations;
 pub use range_aggregator::{RangeAggregator, SeriesIndex};

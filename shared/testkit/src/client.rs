@@ -32,6 +32,7 @@ pub struct TestClient {
     /// The user name and password.
     basic_auth: Option<(String, String)>,
     accepts_gzip: bool,
+    uses_result_cache: bool,
     http: reqwest::Client,
 }
 
@@ -79,7 +80,14 @@ impl TestClient {
     pub fn new(address: &str) -> Self {
         let client = http_client_builder().timeout(Duration::from_secs(60)).build().unwrap_or_default();
         let base_url = format!("http://{address}");
-        Self { base_url, tenant: None, basic_auth: None, accepts_gzip: true, http: client }
+        Self {
+            base_url,
+            tenant: None,
+            basic_auth: None,
+            accepts_gzip: true,
+            uses_result_cache: false,
+            http: client,
+        }
     }
 
     /// Sets the tenant for all requests.
@@ -110,6 +118,14 @@ impl TestClient {
         self
     }
 
+    /// Returns a client that does not bypass the result cache. By default, every query reads storage, so that tests
+    /// and benchmarks can repeat a query.
+    #[must_use]
+    pub fn with_result_cache(mut self) -> Self {
+        self.uses_result_cache = true;
+        self
+    }
+
     /// Returns the full URL for `path`.
     #[must_use]
     pub fn url(&self, path: &str) -> String {
@@ -126,6 +142,10 @@ impl TestClient {
         if self.accepts_gzip {
             request = request.header(ACCEPT_ENCODING, "gzip");
         }
+        if !self.uses_result_cache {
+            request = request.header("Cache-Control", "no-store");
+        }
+
         let response = request.send().await.context("request failed")?;
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
         let mut body = response.bytes().await.context("cannot read the response body")?.to_vec();

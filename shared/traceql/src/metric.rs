@@ -11,6 +11,7 @@ mod step_counts;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use tricord_model::allocation;
 use tricord_model::codec::{CodecError, Reader, Writer};
@@ -57,6 +58,21 @@ impl PartialSeries {
             regrouped.merge_state(map_key(&key), state);
         }
         regrouped
+    }
+
+    /// Copies `steps` to a grid of `points` steps, in which they start at index `first`. Omits the exemplars,
+    /// and the series that have no value in these steps.
+    #[must_use]
+    pub fn copy_steps(&self, steps: Range<usize>, first: usize, points: usize) -> Self {
+        let mut copy = Self::default();
+        for (key, state) in &self.series {
+            allocation::checkpoint();
+            let state = state.copy_steps(steps.clone(), first, points);
+            if state.has_values() {
+                copy.series.insert(key.clone(), state);
+            }
+        }
+        copy
     }
 
     fn merge_state(&mut self, key: Vec<Value<'static>>, state: SeriesState) {

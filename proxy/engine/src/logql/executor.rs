@@ -9,11 +9,12 @@ use parking_lot::Mutex;
 use tricord_fragment::log::{LogLines, LogLinesQuery, LogStreamsQuery, LogTotals, StreamDetail};
 use tricord_fragment::{FragmentBody, Partial};
 use tricord_logql::ast::MetricExpr;
-use tricord_logql::metric::{MetricValue, PushedAggregation, evaluate, pushed_aggregations};
+use tricord_logql::metric::{MetricSeries, MetricValue, PushedAggregation, evaluate, pushed_aggregations};
 use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{Labels, Matcher, Signal, TagMapping};
 use tricord_series::StepGrid;
 
+use super::caching;
 use crate::catalog::CatalogQuery;
 use crate::context::QueryContext;
 use crate::engine::Engine;
@@ -166,7 +167,25 @@ impl<'a> LogQueryExecutor<'a> {
     #[tricord_runtime::boxed_future]
     pub async fn evaluate(&self, expr: MetricExpr, steps: StepGrid) -> Result<MetricValue, Error> {
         let aggregations = pushed_aggregations(&expr);
-        self.evaluate_subplans(expr, aggregations, steps).await
+        let lookup = caching::look_up(&self.session, &expr, steps).await;
+        let remaining = lookup.as_ref().map_or(steps, |lookup| lookup.remaining_grid());
+        let mut value = self.evaluate_subplans(expr, aggregations, remaining).await?;
+
+        if let Some(lookup) = lookup
+            && let MetricValue::Series(series) = &mut value
+        {
+            if let Some((cached, _)) = lookup.reused::<Vec<MetricSeries>>() {
+                *series =
+                    caching::join_series(cached, steps.start_ns..remaining.start_ns, std::mem::take(series));
+            }
+
+            let has_unique_labels = series.is_sorted_by(|a, b| a.labels < b.labels);
+            if has_unique_labels && self.missing_shards().is_empty() {
+                let bytes = estimate_series_bytes(series);
+                lookup.store::<Vec<MetricSeries>>(series, bytes);
+            }
+        }
+        Ok(value)
     }
 
     /// Evaluates `expr`, but pushes down `aggregations` instead of the aggregations derived from `expr`.
@@ -327,9 +346,10 @@ fn estimate_labels_bytes(labels: &[(String, String)]) -> u64 {
 fn estimate_value_bytes(value: &MetricValue) -> u64 {
     match value {
         MetricValue::Scalar(_) => 0,
-        MetricValue::Series(series) => series
-            .iter()
-            .map(|series| estimate_labels_bytes(&series.labels) + series.points.len() as u64 * 16)
-            .sum(),
+        MetricValue::Series(series) => estimate_series_bytes(series),
     }
+}
+
+fn estimate_series_bytes(series: &[MetricSeries]) -> u64 {
+    series.iter().map(|series| estimate_labels_bytes(&series.labels) + series.points.len() as u64 * 16).sum()
 }

@@ -144,6 +144,7 @@ pub fn rewrite_fragment(source: &LabeledSource, body: FragmentBody) -> Result<Op
         B::TraceqlValues(query) if label.is_span_attribute => spans::rewrite_values(source, query)?,
         B::Metadata { .. }
         | B::Catalog(_)
+        | B::Changes(_)
         | B::TraceById(_)
         | B::TraceSearch(_)
         | B::Operations { .. }

@@ -5,6 +5,7 @@ use axum::http::HeaderMap;
 use tricord_logql::ast::{Expr, LogExpr, MetricExpr};
 use tricord_logql::parse;
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::logql::LogQueryExecutor;
 use tricord_proxy_engine::plan::logql::{self as plan, LogRange};
 use tricord_series::StepGrid;
 
@@ -82,7 +83,7 @@ async fn run_metric_query(
     range: LogRange,
 ) -> Result<ApiResponse, Error> {
     let steps = plan::align_steps(range, params::parse_step(context, range)?);
-    let executor = proxy.start_log_query(context).await?;
+    let executor = LogQueryExecutor::start(proxy.engine(), proxy.caching_context(context)).await?;
     let value = executor.evaluate(expr, steps).await?;
     executor.reserve_for_result(&value)?;
     Ok(data_response(executor, render::range_result(value, steps)))

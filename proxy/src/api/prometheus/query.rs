@@ -42,7 +42,9 @@ pub(super) async fn range_query(
     context: RequestContext,
 ) -> Result<JsonReply, ErrorReply> {
     let execute = async {
-        execute_query(&proxy, &context, parse_range_request(&proxy, &context)?, ResultShape::Range).await
+        let mut request = parse_range_request(&proxy, &context)?;
+        request.context = request.context.with_result_cache(context.allows_result_cache());
+        execute_query(&proxy, &context, request, ResultShape::Range).await
     };
     Ok(proxy.observe("range", execute).await?)
 }

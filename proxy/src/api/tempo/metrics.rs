@@ -135,7 +135,7 @@ async fn execute(
     query: MetricsQuery,
     render: RenderFn,
 ) -> Result<ApiResponse, Error> {
-    let executor = proxy.start_trace_query(context).await?;
+    let executor = TraceQueryExecutor::start(proxy.engine(), proxy.caching_context(context)).await?;
     let result = query.run(&executor).await?;
     let rendered_series = render(query.grid, result.items);
 
@@ -240,6 +240,7 @@ mod tests {
             params,
             origin: GrafanaOrigin::default(),
             precondition: Default::default(),
+            has_no_cache_header: false,
             now_ms: 3_600_000,
         }
     }

@@ -8,7 +8,7 @@ use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
-use tricord_proxy_engine::traceql::{IncrementalSearch, TraceSearchRequest};
+use tricord_proxy_engine::traceql::{IncrementalSearch, TraceQueryExecutor, TraceSearchRequest};
 
 use super::messages::{self, pb};
 use super::metrics::MetricsQuery;
@@ -195,7 +195,7 @@ impl StreamingQuerier for StreamingQuerierService {
         let (context, proxy) = (RequestContext::from_grpc(&request, params)?, self.0.clone());
         Ok(grpc::respond_streaming(&self.0, |sender| async move {
             let query = MetricsQuery::parse_range(&context)?;
-            let executor = proxy.start_trace_query(&context).await?;
+            let executor = TraceQueryExecutor::start(proxy.engine(), proxy.caching_context(&context)).await?;
             let result = query.run(&executor).await?;
             let extrapolation_notice = executor.extrapolation_notice();
             let _memory = executor.into_memory();

@@ -68,6 +68,10 @@ fn drop_expired(core: &StoreCore, ledger: &LedgerWriter, class: u8, now_ms: i64)
         if shard_dropped > 0 {
             shard.manifest.retain(|_, manifest| !manifest.is_empty());
             dropped += shard_dropped as u64;
+
+            // A tenant that has moved to a longer retention class could still read the dropped data.
+            let applied = shard.applied.seq;
+            shard.changes.get_mut().invalidate_all(applied);
         }
     }
 

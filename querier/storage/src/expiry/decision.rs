@@ -8,7 +8,7 @@ use std::fmt;
 
 use tricord_model::downsampling::DownsamplingRule;
 use tricord_model::time_units::DAY_MS;
-use tricord_model::{LogRetention, RetentionClass, RetentionPolicy};
+use tricord_model::{LogRetention, RetentionClass, RetentionPolicy, Signal};
 
 /// The largest step that needs no grace period. It covers restarts and the clock skew between primaries.
 const MAX_STEP_MS: i64 = 10 * 60_000;
@@ -178,6 +178,17 @@ impl ExpiryDecision {
     /// Returns the time before which the data of a retention class may be deleted.
     pub(crate) fn class_before_ms(&self, class: &str) -> i64 {
         self.before_ms(&ExpiryTarget::Class(class.to_owned()))
+    }
+
+    /// Returns the time before which retention or any tenant's rule may remove data of a class and signal.
+    pub(crate) fn latest_cutoff_ms(&self, class: &str, signal: Signal) -> i64 {
+        let applicable = self.cutoffs.iter().filter(|(target, _)| match target {
+            ExpiryTarget::Class(name) => name == class,
+            ExpiryTarget::LogRule(_) => signal == Signal::Logs,
+            ExpiryTarget::DownsamplingRule(_) => signal == Signal::Metrics,
+            ExpiryTarget::Clock | ExpiryTarget::TraceSampling => false,
+        });
+        applicable.map(|(_, cutoff)| cutoff.before_ms).max().unwrap_or(i64::MIN)
     }
 
     /// Returns the time before which the pending removal of data suggests a mistake. `wanted` is the decision that

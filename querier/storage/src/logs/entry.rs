@@ -67,9 +67,10 @@ pub(crate) fn apply(section: &[u8], target: &mut impl ApplyTarget<LogTable>) -> 
         for (window_ms, records) in count_by_window(&chunk, target.window_len_ms())? {
             let end_ms = window_ms.saturating_add(target.window_len_ms());
             let buffered = BufferedChunk { records: Arc::clone(&chunk), window_ms: window_ms..end_ms };
-            target.insert_records(window_ms, records, |table, tenant| {
-                table.push(tenant, buffered, times.in_window(window_ms))
-            });
+
+            let streams = times.in_window(window_ms);
+            let oldest_ms = streams.first().map_or(window_ms, |(_, bounds)| bounds.first_ms);
+            target.insert_records(oldest_ms, records, |table, tenant| table.push(tenant, buffered, streams));
         }
     }
     Ok(())

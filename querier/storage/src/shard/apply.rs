@@ -29,6 +29,15 @@ struct ApplyCursor {
     slot: u32,
     column: usize,
     window: Option<TargetWindow>,
+    /// The oldest timestamp of the samples that the entry has added so far.
+    oldest_sample_ms: Option<i64>,
+}
+
+impl ApplyCursor {
+    #[inline]
+    fn track_sample(&mut self, t_ms: i64) {
+        self.oldest_sample_ms = Some(self.oldest_sample_ms.unwrap_or(t_ms).min(t_ms));
+    }
 }
 
 /// A window for which an entry has data.
@@ -62,11 +71,13 @@ fn push_run(
     window: TargetWindow,
     first: SingleSample,
     payload: &mut PayloadReader<'_>,
-    column_hint: &mut usize,
+    cursor: &mut ApplyCursor,
 ) -> Result<RunOutcome, Error> {
     let mut sample = first;
     let mut pushed = 0;
-    while window.contains(sample.t_ms) && table.try_push_existing(window.start_ms, sample, column_hint) {
+    while window.contains(sample.t_ms) && table.try_push_existing(window.start_ms, sample, &mut cursor.column)
+    {
+        cursor.track_sample(sample.t_ms);
         pushed += 1;
         match payload.next_single_sample()? {
             Some(next) => sample = next,
@@ -118,6 +129,7 @@ impl<T: EventTable> ApplyTarget<T> for ApplyContext<'_> {
             let tenant = self.tenant;
             self.shard.update_open_memtable(window, self.seq, |tables, _| push(T::select(tables), tenant));
             self.records[T::SIGNAL] += records;
+            self.shard.changes.get_mut().record(self.tenant_name, T::SIGNAL.into(), self.seq, time_ms);
         }
     }
 
@@ -204,6 +216,10 @@ impl Shard {
             }
         }
 
+        if let Some(oldest_ms) = cursor.oldest_sample_ms {
+            self.changes.get_mut().record(&tenant_name, Signal::Metrics.into(), entry.seq, oldest_ms);
+        }
+
         let sections = payload.finish()?;
         if !sections.is_empty() {
             self.checkpoint.require(entry.seq);
@@ -280,9 +296,8 @@ impl Shard {
                 continue;
             }
 
-            let column_hint = &mut cursor.column;
             let run = self.update_open_memtable(window, entry.seq, |tables, _| {
-                push_run(&mut tables.metrics, window, sample, payload, column_hint)
+                push_run(&mut tables.metrics, window, sample, payload, cursor)
             })?;
             count += run.pushed;
             next = run.remaining;
@@ -368,6 +383,7 @@ impl Shard {
                 tables.metrics.push(window.start_ms, id, run, column_hint, registry)
             })?;
             self.track_new_column(slot, is_new);
+            run.iter().for_each(|sample| cursor.track_sample(sample.t_ms));
             count += run.len() as u64;
         }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
-use tricord_model::{DeletionSpec, Seq};
+use tricord_model::{DeletionSpec, Seq, Signal};
 
 use super::memtable::MemTable;
 use super::{ApplyStats, PendingRow, Shard};
@@ -40,6 +40,12 @@ impl Shard {
             if !ids.is_empty() {
                 applied.deleted_samples = self.delete_samples(entry.seq, tenant, &ids, deletion)?;
             }
+        }
+
+        let is_about_traces = tombstone.sampling.is_some() || tombstone.is_pin();
+        let signals: &[Signal] = if is_about_traces { &[Signal::Traces] } else { &Signal::ALL };
+        for signal in signals {
+            self.changes.get_mut().record(&tombstone.tenant, *signal, entry.seq, i64::MIN);
         }
 
         self.pending_rows.push(entry.seq, PendingRow::Tombstone(entry.seq));

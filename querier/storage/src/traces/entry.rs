@@ -74,7 +74,8 @@ pub(crate) fn apply(section: &[u8], context: &mut impl ApplyTarget<SpanTable>) -
     let run_key = |span: &SpanView<'_>| (span.resource_index, start_ms(span) / window_len_ms);
     for run in spans.chunk_by(|a, b| run_key(a) == run_key(b)) {
         let span_context = SpanContext::intern(span_contexts[run[0].resource_index].encoded)?;
-        context.insert_records(start_ms(&run[0]), run.len() as u64, |table, tenant| {
+        let oldest_ms = run.iter().map(start_ms).fold(i64::MAX, i64::min);
+        context.insert_records(oldest_ms, run.len() as u64, |table, tenant| {
             table.push(tenant, span_context, run);
         });
     }

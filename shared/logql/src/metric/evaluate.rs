@@ -68,7 +68,8 @@ fn expect_series(value: MetricValue) -> Result<Vec<MetricSeries>, EvalError> {
 }
 
 /// Sorts series by labels, and merges series with equal labels unless they have samples at the same time.
-pub(super) fn merge_equal_series(mut series: Vec<MetricSeries>) -> Vec<MetricSeries> {
+#[must_use]
+pub fn merge_equal_series(mut series: Vec<MetricSeries>) -> Vec<MetricSeries> {
     series.sort_by(|a, b| a.labels.cmp(&b.labels));
     let mut merged: Vec<MetricSeries> = Vec::with_capacity(series.len());
     for current in series {

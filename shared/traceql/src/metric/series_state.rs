@@ -1,5 +1,7 @@
 //! The per-step aggregation state of one series.
 
+use std::ops::Range;
+
 use tricord_model::allocation::charged_vec;
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_series::ExactSum;
@@ -66,6 +68,30 @@ impl SeriesState {
         }
     }
 
+    /// Copies `steps` to a state with `points` steps, in which they start at index `first`.
+    pub(super) fn copy_steps(&self, steps: Range<usize>, first: usize, points: usize) -> Self {
+        match self {
+            Self::Counts(counts) => {
+                let mut copy = StepCounts::new(points);
+                for (step, count) in counts.entries().filter(|(step, _)| steps.contains(step)) {
+                    copy.add(step - steps.start + first, count);
+                }
+                Self::Counts(copy)
+            }
+            Self::Sums(sums) => Self::Sums(pad(&sums[steps], Default::default(), first, points)),
+            Self::Min(values) => Self::Min(pad(&values[steps], f64::NAN, first, points)),
+            Self::Max(values) => Self::Max(pad(&values[steps], f64::NAN, first, points)),
+        }
+    }
+
+    pub(super) fn has_values(&self) -> bool {
+        match self {
+            Self::Counts(counts) => counts.total() > 0,
+            Self::Sums(sums) => sums.iter().any(|(count, _)| *count > 0),
+            Self::Min(values) | Self::Max(values) => values.iter().any(|value| !value.is_nan()),
+        }
+    }
+
     /// Returns the size that the state can grow to, which is the same for any number of batches.
     pub(super) fn memory_bytes(&self) -> usize {
         match self {
@@ -111,4 +137,11 @@ impl SeriesState {
             _ => return Err(CodecError::Invalid("unknown TraceQL series state kind")),
         })
     }
+}
+
+/// Returns `len` elements: `values` from index `first` on, and `empty` elsewhere.
+fn pad<T: Clone>(values: &[T], empty: T, first: usize, len: usize) -> Vec<T> {
+    let mut padded = charged_vec(empty, len);
+    padded[first..first + values.len()].clone_from_slice(values);
+    padded
 }

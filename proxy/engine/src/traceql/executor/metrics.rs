@@ -5,9 +5,11 @@ use std::sync::atomic::Ordering;
 
 use tricord_fragment::FragmentBody;
 use tricord_fragment::trace::TraceqlSeries;
+use tricord_model::Signal;
 use tricord_series::StepGrid;
 use tricord_traceql::ast::{Metric, Series};
 use tricord_traceql::metric::{PartialSeries, SpanAggregator, TimeSeries, evaluate, finish};
+use tricord_traceql::value::Value;
 
 use super::{NANOS_PER_MS, PartialList, TraceQueryExecutor};
 use crate::catalog::CatalogQuery;
@@ -15,6 +17,7 @@ use crate::error::Error;
 use crate::merge;
 use crate::resources::{QueryResources, SERIES_BYTES};
 use crate::scatter::{MissingShard, ReplicaSelection, ShardSelection};
+use crate::step_reuse::{CacheLookup, StepLocalQuery};
 use crate::tags::traceql::plan_scans;
 
 /// Number of exemplars if the request does not specify one, as in Tempo.
@@ -110,7 +113,7 @@ impl TraceQueryExecutor<'_> {
                 .is_some();
         let exemplar_query = has_separate_exemplars.then(|| query.clone());
         let query = TraceqlSeries { exemplars: if has_separate_exemplars { 0 } else { exemplars }, ..query };
-        let (mut states, missing) = self.fetch_states(subplan, query).await?;
+        let (mut states, missing) = self.fetch_with_cache(subplan, metric, grid, query).await?;
         if let Some(query) = exemplar_query {
             self.add_sampled_exemplars(query, &mut states).await;
         }
@@ -132,6 +135,59 @@ impl TraceQueryExecutor<'_> {
         let catalog_missing = self.rewrite_tags(&mut query.query, range).await?;
         let (states, missing) = self.fetch_states(subplan, query).await?;
         Ok((states, self.check_missing(missing, catalog_missing)?))
+    }
+
+    /// Like [`Self::fetch_states`], but reuses cached steps if possible.
+    #[tricord_runtime::boxed_future]
+    async fn fetch_with_cache(
+        &self,
+        subplan: usize,
+        metric: &Metric,
+        grid: StepGrid,
+        query: TraceqlSeries,
+    ) -> Result<(PartialSeries, Vec<MissingShard>), Error> {
+        let Some(lookup) = self.look_up_states(metric, grid, &query).await else {
+            return self.fetch_states(subplan, query).await;
+        };
+
+        let remaining = lookup.remaining_grid();
+        let query = TraceqlSeries { first_ns: remaining.start_ns, points: remaining.points as u32, ..query };
+        let (mut states, missing) = self.fetch_states(subplan, query).await?;
+        if let Some((cached, steps)) = lookup.reused::<PartialSeries>() {
+            states = states.copy_steps(0..remaining.points, steps.len(), grid.points);
+            states.merge(cached.copy_steps(steps, 0, grid.points));
+        }
+
+        if missing.is_empty() && !self.is_estimated.load(Ordering::Relaxed) {
+            lookup.store(&states, estimate_states_bytes(&states));
+        }
+        Ok((states, missing))
+    }
+
+    /// Looks up `query` in the result cache. Returns `None` if the query cannot use it.
+    async fn look_up_states(
+        &self,
+        metric: &Metric,
+        grid: StepGrid,
+        query: &TraceqlSeries,
+    ) -> Option<CacheLookup<'_>> {
+        self.session.context.cached_tenant()?;
+
+        // The choice of exemplars depends on the whole range. If a query reads entire traces, a late span can
+        // change the steps of all other spans in its trace.
+        let is_step_local = query.exemplars == 0 && SpanAggregator::new(metric, grid, 0).is_span_local();
+        if !is_step_local {
+            return None;
+        }
+
+        let query = StepLocalQuery {
+            signal: Signal::Traces,
+            text: query.query.clone(),
+            grid,
+            reads_from_ms: grid_range(grid).start_ms,
+            shards: ShardSelection::All,
+        };
+        CacheLookup::start(self.session.engine, &self.session.context, query).await
     }
 
     async fn fetch_states(
@@ -165,6 +221,15 @@ impl TraceQueryExecutor<'_> {
             Err(error) => tracing::debug!(%error, "omitting exemplars from TraceQL metrics response"),
         }
     }
+}
+
+/// Estimates the memory size of `states`, including the strings in their keys.
+fn estimate_states_bytes(states: &PartialSeries) -> u64 {
+    let text_bytes = states.keys().flatten().map(|value| match value {
+        Value::Text(text) => text.len(),
+        _ => 0,
+    });
+    (states.memory_bytes() + text_bytes.sum::<usize>()) as u64
 }
 
 fn grid_range(grid: StepGrid) -> CatalogQuery {
