@@ -267,7 +267,8 @@ fn exemplar_bytes(exemplar: &Exemplar) -> usize {
     96 + exemplar.labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
 }
 
-fn histogram_bytes(histogram: &FloatHistogram) -> usize {
+/// Returns the approximate memory usage of a histogram.
+pub(crate) fn histogram_bytes(histogram: &FloatHistogram) -> usize {
     let buckets =
         histogram.positive_buckets.len() + histogram.negative_buckets.len() + histogram.custom_values.len();
     let spans = histogram.positive_spans.len() + histogram.negative_spans.len();

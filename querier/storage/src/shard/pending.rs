@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use roaring::RoaringBitmap;
-use tricord_model::{MetricMetadata, Seq, Tenant};
+use tricord_model::{MetricMetadata, SampleValue, Seq, Tenant};
 
 use crate::expiry::ExpiryEntry;
+use crate::metrics::column::histogram_bytes;
 use crate::metrics::delta::DeltaState;
 
 /// A state row that must be written.
@@ -35,10 +36,22 @@ pub(crate) struct MetadataRow {
     pub(crate) metadata: MetricMetadata,
 }
 
+impl PendingRow {
+    /// Returns the memory usage of the row's histogram, if it has one.
+    fn histogram_bytes(&self) -> usize {
+        match self {
+            Self::Delta(_, DeltaState { total: SampleValue::Histogram(total), .. }) => histogram_bytes(total),
+            _ => 0,
+        }
+    }
+}
+
 /// The state rows to write and to delete, in WAL order.
 #[derive(Default)]
 pub(crate) struct PendingRows {
     pending: VecDeque<(Seq, PendingRow)>,
+    /// The memory usage of the histograms in `pending`.
+    histogram_bytes: usize,
     /// Evicted series whose rows must be deleted. They stay here until the shard's base has passed their
     /// entry, which can take an hour.
     evicted: VecDeque<(Seq, RoaringBitmap)>,
@@ -49,6 +62,7 @@ pub(crate) struct PendingRows {
 
 impl PendingRows {
     pub(crate) fn push(&mut self, seq: Seq, row: PendingRow) {
+        self.histogram_bytes += row.histogram_bytes();
         self.pending.push_back((seq, row));
     }
 
@@ -91,6 +105,7 @@ impl PendingRows {
             PendingRow::Delta(id, _) => latest.get(id).is_none_or(|latest_seq| seq >= latest_seq),
             _ => true,
         });
+        self.histogram_bytes = self.pending.iter().map(|(_, row)| row.histogram_bytes()).sum();
         self.retained_rows = self.pending.len();
     }
 
@@ -126,7 +141,8 @@ impl PendingRows {
     /// `evicted_through` are deleted.
     pub(crate) fn mark_persisted(&mut self, through: Seq, evicted_through: Seq) {
         let count = self.pending.partition_point(|(entry_seq, _)| *entry_seq <= through);
-        self.pending.drain(..count);
+        self.histogram_bytes -=
+            self.pending.drain(..count).map(|(_, row)| row.histogram_bytes()).sum::<usize>();
         self.retained_rows = self.pending.len();
 
         let count = self.evicted.partition_point(|(entry_seq, _)| *entry_seq <= evicted_through);
@@ -136,7 +152,7 @@ impl PendingRows {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.pending.len() * size_of::<(Seq, PendingRow)>() + self.evicted_bytes
+        self.pending.len() * size_of::<(Seq, PendingRow)>() + self.histogram_bytes + self.evicted_bytes
     }
 }
 
@@ -147,8 +163,6 @@ fn evicted_bytes(ids: &RoaringBitmap) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use tricord_model::SampleValue;
-
     use super::*;
 
     fn total(id: u32, end_ms: i64) -> PendingRow {
@@ -177,6 +191,24 @@ mod tests {
 
         rows.remove_superseded_totals(Seq(3));
         assert!(rows.rows_through(Seq(5)).eq(&[total(8, 1), total(7, 3), total(7, 4), total(7, 5)]));
+    }
+
+    #[test]
+    fn counts_the_histograms_of_queued_totals() {
+        let histogram =
+            tricord_model::FloatHistogram { positive_buckets: vec![1.0; 1_000], ..Default::default() };
+        let total = SampleValue::Histogram(histogram.into());
+        let state = DeltaState { start_ms: 0, end_ms: 1, total, counted: Default::default() };
+
+        let mut rows = PendingRows::default();
+        (1..=3).for_each(|seq| rows.push(Seq(seq), PendingRow::Delta(7, state.clone())));
+        assert_eq!(rows.bytes() / 8_000, 3);
+
+        rows.remove_superseded_totals(Seq(2));
+        assert_eq!(rows.bytes() / 8_000, 2);
+
+        rows.mark_persisted(Seq(3), Seq(3));
+        assert_eq!(rows.bytes(), 0);
     }
 
     #[test]
