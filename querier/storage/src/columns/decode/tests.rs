@@ -2,7 +2,10 @@
 
 use proptest::prelude::*;
 
-use super::super::encode::ColumnEncoder;
+use super::super::encode::{
+    AFFIX_FLAG, CONSTANT, ColumnEncoder, DICTIONARY, INTEGERS, LOWER_HEX, STRINGS, TIMESTAMPS, UPPER_HEX,
+    UUIDS,
+};
 use super::*;
 
 /// Checks that a column round-trips, and returns the ID of the encoding that was chosen.
