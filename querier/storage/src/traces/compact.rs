@@ -2,21 +2,47 @@
 //! copied, except that legacy blocks are converted to the columnar format and pending sampling is applied. The trace
 //! indexes are merged.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_model::codec::{Reader as ByteReader, Writer as ByteWriter};
 use tricord_model::{Tenant, TraceId};
 
-use super::block::{self, BoundaryFlags};
-use super::merge::{MergedSources, WindowMerge};
+use super::block::{self, BoundaryFlags, EncodedBlock, LazySpanBlock};
+use super::merge::MergedSources;
 use super::operations::OperationIndexBuilder;
+use super::operations::generation::read_stored_index;
 use super::sampling_compaction::{BlockRemap, write_sampled_blocks};
 use super::{rollup, spans};
 use crate::Error;
-use crate::generation::{CompactionInput, CompactionWriter, GenerationCursor, GenerationSource};
+use crate::generation::{
+    CompactionInput, CompactionWriter, GenerationCursor, GenerationReader, GenerationSource,
+};
 use crate::keys::{self, BLOCKS_PER_WINDOW, KeySection};
+use crate::manifest::ManifestEntry;
 use crate::tombstone::PendingSampling;
+
+/// A source generation that has traces of the tenant.
+struct TraceSource<'a> {
+    generation: (i64, ManifestEntry),
+    reader: GenerationReader<'a>,
+    /// Whether the source's stored operation index was added to the output.
+    is_indexed: bool,
+    /// The pending sampling of each window.
+    sampling: Vec<PendingSampling>,
+    /// The new block numbers of each window that was written.
+    remaps: Vec<BlockRemap>,
+}
+
+/// The state of a tenant's spans in the compacted generation.
+#[derive(Default)]
+struct SpanOutput {
+    prefix: Vec<u8>,
+    next_block: u32,
+    span_count: u64,
+    operations: OperationIndexBuilder,
+    /// The first block of each trace in the merged blocks.
+    merged_traces: Vec<(TraceId, u32)>,
+}
 
 impl CompactionWriter<'_, '_> {
     /// Writes a tenant's span blocks. Each window keeps its own range of block numbers, because most searches
@@ -28,8 +54,8 @@ impl CompactionWriter<'_, '_> {
         sampled_until_ms: Option<i64>,
     ) -> Result<(), Error> {
         let prefix = keys::tenant(self.generation, input.shard, tenant);
-        let mut block_counts = vec![0u32; usize::from(self.range.windows)];
-        let mut readers = Vec::new();
+        let mut output = SpanOutput { prefix, ..SpanOutput::default() };
+        let mut sources = Vec::new();
         let mut long_spans = BTreeSet::new();
 
         for generation in input.sources {
@@ -41,104 +67,40 @@ impl CompactionWriter<'_, '_> {
                 long_spans.insert(long_span);
                 true
             })?;
-            readers.push((*generation, reader, Vec::<BlockRemap>::new()));
+
+            // A stored index also has the operations of the spans that sampling is about to drop.
+            let sampling = self.sampling_by_window(input, tenant, *generation);
+            let mut is_indexed = false;
+            if sampling.iter().all(PendingSampling::is_empty)
+                && let Some(index) = read_stored_index(&reader)?
+            {
+                reader.attribute_corruption(output.operations.add_index(&index))?;
+                is_indexed = true;
+            }
+            sources.push(TraceSource {
+                generation: *generation,
+                reader,
+                is_indexed,
+                sampling,
+                remaps: Vec::new(),
+            });
         }
 
-        let windows = self.range.source_windows(readers.iter().map(|source| source.0));
-        let mut merges: BTreeMap<usize, Option<MergedSources>> = BTreeMap::new();
-        let mut merged_traces: Vec<(TraceId, u32)> = Vec::new();
-        let mut operations = OperationIndexBuilder::default();
-        let mut span_count = 0;
-        for (window, source_index, source_window) in windows {
-            let (generation, reader, remaps) = &mut readers[source_index];
-            let Some(block_count) = block_counts.get_mut(window) else {
-                return Err(Error::corrupt(
-                    "source generation has spans outside the windows being compacted",
-                ));
-            };
+        let mut merges =
+            self.write_span_windows(input, tenant, sampled_until_ms, &mut sources, &mut output)?;
+        let SpanOutput { prefix, span_count, operations, mut merged_traces, .. } = output;
 
-            let mut blocks = Vec::new();
-            if let Entry::Vacant(entry) = merges.entry(window) {
-                let merge =
-                    self.merge_small_sources(input, tenant, window, sampled_until_ms, &mut merged_traces)?;
-                entry.insert(merge.map(|WindowMerge { sources, encoded, duplicates }| {
-                    self.dropped_spans += duplicates;
-                    blocks = encoded;
-                    sources
-                }));
-            }
-
-            let mut put = |number, encoded: block::EncodedBlock| {
-                span_count += operations.add_block(encoded.block.as_slice().into())?;
-                self.index.put_block(&prefix, KeySection::SpanFilters, number, encoded.filter)?;
-                self.data.put_block(&prefix, KeySection::Spans, number, encoded.block)?;
-                CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)
-            };
-            for block in blocks {
-                put(window as u32 * BLOCKS_PER_WINDOW + *block_count, block)?;
-                *block_count += 1;
-            }
-
-            if merges[&window].as_ref().is_some_and(|merged| merged.prefixes.contains(reader.prefix())) {
-                remaps.push(BlockRemap::Merged);
-                continue;
-            }
-
-            let first_number = window as u32 * BLOCKS_PER_WINDOW + *block_count;
-            let compacted_index = generation.1.is_compacted.then_some(source_window);
-            let (from, to) = reader.block_range(KeySection::Spans, compacted_index);
-            let start_ms =
-                generation.0.saturating_add(self.config.window_ms.saturating_mul(i64::from(source_window)));
-            let until_ms = start_ms.saturating_add(self.config.window_ms - 1);
-            let sampling = PendingSampling::new(
-                input.tombstones.iter(),
-                tenant,
-                generation.1.deletes_applied_through,
-                start_ms,
-                until_ms,
-            );
-
-            let count = if sampling.is_empty() {
-                let mut count = 0;
-                reader.source()?.scan(keys::DATA, &from, &to, &mut |key, block| {
-                    let encoded = match spans::is_legacy(block) {
-                        true => block::encode(&spans::decode(block)?, BoundaryFlags::UNKNOWN)?,
-                        false => {
-                            block::EncodedBlock { block: block.to_vec(), filter: reader.span_filter(key)? }
-                        }
-                    };
-                    put(first_number + count, encoded)?;
-                    count += 1;
-                    Ok(true)
-                })?;
-                remaps.push(BlockRemap::Offset(window as u32 * BLOCKS_PER_WINDOW + *block_count));
-                count
-            } else {
-                let sampled = write_sampled_blocks(reader, (&from, &to), &sampling, first_number, &mut put)?;
-                self.dropped_spans += sampled.dropped_spans;
-                remaps.push(sampled.remap);
-                sampled.block_count
-            };
-
-            if *block_count + count >= BLOCKS_PER_WINDOW {
-                return Err(Error::Invalid(format!(
-                    "cannot compact a window with {BLOCKS_PER_WINDOW} or more span blocks"
-                )));
-            }
-            *block_count += count;
-        }
-
-        let mut sources = Vec::new();
-        for (generation, reader, remaps) in readers {
+        let mut cursors = Vec::new();
+        for TraceSource { generation, reader, remaps, .. } in sources {
             let source = input.context.source(input.shard, generation);
-            sources.push((TraceIndexCursor::new(source, reader.prefix())?, remaps));
+            cursors.push((TraceIndexCursor::new(source, reader.prefix())?, remaps));
         }
 
-        if !sources.is_empty() {
+        if !cursors.is_empty() {
             self.compact_rollups(input, tenant, &prefix, sampled_until_ms)?;
         }
         for window in 0..usize::from(self.range.windows) {
-            self.compact_error_spans(input, tenant, window, merges.remove(&window).flatten())?;
+            self.compact_error_spans(input, tenant, window, merges.remove(&window))?;
         }
         if let Some(encoded) = operations.encode_for_storage(span_count) {
             self.index.put(keys::section(&prefix, KeySection::Operations), encoded);
@@ -148,7 +110,135 @@ impl CompactionWriter<'_, '_> {
         }
 
         merged_traces.sort_unstable();
-        self.merge_trace_indexes(&prefix, sources, merged_traces)
+        self.merge_trace_indexes(&prefix, cursors, merged_traces)
+    }
+
+    /// Returns the pending sampling of each window of a source generation.
+    fn sampling_by_window(
+        &self,
+        input: &CompactionInput<'_>,
+        tenant: &Tenant,
+        (first_ms, entry): (i64, ManifestEntry),
+    ) -> Vec<PendingSampling> {
+        let sampling = (0..entry.window_count).map(|window| {
+            let start_ms = first_ms.saturating_add(self.config.window_ms.saturating_mul(i64::from(window)));
+            let until_ms = start_ms.saturating_add(self.config.window_ms - 1);
+            PendingSampling::new(
+                input.tombstones.iter(),
+                tenant,
+                entry.deletes_applied_through,
+                start_ms,
+                until_ms,
+            )
+        });
+        sampling.collect()
+    }
+
+    /// Writes the merged and then the copied blocks of each window. Returns the merged sources by window.
+    fn write_span_windows(
+        &mut self,
+        input: &CompactionInput<'_>,
+        tenant: &Tenant,
+        sampled_until_ms: Option<i64>,
+        sources: &mut [TraceSource<'_>],
+        output: &mut SpanOutput,
+    ) -> Result<BTreeMap<usize, MergedSources>, Error> {
+        let source_windows = self.range.source_windows(sources.iter().map(|source| source.generation));
+        let mut merges: BTreeMap<usize, MergedSources> = BTreeMap::new();
+
+        for same_window in source_windows.chunk_by(|a, b| a.0 == b.0) {
+            let window = same_window[0].0;
+            if window >= usize::from(self.range.windows) {
+                return Err(Error::corrupt(
+                    "source generation has spans outside the windows being compacted",
+                ));
+            }
+
+            let first_block = window as u32 * BLOCKS_PER_WINDOW;
+            output.next_block = first_block;
+
+            let merge = self.merge_small_sources(
+                input,
+                tenant,
+                window,
+                sampled_until_ms,
+                &mut output.merged_traces,
+                &mut output.operations,
+            )?;
+            if let Some(merge) = merge {
+                self.dropped_spans += merge.duplicates;
+                output.span_count += merge.distinct_spans;
+                for encoded in merge.encoded {
+                    self.append_span_block(encoded, output)?;
+                }
+                merges.insert(window, merge.sources);
+            }
+
+            for (_, source_index, source_window) in same_window {
+                let source = &mut sources[*source_index];
+                let is_merged = merges
+                    .get(&window)
+                    .is_some_and(|merged| merged.prefixes.contains(source.reader.prefix()));
+                let remap = match is_merged {
+                    true => BlockRemap::Merged,
+                    false => self.copy_span_window(source, *source_window, output)?,
+                };
+                source.remaps.push(remap);
+            }
+
+            if output.next_block - first_block >= BLOCKS_PER_WINDOW {
+                return Err(Error::Invalid(format!(
+                    "cannot compact a window with {BLOCKS_PER_WINDOW} or more span blocks"
+                )));
+            }
+        }
+        Ok(merges)
+    }
+
+    /// Copies the blocks of one window of a source, and applies its pending sampling.
+    fn copy_span_window(
+        &mut self,
+        source: &TraceSource<'_>,
+        source_window: u16,
+        output: &mut SpanOutput,
+    ) -> Result<BlockRemap, Error> {
+        let reader = &source.reader;
+        let window_index = source.generation.1.is_compacted.then_some(source_window);
+        let (from, to) = reader.block_range(KeySection::Spans, window_index);
+        let first_block = output.next_block;
+
+        let mut append = |encoded: EncodedBlock| -> Result<(), Error> {
+            let stored = spans::StoredBlock::from(encoded.block.as_slice());
+            output.span_count += match source.is_indexed {
+                true => LazySpanBlock::read(stored)?.rows() as u64,
+                false => output.operations.add_block(stored)?,
+            };
+            self.append_span_block(encoded, output)
+        };
+
+        let sampling = &source.sampling[usize::from(source_window)];
+        if !sampling.is_empty() {
+            let sampled = write_sampled_blocks(reader, (&from, &to), sampling, first_block, &mut append)?;
+            self.dropped_spans += sampled.dropped_spans;
+            return Ok(sampled.remap);
+        }
+
+        reader.source()?.scan(keys::DATA, &from, &to, &mut |key, block| {
+            let encoded = match spans::is_legacy(block) {
+                true => block::encode(&spans::decode(block)?, BoundaryFlags::UNKNOWN)?,
+                false => EncodedBlock { block: block.to_vec(), filter: reader.span_filter(key)? },
+            };
+            append(encoded)?;
+            Ok(true)
+        })?;
+        Ok(BlockRemap::Offset(first_block))
+    }
+
+    fn append_span_block(&mut self, encoded: EncodedBlock, output: &mut SpanOutput) -> Result<(), Error> {
+        self.index.put_block(&output.prefix, KeySection::SpanFilters, output.next_block, encoded.filter)?;
+        self.data.put_block(&output.prefix, KeySection::Spans, output.next_block, encoded.block)?;
+        output.next_block += 1;
+        CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)
     }
 
     /// Merges a tenant's roll-ups. Decoded roll-ups are many times larger than stored ones, so only those of

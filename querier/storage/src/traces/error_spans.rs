@@ -90,7 +90,7 @@ impl CompactionWriter<'_, '_> {
                     Ok(true)
                 })?;
             } else {
-                let mut put = |_, EncodedBlock { block, .. }| {
+                let mut put = |EncodedBlock { block, .. }| {
                     blocks.push(block);
                     Ok(())
                 };

@@ -111,11 +111,9 @@ impl<'a> FlushPlan<'a> {
         }
 
         let size = |locations: &[TraceLocation]| -> usize {
-            let sizes = locations.iter().map(|location| {
-                let block = blocks[location.block as usize];
-                block.index.span_ids(&block.bytes, location.position).len()
-                    * bytes_per_span[location.block as usize]
-            });
+            let sizes = locations
+                .iter()
+                .map(|location| location.span_count(&blocks) * bytes_per_span[location.block as usize]);
             sizes.sum()
         };
         let pack = |items: &mut dyn Iterator<Item = &[TraceLocation]>| {
@@ -144,11 +142,7 @@ impl<'a> FlushPlan<'a> {
         let mut locations = locations.to_vec();
         locations.sort_unstable_by_key(|location| (location.block, location.position));
 
-        let span_counts = locations.iter().map(|location| {
-            let block = self.blocks[location.block as usize];
-            block.index.span_ids(&block.bytes, location.position).len()
-        });
-
+        let span_counts = locations.iter().map(|location| location.span_count(&self.blocks));
         let mut rows = SpanRows::with_capacity(span_counts.sum());
         for same_block in locations.chunk_by(|a, b| a.block == b.block) {
             let positions: Vec<u32> = same_block.iter().map(|location| location.position).collect();
@@ -180,8 +174,8 @@ impl SpanWriter<'_> {
         if let [list] = lists {
             let contents = list.contents();
             if uncompressed_bytes(&contents.segments) + uncompressed_bytes(&contents.buffer) <= max_bytes {
-                return self
-                    .write(decode_sorted(&contents.segments, &contents.buffer)?, BoundaryFlags::default());
+                self.write(decode_sorted(&contents.segments, &contents.buffer)?, BoundaryFlags::default());
+                return Ok(());
             }
         }
 
@@ -192,20 +186,19 @@ impl SpanWriter<'_> {
 
         let plan = FlushPlan::new(&segments, max_bytes);
         for slice in plan.slices.iter().rev() {
-            self.write(plan.read(slice)?, BoundaryFlags::default())?;
+            self.write(plan.read(slice)?, BoundaryFlags::default());
         }
         plan.large_traces.iter().try_for_each(|parts| self.write_large_trace(&plan, parts))
     }
 
     /// Writes sorted rows. `boundary` tells whether their only trace also has rows in the previous or next call.
-    fn write(&mut self, rows: SpanRows, boundary: BoundaryFlags) -> Result<(), Error> {
+    fn write(&mut self, rows: SpanRows, boundary: BoundaryFlags) {
         for block in rows.blocks(TARGET_BLOCK_BYTES, boundary) {
             let number = self.block_count;
             self.block_count += 1;
             self.first_blocks.extend(block.new_trace_ids().map(|id| (id, number)));
 
             let encoded = block.encode();
-            self.operations.add_block(encoded.block.as_slice().into())?;
             self.writer.put_index(keys::block(&self.prefix, KeySection::SpanFilters, number), encoded.filter);
             self.writer.put_data(keys::block(&self.prefix, KeySection::Spans, number), encoded.block);
         }
@@ -216,8 +209,8 @@ impl SpanWriter<'_> {
         }
 
         self.span_count += rows.rows().len() as u64;
+        self.operations.add_rows(&rows);
         self.errors.add(rows, boundary);
-        Ok(())
     }
 
     /// Writes one trace part by part.
@@ -233,7 +226,7 @@ impl SpanWriter<'_> {
             if !rows.rows().is_empty()
                 && let Some(previous) = pending.replace(rows)
             {
-                self.write(previous, BoundaryFlags { continues_previous, continues_in_next: true })?;
+                self.write(previous, BoundaryFlags { continues_previous, continues_in_next: true });
                 continues_previous = true;
             }
         }
@@ -241,7 +234,8 @@ impl SpanWriter<'_> {
         self.write(
             pending.unwrap_or_default(),
             BoundaryFlags { continues_previous, continues_in_next: false },
-        )
+        );
+        Ok(())
     }
 
     /// Writes the error spans, the indexes and the roll-up. Returns the number of spans.

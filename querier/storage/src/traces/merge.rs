@@ -7,6 +7,7 @@ use tricord_model::{Tenant, TraceId};
 
 use super::block::{BoundaryFlags, EncodedBlock, SpanBlock, SpanRows};
 use super::error_spans::ErrorSpanBlocks;
+use super::operations::OperationIndexBuilder;
 use super::spans::{self, TARGET_BLOCK_BYTES, max_merged_bytes};
 use crate::Error;
 use crate::generation::{CompactionInput, CompactionWriter};
@@ -26,13 +27,16 @@ pub(super) struct WindowMerge {
     pub(super) sources: MergedSources,
     /// The first blocks of the window.
     pub(super) encoded: Vec<EncodedBlock>,
+    /// The number of spans in `encoded`.
+    pub(super) distinct_spans: u64,
     /// The number of spans that were removed as duplicates.
     pub(super) duplicates: u64,
 }
 
 impl CompactionWriter<'_, '_> {
     /// Merges as many sources of a window as fit into memory, smallest first, and appends the first block of each of
-    /// their traces to `traces`. Returns `None` if fewer than two fit or the window is sampled.
+    /// their traces to `traces`. Adds their spans to `operations`. Returns `None` if fewer than two fit or the
+    /// window is sampled.
     pub(super) fn merge_small_sources(
         &self,
         input: &CompactionInput<'_>,
@@ -40,6 +44,7 @@ impl CompactionWriter<'_, '_> {
         window: usize,
         sampled_until_ms: Option<i64>,
         traces: &mut Vec<(TraceId, u32)>,
+        operations: &mut OperationIndexBuilder,
     ) -> Result<Option<WindowMerge>, Error> {
         let max_bytes = max_merged_bytes(self.config.work_buffer_bytes());
         let readers: Vec<_> = self.window_readers(input, tenant, window).collect();
@@ -86,7 +91,9 @@ impl CompactionWriter<'_, '_> {
 
         let span_count = rows.rows().len();
         rows.sort_and_deduplicate();
-        let duplicates = (span_count - rows.rows().len()) as u64;
+        let distinct_spans = rows.rows().len() as u64;
+        let duplicates = span_count as u64 - distinct_spans;
+        operations.add_rows(&rows);
 
         let mut encoded = Vec::new();
         let numbers = window as u32 * BLOCKS_PER_WINDOW..;
@@ -98,6 +105,6 @@ impl CompactionWriter<'_, '_> {
         let mut errors = ErrorSpanBlocks::new(span_count);
         errors.add(rows, BoundaryFlags::default());
         let sources = MergedSources { prefixes, error_blocks: errors.finish() };
-        Ok(Some(WindowMerge { sources, encoded, duplicates }))
+        Ok(Some(WindowMerge { sources, encoded, distinct_spans, duplicates }))
     }
 }

@@ -26,14 +26,12 @@ pub(super) enum BlockRemap {
 /// The result of applying sampling to one source window.
 pub(super) struct SampledBlocks {
     pub(super) remap: BlockRemap,
-    /// The number of blocks written.
-    pub(super) block_count: u32,
     /// The number of spans dropped by sampling or as duplicates.
     pub(super) dropped_spans: u64,
 }
 
-/// Receives a block number and the block.
-type BlockSink<'p> = &'p mut dyn FnMut(u32, EncodedBlock) -> Result<(), Error>;
+/// Receives each block, in order.
+type BlockSink<'p> = &'p mut dyn FnMut(EncodedBlock) -> Result<(), Error>;
 
 /// Rewrites the blocks in the key range `[from, to)` with only the retained traces, numbering them from
 /// `first_block`.
@@ -61,7 +59,7 @@ pub(super) fn write_sampled_blocks(
 
             let (block, duplicates) = retained.encode()?;
             dropped_spans += duplicates;
-            put(number, block)?;
+            put(block)?;
             block_count += 1;
         }
         *retained = RetainedSpans::default();
@@ -81,7 +79,7 @@ pub(super) fn write_sampled_blocks(
     })?;
     write(&mut retained)?;
 
-    Ok(SampledBlocks { remap: BlockRemap::Rewritten(first_blocks), block_count, dropped_spans })
+    Ok(SampledBlocks { remap: BlockRemap::Rewritten(first_blocks), dropped_spans })
 }
 
 impl CompactionWriter<'_, '_> {

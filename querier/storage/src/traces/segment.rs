@@ -74,6 +74,12 @@ impl TraceLocation {
     pub(super) fn sort_key(&self) -> (u128, u32) {
         (u128::from_be_bytes(self.id.0), self.block)
     }
+
+    /// Returns the number of spans at this location in `blocks`.
+    pub(super) fn span_count(&self, blocks: &[&IndexedBlock]) -> usize {
+        let block = blocks[self.block as usize];
+        block.index.span_ids(&block.bytes, self.position).len()
+    }
 }
 
 /// Span blocks in memory, with an index of their traces.
@@ -114,6 +120,13 @@ impl SpanSegment {
             false => EncodedLevels::default(),
         };
 
+        let mut operations = OnceLock::new();
+        if uncompressed_bytes >= MIN_OPERATION_INDEX_BYTES {
+            let mut builder = OperationIndexBuilder::default();
+            builder.add_rows(rows);
+            operations = OnceLock::from(Arc::new(builder.finish()?));
+        }
+
         let memory_bytes = size_of::<Self>()
             + blocks.iter().map(IndexedBlock::memory_bytes).sum::<usize>()
             + traces.capacity() * size_of::<TraceLocation>()
@@ -125,7 +138,7 @@ impl SpanSegment {
             bounds,
             traces,
             rollups,
-            operations: OnceLock::new(),
+            operations,
             uncompressed_bytes,
             memory_bytes,
         })
@@ -137,25 +150,13 @@ impl SpanSegment {
             return Ok(Arc::clone(index));
         }
 
-        let index = Self::collect_operations([self])?.finish()?;
-        Ok(Arc::clone(self.operations.get_or_init(|| Arc::new(index))))
-    }
-
-    /// Combines the operations of segments. Reads only the blocks of the segments that have no index yet.
-    fn collect_operations<'a>(
-        segments: impl IntoIterator<Item = &'a Self>,
-    ) -> Result<OperationIndexBuilder, Error> {
         let mut builder = OperationIndexBuilder::default();
-        for segment in segments {
-            if let Some(index) = segment.operations.get() {
-                builder.add_index(index)?;
-                continue;
-            }
-            for block in &segment.blocks {
-                builder.add_block(block.stored())?;
-            }
+        for block in &self.blocks {
+            builder.add_block(block.stored())?;
         }
-        Ok(builder)
+
+        let index = builder.finish()?;
+        Ok(Arc::clone(self.operations.get_or_init(|| Arc::new(index))))
     }
 
     fn locate(&self, id: TraceId) -> impl Iterator<Item = &TraceLocation> {
@@ -278,21 +279,11 @@ impl Segment for SpanSegment {
         }
         rows.retain(|rows, row| !existing.contains_row(rows, row));
 
-        let sealed = Self::encode(&rows)?;
-        if sealed.uncompressed_bytes >= MIN_OPERATION_INDEX_BYTES {
-            sealed.operation_index()?;
-        }
-        Ok(sealed)
+        Self::encode(&rows)
     }
 
     fn merge(segments: &[Arc<Self>]) -> Result<Self, Error> {
-        let mut merged = Self::encode(&decode_sorted(segments, &[])?)?;
-
-        if merged.uncompressed_bytes >= MIN_OPERATION_INDEX_BYTES {
-            let operations = Self::collect_operations(segments.iter().map(Arc::as_ref))?;
-            merged.operations = Arc::new(operations.finish()?).into();
-        }
-        Ok(merged)
+        Self::encode(&decode_sorted(segments, &[])?)
     }
 }
 

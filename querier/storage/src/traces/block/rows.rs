@@ -62,7 +62,7 @@ impl SpanRow {
         (u128::from_be_bytes(self.trace_id.0), self.header.start_ns, self.header.id)
     }
 
-    pub(super) fn is_verbatim(&self) -> bool {
+    pub(crate) fn is_verbatim(&self) -> bool {
         self.values.is_empty() && !self.remainder.is_empty()
     }
 
@@ -228,11 +228,11 @@ impl SpanRows {
         self.text.get(value.start..value.start + value.len as usize).unwrap_or_default()
     }
 
-    pub(super) fn remainder(&self, row: &SpanRow) -> &[u8] {
+    pub(crate) fn remainder(&self, row: &SpanRow) -> &[u8] {
         &self.remainders[row.remainder.clone()]
     }
 
-    fn context(&self, row: &SpanRow) -> &SpanContext {
+    pub(crate) fn context(&self, row: &SpanRow) -> &SpanContext {
         &self.contexts[row.header.context as usize]
     }
 
@@ -246,14 +246,19 @@ impl SpanRows {
         self.context(row).record(row.trace_id, &row.header, message)
     }
 
-    fn fields(&self, row: &SpanRow) -> RollupFields<'_> {
+    /// Returns the name, kind, status and weight of a row.
+    pub(crate) fn fields(&self, row: &SpanRow) -> RollupFields<'_> {
         if row.is_verbatim() {
             return RollupFields::parse(self.remainder(row), &row.trace_id);
         }
 
         let mut fields = RollupFields { name: "", kind: 0, status: 0, is_root: row.is_root(), weight: 1 };
-        // The names of fields have one letter.
-        for value in self.values[row.values.clone()].iter().filter(|value| self.name(value).len() == 1) {
+
+        // At most three fields precede the attributes, and only the flags follow the status. The names of fields
+        // have one letter.
+        let (leading, rest) = self.values[row.values.clone()].split_at(row.values.len().min(3));
+        let candidates = leading.iter().chain(rest.iter().rev().take(2));
+        for value in candidates.filter(|value| self.name(value).len() == 1) {
             let text = self.text(value);
             match self.name(value) {
                 column::NAME => fields.name = text,

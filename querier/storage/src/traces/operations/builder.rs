@@ -1,4 +1,4 @@
-//! Builds an operation index of bounded size from span blocks or from other indexes.
+//! Builds an operation index of bounded size from spans or from other indexes.
 
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
@@ -7,6 +7,7 @@ use tricord_model::codec::Writer;
 use super::index::{OperationIndex, StartSeconds, VERSION};
 use super::{Operation, rows};
 use crate::Error;
+use crate::traces::block::SpanRows;
 use crate::traces::spans::StoredBlock;
 
 /// The approximate encoded size of a service or operation in addition to its name.
@@ -52,6 +53,11 @@ impl OperationIndexBuilder {
         let mut block = block.open()?;
         rows::visit_block(&mut block, ALL_TIME, &mut |operation, starts| self.add(operation, starts))?;
         Ok(block.rows() as u64)
+    }
+
+    /// Adds decomposed spans.
+    pub(crate) fn add_rows(&mut self, spans: &SpanRows) {
+        rows::visit_rows(spans, &mut |operation, starts| self.add(operation, starts));
     }
 
     /// Adds the contents of another index.

@@ -9,8 +9,8 @@ use super::Operation;
 use super::index::StartSeconds;
 use crate::Error;
 use crate::columns::metadata::DictionaryColumn;
-use crate::traces::block::{SpanBlock, column};
-use crate::traces::rollup::service_name;
+use crate::traces::block::{SpanBlock, SpanRows, column};
+use crate::traces::rollup::{RollupFields, service_name};
 
 /// Field numbers of `opentelemetry.proto.trace.v1.Span`.
 const NAME_FIELD: u32 = 5;
@@ -70,6 +70,29 @@ pub(crate) fn visit_block(
 
     groups.into_iter().for_each(|(operation, starts)| visit(operation, starts));
     Ok(())
+}
+
+/// Visits the operations of decomposed spans.
+pub(super) fn visit_rows(rows: &SpanRows, visit: OperationVisitor<'_>) {
+    let mut groups: Vec<(Operation<&str>, StartSeconds)> = Vec::new();
+    let mut group_indexes: HashMap<_, usize, RandomState> = HashMap::default();
+    for row in rows.rows() {
+        let service = &*rows.context(row).service;
+        let starts = StartSeconds::from_start(row.header.start_ns);
+        if row.is_verbatim() {
+            visit(parse_operation(service, rows.remainder(row)), starts);
+            continue;
+        }
+
+        let RollupFields { name, kind, .. } = rows.fields(row);
+        let index = *group_indexes.entry((row.header.context, name, kind)).or_insert_with(|| {
+            groups.push((Operation { service, name, kind: known_kind(kind) }, starts));
+            groups.len() - 1
+        });
+        groups[index].1.extend(starts);
+    }
+
+    groups.into_iter().for_each(|(operation, starts)| visit(operation, starts));
 }
 
 /// Returns the operation of an encoded span.
