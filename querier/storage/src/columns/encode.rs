@@ -71,6 +71,12 @@ impl ColumnEncoder {
         [&self.kinds, &self.indexes, &self.numbers, &self.hex, &self.text, &self.lens]
     }
 
+    /// Removes all columns, but keeps the buffers.
+    pub(super) fn clear(&mut self) {
+        let Self { kinds, indexes, numbers, hex, text, lens } = self;
+        [kinds, indexes, numbers, hex, text, lens].into_iter().for_each(FrameBuilder::clear);
+    }
+
     /// Appends a column. Returns its distinct values if it is a constant or a dictionary.
     pub(crate) fn push<'a>(&mut self, values: &[&'a str]) -> Option<Vec<&'a str>> {
         self.kinds.writer().u64(values.len() as u64);

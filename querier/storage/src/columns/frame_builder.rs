@@ -29,6 +29,11 @@ impl FrameBuilder {
         Writer::new(&mut self.bytes)
     }
 
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
+        self.split_offsets.clear();
+    }
+
     /// Appends the low `width` bytes of each number as byte planes, least significant first.
     pub(crate) fn push_planes(&mut self, numbers: &[u64], width: u8) {
         for plane in 0..width {

@@ -6,6 +6,8 @@
 //! planes). A shape is the list of names that a row has. The frame of a name holds the six sections of
 //! [`encode`](super::encode), each with a length prefix.
 
+mod shared_text;
+
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use super::frame_builder::{Compression, FrameBuilder, byte_width};
 use super::lazy_frame::LazyFrame;
 use super::row_index::RowIndex;
 use crate::Error;
+pub(crate) use shared_text::ColumnValue;
 
 const VERSION: u8 = 1;
 /// Maximum number of pairs in a block.
@@ -75,13 +78,6 @@ pub struct MetadataBuffer {
     text: Vec<u8>,
     /// The index of each name and the end offset of its value.
     ends: Vec<(u32, usize)>,
-}
-
-impl MetadataBuffer {
-    /// Returns the concatenated values, and the name index and end offset of each.
-    pub(crate) fn values(&self) -> (&[u8], &[(u32, usize)]) {
-        (&self.text, &self.ends)
-    }
 }
 
 /// The decoded header of a block's metadata. Cloning it is much cheaper than decoding it again.
@@ -401,35 +397,36 @@ fn read_shapes(input: &mut Reader<'_>, name_count: usize) -> Result<(Vec<u32>, V
 
 /// Appends the metadata of `rows`, each a list of name indexes and values. Calls `on_column` with the index
 /// and the values of each name. The values may include duplicates.
-pub(crate) fn write<'v>(
+pub(crate) fn write<'v, R: Iterator<Item = (u32, &'v str)>>(
     compression: Compression,
     names: &[String],
-    rows: &[&[(u32, &'v str)]],
+    rows: impl ExactSizeIterator<Item = R> + Clone,
     out: &mut Vec<u8>,
     on_column: &mut dyn FnMut(usize, &[&'v str]),
 ) {
     let mut counts = vec![0; names.len()];
-    rows.iter().copied().flatten().for_each(|(name_index, _)| counts[*name_index as usize] += 1);
+    rows.clone().flatten().for_each(|(name_index, _)| counts[name_index as usize] += 1);
     let mut columns: Vec<Vec<&str>> = counts.into_iter().map(Vec::with_capacity).collect();
     let mut shapes: Vec<Vec<u32>> = Vec::new();
     let mut shape_ids: HashMap<Vec<u32>, u64, RandomState> = HashMap::default();
-    let mut row_shapes = Vec::with_capacity(rows.len());
+    let mut row_shapes: Vec<u64> = Vec::with_capacity(rows.len());
     let mut shape: Vec<u32> = Vec::new();
 
     for row in rows {
-        // Adjacent rows usually have the same names.
-        let is_same = !row_shapes.is_empty() && row.iter().map(|(name_index, _)| name_index).eq(&shape);
-        if !is_same {
-            shape.clear();
-            shape.extend(row.iter().map(|(name_index, _)| *name_index));
+        shape.clear();
+        for (name_index, value) in row {
+            shape.push(name_index);
+            columns[name_index as usize].push(value);
         }
+
+        // Adjacent rows usually have the same names.
+        let is_same = row_shapes.last().is_some_and(|previous| shapes[*previous as usize] == shape);
         let shape_id = if is_same { row_shapes.last() } else { shape_ids.get(&shape) };
         row_shapes.push(shape_id.copied().unwrap_or_else(|| {
             shapes.push(shape.clone());
             shape_ids.insert(shape.clone(), shapes.len() as u64 - 1);
             shapes.len() as u64 - 1
         }));
-        row.iter().for_each(|(name_index, value)| columns[*name_index as usize].push(value));
     }
 
     let mut header = FrameBuilder::default();
@@ -448,11 +445,14 @@ pub(crate) fn write<'v>(
     out.push(VERSION);
     header.write_with(compression, out);
 
+    let mut encoder = ColumnEncoder::default();
+    let mut column_frame = FrameBuilder::default();
     for (name_index, column) in columns.iter().enumerate() {
-        let mut encoder = ColumnEncoder::default();
+        encoder.clear();
         let distinct = encoder.push(column);
         on_column(name_index, distinct.as_deref().unwrap_or(column));
-        let mut column_frame = FrameBuilder::default();
+
+        column_frame.clear();
         encoder.sections().into_iter().for_each(|section| column_frame.append(section));
         column_frame.write_with(compression, out);
     }

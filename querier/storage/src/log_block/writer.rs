@@ -226,8 +226,8 @@ impl LogBlockWriter {
         lines::write(version, &rows, &extracted, &mut filter, compression, &mut encoded_lines);
         Writer::new(&mut block.texts).bytes(&encoded_lines);
 
-        let pairs: Vec<&[(u32, &str)]> = rows.iter().map(|row| row.pairs).collect();
-        metadata::write(compression, &names, &pairs, &mut block.texts, &mut |_, values| {
+        let pairs = rows.iter().map(|row| row.pairs.iter().copied());
+        metadata::write(compression, &names, pairs, &mut block.texts, &mut |_, values| {
             filter.add_values(values)
         });
         filter.finish(version, &mut block.filter);

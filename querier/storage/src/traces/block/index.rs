@@ -89,7 +89,8 @@ impl BlockIndex {
         let headers = FrameContent::read(block, &mut input)?;
         let ids = FrameContent::read(block, &mut input)?;
         let stored_contexts = SpanContext::intern_all(&frame::read(&mut input)?)?;
-        let contexts = contexts.unwrap_or(stored_contexts);
+        let mut contexts = contexts.unwrap_or(stored_contexts);
+        contexts.shrink_to_fit();
 
         let remainders_offset = block.len() - input.rest().len();
         EncodedFrame::skip(&mut input)?;

@@ -13,7 +13,7 @@ use super::context::{ServiceTag, SpanContext};
 use super::layout::malformed_block;
 use super::{BlockIndex, BlockPredicate, BoundaryFlags, message};
 use crate::Error;
-use crate::columns::metadata::{DictionaryColumn, MetadataBuffer, MetadataReader};
+use crate::columns::metadata::{ColumnValue, DictionaryColumn, MetadataBuffer, MetadataReader};
 
 /// A column with more distinct values is not kept for reuse.
 const MAX_REUSED_VALUES: usize = 16;
@@ -37,14 +37,6 @@ pub struct SpanBlock<'a> {
     /// The column that was read last, if it has few values. Queries often use a column twice,
     /// and locating its values costs more than copying them.
     last_column: Option<(String, DictionaryColumn)>,
-}
-
-/// The parts of one row.
-pub(super) struct RowParts<'r> {
-    pub(super) trace_id: TraceId,
-    pub(super) header: SpanHeader,
-    pub(super) values: &'r MetadataBuffer,
-    pub(super) remainder: &'r [u8],
 }
 
 /// The span fields that are not in columns. Decompressed on first use, because most queries do not need them.
@@ -240,28 +232,6 @@ impl<'a> SpanBlock<'a> {
         is_wanted: &dyn Fn(&str) -> bool,
         out: &mut Vec<SpanRecord>,
     ) -> Result<(), Error> {
-        self.visit_rows(rows, is_wanted, |block, RowParts { trace_id, header, values, remainder }| {
-            let pairs = block.columns.pairs(values)?;
-            let message = message::encode(trace_id, &header, &pairs, remainder);
-            out.push(block.contexts()[header.context as usize].record(trace_id, &header, message));
-            Ok(())
-        })
-    }
-
-    /// Returns all selected spans.
-    pub(crate) fn into_spans(mut self) -> Result<Vec<SpanRecord>, Error> {
-        let mut spans = Vec::with_capacity(self.rows());
-        self.decode_spans(0..self.rows(), &mut spans)?;
-        Ok(spans)
-    }
-
-    /// Loads the wanted columns of each of `rows`.
-    pub(super) fn visit_rows(
-        &mut self,
-        rows: Range<usize>,
-        is_wanted: &dyn Fn(&str) -> bool,
-        mut visit: impl FnMut(&Self, RowParts<'_>) -> Result<(), Error>,
-    ) -> Result<(), Error> {
         let names = self.columns.select_names(is_wanted);
         let mut values = MetadataBuffer::default();
         let mut trace = self.traces.partition_point(|(_, trace_rows)| trace_rows.end <= rows.start);
@@ -279,11 +249,26 @@ impl<'a> SpanBlock<'a> {
                 self.columns.load(stored_row, &names, &mut values)?;
                 let remainder = self.remainders.get(stored_row)?;
                 let trace_id = self.traces[trace].0;
-                visit(self, RowParts { trace_id, header: self.headers[row], values: &values, remainder })?;
+                let header = &self.headers[row];
+
+                let message = message::encode(trace_id, header, &self.columns.pairs(&values)?, remainder);
+                out.push(self.contexts()[header.context as usize].record(trace_id, header, message));
                 row += 1;
             }
         }
         Ok(())
+    }
+
+    /// Returns all selected spans.
+    pub(crate) fn into_spans(mut self) -> Result<Vec<SpanRecord>, Error> {
+        let mut spans = Vec::with_capacity(self.rows());
+        self.decode_spans(0..self.rows(), &mut spans)?;
+        Ok(spans)
+    }
+
+    /// Calls [`MetadataReader::append_rows`] for the selected rows.
+    pub(super) fn append_values(&mut self, name_ids: &[u32], values: &mut Vec<ColumnValue>, text: &mut String) -> Result<Vec<usize>, Error> {
+        self.columns.append_rows(&self.stored_rows, name_ids, values, text)
     }
 
     /// Returns the names of all columns of the stored block.

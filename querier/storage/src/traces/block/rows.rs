@@ -10,20 +10,19 @@ use tricord_model::{SpanRecord, SpanView, TraceId, span_weight};
 
 use super::super::rollup::{RollupBuilder, RollupFields};
 use super::super::spans::{SPAN_OVERHEAD_BYTES, compare_spans};
-use super::layout::malformed_block;
 use super::message::{
     self, ColumnName, DecomposedSpan, FieldText, HEADER_BYTES, PAIR_OVERHEAD_BYTES, column,
 };
-use super::read::RowParts;
 use super::write::BlockRows;
 use super::{BoundaryFlags, SpanBlock, SpanContext, SpanHeader};
 use crate::Error;
+use crate::columns::metadata::ColumnValue;
 
 /// The OTLP status code for errors.
 const STATUS_CODE_ERROR: u64 = 2;
 /// Preallocation estimates. Most spans need less.
 const TYPICAL_VALUES_PER_SPAN: usize = 16;
-const TYPICAL_TEXT_BYTES_PER_SPAN: usize = 256;
+const TYPICAL_TEXT_BYTES_PER_SPAN: usize = 128;
 
 /// A list of decomposed spans.
 #[derive(Default)]
@@ -48,13 +47,6 @@ pub(crate) struct SpanRow {
     remainder: Range<usize>,
     /// The approximate uncompressed size.
     pub(super) bytes: usize,
-}
-
-/// The ID of a column name, and the position of its value in the text.
-struct ColumnValue {
-    name: u32,
-    len: u32,
-    start: usize,
 }
 
 impl SpanRow {
@@ -125,7 +117,7 @@ impl SpanRows {
                 end_ns: span.end_ns,
                 context,
             };
-            self.finish_row(span.trace_id, header, first_value, parts.remainder);
+            self.finish_row(span.trace_id, header, first_value..self.values.len(), parts.remainder);
         }
     }
 
@@ -145,30 +137,19 @@ impl SpanRows {
         let names: Vec<u32> =
             block.all_column_names().iter().map(|name| self.names.find_or_add(name)).collect();
 
-        block.visit_rows(
-            0..block.rows(),
-            &|_| true,
-            |_, RowParts { trace_id, mut header, values, remainder }| {
-                let (text, ends) = values.values();
-                let offset = self.text.len();
-                self.text.push_str(std::str::from_utf8(text).map_err(|_| malformed_block())?);
+        let mut first_value = self.values.len();
+        let row_ends = block.append_values(&names, &mut self.values, &mut self.text)?;
 
-                let first_value = self.values.len();
-                let mut start = offset;
-                for (name, end) in ends {
-                    self.values.push(ColumnValue {
-                        name: names[*name as usize],
-                        len: (offset + end - start) as u32,
-                        start,
-                    });
-                    start = offset + end;
-                }
-
+        for (trace_id, rows) in block.traces() {
+            for row in rows.clone() {
+                let mut header = block.headers()[row];
                 header.context = contexts[header.context as usize];
-                self.finish_row(trace_id, header, first_value, remainder);
-                Ok(())
-            },
-        )
+
+                self.finish_row(*trace_id, header, first_value..row_ends[row], block.remainder(row)?);
+                first_value = row_ends[row];
+            }
+        }
+        Ok(())
     }
 
     fn context_index(&mut self, context: &Arc<SpanContext>) -> u32 {
@@ -178,9 +159,9 @@ impl SpanRows {
         })
     }
 
-    /// Adds the row that has the values from `first_value`.
-    fn finish_row(&mut self, trace_id: TraceId, header: SpanHeader, first_value: usize, remainder: &[u8]) {
-        let value_bytes = self.values[first_value..]
+    /// Adds the row that has a range of the values.
+    fn finish_row(&mut self, trace_id: TraceId, header: SpanHeader, values: Range<usize>, remainder: &[u8]) {
+        let value_bytes = self.values[values.clone()]
             .iter()
             .map(|value| self.name(value).len() + value.len as usize + PAIR_OVERHEAD_BYTES);
         let bytes = SPAN_OVERHEAD_BYTES + HEADER_BYTES + value_bytes.sum::<usize>() + remainder.len();
@@ -188,13 +169,7 @@ impl SpanRows {
         let remainder_start = self.remainders.len();
         self.remainders.extend_from_slice(remainder);
         let remainder = remainder_start..self.remainders.len();
-        self.rows.push(SpanRow {
-            trace_id,
-            header,
-            values: first_value..self.values.len(),
-            remainder,
-            bytes,
-        });
+        self.rows.push(SpanRow { trace_id, header, values, remainder, bytes });
     }
 
     pub(crate) fn rows(&self) -> &[SpanRow] {

@@ -268,23 +268,22 @@ impl BlockRows<'_> {
     ) {
         // The block stores only the names that its rows use.
         let all_names = self.source.column_names();
-        let mut name_indexes = vec![None; all_names.len()];
-        let mut names = Vec::new();
-        let mut values = Vec::with_capacity(rows.iter().map(|row| self.source.values(row).len()).sum());
+        let mut name_indexes: Vec<Option<u32>> = vec![None; all_names.len()];
+        let mut names: Vec<String> = Vec::new();
         for row in rows {
-            values.extend(self.source.values(row).map(|(name, text)| {
-                let index = name_indexes[name as usize].get_or_insert_with(|| {
+            for (name, _) in self.source.values(row) {
+                name_indexes[name as usize].get_or_insert_with(|| {
                     names.push(all_names[name as usize].clone());
                     names.len() as u32 - 1
                 });
-                (*index, text)
-            }));
+            }
         }
 
-        let mut rest = values.as_slice();
-        let row_values: Vec<_> =
-            rows.iter().filter_map(|row| rest.split_off(..self.source.values(row).len())).collect();
-        metadata::write(compression, &names, &row_values, out, &mut |index, column_values| {
+        let name_indexes = name_indexes.as_slice();
+        let row_values = rows.iter().copied().map(|row| {
+            self.source.values(row).map(move |(name, text)| (name_indexes[name as usize].unwrap_or(0), text))
+        });
+        metadata::write(compression, &names, row_values, out, &mut |index, column_values| {
             let (letter, key) = names[index].split_at(1);
             match letter.as_bytes()[0] {
                 column::TEXT => filter.add_strings(key, column_values),

@@ -39,10 +39,8 @@ pub(crate) type EncodedLevels = [Option<Vec<u8>>; LEVELS.len()];
 /// needs `force`, because one generation without a roll-up makes queries read all spans of the window.
 pub(crate) fn encode_levels(rollup: &SpanRollup, span_count: u64, force: bool) -> EncodedLevels {
     // With few spans, no resolution fits. Trying the smallest one first avoids encoding all the others.
-    let min_bytes = match !force && rollup.can_reduce_to(COARSEST_RESOLUTION) {
-        true => encode(&SpanRollup::merge([rollup], COARSEST_RESOLUTION)).len() as u64,
-        false => 0,
-    };
+    let coarsest = rollup.can_reduce_to(COARSEST_RESOLUTION).then(|| encode(&SpanRollup::merge([rollup], COARSEST_RESOLUTION)));
+    let min_bytes = coarsest.as_ref().filter(|_| !force).map_or(0, |encoded| encoded.len() as u64);
 
     LEVELS.map(|level| {
         let max_bytes = span_count * level.max_bytes_per_8_spans / 8;
@@ -58,6 +56,7 @@ pub(crate) fn encode_levels(rollup: &SpanRollup, span_count: u64, force: bool) -
                     return None;
                 }
                 let encoded = match is_unchanged {
+ _ if *resolution == COARSEST_RESOLUTION => coarsest.clone()?,
                     true => encode(rollup),
                     false => encode(&SpanRollup::merge([rollup], *resolution)),
                 };
