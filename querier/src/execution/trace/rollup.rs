@@ -61,10 +61,13 @@ pub(super) fn plan_scans(
     grid: StepGrid,
     window_ns: u64,
 ) -> Vec<((u64, u64), Option<RollupResolution>)> {
-    let Some(RollupRequirements { unit_ns, needs_names, service }) = aggregator.rollup_requirements() else {
+    let Some(RollupRequirements { unit_ns, needs_names, needs_durations, service }) =
+        aggregator.rollup_requirements()
+    else {
         return vec![(range, None)];
     };
-    let resolution = |unit_ns| Some(RollupResolution { unit_ns, needs_names, service: service.clone() });
+    let resolution =
+        |unit_ns| Some(RollupResolution { unit_ns, needs_names, needs_durations, service: service.clone() });
 
     let can_split = window_ns.is_multiple_of(MAX_CELL_NS) && grid.points <= MAX_SPLIT_STEPS;
     if unit_ns.is_multiple_of(MAX_CELL_NS) || !can_split {

@@ -100,7 +100,7 @@ fn spans_count_once_when_rollup_is_missing() {
         write(&node, 1..41, ids, DAY_START_MS);
         node.store().flush().unwrap();
     }
-    let resolution = RollupResolution { unit_ns: 60_000_000_000, needs_names: false, service: None };
+    let resolution = RollupResolution { unit_ns: 60_000_000_000, needs_names: false, needs_durations: true, service: None };
     assert_eq!(super::sampling::count_spans(&node, Some(&resolution)), (640, 0, 0));
     // Remove the roll-up of the second generation, as if an older version had written it.
     let core = &node.store().core;

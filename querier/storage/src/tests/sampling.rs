@@ -104,8 +104,15 @@ fn dropped_traces_are_hidden_immediately_but_still_counted() {
     write(&node, 1..11, 4..5, DAY_START_MS);
     node.store().flush().unwrap();
     write(&node, 41..51, 1..4, DAY_START_MS);
-    let (all, resolution) =
-        (3 * 120 + 10 + 30, RollupResolution { unit_ns: 60_000_000_000, needs_names: false, service: None });
+    let (all, resolution) = (
+        3 * 120 + 10 + 30,
+        RollupResolution {
+            unit_ns: 60_000_000_000,
+            needs_names: false,
+            needs_durations: true,
+            service: None,
+        },
+    );
     assert_eq!(spans_per_trace(&node).len(), 50);
     assert_eq!(due_ranges(&node, DAY_START_MS + 48 * WINDOW_MS - 1).len(), 0, "the day has not ended");
     let day = due_ranges(&node, DAY_START_MS + 48 * WINDOW_MS)[&Tenant::default()];
@@ -164,7 +171,8 @@ fn fully_dropped_generation_is_still_counted() {
     // Flush first, because cleanup applies only the entries up to the shard's base.
     node.store().flush().unwrap();
     node.store().clean_tombstones(LATER_MS, &|_| true).unwrap();
-    let resolution = RollupResolution { unit_ns: 60_000_000_000, needs_names: true, service: None };
+    let resolution =
+        RollupResolution { unit_ns: 60_000_000_000, needs_names: true, needs_durations: true, service: None };
     assert_eq!(count_spans(&node, Some(&resolution)), (8, 0, 0));
     assert!(node.reader().is_sampled_out(&TraceId([2; 16]), 0, u64::MAX / 2).unwrap());
 }
@@ -185,7 +193,12 @@ fn sampling_applies_to_unflushed_spans() {
     let retained = vec![(1, 3), (3, 3), (5, 3), (7, 3), (9, 3)];
     assert_eq!(spans_per_trace(&node), retained);
 
-    let resolution = RollupResolution { unit_ns: 60_000_000_000, needs_names: false, service: None };
+    let resolution = RollupResolution {
+        unit_ns: 60_000_000_000,
+        needs_names: false,
+        needs_durations: true,
+        service: None,
+    };
     assert_eq!(count_spans(&node, Some(&resolution)), (0, 30, 30), "counts include the dropped spans");
 
     // Spans after the sampling entry are kept, even if they are flushed together with the earlier spans.

@@ -24,7 +24,7 @@ fn scan_ends_at_the_minimum_start_time() {
 
 /// Returns the number of spans that a scan decodes, and whether it read files. No roll-up has enough detail.
 fn scan(node: &TestNode) -> (usize, bool) {
-    let resolution = RollupResolution { unit_ns: 1, needs_names: true, service: None };
+    let resolution = RollupResolution { unit_ns: 1, needs_names: true, needs_durations: true, service: None };
     let predicate = BlockPredicate::default().with_rollups(Some(resolution));
     let (reader, mut spans) = (node.reader(), Vec::new());
     let visit = &mut |span_batch: SpanBatch<'_>, _: &TraceLocator<'_>| {

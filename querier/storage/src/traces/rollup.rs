@@ -71,6 +71,9 @@ pub struct RollupResolution {
     pub unit_ns: u64,
     /// Whether the query uses span names.
     pub needs_names: bool,
+    /// Whether the query uses duration buckets. If not, the groups with the same key are concatenated in bucket 0,
+    /// so their cells are unordered and may repeat.
+    pub needs_durations: bool,
     /// The service, if the query selects exactly one.
     pub service: Option<String>,
 }

@@ -24,7 +24,12 @@ pub(super) fn required_resolution(scan: &TableScan) -> Option<RollupResolution> 
     let is_sufficient =
         scan.columns.contains(&ScanColumn::RowCount) && scan.columns.iter().all(is_in_rollups);
     let needs_names = scan.columns.contains(&ScanColumn::Table(C::Name));
-    is_sufficient.then_some(RollupResolution { unit_ns: MAX_CELL_NS, needs_names, service: None })
+    is_sufficient.then_some(RollupResolution {
+        unit_ns: MAX_CELL_NS,
+        needs_names,
+        needs_durations: false,
+        service: None,
+    })
 }
 
 /// One row for each group of a roll-up.

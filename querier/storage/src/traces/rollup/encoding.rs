@@ -15,6 +15,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use tricord_model::codec::{Reader, Writer, non_dangling};
 use tricord_model::logs::frame::{self, EncodedFrame};
@@ -153,17 +154,23 @@ pub(super) fn satisfies(stored: &[u8], resolution: &RollupResolution) -> Result<
     Ok(resolution.is_satisfied_by(read_resolution(&mut input)?))
 }
 
-/// Decodes a stored roll-up. If `service` is set, skips other services, except in version 1.
+/// Decodes a stored roll-up. If `resolution` is set, omits the services and duration buckets that it does not
+/// need.
 ///
 /// # Errors
 /// [`Error::Corrupt`] if the roll-up is corrupt.
-pub(super) fn decode(stored: &[u8], service: Option<&str>) -> Result<SpanRollup, Error> {
+pub(super) fn decode(stored: &[u8], resolution: Option<&RollupResolution>) -> Result<SpanRollup, Error> {
     let (version, mut input) = read_version(stored)?;
     if version == SINGLE_FRAME_VERSION {
-        let rollup = decode_frame(&frame::read(&mut input)?)?;
+        let content = frame::read(&mut input)?;
+        let decoded = RollupFrame::decode(&content)?;
+        let mut rollup =
+            SpanRollup { cell_s: decoded.cell_s, has_names: decoded.has_names, groups: Vec::new() };
+        decoded.append_groups(resolution, &mut rollup.groups);
         return if input.is_empty() { Ok(rollup) } else { Err(malformed_rollup()) };
     }
 
+    let service = resolution.and_then(|resolution| resolution.service.as_deref());
     let (cell_s, has_names) = read_resolution(&mut input)?;
     let mut groups = Vec::new();
     while !input.is_empty() {
@@ -173,57 +180,114 @@ pub(super) fn decode(stored: &[u8], service: Option<&str>) -> Result<SpanRollup,
             continue;
         }
 
-        let frame_rollup = decode_frame(&frame::read(&mut input)?)?;
-        let mut found: Vec<&str> = frame_rollup.groups.iter().map(|group| &*group.key.service).collect();
-        found.dedup();
-        if (frame_rollup.cell_s, frame_rollup.has_names) != (cell_s, has_names) || found != services {
+        let content = frame::read(&mut input)?;
+        let decoded = RollupFrame::decode(&content)?;
+        if (decoded.cell_s, decoded.has_names) != (cell_s, has_names) || decoded.services() != services {
             return Err(malformed_rollup());
         }
-
-        let is_selected = |group: &RollupGroup| service.is_none_or(|service| service == group.key.service);
-        groups.extend(frame_rollup.groups.into_iter().filter(is_selected));
+        decoded.append_groups(resolution, &mut groups);
     }
     Ok(SpanRollup { cell_s, has_names, groups })
 }
 
-fn decode_frame(content: &[u8]) -> Result<SpanRollup, Error> {
-    let input = &mut Reader::new(content);
-    let (cell_s, has_names) = read_resolution(input)?;
-    let first_s = input.u64()?;
-    let strings: Vec<&str> = (0..input.count(1)?).map(|_| input.str()).collect::<Result<_, _>>()?;
-    let string = |index: u64| -> Result<Cow<'static, str>, Error> {
-        let string =
-            usize::try_from(index).ok().and_then(|index| strings.get(index)).ok_or_else(malformed_rollup)?;
-        Ok(Cow::Owned((*string).to_owned()))
-    };
+/// A parsed frame. A sparse roll-up has nearly as many groups as cells, so its groups have no allocations.
+struct RollupFrame<'a> {
+    cell_s: u64,
+    has_names: bool,
+    strings: Vec<&'a str>,
+    groups: Vec<FrameGroup>,
+    /// The cells of all groups, in order.
+    cells: Vec<(u64, u64)>,
+}
 
-    let mut groups = Vec::new();
-    let mut cell_budget = content.len() / 2;
-    for _ in 0..input.count(7)? {
-        let service = string(input.u64()?)?;
-        let name = string(input.u64()?)?;
-        let kind = input.u64()?;
-        let status = input.u64()?;
-        let is_root = input.u8()? != 0;
-        let duration_log2 = input.u8()?;
-        let cells = input.count(2)?;
-        // Each cell takes at least two bytes, which limits the allocation for a corrupt count.
-        cell_budget = cell_budget.checked_sub(cells).ok_or_else(malformed_rollup)?;
-        let key = RollupKey { service, name, kind, status, is_root };
-        groups.push(RollupGroup { key, duration_log2, cells: vec![(0, 0); cells] });
-    }
+struct FrameGroup {
+    key: FrameKey,
+    duration_log2: u8,
+    cells: Range<usize>,
+}
 
-    for group in &mut groups {
-        let mut previous_s = first_s;
-        for (end_s, _) in &mut group.cells {
-            let delta_s = input.u64()?.checked_mul(cell_s).ok_or_else(malformed_rollup)?;
-            previous_s = previous_s.checked_add(delta_s).ok_or_else(malformed_rollup)?;
-            *end_s = previous_s;
+/// A [`RollupKey`] with indexes into the frame's strings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct FrameKey {
+    service: usize,
+    name: usize,
+    kind: u64,
+    status: u64,
+    is_root: bool,
+}
+
+impl<'a> RollupFrame<'a> {
+    fn decode(content: &'a [u8]) -> Result<Self, Error> {
+        let input = &mut Reader::new(content);
+        let (cell_s, has_names) = read_resolution(input)?;
+        let first_s = input.u64()?;
+        let strings: Vec<&str> = (0..input.count(1)?).map(|_| input.str()).collect::<Result<_, _>>()?;
+
+        let group_count = input.count(7)?;
+        let mut groups = Vec::with_capacity(group_count);
+        let mut cell_count = 0usize;
+        for _ in 0..group_count {
+            let key = FrameKey {
+                service: input.u32()? as usize,
+                name: input.u32()? as usize,
+                kind: input.u64()?,
+                status: input.u64()?,
+                is_root: input.u8()? != 0,
+            };
+            let duration_log2 = input.u8()?;
+            let first_cell = cell_count;
+            cell_count += input.count(2)?;
+
+            // Each cell takes at least two bytes, which limits the allocation for a corrupt count.
+            if key.service.max(key.name) >= strings.len() || cell_count > content.len() / 2 {
+                return Err(malformed_rollup());
+            }
+            groups.push(FrameGroup { key, duration_log2, cells: first_cell..cell_count });
+        }
+
+        let mut cells: Vec<(u64, u64)> = vec![(0, 0); cell_count];
+        for group in &groups {
+            let mut previous_s = first_s;
+            for (end_s, _) in &mut cells[group.cells.clone()] {
+                let delta_s = input.u64()?.checked_mul(cell_s).ok_or_else(malformed_rollup)?;
+                previous_s = previous_s.checked_add(delta_s).ok_or_else(malformed_rollup)?;
+                *end_s = previous_s;
+            }
+        }
+        for (_, spans) in &mut cells {
+            *spans = input.u64()?.checked_add(1).ok_or_else(malformed_rollup)?;
+        }
+
+        if input.is_empty() {
+            Ok(Self { cell_s, has_names, strings, groups, cells })
+        } else {
+            Err(malformed_rollup())
         }
     }
-    for (_, spans) in groups.iter_mut().flat_map(|group| &mut group.cells) {
-        *spans = input.u64()?.checked_add(1).ok_or_else(malformed_rollup)?;
+
+    fn services(&self) -> Vec<&'a str> {
+        let runs = self.groups.chunk_by(|a, b| a.key.service == b.key.service);
+        runs.map(|run| self.strings[run[0].key.service]).collect()
     }
 
-    if input.is_empty() { Ok(SpanRollup { cell_s, has_names, groups }) } else { Err(malformed_rollup()) }
+    /// Appends the groups that `resolution` needs, or all groups if it is `None`.
+    fn append_groups(&self, resolution: Option<&RollupResolution>, out: &mut Vec<RollupGroup>) {
+        let wanted_service = resolution.and_then(|resolution| resolution.service.as_deref());
+        let needs_durations = resolution.is_none_or(|resolution| resolution.needs_durations);
+
+        for run in self.groups.chunk_by(|a, b| !needs_durations && a.key == b.key) {
+            let FrameKey { service, name, kind, status, is_root } = run[0].key;
+            if wanted_service.is_some_and(|wanted| wanted != self.strings[service]) {
+                continue;
+            }
+
+            let service = Cow::Owned(self.strings[service].to_owned());
+            let name = Cow::Owned(self.strings[name].to_owned());
+            out.push(RollupGroup {
+                key: RollupKey { service, name, kind, status, is_root },
+                duration_log2: if needs_durations { run[0].duration_log2 } else { 0 },
+                cells: self.cells[run[0].cells.start..run[run.len() - 1].cells.end].to_vec(),
+            });
+        }
+    }
 }

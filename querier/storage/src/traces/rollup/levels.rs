@@ -39,7 +39,9 @@ pub(crate) type EncodedLevels = [Option<Vec<u8>>; LEVELS.len()];
 /// needs `force`, because one generation without a roll-up makes queries read all spans of the window.
 pub(crate) fn encode_levels(rollup: &SpanRollup, span_count: u64, force: bool) -> EncodedLevels {
     // With few spans, no resolution fits. Trying the smallest one first avoids encoding all the others.
-    let coarsest = rollup.can_reduce_to(COARSEST_RESOLUTION).then(|| encode(&SpanRollup::merge([rollup], COARSEST_RESOLUTION)));
+    let coarsest = rollup
+        .can_reduce_to(COARSEST_RESOLUTION)
+        .then(|| encode(&SpanRollup::merge([rollup], COARSEST_RESOLUTION)));
     let min_bytes = coarsest.as_ref().filter(|_| !force).map_or(0, |encoded| encoded.len() as u64);
 
     LEVELS.map(|level| {
@@ -56,7 +58,7 @@ pub(crate) fn encode_levels(rollup: &SpanRollup, span_count: u64, force: bool) -
                     return None;
                 }
                 let encoded = match is_unchanged {
- _ if *resolution == COARSEST_RESOLUTION => coarsest.clone()?,
+                    _ if *resolution == COARSEST_RESOLUTION => coarsest.clone()?,
                     true => encode(rollup),
                     false => encode(&SpanRollup::merge([rollup], *resolution)),
                 };
@@ -78,7 +80,7 @@ pub(crate) fn decode_best_level(
 ) -> Result<Option<SpanRollup>, Error> {
     for encoded in preferred_levels(resolution).iter().filter_map(|level| levels[*level].as_ref()) {
         if satisfies(encoded, resolution)? {
-            return decode(encoded, resolution.service.as_deref()).map(Some);
+            return decode(encoded, Some(resolution)).map(Some);
         }
     }
     Ok(None)
@@ -191,7 +193,7 @@ impl GenerationReader<'_> {
                 self.get(keys::DATA, &rollup_key(self.prefix(), window_index.unwrap_or(0), level))?;
             let Some(stored) = stored else { continue };
             if self.attribute_corruption(satisfies(&stored, resolution))? {
-                return self.attribute_corruption(decode(&stored, resolution.service.as_deref())).map(Some);
+                return self.attribute_corruption(decode(&stored, Some(resolution))).map(Some);
             }
             has_any_level = true;
         }

@@ -110,16 +110,41 @@ fn merges_rollups_at_coarsest_resolution() {
 }
 
 #[test]
+fn concatenates_duration_buckets_that_the_query_does_not_need() {
+    let spans = [
+        span("shop", "a", 2, 0, 9 * NANOS_PER_SECOND, 10),
+        span("shop", "a", 2, 0, 5 * NANOS_PER_SECOND, 10_000),
+        span("shop", "b", 2, 0, 7 * NANOS_PER_SECOND, 10),
+    ];
+    let resolution = RollupResolution {
+        unit_ns: NANOS_PER_SECOND,
+        needs_names: true,
+        needs_durations: false,
+        service: None,
+    };
+
+    let groups = decode(&encode(&build_rollup(&spans)), Some(&resolution)).unwrap().groups;
+    let cells: Vec<_> = groups.into_iter().map(|group| group.cells).collect();
+    assert_eq!(cells, [vec![(9, 1), (5, 1)], vec![(7, 1)]]);
+}
+
+#[test]
 fn reads_single_service() {
     let all = build_rollup(&shop_spans(3_000));
     let stored = encode(&all);
     let service = "service-3";
     let service_groups: Vec<RollupGroup> =
         all.groups.iter().filter(|group| group.key.service == service).cloned().collect();
-    assert_eq!(decode(&stored, Some(service)).unwrap().groups, service_groups);
-    assert_eq!(decode(&stored, Some("nobody")).unwrap().groups, []);
-    let resolution =
-        |unit_ns, needs_names| RollupResolution { unit_ns, needs_names, service: Some(service.to_owned()) };
+    let resolution = |unit_ns, needs_names| RollupResolution {
+        unit_ns,
+        needs_names,
+        needs_durations: true,
+        service: Some(service.to_owned()),
+    };
+    let other_service = RollupResolution { service: Some("nobody".to_owned()), ..resolution(1, true) };
+    assert_eq!(decode(&stored, Some(&resolution(1, true))).unwrap().groups, service_groups);
+    assert_eq!(decode(&stored, Some(&other_service)).unwrap().groups, []);
+
     let levels = [None, Some(encode(&SpanRollup::merge([&all], (30, true)))), None];
     let expected = sorted(SpanRollup::merge([&SpanRollup { groups: service_groups, ..all }], (30, true)));
     assert_eq!(

@@ -18,6 +18,8 @@ pub struct RollupRequirements {
     pub unit_ns: u64,
     /// Whether the query uses span names.
     pub needs_names: bool,
+    /// Whether the query uses duration buckets.
+    pub needs_durations: bool,
     /// The service name, if the query is restricted to one service.
     pub service: Option<String>,
 }
@@ -56,6 +58,7 @@ impl SpanAggregator {
         (needs_only_attributes && referenced.iter().all(is_in_rollups)).then(|| RollupRequirements {
             unit_ns,
             needs_names: referenced.contains(&name),
+            needs_durations: self.is_bucketed,
             service,
         })
     }
