@@ -1,8 +1,6 @@
 //! Fixed-width integers stored as byte planes: all least significant bytes first, then the next bytes, and so
 //! on.
 
-use std::ops::Range;
-
 use crate::Error;
 
 /// The location and width of an integer array within a section.
@@ -69,19 +67,23 @@ impl BytePlanes {
     }
 
     pub(crate) fn to_vec(self, section: &[u8]) -> Vec<u64> {
-        self.range_to_vec(section, 0..self.count)
+        let mut numbers = vec![0; self.count];
+        self.read_into(section, 0, &mut numbers);
+        numbers
     }
 
-    /// Decodes the integers with the given indexes.
-    pub(crate) fn range_to_vec(self, section: &[u8], indexes: Range<usize>) -> Vec<u64> {
+    /// Fills `numbers` with the integers from the index `first`.
+    pub(crate) fn read_into(self, section: &[u8], first: usize, numbers: &mut [u64]) {
+        let indexes = first..first + numbers.len();
         let plane_bytes = |plane: usize| &section[self.start + plane * self.count..][indexes.clone()];
 
-        let mut numbers: Vec<u64> = plane_bytes(0).iter().map(|byte| u64::from(*byte)).collect();
+        for (number, byte) in numbers.iter_mut().zip(plane_bytes(0)) {
+            *number = u64::from(*byte);
+        }
         for plane in 1..self.width {
             for (number, byte) in numbers.iter_mut().zip(plane_bytes(plane)) {
                 *number |= u64::from(*byte) << (8 * plane);
             }
         }
-        numbers
     }
 }

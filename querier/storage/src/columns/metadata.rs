@@ -19,7 +19,7 @@ use tricord_model::logs::frame::{self, EncodedFrame};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::check_version;
-use super::decode::ColumnReader;
+use super::decode::{ColumnReader, MAX_INTEGER_CODE};
 use super::encode::{ColumnEncoder, SECTION_COUNT};
 use super::frame_builder::{Compression, FrameBuilder, byte_width};
 use super::lazy_frame::LazyFrame;
@@ -85,7 +85,7 @@ pub struct MetadataBuffer {
 pub(crate) struct MetadataLayout {
     names: Arc<[String]>,
     /// The offset of each name's frame.
-    offsets: Vec<usize>,
+    offsets: Arc<[usize]>,
     row_index: RowIndex,
 }
 
@@ -110,7 +110,7 @@ impl MetadataLayout {
         }
 
         if input.is_empty() {
-            Ok(Self { names: names.into(), offsets, row_index })
+            Ok(Self { names: names.into(), offsets: offsets.into(), row_index })
         } else {
             Err(Error::corrupt("block metadata has trailing bytes"))
         }
@@ -152,10 +152,25 @@ impl<'a> MetadataReader<'a> {
         name: &str,
         rows: impl ExactSizeIterator<Item = usize>,
     ) -> Result<Option<DictionaryColumn>, Error> {
-        let Some(name_index) = self.names.iter().position(|candidate| candidate == name) else {
-            return Ok(None);
-        };
+        self.name_index(name).map(|name_index| self.column_at(name_index, rows)).transpose()
+    }
 
+    pub(crate) fn name_index(&self, name: &str) -> Option<usize> {
+        self.names.iter().position(|candidate| candidate == name)
+    }
+
+    /// Returns whether a column has few enough distinct values that decoding all of them is cheap.
+    pub(crate) fn has_few_values(&mut self, name_index: usize) -> Result<bool, Error> {
+        let codes = self.columns[name_index].open()?.value_codes(0)?;
+        Ok(codes.into_iter().max().is_some_and(|code| u64::from(code) <= MAX_INTEGER_CODE))
+    }
+
+    /// Like [`MetadataReader::column`], for the index of a name.
+    pub(crate) fn column_at(
+        &mut self,
+        name_index: usize,
+        rows: impl ExactSizeIterator<Item = usize>,
+    ) -> Result<DictionaryColumn, Error> {
         let counts = self.value_counts(name_index);
         let reader = self.columns[name_index].open()?;
         let value_codes = reader.value_codes(0)?;
@@ -204,7 +219,7 @@ impl<'a> MetadataReader<'a> {
             }
             position += count;
         }
-        Ok(Some(column))
+        Ok(column)
     }
 
     /// Returns the number of values that the rows of each shape have for a name.
@@ -420,7 +435,7 @@ pub(crate) fn write<'v, R: Iterator<Item = (u32, &'v str)>>(
         }
 
         // Adjacent rows usually have the same names.
-        let is_same = row_shapes.last().is_some_and(|previous| shapes[*previous as usize] == shape);
+        let is_same = row_shapes.last().is_some_and(|previous| shapes[*previous as usize].iter().eq(&shape));
         let shape_id = if is_same { row_shapes.last() } else { shape_ids.get(&shape) };
         row_shapes.push(shape_id.copied().unwrap_or_else(|| {
             shapes.push(shape.clone());

@@ -61,8 +61,8 @@ fn error_query_reads_only_error_spans() {
     let error_traces = vec![25, 50, 75, 100];
     assert_eq!(
         read_error_spans(&node),
-        (400, error_traces.clone()),
-        "in memory, error spans are not stored separately"
+        (16, error_traces.clone()),
+        "in memory, only the traces with errors are read"
     );
     node.store().flush().unwrap();
     assert_eq!(read_error_spans(&node), (4, error_traces.clone()));
@@ -100,7 +100,12 @@ fn spans_count_once_when_rollup_is_missing() {
         write(&node, 1..41, ids, DAY_START_MS);
         node.store().flush().unwrap();
     }
-    let resolution = RollupResolution { unit_ns: 60_000_000_000, needs_names: false, needs_durations: true, service: None };
+    let resolution = RollupResolution {
+        unit_ns: 60_000_000_000,
+        needs_names: false,
+        needs_durations: true,
+        service: None,
+    };
     assert_eq!(super::sampling::count_spans(&node, Some(&resolution)), (640, 0, 0));
     // Remove the roll-up of the second generation, as if an older version had written it.
     let core = &node.store().core;

@@ -1,5 +1,6 @@
 //! Columnar span blocks. Spans are grouped by trace, and each trace is stored in depth-first order.
 
+mod column_cache;
 mod context;
 mod filter;
 mod index;
@@ -22,7 +23,7 @@ pub use message::column;
 pub use read::{SpanBlock, SpanHeader};
 pub(crate) use rows::{SpanRow, SpanRows};
 pub(crate) use sampling::{RetainedSpans, apply_sampling};
-pub(crate) use write::{EncodedBlock, encode, encode_sampled};
+pub(crate) use write::{BlockSummary, EncodedBlock, encode, encode_sampled};
 
 /// Indicates whether a block's first trace starts in the previous block, and whether its last trace continues
 /// in the next block.

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use foldhash::HashSet;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::block::{BlockIndex, BoundaryFlags, EncodedBlock, SpanBlock, SpanContext, SpanRows};
+use super::block::{BlockIndex, BlockSummary, BoundaryFlags, EncodedBlock, SpanBlock, SpanRows};
 use super::chunk::SpanChunk;
 use super::operations::{OperationIndex, OperationIndexBuilder};
 use super::rollup::{self, EncodedLevels, ExistingSpans, RollupBuilder};
@@ -41,9 +41,9 @@ pub(crate) struct IndexedBlock {
 }
 
 impl IndexedBlock {
-    /// `contexts` must be set if the block was encoded without them.
-    pub(super) fn new(encoded: EncodedBlock, contexts: Option<Vec<Arc<SpanContext>>>) -> Result<Self, Error> {
-        let index = Arc::new(BlockIndex::build(&encoded.block, contexts)?);
+    /// `summary` must be set if the block was encoded for a segment.
+    pub(super) fn new(encoded: EncodedBlock, summary: Option<BlockSummary>) -> Result<Self, Error> {
+        let index = Arc::new(BlockIndex::build(&encoded.block, summary)?);
         Ok(Self { bytes: encoded.block.as_slice().into(), filter: encoded.filter, index })
     }
 
@@ -108,8 +108,8 @@ impl SpanSegment {
                 position,
             }));
 
-            let (encoded, contexts) = block_rows.encode_in_memory();
-            blocks.push(IndexedBlock::new(encoded, Some(contexts))?);
+            let (encoded, summary) = block_rows.encode_in_memory();
+            blocks.push(IndexedBlock::new(encoded, Some(summary))?);
         }
         traces.sort_unstable_by_key(TraceLocation::sort_key);
 
@@ -132,16 +132,7 @@ impl SpanSegment {
             + traces.capacity() * size_of::<TraceLocation>()
             + rollups.iter().flatten().map(Vec::capacity).sum::<usize>();
         let id = NEXT_SEGMENT_ID.fetch_add(1, Ordering::Relaxed);
-        Ok(Self {
-            id,
-            blocks,
-            bounds,
-            traces,
-            rollups,
-            operations,
-            uncompressed_bytes,
-            memory_bytes,
-        })
+        Ok(Self { id, blocks, bounds, traces, rollups, operations, uncompressed_bytes, memory_bytes })
     }
 
     /// Returns the operation index, and builds it if necessary.

@@ -10,9 +10,10 @@ use tricord_model::TraceId;
 use tricord_model::codec::Reader;
 use tricord_model::logs::frame::{self, EncodedFrame};
 
+use super::column_cache::ColumnCache;
 use super::context::{ServiceTag, SpanContext};
 use super::layout::{HeaderLayout, malformed_block, read_preamble};
-use super::write::{PARENT_NONE, PARENT_NOT_IN_BLOCK};
+use super::write::{BlockSummary, PARENT_NONE, PARENT_NOT_IN_BLOCK};
 use super::{BoundaryFlags, SpanHeader};
 use crate::Error;
 use crate::block::integers::zigzag_decode;
@@ -20,6 +21,8 @@ use crate::columns::metadata::{MetadataLayout, MetadataReader};
 
 /// The estimated memory usage of the column names and shapes.
 const COLUMN_LAYOUT_BYTES: usize = 2 << 10;
+/// The number of headers that are decoded together, in buffers on the stack.
+const HEADER_BATCH_ROWS: usize = 128;
 
 /// The verified content of a frame.
 enum FrameContent {
@@ -78,18 +81,27 @@ pub(crate) struct BlockIndex {
     pub(super) remainders_offset: usize,
     columns_offset: usize,
     columns: OnceLock<MetadataLayout>,
+    /// Only a block on disk has this cache, because the read cache bounds the memory of its index.
+    pub(super) column_cache: Option<ColumnCache>,
+    /// The ascending positions of the traces that have an error span. They are known only in segments.
+    pub(super) error_traces: Option<Vec<u32>>,
     /// The approximate memory usage.
     pub(crate) memory_bytes: usize,
 }
 
 impl BlockIndex {
-    /// Verifies and indexes a block. `contexts` must be set if the block was encoded without them.
-    pub(crate) fn build(block: &[u8], contexts: Option<Vec<Arc<SpanContext>>>) -> Result<Self, Error> {
+    /// Verifies and indexes a block. `summary` must be set if the block was encoded for a segment.
+    pub(crate) fn build(block: &[u8], summary: Option<BlockSummary>) -> Result<Self, Error> {
         let (preamble, mut input) = read_preamble(block)?;
         let headers = FrameContent::read(block, &mut input)?;
         let ids = FrameContent::read(block, &mut input)?;
         let stored_contexts = SpanContext::intern_all(&frame::read(&mut input)?)?;
-        let mut contexts = contexts.unwrap_or(stored_contexts);
+
+        let column_cache = summary.is_none().then(ColumnCache::default);
+        let (mut contexts, error_traces) = match summary {
+            Some(summary) => (summary.contexts, Some(summary.error_traces)),
+            None => (stored_contexts, None),
+        };
         contexts.shrink_to_fit();
 
         let remainders_offset = block.len() - input.rest().len();
@@ -108,6 +120,8 @@ impl BlockIndex {
             remainders_offset,
             columns_offset: block.len() - input.rest().len(),
             columns: OnceLock::new(),
+            column_cache,
+            error_traces,
             memory_bytes: 0,
         };
         index.add_traces(block, preamble.weights)?;
@@ -168,6 +182,8 @@ impl BlockIndex {
             + self.ids.memory_bytes()
             + self.traces.len() * (size_of::<TraceEntry>() + size_of::<u32>())
             + size_of_val(self.service_traces.as_slice())
+            + self.error_traces.as_ref().map_or(0, |traces| traces.capacity() * size_of::<u32>())
+            + self.column_cache.as_ref().map_or(0, |_| ColumnCache::max_bytes(self.layout.rows))
             + COLUMN_LAYOUT_BYTES
             + self.layout.rows
     }
@@ -211,7 +227,9 @@ impl BlockIndex {
     /// Returns the ascending positions of the traces that may have a span of `service`, and that have a span which
     /// starts at or after `min_start_ns`.
     pub(super) fn find_traces(&self, service: Option<ServiceTag>, min_start_ns: u64) -> Vec<u32> {
-        let is_recent = |trace: &u32| self.traces[*trace as usize].max_start_ns >= min_start_ns;
+        let are_all_recent = min_start_ns <= self.layout.min_start_ns;
+        let is_recent =
+            |trace: &u32| are_all_recent || self.traces[*trace as usize].max_start_ns >= min_start_ns;
         let Some(service) = service else {
             return (0..self.traces.len() as u32).filter(is_recent).collect();
         };
@@ -236,25 +254,32 @@ impl BlockIndex {
         let ids = self.span_and_parent_ids(block);
         let rows = layout.trace_rows(*first).start..layout.trace_rows(*last).end;
 
-        let [parents, starts, durations, contexts] =
-            [layout.parents, layout.starts, layout.durations, layout.contexts]
-                .map(|planes| planes.range_to_vec(content, rows.clone()));
         let to_ns = |zigzag: u64| (zigzag_decode(zigzag) as u64).wrapping_mul(layout.unit);
         let mut outside_parents = ids[self.traces[*first as usize].first_outside_parent as usize..].iter();
 
-        for (row, id) in ids[rows].iter().enumerate() {
-            let (parent, base_ns) = match parents[row] {
-                PARENT_NONE => (None, layout.min_start_ns),
-                PARENT_NOT_IN_BLOCK => (outside_parents.next().copied(), layout.min_start_ns),
-                distance => {
-                    let parent = &out[out.len() + 1 - distance as usize];
-                    (Some(parent.id), parent.start_ns)
-                }
-            };
+        let mut buffers = [[0u64; HEADER_BATCH_ROWS]; 4];
+        let columns = [layout.parents, layout.starts, layout.durations, layout.contexts];
+        for first_row in rows.clone().step_by(HEADER_BATCH_ROWS) {
+            let batch_ids = &ids[first_row..rows.end.min(first_row + HEADER_BATCH_ROWS)];
+            for (planes, buffer) in columns.iter().zip(&mut buffers) {
+                planes.read_into(content, first_row, &mut buffer[..batch_ids.len()]);
+            }
 
-            let start_ns = base_ns.wrapping_add(to_ns(starts[row]));
-            let end_ns = start_ns.wrapping_add(to_ns(durations[row]));
-            out.push(SpanHeader { id: *id, parent, start_ns, end_ns, context: contexts[row] as u32 });
+            let [parents, starts, durations, contexts] = &buffers;
+            for (row, id) in batch_ids.iter().enumerate() {
+                let (parent, base_ns) = match parents[row] {
+                    PARENT_NONE => (None, layout.min_start_ns),
+                    PARENT_NOT_IN_BLOCK => (outside_parents.next().copied(), layout.min_start_ns),
+                    distance => {
+                        let parent = &out[out.len() + 1 - distance as usize];
+                        (Some(parent.id), parent.start_ns)
+                    }
+                };
+
+                let start_ns = base_ns.wrapping_add(to_ns(starts[row]));
+                let end_ns = start_ns.wrapping_add(to_ns(durations[row]));
+                out.push(SpanHeader { id: *id, parent, start_ns, end_ns, context: contexts[row] as u32 });
+            }
         }
     }
 

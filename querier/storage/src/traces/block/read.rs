@@ -9,6 +9,7 @@ use tricord_model::logs::frame;
 use tricord_model::{SpanRecord, TraceId};
 
 use super::super::spans::{StartTimeBounds, bounds};
+use super::column_cache::MAX_CACHED_COLUMNS;
 use super::context::{ServiceTag, SpanContext};
 use super::layout::malformed_block;
 use super::{BlockIndex, BlockPredicate, BoundaryFlags, message};
@@ -36,7 +37,10 @@ pub struct SpanBlock<'a> {
     columns: MetadataReader<'a>,
     /// The column that was read last, if it has few values. Queries often use a column twice,
     /// and locating its values costs more than copying them.
-    last_column: Option<(String, DictionaryColumn)>,
+    last_column: Option<(usize, DictionaryColumn)>,
+    /// The number of columns that were loaded into the index's cache. It is limited, because a query that reads
+    /// all columns would only evict its own entries.
+    cache_loads: usize,
 }
 
 /// The span fields that are not in columns. Decompressed on first use, because most queries do not need them.
@@ -135,6 +139,9 @@ impl<'a> SpanBlock<'a> {
             let ids = index.trace_ids(block);
             traces.retain(|trace| wanted.contains(&TraceId(ids[*trace as usize])));
         }
+        if let Some(error_traces) = index.error_traces.as_ref().filter(|_| predicate.is_errors_only()) {
+            traces.retain(|trace| error_traces.binary_search(trace).is_ok());
+        }
 
         if traces.is_empty() {
             return Ok(None);
@@ -209,6 +216,7 @@ impl<'a> SpanBlock<'a> {
             },
             columns: index.columns(block)?,
             last_column: None,
+            cache_loads: 0,
         })
     }
 
@@ -267,7 +275,12 @@ impl<'a> SpanBlock<'a> {
     }
 
     /// Calls [`MetadataReader::append_rows`] for the selected rows.
-    pub(super) fn append_values(&mut self, name_ids: &[u32], values: &mut Vec<ColumnValue>, text: &mut String) -> Result<Vec<usize>, Error> {
+    pub(super) fn append_values(
+        &mut self,
+        name_ids: &[u32],
+        values: &mut Vec<ColumnValue>,
+        text: &mut String,
+    ) -> Result<Vec<usize>, Error> {
         self.columns.append_rows(&self.stored_rows, name_ids, values, text)
     }
 
@@ -317,15 +330,28 @@ impl<'a> SpanBlock<'a> {
     /// # Errors
     /// [`Error::Corrupt`] if the column is corrupt.
     pub fn column(&mut self, name: &str) -> Result<Option<DictionaryColumn>, Error> {
-        if let Some((_, column)) = self.last_column.as_ref().filter(|(last_name, _)| last_name == name) {
+        let Some(name_index) = self.columns.name_index(name) else { return Ok(None) };
+        if let Some((_, column)) = self.last_column.as_ref().filter(|(index, _)| *index == name_index) {
             return Ok(Some(column.clone()));
         }
 
-        let column = self.columns.column(name, self.stored_rows.iter().map(|row| *row as usize))?;
-        if let Some(column) = column.as_ref().filter(|column| column.values.len() <= MAX_REUSED_VALUES) {
-            self.last_column = Some((name.to_owned(), column.clone()));
+        if let Some(cache) = &self.index.column_cache {
+            // A scan of all rows often covers more blocks than the read cache holds, so it does not fill the cache.
+            let is_selective = self.headers.len() < self.index.span_count();
+            if is_selective && self.cache_loads < MAX_CACHED_COLUMNS && !cache.contains(name_index) {
+                self.cache_loads += 1;
+                cache.load(&mut self.columns, name_index, self.index.span_count())?;
+            }
+            if let Some(column) = cache.select(name_index, &self.stored_rows) {
+                return Ok(Some(column));
+            }
         }
-        Ok(column)
+
+        let column = self.columns.column_at(name_index, self.stored_rows.iter().map(|row| *row as usize))?;
+        if column.values.len() <= MAX_REUSED_VALUES {
+            self.last_column = Some((name_index, column.clone()));
+        }
+        Ok(Some(column))
     }
 
     /// Returns the encoded fields of a span that are not in its header or columns: events, links and dropped

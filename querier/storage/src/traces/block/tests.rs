@@ -1,11 +1,13 @@
 //! Round-trip and corruption tests for span blocks.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use proptest::prelude::*;
 use tricord_model::codec::Writer;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::{BoundaryFlags, SpanBlock, encode};
+use super::{BlockIndex, BoundaryFlags, SpanBlock, SpanRows, encode};
 
 /// Encodes length-delimited protobuf fields in the given order.
 fn message(fields: &[(u64, &[u8])]) -> Vec<u8> {
@@ -137,6 +139,63 @@ fn stores_traces_in_depth_first_order() {
     ];
     let ids: Vec<u8> = round_trip(&spans).iter().map(|span| span.span_id[0]).collect();
     assert_eq!(ids, [5, 1, 2, 4, 3]);
+}
+
+/// The number of distinct values of each attribute in [`sparse_spans`]. The number is also the attribute's key.
+const CARDINALITIES: [u32; 5] = [1, 3, 4, 7, 200];
+
+fn sparse_value(cardinality: u32, trace: u32) -> Option<String> {
+    (!(trace + cardinality).is_multiple_of(5)).then(|| format!("/é{}", trace % cardinality))
+}
+
+/// Returns 200 traces with one span each. Each attribute is missing from a fifth of them.
+fn sparse_spans() -> Vec<SpanRecord> {
+    let span = |trace: u8| {
+        let attributes = CARDINALITIES.iter().filter_map(|cardinality| {
+            sparse_value(*cardinality, u32::from(trace))
+                .map(|value| string_attribute(&cardinality.to_string(), &value))
+        });
+        record(trace, 1, None, 10, &attributes.collect::<Vec<_>>(), &[])
+    };
+    (0..200).map(span).collect()
+}
+
+#[test]
+fn cached_columns_return_only_the_values_of_the_selected_rows() {
+    let block = encode(&sparse_spans(), BoundaryFlags::default()).unwrap().block;
+    let index = Arc::new(BlockIndex::build(&block, None).unwrap());
+
+    for first in 0..20u32 {
+        let traces = [first, first + 1, first + 152];
+        let mut selected = SpanBlock::open_traces(&block, &index, &traces).unwrap();
+
+        for cardinality in CARDINALITIES {
+            let column = selected.column(&format!("s{cardinality}")).unwrap().unwrap();
+            let value = |code: &u32| code.checked_sub(1).map(|entry| column.values[entry as usize].clone());
+
+            let found: Vec<_> = column.codes.iter().map(value).collect();
+            assert_eq!(found, traces.map(|trace| sparse_value(cardinality, trace)));
+            assert!(column.values.len() <= traces.len());
+        }
+    }
+
+    let cache = index.column_cache.as_ref().unwrap();
+    let cached = (0..10).filter_map(|name_index| cache.select(name_index, &[0])).count();
+    assert!((2..=3).contains(&cached), "{cached} columns are cached");
+}
+
+#[test]
+fn merging_copies_the_selected_rows_of_sparse_columns() {
+    let spans = sparse_spans();
+    let block = encode(&spans, BoundaryFlags::default()).unwrap().block;
+    let index = Arc::new(BlockIndex::build(&block, None).unwrap());
+    let traces: [u32; 6] = [2, 3, 4, 86, 87, 199];
+
+    let mut rows = SpanRows::default();
+    rows.add_block(SpanBlock::open_traces(&block, &index, &traces).unwrap()).unwrap();
+
+    let found: Vec<_> = rows.rows().iter().map(|row| rows.record(row)).collect();
+    assert_eq!(found, traces.map(|trace| spans[trace as usize].clone()));
 }
 
 /// Returns encoded span fields, both canonical and unusual.

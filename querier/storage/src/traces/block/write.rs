@@ -63,6 +63,13 @@ pub(crate) struct EncodedBlock {
     pub(crate) filter: Vec<u8>,
 }
 
+/// The properties of a segment's block that are not part of its encoding.
+pub(crate) struct BlockSummary {
+    pub(super) contexts: Vec<Arc<SpanContext>>,
+    /// The ascending positions of the traces that have an error span.
+    pub(super) error_traces: Vec<u32>,
+}
+
 /// Where a block is kept.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BlockLocation {
@@ -115,9 +122,14 @@ impl BlockRows<'_> {
         self.write(BlockLocation::Disk, &[]).0
     }
 
-    /// Encodes the block for a segment, and returns its contexts separately.
-    pub(crate) fn encode_in_memory(&self) -> (EncodedBlock, Vec<Arc<SpanContext>>) {
-        self.write(BlockLocation::Memory, &[])
+    /// Encodes the block for a segment.
+    pub(crate) fn encode_in_memory(&self) -> (EncodedBlock, BlockSummary) {
+        let (encoded, contexts) = self.write(BlockLocation::Memory, &[]);
+
+        let has_error =
+            |trace: &u32| self.traces[*trace as usize].iter().any(|row| self.source.is_error(row));
+        let error_traces = (0..self.traces.len() as u32).filter(has_error).collect();
+        (encoded, BlockSummary { contexts, error_traces })
     }
 
     fn write(&self, location: BlockLocation, weights: &[u32]) -> (EncodedBlock, Vec<Arc<SpanContext>>) {
