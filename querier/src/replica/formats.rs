@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tricord_model::{NodeId, ShardId};
 use tricord_routing::ARCHIVES_FORMAT_LEVEL;
+use tricord_runtime::now_ms;
 use tricord_storage as storage;
 use tricord_storage::traces::RandomnessSource;
 use tricord_wire::proto::datanode as pb;
@@ -34,6 +35,8 @@ const COLD_TIER_LEVEL: u32 = 5;
 const DOWNSAMPLING_LEVEL: u32 = 5;
 /// The cluster format level at which all data nodes can apply expiry entries.
 const EXPIRY_LEVEL: u32 = 6;
+/// The cluster format level at which all data nodes can read months, and flushes of several windows.
+const LONG_GENERATIONS_LEVEL: u32 = 6;
 
 /// Requests a node's storage format version.
 pub(super) async fn fetch_format(node: &dyn DataNode) -> Result<u32, Error> {
@@ -56,6 +59,9 @@ impl ReplicaManager {
         }
         if level >= DOWNSAMPLING_LEVEL {
             self.store.allow_downsampling();
+        }
+        if level >= LONG_GENERATIONS_LEVEL {
+            self.store.allow_long_generations(now_ms());
         }
     }
 

@@ -13,6 +13,7 @@ mod plan;
 pub(crate) mod purge;
 pub(crate) mod retention;
 pub(crate) mod rules;
+mod split;
 pub(crate) mod tombstones;
 
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ use crate::error::Error;
 use crate::generation::sst_writer::PairSink;
 use crate::generation::{CompactionWriter, ThrottleFn};
 use crate::ledger::LedgerWriter;
-use crate::manifest::ManifestEntry;
+use crate::manifest::{ManifestEntry, WINDOWS_PER_MONTH};
 use crate::shard::handle::ShardHandle;
 use crate::signal::RecordCounts;
 use crate::store_core::StoreCore;
@@ -38,8 +39,12 @@ use plan::CorruptRanges;
 pub(crate) use plan::{CompactionPlan, LATE_DATA_DIVISOR, ShardSources};
 use tombstones::retire_tombstones;
 
-/// A shard, the generations that it loses, and those that replace them.
-type ManifestChange<'a> = (&'a Arc<ShardHandle>, &'a [(i64, ManifestEntry)], Vec<ManifestEntry>);
+/// The generations that a shard loses and gains atomically, each with the start of its first window.
+pub(crate) struct ManifestChange<'a> {
+    pub(crate) handle: &'a Arc<ShardHandle>,
+    pub(crate) removed: Vec<(i64, ManifestEntry)>,
+    pub(crate) added: Vec<(i64, ManifestEntry)>,
+}
 
 /// Compacts windows, purges deleted data, and removes the generations that this replaces.
 pub(crate) struct Compactor {
@@ -114,9 +119,34 @@ impl Compactor {
         throttle: ThrottleFn<'_>,
     ) -> Result<CompactionReport, Error> {
         let _compaction_guard = self.lock.lock();
+        self.split_months(i64::MIN..=i64::MAX, now_ms, throttle)?;
+
+        // Months are planned separately, because they cover only the shards whose data is sparse.
+        let months: &[u16] = if self.core.writes_long_generations() { &[WINDOWS_PER_MONTH] } else { &[] };
         let mut report = CompactionReport::default();
         let mut first_corruption = None;
-        let plans = plan::plan_compactions(&self.core, &self.corrupt_ranges, now_ms, forced);
+        for lengths in [months, self.core.config.compaction_windows.as_slice()] {
+            let plans = plan::plan_compactions(&self.core, &self.corrupt_ranges, lengths, now_ms, forced);
+            let corruption = self.run_plans(plans, throttle, &mut report)?;
+            first_corruption = first_corruption.or(corruption);
+        }
+
+        retire_tombstones(&self.core, now_ms)?;
+        if forced {
+            // RocksDB deletes its own WAL after every column family is flushed.
+            keys::FAMILIES.iter().try_for_each(|family| self.core.rocks.flush(family.name))?;
+        }
+        first_corruption.map_or(Ok(report), Err)
+    }
+
+    /// Runs compactions in order, and returns the first corruption that one of them found.
+    fn run_plans(
+        &self,
+        plans: Vec<CompactionPlan>,
+        throttle: ThrottleFn<'_>,
+        report: &mut CompactionReport,
+    ) -> Result<Option<Error>, Error> {
+        let mut first_corruption = None;
         let mut remaining = plans.len() as u64;
 
         for plan in plans {
@@ -141,18 +171,14 @@ impl Compactor {
             self.remove_obsolete()?;
         }
         self.pending_compactions.store(0, Ordering::Relaxed);
-
-        retire_tombstones(&self.core, now_ms)?;
-        if forced {
-            // RocksDB deletes its own WAL after every column family is flushed.
-            keys::FAMILIES.iter().try_for_each(|family| self.core.rocks.flush(family.name))?;
-        }
-        first_corruption.map_or(Ok(report), Err)
+        Ok(first_corruption)
     }
 
     /// Rewrites generations without their deleted data. See `Store::clean_tombstones`.
     pub(crate) fn purge(&self, now_ms: i64, throttle: ThrottleFn<'_>) -> Result<CleanupReport, Error> {
         let _compaction_guard = self.lock.lock();
+        self.split_months(i64::MIN..=i64::MAX, now_ms, throttle)?;
+
         let last_tombstone_seq = |handle: &Arc<ShardHandle>| {
             handle.state.read().tombstones.iter().last().map(|tombstone| tombstone.seq)
         };
@@ -271,22 +297,23 @@ impl Compactor {
         self.duplicate_samples.fetch_add(duplicates, Ordering::Relaxed);
         self.deleted_samples.fetch_add(deleted, Ordering::Relaxed);
         let changes = plan.shards.iter().zip(manifest);
-        let changes = changes.map(|(sources, entry)| (&sources.handle, &sources.sources[..], vec![entry]));
-        self.replace_generations(plan.start_ms, changes.collect())?;
+        let changes = changes.map(|(sources, entry)| ManifestChange {
+            handle: &sources.handle,
+            removed: sources.sources.clone(),
+            added: vec![(plan.start_ms, entry)],
+        });
+        self.replace_generations(changes.collect())?;
         Ok(bytes)
     }
 
-    /// Replaces generations in the shards' manifests with new ones that start at `start_ms` and are already on
-    /// disk. The caller holds the flush lock.
-    pub(crate) fn replace_generations(
-        &self,
-        start_ms: i64,
-        changes: Vec<ManifestChange<'_>>,
-    ) -> Result<(), Error> {
+    /// Replaces generations in the shards' manifests with new ones that are already on disk. The caller holds
+    /// the flush lock.
+    pub(crate) fn replace_generations(&self, changes: Vec<ManifestChange<'_>>) -> Result<(), Error> {
+        let has_month = changes.iter().flat_map(|change| &change.removed).any(|(_, entry)| entry.is_month());
         let mut replaced: Vec<(GenerationId, Arc<ShardHandle>)> = Vec::new();
-        for (handle, sources, entries) in changes {
+        for ManifestChange { handle, removed, added } in changes {
             let mut shard = handle.state.write();
-            for (window_ms, old) in sources {
+            for (window_ms, old) in &removed {
                 if let Some(manifest) = shard.manifest.get_mut(window_ms) {
                     manifest.retain(|entry| entry.generation(*window_ms) != old.generation(*window_ms));
                     if manifest.is_empty() {
@@ -296,12 +323,14 @@ impl Compactor {
                 replaced.push((old.generation(*window_ms), Arc::clone(handle)));
             }
 
-            let manifest = shard.manifest.entry(start_ms).or_default();
-            manifest.extend(entries);
-            manifest.sort_unstable_by_key(ManifestEntry::write_order);
+            for (window_ms, entry) in added {
+                let manifest = shard.manifest.entry(window_ms).or_default();
+                manifest.push(entry);
+                manifest.sort_unstable_by_key(ManifestEntry::write_order);
+            }
         }
 
-        self.obsolete.push(replaced);
+        self.obsolete.push(replaced, has_month);
         self.ledger.write()
     }
 
@@ -324,7 +353,9 @@ impl Compactor {
                 }
             }
 
-            let used = self.obsolete.used_generations(&self.core);
+            let windows: Vec<i64> =
+                shards_by_generation.keys().map(|generation| generation.window_ms).collect();
+            let used = self.obsolete.used_generations(&self.core, &windows);
             obsolete::delete_shard_generations(&self.core, &shards_by_generation, &used)?;
         }
         Ok(())

@@ -40,7 +40,8 @@ pub struct StoreConfig {
     /// The window length in milliseconds. It cannot change after the data directory is created.
     pub window_ms: i64,
     /// The size of a compacted window at each level, as a number of windows. Compacted windows are aligned to
-    /// their size. An empty list disables compaction.
+    /// their size. An empty list disables compaction. If the list has 48, sparse days are also combined
+    /// into months.
     pub compaction_windows: Vec<u16>,
     /// The maximum time by which a sample's timestamp may be ahead of the clock, in milliseconds.
     pub max_future_ms: i64,

@@ -4,12 +4,13 @@
 //! whose manifest entries commit the generation. A crash in between leaves indexes without manifest entries.
 //! Startup removes them and replays the data from the WAL.
 
+mod backfill;
 mod job;
 pub(crate) mod policy;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use tricord_model::Tenant;
 
@@ -27,6 +28,8 @@ use job::ShardFlush;
 pub(crate) struct Flusher {
     core: Arc<StoreCore>,
     ledger: Arc<LedgerWriter>,
+    /// The last known time, which determines the days and months that have ended.
+    clock_ms: AtomicI64,
     flushed_windows: AtomicU64,
     duplicate_samples: AtomicU64,
     /// WAL bytes that the last trim retained only for lagging replicas.
@@ -35,8 +38,8 @@ pub(crate) struct Flusher {
 
 impl Flusher {
     pub(crate) fn new(core: Arc<StoreCore>, ledger: Arc<LedgerWriter>) -> Self {
-        let (flushed_windows, duplicate_samples, wal_retained_bytes) = Default::default();
-        Self { core, ledger, flushed_windows, duplicate_samples, wal_retained_bytes }
+        let (clock_ms, flushed_windows, duplicate_samples, wal_retained_bytes) = Default::default();
+        Self { core, ledger, clock_ms, flushed_windows, duplicate_samples, wal_retained_bytes }
     }
 
     /// Adds the flush counters to `stats`.
@@ -46,8 +49,13 @@ impl Flusher {
         stats.wal_retained_bytes += self.wal_retained_bytes.load(Ordering::Relaxed);
     }
 
+    pub(crate) fn set_clock(&self, now_ms: i64) {
+        self.clock_ms.store(now_ms, Ordering::Relaxed);
+    }
+
     /// Flushes the windows that [`policy`] chooses.
     pub(crate) fn flush_due(&self, now_ms: i64) -> Result<FlushReport, Error> {
+        self.set_clock(now_ms);
         let chosen = policy::windows_to_seal(&self.core, now_ms);
         self.flush(&|shard, window_ms| chosen.contains(&(shard.id, window_ms)))
     }
@@ -65,7 +73,8 @@ impl Flusher {
         should_continue: &dyn Fn() -> bool,
     ) -> Result<FlushReport, Error> {
         let _flush_guard = self.core.locks.flush();
-        let mut windows: BTreeMap<i64, u64> = BTreeMap::new();
+        let mut report = FlushReport::default();
+        let mut sealed_windows = BTreeSet::new();
         let handles = self.core.handles();
         for handle in &handles {
             let mut shard = handle.state.write();
@@ -81,18 +90,22 @@ impl Flusher {
                         .iter()
                         .filter(|memtable| memtable.last_modified_seq() > shard.committed)
                         .count();
-                    *windows.entry(*window_ms).or_default() += uncommitted as u64;
+                    report.uncommitted += uncommitted as u64;
+                    sealed_windows.insert(*window_ms);
                 }
             }
         }
 
-        let mut report = FlushReport::default();
-        for (window_ms, uncommitted) in windows {
+        let now_ms = self.clock_ms.load(Ordering::Relaxed);
+        for (start_ms, windows) in backfill::plan_flushes(&self.core, &sealed_windows, now_ms) {
             if !should_continue() {
                 break;
             }
-            report.uncommitted += uncommitted;
-            while self.flush_window(window_ms, &mut report)? {}
+            if windows > 1 {
+                self.flush_range(start_ms, windows, now_ms, &mut report)?;
+            } else {
+                while self.flush_window(start_ms, &mut report)? {}
+            }
         }
 
         // The ledger, which records the data that must exist on disk, must list the new generations before a
@@ -113,6 +126,51 @@ impl Flusher {
 
         flushes.iter_mut().try_for_each(|flush| self.choose_classes(&mut flush.job))?;
         flushes.iter_mut().for_each(|flush| flush.read_existing_spans(self.core.read_context()));
+        self.write_generation(window_ms, 1, &flushes, report)?;
+        Ok(flushes.iter().any(|flush| flush.has_more))
+    }
+
+    /// Writes a day or a month as one generation, for the shards that permit it.
+    fn flush_range(
+        &self,
+        start_ms: i64,
+        windows: u16,
+        now_ms: i64,
+        report: &mut FlushReport,
+    ) -> Result<(), Error> {
+        // The output is buffered in memory, so the shards may need several generations.
+        let max_samples = self.core.config.work_buffer_bytes() / size_of::<f64>() as u64;
+        let mut flushes = Vec::new();
+        let mut samples = 0;
+
+        for handle in self.core.handles() {
+            let flush = backfill::prepare_flush(&self.core, &handle.state.read(), start_ms, windows);
+            let Some(mut flush) = flush else { continue };
+            self.choose_classes(&mut flush.job)?;
+            if !backfill::is_length_allowed(&self.core, &flush, windows, now_ms) {
+                continue;
+            }
+
+            samples += flush.samples();
+            flushes.push(flush);
+            if samples >= max_samples {
+                self.write_generation(start_ms, windows, &flushes, report)?;
+                flushes.clear();
+                samples = 0;
+            }
+        }
+
+        if flushes.is_empty() { Ok(()) } else { self.write_generation(start_ms, windows, &flushes, report) }
+    }
+
+    /// Writes and commits a generation that covers `windows` windows from `window_ms`.
+    fn write_generation(
+        &self,
+        window_ms: i64,
+        windows: u16,
+        flushes: &[ShardFlush],
+        report: &mut FlushReport,
+    ) -> Result<(), Error> {
         // After a power loss, the SST files must not contain entries that the WAL has lost.
         self.core.sync_wal()?;
 
@@ -125,7 +183,7 @@ impl Flusher {
                 continue;
             }
             let generation = GenerationId { class, window_ms, number };
-            let mut writer = FlushWriter::create(&self.core.rocks, &self.core.config, generation)?;
+            let mut writer = FlushWriter::create(&self.core.rocks, &self.core.config, generation, windows)?;
             for flush in in_class {
                 manifest.push((flush.job.shard, flush.write(&mut writer, self.core.log_block_version())?));
             }
@@ -137,8 +195,7 @@ impl Flusher {
         // WAL entry in every class.
         report.bytes += flush_writer::ingest(&self.core.rocks, files)?;
 
-        let memtables = flushes.iter().flat_map(|flush| &flush.memtables);
-        let memtable_samples: u64 = memtables.map(|memtable| memtable.tables.metrics.samples).sum();
+        let memtable_samples: u64 = flushes.iter().map(ShardFlush::samples).sum();
         let written_samples: u64 = manifest.iter().map(|(_, entry)| entry.records[Signal::Metrics]).sum();
         for (shard, entry) in manifest {
             report.add(entry.records);
@@ -154,7 +211,7 @@ impl Flusher {
         report.windows += 1;
         self.duplicate_samples.fetch_add(memtable_samples - written_samples, Ordering::Relaxed);
         self.flushed_windows.fetch_add(1, Ordering::Relaxed);
-        Ok(flushes.iter().any(|flush| flush.has_more))
+        Ok(())
     }
 
     /// Chooses the retention class for each tenant's data, which is normally the tenant's own class. If the

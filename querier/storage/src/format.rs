@@ -24,5 +24,7 @@ pub const COLD_TIER_SINCE: u32 = 7;
 pub(crate) const DOWNSAMPLING_SINCE: u32 = 7;
 /// The first format that supports expiry entries.
 pub const EXPIRY_SINCE: u32 = 8;
+/// The first format with generations that cover a month.
+pub(crate) const MONTHS_SINCE: u32 = 8;
 /// The first format that has a ledger.
 pub(crate) const LEDGER_SINCE: u32 = 3;

@@ -17,7 +17,8 @@ pub(crate) use allocator::GenerationAllocator;
 pub(crate) use classes::{ARCHIVE_CLASS, RetentionClasses};
 pub(crate) use cold::{ColdObject, SEGMENT_BYTES, WINDOWS_PER_DAY, day_len_ms, day_start};
 pub(crate) use entry::{
-    MAX_GENERATION_WINDOWS, ManifestEntry, decode_manifest_entry, encode_manifest_entry, manifest_entry_pair,
+    MAX_GENERATION_WINDOWS, ManifestEntry, WINDOWS_PER_MONTH, decode_manifest_entry, encode_manifest_entry,
+    manifest_entry_pair, month_start,
 };
 
 /// All manifest entries in the database.

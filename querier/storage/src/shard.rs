@@ -24,6 +24,7 @@ mod tiering;
 mod validate;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use parking_lot::Mutex;
 use tricord_model::{Epoch, MetricMetadata, Sample, Seq, ShardId, Tenant};
@@ -32,7 +33,7 @@ use tricord_replication::TieringLog;
 use crate::cold::entry::RecordedObject;
 use crate::expiry::ExpiryEntry;
 use crate::ingest::DedupWindow;
-use crate::manifest::ManifestEntry;
+use crate::manifest::{ManifestEntry, WINDOWS_PER_DAY, day_start, month_start};
 use crate::metrics::delta::{DeltaState, DeltaTotals};
 use crate::metrics::idle::IdleThresholds;
 use crate::metrics::registry::SeriesRegistry;
@@ -155,18 +156,44 @@ impl Shard {
         time_ms.div_euclid(self.window_len_ms) * self.window_len_ms
     }
 
-    /// Returns the last entry up to which a window's data is on disk or in cold storage.
+    /// Returns the time range of `windows` consecutive windows.
+    pub(crate) fn window_range(&self, start_ms: i64, windows: u16) -> Range<i64> {
+        start_ms..start_ms.saturating_add(self.window_len_ms.saturating_mul(i64::from(windows)))
+    }
+
+    /// Returns the generations that cover the entire month of `time_ms`.
+    pub(crate) fn month_generations(&self, time_ms: i64) -> impl Iterator<Item = &ManifestEntry> {
+        let entries = self.manifest.get(&month_start(time_ms, self.window_len_ms));
+        entries.into_iter().flatten().filter(|entry| entry.is_month())
+    }
+
+    /// Returns the last entry up to which a window's data is on disk or in cold storage. Only generations
+    /// that cover one window, a day or a month can have entries after the shard's base.
     pub(crate) fn flushed_through(&self, window_ms: i64) -> Seq {
-        let manifest = self.manifest.get(&window_ms).into_iter().flatten();
-        manifest.map(|entry| entry.through).chain(self.cold_through(window_ms)).max().unwrap_or_default()
+        let day_entries = self.manifest.get(&day_start(window_ms, self.window_len_ms));
+        let days = day_entries.into_iter().flatten().filter(|entry| entry.window_count == WINDOWS_PER_DAY);
+
+        let windows = self.manifest.get(&window_ms).into_iter().flatten();
+        let covering = windows.chain(days).chain(self.month_generations(window_ms));
+        covering.map(|entry| entry.through).max().unwrap_or_default()
     }
 
     /// Adds a flushed generation to the manifest and drops the sealed memtables that it contains.
-    pub(crate) fn mark_flushed(&mut self, window_ms: i64, entry: ManifestEntry) {
-        self.manifest.entry(window_ms).or_default().push(entry);
+    pub(crate) fn mark_flushed(&mut self, start_ms: i64, entry: ManifestEntry) {
+        self.manifest.entry(start_ms).or_default().push(entry);
+
+        let covered = self.windows.range(self.window_range(start_ms, entry.window_count));
+        let covered: Vec<i64> = covered.map(|(window_ms, _)| *window_ms).collect();
+        for window_ms in covered {
+            self.drop_sealed(window_ms, entry.through);
+        }
+    }
+
+    /// Drops the memtables of a window that were sealed up to entry `through`.
+    fn drop_sealed(&mut self, window_ms: i64, through: Seq) {
         let Some(window) = self.windows.get_mut(&window_ms) else { return };
         let (flushed, unflushed): (Vec<_>, Vec<_>) =
-            window.sealed.drain(..).partition(|memtable| memtable.through <= entry.through);
+            window.sealed.drain(..).partition(|memtable| memtable.through <= through);
         window.sealed = unflushed;
         if window.is_empty() {
             self.windows.remove(&window_ms);

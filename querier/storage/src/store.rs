@@ -83,6 +83,14 @@ impl Store {
         self.core.allows_downsampling.store(true, Ordering::Relaxed);
     }
 
+    /// Lets flushes write past days and months as one generation, and lets compactions write months.
+    /// Call this after every node that may receive a shard can read them. Flushes use `now_ms` as the current
+    /// time until the next [`Store::maintain`].
+    pub fn allow_long_generations(&self, now_ms: i64) {
+        self.flusher.set_clock(now_ms);
+        self.core.allows_long_generations.store(true, Ordering::Relaxed);
+    }
+
     /// Returns the shards that have local state, in ascending order.
     #[must_use]
     pub fn shards(&self) -> Vec<ShardId> {

@@ -15,6 +15,7 @@
 
 pub(crate) mod checkpoint;
 pub(crate) mod locks;
+pub(crate) mod months;
 pub(crate) mod replay;
 
 use std::collections::BTreeSet;
@@ -59,6 +60,8 @@ pub(crate) struct StoreCore {
     pub(crate) allows_log_blocks_v2: AtomicBool,
     /// Whether every node that may receive a shard can read downsampled series.
     pub(crate) allows_downsampling: AtomicBool,
+    /// Whether every node that may receive a shard can read months, and flushes of several windows.
+    pub(crate) allows_long_generations: AtomicBool,
     /// Records applied since startup, by signal.
     pub(crate) applied_records: [AtomicU64; SIGNALS.len()],
     /// Samples that deletes have removed from memtables since startup.
@@ -86,6 +89,7 @@ impl StoreCore {
             cold: ColdConnection::new(),
             allows_log_blocks_v2: AtomicBool::new(false),
             allows_downsampling: AtomicBool::new(false),
+            allows_long_generations: AtomicBool::new(false),
             applied_records: Default::default(),
             deleted_samples: AtomicU64::new(0),
             is_process_memory_low: AtomicBool::new(false),

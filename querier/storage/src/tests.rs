@@ -1,6 +1,7 @@
 //! Tests of the entire store against real RocksDB in temporary directories, and their shared fixtures.
 
 mod archives;
+mod backfill;
 mod catalog;
 mod checkpoints;
 mod checksums;

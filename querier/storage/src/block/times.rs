@@ -34,8 +34,8 @@ impl TimesBuilder {
     }
 
     /// Encodes all columns and returns the blocks in ID order.
-    pub fn finish(&self) -> Result<Vec<Vec<u8>>, Error> {
-        self.columns.chunks(COLUMNS_PER_BLOCK).map(encode).collect()
+    pub fn finish(&self, columns_per_block: usize) -> Result<Vec<Vec<u8>>, Error> {
+        self.columns.chunks(columns_per_block).map(encode).collect()
     }
 }
 
@@ -89,7 +89,7 @@ mod tests {
             |shift: i64| (0..120).map(|n| 1_700_000_000_000 + shift + n * 15_000).collect::<Vec<_>>();
         let ids: Vec<u32> = (0..1000).map(|n| builder.intern(&scrape(n % 100))).collect();
         assert_eq!((ids[5], ids[105], ids[99]), (5, 5, 99));
-        let blocks = builder.finish().unwrap();
+        let blocks = builder.finish(COLUMNS_PER_BLOCK).unwrap();
         assert_eq!(blocks.len(), 2);
         assert_eq!(decode(&blocks[1]).unwrap()[99 - COLUMNS_PER_BLOCK], scrape(99));
         assert!(decode(&blocks[0][..20]).is_err());

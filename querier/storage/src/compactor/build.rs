@@ -46,6 +46,10 @@ impl<'a> CompactionWriter<'a, '_> {
             let source_records: RecordCounts =
                 shard_sources.sources.iter().map(|(_, source)| source.records).sum();
 
+            // A month has only metrics, so its many windows need not be searched for spans.
+            let has_month =
+                entry.is_month() || shard_sources.sources.iter().any(|(_, source)| source.is_month());
+
             let input = &shard_sources.open(core);
             for tenant in shard_sources.tenants(core)? {
                 if shard_sources.is_deleted_archive(&tenant) {
@@ -62,7 +66,9 @@ impl<'a> CompactionWriter<'a, '_> {
 
                 // Spans are copied without deduplication, so their count changes only by `dropped_spans`.
                 let sampled_until_ms = shard_sources.handle.state.read().tombstones.sampled_until(&tenant);
-                self.compact_spans(input, &tenant, sampled_until_ms)?;
+                if !has_month {
+                    self.compact_spans(input, &tenant, sampled_until_ms)?;
+                }
                 entry.records[Signal::Traces] = source_records[Signal::Traces];
 
                 let expired =
@@ -99,11 +105,14 @@ impl<'a> CompactionWriter<'a, '_> {
         Ok(CompactionOutput { index, data, manifest, duplicate_samples, deleted_samples })
     }
 
-    /// Returns the highest source generation number for each window.
+    /// Returns the highest source generation number for each window. A month that is being split is replaced
+    /// only by its first day.
     fn replaced_generations(&self, shard_sources: &ShardSources) -> Vec<u32> {
         let mut replaced = vec![0; usize::from(self.range.windows)];
         for (window_ms, entry) in &shard_sources.sources {
-            if let Some(highest) = replaced.get_mut(self.range.window_index(*window_ms)) {
+            if *window_ms >= self.range.start_ms
+                && let Some(highest) = replaced.get_mut(self.range.window_index(*window_ms))
+            {
                 *highest = entry.number.max(*highest);
             }
         }

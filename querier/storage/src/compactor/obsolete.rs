@@ -8,7 +8,6 @@ use tricord_model::ShardId;
 
 use crate::Error;
 use crate::keys::{self, GenerationId};
-use crate::manifest::generations_of;
 use crate::shard::handle::ShardHandle;
 use crate::store_core::StoreCore;
 
@@ -25,6 +24,7 @@ struct ObsoleteBatch {
     /// Held by the readers that started before the replacement.
     guard: Arc<()>,
     generations: Vec<(GenerationId, Arc<ShardHandle>)>,
+    has_month: bool,
 }
 
 impl ObsoleteGenerations {
@@ -34,9 +34,14 @@ impl ObsoleteGenerations {
     }
 
     /// Queues generations that are no longer in any manifest that a new reader can see.
-    pub(crate) fn push(&self, generations: Vec<(GenerationId, Arc<ShardHandle>)>) {
+    pub(crate) fn push(&self, generations: Vec<(GenerationId, Arc<ShardHandle>)>, has_month: bool) {
         let guard = std::mem::take(&mut *self.current.lock());
-        self.waiting.lock().push_back(ObsoleteBatch { guard, generations });
+        self.waiting.lock().push_back(ObsoleteBatch { guard, generations, has_month });
+    }
+
+    /// Returns whether a replaced month may still have readers.
+    pub(super) fn has_month(&self) -> bool {
+        self.waiting.lock().iter().any(|batch| batch.has_month)
     }
 
     /// Removes and returns the oldest batch if it has no readers. Batches must be removed in order, because a
@@ -47,12 +52,18 @@ impl ObsoleteGenerations {
         if has_no_readers { waiting.pop_front().map(|batch| batch.generations) } else { None }
     }
 
-    /// Returns the generations that any shard still lists, or that a reader of any shard may still use.
-    pub(super) fn used_generations(&self, core: &StoreCore) -> HashSet<GenerationId> {
+    /// Returns the generations that any shard still lists in `windows`, and those that a reader of any shard
+    /// may still use.
+    pub(super) fn used_generations(&self, core: &StoreCore, windows: &[i64]) -> HashSet<GenerationId> {
         let mut used = HashSet::new();
         for handle in core.handles() {
-            used.extend(generations_of(&handle.state.read().manifest));
+            let shard = handle.state.read();
+            for window_ms in windows {
+                let entries = shard.manifest.get(window_ms).into_iter().flatten();
+                used.extend(entries.map(|entry| entry.generation(*window_ms)));
+            }
         }
+
         let waiting = self.waiting.lock();
         used.extend(waiting.iter().flat_map(|batch| &batch.generations).map(|(generation, _)| *generation));
         used

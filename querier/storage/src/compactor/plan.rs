@@ -8,13 +8,15 @@ use parking_lot::Mutex;
 use tricord_model::{Seq, Tenant};
 
 use crate::generation::{CompactionInput, GenerationSource, ReadCache};
-use crate::manifest::ManifestEntry;
+use crate::manifest::{ManifestEntry, WINDOWS_PER_MONTH, day_start};
 use crate::shard::handle::ShardHandle;
 use crate::store_core::StoreCore;
+use crate::store_core::months::MIN_DAYS_PER_MONTH;
 use crate::tombstone::Tombstone;
 use crate::{Error, keys};
 
-/// Maximum source generations per shard. The next compaction handles the rest.
+/// Maximum source generations per shard. The next compaction handles the rest. A month is limited by its
+/// samples instead.
 const MAX_SOURCES: usize = 256;
 /// A compacted window is compacted again if it has this many late generations, which hold data that arrived
 /// after the compaction.
@@ -104,29 +106,29 @@ struct PlannedRange {
     end_ms: i64,
 }
 
-/// Returns the compactions that are due, longest first, then oldest first.
+/// Returns the compactions that are due, longest first, then oldest first. `lengths` has their window counts.
 ///
 /// If `forced` is set, compactions that cost more than they save are included, and compactions of the
 /// shortest length may cover a time range that has not ended yet.
 pub(super) fn plan_compactions(
     core: &StoreCore,
     corrupt: &CorruptRanges,
+    lengths: &[u16],
     now_ms: i64,
     forced: bool,
 ) -> Vec<CompactionPlan> {
     let mut plans = Vec::new();
     // Skip shorter compactions within the range of a longer one.
     let mut planned_ranges: Vec<PlannedRange> = Vec::new();
-    let mut lengths = core.config.compaction_windows.clone();
+    let mut lengths = lengths.to_vec();
     lengths.sort_unstable_by(|a, b| b.cmp(a));
 
     for (length_index, windows) in lengths.iter().copied().enumerate() {
         let range_len_ms = core.config.window_ms.saturating_mul(i64::from(windows));
-        let is_shortest = length_index + 1 == lengths.len();
-        for ((class, start_ms), shards) in group_by_range(core, windows, range_len_ms) {
-            // Retention drops whole generations, so their length must be small relative to the retention
-            // period.
-            if core.classes.retention_ms(class).is_some_and(|retention_ms| range_len_ms > retention_ms / 4) {
+        let is_month = windows == WINDOWS_PER_MONTH;
+        let is_shortest = !is_month && length_index + 1 == lengths.len();
+        for ((class, start_ms), shards) in group_by_range(core, windows, range_len_ms, now_ms) {
+            if !core.allows_window_count(class, windows) || (is_month && !has_enough_days(core, &shards)) {
                 continue;
             }
 
@@ -157,7 +159,9 @@ fn group_by_range(
     core: &StoreCore,
     windows: u16,
     range_len_ms: i64,
+    now_ms: i64,
 ) -> BTreeMap<(u8, i64), Vec<ShardSources>> {
+    let is_month = windows == WINDOWS_PER_MONTH;
     let mut groups: BTreeMap<(u8, i64), Vec<ShardSources>> = BTreeMap::new();
     for handle in core.handles() {
         let mut shard_groups: BTreeMap<(u8, i64), (SourceGenerations, bool)> = BTreeMap::new();
@@ -179,6 +183,10 @@ fn group_by_range(
                     sources.push((*window_ms, *entry));
                 }
             }
+            if is_month {
+                shard_groups
+                    .retain(|(class, start_ms), _| core.allows_month(&shard, *class, *start_ms, now_ms));
+            }
             shard.tombstones.up_to(shard.base.seq)
         };
 
@@ -191,7 +199,9 @@ fn group_by_range(
                 start_ms.saturating_add(range_len_ms),
             );
             if is_compactable && is_intact && sources.len() > 1 {
-                sources.truncate(MAX_SOURCES);
+                if !is_month {
+                    sources.truncate(MAX_SOURCES);
+                }
                 let shard_sources =
                     ShardSources { handle: Arc::clone(&handle), sources, tombstones: tombstones.clone() };
                 groups.entry(group_key).or_default().push(shard_sources);
@@ -201,20 +211,29 @@ fn group_by_range(
     groups
 }
 
+/// Returns whether the sources in a month cover enough days to be stored as one generation.
+fn has_enough_days(core: &StoreCore, shards: &[ShardSources]) -> bool {
+    let sources = || shards.iter().flat_map(|shard_sources| &shard_sources.sources);
+    let days: HashSet<i64> =
+        sources().map(|(window_ms, _)| day_start(*window_ms, core.config.window_ms)).collect();
+    days.len() >= MIN_DAYS_PER_MONTH || sources().any(|(_, entry)| entry.is_month())
+}
+
 /// Returns whether a compaction saves more than it costs.
 fn is_worthwhile(shards: &[ShardSources], windows: u16) -> bool {
     let mut compacted_records = 0;
     let mut late_records = 0;
     let mut max_late_generations = 0;
-    for shard_sources in shards {
-        let (compacted, late): (Vec<_>, Vec<_>) =
-            shard_sources.sources.iter().partition(|(_, entry)| entry.window_count == windows);
-        if compacted.is_empty() {
+    for ShardSources { sources, .. } in shards {
+        // A late generation can have the full length too, if it was flushed as a day or a month.
+        let Some((_, compacted)) = sources.iter().find(|(_, entry)| entry.window_count == windows) else {
             return true;
-        }
-        compacted_records += compacted.iter().map(|(_, entry)| entry.records.total()).sum::<u64>();
-        late_records += late.iter().map(|(_, entry)| entry.records.total()).sum::<u64>();
-        max_late_generations = max_late_generations.max(late.len());
+        };
+        let records: u64 = sources.iter().map(|(_, entry)| entry.records.total()).sum();
+
+        compacted_records += compacted.records.total();
+        late_records += records - compacted.records.total();
+        max_late_generations = max_late_generations.max(sources.len() - 1);
     }
     max_late_generations >= MIN_LATE_GENERATIONS
         || (max_late_generations > 0 && late_records * LATE_DATA_DIVISOR >= compacted_records)

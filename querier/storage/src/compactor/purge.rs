@@ -10,10 +10,11 @@ use super::rules::{has_expired_logs, has_pending_downsampling};
 use crate::error::Error;
 use crate::generation::{GenerationReader, ReadCache};
 use crate::keys;
-use crate::manifest::{MAX_GENERATION_WINDOWS, ManifestEntry, decode_manifest_entry, encode_manifest_entry};
+use crate::manifest::{ManifestEntry, WINDOWS_PER_DAY, decode_manifest_entry, encode_manifest_entry};
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::store_core::StoreCore;
+use crate::store_core::months::is_sparse_month;
 use crate::tombstone::Tombstone;
 
 /// Where the data of a generation is stored.
@@ -129,7 +130,7 @@ pub(crate) fn purge_candidates(
         let is_eligible = is_covered_by_base
             && is_intact
             && !sources.iter().any(|(window_ms, entry)| shard.is_frozen(*window_ms, entry))
-            && u64::from(windows) <= MAX_GENERATION_WINDOWS
+            && (windows <= WINDOWS_PER_DAY || is_sparse_month(&shard, class, start_ms))
             && sources.iter().any(is_affected);
 
         let shard_sources =

@@ -1,5 +1,6 @@
 //! Drops generations that the expiry entries of their shards permit to delete.
 
+use super::Compactor;
 use super::purge::generation_end_ms;
 use crate::error::Error;
 use crate::keys;
@@ -8,11 +9,18 @@ use crate::manifest::ManifestEntry;
 use crate::store_core::StoreCore;
 
 /// Drops expired windows of every retention class, unless a snapshot is being read.
-pub(crate) fn apply_retention(core: &StoreCore, ledger: &LedgerWriter, now_ms: i64) -> Result<(), Error> {
+pub(crate) fn apply_retention(compactor: &Compactor, now_ms: i64) -> Result<(), Error> {
+    let Compactor { core, ledger, obsolete, .. } = compactor;
     if core.locks.is_pinned() {
         return Ok(());
     }
+
+    // Dropping the first day of a split month also deletes the month, whose other days may have readers.
     let _flush_guard = core.locks.flush();
+    if obsolete.has_month() {
+        return Ok(());
+    }
+
     for class in core.classes.numbers() {
         drop_expired(core, ledger, class, now_ms)?;
     }

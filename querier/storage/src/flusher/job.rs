@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use roaring::RoaringBitmap;
 use tricord_model::{Seq, Tenant};
 
 use crate::error::Error;
@@ -16,15 +17,16 @@ use crate::signal::RecordCounts;
 use crate::traces::rollup::ExistingSpans;
 use crate::{logs, metrics, profiles, traces};
 
-/// The input of a flush from one shard for one window.
+/// The input of a flush from one shard for one generation.
 pub(super) struct ShardFlush {
     pub(super) job: FlushJob,
-    pub(super) memtables: Vec<Arc<MemTable>>,
+    /// Each memtable with the start of its window. The memtables of a window are in WAL order.
+    memtables: Vec<(i64, Arc<MemTable>)>,
     /// The last WAL entry that `memtables` cover.
     through: Seq,
     /// Whether the shard has more committed memtables for the window, which need a separate generation.
     pub(super) has_more: bool,
-    /// The series IDs and labels of each tenant. A series appears once for each memtable that contains it.
+    /// The series IDs and labels of each tenant.
     series: BTreeMap<u32, LabelSnapshot>,
     /// The spans of the job's traces that earlier generations already store. No span roll-up is written for a
     /// tenant that is missing from this map.
@@ -32,8 +34,52 @@ pub(super) struct ShardFlush {
 }
 
 impl ShardFlush {
+    /// Prepares the flush of `memtables` to a generation that starts at `window_ms`.
+    pub(super) fn new(
+        shard: &Shard,
+        window_ms: i64,
+        memtables: Vec<(i64, Arc<MemTable>)>,
+        through: Seq,
+    ) -> Self {
+        let mut series = BTreeMap::new();
+        let mut seen = RoaringBitmap::new();
+        let mut tenant_ids = BTreeSet::new();
+        for (_, memtable) in &memtables {
+            memtable.tables.metrics.collect_labels(&shard.registry, &mut seen, &mut series);
+            tenant_ids.extend(memtable.tables.event_tenant_ids());
+        }
+        tenant_ids.extend(series.keys());
+        let with_name = |id| Some((id, shard.registry.tenant_name(id)?.clone()));
+
+        let longest_ms = shard.window_len_ms().saturating_mul(MAX_GENERATION_WINDOWS as i64);
+        let covers = |start_ms: i64, entry: &ManifestEntry| {
+            start_ms.saturating_add(shard.window_len_ms().saturating_mul(i64::from(entry.window_count)))
+                > window_ms
+        };
+        let manifest = shard.manifest.range(window_ms.saturating_sub(longest_ms)..=window_ms);
+        let existing_generations =
+            manifest.flat_map(|(start_ms, manifest)| manifest.iter().map(|entry| (*start_ms, *entry)));
+        let existing_generations =
+            existing_generations.filter(|(start_ms, entry)| covers(*start_ms, entry)).collect();
+
+        let job = FlushJob {
+            shard: shard.id,
+            window_ms,
+            tenants: tenant_ids.into_iter().filter_map(with_name).collect(),
+            existing_generations,
+            window_len_ms: shard.window_len_ms(),
+            classes: BTreeMap::new(),
+        };
+        Self { job, memtables, through, has_more: false, series, existing_spans: BTreeMap::new() }
+    }
+
+    /// Returns the number of samples in the memtables, including duplicates.
+    pub(super) fn samples(&self) -> u64 {
+        self.memtables.iter().map(|(_, memtable)| memtable.tables.metrics.samples).sum()
+    }
+
     fn tables<T>(&self, select: impl Fn(&SignalTables) -> &T) -> Vec<&T> {
-        self.memtables.iter().map(|memtable| select(&memtable.tables)).collect()
+        self.memtables.iter().map(|(_, memtable)| select(&memtable.tables)).collect()
     }
 
     /// Reads the spans that roll-ups must not count again. Call this after the job's classes are chosen.
@@ -50,15 +96,23 @@ impl ShardFlush {
     ) -> Result<ManifestEntry, Error> {
         let Self { job, series, existing_spans, .. } = self;
         let mut entry = ManifestEntry::from_flush(writer.generation, self.through);
+        entry.window_count = writer.windows;
+        entry.is_compacted = writer.is_compacted();
+
+        let metrics_tables: Vec<_> = self
+            .memtables
+            .iter()
+            .map(|(window_ms, memtable)| (*window_ms, &memtable.tables.metrics))
+            .collect();
         entry.records = RecordCounts::new([
-            metrics::flush::flush(job, &self.tables(|tables| &tables.metrics), series, writer)?,
+            metrics::flush::flush(job, &metrics_tables, series, writer)?,
             traces::flush::flush(job, &self.tables(|tables| &tables.traces), existing_spans, writer)?,
             logs::flush::flush(job, &self.tables(|tables| &tables.logs), log_version, writer)?,
             profiles::flush::flush(job, &self.tables(|tables| &tables.profiles), writer)?,
         ]);
 
         let catalogs: Vec<_> =
-            self.memtables.iter().flat_map(|memtable| memtable.tables.catalogs()).collect();
+            self.memtables.iter().flat_map(|(_, memtable)| memtable.tables.catalogs()).collect();
         catalog::flush(job, &catalogs, writer);
 
         let (key, value) = manifest_entry_pair(writer.generation, job.shard, &entry);
@@ -87,34 +141,7 @@ impl Shard {
         let next_memtable = window.sealed.get(memtables.len());
         let has_more = next_memtable.is_some_and(|memtable| memtable.last_modified_seq() <= committed);
 
-        let mut series = BTreeMap::new();
-        let mut tenant_ids = BTreeSet::new();
-        for memtable in &memtables {
-            memtable.tables.metrics.collect_labels(&self.registry, &mut series);
-            tenant_ids.extend(memtable.tables.event_tenant_ids());
-        }
-        tenant_ids.extend(series.keys());
-        let with_name = |id| Some((id, self.registry.tenant_name(id)?.clone()));
-
-        let longest_ms = self.window_len_ms().saturating_mul(MAX_GENERATION_WINDOWS as i64);
-        let covers = |start_ms: i64, entry: &ManifestEntry| {
-            start_ms.saturating_add(self.window_len_ms().saturating_mul(i64::from(entry.window_count)))
-                > window_ms
-        };
-        let manifest = self.manifest.range(window_ms.saturating_sub(longest_ms)..=window_ms);
-        let existing_generations =
-            manifest.flat_map(|(start_ms, manifest)| manifest.iter().map(|entry| (*start_ms, *entry)));
-        let existing_generations =
-            existing_generations.filter(|(start_ms, entry)| covers(*start_ms, entry)).collect();
-
-        let job = FlushJob {
-            shard: self.id,
-            window_ms,
-            tenants: tenant_ids.into_iter().filter_map(with_name).collect(),
-            existing_generations,
-            window_len_ms: self.window_len_ms(),
-            classes: BTreeMap::new(),
-        };
-        Some(ShardFlush { job, memtables, through, has_more, series, existing_spans: BTreeMap::new() })
+        let memtables = memtables.into_iter().map(|memtable| (window_ms, memtable)).collect();
+        Some(ShardFlush { has_more, ..ShardFlush::new(self, window_ms, memtables, through) })
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use tricord_model::ShardId;
 
+use crate::manifest::{day_len_ms, day_start};
 use crate::store_core::StoreCore;
 
 /// Minimum time that a memtable stays open, so that late data is batched into few files.
@@ -36,7 +37,30 @@ pub(super) fn windows_to_seal(core: &StoreCore, now_ms: i64) -> HashSet<(ShardId
 
     relieve_memory_pressure(core, &open, &mut chosen);
     unpin_wal(core, &mut chosen);
+    if core.writes_long_generations() {
+        complete_past_days(core, &open, &mut chosen, now_ms);
+    }
     chosen
+}
+
+/// Chooses the remaining windows of each past day that has a chosen window, so that a backfill can be flushed
+/// in days.
+fn complete_past_days(
+    core: &StoreCore,
+    open: &BTreeMap<i64, Vec<(ShardId, usize)>>,
+    chosen: &mut HashSet<(ShardId, i64)>,
+    now_ms: i64,
+) {
+    let window_len_ms = core.config.window_ms;
+    let current_day_ms = day_start(now_ms.saturating_sub(2 * window_len_ms), window_len_ms);
+    let days = chosen.iter().map(|(_, window_ms)| day_start(*window_ms, window_len_ms));
+    let past_days: HashSet<i64> = days.filter(|day_ms| *day_ms < current_day_ms).collect();
+
+    for day_ms in past_days {
+        for (window_ms, shard_sizes) in open.range(day_ms..day_ms + day_len_ms(window_len_ms)) {
+            chosen.extend(shard_sizes.iter().map(|(shard, _)| (*shard, *window_ms)));
+        }
+    }
 }
 
 /// If memory usage is above the high watermark, chooses the oldest windows until it would fall below the low

@@ -12,7 +12,8 @@ use crate::config::StoreConfig;
 use crate::keys::{self, GenerationId};
 use crate::manifest::ManifestEntry;
 
-/// Describes the flush of one window of a shard. Each signal receives it together with its tables.
+/// Describes the flush of one window of a shard, or of a day or month that has only metrics. Each signal
+/// receives it together with its tables.
 pub(crate) struct FlushJob {
     pub(crate) shard: ShardId,
     /// The start of the window, in milliseconds.
@@ -42,6 +43,8 @@ impl FlushJob {
 /// Writes one generation of a window.
 pub(crate) struct FlushWriter {
     pub(crate) generation: GenerationId,
+    /// The number of windows that the generation covers.
+    pub(crate) windows: u16,
     /// The approximate limit for memtable data that is decompressed at the same time, in bytes.
     pub(crate) max_decoded_bytes: u64,
     index: (SstWriter, PathBuf),
@@ -78,6 +81,7 @@ impl FlushWriter {
         rocks: &RocksDb,
         config: &StoreConfig,
         generation: GenerationId,
+        windows: u16,
     ) -> Result<Self, Error> {
         let dir = &config.staging_dir();
         std::fs::create_dir_all(dir).map_err(|error| Error::io("create directory", dir, &error))?;
@@ -89,7 +93,14 @@ impl FlushWriter {
             Ok((rocks.sst_writer(family, &path)?, path))
         };
         let max_decoded_bytes = config.work_buffer_bytes();
-        Ok(Self { generation, max_decoded_bytes, index: file(keys::INDEX)?, data: file(keys::DATA)? })
+        let index = file(keys::INDEX)?;
+        let data = file(keys::DATA)?;
+        Ok(Self { generation, windows, max_decoded_bytes, index, data })
+    }
+
+    /// Returns whether the generation has the compacted layout.
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.windows > 1
     }
 
     /// Adds a key-value pair to the index file. Keys may be added in any order.

@@ -154,6 +154,16 @@ impl<'a> RollingSstWriter<'a> {
         self.paths.clear();
         Ok(self.written_bytes)
     }
+
+    /// Ingests the files of several writers for the same column family atomically.
+    pub(crate) fn ingest_all(mut writers: Vec<Self>) -> Result<(), Error> {
+        let Some(mut last) = writers.pop() else { return Ok(()) };
+        for mut writer in writers {
+            writer.finish_file()?;
+            last.paths.append(&mut writer.paths);
+        }
+        last.ingest().map(|_| ())
+    }
 }
 
 impl Drop for RollingSstWriter<'_> {

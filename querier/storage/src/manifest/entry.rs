@@ -3,7 +3,7 @@
 use tricord_model::{Seq, ShardId};
 
 use super::classes::ARCHIVE_CLASS;
-use super::cold::ColdObject;
+use super::cold::{ColdObject, WINDOWS_PER_DAY};
 use crate::Error;
 use crate::keys::{self, GenerationId};
 use crate::signal::{RecordCounts, SIGNALS};
@@ -20,8 +20,16 @@ const MIN_MANIFEST_SIGNALS: usize = 2;
 const VERSIONS_PER_SIGNAL: u8 = 3;
 /// The flag in the version of a manifest entry that ends with a cold object.
 const COLD_MANIFEST_FLAG: u8 = 0x80;
+/// The number of windows in a *month*, the only generation length above a day.
+pub(crate) const WINDOWS_PER_MONTH: u16 = 32 * WINDOWS_PER_DAY;
 /// Maximum number of windows that one generation covers.
-pub(crate) const MAX_GENERATION_WINDOWS: u64 = 64;
+pub(crate) const MAX_GENERATION_WINDOWS: u64 = WINDOWS_PER_MONTH as u64;
+
+/// Returns the start of the month that contains `time_ms`.
+pub(crate) fn month_start(time_ms: i64, window_len_ms: i64) -> i64 {
+    let month_len_ms = window_len_ms.max(1).saturating_mul(i64::from(WINDOWS_PER_MONTH));
+    time_ms.div_euclid(month_len_ms).saturating_mul(month_len_ms)
+}
 
 /// A shard's manifest record for one on-disk generation of a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,8 +45,7 @@ pub(crate) struct ManifestEntry {
     pub(crate) deletes_applied_through: Seq,
     /// The number of records in the generation, by signal.
     pub(crate) records: RecordCounts,
-    /// The number of windows that the generation covers: 1 after a flush, and usually more after a
-    /// compaction.
+    /// The number of windows that the generation covers.
     pub(crate) window_count: u16,
     /// Whether the generation has the compacted layout. This also applies to a single window that was
     /// rewritten.
@@ -75,6 +82,10 @@ impl ManifestEntry {
         GenerationId { class: self.class, window_ms, number: self.number }
     }
 
+    pub(crate) fn is_month(&self) -> bool {
+        self.window_count > WINDOWS_PER_DAY
+    }
+
     /// Returns whether the generation can move to cold storage. Archives stay local, because queries of recent
     /// data read them.
     pub(crate) fn is_tierable(&self) -> bool {
@@ -83,7 +94,7 @@ impl ManifestEntry {
 
     /// Returns whether a cold generation of the same day with the data up to `freeze` replaces this one.
     pub(crate) fn precedes_freeze(&self, freeze: Seq) -> bool {
-        self.is_tierable() && self.through < freeze
+        self.is_tierable() && !self.is_month() && self.through < freeze
     }
 }
 
@@ -108,7 +119,9 @@ pub(crate) fn encode_manifest_entry(entry: &ManifestEntry, replaced: &[u32]) -> 
     }
     if version != FLUSHED_MANIFEST_VERSION {
         out.u64(replaced.len() as u64);
-        replaced.iter().for_each(|number| out.u64(u64::from(*number)));
+        // A month omits its trailing zeros.
+        let omitted = replaced.iter().rev().take_while(|number| entry.is_month() && **number == 0).count();
+        replaced[..replaced.len() - omitted].iter().for_each(|number| out.u64(u64::from(*number)));
     }
     entry.cold.inspect(|object| object.encode(out));
     bytes
@@ -143,7 +156,8 @@ pub(crate) fn decode_manifest_entry(
             return Err(Error::corrupt("manifest entry has an invalid window count"));
         }
         for _ in 0..windows {
-            replaced.push(input.u32()?);
+            let is_omitted = windows == u64::from(WINDOWS_PER_MONTH) && input.is_empty();
+            replaced.push(if is_omitted { 0 } else { input.u32()? });
         }
     }
 
@@ -172,5 +186,6 @@ pub(crate) fn manifest_entry_pair(
     shard: ShardId,
     entry: &ManifestEntry,
 ) -> (Vec<u8>, Vec<u8>) {
-    (keys::manifest_entry(generation, shard), encode_manifest_entry(entry, &[]))
+    let replaced = if entry.is_compacted { vec![0; usize::from(entry.window_count)] } else { Vec::new() };
+    (keys::manifest_entry(generation, shard), encode_manifest_entry(entry, &replaced))
 }

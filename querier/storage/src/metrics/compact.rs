@@ -4,9 +4,11 @@ pub(crate) mod source;
 mod times;
 pub(crate) mod tombstone_filter;
 
+use std::sync::Arc;
+
 use tricord_model::codec::Writer;
 use tricord_model::downsampling::DownsamplingCutoff;
-use tricord_model::{Labels, Tenant, encode_exemplars};
+use tricord_model::{DeletionSpec, Labels, Tenant, encode_exemplars};
 use tricord_promql::downsampling::{BucketResets, downsample};
 
 use super::downsampling::rules::encode_rules;
@@ -17,7 +19,7 @@ use crate::block::compress_block;
 use crate::generation::{CompactionInput, CompactionWriter};
 use crate::keys::{self, KeySection};
 use crate::manifest::ManifestEntry;
-use crate::tombstone::TombstoneMatcher;
+use crate::tombstone::{Tombstone, TombstoneMatcher};
 use source::{ExemplarCursor, SeriesMerger};
 use times::TimestampColumnInterner;
 use tombstone_filter::{DeletedExemplars, TombstoneFilter};
@@ -117,8 +119,18 @@ impl CompactionWriter<'_, '_> {
         input: &CompactionInput<'_>,
         tenant: &Tenant,
     ) -> Result<(TombstoneFilter, Vec<DeletedExemplars>), Error> {
-        let deletes: Vec<_> =
+        let mut deletes: Vec<_> =
             input.tombstones.iter().filter(|tombstone| tombstone.tenant == *tenant).cloned().collect();
+
+        // If a month is split, the data of its other days is filtered like expired data.
+        if input.sources.iter().any(|(_, source)| source.window_count > self.range.windows) {
+            for (start_ms, end_ms) in [(i64::MIN, self.range.start_ms - 1), (self.range.end_ms(), i64::MAX)] {
+                let all_series =
+                    DeletionSpec { selectors: vec![Vec::new()], start_ms, end_ms, ..DeletionSpec::default() };
+                deletes.push(Arc::new(Tombstone::from_retention_rule(tenant.clone(), all_series)));
+            }
+        }
+
         if deletes.is_empty() {
             let no_deletes = input.sources.iter().map(|_| DeletedExemplars::default());
             return Ok((TombstoneFilter::default(), no_deletes.collect()));

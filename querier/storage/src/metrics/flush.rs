@@ -13,7 +13,7 @@ use super::scratch_file::ScratchFileReader;
 use super::table::MetricsTable;
 use super::values::ValueBlockBuilder;
 use crate::Error;
-use crate::block::times::TimesBuilder;
+use crate::block::times::{COLUMNS_PER_BLOCK, LONG_COLUMNS_PER_BLOCK, TimesBuilder};
 use crate::block::{compress_block, postings};
 use crate::generation::{FlushJob, FlushWriter};
 use crate::keys::{self, KeySection};
@@ -26,10 +26,10 @@ pub(crate) const EXEMPLAR_BLOCK_BYTES: usize = 64 << 10;
 pub(crate) const INDEX_VERSION: u8 = 1;
 
 /// Writes the job's series that belong to the writer's retention class. Returns the number of samples
-/// written.
+/// written. Each table comes with the start of its window.
 pub(crate) fn flush(
     job: &FlushJob,
-    tables: &[&MetricsTable],
+    tables: &[(i64, &MetricsTable)],
     series: &BTreeMap<u32, LabelSnapshot>,
     writer: &mut FlushWriter,
 ) -> Result<u64, Error> {
@@ -48,11 +48,12 @@ impl FlushWriter {
     fn write_series(
         &mut self,
         prefix: &[u8],
-        tables: &[&MetricsTable],
+        tables: &[(i64, &MetricsTable)],
         series: &SortedSeries<'_>,
     ) -> Result<u64, Error> {
         let mut times = TimesBuilder::default();
-        let mut block = ValueBlockBuilder::default();
+        let mut block =
+            if self.is_compacted() { ValueBlockBuilder::dense() } else { ValueBlockBuilder::default() };
         let mut block_number = 0;
         let mut file_reader = ScratchFileReader::default();
         let mut locations = Vec::new();
@@ -60,8 +61,7 @@ impl FlushWriter {
         let mut samples = 0;
 
         for (_, entries) in series.label_sets() {
-            let (points, exemplars) =
-                collect_series(tables, self.generation.window_ms, entries, &mut file_reader)?;
+            let (points, exemplars) = collect_series(tables, entries, &mut file_reader)?;
             if !exemplars.is_empty() {
                 with_exemplars.push((locations.len(), exemplars));
             }
@@ -78,8 +78,13 @@ impl FlushWriter {
             self.put_data(keys::block(prefix, KeySection::Values, block_number), block.finish()?);
         }
 
-        for (number, block) in times.finish()?.into_iter().enumerate() {
-            self.put_data(keys::block(prefix, KeySection::Times, number as u32), block);
+        let (section, columns_per_block) = if self.is_compacted() {
+            (KeySection::LongTimes, LONG_COLUMNS_PER_BLOCK)
+        } else {
+            (KeySection::Times, COLUMNS_PER_BLOCK)
+        };
+        for (number, block) in times.finish(columns_per_block)?.into_iter().enumerate() {
+            self.put_data(keys::block(prefix, section, number as u32), block);
         }
         self.write_index(prefix, series, &locations)?;
         self.write_exemplars(prefix, &with_exemplars)?;
@@ -201,14 +206,13 @@ pub(crate) fn cmp_by_name(a: &Labels, b: &Labels) -> Ordering {
 /// Collects the samples and exemplars of all series IDs that share one label set. IDs ascend in WAL order, so
 /// the samples of the smaller ID take precedence.
 fn collect_series<'a>(
-    tables: &[&'a MetricsTable],
-    window_ms: i64,
+    tables: &[(i64, &'a MetricsTable)],
     entries: &[SortedSeriesEntry],
     file_reader: &mut ScratchFileReader<'a>,
 ) -> Result<(SeriesPoints, Vec<Exemplar>), Error> {
     let mut columns = Vec::new();
     let mut exemplars = Vec::new();
-    for table in tables {
+    for &(window_ms, table) in tables {
         for column in entries.iter().filter_map(|series| table.columns.get(&series.id)) {
             columns.push(column.points(file_reader, window_ms, i64::MIN, i64::MAX)?);
             exemplars.extend(column.exemplars().iter().cloned());

@@ -146,13 +146,15 @@ impl MetricsTable {
         Ok(Self { columns, samples, catalog })
     }
 
-    /// Adds the IDs and labels of the table's series to `snapshots`, by tenant number.
+    /// Adds the IDs and labels of the table's series to `snapshots`, by tenant number. Skips the series
+    /// in `seen`, and adds the others to it.
     pub(crate) fn collect_labels(
         &self,
         registry: &SeriesRegistry,
+        seen: &mut RoaringBitmap,
         snapshots: &mut BTreeMap<u32, LabelSnapshot>,
     ) {
-        for id in self.columns.keys() {
+        for id in self.columns.keys().filter(|id| seen.insert(**id)) {
             let Some(series) = registry.get(*id) else { continue };
             let snapshot = snapshots.entry(series.tenant).or_default();
             snapshot.add(*id, registry.label_sets(series.tenant), series.labels);

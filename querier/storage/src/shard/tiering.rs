@@ -57,9 +57,22 @@ impl Shard {
         entry.is_tierable() && self.next_freeze(window_ms, entry.through).is_some()
     }
 
+    /// Returns whether a day is part of a longer generation, which must be split before the day can move.
+    pub(crate) fn is_in_month(&self, day_ms: i64) -> bool {
+        self.month_generations(day_ms).next().is_some()
+    }
+
+    /// Returns whether a day that starts in `range` is frozen or in cold storage.
+    pub(crate) fn has_cold_days(&self, range: Range<i64>) -> bool {
+        let is_frozen = self.tiering.iter().any(|(_, entry)| range.contains(&entry.day_ms));
+        let mut entries = self.manifest.range(range).flat_map(|(_, entries)| entries);
+        is_frozen || entries.any(|entry| entry.cold.is_some())
+    }
+
     pub(crate) fn day_contents(&self, day_ms: i64) -> DayContents {
         let stored = self.day_generations(day_ms).map(|(_, entry)| entry.through);
-        let oldest_through = stored.chain(self.sealed_positions(day_ms)).min();
+        let months = self.month_generations(day_ms).map(|entry| entry.through);
+        let oldest_through = stored.chain(months).chain(self.sealed_positions(day_ms)).min();
         DayContents { oldest_through, cold_through: self.cold_through(day_ms) }
     }
 

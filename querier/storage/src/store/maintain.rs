@@ -31,7 +31,7 @@ impl Store {
     /// [`Error`] if the disk is full or fails. The next call retries.
     pub fn maintain(&self, now_ms: i64) -> Result<FlushReport, Error> {
         let core = &self.core;
-        apply_retention(core, &self.ledger, now_ms)?;
+        apply_retention(&self.compactor, now_ms)?;
         // Continue after a failed spill, because the following steps free space on a full disk.
         let spill_result = core.handles().iter().map(|handle| core.spill(handle)).fold(Ok(()), Result::and);
         let report = self.flusher.flush_due(now_ms)?;

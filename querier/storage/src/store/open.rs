@@ -9,7 +9,7 @@ use tricord_rocks::RocksDb;
 use crate::config::{ReplayProgress, StoreConfig};
 use crate::error::Error;
 use crate::ledger::{self, Ledger};
-use crate::manifest::{ARCHIVE_CLASS, MAX_GENERATION_WINDOWS, RetentionClasses};
+use crate::manifest::{ARCHIVE_CLASS, RetentionClasses, WINDOWS_PER_DAY};
 use crate::parallel::parallel_map;
 use crate::recovery::restore::restore;
 use crate::recovery::{format_file, lost_files, safe_open};
@@ -158,13 +158,9 @@ fn validate_config(config: &StoreConfig) -> Result<(), Error> {
     if !(1_000..=7 * 86_400_000).contains(&config.window_ms) {
         return Err(Error::Invalid("window length must be between 1 second and 7 days".to_owned()));
     }
-    if config
-        .compaction_windows
-        .iter()
-        .any(|windows| !(2..=MAX_GENERATION_WINDOWS).contains(&u64::from(*windows)))
-    {
+    if config.compaction_windows.iter().any(|windows| !(2..=WINDOWS_PER_DAY).contains(windows)) {
         return Err(Error::Invalid(format!(
-            "a compaction must combine between 2 and {MAX_GENERATION_WINDOWS} windows"
+            "a compaction must combine between 2 and {WINDOWS_PER_DAY} windows"
         )));
     }
     if config.segment_bytes > 1 << 30 {

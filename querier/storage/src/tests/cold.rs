@@ -301,3 +301,36 @@ fn backup_restores_into_another_bucket() {
     assert!(restore(&restored, known).is_err(), "the files have no content");
     assert_eq!(node.bucket.reads.load(Ordering::Relaxed), reads);
 }
+
+#[test]
+fn months_are_split_before_their_days_move() {
+    let bucket = MemoryBucket::new();
+    let mut nodes = [(); 2].map(|()| ColdNode { node: backfill::new_node(), bucket: Arc::clone(&bucket) });
+    let [primary, follower] = &nodes;
+    primary.store().store_epoch(SHARD, Epoch(1)).unwrap();
+    backfill::write_days(primary, 0..10, 1.0);
+    primary.store().flush().unwrap();
+    let expected = primary.results();
+
+    let (position, mut chunks) = primary.store().snapshot(SHARD).unwrap();
+    follower.store().install(SHARD, position, &mut chunks).unwrap();
+    drop(chunks);
+    assert_eq!(backfill::generations(follower).len(), 1);
+
+    for node in &nodes {
+        node.store().attach_cold_storage(bucket.clone(), CACHE_BYTES).unwrap();
+    }
+    for day in [4, 0] {
+        let day_ms = backfill::MONTH_START_MS + day * DAY_MS;
+        primary.move_day(day_ms);
+        replicate(primary, follower, SHARD.0);
+        follower.store().install_day(SHARD, day_ms).unwrap();
+    }
+
+    for node in &mut nodes {
+        node.restart();
+        assert_eq!(node.results(), expected);
+        assert_eq!(node.store().cold_stats().objects, 2);
+        assert_eq!(node.store().days_to_freeze(SHARD, LATER_MS, LATER_MS, false).len(), 8);
+    }
+}

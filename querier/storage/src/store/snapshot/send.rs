@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::format::{
     ARCHIVES_SINCE, COLD_TIER_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, DOWNSAMPLING_SINCE, EXPIRY_SINCE,
-    HASHED_SAMPLING_SINCE, LOG_BLOCKS_V2_SINCE, LOGS_SINCE, PROFILES_SINCE, SPAN_COLUMNS_SINCE,
+    HASHED_SAMPLING_SINCE, LOG_BLOCKS_V2_SINCE, LOGS_SINCE, MONTHS_SINCE, PROFILES_SINCE, SPAN_COLUMNS_SINCE,
 };
 use crate::log_block::LogBlockVersion;
 use crate::manifest::{ARCHIVE_CLASS, ManifestEntry, decode_manifest_entry, encode_manifest_entry};
@@ -232,6 +232,7 @@ impl Store {
                 (entry.is_compacted && has_downsampling).then_some(DOWNSAMPLING_SINCE),
                 (entry.class == ARCHIVE_CLASS).then_some(ARCHIVES_SINCE),
                 entry.cold.map(|_| COLD_TIER_SINCE),
+                entry.is_month().then_some(MONTHS_SINCE),
             ]
         });
 

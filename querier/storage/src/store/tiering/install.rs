@@ -6,6 +6,7 @@ use tricord_replication::TieringStep;
 use crate::cold::entry::{ColdEntry, RecordedObject};
 use crate::cold::object::ObjectPath;
 use crate::cold::writer::read_footer;
+use crate::compactor::ManifestChange;
 use crate::keys::{self, KeyValue};
 use crate::manifest::{ManifestEntry, RetentionClasses, WINDOWS_PER_DAY, encode_manifest_entry};
 use crate::shard::handle::ShardHandle;
@@ -24,12 +25,14 @@ impl Store {
         let step = handle.state.read().tiering_step(day_ms);
         let TieringStep::Install(record) = &step else { return Err(Error::Cancelled) };
         self.flush_frozen(&handle, day_ms, record.freeze)?;
+        self.split_frozen(&handle, day_ms, &|_| true)?;
         let footers = record.objects.iter().map(|recorded| load_footer(core, shard, record, recorded));
         let mut footers = footers.collect::<Result<Vec<_>, _>>()?;
 
         let _compaction_guard = self.compactor.lock();
         let _flush_guard = core.locks.flush();
-        if !core.is_registered(&handle) || handle.state.read().tiering_step(day_ms) != step {
+        let is_in_month = handle.state.read().is_in_month(day_ms);
+        if is_in_month || !core.is_registered(&handle) || handle.state.read().tiering_step(day_ms) != step {
             return Err(Error::Cancelled);
         }
         // After a power loss, the manifest must not refer to a record that the WAL has lost.
@@ -48,9 +51,9 @@ impl Store {
         }
         core.rocks.write(batch, true)?;
         let is_replaced = |(_, entry): &(i64, ManifestEntry)| entry.precedes_freeze(record.freeze);
-        let replaced: Vec<_> = handle.state.read().day_generations(day_ms).filter(is_replaced).collect();
-        let entries = footers.into_iter().map(|(entry, _)| entry).collect();
-        self.compactor.replace_generations(day_ms, vec![(&handle, &replaced[..], entries)])
+        let removed = handle.state.read().day_generations(day_ms).filter(is_replaced).collect();
+        let added = footers.into_iter().map(|(entry, _)| (day_ms, entry)).collect();
+        self.compactor.replace_generations(vec![ManifestChange { handle: &handle, removed, added }])
     }
 }
 

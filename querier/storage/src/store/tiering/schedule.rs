@@ -92,7 +92,11 @@ impl Store {
             let Some(local_records) = *local_records else { return false };
             let is_settled = state.windows.range(state.day_range(*day_ms)).next().is_none();
             let is_worthwhile = local_records.saturating_mul(LATE_DATA_DIVISOR) >= cold_records.unwrap_or(0);
+            // Splitting a month can leave empty days, which the other replicas may not have.
+            let has_data = local_records > 0 || cold_records.is_some();
             (forced || is_settled && is_worthwhile)
+                && has_data
+                && !state.is_in_month(*day_ms)
                 && state.tiering_step(*day_ms) == TieringStep::Idle
                 && state.corruption.is_none()
                 && !core.corruptions.has_corruption_in(shard, *day_ms, day_ms.saturating_add(day_len_ms))

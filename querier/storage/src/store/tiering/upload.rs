@@ -14,7 +14,7 @@ use crate::cold::writer::ObjectWriter;
 use crate::compactor::{CompactionPlan, ShardSources, purge};
 use crate::generation::ThrottleFn;
 use crate::keys::KeyValue;
-use crate::manifest::{ColdObject, WINDOWS_PER_DAY};
+use crate::manifest::{ColdObject, WINDOWS_PER_DAY, month_start};
 use crate::shard::handle::ShardHandle;
 use crate::{Error, Store, ValidatedBatch};
 
@@ -53,6 +53,7 @@ impl Store {
             return Err(Error::Cancelled);
         };
         self.flush_frozen(&handle, day_ms, freeze)?;
+        self.split_frozen(&handle, day_ms, throttle)?;
 
         let _read_guard = self.compactor.read_guard();
         let mut objects = Vec::new();
@@ -101,6 +102,23 @@ impl Store {
         if has_memtables() { Err(Error::Cancelled) } else { Ok(()) }
     }
 
+    /// Splits the month of a frozen day into days, unless a compaction has already done so.
+    pub(super) fn split_frozen(
+        &self,
+        handle: &ShardHandle,
+        day_ms: i64,
+        throttle: ThrottleFn<'_>,
+    ) -> Result<(), Error> {
+        if !handle.state.read().is_in_month(day_ms) {
+            return Ok(());
+        }
+
+        // A month with a frozen day is split regardless of the current time.
+        let start_ms = month_start(day_ms, self.core.config.window_ms);
+        let _compaction_guard = self.compactor.lock();
+        self.compactor.split_months(start_ms..=start_ms, start_ms, throttle)
+    }
+
     /// Returns the generations of a day from before a freeze, by retention class.
     fn frozen_sources(
         &self,
@@ -114,6 +132,9 @@ impl Store {
         state.check_not_fenced()?;
         // An object without a lost generation would replace the intact copies of the other replicas.
         self.core.corruptions.check_not_lost(handle.id, day_ms, state.day_range(day_ms).end - 1)?;
+        if state.is_in_month(day_ms) {
+            return Err(Error::Cancelled);
+        }
 
         let mut classes = BTreeMap::new();
         for source in state.day_generations(day_ms).filter(|(_, entry)| entry.precedes_freeze(freeze)) {
