@@ -19,7 +19,7 @@ use crate::targets;
 
 /// The memory limits apply to the allocator that the server uses.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Number of mutated inputs for a target whose `cost` is 1. Other targets get this number divided by their
 /// cost.

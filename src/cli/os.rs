@@ -10,33 +10,30 @@ use tricord_runtime::Shutdown;
 
 use crate::cli::stderr;
 
-/// The variable that sets how long mimalloc keeps freed pages, in milliseconds. The default is one second.
-const PURGE_DELAY_VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
-/// Further allocator settings for small memory limits.
-const ALLOCATOR_VARIABLES: [(&str, &str); 4] = [
-    // Release full pages from their thread, so that an idle thread does not keep blocks that others have freed.
-    ("MIMALLOC_PAGE_FULL_RETAIN", "0"),
-    ("MIMALLOC_GENERIC_COLLECT", "1000"),
-    // RocksDB and zstd use glibc's allocator, in which each thread's heap would keep the size of its own peak.
-    ("MALLOC_ARENA_MAX", "1"),
-    ("MALLOC_MMAP_THRESHOLD_", "131072"),
-];
+/// The variable with jemalloc's options. It has a prefix where jemalloc does not replace `malloc`.
+const OPTIONS_VARIABLE: &str = if cfg!(target_os = "macos") { "_RJEM_MALLOC_CONF" } else { "MALLOC_CONF" };
+/// Older releases documented this variable as the way to prevent the re-execution.
+const LEGACY_OPTIONS_VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
+/// Freed pages are returned immediately, and neither arenas nor idle threads keep many free blocks.
+const SMALL_MEMORY_OPTIONS: &str = "dirty_decay_ms:0,narenas:2,tcache_max:4096";
 /// With a memory limit below this size, the allocator returns freed pages immediately.
 const SMALL_MEMORY_LIMIT_BYTES: u64 = 1 << 30;
 
 /// Under a small memory limit, replaces the process with the same command, configured to return freed pages
-/// immediately. Otherwise about 100 MiB of them stay resident under write load. mimalloc reads its options
+/// immediately. Otherwise about 100 MiB of them stay resident under write load. jemalloc reads its options
 /// before `main`, and changing them later would need unsafe code.
 pub(super) fn configure_allocator(memory_limit_bytes: u64) -> Result<()> {
-    if memory_limit_bytes >= SMALL_MEMORY_LIMIT_BYTES || std::env::var_os(PURGE_DELAY_VARIABLE).is_some() {
+    let is_configured =
+        [OPTIONS_VARIABLE, LEGACY_OPTIONS_VARIABLE].iter().any(|name| std::env::var_os(name).is_some());
+    if memory_limit_bytes >= SMALL_MEMORY_LIMIT_BYTES || is_configured {
         return Ok(());
     }
+
     let Some(mut command) = current_command() else { return Ok(()) };
-    command.env(PURGE_DELAY_VARIABLE, "0");
-    command
-        .envs(ALLOCATOR_VARIABLES.into_iter().filter(|(variable, _)| std::env::var_os(variable).is_none()));
-    let error = command.exec();
-    bail!("cannot re-execute tricord: {error}; set the environment variable {PURGE_DELAY_VARIABLE}=0")
+    let error = command.env(OPTIONS_VARIABLE, SMALL_MEMORY_OPTIONS).exec();
+    bail!(
+        "cannot re-execute tricord: {error}; set the environment variable {OPTIONS_VARIABLE}={SMALL_MEMORY_OPTIONS}"
+    )
 }
 
 /// Returns the command that started this process, or `None` if its executable is unknown.

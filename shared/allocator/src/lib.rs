@@ -1,10 +1,12 @@
-//! Installs the global allocator: mimalloc, with the per-thread byte count of [`tricord_model::allocation`].
+//! Installs the global allocator: jemalloc, with the per-thread byte count of [`tricord_model::allocation`].
+//!
+//! On Linux, jemalloc also replaces `malloc` for RocksDB and zstd. Its options are in `.cargo/config.toml`.
 //!
 //! This is a separate crate so that all other crates can forbid unsafe code.
 
 use std::alloc::{GlobalAlloc, Layout};
 
-use mimalloc::MiMalloc;
+use tikv_jemallocator::Jemalloc;
 use tricord_model::allocation;
 
 #[global_allocator]
@@ -12,32 +14,32 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 struct CountingAllocator;
 
-// SAFETY: Each method passes its arguments unchanged to `MiMalloc`, which has the same contract.
+// SAFETY: Each method passes its arguments unchanged to `Jemalloc`, which has the same contract.
 // `allocation::record` neither allocates nor unwinds.
 #[expect(unsafe_code, reason = "GlobalAlloc is an unsafe trait")]
 unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         allocation::record(layout.size() as i64);
-        unsafe { MiMalloc.alloc(layout) }
+        unsafe { Jemalloc.alloc(layout) }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         allocation::record(layout.size() as i64);
-        unsafe { MiMalloc.alloc_zeroed(layout) }
+        unsafe { Jemalloc.alloc_zeroed(layout) }
     }
 
     #[inline]
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         allocation::record(-(layout.size() as i64));
-        unsafe { MiMalloc.dealloc(pointer, layout) }
+        unsafe { Jemalloc.dealloc(pointer, layout) }
     }
 
     #[inline]
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         allocation::record(new_size as i64 - layout.size() as i64);
-        unsafe { MiMalloc.realloc(pointer, layout, new_size) }
+        unsafe { Jemalloc.realloc(pointer, layout, new_size) }
     }
 }
 

@@ -81,7 +81,7 @@ pub fn exit_with_parent() -> io::Result<()> {
     Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
 }
 
-/// Disables transparent huge pages for this process. The allocator requests huge pages, so even a short-lived
+/// Disables transparent huge pages for this process. If they are on by default, even a short-lived
 /// buffer makes the kernel clear 2 MiB. With huge pages enabled, creating a series took three times as long
 /// and a process used three times the memory.
 pub fn disable_huge_pages() {
