@@ -48,6 +48,9 @@ const OTHER_PANELS: [Panel; 6] = [
     (TRACEQL, "{ traceDuration > 5m } | rate() with(exemplars=false)"),
 ];
 
+const CLOCK_PANEL: Panel =
+    (LOGQL, r#"count_over_time({service_name=~".+"} | label_format at="{{ now | unixEpoch }}" [2m])"#);
+
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Advance,
@@ -245,12 +248,15 @@ async fn cached_responses_equal_uncached_responses_after_random_changes() -> Res
         dashboard.compare_panels().await.with_context(|| format!("after {change:?}"))?;
     }
 
-    // Neither another tenant nor a request that bypasses the cache gets a hit.
+    // There is no hit for another tenant, a request that bypasses the cache, or a query that reads the clock.
     dashboard.wait_for_hits().await?;
     let panel = CACHED_PANELS[0];
     let hits = metric_value(&dashboard.proxy, HITS).await?;
     dashboard.compare(&dashboard.proxy.clone().with_tenant("other"), panel).await?;
     dashboard.query(&dashboard.cluster.proxy()?, panel, "0").await?;
+    for _ in 0..2 {
+        dashboard.query(&dashboard.proxy, CLOCK_PANEL, "0").await?;
+    }
     ensure!(metric_value(&dashboard.proxy, HITS).await? == hits, "unexpected cache hit");
     Ok(())
 }

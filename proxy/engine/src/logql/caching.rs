@@ -27,7 +27,7 @@ pub(super) async fn look_up<'a>(
     mentions.add_log_metric(expr);
     let text = expr.to_string();
     // The pattern of a line depends on its block, so a compaction can change it.
-    if !mentions.is_empty() || text.contains(PATTERN_LABEL) || !is_cacheable(expr) {
+    if !mentions.is_empty() || text.contains(PATTERN_LABEL) || may_read_clock(&text) || !is_cacheable(expr) {
         return None;
     }
 
@@ -35,6 +35,13 @@ pub(super) async fn look_up<'a>(
     let query =
         StepLocalQuery { signal: Signal::Logs, text, grid, reads_from_ms, shards: ShardSelection::All };
     CacheLookup::start(session.engine, &session.context, query).await
+}
+
+/// Returns whether a printed expression may call the template function `now`. An escape sequence can precede
+/// the name.
+fn may_read_clock(text: &str) -> bool {
+    let Some((_, templates)) = text.split_once("{{") else { return false };
+    templates.split(|character: char| !character.is_alphanumeric()).any(|word| word.ends_with("now"))
 }
 
 fn is_cacheable(expr: &MetricExpr) -> bool {
