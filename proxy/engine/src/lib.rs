@@ -43,6 +43,7 @@ mod engine;
 mod error;
 pub mod execution_stats;
 pub mod expiry;
+mod fair_cache;
 pub mod federation;
 pub mod journal;
 mod limits;

@@ -5,8 +5,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
-use quick_cache::Weighter;
-use quick_cache::unsync::Cache;
 use tricord_fragment::QueryLimits;
 use tricord_fragment::changes::ShardPositions;
 use tricord_model::{Epoch, Signal, Tenant, allocation};
@@ -14,11 +12,12 @@ use tricord_routing::{RestoreState, ShardMap};
 use tricord_runtime::{MemoryBudget, MemoryReservation};
 use tricord_series::StepGrid;
 
+use crate::fair_cache::FairCache;
+
 /// The cache may use at most the query memory budget divided by this value.
 const MEMORY_DIVISOR: u64 = 8;
 /// One entry may use at most the capacity divided by this value.
 const ENTRY_DIVISOR: u64 = 16;
-const ESTIMATED_ENTRIES: usize = 1024;
 const ENTRY_OVERHEAD_BYTES: u64 = 512;
 /// Estimated size of the epoch and the position of one shard.
 const SHARD_BYTES: u64 = 32;
@@ -32,6 +31,12 @@ pub(crate) struct ResultKey {
     pub(crate) step_ns: i64,
     /// A result is not reused after a limit has changed.
     pub(crate) limits: QueryLimits,
+}
+
+impl AsRef<Tenant> for ResultKey {
+    fn as_ref(&self) -> &Tenant {
+        &self.tenant
+    }
 }
 
 /// Identifies the logs of all shards. While it stays the same, no entry is rolled back or replaced.
@@ -64,21 +69,12 @@ pub(crate) struct CachedResult {
     pub(crate) version: ResultVersion,
     /// The series, whose type depends on the signal.
     pub(crate) series: Box<dyn Any + Send + Sync>,
-    memory: MemoryReservation,
-}
-
-#[derive(Clone)]
-struct ResultWeighter;
-
-impl Weighter<ResultKey, Arc<CachedResult>> for ResultWeighter {
-    fn weight(&self, _key: &ResultKey, result: &Arc<CachedResult>) -> u64 {
-        result.memory.bytes()
-    }
+    _memory: MemoryReservation,
 }
 
 /// Cache of the results of range queries. Its entries are charged to the query memory budget.
 pub(crate) struct ResultCache {
-    entries: Mutex<Cache<ResultKey, Arc<CachedResult>, ResultWeighter>>,
+    entries: Mutex<FairCache<ResultKey, Arc<CachedResult>>>,
     max_entry_bytes: u64,
     memory: MemoryBudget,
     size_gauge: Gauge,
@@ -89,7 +85,7 @@ impl ResultCache {
     pub(crate) fn new(max_bytes: u64, memory: MemoryBudget, size_gauge: Gauge) -> Option<Self> {
         let capacity = max_bytes.min(memory.limit() / MEMORY_DIVISOR);
         (capacity > 0).then(|| Self {
-            entries: Mutex::new(Cache::with_weighter(ESTIMATED_ENTRIES, capacity, ResultWeighter)),
+            entries: Mutex::new(FairCache::new(capacity)),
             max_entry_bytes: capacity / ENTRY_DIVISOR,
             memory,
             size_gauge,
@@ -121,10 +117,11 @@ impl ResultCache {
                 return;
             }
 
-            let result = Arc::new(CachedResult { version, series: Box::new(series.clone()), memory });
+            let result =
+                Arc::new(CachedResult { version, series: Box::new(series.clone()), _memory: memory });
             let mut entries = self.entries.lock();
-            entries.insert(key, result);
-            self.size_gauge.set(entries.weight() as i64);
+            entries.insert(key, result, bytes);
+            self.size_gauge.set(entries.bytes() as i64);
         });
     }
 }

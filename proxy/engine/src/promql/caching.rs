@@ -68,11 +68,23 @@ pub(super) fn complete(lookup: CacheLookup<'_>, output: &mut QueryResult) {
 
     // An annotation does not record the steps that caused it.
     if output.missing.is_empty() && output.annotations == Annotations::default() {
-        let labels = columns.iter().flat_map(|column| column.labels.iter());
-        let label_bytes: usize = labels.map(|(name, value)| name.len() + value.len()).sum();
-        let bytes = estimate_columns_bytes(columns) + label_bytes as u64;
+        let bytes = estimate_entry_bytes(columns);
         lookup.store::<Vec<SeriesColumn>>(columns, bytes);
     }
+}
+
+/// Estimates the memory size of `columns`, including label text and histogram buckets.
+fn estimate_entry_bytes(columns: &[SeriesColumn]) -> u64 {
+    let labels = columns.iter().flat_map(|column| column.labels.iter());
+    let label_bytes: usize = labels.map(|(name, value)| name.len() + value.len()).sum();
+
+    let histograms = columns.iter().flat_map(|column| &column.histograms);
+    let bucket_counts = histograms.map(|(_, histogram)| {
+        histogram.positive_buckets.len() + histogram.negative_buckets.len() + histogram.custom_values.len()
+    });
+    let bucket_bytes = bucket_counts.sum::<usize>() * size_of::<f64>();
+
+    estimate_columns_bytes(columns) + (label_bytes + bucket_bytes) as u64
 }
 
 /// Returns how far before a step `expr` reads samples, or `None` if the value at a step can also depend on
