@@ -209,6 +209,8 @@ impl ScatterExecutor {
     async fn run_with_retries(&self, job: &ScatterJob) -> Result<ScatterResult, Error> {
         let waiting = self.resolve_shards(job).await?;
         let rotation = match self.config.rotates_replicas {
+            // If a probe advanced the rotation, queries would skip every second replica.
+            true if job.fragment.is_change_probe() => self.rotation.load(Ordering::Relaxed),
             true => self.rotation.fetch_add(1, Ordering::Relaxed),
             false => waiting.first().map_or(0, |shard| shard.0.into()),
         };
@@ -260,7 +262,9 @@ impl ScatterExecutor {
         self.run_stale_reads(job, &encoded, &mut state, &mut result).await?;
         result.missing.extend(collect_missing(state)?);
         result.missing.extend(MissingShard::from_cold_gaps(&result.calls));
-        self.report_missing(&result.missing);
+        if !job.fragment.is_change_probe() {
+            self.report_missing(&result.missing);
+        }
         Ok(result)
     }
 

@@ -81,7 +81,6 @@ impl FastPathCache {
             FragmentBody::LabelNames(query) => hash_label_query(0, "", query),
             FragmentBody::LabelValues { name, query } => hash_label_query(1, name, query),
             FragmentBody::Series(query) => hash_label_query(2, "", query),
-            FragmentBody::Changes(probe) => self.hasher.hash_one(probe.signal),
             _ => return None,
         };
 

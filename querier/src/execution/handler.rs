@@ -121,7 +121,7 @@ impl FragmentExecutor {
         };
         let context = self.context(&tenant, &shards, &fragment);
         let inline_partial =
-            self.is_fast_path(&context).then(|| self.run_inline(&context, &fragment)).flatten();
+            self.is_fast_path(&context, &fragment).then(|| self.run_inline(&context, &fragment)).flatten();
         let response = match inline_partial {
             Some(partial) => EncodedResponse::new(partial, fragment.limits.max_bytes, encoding)?,
             None => {
@@ -161,8 +161,9 @@ impl FragmentExecutor {
         }
     }
 
-    fn is_fast_path(&self, context: &FragmentContext<'_>) -> bool {
-        context.fingerprint.is_some_and(|fingerprint| self.fast_path.begin_run(fingerprint))
+    fn is_fast_path(&self, context: &FragmentContext<'_>, fragment: &Fragment) -> bool {
+        fragment.is_change_probe()
+            || context.fingerprint.is_some_and(|fingerprint| self.fast_path.begin_run(fingerprint))
     }
 
     fn create_task(
@@ -190,6 +191,12 @@ impl FragmentExecutor {
                 .ok()?
                 .try_run_inline(context.started + INLINE_TIME_BUDGET)
         };
+
+        // A probe needs no permit. Otherwise, its query would wait twice in the queue of a busy node.
+        if fragment.is_change_probe() {
+            return work();
+        }
+
         let tenant = self.scheduler.context(context.tenant.as_str());
         let mut partial = self.pools.compute.try_run_inline(tenant.as_ref(), work)??;
         let elapsed = context.started.elapsed();
@@ -264,8 +271,8 @@ impl LocalNode for FragmentExecutor {
         shards: &[(ShardId, Epoch)],
         fragment: &Fragment,
     ) -> Option<(Partial, u64)> {
-        let context =
-            Some(self.context(tenant, shards, fragment)).filter(|context| self.is_fast_path(context))?;
+        let context = Some(self.context(tenant, shards, fragment))
+            .filter(|context| self.is_fast_path(context, fragment))?;
         let _span = request_span(tenant.as_str(), &current_traceparent(), shards.len()).entered();
         self.replicas.check_all_readable(shards, false).ok()?;
         let partial = self.run_inline(&context, fragment)?;

@@ -220,6 +220,12 @@ pub struct AggregateSpec {
 }
 
 impl Fragment {
+    /// Returns whether this is a change probe, which reads no data and whose failure does not fail a query.
+    #[must_use]
+    pub fn is_change_probe(&self) -> bool {
+        matches!(self.body, FragmentBody::Changes(_))
+    }
+
     /// Replaces a [`FragmentBody::Tagged`] body with its operation, and returns the tags separately.
     #[must_use]
     pub fn split_tags(self) -> (Self, Option<Arc<TagMapping>>) {

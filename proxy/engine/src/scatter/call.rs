@@ -77,7 +77,12 @@ impl ScatterExecutor {
                 let resources = assembler.memory.into_resources();
                 let bytes = assembler.received_bytes;
                 let latency = started.elapsed();
-                self.latencies.record(latency);
+
+                // Probes would lower the hedge delay of the fragments that read data.
+                if !job.fragment.is_change_probe() {
+                    self.latencies.record(latency);
+                }
+
                 let report = self.record_call(node, ids, &mut partial, latency, bytes);
                 Ok(NodeResponse { partial, report, resources })
             }
