@@ -167,7 +167,7 @@ fn fuzz_query_string(input: &[u8]) {
         params,
         origin: GrafanaOrigin::default(),
         precondition: Default::default(),
-        has_no_cache_header: false,
+        has_no_store_header: false,
         now_ms,
     });
 }

@@ -26,8 +26,9 @@ const TRACEQL: &str = "/tempo/api/metrics/query_range";
 /// The path and the text of a query.
 type Panel = (&'static str, &'static str);
 
-const CACHED_PANELS: [Panel; 9] = [
+const CACHED_PANELS: [Panel; 10] = [
     (PROMQL, "work_total"),
+    (PROMQL, "sort_desc(work_total)"),
     (PROMQL, "sum by (job) (rate(work_total[5m])) / on () group_left () count(work_total offset 2m)"),
     (PROMQL, "topk(2, max_over_time(work_total[3m:45s]))"),
     (LOGQL, r#"sum by (service_name) (count_over_time({service_name=~".+"}[2m]))"#),
@@ -198,15 +199,19 @@ impl Dashboard {
     /// Waits until each cacheable panel has a hit, so that the next change has entries to invalidate.
     async fn wait_for_hits(&self) -> Result<()> {
         for panel in CACHED_PANELS {
-            let hits = metric_value(&self.proxy, HITS).await?;
-            eventually(START_TIMEOUT, || async {
-                self.query(&self.proxy, panel, "0").await?;
-                ensure!(metric_value(&self.proxy, HITS).await? > hits, "{panel:?} had no cache hit");
-                Ok(())
-            })
-            .await?;
+            self.wait_for_hit(panel).await?;
         }
         Ok(())
+    }
+
+    async fn wait_for_hit(&self, panel: Panel) -> Result<()> {
+        let hits = metric_value(&self.proxy, HITS).await?;
+        eventually(START_TIMEOUT, || async {
+            self.query(&self.proxy, panel, "0").await?;
+            ensure!(metric_value(&self.proxy, HITS).await? > hits, "{panel:?} had no cache hit");
+            Ok(())
+        })
+        .await
     }
 }
 
@@ -258,6 +263,28 @@ async fn cached_responses_equal_uncached_responses_after_random_changes() -> Res
         dashboard.query(&dashboard.proxy, CLOCK_PANEL, "0").await?;
     }
     ensure!(metric_value(&dashboard.proxy, HITS).await? == hits, "unexpected cache hit");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn counter_info_is_cached_and_lasts_while_its_series_is_in_the_range() -> Result<()> {
+    let mut dashboard = start_dashboard(&[]).await?;
+    let panel = (PROMQL, "rate(packets[1m])");
+    let times_s = (dashboard.start_s..dashboard.start_s + RANGE_S).step_by(15);
+    let samples = times_s.map(|time_s| (time_s as i64 * 1000, time_s as f64)).collect();
+    let series = [RemoteSeries { samples, ..RemoteSeries::new("packets", &[("job", "router")]) }];
+
+    let ingester = dashboard.cluster.ingester()?;
+    eventually(START_TIMEOUT, || ingester.remote_write(&series)).await?;
+    dashboard.wait_for_hit(panel).await?;
+
+    // The series is first only in the reusable steps, and then only in cached steps before the range.
+    for has_info in [true, false] {
+        dashboard.start_s += RANGE_S * 3 / 4;
+        let cached = dashboard.query(&dashboard.proxy, panel, "0").await?;
+        ensure!(cached.contains("might not be a counter") == has_info, "{cached}");
+        ensure!(cached == dashboard.query(&dashboard.proxy, panel, "1").await?, "{cached}");
+    }
     Ok(())
 }
 

@@ -151,7 +151,11 @@ async fn run_query(engine: &Engine, request: &QueryRequest) -> Result<QueryResul
     let lookup = caching::look_up(engine, request).await;
     let remaining = lookup.as_ref().map(|lookup| caching::remaining_request(lookup, request));
     let mut output = evaluate_query(engine, remaining.as_ref().unwrap_or(request), resources).await?;
-    if let Some(lookup) = lookup {
+    if let Some(mut lookup) = lookup {
+        if !caching::has_cached_annotations(&lookup, &output.annotations) {
+            lookup.discard_reused();
+            output = evaluate_query(engine, request, output.resources).await?;
+        }
         caching::complete(lookup, &mut output);
     }
 

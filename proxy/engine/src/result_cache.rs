@@ -22,13 +22,16 @@ const ENTRY_OVERHEAD_BYTES: u64 = 512;
 /// Estimated size of the epoch and the position of one shard.
 const SHARD_BYTES: u64 = 32;
 
-/// Identifies a range query, apart from its start and end.
+/// Identifies a range query, apart from its exact start and end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ResultKey {
     pub(crate) tenant: Tenant,
     pub(crate) signal: Signal,
     pub(crate) query: String,
     pub(crate) step_ns: i64,
+    /// The rounded age of the last step. Grafana splits long LogQL queries into days, and panels can have a time
+    /// shift. These ranges must not replace each other.
+    pub(crate) age_days: i64,
     /// A result is not reused after a limit has changed.
     pub(crate) limits: QueryLimits,
 }
@@ -96,13 +99,13 @@ impl ResultCache {
         self.entries.lock().get(key).cloned()
     }
 
-    /// Stores a copy of `series`, unless it is too large or the budget is exhausted.
-    pub(crate) fn insert<T: Any + Clone + Send + Sync>(
+    /// Stores the result of `copy_series`, unless it would be too large or the budget is exhausted.
+    pub(crate) fn insert<T: Any + Send + Sync>(
         &self,
         key: ResultKey,
         version: ResultVersion,
-        series: &T,
         series_bytes: u64,
+        copy_series: impl FnOnce() -> T,
     ) {
         let version_bytes = version.logs.epochs.len() as u64 * SHARD_BYTES;
         let bytes = ENTRY_OVERHEAD_BYTES + key.query.len() as u64 + version_bytes + series_bytes;
@@ -117,8 +120,7 @@ impl ResultCache {
                 return;
             }
 
-            let result =
-                Arc::new(CachedResult { version, series: Box::new(series.clone()), _memory: memory });
+            let result = Arc::new(CachedResult { version, series: Box::new(copy_series()), _memory: memory });
             let mut entries = self.entries.lock();
             entries.insert(key, result, bytes);
             self.size_gauge.set(entries.bytes() as i64);

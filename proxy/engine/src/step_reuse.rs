@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tricord_fragment::changes::{ChangeProbe, ChangeSummary};
 use tricord_fragment::{FragmentBody, PartialBody};
 use tricord_model::downsampling::READ_MARGIN_MS;
-use tricord_model::time_units::NANOS_PER_MS;
+use tricord_model::time_units::{DAY_MS, NANOS_PER_MS};
 use tricord_model::{Signal, Tenant};
 use tricord_routing::CHANGE_PROBE_FORMAT_LEVEL;
 use tricord_series::StepGrid;
@@ -66,8 +66,15 @@ impl<'a> CacheLookup<'a> {
             return None;
         }
 
-        let limits = context.limits;
-        let key = ResultKey { tenant: tenant.clone(), signal, query: text, step_ns: grid.step_ns, limits };
+        let age_ms = context.now_ms - grid.end_ns / NANOS_PER_MS;
+        let key = ResultKey {
+            tenant: tenant.clone(),
+            signal,
+            query: text,
+            step_ns: grid.step_ns,
+            age_days: (age_ms + DAY_MS / 2) / DAY_MS,
+            limits: context.limits,
+        };
         let logs = LogIdentity::from_map(&map);
         let cached = cache.get(&key).filter(|cached| cached.version.logs == logs);
 
@@ -104,9 +111,14 @@ impl<'a> CacheLookup<'a> {
         Some((cached.series.downcast_ref()?, steps.clone()))
     }
 
-    /// Caches the series for all steps of the query. They must be complete and have no warnings.
-    pub(crate) fn store<T: Any + Clone + Send + Sync>(self, series: &T, bytes: u64) {
-        self.cache.insert(self.key, self.version, series, bytes);
+    /// Reuses no steps, because the caller evaluates all of them.
+    pub(crate) fn discard_reused(&mut self) {
+        self.reused = None;
+    }
+
+    /// Caches the series for all steps of the query. They must cover all shards.
+    pub(crate) fn store<T: Any + Send + Sync>(self, bytes: u64, copy_series: impl FnOnce() -> T) {
+        self.cache.insert(self.key, self.version, bytes, copy_series);
     }
 }
 

@@ -33,7 +33,7 @@ pub struct RequestContext {
     /// The condition in the `If-Match` header.
     pub precondition: Precondition,
     /// Whether the `Cache-Control` header forbids a cached result.
-    pub has_no_cache_header: bool,
+    pub has_no_store_header: bool,
     /// The time of the request, in Unix milliseconds.
     pub now_ms: i64,
 }
@@ -75,10 +75,12 @@ pub(super) fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-fn has_no_cache_header(headers: &HeaderMap) -> bool {
+/// Ignores `no-cache`, which browsers send on a forced reload. It only requires that a cached result is validated,
+/// and the result cache always does that.
+fn has_no_store_header(headers: &HeaderMap) -> bool {
     let values = headers.get_all("cache-control").into_iter().filter_map(|value| value.to_str().ok());
     let mut directives = values.flat_map(|value| value.split(',')).map(str::trim);
-    directives.any(|name| name.eq_ignore_ascii_case("no-cache") || name.eq_ignore_ascii_case("no-store"))
+    directives.any(|name| name.eq_ignore_ascii_case("no-store"))
 }
 
 /// The parameter that restricts a query to some members of a federation.
@@ -148,7 +150,7 @@ impl RequestContext {
             params,
             origin: GrafanaOrigin::from_headers(&parts.headers),
             precondition: Precondition::from_if_match(parts.headers.get_all("if-match")),
-            has_no_cache_header: has_no_cache_header(&parts.headers),
+            has_no_store_header: has_no_store_header(&parts.headers),
             now_ms: now_ms(),
         })
     }
@@ -186,7 +188,7 @@ impl RequestContext {
             params,
             origin: GrafanaOrigin::from_headers(headers),
             precondition: Precondition::from_if_match(headers.get_all("if-match")),
-            has_no_cache_header: has_no_cache_header(headers),
+            has_no_store_header: has_no_store_header(headers),
             now_ms: now_ms(),
         })
     }
@@ -205,7 +207,7 @@ impl RequestContext {
 
     /// Returns whether a range query may use the result cache.
     pub(super) fn allows_result_cache(&self) -> bool {
-        !self.has_no_cache_header && matches!(self.params.get("nocache"), "" | "0" | "false")
+        !self.has_no_store_header && matches!(self.params.get("nocache"), "" | "0" | "false")
     }
 
     /// Returns whether missing shards must fail the request.

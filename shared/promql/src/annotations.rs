@@ -16,6 +16,20 @@ use crate::ast::Pos;
 use crate::calendar;
 use crate::value::Annotations;
 
+const SORT_NOTICE: &str = "sort is ineffective for range queries since results are always ordered by labels";
+const NON_COUNTER_NOTICE: &str =
+    "metric might not be a counter, name does not end in _total/_sum/_count/_bucket:";
+
+impl Annotations {
+    /// Returns whether all annotations are about how the query is written, rather than about particular samples.
+    /// Their text does not depend on the time range.
+    #[must_use]
+    pub fn has_only_query_hints(&self) -> bool {
+        self.warnings.iter().all(|text| text.contains(SORT_NOTICE))
+            && self.infos.iter().all(|text| text.contains(NON_COUNTER_NOTICE))
+    }
+}
+
 /// The severity of an annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum AnnotationLevel {
@@ -223,8 +237,7 @@ impl AnnotationCollector {
     }
 
     pub(crate) fn warn_sort_in_range_query(&mut self, pos: Pos) {
-        let text = "sort is ineffective for range queries since results are always ordered by labels";
-        self.warn(pos, text.to_owned());
+        self.warn(pos, SORT_NOTICE.to_owned());
     }
 
     pub(crate) fn warn_reset_collision(&mut self, pos: Pos, op: HistogramOp) {
@@ -246,8 +259,7 @@ impl AnnotationCollector {
     }
 
     pub(crate) fn info_possible_non_counter(&mut self, pos: Pos, name: &str) {
-        let text = "metric might not be a counter, name does not end in _total/_sum/_count/_bucket:";
-        self.info(pos, format!("{text} {}", quote_string(name)));
+        self.info(pos, format!("{NON_COUNTER_NOTICE} {}", quote_string(name)));
     }
 
     pub(crate) fn info_incompatible_types(&mut self, pos: Pos, lhs: &str, operator: &str, rhs: &str) {

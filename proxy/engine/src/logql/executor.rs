@@ -182,7 +182,7 @@ impl<'a> LogQueryExecutor<'a> {
             let has_unique_labels = series.is_sorted_by(|a, b| a.labels < b.labels);
             if has_unique_labels && self.missing_shards().is_empty() {
                 let bytes = estimate_series_bytes(series);
-                lookup.store::<Vec<MetricSeries>>(series, bytes);
+                lookup.store::<Vec<MetricSeries>>(bytes, || series.clone());
             }
         }
         Ok(value)

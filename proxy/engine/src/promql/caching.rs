@@ -28,6 +28,12 @@ const UNCACHED_FUNCTIONS: [Function; 6] = [
     Function::SeasonalMedian,
 ];
 
+/// A PromQL result in the cache.
+struct CachedColumns {
+    columns: Vec<SeriesColumn>,
+    annotations: Annotations,
+}
+
 /// Looks up a query in the result cache. Returns `None` if the query cannot use it.
 pub(super) async fn look_up<'a>(engine: &'a Engine, request: &QueryRequest) -> Option<CacheLookup<'a>> {
     let QueryRequest { context, expr, grid, .. } = request;
@@ -59,17 +65,28 @@ pub(super) fn remaining_request(lookup: &CacheLookup<'_>, request: &QueryRequest
     remaining
 }
 
+/// Returns whether the remaining request has produced all annotations of the cached result. If not, the reused
+/// steps may or may not have the missing annotation, and only evaluating them can determine that.
+pub(super) fn has_cached_annotations(lookup: &CacheLookup<'_>, annotations: &Annotations) -> bool {
+    lookup.reused::<CachedColumns>().is_none_or(|(cached, _)| {
+        cached.annotations.warnings.is_subset(&annotations.warnings)
+            && cached.annotations.infos.is_subset(&annotations.infos)
+    })
+}
+
 /// Prepends the cached steps to the result of the remaining request, and caches the whole result.
 pub(super) fn complete(lookup: CacheLookup<'_>, output: &mut QueryResult) {
     let QueryValue::Vector(columns) = &mut output.value else { return };
-    if let Some((cached, steps)) = lookup.reused::<Vec<SeriesColumn>>() {
-        *columns = join_columns(cached, steps, std::mem::take(columns), lookup.remaining_grid().points);
+    if let Some((cached, steps)) = lookup.reused::<CachedColumns>() {
+        *columns =
+            join_columns(&cached.columns, steps, std::mem::take(columns), lookup.remaining_grid().points);
     }
 
-    // An annotation does not record the steps that caused it.
-    if output.missing.is_empty() && output.annotations == Annotations::default() {
+    // Other annotations can summarize all steps, or report downsampled data, which is not step-local.
+    let annotations = &output.annotations;
+    if output.missing.is_empty() && annotations.has_only_query_hints() {
         let bytes = estimate_entry_bytes(columns);
-        lookup.store::<Vec<SeriesColumn>>(columns, bytes);
+        lookup.store(bytes, || CachedColumns { columns: columns.clone(), annotations: annotations.clone() });
     }
 }
 

@@ -124,7 +124,7 @@ mod tests {
             params,
             origin: GrafanaOrigin::default(),
             precondition: Default::default(),
-            has_no_cache_header: false,
+            has_no_store_header: false,
             now_ms: 0,
         })
     }

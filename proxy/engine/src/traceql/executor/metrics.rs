@@ -159,7 +159,7 @@ impl TraceQueryExecutor<'_> {
         }
 
         if missing.is_empty() && !self.is_estimated.load(Ordering::Relaxed) {
-            lookup.store(&states, estimate_states_bytes(&states));
+            lookup.store(estimate_states_bytes(&states), || states.clone());
         }
         Ok((states, missing))
     }
