@@ -86,11 +86,13 @@ impl ShardWriter {
         // Delayed writes hold concurrency permits, so most permits are left for other writes.
         let max_delayed = limits.max_concurrent / 4;
         let store = Arc::clone(&replicas.store);
+        let hosted = Arc::clone(&replicas);
         let group_commit = GroupCommitQueue::new(
             limits.max_commit_delay,
             max_delayed,
             pool.clone(),
             scheduler.clone(),
+            move |shard| hosted.shard(shard).is_some_and(|handle| handle.append_lock.is_locked()),
             move || store.wake_wal(),
         );
 
@@ -137,7 +139,8 @@ impl ShardWriter {
         let start_at = slot.as_ref().and_then(|slot| slot.start_at);
         let results = if let Some(start_at) = start_at {
             self.metrics.delayed_writes.inc();
-            self.group_commit.run(start_at, move || wait_for_acks(validate(), deadline)).await?
+            let shard_ids = shards.iter().copied().map(ShardId).collect();
+            self.group_commit.run(start_at, shard_ids, move || wait_for_acks(validate(), deadline)).await?
         } else {
             let _write = self.scheduler.begin_write();
             self.append_and_wait(run_inline, validate, deadline).await

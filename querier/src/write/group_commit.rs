@@ -12,6 +12,7 @@ use futures::future::{BoxFuture, FutureExt, join_all};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep_until};
+use tricord_model::ShardId;
 use tricord_runtime::{BlockingPool, FairScheduler};
 use tricord_wire::Error;
 
@@ -20,8 +21,11 @@ use super::commit_delay::CommitDelayPolicy;
 /// Larger writes are never delayed, because the fixed cost is a small part of their cost.
 const MAX_DELAYED_BYTES: u64 = 64 << 10;
 
-/// Appends a write's entries, and returns a future that responds when they are acknowledged.
-type QueuedWrite = Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send>;
+struct QueuedWrite {
+    shards: Vec<ShardId>,
+    /// Appends the write's entries, and returns a future that responds when they are acknowledged.
+    append: Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send>,
+}
 
 /// Responds to each write of a group as soon as that write is acknowledged.
 struct GroupResponses(BoxFuture<'static, ()>);
@@ -36,6 +40,8 @@ pub(super) struct GroupCommitQueue {
     capacity: usize,
     pool: BlockingPool,
     scheduler: FairScheduler,
+    /// Returns whether another thread holds a shard's `append_lock`.
+    is_locked: Box<dyn Fn(ShardId) -> bool + Send + Sync>,
     wake_wal: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -52,6 +58,7 @@ impl GroupCommitQueue {
         capacity: usize,
         pool: BlockingPool,
         scheduler: FairScheduler,
+        is_locked: impl Fn(ShardId) -> bool + Send + Sync + 'static,
         wake_wal: impl Fn() + Send + Sync + 'static,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -62,6 +69,7 @@ impl GroupCommitQueue {
             capacity,
             pool,
             scheduler,
+            is_locked: Box::new(is_locked),
             wake_wal: Box::new(wake_wal),
         })
     }
@@ -82,6 +90,7 @@ impl GroupCommitQueue {
     pub(super) async fn run<R, F>(
         self: &Arc<Self>,
         start_at: Instant,
+        shards: Vec<ShardId>,
         append: impl FnOnce() -> F + Send + 'static,
     ) -> Result<R, Error>
     where
@@ -94,7 +103,7 @@ impl GroupCommitQueue {
             let _ = sender.send(result);
         };
 
-        self.push(start_at, Box::new(move || append().map(respond).boxed()));
+        self.push(start_at, QueuedWrite { shards, append: Box::new(move || append().map(respond).boxed()) });
         receiver.await.map_err(|_| Error::internal("the write was aborted during validation"))
     }
 
@@ -109,19 +118,29 @@ impl GroupCommitQueue {
     async fn commit_group(self: Arc<Self>, start_at: Instant) {
         sleep_until(start_at).await;
 
+        let mut writes = std::mem::take(&mut *self.waiting.lock());
+
+        // A write that must wait for a lock runs separately, so that it does not stall other shards.
+        let must_wait = |write: &mut QueuedWrite| write.shards.iter().any(|shard| (self.is_locked)(*shard));
+        for write in writes.extract_if(.., must_wait) {
+            tokio::spawn(Arc::clone(&self).commit(vec![write]));
+        }
+
+        self.commit(writes).await;
+    }
+
+    async fn commit(self: Arc<Self>, writes: Vec<QueuedWrite>) {
         let _write = self.scheduler.begin_write();
         let queue = Arc::clone(&self);
-        let GroupResponses(responses) = self.pool.run_in_place(move || queue.append_waiting()).await;
+        let GroupResponses(responses) = self.pool.run_in_place(move || queue.append_all(writes)).await;
         responses.await;
     }
 
-    /// Appends the waiting writes in arrival order, and then wakes the WAL writer.
-    fn append_waiting(&self) -> GroupResponses {
-        let writes = std::mem::take(&mut *self.waiting.lock());
-
+    /// Appends writes in order, and then wakes the WAL writer.
+    fn append_all(&self, writes: Vec<QueuedWrite>) -> GroupResponses {
         // A panic must not fail the other writes of the group.
-        let responses: Vec<_> =
-            writes.into_iter().filter_map(|write| catch_unwind(AssertUnwindSafe(write)).ok()).collect();
+        let try_append = |write: QueuedWrite| catch_unwind(AssertUnwindSafe(write.append)).ok();
+        let responses: Vec<_> = writes.into_iter().filter_map(try_append).collect();
         (self.wake_wal)();
 
         GroupResponses(join_all(responses).map(drop).boxed())
@@ -137,10 +156,18 @@ mod tests {
     use super::*;
 
     const MAX_DELAY: Duration = Duration::from_millis(40);
+    const LOCKED_SHARD: ShardId = ShardId(1);
 
     fn new_queue(wake_wal: impl Fn() + Send + Sync + 'static) -> Arc<GroupCommitQueue> {
-        let pool = BlockingPool::with_metrics("writes", 1, &Metrics::new());
-        GroupCommitQueue::new(MAX_DELAY, 1, pool, FairScheduler::new(), wake_wal)
+        let pool = BlockingPool::with_metrics("writes", 2, &Metrics::new());
+        GroupCommitQueue::new(
+            MAX_DELAY,
+            1,
+            pool,
+            FairScheduler::new(),
+            |shard| shard == LOCKED_SHARD,
+            wake_wal,
+        )
     }
 
     #[tokio::test]
@@ -150,7 +177,7 @@ mod tests {
         let queue = new_queue(move || wal_events.lock().push("wake"));
         let write = |name: &'static str| {
             let events = Arc::clone(&events);
-            queue.run(Instant::now(), move || {
+            queue.run(Instant::now(), Vec::new(), move || {
                 events.lock().push(name);
                 ready(name)
             })
@@ -168,12 +195,29 @@ mod tests {
     async fn abandoned_and_panicking_writes_do_not_affect_their_group() {
         let queue = new_queue(|| ());
         let now = Instant::now();
-        assert!(queue.run(now, pending::<()>).now_or_never().is_none());
+        assert!(queue.run(now, Vec::new(), pending::<()>).now_or_never().is_none());
 
-        let panicking = queue.run(now, || -> Ready<()> { panic!("injected failure") });
-        let (panicked, healthy) = tokio::join!(panicking, queue.run(now, || ready(7)));
+        let panicking = queue.run(now, Vec::new(), || -> Ready<()> { panic!("injected failure") });
+        let (panicked, healthy) = tokio::join!(panicking, queue.run(now, Vec::new(), || ready(7)));
         assert!(panicked.is_err());
         assert_eq!(healthy.unwrap(), 7);
+    }
+
+    #[tokio::test]
+    async fn a_locked_shard_does_not_stall_its_group() {
+        let queue = new_queue(|| ());
+        let now = Instant::now();
+        let (unlock, unlocked) = std::sync::mpsc::channel::<()>();
+
+        let wait_for_lock = move || ready(unlocked.recv_timeout(Duration::from_secs(30)).is_ok());
+        let blocked = queue.run(now, vec![ShardId(0), LOCKED_SHARD], wait_for_lock);
+        let healthy = async {
+            queue.run(now, vec![ShardId(0)], || ready(())).await.unwrap();
+            unlock.send(()).unwrap();
+        };
+
+        let (was_unlocked, ()) = tokio::join!(blocked, healthy);
+        assert!(was_unlocked.unwrap());
     }
 
     #[test]
