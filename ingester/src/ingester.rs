@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::extract::MatchedPath;
 use parking_lot::RwLock;
 use tokio::time::Instant;
 use tricord_metadata_client::{ClusterHandle, TenantUse, convert};
@@ -24,6 +25,7 @@ use crate::limits::{self, TenantLimiter};
 use crate::log_rules::LogRules;
 use crate::metrics::IngesterMetrics;
 use crate::outcome::{Rejections, WriteOutcome, WrittenCounts};
+use crate::request_route::current_route;
 use crate::route::stream_spreading::StreamSpreader;
 use crate::route::{BatchRounds, RecordIdentity, RoutedRequest, ShardRouter};
 use crate::usage::{SignalCounts, UsageTracker};
@@ -288,7 +290,9 @@ impl Ingester {
                 Err(error) => {
                     // The data node has just failed or runs a version without this RPC. Enforce the limit
                     // locally instead.
-                    tracing::debug!(%error, %tenant, "cannot check the cluster-wide rate limit; enforcing it on this ingester only");
+                    let route = current_route();
+                    let route = route.as_ref().map(MatchedPath::as_str);
+                    tracing::debug!(%error, %tenant, route, "cannot check the cluster-wide rate limit; enforcing it on this ingester only");
                     self.limiter.charge_locally(tenant, &charge, self.started.elapsed())?;
                 }
             }
@@ -361,7 +365,9 @@ impl Ingester {
 
         let error = shard_failure_error(&failed, *shard, shard_error, written, rejected);
         if let Some(suppressed) = self.failure_log_limiter.should_log() {
-            tracing::warn!(%error, %tenant, protocol, suppressed, "shards did not acknowledge a write");
+            let route = current_route();
+            let route = route.as_ref().map(MatchedPath::as_str);
+            tracing::warn!(%error, %tenant, route, protocol, suppressed, "shards did not acknowledge a write");
         }
         Err(error)
     }
@@ -460,11 +466,13 @@ pub(crate) fn unavailable(message: String) -> Error {
     }
 }
 
-/// Returns the span for forwarding a request. Outside a trace, the span is sampled.
+/// Returns the span for forwarding a request. A write without a route, such as a scrape, is sampled here.
 fn forward_span(tenant: &Tenant, rounds: &BatchRounds, items: u64) -> tracing::Span {
     // The self-monitoring tenant always needs its span, which excludes the write's log lines from collection.
     let is_optional = tracing::Span::current().is_none() && tenant.as_str() != Tenant::SELF_MONITORING;
-    if is_optional && !tricord_http_server::should_trace_write("forward") {
+    let should_start_trace =
+        || current_route().is_none() && tricord_http_server::should_trace_write("forward");
+    if is_optional && !should_start_trace() {
         return tracing::Span::none();
     }
 

@@ -32,6 +32,7 @@ pub mod limits;
 mod log_rules;
 mod metrics;
 pub mod receive;
+mod request_route;
 pub mod route;
 mod scrape;
 mod series_quota;

@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use futures::future::{BoxFuture, FutureExt};
+use futures::FutureExt;
 use http::HeaderMap;
 use http::header::RETRY_AFTER;
 use parking_lot::Mutex;
@@ -44,6 +44,7 @@ use crate::decode::otlp::OtlpSignal;
 use crate::error::Error;
 use crate::ingester::Ingester;
 use crate::metrics::{ProtocolLabel, RequestLabels};
+use crate::request_route::{RouteScope, with_route};
 
 pub use grpc::routes as grpc_routes;
 pub use listener::{ListenAddress, ListenerProtocol, ProtocolListener};
@@ -76,16 +77,18 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
     ingester.config().cors().apply(routes)
 }
 
-/// Wraps a receiver in a handler that delays rate-limited responses. A router layer could do the same, but
-/// would be boxed and cloned for every request.
+/// Wraps a receiver in a handler that sets the current route and delays rate-limited responses. A router layer
+/// could do the same, but would be boxed and cloned for every request.
 fn handler<R, F>(
     receive: R,
-) -> impl Fn(State<Arc<Ingester>>, Request) -> BoxFuture<'static, Response> + Clone + Send + Sync + 'static
+) -> impl Fn(State<Arc<Ingester>>, Request) -> RouteScope + Clone + Send + Sync + 'static
 where
     R: Fn(Arc<Ingester>, Request) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Response> + Send + 'static,
 {
-    move |State(ingester), request| receive(ingester, request).then(throttle_delay::apply_delay).boxed()
+    move |State(ingester), request| {
+        with_route(request, |request| receive(ingester, request).then(throttle_delay::apply_delay))
+    }
 }
 
 /// Returns the tenant in the `X-Scope-OrgID` header, or the default tenant if the header is absent.

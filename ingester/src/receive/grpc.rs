@@ -17,6 +17,7 @@ use super::{RequestMetricsGuard, header_value, otlp, otlp_profiles, tenant_from_
 use crate::decode::otlp::OtlpSignal;
 use crate::error::Error;
 use crate::ingester::Ingester;
+use crate::request_route::with_route;
 
 /// The service of an `Export` call. Profiles have their own decoder and write path.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +41,11 @@ pub fn routes(ingester: Arc<Ingester>) -> Routes {
     let router = std::mem::take(routes.axum_router_mut());
     let handler = |service: ExportService| {
         let ingester = Arc::clone(&ingester);
-        post(move |request| export(ingester, service, request).then(throttle_delay::apply_delay))
+        post(move |request: Request| {
+            with_route(request, |request| {
+                export(ingester, service, request).then(throttle_delay::apply_delay)
+            })
+        })
     };
     let service = |signal: OtlpSignal| handler(ExportService::Signal(signal));
 

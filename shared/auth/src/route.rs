@@ -41,6 +41,8 @@ pub enum RouteOption {
     BrowserToken,
     /// The route is a gRPC service.
     Grpc,
+    /// Self-monitoring traces only a sample of the requests.
+    Sampled,
 }
 
 /// The methods, paths and access rules of one operation.

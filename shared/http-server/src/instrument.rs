@@ -16,7 +16,7 @@ use tower::Service;
 use tower::layer::layer_fn;
 use tracing::field::Empty;
 use tracing::{Instrument, Span};
-use tricord_auth::RouteAccess;
+use tricord_auth::RouteOption;
 use tricord_model::Tenant;
 use tricord_runtime::{Metrics, latency_histogram};
 use tricord_telemetry::is_collecting_spans;
@@ -54,12 +54,11 @@ fn method_label(method: &axum::http::Method) -> &'static str {
     }
 }
 
-/// Returns whether a request gets a span. Only writes without a `traceparent` are sampled.
+/// Returns whether a request gets a span. Only telemetry writes without a `traceparent` are sampled.
 fn should_trace(request: &Request, route: &str) -> bool {
-    let access = tricord_auth::Route::from_request(request).map(|declared| declared.access);
-    access != Some(RouteAccess::Write)
-        || request.headers().contains_key("traceparent")
-        || should_trace_write(route)
+    let is_sampled = tricord_auth::Route::from_request(request)
+        .is_some_and(|declared| declared.options.contains(&RouteOption::Sampled));
+    !is_sampled || request.headers().contains_key("traceparent") || should_trace_write(route)
 }
 
 fn request_span(request: &Request, method: &str, route: &str) -> Span {
@@ -129,13 +128,16 @@ mod tests {
     use axum::body::Body;
     use axum::routing::get;
     use tower::ServiceExt;
+    use tricord_auth::RouteAccess;
 
     use super::*;
 
     #[test]
     fn samples_only_writes_without_a_trace_context() {
         static READ: tricord_auth::Route = tricord_auth::Route::without_path(RouteAccess::Read, &[]);
-        static WRITE: tricord_auth::Route = tricord_auth::Route::without_path(RouteAccess::Write, &[]);
+        static WRITE: tricord_auth::Route =
+            tricord_auth::Route::without_path(RouteAccess::Write, &[RouteOption::Sampled]);
+        static ALERTS: tricord_auth::Route = tricord_auth::Route::without_path(RouteAccess::Write, &[]);
         let is_always_traced = |route: &'static tricord_auth::Route, header: &str| {
             let request =
                 Request::post("/").extension(route).header(header, "1").body(Body::empty()).unwrap();
@@ -145,6 +147,7 @@ mod tests {
         assert!(!is_always_traced(&WRITE, "accept"));
         assert!(is_always_traced(&WRITE, "traceparent"));
         assert!(is_always_traced(&READ, "accept"));
+        assert!(is_always_traced(&ALERTS, "accept"));
     }
 
     #[tokio::test]

@@ -5,27 +5,27 @@ crate::endpoint::endpoints! {
 
     under [""] {
         /// [Prometheus remote write](../send/metrics.md#prometheus-remote-write) 1.0 and 2.0
-        REMOTE_WRITE = POST ["/api/v1/write"], Write;
+        REMOTE_WRITE = POST ["/api/v1/write"], Write + Sampled;
         /// [VictoriaMetrics JSON lines](import.md#vmctl-and-json-lines), as sent by `vmctl`
-        IMPORT_JSON = POST ["/api/v1/import"], Write;
+        IMPORT_JSON = POST ["/api/v1/import"], Write + Sampled;
         /// [Prometheus text format](../send/metrics.md#push-from-a-script) and OpenMetrics
-        IMPORT_TEXT = POST ["/api/v1/import/prometheus"], Write;
+        IMPORT_TEXT = POST ["/api/v1/import/prometheus"], Write + Sampled;
         /// [Zipkin v2 spans](tracing-agents.md#zipkin)
-        ZIPKIN = POST ["/api/v2/spans"], Write;
+        ZIPKIN = POST ["/api/v2/spans"], Write + Sampled;
         /// [Pyroscope push](profile-formats.md#routes), as protobuf or JSON
-        PYROSCOPE_PUSH = POST ["/push.v1.PusherService/Push"], Write;
+        PYROSCOPE_PUSH = POST ["/push.v1.PusherService/Push"], Write + Sampled;
         /// [Profiles](profile-formats.md#routes) as pprof, JFR or folded stacks
-        PYROSCOPE_INGEST = POST ["/ingest", "/pyroscope/ingest"], Write;
+        PYROSCOPE_INGEST = POST ["/ingest", "/pyroscope/ingest"], Write + Sampled;
         /// [Loki push](../send/logs.md#log-shippers)
-        LOKI_PUSH = POST ["/loki/api/v1/push"], Write;
+        LOKI_PUSH = POST ["/loki/api/v1/push"], Write + Sampled;
         /// Entries from `systemd-journal-upload`
-        JOURNALD = POST ["/journald/upload"], Write;
+        JOURNALD = POST ["/journald/upload"], Write + Sampled;
         /// [Elasticsearch](../send/logs.md#log-shippers) `_bulk`, and the setup requests of log shippers
         ELASTICSEARCH = GET|POST|PUT|PATCH|DELETE [
             "/elasticsearch/{*path}",
             "/elasticsearch",
             "/elasticsearch/"
-        ], Write;
+        ], Write + Sampled;
         /// Fixed response for the health check of `vmctl`
         HEALTH = GET ["/health"], Any;
         /// Fixed response for Vector's health check
@@ -34,12 +34,12 @@ crate::endpoint::endpoints! {
 
     under ["", "/otlp", "/api/v1/otlp"] {
         /// [OTLP](../send/opentelemetry.md#collector) metrics, as protobuf or JSON
-        OTLP_METRICS = POST ["/v1/metrics"], Write + BrowserToken;
+        OTLP_METRICS = POST ["/v1/metrics"], Write + Sampled + BrowserToken;
         /// OTLP spans
-        OTLP_TRACES = POST ["/v1/traces"], Write + BrowserToken;
+        OTLP_TRACES = POST ["/v1/traces"], Write + Sampled + BrowserToken;
         /// OTLP logs
-        OTLP_LOGS = POST ["/v1/logs"], Write + BrowserToken;
+        OTLP_LOGS = POST ["/v1/logs"], Write + Sampled + BrowserToken;
         /// Experimental [OTLP profiles](profile-formats.md#otlp-profiles), as protobuf
-        OTLP_PROFILES = POST ["/v1development/profiles"], Write;
+        OTLP_PROFILES = POST ["/v1development/profiles"], Write + Sampled;
     }
 }
