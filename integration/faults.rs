@@ -8,6 +8,7 @@ mod clocks;
 mod corruption;
 mod disk_full;
 mod disks;
+mod group_commit;
 pub(crate) mod log_oracle;
 mod logs;
 mod mixed;

@@ -1,0 +1,83 @@
+//! A data node that is killed while writes wait for a group commit.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use tokio::task::JoinSet;
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
+
+use super::{BINARY, TIMEOUT, ingester_and_proxy};
+use crate::metrics::prometheus_api::sum_metric;
+
+/// Writes are sent in bursts, because the delay starts only when two writes overlap.
+const WRITES_PER_BURST: usize = 4;
+const BURST_INTERVAL: Duration = Duration::from_millis(40);
+/// Exceeds the 64 delayed writes that can be in flight, which proves that some groups have completed.
+const MIN_DELAYED_WRITES: f64 = 100.0;
+
+/// Sends numbered writes without waiting for their responses. Returns the acknowledged numbers.
+async fn write_independently(client: TestClient, stop: Arc<AtomicBool>) -> Vec<usize> {
+    let mut writes = JoinSet::new();
+    let mut bursts = tokio::time::interval(BURST_INTERVAL);
+    while !stop.load(Ordering::Relaxed) {
+        bursts.tick().await;
+        for _ in 0..WRITES_PER_BURST {
+            let client = client.clone();
+            let number = writes.len();
+            let line = format!("grouped{{n=\"{number}\"}} {number}\n");
+            writes.spawn(async move { client.import(&line).await.is_ok().then_some(number) });
+        }
+    }
+
+    writes.join_all().await.into_iter().flatten().collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kill_during_group_commits_keeps_acknowledged_writes_and_logs_failures() -> Result<()> {
+    let mut topology = ClusterTopology {
+        metadata: 1,
+        data_nodes: 1,
+        shards: 4,
+        replicas: 1,
+        min_insync: 1,
+        ..ClusterTopology::default()
+    };
+    topology.flags.push("--querier-max-commit-delay=200ms".to_owned());
+    topology.flags.push("--ingester-request-timeout=2s".to_owned());
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
+    let node = TestClient::new(&cluster.member("querier-1")?.http);
+
+    let stop = Arc::new(AtomicBool::new(false));
+    let writer = tokio::spawn(write_independently(ingester.clone(), Arc::clone(&stop)));
+    let has_delayed_writes = || async {
+        let delayed = sum_metric(&node, "tricord_querier_delayed_writes_total").await?;
+        ensure!(delayed >= MIN_DELAYED_WRITES, "only {delayed} writes were delayed");
+        Ok(())
+    };
+    eventually(TIMEOUT, has_delayed_writes).await?;
+
+    cluster.kill("querier-1").await?;
+    stop.store(true, Ordering::Relaxed);
+    ensure!(ingester.import("late 1\n").await.is_err(), "a write succeeded without a data node");
+    let acknowledged = writer.await?;
+    ensure!(!acknowledged.is_empty(), "no write was acknowledged");
+
+    cluster.restart("querier-1").await?;
+    let has_all_writes = || async {
+        let stored = proxy.query("grouped", None).await?;
+        for number in acknowledged.iter().map(usize::to_string) {
+            ensure!(stored.iter().any(|(_, value)| *value == number), "write {number} is lost");
+        }
+        Ok(())
+    };
+    eventually(TIMEOUT, has_all_writes).await?;
+
+    let log = cluster.process("ingester-1")?.log();
+    let mut lines = log.lines();
+    let warning = lines.find(|line| line.contains("did not acknowledge a write")).context("no warning")?;
+    ensure!(warning.contains(r#" tenant=default route="/api/v1/import/prometheus""#), "{warning}");
+    Ok(())
+}
