@@ -23,7 +23,7 @@ type MetricLabels = Vec<(String, String)>;
 /// The data node's metrics. Clones share the same values.
 #[derive(Clone, Debug)]
 pub(crate) struct QuerierMetrics {
-    pub(crate) writes: Family<MetricLabels, Counter>,
+    pub(crate) writes: Family<[(&'static str, &'static str); 1], Counter>,
     pub(crate) write_seconds: Histogram,
     pub(crate) write_bytes: Histogram,
     pub(crate) delayed_writes: Counter,
@@ -183,8 +183,8 @@ impl QuerierMetrics {
     }
 
     /// Counts one write to one shard.
-    pub(crate) fn record_write(&self, outcome: &str) {
-        self.writes.get_or_create(&vec![("outcome".to_owned(), outcome.to_owned())]).inc();
+    pub(crate) fn record_write(&self, outcome: &'static str) {
+        self.writes.get_or_create(&[("outcome", outcome)]).inc();
     }
 
     /// Counts one query fragment.

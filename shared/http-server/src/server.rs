@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::Request;
+use futures::stream::{FuturesUnordered, StreamExt};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -249,19 +250,26 @@ impl ListenerState {
         let connection = builder
             .serve_connection_with_upgrades(socket, tracker.wrap_service(service, limits.body_timeout));
         tokio::pin!(connection);
+
+        // The connection is polled several times per request. `FuturesUnordered` polls the timer and the shutdown
+        // signal only when one of them wakes the task.
+        let is_full = || connection_slots.available_permits() <= limits.max_connections / 8;
+        let mut interruption = FuturesUnordered::new();
+        interruption.push(async {
+            tokio::select! {
+                expired = tracker.wait_for_timeout(&limits, is_full) => expired,
+                () = shutdown.cancelled() => TimeoutKind::Idle,
+            }
+        });
+
         let result = tokio::select! {
             result = connection.as_mut() => result,
-            expired = tracker.wait_for_timeout(&limits, || connection_slots.available_permits() <= limits.max_connections / 8) => match expired {
-                TimeoutKind::Head => return tracing::debug!(
-                    "timed out reading the request head; closing the connection"
-                ),
-                TimeoutKind::Idle => {
-                    // A graceful shutdown still serves a request that is just arriving.
-                    connection.as_mut().graceful_shutdown();
-                    connection.await
+            expired = interruption.next() => {
+                if expired == Some(TimeoutKind::Head) {
+                    return tracing::debug!("timed out reading the request head; closing the connection");
                 }
-            },
-            () = shutdown.cancelled() => {
+
+                // A graceful shutdown still serves a request that is just arriving.
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }

@@ -4,7 +4,7 @@
 //! because the shard map changed, its node is unreachable or its primary is not serving yet, it is retried
 //! with the newest map until the deadline. Requests must therefore be idempotent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,12 +118,18 @@ impl ClusterHandle {
         deadline: Instant,
     ) -> BTreeMap<ShardId, Result<pb::WriteCounts, Error>> {
         let mut outcomes = BTreeMap::new();
-        let (mut pending, mut backoff) = (parts, Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF));
+        let mut pending = parts;
+        let mut backoff = None;
         loop {
             let mut map_updates = self.subscribe();
             let map = map_updates.borrow_and_update().clone();
             let failed = self.try_primaries(request, map, pending, deadline, &mut outcomes).await;
-            let (mut retries, mut should_stop) = (Vec::new(), false);
+            if failed.is_empty() {
+                return outcomes;
+            }
+
+            let mut retries = Vec::new();
+            let mut should_stop = false;
             for (shard, body, error) in failed {
                 match request.on_failure(&error) {
                     FailureAction::Retry => retries.push((shard, body, error)),
@@ -133,7 +139,9 @@ impl ClusterHandle {
                     }
                 }
             }
-            let delay = backoff.next_delay();
+
+            let delay =
+                backoff.get_or_insert_with(|| Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF)).next_delay();
             if retries.is_empty() || should_stop || Instant::now() + delay >= deadline {
                 outcomes.extend(retries.into_iter().map(|(shard, _, error)| (shard, Err(error))));
                 return outcomes;
@@ -169,12 +177,10 @@ impl ClusterHandle {
             }
         });
         for (parts, response) in join_all(calls).await {
-            let mut results = response.map(|response| {
-                response.shards.into_iter().map(|result| (result.shard, result)).collect::<BTreeMap<_, _>>()
-            });
+            let mut results = response.map(|response| VecDeque::from(response.shards));
             for ShardPart { shard, body, .. } in parts {
                 let result = match &mut results {
-                    Ok(results) => results.remove(&shard.0).ok_or_else(missing_result_error),
+                    Ok(results) => take_result(results, shard),
                     Err(error) => Err(error.clone()),
                 };
                 match result {
@@ -192,8 +198,14 @@ impl ClusterHandle {
     }
 }
 
-fn missing_result_error() -> Error {
-    Error::internal("the data node's response has no result for the shard")
+/// Removes and returns a shard's result. Nodes respond in the order of the request, so it is normally the first.
+fn take_result(
+    results: &mut VecDeque<pb::ShardWriteResult>,
+    shard: ShardId,
+) -> Result<pb::ShardWriteResult, Error> {
+    let index = results.iter().position(|result| result.shard == shard.0);
+    let result = index.and_then(|index| results.remove(index));
+    result.ok_or_else(|| Error::internal("the data node's response has no result for the shard"))
 }
 
 /// Batches parts by primary into messages of limited size. Also returns the parts whose shard has no primary.
