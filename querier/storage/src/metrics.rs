@@ -4,7 +4,8 @@
 //! per series. `flush` writes a window to RocksDB as a label index, timestamp blocks and value blocks, and
 //! `compact` combines several generations into one.
 //!
-//! `disk` reads the series of one generation. `delta` converts OTLP delta samples to cumulative totals.
+//! `disk` reads the series of one generation. `delta` converts OTLP delta samples to cumulative totals, which
+//! `running_totals` stores.
 
 pub(crate) mod cache;
 pub(crate) mod check;
@@ -24,6 +25,7 @@ mod packed;
 mod paged_vec;
 pub(crate) mod postings;
 pub(crate) mod registry;
+pub(crate) mod running_totals;
 pub(crate) mod sample_encoding;
 pub(crate) mod sample_runs;
 pub(crate) mod scratch_file;

@@ -34,7 +34,7 @@ use crate::cold::entry::RecordedObject;
 use crate::expiry::ExpiryEntry;
 use crate::ingest::DedupWindow;
 use crate::manifest::{ManifestEntry, WINDOWS_PER_DAY, day_start, month_start};
-use crate::metrics::delta::{DeltaState, DeltaTotals};
+use crate::metrics::delta::DeltaState;
 use crate::metrics::idle::IdleThresholds;
 use crate::metrics::registry::SeriesRegistry;
 use crate::signal::RecordCounts;
@@ -206,10 +206,15 @@ impl Shard {
 
     /// Restores the running total of a delta series from its state row.
     pub(crate) fn restore_delta(&mut self, id: u32, state: DeltaState) {
-        let slot = self.registry.slot_of(id, u32::MAX);
-        if let Some(totals) = slot.and_then(|slot| self.registry.totals_or_default(slot)) {
-            *totals = DeltaTotals::from_restored(state);
+        if let Some(slot) = self.registry.slot_of(id, u32::MAX) {
+            self.registry.totals.insert(slot, id, Seq(0), state);
         }
+    }
+
+    /// Marks the entries up to `seq` as committed.
+    pub(crate) fn commit(&mut self, seq: Seq) {
+        self.committed = self.committed.max(seq);
+        self.registry.totals.commit(self.committed);
     }
 
     /// Seals the open memtables of the selected windows. Empty memtables are left unchanged.

@@ -216,8 +216,7 @@ impl Store {
     /// Marks the entries up to `seq` as committed, which allows flushing them.
     pub fn commit(&self, shard: ShardId, seq: Seq) {
         if let Some(handle) = self.core.shards.find(shard) {
-            let mut state = handle.state.write();
-            state.committed = state.committed.max(seq);
+            handle.state.write().commit(seq);
         }
     }
 

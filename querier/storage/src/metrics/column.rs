@@ -268,7 +268,7 @@ fn exemplar_bytes(exemplar: &Exemplar) -> usize {
 }
 
 /// Returns the approximate memory usage of a histogram.
-pub(crate) fn histogram_bytes(histogram: &FloatHistogram) -> usize {
+pub(super) fn histogram_bytes(histogram: &FloatHistogram) -> usize {
     let buckets =
         histogram.positive_buckets.len() + histogram.negative_buckets.len() + histogram.custom_values.len();
     let spans = histogram.positive_spans.len() + histogram.negative_spans.len();

@@ -9,12 +9,15 @@ use std::sync::{Arc, LazyLock};
 use tricord_model::{CounterResetHint, FloatHistogram, Sample, SampleValue, is_stale};
 use tricord_series::histogram::checked_sum;
 
+use super::column::histogram_bytes;
 use super::intervals::{CountedIntervals, IntervalStatus};
 
 /// Number of samples that repeat the old total when an idle series resumes. Together with the new sample,
 /// they fill a range of four periods, the minimum of Grafana's `$__rate_interval`. The rate then equals that
 /// of a series without a gap.
 const IDLE_PADDING_SAMPLES: u64 = 3;
+/// Approximate memory used by the intervals of one total.
+const INTERVALS_BYTES: usize = 300;
 
 /// The intervals of all totals that count periods instead of increments.
 static NO_INTERVALS: LazyLock<Arc<CountedIntervals>> = LazyLock::new(Arc::default);
@@ -32,16 +35,6 @@ pub(crate) struct DeltaState {
     pub(crate) counted: Arc<CountedIntervals>,
 }
 
-/// The applied and pending running totals of a delta series.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct DeltaTotals {
-    /// The state after the last applied WAL entry.
-    applied: Option<DeltaState>,
-    /// On the primary, the state after the entries that are validated but not yet applied. It stays valid
-    /// across epochs, because truncating the WAL of a shard rebuilds the shard.
-    pending: Option<DeltaState>,
-}
-
 /// The outcome of adding an increment.
 #[derive(Debug, PartialEq)]
 pub(crate) enum DeltaOutcome {
@@ -53,39 +46,6 @@ pub(crate) enum DeltaOutcome {
     Duplicate,
     /// The increment was rejected for this reason.
     Rejected(&'static str),
-}
-
-impl DeltaTotals {
-    /// Creates the totals from the state stored on disk.
-    pub(crate) fn from_restored(state: DeltaState) -> Self {
-        Self { applied: Some(state), pending: None }
-    }
-
-    /// Returns the state to which the next increment is added.
-    pub(crate) fn latest(&self) -> Option<DeltaState> {
-        self.pending.as_ref().or(self.applied.as_ref()).cloned()
-    }
-
-    /// Records the state that the primary computed during validation.
-    pub(crate) fn set_validated(&mut self, state: DeltaState) {
-        self.pending = Some(state);
-    }
-
-    /// Applies a WAL entry and returns the new state. Returns `None` if the entry was already applied or has
-    /// no total.
-    pub(crate) fn apply(&mut self, totals: &[Sample], increments: &[Sample]) -> Option<&DeltaState> {
-        let end_ms = totals.last()?.t_ms;
-        if self.applied.as_ref().is_some_and(|applied| applied.end_ms >= end_ms) {
-            return None;
-        }
-        // Each entry's total has a later timestamp than the previous entry's. If the timestamps are equal,
-        // the pending state was therefore computed for this entry and can be reused.
-        self.applied = match self.pending.take_if(|pending| pending.end_ms <= end_ms) {
-            Some(validated) if validated.end_ms == end_ms => Some(validated),
-            _ => state_after_entry(self.applied.take(), totals, increments),
-        };
-        self.applied.as_ref()
-    }
 }
 
 /// Adds an increment to the running total, or starts a total if `state` is `None`.
@@ -139,8 +99,8 @@ pub(crate) fn add_increment(state: &mut Option<DeltaState>, increment: &Sample) 
     DeltaOutcome::Total(previous.sample())
 }
 
-/// Adds a count that was collected during the `period_ms` before `now_ms`. Returns the new state and the
-/// samples to store.
+/// Adds a count that was collected during the `period_ms` before `now_ms`. Returns the new state, and
+/// appends the samples to store to `samples`.
 ///
 /// A new total starts with a zero sample at the start of the period, so that its first value counts as an
 /// increase. A total that was idle first repeats its old value, because a range with a single sample has no
@@ -150,27 +110,28 @@ pub(crate) fn add_period_count(
     increment: &SampleValue,
     now_ms: i64,
     period_ms: u64,
-) -> (DeltaState, Vec<Sample>) {
+    samples: &mut Vec<Sample>,
+) -> DeltaState {
     let earliest_ms = previous.as_ref().map_or(i64::MIN, |previous| previous.end_ms.saturating_add(1));
     let end_ms = now_ms.max(earliest_ms);
     if let Some(previous) = previous
         && let Some(total) = sum_values(&previous.total, increment)
     {
         let padding_sample = |t_ms| Sample { t_ms, ..previous.sample() };
-        let mut samples: Vec<Sample> =
-            padding_timestamps(previous.end_ms, now_ms, period_ms).map(padding_sample).collect();
+        samples.extend(padding_timestamps(previous.end_ms, now_ms, period_ms).map(padding_sample));
         let state = DeltaState { end_ms, total, ..previous };
         samples.push(state.sample());
-        return (state, samples);
+        return state;
     }
 
     let start_ms = now_ms.saturating_sub_unsigned(period_ms).max(earliest_ms);
     let counted = Arc::clone(&*NO_INTERVALS);
     let state = DeltaState { start_ms, end_ms, total: increment.clone(), counted };
-    let zero_sample = Sample { t_ms: start_ms, start_ms, value: zero_like(increment) };
-    let samples = [zero_sample, state.sample()].into_iter().skip(usize::from(start_ms >= end_ms));
-    let samples = samples.collect();
-    (state, samples)
+    if start_ms < end_ms {
+        samples.push(Sample { t_ms: start_ms, start_ms, value: zero_like(increment) });
+    }
+    samples.push(state.sample());
+    state
 }
 
 /// Returns the end times of the most recent periods without a sample, given the timestamp of the last sample.
@@ -198,6 +159,21 @@ fn zero_like(value: &SampleValue) -> SampleValue {
 }
 
 impl DeltaState {
+    /// Creates the state that has the sample `total` as its latest sample.
+    pub(crate) fn new(total: Sample, counted: CountedIntervals) -> Self {
+        let counted = if counted == **NO_INTERVALS { Arc::clone(&*NO_INTERVALS) } else { Arc::new(counted) };
+        Self { start_ms: total.start_ms, end_ms: total.t_ms, total: total.value, counted }
+    }
+
+    /// Returns the estimated memory usage of the histogram and the intervals.
+    pub(super) fn heap_bytes(&self) -> usize {
+        let intervals_bytes = if Arc::ptr_eq(&self.counted, &NO_INTERVALS) { 0 } else { INTERVALS_BYTES };
+        match &self.total {
+            SampleValue::Float(_) => intervals_bytes,
+            SampleValue::Histogram(histogram) => intervals_bytes + histogram_bytes(histogram),
+        }
+    }
+
     fn sample(&self) -> Sample {
         Sample { t_ms: self.end_ms, start_ms: self.start_ms, value: self.total.clone() }
     }
@@ -211,7 +187,7 @@ impl DeltaState {
 }
 
 /// Computes the state after a WAL entry. Returns `None` if the series has had only stale markers.
-fn state_after_entry(
+pub(super) fn state_after_entry(
     previous: Option<DeltaState>,
     totals: &[Sample],
     increments: &[Sample],
@@ -220,12 +196,11 @@ fn state_after_entry(
     let Some(last) = totals.iter().rev().find(|total| !is_stale_marker(&total.value)) else {
         return previous.map(|previous| DeltaState { end_ms, ..previous });
     };
-    let mut counted = previous.map(|previous| previous.counted).unwrap_or_default();
-    let intervals = Arc::make_mut(&mut counted);
-    increments
-        .iter()
-        .filter(|increment| !is_stale_marker(&increment.value))
-        .for_each(|increment| intervals.insert(increment));
+
+    let mut counted = previous.map_or_else(|| Arc::clone(&*NO_INTERVALS), |previous| previous.counted);
+    for increment in increments.iter().filter(|increment| !is_stale_marker(&increment.value)) {
+        Arc::make_mut(&mut counted).insert(increment);
+    }
     Some(DeltaState { start_ms: last.start_ms, end_ms, total: last.value.clone(), counted })
 }
 

@@ -11,16 +11,14 @@ use roaring::RoaringBitmap;
 use tricord_model::codec::{CodecError, Writer};
 use tricord_model::{Epoch, Labels, Matcher, Tenant};
 
-use super::delta::DeltaTotals;
 use super::idle::IdleThresholds;
 use super::label_sets::LabelSetPool;
 use super::paged_vec::PagedVec;
 use super::postings::HeadPostings;
+use super::running_totals::RunningTotals;
 use crate::fast_map::FastMap;
 pub(crate) use series::{HeadSeries, SeriesFlag};
 
-/// Approximate memory used by the running totals of one delta series.
-const TOTALS_BYTES: usize = 400;
 /// Memory per series, excluding labels: its slot and its entries in two hash tables.
 const SERIES_OVERHEAD_BYTES: usize = size_of::<Option<HeadSeries>>() + 16;
 
@@ -59,8 +57,8 @@ pub(crate) struct SeriesRegistry {
     first_id: u32,
     /// Slots of the series whose slot cannot be derived from `first_id`.
     by_id: HashTable<u32>,
-    /// Running totals of delta series, by series ID.
-    totals: FastMap<u32, Box<DeltaTotals>>,
+    /// Running totals of delta series.
+    pub(crate) totals: RunningTotals,
     /// The encoded state rows of series that were removed before their rows were written, by series ID. The
     /// rows are still needed, because replayed WAL entries may refer to these series.
     pending_rows: FastMap<u32, Vec<u8>>,
@@ -158,14 +156,9 @@ impl SeriesRegistry {
         series_at(&self.slots, slot).map(|series| self.labels(series))
     }
 
-    /// Returns the running totals of a delta series, and creates them if necessary.
-    pub(crate) fn totals_or_default(&mut self, slot: u32) -> Option<&mut DeltaTotals> {
-        Some(self.totals.entry(series_at(&self.slots, slot)?.id).or_default())
-    }
-
-    /// Returns the running totals of a series, if it has any.
-    pub(crate) fn existing_totals(&self, slot: u32) -> Option<&DeltaTotals> {
-        self.totals.get(&series_at(&self.slots, slot)?.id).map(|totals| &**totals)
+    /// Returns the ID of the series in a slot.
+    pub(crate) fn id_at(&self, slot: u32) -> Option<u32> {
+        series_at(&self.slots, slot).map(|series| series.id)
     }
 
     pub(crate) fn get(&self, id: u32) -> Option<&HeadSeries> {
@@ -178,7 +171,7 @@ impl SeriesRegistry {
 
     /// Returns the estimated memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.len() * SERIES_OVERHEAD_BYTES + self.label_bytes + self.totals.len() * TOTALS_BYTES
+        self.len() * SERIES_OVERHEAD_BYTES + self.label_bytes + self.totals.bytes()
     }
 
     /// Returns the ID for the next new series.
@@ -327,7 +320,6 @@ impl SeriesRegistry {
         let new = Self {
             tenants: self.tenants.iter().map(emptied).collect(),
             tenant_numbers: std::mem::take(&mut self.tenant_numbers),
-            totals: self.totals.drain().collect(),
             pending_rows: self.pending_rows.drain().collect(),
             next_id: self.next_id,
             ..Self::default()
@@ -351,6 +343,10 @@ impl SeriesRegistry {
                 self.link_fingerprint(tenant, fingerprint, slot);
             }
         }
+
+        let mut totals = old.totals;
+        totals.compact(|id| self.slot_of(id, u32::MAX));
+        self.totals = totals;
     }
 
     /// Hides a series from new writes before its eviction entry, which belongs to `epoch`, is applied.
@@ -409,7 +405,7 @@ impl SeriesRegistry {
         let Some(series) = self.slots.get_mut(slot as usize).and_then(Option::take) else { return };
         self.free_slots.push(slot);
         self.removed += 1;
-        self.totals.remove(&id);
+        self.totals.remove(slot, id);
         self.update_postings(tenant, |postings| postings.remove(id, series.labels));
     }
 

@@ -183,6 +183,9 @@ impl Shard {
 
         self.applied = WalPosition { seq: entry.seq, epoch: entry.epoch };
         self.checkpoint.add_samples(applied.records[Signal::Metrics]);
+        if entry.seq <= self.committed {
+            self.registry.totals.commit(entry.seq);
+        }
         Ok(applied)
     }
 
@@ -349,7 +352,7 @@ impl Shard {
         cursor.slot = slot.map_or(cursor.slot, |slot| slot + 1);
 
         if let (Some(increments), Some(slot)) = (&series.increments, slot) {
-            self.apply_totals(slot, samples, increments, entry.seq);
+            self.registry.totals.apply(slot, id, entry.seq, samples, increments);
         }
         Ok(slot)
     }
@@ -450,15 +453,6 @@ impl Shard {
         let open = &mut self.windows.entry(window.start_ms).or_default().open;
         let memtable = open.get_or_insert_with(|| MemTable { first_seq: seq, ..MemTable::default() });
         memtable.update(&mut self.memtable_bytes, |tables| update(tables, &self.registry))
-    }
-
-    /// Applies an entry's running totals and increments to a delta series, and queues its state row.
-    fn apply_totals(&mut self, slot: u32, totals: &[Sample], increments: &[Sample], seq: Seq) {
-        let Some(id) = self.registry.series_mut(slot).map(|series| series.id) else { return };
-        let Some(delta_totals) = self.registry.totals_or_default(slot) else { return };
-        if let Some(state) = delta_totals.apply(totals, increments) {
-            self.pending_rows.push(seq, PendingRow::Delta(id, state.clone()));
-        }
     }
 }
 

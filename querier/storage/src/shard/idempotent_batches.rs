@@ -50,6 +50,9 @@ impl Shard {
 
         let tenant_number = self.registry.intern_tenant(tenant);
         let increments = self.sum_new_increments(tenant_number, &batch.series, &is_new)?;
+        self.registry.totals.reserve_validated(increments.len());
+
+        let mut samples = Vec::new();
         let mut payload = PayloadWriter::with_capacity(increments.len());
         for SeriesIncrement { series, target, value } in increments {
             let (slot, usage) = match target {
@@ -67,10 +70,11 @@ impl Shard {
             let Some(slot) = slot else { continue };
             let Some((id, needs_labels)) = usage else { continue };
 
-            let Some(totals) = self.registry.totals_or_default(slot) else { continue };
-            let (state, samples) =
-                delta::add_period_count(totals.latest(), &value, rules.now_ms, idempotency_keys.interval_ms);
-            totals.set_validated(state);
+            samples.clear();
+            let previous = self.registry.totals.latest(slot, id);
+            let period_ms = idempotency_keys.interval_ms;
+            let state = delta::add_period_count(previous, &value, rules.now_ms, period_ms, &mut samples);
+            self.registry.totals.set_validated(id, state);
 
             match value {
                 SampleValue::Float(_) => counts.samples += 1,

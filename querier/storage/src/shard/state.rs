@@ -104,15 +104,14 @@ fn encode_delta_row(state: &DeltaState) -> Vec<u8> {
 pub(crate) fn decode_delta_row(bytes: &[u8]) -> Result<DeltaState, Error> {
     let input = &mut row_reader(bytes)?;
     let total = decode_samples(input)?.pop();
-    let Sample { start_ms, t_ms, value } =
-        total.ok_or_else(|| Error::corrupt("state row of a delta series has no total"))?;
+    let total = total.ok_or_else(|| Error::corrupt("state row of a delta series has no total"))?;
     // Rows from older versions do not list the counted intervals.
     let counted = if input.is_empty() {
-        CountedIntervals::from_range(start_ms, t_ms)
+        CountedIntervals::from_range(total.start_ms, total.t_ms)
     } else {
         CountedIntervals::decode(input)?
     };
-    Ok(DeltaState { start_ms, end_ms: t_ms, total: value, counted: Arc::new(counted) })
+    Ok(DeltaState::new(total, counted))
 }
 
 pub(crate) fn parse_series_id(key: &[u8]) -> Result<u32, Error> {
@@ -363,11 +362,6 @@ impl StateRows {
         while batch.size_bytes() < TARGET_BATCH_BYTES
             && let Some(handle) = handles.next()
         {
-            let mut shard = handle.state.write();
-            let committed = shard.committed;
-            shard.pending_rows.remove_superseded_totals(committed);
-            drop(shard);
-
             if let Some((through, base)) = self.collect_rows(wal, &handle.state.read(), &mut batch) {
                 written.push((handle, through, base));
             }
@@ -384,6 +378,7 @@ impl StateRows {
             let mut shard = handle.state.write();
             let Shard { registry, pending_rows: rows, .. } = &mut *shard;
             registry.mark_rows_written(rows.series_through(through));
+            registry.totals.mark_persisted(through);
             rows.mark_persisted(through, base.seq);
             shard.dedup.mark_persisted(base.seq);
             shard.base = base;
@@ -426,6 +421,10 @@ impl StateRows {
         }
 
         shard.pending_rows.rows_through(through).for_each(|row| put_row(batch, shard, row));
+        for (id, state) in shard.registry.totals.rows_through(through) {
+            let key = keys::series_row(shard.id, StateRowKind::Delta, id);
+            batch.put(keys::STATE, &key, &encode_delta_row(state));
+        }
         for id in shard.pending_rows.evicted_through(base.seq) {
             if shard.registry.get(id).is_none_or(|series| series.has_flag(SeriesFlag::Evicted)) {
                 batch.delete(keys::STATE, &keys::series_row(shard.id, StateRowKind::Series, id));
@@ -463,9 +462,10 @@ impl Shard {
     /// RocksDB rewrite all earlier series rows of the shard every few seconds.
     fn can_defer_rows(&self, through: Seq) -> bool {
         !self.registry.has_pending_rows()
-            && self.pending_rows.rows_through(through).all(|row| {
-                matches!(row, PendingRow::Series(_) | PendingRow::Delta(..) | PendingRow::Expiry(_))
-            })
+            && self
+                .pending_rows
+                .rows_through(through)
+                .all(|row| matches!(row, PendingRow::Series(_) | PendingRow::Expiry(_)))
     }
 }
 
@@ -476,13 +476,6 @@ fn put_row(batch: &mut tricord_rocks::RocksBatch<'_>, shard: &Shard, row: &Pendi
                 let Some(row) = encode_series_row(&shard.registry, id) else { continue };
                 batch.put(keys::STATE, &keys::series_row(shard.id, StateRowKind::Series, id), &row);
             }
-        }
-        PendingRow::Delta(id, state) => {
-            batch.put(
-                keys::STATE,
-                &keys::series_row(shard.id, StateRowKind::Delta, *id),
-                &encode_delta_row(state),
-            );
         }
         PendingRow::Tombstone(seq) => {
             if let Some(tombstone) = shard.tombstones.get(*seq) {

@@ -267,7 +267,7 @@ impl Shard {
     /// Copies from `previous` the state that is recorded in neither the state rows nor the WAL.
     fn inherit_from(&mut self, previous: &Self) {
         self.manifest = previous.manifest.clone();
-        self.committed = previous.committed;
+        self.commit(previous.committed);
         self.epoch = previous.epoch;
         self.registry.raise_next_id(previous.registry.next_id());
     }

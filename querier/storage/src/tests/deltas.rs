@@ -94,6 +94,23 @@ fn restart_does_not_change_which_increments_of_several_clients_count() {
 
 /// When a follower leaves or joins, a new epoch starts while validated entries are not yet durable.
 #[test]
+fn truncation_restores_the_committed_total_from_its_row() {
+    let node = TestNode::new();
+    node.write(0, delta_batch(&[(T0, T0 + 10, 1.0)]));
+
+    // Seal the first entry's memtable, so that a flush moves the base past that entry.
+    let handle = node.store().core.shards.find(ShardId(0)).unwrap();
+    handle.state.write().seal(&|_, _| true);
+    node.append(0, delta_batch(&[(T0 + 10, T0 + 20, 2.0)]), NOW_MS);
+    node.store().flush().unwrap();
+    assert_eq!(handle.state.read().base.seq, Seq(1));
+
+    node.store().truncate(ShardId(0), Seq(1)).unwrap();
+    node.write(0, delta_batch(&[(T0 + 10, T0 + 20, 4.0)]));
+    assert_eq!(floats(&node.all_samples()[&labels("d", 1)]), [(T0 + 10, 1.0), (T0 + 20, 5.0)]);
+}
+
+#[test]
 fn running_total_continues_in_new_epoch() {
     let node = TestNode::new();
     let (store, shard) = (node.store(), ShardId(0));

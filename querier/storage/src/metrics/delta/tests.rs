@@ -8,6 +8,17 @@ fn point(start_ms: i64, t_ms: i64, value: f64) -> Sample {
     Sample { t_ms, start_ms, value: SampleValue::Float(value) }
 }
 
+fn count_period(
+    previous: Option<DeltaState>,
+    increment: &SampleValue,
+    now_ms: i64,
+    period_ms: u64,
+) -> (DeltaState, Vec<Sample>) {
+    let mut samples = Vec::new();
+    let state = add_period_count(previous, increment, now_ms, period_ms, &mut samples);
+    (state, samples)
+}
+
 #[test]
 fn increments_count_once_in_any_order() {
     let mut state = None;
@@ -22,48 +33,23 @@ fn increments_count_once_in_any_order() {
 }
 
 #[test]
-fn replica_reaches_primary_state_from_entries() {
-    let (mut primary, mut replica) = (DeltaTotals::default(), DeltaTotals::default());
-    let increments = [point(10, 20, 1.0), point(30, 40, 2.0), point(20, 30, 4.0), point(40, 50, 8.0)];
-    let mut entries = Vec::new();
-    for increment in increments {
-        let mut state = primary.latest();
-        let total = match add_increment(&mut state, &increment) {
-            DeltaOutcome::Total(total) => total,
-            _ => state.as_mut().unwrap().reemit_total(),
-        };
-        primary.set_validated(state.unwrap());
-        entries.push(([total], [increment]));
-    }
-    for (totals, increments) in entries {
-        let state = replica.apply(&totals, &increments).cloned();
-        assert_eq!(primary.apply(&totals, &increments).cloned(), state);
-        assert_eq!(replica.apply(&totals, &increments), None, "applied twice");
-    }
-    assert_eq!(primary.latest(), replica.latest());
-    assert_eq!(replica.latest().map(|state| state.total), Some(SampleValue::Float(15.0)));
-}
-
-#[test]
 fn period_count_starts_at_zero_with_increasing_timestamps() {
     let one = SampleValue::Float(1.0);
-    let (state, samples) = add_period_count(None, &one, 100, 15);
+    let (state, samples) = count_period(None, &one, 100, 15);
     assert_eq!(samples, [point(85, 85, 0.0), point(85, 100, 1.0)]);
-    let (state, samples) = add_period_count(Some(state), &one, 90, 15);
+    let (state, samples) = count_period(Some(state), &one, 90, 15);
     assert_eq!(samples, [point(85, 101, 2.0)], "the clock went back");
-    let mut replica = DeltaTotals::default();
-    assert_eq!(replica.apply(&samples, &[]), Some(&state));
+    assert_eq!(state_after_entry(None, &samples, &[]), Some(state));
 }
 
 #[test]
 fn resumed_total_is_padded_with_previous_value() {
     let one = SampleValue::Float(1.0);
     let padding_offsets = |gap_ms: i64, period_ms| {
-        let (state, _) = add_period_count(None, &one, 1000, 15);
-        let (state, samples) = add_period_count(Some(state), &one, 1000 + gap_ms, period_ms);
+        let (state, _) = count_period(None, &one, 1000, 15);
+        let (state, samples) = count_period(Some(state), &one, 1000 + gap_ms, period_ms);
         assert_eq!(samples.last(), Some(&point(985, 1000 + gap_ms, 2.0)));
-        let mut replica = DeltaTotals::default();
-        assert_eq!(replica.apply(&samples, &[]), Some(&state));
+        assert_eq!(state_after_entry(None, &samples, &[]), Some(state));
         let padding = samples.split_last().unwrap().1;
         assert!(padding.iter().all(|sample| *sample == point(985, sample.t_ms, 1.0)), "{samples:?}");
         padding.iter().map(|sample| sample.t_ms - 1000).collect::<Vec<_>>()

@@ -213,7 +213,7 @@ impl Shard {
     ) -> Vec<Sample> {
         samples.sort_by_key(|sample| sample.t_ms);
         let slot = self.registry.find(tenant, fingerprint, u32::MAX);
-        let mut state = slot.and_then(|slot| self.registry.existing_totals(slot)?.latest());
+        let mut state = slot.and_then(|slot| self.registry.totals.latest(slot, self.registry.id_at(slot)?));
 
         let mut increments = Vec::with_capacity(samples.len());
         let mut totals = Vec::with_capacity(samples.len());
@@ -257,8 +257,8 @@ impl Shard {
                 // No primary has epoch 0, so the entry will still include the labels.
                 self.registry.insert(id, tenant, labels, fingerprint, Epoch(0))
             });
-            if let Some(totals) = slot.and_then(|slot| self.registry.totals_or_default(slot)) {
-                totals.set_validated(state);
+            if let Some(id) = slot.and_then(|slot| self.registry.id_at(slot)) {
+                self.registry.totals.set_validated(id, state);
             }
         }
         increments

@@ -373,7 +373,7 @@ impl<'a> SnapshotInstaller<'a> {
         let meta = {
             let mut state = handle.state.write();
             state.epoch = state.epoch.max(previous_epoch.unwrap_or_default());
-            state.committed = state.committed.max(position.seq);
+            state.commit(position.seq);
             ShardMeta::from_shard(&state)
         };
 
