@@ -25,6 +25,8 @@ use crate::{Error, WalPosition, cold};
 const VERSION: u8 = 1;
 /// Once a write batch reaches this size, the rows of the remaining shards go into another batch.
 const TARGET_BATCH_BYTES: usize = 1 << 20;
+/// The maximum number of metadata rows that a shard keeps in memory until its base advances.
+const MAX_DEFERRED_METADATA_ROWS: usize = 1024;
 
 /// The contents of a shard's meta row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -455,17 +457,22 @@ impl StateRows {
 }
 
 impl Shard {
-    /// Returns whether all pending rows up to `through` are for expiry entries, running totals, or series that
-    /// are still in memory.
+    /// Returns whether all pending rows up to `through` are for expiry entries, series that are still in
+    /// memory, or a limited amount of metadata.
     ///
     /// Those rows can wait, because the WAL has their contents. Writing them on arrival would make
     /// RocksDB rewrite all earlier series rows of the shard every few seconds.
     fn can_defer_rows(&self, through: Seq) -> bool {
-        !self.registry.has_pending_rows()
-            && self
-                .pending_rows
-                .rows_through(through)
-                .all(|row| matches!(row, PendingRow::Series(_) | PendingRow::Expiry(_)))
+        let mut metadata_rows = 0;
+        for row in self.pending_rows.rows_through(through) {
+            match row {
+                PendingRow::Series(_) | PendingRow::Expiry(_) => {}
+                PendingRow::Metadata(_) => metadata_rows += 1,
+                PendingRow::Tombstone(_) | PendingRow::Tiering(_) => return false,
+            }
+        }
+
+        metadata_rows <= MAX_DEFERRED_METADATA_ROWS && !self.registry.has_pending_rows()
     }
 }
 

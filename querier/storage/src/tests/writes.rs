@@ -55,6 +55,25 @@ fn first_value_for_timestamp_wins() {
 }
 
 #[test]
+fn only_many_metadata_changes_are_written_before_a_flush() {
+    for (families, expected_pending_rows) in [(1, 2), (2_000, 0)] {
+        let mut node = TestNode::new();
+        let family = |number: usize| (format!("family_{number}"), MetricMetadata::default());
+        let metadata = (0..families).map(family).collect();
+        node.write(0, Batch { metadata, ..batch(vec![series("x", 1, &[(T0, 1.0)])]) });
+
+        let core = &node.store().core;
+        let handles = [core.shards.find(ShardId(0)).unwrap()];
+        core.state_rows.write_rows(core.wal().unwrap(), &handles).unwrap();
+        assert_eq!(handles[0].state.read().pending_rows.rows_through(Seq(1)).count(), expected_pending_rows);
+
+        drop(handles);
+        node.reopen();
+        assert_eq!(node.reader().metadata("", 0).unwrap().len(), families);
+    }
+}
+
+#[test]
 fn preserves_histograms_exemplars_and_metadata() {
     let mut node = TestNode::new();
     let histogram = Arc::new(FloatHistogram {
