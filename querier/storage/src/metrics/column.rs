@@ -201,11 +201,24 @@ impl NonFloatData {
             bytes += histogram_bytes(histogram);
             self.histograms.push((index as u32, Arc::clone(histogram)));
         }
-        if sample.start_ms != self.starts.last().map_or(0, |(_, start_ms)| *start_ms) {
+        if sample.start_ms != self.last_start_ms() {
             self.starts.push((index as u32, sample.start_ms));
             bytes += size_of::<(u32, i64)>();
         }
         bytes
+    }
+
+    /// Returns the start timestamp of the last sample, or 0 if it is unknown.
+    pub(super) fn last_start_ms(&self) -> i64 {
+        self.starts.last().map_or(0, |(_, start_ms)| *start_ms)
+    }
+
+    /// Returns the start timestamp if it applies to all samples, and there are no histograms or exemplars.
+    pub(super) fn only_start_ms(&self) -> Option<i64> {
+        match self.starts.as_slice() {
+            [(0, start_ms)] if self.histograms.is_empty() && self.exemplars.is_empty() => Some(*start_ms),
+            _ => None,
+        }
     }
 
     /// Appends an exemplar and returns its estimated size in bytes.
@@ -241,7 +254,7 @@ impl NonFloatData {
     }
 
     /// Decodes the output of [`NonFloatData::encode`].
-    pub(super) fn decode(input: &mut Reader<'_>) -> Result<Option<Box<Self>>, CodecError> {
+    pub(super) fn decode(input: &mut Reader<'_>) -> Result<Option<Arc<Self>>, CodecError> {
         if input.u8()? == 0 {
             return Ok(None);
         }
@@ -253,7 +266,7 @@ impl NonFloatData {
             non_float.starts.push((input.u32()?, input.i64()?));
         }
         non_float.exemplars = decode_exemplars(input)?;
-        Ok(Some(Box::new(non_float)))
+        Ok(Some(Arc::new(non_float)))
     }
 
     /// Returns the start timestamp of the sample at `index`, or 0 if it is unknown.

@@ -7,6 +7,7 @@
 mod checkpoint;
 
 use std::path::Path;
+use std::sync::Arc;
 
 use hashbrown::HashTable;
 use tricord_model::{Exemplar, Sample, SampleValue};
@@ -42,8 +43,11 @@ pub(crate) struct MemtableColumns {
     by_id: HashTable<u32>,
     chunks: ChunkPool,
     /// Indexed by slot. Ends at the last column that has non-float data.
-    non_floats: PagedVec<Option<Box<NonFloatData>>>,
-    /// Size of all non-float data, including that of packed columns.
+    non_floats: PagedVec<Option<Arc<NonFloatData>>>,
+    /// The newest non-float data that has only a start timestamp. Consecutive series usually have the same start
+    /// timestamp, so they share this value and copy it on write.
+    shared_start: Option<Arc<NonFloatData>>,
+    /// Size of all non-float data, including that of packed columns. Shared data counts once per column.
     non_float_bytes: usize,
     /// The catalog record of each slot. This is a cache, which is cleared when the slots change.
     catalog_records: Vec<RecordId>,
@@ -243,9 +247,9 @@ impl MemtableColumns {
     }
 
     fn non_float_slot(
-        non_floats: &mut PagedVec<Option<Box<NonFloatData>>>,
+        non_floats: &mut PagedVec<Option<Arc<NonFloatData>>>,
         slot: usize,
-    ) -> Option<&mut Option<Box<NonFloatData>>> {
+    ) -> Option<&mut Option<Arc<NonFloatData>>> {
         while non_floats.len() <= slot {
             non_floats.push(None);
         }
@@ -262,11 +266,13 @@ impl MemtableColumns {
     /// Appends a sample to the column in `slot`.
     #[inline]
     pub(crate) fn push(&mut self, slot: usize, window_ms: i64, sample: &Sample) {
+        let last_start_ms = self.non_float(slot).map_or(0, NonFloatData::last_start_ms);
         let value = match sample.value {
-            SampleValue::Float(value) if sample.start_ms == 0 && self.non_float(slot).is_none() => value,
+            SampleValue::Float(value) if sample.start_ms == last_start_ms => value,
             _ => {
                 let index = self.entries.get(slot).map_or(0, |(_, encoder)| encoder.len());
                 self.update_non_float(slot, |non_float| non_float.push(index, sample));
+                self.share_start(slot);
                 if let SampleValue::Float(value) = sample.value { value } else { 0.0 }
             }
         };
@@ -298,7 +304,17 @@ impl MemtableColumns {
     fn update_non_float(&mut self, slot: usize, update: impl FnOnce(&mut NonFloatData) -> usize) {
         let Some(non_float) = Self::non_float_slot(&mut self.non_floats, slot) else { return };
         self.non_float_bytes += if non_float.is_none() { size_of::<NonFloatData>() } else { 0 };
-        self.non_float_bytes += update(non_float.get_or_insert_default());
+        self.non_float_bytes += update(Arc::make_mut(non_float.get_or_insert_default()));
+    }
+
+    /// Shares the non-float data of the column in `slot` with other columns if it is only a start timestamp.
+    fn share_start(&mut self, slot: usize) {
+        let Some(Some(non_float)) = self.non_floats.get_mut(slot) else { return };
+        let Some(start_ms) = non_float.only_start_ms() else { return };
+        match &self.shared_start {
+            Some(shared) if shared.last_start_ms() == start_ms => *non_float = Arc::clone(shared),
+            _ => self.shared_start = Some(Arc::clone(non_float)),
+        }
     }
 
     /// Removes the samples and exemplars of a series in `[from_ms, until_ms]`. Returns the number of samples
@@ -410,6 +426,24 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn shared_start_timestamp_is_copied_on_write() {
+        let mut columns = MemtableColumns::default();
+        for id in 0..4 {
+            let (slot, _) = columns.entry(id, &mut 0).unwrap();
+            columns.push(slot, 0, &Sample { start_ms: 7, ..Sample::float(10, 1.0) });
+        }
+
+        columns.push_exemplar(0, Exemplar { labels: Default::default(), t_ms: 10, value: 1.0 });
+        columns.push(1, 0, &Sample { start_ms: 15, ..Sample::float(20, 1.0) });
+        columns.push(2, 0, &Sample { start_ms: 7, ..Sample::float(20, 1.0) });
+
+        assert!(std::ptr::eq(columns.non_float(2).unwrap(), columns.non_float(3).unwrap()));
+        assert_eq!(columns.get(&1).unwrap().points_between(0, 0, 20).start_ms, [7, 15]);
+        assert_eq!(columns.get(&2).unwrap().points_between(0, 0, 20).start_ms, [7, 7]);
+        assert!(columns.get(&2).unwrap().exemplars().is_empty());
     }
 
     #[test]

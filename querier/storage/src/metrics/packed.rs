@@ -1,6 +1,8 @@
 //! Contiguous storage for columns that have stopped growing. The overhead per series is 10 bytes, compared
 //! with about 80 for a growing column.
 
+use std::sync::Arc;
+
 use tricord_model::codec::{CodecError, Reader, Writer};
 
 use super::chunks::{self, ChunkPool};
@@ -21,7 +23,7 @@ pub(super) struct PackedColumns {
     series: Box<[(u32, u32)]>,
     pages: PackedPages,
     /// Parallel to `series`. Ends at the last column that has non-float data.
-    non_floats: Vec<Option<Box<NonFloatData>>>,
+    non_floats: Vec<Option<Arc<NonFloatData>>>,
     removed: usize,
     /// Whether the encoded samples have moved to the scratch file, leaving only column headers in the pages.
     is_spilled: bool,
@@ -107,7 +109,7 @@ impl PackedColumns {
 
     /// Packs the columns, which must have distinct IDs and pass [`PackedColumns::can_hold`].
     pub(super) fn new(
-        mut columns: Vec<(u32, SampleEncoder, Option<Box<NonFloatData>>)>,
+        mut columns: Vec<(u32, SampleEncoder, Option<Arc<NonFloatData>>)>,
         chunks: &ChunkPool,
     ) -> Self {
         columns.sort_unstable_by_key(|(id, ..)| *id);
@@ -173,7 +175,7 @@ impl PackedColumns {
     }
 
     /// Removes the column of a series and returns its non-float data.
-    pub(super) fn remove(&mut self, id: u32) -> Option<Box<NonFloatData>> {
+    pub(super) fn remove(&mut self, id: u32) -> Option<Arc<NonFloatData>> {
         let index = self.find(id)?;
         self.series[index].1 = REMOVED_OFFSET;
         self.removed += 1;

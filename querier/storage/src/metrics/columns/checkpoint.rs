@@ -23,6 +23,7 @@ impl MemtableColumns {
             by_id: _,
             chunks,
             non_floats,
+            shared_start: _,
             non_float_bytes,
             catalog_records,
             packed,
@@ -62,7 +63,8 @@ impl MemtableColumns {
         columns.chunks = ChunkPool::decode(input)?;
 
         for _ in 0..input.count(1)? {
-            columns.non_floats.push(NonFloatData::decode(input)?);
+            let slot = columns.non_floats.push(NonFloatData::decode(input)?);
+            columns.share_start(slot);
         }
         columns.non_float_bytes = input.u64()? as usize;
 
