@@ -14,6 +14,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The number of hashes that a shard keeps, which covers a few minutes at a typical write rate.
 const MAX_HASHES: usize = 1 << 15;
 const _: () = assert!(MAX_HASHES <= u16::MAX as usize);
+/// The capacity that the set of validated hashes keeps when it is empty.
+const IDLE_VALIDATED_CAPACITY: usize = 100;
 /// The size of a hash in the shard's state row.
 const HASH_BYTES: usize = 8;
 
@@ -28,12 +30,12 @@ pub(crate) struct DedupWindow {
     /// The positions in `hashes`, by hash.
     positions: HashTable<u16>,
     hasher: foldhash::fast::RandomState,
-    /// The hashes that are not yet in the shard's state row, in WAL order.
-    pending: VecDeque<u64>,
-    /// The low 32 bits of the sequence number of each hash in `pending`. They identify the entry relative to
-    /// `last_seq`, because the WAL never holds 2^32 entries of one shard.
+    /// On the primary, the hashes of the entries that are validated but not yet applied.
+    validated: foldhash::HashSet<u64>,
+    /// The low 32 bits of the sequence numbers of the newest hashes, which are not yet in the shard's state row.
+    /// They identify the entry relative to `last_seq`, because the WAL never holds 2^32 entries of one shard.
     pending_seqs: VecDeque<u32>,
-    /// The entry of the newest hash in `pending`.
+    /// The entry of the newest hash.
     last_seq: Seq,
 }
 
@@ -46,26 +48,31 @@ pub(crate) struct TenantDedupWindow<'r> {
 impl TenantDedupWindow<'_> {
     /// Returns whether a part with this hash has already been accepted.
     pub(crate) fn contains(&self, hash: u64) -> bool {
-        self.window.contains(hash ^ self.tenant_hash)
+        let hash = hash ^ self.tenant_hash;
+        self.window.contains(hash) || self.window.validated.contains(&hash)
     }
 
     /// Records the hash of a part that is about to be appended to the WAL.
     pub(crate) fn insert(&mut self, hash: u64) {
-        self.window.insert(hash ^ self.tenant_hash);
+        self.window.validated.insert(hash ^ self.tenant_hash);
     }
 
     /// Records the hash of a part in the applied entry `seq`, and queues it for the state row.
     pub(crate) fn apply(&mut self, seq: Seq, hash: u64) {
-        self.insert(hash);
-
-        let DedupWindow { pending, pending_seqs, last_seq, .. } = self.window;
-        if pending.len() >= MAX_HASHES {
-            pending.pop_front();
-            pending_seqs.pop_front();
+        let hash = hash ^ self.tenant_hash;
+        let window = &mut *self.window;
+        if window.validated.remove(&hash) && window.validated.is_empty() {
+            window.validated.shrink_to(IDLE_VALIDATED_CAPACITY);
         }
-        pending.push_back(hash ^ self.tenant_hash);
-        pending_seqs.push_back(seq.0 as u32);
-        *last_seq = seq;
+        if !window.insert(hash) {
+            return;
+        }
+
+        if window.pending_seqs.len() >= MAX_HASHES {
+            window.pending_seqs.pop_front();
+        }
+        window.pending_seqs.push_back(seq.0 as u32);
+        window.last_seq = seq;
     }
 }
 
@@ -80,10 +87,12 @@ impl DedupWindow {
         self.positions.find(self.hasher.hash_one(hash), is_match).is_some()
     }
 
-    fn insert(&mut self, hash: u64) {
+    /// Appends a hash to the ring buffer, and returns `false` if the buffer already has it.
+    fn insert(&mut self, hash: u64) -> bool {
         if self.contains(hash) {
-            return;
+            return false;
         }
+
         let Self { hashes, next_position, positions, hasher, .. } = self;
         let position = *next_position as u16;
         if let Some(slot) = hashes.get_mut(*next_position) {
@@ -97,6 +106,7 @@ impl DedupWindow {
         let rehash = |other: &u16| hasher.hash_one(hashes[usize::from(*other)]);
         positions.insert_unique(hasher.hash_one(hash), position, rehash);
         *next_position = (*next_position + 1) % MAX_HASHES;
+        true
     }
 
     /// Returns the state row to persist so that replay can skip the entries up to `through`, or `None` if the
@@ -106,8 +116,12 @@ impl DedupWindow {
         if count == 0 {
             return None;
         }
+
+        let (newer, older) = self.hashes.split_at(self.next_position);
+        let pending = older.iter().chain(newer).skip(self.hashes.len() - self.pending_seqs.len());
+
         let mut row = read_row();
-        row.extend(self.pending.iter().take(count).flat_map(|hash| hash.to_le_bytes()));
+        row.extend(pending.take(count).flat_map(|hash| hash.to_le_bytes()));
         row.drain(..row.len().saturating_sub(MAX_HASHES * HASH_BYTES));
         Some(row)
     }
@@ -115,8 +129,6 @@ impl DedupWindow {
     /// Records that the state row has the hashes of all entries up to `through`.
     pub(crate) fn mark_persisted(&mut self, through: Seq) {
         let count = self.pending_count(through);
-        self.pending.drain(..count);
-        self.pending.shrink_to(2 * self.pending.len());
         self.pending_seqs.drain(..count);
         self.pending_seqs.shrink_to(2 * self.pending_seqs.len());
     }
@@ -130,7 +142,9 @@ impl DedupWindow {
 
     /// Loads the hashes from a state row.
     pub(crate) fn restore(&mut self, row: &[u8]) {
-        row.as_chunks::<HASH_BYTES>().0.iter().for_each(|hash| self.insert(u64::from_le_bytes(*hash)));
+        for hash in row.as_chunks::<HASH_BYTES>().0 {
+            self.insert(u64::from_le_bytes(*hash));
+        }
     }
 }
 
@@ -187,6 +201,20 @@ mod tests {
 
         let counts = [0, first, first + 2, u64::MAX].map(|seq| window.pending_count(Seq(seq)));
         assert_eq!(counts, [0, 1, 3, 4]);
+    }
+
+    #[test]
+    fn row_omits_unapplied_and_repeated_hashes() {
+        let tenant = Tenant::default();
+        let mut window = DedupWindow::default();
+        window.for_tenant(&tenant).insert(9);
+        for (seq, hash) in [(1, 7), (1, 7), (2, 8)] {
+            window.for_tenant(&tenant).apply(Seq(seq), hash);
+        }
+
+        let mut restored = DedupWindow::default();
+        restored.restore(&window.updated_row(Seq(1), Vec::new).unwrap());
+        assert_eq!([7, 8, 9].map(|hash| restored.for_tenant(&tenant).contains(hash)), [true, false, false]);
     }
 
     #[test]
