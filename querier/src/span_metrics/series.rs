@@ -190,7 +190,7 @@ impl<'a> SeriesWriter<'a> {
     fn write_histogram(&mut self, names: &'a HistogramNames, parts: &PartValues<'_, DurationHistogram>) {
         let longest = parts.iter().filter_map(|(_, durations)| durations.exemplar).max();
         let mut exemplar = longest.map(|longest| Exemplar {
-            labels: Labels::from_pairs([("traceID", &*longest.trace.to_string())]),
+            labels: Labels::from_sorted(&[("traceID", longest.trace.to_string())]),
             t_ms: longest.end_ms,
             value: longest.duration_ns as f64 / 1e9,
         });
@@ -246,7 +246,10 @@ impl<'a> SeriesWriter<'a> {
     /// Writes the buffered samples as a series of the metric `name`.
     fn finish_series(&mut self, name: &'a str, exemplars: &[Exemplar]) {
         self.labels[self.name_index].1 = name;
-        let data = SeriesData { samples: &self.samples, exemplars, delta: true };
+
+        // The idempotency keys already mark all samples as increments. The `delta` flag would cost the receiver
+        // an allocation per series.
+        let data = SeriesData { samples: &self.samples, exemplars, delta: false };
         self.batch.push_series(self.labels.iter().copied(), &data);
         self.samples.clear();
     }

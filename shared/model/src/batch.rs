@@ -47,7 +47,7 @@ pub struct Batch {
 /// one period. The keys ensure that each part is counted once, even if it is resent in a different batch.
 ///
 /// In such a batch, a sample's timestamp field holds the index of its part in `hashes`. The data node skips
-/// the parts that it has already seen and assigns the actual timestamp.
+/// the parts that it has already seen and assigns the actual timestamp. It ignores the `delta` flags of the series.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdempotencyKeys {
     /// A unique hash for each part.

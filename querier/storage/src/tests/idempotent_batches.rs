@@ -20,10 +20,7 @@ fn write_at(node: &TestNode, now_ms: i64, parts: &[(u64, f64)]) -> WriteCounts {
     });
     let samples: Vec<_> =
         (0..).zip(parts).map(|(part_index, (_, value))| Sample::float(part_index, *value)).collect();
-    batch.push_series(
-        labels("calls", 1).iter(),
-        &SeriesData { samples: &samples, delta: true, ..SeriesData::default() },
-    );
+    batch.push_series(labels("calls", 1).iter(), &SeriesData { samples: &samples, ..SeriesData::default() });
     let (batch, store, shard) = (batch.finish(), node.store(), ShardId(0));
     let batch = BatchView::read(&batch).unwrap();
     append(node, store.validate(shard, &Tenant::default(), batch, now_ms).unwrap())
