@@ -17,14 +17,14 @@ pub(crate) const INDEX: &str = "index";
 pub(crate) const DATA: &str = "data";
 
 /// All column families. The set is fixed: there are none per shard or window.
-///
-/// Most values in `data` are compressed already, and RocksDB stores their SST blocks unchanged. Its compression
-/// removes the redundancy among small adjacent values.
 pub(crate) const FAMILIES: [ColumnFamilySpec; 3] = [
     ColumnFamilySpec { name: STATE, compress: true, bloom: false, block_bytes: 16 << 10 },
     ColumnFamilySpec { name: INDEX, compress: true, bloom: true, block_bytes: 16 << 10 },
-    ColumnFamilySpec { name: DATA, compress: true, bloom: false, block_bytes: 16 << 10 },
+    ColumnFamilySpec { name: DATA, compress: false, bloom: false, block_bytes: 16 << 10 },
 ];
+
+/// At least two span blocks below this size fit into one SST block.
+pub(crate) const TINY_SPAN_BLOCK_BYTES: usize = 8 << 10;
 
 const KIND_MANIFEST: u8 = 0;
 const KIND_CONTENT: u8 = 1;
@@ -112,6 +112,13 @@ pub(crate) struct GenerationId {
 pub(crate) fn block_number(key: &[u8]) -> Result<u32, Error> {
     let number = key.last_chunk::<4>().ok_or_else(|| Error::corrupt("malformed block key"))?;
     Ok(u32::from_be_bytes(*number))
+}
+
+/// Returns whether a pair in `data` is a span block that should be compressed together with its neighbors.
+pub(crate) fn is_tiny_span_block(key: &[u8], value: &[u8]) -> bool {
+    // The tenant's terminator and the section precede the block number.
+    let section = &key[..key.len().saturating_sub(size_of::<u32>())];
+    section.ends_with(&[0, KeySection::Spans as u8]) && value.len() < TINY_SPAN_BLOCK_BYTES
 }
 
 /// Encodes a timestamp with its sign bit flipped, so that byte order matches numeric order.

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use rocksdb::SstFileWriter;
+use rocksdb::{DBCompressionType, SstFileWriter};
 
 use crate::Error;
 
@@ -30,6 +30,18 @@ impl SstWriter {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.pairs.is_empty()
+    }
+
+    /// Compresses this file, even in an uncompressed column family, if the pairs that `is_compressible` accepts have
+    /// at least a quarter of the value bytes. Call it after adding all pairs.
+    pub fn compress_if_worthwhile(&mut self, is_compressible: impl Fn(&[u8], &[u8]) -> bool) {
+        let compressible = self.pairs.iter().filter(|(key, value)| is_compressible(key, value));
+        let compressible_bytes: usize = compressible.map(|(_, value)| value.len()).sum();
+        let total_bytes: usize = self.pairs.iter().map(|(_, value)| value.len()).sum();
+
+        if 4 * compressible_bytes >= total_bytes {
+            self.options.set_compression_type(DBCompressionType::Zstd);
+        }
     }
 
     /// Sorts the pairs, writes and syncs the file, and returns its size in bytes.

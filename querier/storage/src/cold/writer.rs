@@ -59,9 +59,11 @@ impl<'a> ObjectWriter<'a> {
         };
 
         let is_section = |kind: KeySection| section.last() == Some(&(kind as u8));
-        // Large blocks in the data family are compressed already.
-        let has_small_values = pairs.iter().all(|(_, value)| value.len() < PAGE_BYTES);
-        let page = encode_page(pairs, family == keys::INDEX || has_small_values)?;
+        // The other blocks in the data family are compressed already.
+        let has_tiny_span_blocks = is_section(KeySection::Spans)
+            && pairs.iter().any(|(_, value)| value.len() < keys::TINY_SPAN_BLOCK_BYTES)
+            && pairs.iter().all(|(_, value)| value.len() < PAGE_BYTES);
+        let page = encode_page(pairs, family == keys::INDEX || has_tiny_span_blocks)?;
 
         // A trace search reads the long spans of all days, and a trace lookup reads the trace index of all
         // days. Neither may need a request for a day that has nothing for it.

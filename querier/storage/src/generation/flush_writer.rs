@@ -115,12 +115,14 @@ impl FlushWriter {
 
     /// Writes both files to disk. An empty index file is skipped.
     pub(crate) fn finish(self) -> Result<FlushOutput, Error> {
-        let Self { index: (index, index_path), data: (data, data_path), .. } = self;
+        let Self { index: (index, index_path), data: (mut data, data_path), .. } = self;
         let mut output = FlushOutput { index: None, data: data_path, bytes: 0 };
         if !index.is_empty() {
             output.bytes += index.finish()?;
             output.index = Some(index_path);
         }
+
+        data.compress_if_worthwhile(keys::is_tiny_span_block);
         output.bytes += data.finish()?;
         Ok(output)
     }

@@ -116,6 +116,8 @@ impl<'a> RollingSstWriter<'a> {
         for (key, value) in pairs {
             file.put(key, value);
         }
+
+        file.compress_if_worthwhile(keys::is_tiny_span_block);
         self.written_bytes += file.finish()?;
         Ok(())
     }
@@ -183,6 +185,28 @@ mod tests {
     use tricord_rocks::RocksOptions;
 
     use super::*;
+
+    #[test]
+    fn only_files_with_many_tiny_span_blocks_are_compressed() {
+        for (section, block_bytes, is_compressed) in [
+            (KeySection::Spans, 1 << 10, true),
+            (KeySection::Spans, 16 << 10, false),
+            (KeySection::Values, 1 << 10, false),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let options = RocksOptions { families: keys::FAMILIES.to_vec(), ..RocksOptions::default() };
+            let rocks = RocksDb::open(&dir.path().join("db"), &options).unwrap();
+
+            let mut writer = RollingSstWriter::new(&rocks, keys::DATA, dir.path().join("merge"), 0);
+            writer.put_block(b"a\0", KeySection::Spans, 0, vec![7; 100]).unwrap();
+            for number in 0..20 {
+                writer.put_block(b"b\0", section, number, vec![7; block_bytes]).unwrap();
+            }
+
+            let file_bytes = writer.ingest().unwrap() as usize;
+            assert_eq!(file_bytes < 20 * block_bytes, is_compressed, "{section:?} of {block_bytes} bytes");
+        }
+    }
 
     #[test]
     fn large_section_is_written_early_to_its_own_files() {

@@ -311,6 +311,7 @@ impl<'a> SnapshotInstaller<'a> {
             let path: PathBuf = dir.join(format!("install-{}-{}.sst", self.shard, self.file_count));
             let mut file = self.core.rocks.sst_writer(family, &path)?;
             pairs.drain(..).for_each(|(key, value)| file.put(key, value));
+            file.compress_if_worthwhile(keys::is_tiny_span_block);
             file.finish()?;
             self.core.rocks.ingest(family, &[path])?;
         }
