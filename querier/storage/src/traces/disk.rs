@@ -291,9 +291,13 @@ impl GenerationReader<'_> {
         self.scan(keys::DATA, &from, &to, &mut |_, block| {
             check_cancel()?;
             if spans::is_legacy(block) {
-                for span in spans::decode(block)? {
-                    let id = catalog.resource_record(ONLY_TENANT, &resource_key(&span.resource));
-                    catalog.add_time(id, span.start_ms());
+                let spans = spans::decode(block)?;
+                let mut ids = BTreeMap::new();
+                for span in &spans {
+                    let id = ids.entry(&span.resource[..]).or_insert_with(|| {
+                        catalog.resource_record(ONLY_TENANT, &resource_key(&span.resource))
+                    });
+                    catalog.add_time(*id, span.start_ms());
                 }
                 return Ok(true);
             }
