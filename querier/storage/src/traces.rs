@@ -22,6 +22,7 @@ pub(crate) mod flush;
 pub(crate) mod long_spans;
 mod merge;
 pub(crate) mod operations;
+pub(crate) mod partial_block;
 mod query;
 pub(crate) mod rollup;
 mod sampling_compaction;

@@ -116,6 +116,40 @@ impl MetadataLayout {
         }
     }
 
+    /// Returns all names, in the order of their indexes.
+    pub(crate) fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    /// Returns the names that any of `rows` has.
+    pub(crate) fn names_in_rows(&self, rows: impl Iterator<Item = usize>) -> Vec<&str> {
+        let mut is_shape_used = vec![false; self.row_index.shape_count()];
+        rows.for_each(|row| is_shape_used[self.row_index.shape(row)] = true);
+        let mut is_present = vec![false; self.names.len()];
+        for (shape, _) in is_shape_used.iter().enumerate().filter(|(_, is_used)| **is_used) {
+            self.row_index
+                .columns(shape)
+                .iter()
+                .for_each(|name_index| is_present[*name_index as usize] = true);
+        }
+        self.names
+            .iter()
+            .zip(is_present)
+            .filter(|(_, is_present)| *is_present)
+            .map(|(name, _)| name.as_str())
+            .collect()
+    }
+
+    /// Returns whether any row may have no metadata.
+    pub(crate) fn may_have_empty_row(&self) -> bool {
+        self.row_index.has_empty_shape()
+    }
+
+    /// Returns whether a row has no metadata.
+    pub(crate) fn is_row_empty(&self, row: usize) -> bool {
+        self.row_index.columns(self.row_index.shape(row)).is_empty()
+    }
+
     /// Returns a reader for the bytes that the layout was read from.
     pub(crate) fn into_reader(self, encoded: &[u8]) -> MetadataReader<'_> {
         let columns =
@@ -129,11 +163,6 @@ impl<'a> MetadataReader<'a> {
     pub(crate) fn open(input: &mut Reader<'a>, row_count: usize) -> Result<Self, Error> {
         let encoded = input.rest();
         Ok(MetadataLayout::read(input, row_count)?.into_reader(encoded))
-    }
-
-    /// Returns all names, in the order of their indexes.
-    pub(crate) fn names(&self) -> &[String] {
-        &self.names
     }
 
     /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the
@@ -152,11 +181,8 @@ impl<'a> MetadataReader<'a> {
         name: &str,
         rows: impl ExactSizeIterator<Item = usize>,
     ) -> Result<Option<DictionaryColumn>, Error> {
-        self.name_index(name).map(|name_index| self.column_at(name_index, rows)).transpose()
-    }
-
-    pub(crate) fn name_index(&self, name: &str) -> Option<usize> {
-        self.names.iter().position(|candidate| candidate == name)
+        let name_index = self.names.iter().position(|candidate| candidate == name);
+        name_index.map(|name_index| self.column_at(name_index, rows)).transpose()
     }
 
     /// Returns whether a column has few enough distinct values that decoding all of them is cheap.
@@ -254,33 +280,9 @@ impl<'a> MetadataReader<'a> {
         Ok((read_column(&frame::read(&mut compressed.clone())?)?, positions.collect()))
     }
 
-    /// Returns the names that any of `rows` has.
-    pub(crate) fn names_in_rows(&self, rows: impl Iterator<Item = usize>) -> Vec<&str> {
-        let mut is_shape_used = vec![false; self.row_index.shape_count()];
-        rows.for_each(|row| is_shape_used[self.row_index.shape(row)] = true);
-        let mut is_present = vec![false; self.names.len()];
-        for (shape, _) in is_shape_used.iter().enumerate().filter(|(_, is_used)| **is_used) {
-            self.row_index
-                .columns(shape)
-                .iter()
-                .for_each(|name_index| is_present[*name_index as usize] = true);
-        }
-        self.names
-            .iter()
-            .zip(is_present)
-            .filter(|(_, is_present)| *is_present)
-            .map(|(name, _)| name.as_str())
-            .collect()
-    }
-
     /// Returns whether any row may have no metadata.
     pub(crate) fn may_have_empty_row(&self) -> bool {
-        (0..self.row_index.shape_count()).any(|shape| self.row_index.columns(shape).is_empty())
-    }
-
-    /// Returns whether a row has no metadata.
-    pub(crate) fn is_row_empty(&self, row: usize) -> bool {
-        self.row_index.columns(self.row_index.shape(row)).is_empty()
+        self.row_index.has_empty_shape()
     }
 
     /// Returns whether any row may have this name.

@@ -80,6 +80,11 @@ impl RowIndex {
         self.ends.len()
     }
 
+    /// Returns whether any shape has no columns.
+    pub(crate) fn has_empty_shape(&self) -> bool {
+        (0..self.shape_count()).any(|shape| self.columns(shape).is_empty())
+    }
+
     /// Returns the shape of a row.
     #[inline]
     pub(crate) fn shape(&self, row: usize) -> usize {

@@ -1,6 +1,7 @@
 //! Columnar span blocks. Spans are grouped by trace, and each trace is stored in depth-first order.
 
 mod column_cache;
+mod column_directory;
 mod context;
 mod filter;
 mod index;

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::block::{BlockIndex, BlockPredicate, EncodedBlock};
+use super::partial_block::{BLOCK_IDENTITY_BYTES, BlockPrefix, DeferredBlock, PartialBlock};
 use super::segment::IndexedBlock;
 use super::spans::{self, StoredBlock};
 use crate::Error;
@@ -18,12 +19,9 @@ pub(crate) const SPANS_PER_INDEX_LOOKUP: u64 = 64;
 const MAX_CACHED_SPANS: u64 = 2048;
 /// A window's blocks are not cached if they exceed this size.
 const MAX_CACHED_BYTES: usize = 128 << 10;
-/// The number of leading bytes of a block in the cache key of its index. A snapshot can replace a block during a
-/// query. These bytes include the time bounds and, unless the block has weights, the checksum of the headers.
-const BLOCK_IDENTITY_BYTES: usize = 64;
 
 /// Receives a block, and returns whether to continue.
-pub(crate) type BlockVisitor<'v> = &'v mut dyn FnMut(StoredBlock<'_>) -> Result<bool, Error>;
+pub(crate) type BlockVisitor<'v> = &'v mut dyn FnMut(PartialBlock<'_>) -> Result<bool, Error>;
 
 /// A scan of one window of a generation.
 pub(crate) struct BlockScan<'a> {
@@ -58,18 +56,39 @@ impl BlockScan<'_> {
 
         let Some(numbers) = candidates else { return self.visit_section(reader, KeySection::Spans, visit) };
         for number in numbers {
-            let block = reader.required_block(keys::DATA, KeySection::Spans, number)?;
-            if !reader.attribute_corruption(self.visit_block(
-                reader,
-                KeySection::Spans,
-                number,
-                &block,
-                visit,
-            ))? {
+            if !reader.attribute_corruption(self.visit_candidate(reader, number, visit))? {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Visits a block by its number. A query about one service uses the block's cached prefix, or caches it.
+    fn visit_candidate(
+        &self,
+        reader: &GenerationReader<'_>,
+        number: u32,
+        visit: BlockVisitor<'_>,
+    ) -> Result<bool, Error> {
+        // The key is built before the block is read, so that a snapshot installation invalidates it.
+        let uses_prefix = self.caches_indexes && self.predicate.is_single_service();
+        let key = uses_prefix
+            .then(|| reader.cache_key(CacheKeyKind::SpanBlockPrefix).number(u64::from(number)).finish());
+
+        if let Some(deferred) = key.and_then(|key| DeferredBlock::from_cache(reader, number, key)) {
+            let block = deferred.as_partial();
+            return if (self.is_in_range)(block.prefix.bytes)? { visit(block) } else { Ok(true) };
+        }
+
+        let bytes = reader.required_block(keys::DATA, KeySection::Spans, number)?;
+        self.visit_block(reader, KeySection::Spans, number, &bytes, &mut |block| {
+            if let Some((key, index)) = key.zip(block.prefix.index)
+                && index.is_selective(self.predicate)
+            {
+                reader.cache.put(key, Arc::new(BlockPrefix::new(&bytes, index)));
+            }
+            visit(block)
+        })
     }
 
     fn visit_section(
@@ -97,7 +116,7 @@ impl BlockScan<'_> {
         }
 
         let index = if self.caches_indexes { reader.block_index(section, number, bytes)? } else { None };
-        visit(StoredBlock { bytes, index: index.as_ref() })
+        visit(StoredBlock { bytes, index: index.as_ref() }.into())
     }
 
     /// Returns `false`, without visiting a block, if the cache cannot serve the window.
@@ -124,7 +143,9 @@ impl BlockScan<'_> {
         for (_, block) in
             blocks.iter().filter(|(number, _)| candidates.is_none_or(|wanted| wanted.contains(number)))
         {
-            if (self.is_in_range)(&block.bytes)? && !reader.attribute_corruption(visit(block.stored()))? {
+            if (self.is_in_range)(&block.bytes)?
+                && !reader.attribute_corruption(visit(block.stored().into()))?
+            {
                 break;
             }
         }

@@ -17,6 +17,7 @@ use crate::signal::Signal;
 use crate::tombstone::PendingSampling;
 use crate::traces::block_scan::{BlockScan, BlockVisitor};
 use crate::traces::chunk::SpanChunk;
+use crate::traces::partial_block::PartialBlock;
 use crate::traces::segment::{SpanSegment, SpanSegments};
 use crate::traces::spans::{self, StoredBlock};
 use crate::traces::{BlockPredicate, block};
@@ -177,6 +178,18 @@ impl StoreReader {
     pub(super) fn visit_span_blocks(
         &self,
         source: &SpanSource<'_>,
+        range: (u64, u64),
+        predicate: &BlockPredicate,
+        caches_indexes: bool,
+        visit: &mut dyn FnMut(StoredBlock<'_>) -> Result<bool, Error>,
+    ) -> Result<bool, Error> {
+        self.visit_partial_blocks(source, range, predicate, caches_indexes, &mut |block| visit(block.load()?))
+    }
+
+    /// Like [`StoreReader::visit_span_blocks`], but leaves it to the visitor to read a block whose prefix is cached.
+    pub(super) fn visit_partial_blocks(
+        &self,
+        source: &SpanSource<'_>,
         (start_ns, end_ns): (u64, u64),
         predicate: &BlockPredicate,
         caches_indexes: bool,
@@ -189,12 +202,12 @@ impl StoreReader {
         };
 
         let mut should_continue = true;
-        let mut visit_block = |block: StoredBlock<'_>| {
-            self.bytes_read.fetch_add(block.bytes.len() as u64, Ordering::Relaxed);
+        let mut visit_block = |block: PartialBlock<'_>| {
+            self.bytes_read.fetch_add(block.prefix.bytes.len() as u64, Ordering::Relaxed);
             if source.sampling.is_empty() {
                 should_continue = visit(block)?;
-            } else if let Some(sampled) = block::apply_sampling(block, &source.sampling)? {
-                should_continue = visit(sampled.as_slice().into())?;
+            } else if let Some(sampled) = block::apply_sampling(block.load()?, &source.sampling)? {
+                should_continue = visit(StoredBlock::from(sampled.as_slice()).into())?;
             }
             Ok(should_continue)
         };
@@ -202,7 +215,7 @@ impl StoreReader {
         match &source.storage {
             SourceStorage::Segment(segment, _) => {
                 for block in segment.blocks.iter().filter(|block| predicate.may_match(&block.filter)) {
-                    if is_in_range(&block.bytes)? && !visit_block(block.stored())? {
+                    if is_in_range(&block.bytes)? && !visit_block(block.stored().into())? {
                         break;
                     }
                 }

@@ -10,19 +10,22 @@ use tricord_model::TraceId;
 use tricord_model::codec::Reader;
 use tricord_model::logs::frame::{self, EncodedFrame};
 
+use super::super::partial_block::PartialBlock;
 use super::column_cache::ColumnCache;
+use super::column_directory::ColumnDirectory;
 use super::context::{ServiceTag, SpanContext};
 use super::layout::{HeaderLayout, malformed_block, read_preamble};
 use super::write::{BlockSummary, PARENT_NONE, PARENT_NOT_IN_BLOCK};
-use super::{BoundaryFlags, SpanHeader};
+use super::{BlockPredicate, BoundaryFlags, SpanHeader};
 use crate::Error;
 use crate::block::integers::zigzag_decode;
-use crate::columns::metadata::{MetadataLayout, MetadataReader};
 
 /// The estimated memory usage of the column names and shapes.
 const COLUMN_LAYOUT_BYTES: usize = 2 << 10;
 /// The number of headers that are decoded together, in buffers on the stack.
 const HEADER_BATCH_ROWS: usize = 128;
+/// The number of rows of a byte plane that fit into a CPU cache line.
+const CACHE_LINE_ROWS: usize = 64;
 
 /// The verified content of a frame.
 enum FrameContent {
@@ -65,7 +68,7 @@ struct TraceEntry {
     weight: u32,
 }
 
-/// The index of a columnar block. Its methods must receive the block that it was built from.
+/// The index of a columnar block. Its methods must receive the block that it was built from, or its prefix.
 pub(crate) struct BlockIndex {
     pub(super) boundary: BoundaryFlags,
     pub(super) has_weights: bool,
@@ -76,11 +79,15 @@ pub(crate) struct BlockIndex {
     headers: FrameContent,
     ids: FrameContent,
     traces: Vec<TraceEntry>,
-    /// Each service with the positions of the traces that have its spans, sorted.
-    service_traces: Vec<(ServiceTag, u32)>,
+    /// The ascending positions of the traces that have spans of each service, concatenated.
+    service_traces: Vec<u32>,
+    /// The sorted services, each with the end of its list in `service_traces`.
+    service_ends: Vec<(ServiceTag, u32)>,
+    /// The length of the block up to the end of its IDs.
+    pub(crate) prefix_len: usize,
     pub(super) remainders_offset: usize,
     columns_offset: usize,
-    columns: OnceLock<MetadataLayout>,
+    columns: OnceLock<Arc<ColumnDirectory>>,
     /// Only a block on disk has this cache, because the read cache bounds the memory of its index.
     pub(super) column_cache: Option<ColumnCache>,
     /// The ascending positions of the traces that have an error span. They are known only in segments.
@@ -95,6 +102,7 @@ impl BlockIndex {
         let (preamble, mut input) = read_preamble(block)?;
         let headers = FrameContent::read(block, &mut input)?;
         let ids = FrameContent::read(block, &mut input)?;
+        let prefix_len = block.len() - input.rest().len();
         let stored_contexts = SpanContext::intern_all(&frame::read(&mut input)?)?;
 
         let column_cache = summary.is_none().then(ColumnCache::default);
@@ -117,6 +125,8 @@ impl BlockIndex {
             ids,
             traces: Vec::new(),
             service_traces: Vec::new(),
+            service_ends: Vec::new(),
+            prefix_len,
             remainders_offset,
             columns_offset: block.len() - input.rest().len(),
             columns: OnceLock::new(),
@@ -138,6 +148,7 @@ impl BlockIndex {
 
         let mut weights = Reader::new(weights);
         let mut id_count = self.layout.rows;
+        let mut service_traces: Vec<(ServiceTag, u32)> = Vec::new();
         self.traces.reserve_exact(self.layout.trace_count());
         for trace in 0..self.layout.trace_count() as u32 {
             let rows = self.layout.trace_rows(trace);
@@ -155,15 +166,20 @@ impl BlockIndex {
 
                 let service =
                     *self.context_services.get(contexts[row] as usize).ok_or_else(malformed_block)?;
-                if self.service_traces.last() != Some(&(service, trace)) {
-                    self.service_traces.push((service, trace));
+                if service_traces.last() != Some(&(service, trace)) {
+                    service_traces.push((service, trace));
                 }
             }
         }
 
-        self.service_traces.sort_unstable();
-        self.service_traces.dedup();
-        self.service_traces.shrink_to_fit();
+        service_traces.sort_unstable();
+        service_traces.dedup();
+        self.service_traces.reserve_exact(service_traces.len());
+        for same_service in service_traces.chunk_by(|a, b| a.0 == b.0) {
+            self.service_traces.extend(same_service.iter().map(|(_, trace)| *trace));
+            self.service_ends.push((same_service[0].0, self.service_traces.len() as u32));
+        }
+        self.service_ends.shrink_to_fit();
 
         let id_bytes = self.traces.len() * 16 + id_count * 8;
         if weights.is_empty() && self.ids.get(block).len() == id_bytes {
@@ -182,6 +198,7 @@ impl BlockIndex {
             + self.ids.memory_bytes()
             + self.traces.len() * (size_of::<TraceEntry>() + size_of::<u32>())
             + size_of_val(self.service_traces.as_slice())
+            + size_of_val(self.service_ends.as_slice())
             + self.error_traces.as_ref().map_or(0, |traces| traces.capacity() * size_of::<u32>())
             + self.column_cache.as_ref().map_or(0, |_| ColumnCache::max_bytes(self.layout.rows))
             + COLUMN_LAYOUT_BYTES
@@ -234,16 +251,27 @@ impl BlockIndex {
             return (0..self.traces.len() as u32).filter(is_recent).collect();
         };
 
-        let mut traces = Vec::new();
-        let service_start = self.service_traces.partition_point(|(tag, _)| *tag < service);
-        for (wanted, first) in [(ServiceTag::UNKNOWN, 0), (service, service_start)] {
-            let entries = self.service_traces[first..].iter().take_while(|(tag, _)| *tag == wanted);
-            traces.extend(entries.map(|(_, trace)| *trace).filter(is_recent));
-        }
-
+        let mut traces = [self.traces_with_tag(ServiceTag::UNKNOWN), self.traces_with_tag(service)].concat();
+        traces.retain(is_recent);
         traces.sort_unstable();
         traces.dedup();
         traces
+    }
+
+    fn traces_with_tag(&self, service: ServiceTag) -> &[u32] {
+        let mut start = 0;
+        for (tag, end) in self.service_ends.iter().take_while(|(tag, _)| *tag <= service) {
+            if *tag == service {
+                return &self.service_traces[start..*end as usize];
+            }
+            start = *end as usize;
+        }
+        &[]
+    }
+
+    /// Returns whether `predicate` selects a service that is in at most half of the traces.
+    pub(crate) fn is_selective(&self, predicate: &BlockPredicate) -> bool {
+        predicate.service.is_some_and(|service| 2 * self.traces_with_tag(service).len() <= self.traces.len())
     }
 
     /// Appends the headers of the traces at consecutive positions.
@@ -259,6 +287,12 @@ impl BlockIndex {
 
         let mut buffers = [[0u64; HEADER_BATCH_ROWS]; 4];
         let columns = [layout.parents, layout.starts, layout.durations, layout.contexts];
+
+        // Every plane starts with a CPU cache miss. Touching all planes first lets these misses overlap.
+        for row in rows.clone().take(HEADER_BATCH_ROWS).step_by(CACHE_LINE_ROWS) {
+            std::hint::black_box((ids[row], columns.map(|planes| planes.get(content, row))));
+        }
+
         for first_row in rows.clone().step_by(HEADER_BATCH_ROWS) {
             let batch_ids = &ids[first_row..rows.end.min(first_row + HEADER_BATCH_ROWS)];
             for (planes, buffer) in columns.iter().zip(&mut buffers) {
@@ -283,22 +317,13 @@ impl BlockIndex {
         }
     }
 
-    /// Opens the string columns.
-    pub(super) fn columns<'a>(&self, block: &'a [u8]) -> Result<MetadataReader<'a>, Error> {
-        let encoded = &block[self.columns_offset..];
-        if let Some(layout) = self.columns.get() {
-            return Ok(layout.clone().into_reader(encoded));
+    /// Returns the directory of the string columns, and reads it if necessary.
+    pub(super) fn column_directory(&self, block: PartialBlock<'_>) -> Result<Arc<ColumnDirectory>, Error> {
+        if let Some(directory) = self.columns.get() {
+            return Ok(Arc::clone(directory));
         }
 
-        let layout = MetadataLayout::read(&mut Reader::new(encoded), self.layout.rows)?;
-        let reader = layout.clone().into_reader(encoded);
-
-        // Decoders split each name after its type letter.
-        if !reader.names().iter().all(|name| name.is_char_boundary(1)) {
-            return Err(malformed_block());
-        }
-
-        self.columns.get_or_init(|| layout);
-        Ok(reader)
+        let directory = ColumnDirectory::read(block.load()?.bytes, self.columns_offset, self.layout.rows)?;
+        Ok(Arc::clone(self.columns.get_or_init(|| Arc::new(directory))))
     }
 }

@@ -8,13 +8,15 @@ use tricord_model::codec::Reader;
 use tricord_model::logs::frame;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::spans::{StartTimeBounds, bounds};
+use super::super::partial_block::PartialBlock;
+use super::super::spans::{StartTimeBounds, StoredBlock, bounds};
 use super::column_cache::MAX_CACHED_COLUMNS;
+use super::column_directory::LazyColumnReader;
 use super::context::{ServiceTag, SpanContext};
 use super::layout::malformed_block;
 use super::{BlockIndex, BlockPredicate, BoundaryFlags, message};
 use crate::Error;
-use crate::columns::metadata::{ColumnValue, DictionaryColumn, MetadataBuffer, MetadataReader};
+use crate::columns::metadata::{ColumnValue, DictionaryColumn, MetadataBuffer};
 
 /// A column with more distinct values is not kept for reuse.
 const MAX_REUSED_VALUES: usize = 16;
@@ -34,7 +36,7 @@ pub struct SpanBlock<'a> {
     /// Bounds of the start times, in nanoseconds.
     start_range: (u64, u64),
     remainders: LazyRemainders<'a>,
-    columns: MetadataReader<'a>,
+    columns: LazyColumnReader<'a>,
     /// The column that was read last, if it has few values. Queries often use a column twice,
     /// and locating its values costs more than copying them.
     last_column: Option<(usize, DictionaryColumn)>,
@@ -45,8 +47,9 @@ pub struct SpanBlock<'a> {
 
 /// The span fields that are not in columns. Decompressed on first use, because most queries do not need them.
 struct LazyRemainders<'a> {
-    /// The block from the start of the frame.
-    encoded: &'a [u8],
+    block: PartialBlock<'a>,
+    /// The position of the frame in the block.
+    offset: usize,
     rows: usize,
     decoded: OnceCell<Remainders>,
 }
@@ -71,7 +74,8 @@ impl LazyRemainders<'_> {
     }
 
     fn decode(&self) -> Result<Remainders, Error> {
-        let content = frame::read(&mut Reader::new(self.encoded))?;
+        let encoded = &self.block.load()?.bytes[self.offset..];
+        let content = frame::read(&mut Reader::new(encoded))?;
         let input = &mut Reader::new(&content);
         let mut lens = Reader::new(input.bytes()?);
         let bytes = input.rest().to_vec();
@@ -121,13 +125,13 @@ impl<'a> SpanBlock<'a> {
         index: &Arc<BlockIndex>,
         traces: &[u32],
     ) -> Result<Self, Error> {
-        Self::open_rows(block, index, traces, None, 0)
+        Self::open_rows(StoredBlock::from(block).into(), index, traces, None, 0)
     }
 
     /// Opens the rows that a scan from `start_ns` needs, except those that start before `horizon_ns`. Returns
     /// `None` if there are none.
     pub(crate) fn open_matching(
-        block: &'a [u8],
+        block: PartialBlock<'a>,
         index: &Arc<BlockIndex>,
         predicate: &BlockPredicate,
         start_ns: u64,
@@ -136,7 +140,7 @@ impl<'a> SpanBlock<'a> {
         let min_start_ns = start_ns.max(horizon_ns).max(predicate.min_start_ns());
         let mut traces = index.find_traces(predicate.service, min_start_ns);
         if let Some(wanted) = predicate.trace_ids() {
-            let ids = index.trace_ids(block);
+            let ids = index.trace_ids(block.prefix.bytes);
             traces.retain(|trace| wanted.contains(&TraceId(ids[*trace as usize])));
         }
         if let Some(error_traces) = index.error_traces.as_ref().filter(|_| predicate.is_errors_only()) {
@@ -154,7 +158,7 @@ impl<'a> SpanBlock<'a> {
     /// Opens the traces at ascending positions, without the spans that cannot belong to `only_service` or that
     /// start before `horizon_ns`.
     fn open_rows(
-        block: &'a [u8],
+        block: PartialBlock<'a>,
         index: &Arc<BlockIndex>,
         positions: &[u32],
         only_service: Option<ServiceTag>,
@@ -163,17 +167,17 @@ impl<'a> SpanBlock<'a> {
         let row_count = positions.iter().map(|trace| index.layout.trace_rows(*trace).len()).sum();
         let mut headers = Vec::with_capacity(row_count);
         for run in positions.chunk_by(|trace, next| trace + 1 == *next) {
-            index.decode_headers(block, run, &mut headers);
+            index.decode_headers(block.prefix.bytes, run, &mut headers);
         }
 
-        let StartTimeBounds { min_ns, max_ns } = bounds(block)?;
+        let StartTimeBounds { min_ns, max_ns } = bounds(block.prefix.bytes)?;
         let selects_all = only_service.is_none() && min_ns >= horizon_ns;
         let is_selected = |header: &SpanHeader| {
             let service = index.context_services[header.context as usize];
             header.start_ns >= horizon_ns && only_service.is_none_or(|wanted| service.may_be(wanted))
         };
 
-        let ids = index.trace_ids(block);
+        let ids = index.trace_ids(block.prefix.bytes);
         let mut traces = Vec::with_capacity(positions.len());
         let mut weights = Vec::new();
         let mut stored_rows = Vec::with_capacity(headers.len());
@@ -210,11 +214,12 @@ impl<'a> SpanBlock<'a> {
             contexts,
             start_range: (min_ns, max_ns),
             remainders: LazyRemainders {
-                encoded: &block[index.remainders_offset..],
+                block,
+                offset: index.remainders_offset,
                 rows: index.span_count(),
                 decoded: OnceCell::new(),
             },
-            columns: index.columns(block)?,
+            columns: LazyColumnReader::new(block, index.column_directory(block)?),
             last_column: None,
             cache_loads: 0,
         })
@@ -240,27 +245,29 @@ impl<'a> SpanBlock<'a> {
         is_wanted: &dyn Fn(&str) -> bool,
         out: &mut Vec<SpanRecord>,
     ) -> Result<(), Error> {
-        let names = self.columns.select_names(is_wanted);
+        let contexts = self.contexts.as_deref().unwrap_or(&self.index.contexts);
+        let columns = self.columns.open()?;
+        let names = columns.select_names(is_wanted);
         let mut values = MetadataBuffer::default();
         let mut trace = self.traces.partition_point(|(_, trace_rows)| trace_rows.end <= rows.start);
 
         let mut row = rows.start;
         for run in self.stored_rows[rows].chunk_by(|row, next| row + 1 == *next) {
             let stored_rows = run[0] as usize..run[0] as usize + run.len();
-            self.columns.seek(stored_rows.clone());
+            columns.seek(stored_rows.clone());
 
             for stored_row in stored_rows {
                 while self.traces[trace].1.end <= row {
                     trace += 1;
                 }
 
-                self.columns.load(stored_row, &names, &mut values)?;
+                columns.load(stored_row, &names, &mut values)?;
                 let remainder = self.remainders.get(stored_row)?;
                 let trace_id = self.traces[trace].0;
                 let header = &self.headers[row];
 
-                let message = message::encode(trace_id, header, &self.columns.pairs(&values)?, remainder);
-                out.push(self.contexts()[header.context as usize].record(trace_id, header, message));
+                let message = message::encode(trace_id, header, &columns.pairs(&values)?, remainder);
+                out.push(contexts[header.context as usize].record(trace_id, header, message));
                 row += 1;
             }
         }
@@ -274,19 +281,19 @@ impl<'a> SpanBlock<'a> {
         Ok(spans)
     }
 
-    /// Calls [`MetadataReader::append_rows`] for the selected rows.
+    /// Appends all values of the selected rows, and returns the end of each row in `values`.
     pub(super) fn append_values(
         &mut self,
         name_ids: &[u32],
         values: &mut Vec<ColumnValue>,
         text: &mut String,
     ) -> Result<Vec<usize>, Error> {
-        self.columns.append_rows(&self.stored_rows, name_ids, values, text)
+        self.columns.open()?.append_rows(&self.stored_rows, name_ids, values, text)
     }
 
     /// Returns the names of all columns of the stored block.
     pub(super) fn all_column_names(&self) -> &[String] {
-        self.columns.names()
+        self.columns.directory.layout.names()
     }
 
     /// Returns the number of spans.
@@ -330,7 +337,7 @@ impl<'a> SpanBlock<'a> {
     /// # Errors
     /// [`Error::Corrupt`] if the column is corrupt.
     pub fn column(&mut self, name: &str) -> Result<Option<DictionaryColumn>, Error> {
-        let Some(name_index) = self.columns.name_index(name) else { return Ok(None) };
+        let Some(name_index) = self.columns.directory.name_index(name) else { return Ok(None) };
         if let Some((_, column)) = self.last_column.as_ref().filter(|(index, _)| *index == name_index) {
             return Ok(Some(column.clone()));
         }
@@ -340,14 +347,15 @@ impl<'a> SpanBlock<'a> {
             let is_selective = self.headers.len() < self.index.span_count();
             if is_selective && self.cache_loads < MAX_CACHED_COLUMNS && !cache.contains(name_index) {
                 self.cache_loads += 1;
-                cache.load(&mut self.columns, name_index, self.index.span_count())?;
+                cache.load(self.columns.open()?, name_index, self.index.span_count())?;
             }
             if let Some(column) = cache.select(name_index, &self.stored_rows) {
                 return Ok(Some(column));
             }
         }
 
-        let column = self.columns.column_at(name_index, self.stored_rows.iter().map(|row| *row as usize))?;
+        let column =
+            self.columns.open()?.column_at(name_index, self.stored_rows.iter().map(|row| *row as usize))?;
         if column.values.len() <= MAX_REUSED_VALUES {
             self.last_column = Some((name_index, column.clone()));
         }
@@ -372,7 +380,7 @@ impl<'a> SpanBlock<'a> {
     /// Returns the names of the columns that have a value in any of `rows`.
     #[must_use]
     pub fn column_names(&self, rows: impl Iterator<Item = usize>) -> Vec<&str> {
-        self.columns.names_in_rows(rows.map(|row| self.stored_rows[row] as usize))
+        self.columns.directory.layout.names_in_rows(rows.map(|row| self.stored_rows[row] as usize))
     }
 
     /// Returns the rows whose messages are stored verbatim. These rows have no column values.
@@ -381,9 +389,9 @@ impl<'a> SpanBlock<'a> {
     /// [`Error::Corrupt`] if the block is corrupt.
     pub fn verbatim_rows(&self) -> Result<Vec<usize>, Error> {
         let mut rows = Vec::new();
-        if self.columns.may_have_empty_row() {
+        if self.columns.directory.may_have_empty_row {
             for row in (0..self.headers.len())
-                .filter(|row| self.columns.is_row_empty(self.stored_rows[*row] as usize))
+                .filter(|row| self.columns.directory.layout.is_row_empty(self.stored_rows[*row] as usize))
             {
                 if !self.remainder(row)?.is_empty() {
                     rows.push(row);

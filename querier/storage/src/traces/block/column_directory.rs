@@ -1,0 +1,64 @@
+//! Finds the columns of a span block by name, and opens them only when a value must be decoded.
+
+use std::sync::Arc;
+
+use tricord_model::codec::Reader;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::super::partial_block::PartialBlock;
+use super::layout::malformed_block;
+use crate::Error;
+use crate::columns::metadata::{MetadataLayout, MetadataReader};
+
+/// The names and shapes of a block's columns. All queries on the block share it.
+pub(super) struct ColumnDirectory {
+    pub(super) layout: MetadataLayout,
+    pub(super) may_have_empty_row: bool,
+    /// The position of the columns in the block.
+    offset: usize,
+    /// A query looks up each attribute with every type prefix, and comparing the names would miss the CPU cache.
+    name_hashes: Box<[u16]>,
+}
+
+impl ColumnDirectory {
+    pub(super) fn read(block: &[u8], offset: usize, row_count: usize) -> Result<Self, Error> {
+        let layout = MetadataLayout::read(&mut Reader::new(&block[offset..]), row_count)?;
+
+        // Decoders split each name after its type letter.
+        if !layout.names().iter().all(|name| name.is_char_boundary(1)) {
+            return Err(malformed_block());
+        }
+
+        let name_hashes = layout.names().iter().map(String::as_str).map(hash_name).collect();
+        let may_have_empty_row = layout.may_have_empty_row();
+        Ok(Self { layout, may_have_empty_row, offset, name_hashes })
+    }
+
+    pub(super) fn name_index(&self, name: &str) -> Option<usize> {
+        let wanted_hash = hash_name(name);
+        let mut entries = self.name_hashes.iter().zip(self.layout.names());
+        entries.position(|(hash, candidate)| *hash == wanted_hash && candidate == name)
+    }
+}
+
+fn hash_name(name: &str) -> u16 {
+    xxh3_64(name.as_bytes()) as u16
+}
+
+/// One query's reader of a block's columns, which is created on first use.
+pub(super) struct LazyColumnReader<'a> {
+    pub(super) directory: Arc<ColumnDirectory>,
+    block: PartialBlock<'a>,
+    reader: Option<MetadataReader<'a>>,
+}
+
+impl<'a> LazyColumnReader<'a> {
+    pub(super) fn new(block: PartialBlock<'a>, directory: Arc<ColumnDirectory>) -> Self {
+        Self { directory, block, reader: None }
+    }
+
+    pub(super) fn open(&mut self) -> Result<&mut MetadataReader<'a>, Error> {
+        let encoded = &self.block.load()?.bytes[self.directory.offset..];
+        Ok(self.reader.get_or_insert_with(|| self.directory.layout.clone().into_reader(encoded)))
+    }
+}
