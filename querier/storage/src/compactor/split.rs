@@ -90,7 +90,9 @@ impl Compactor {
         }
 
         let _flush_guard = core.locks.flush();
-        if !plans.iter().all(|plan| self.is_current(plan)) {
+        let is_unchanged = plans.iter().all(|plan| self.is_current(plan))
+            && changes.values().all(|change| is_month_replaced(change, class, start_ms));
+        if !is_unchanged {
             return Ok(());
         }
 
@@ -99,6 +101,14 @@ impl Compactor {
         RollingSstWriter::ingest_all(data)?;
         self.replace_generations(changes.into_values().collect())
     }
+}
+
+/// Returns whether a change removes all generations that cover the month. A month that was flushed during the
+/// split would take precedence over the new days, although its samples were written later.
+fn is_month_replaced(change: &ManifestChange<'_>, class: u8, start_ms: i64) -> bool {
+    let shard = change.handle.state.read();
+    let mut months = shard.month_generations(start_ms).filter(|entry| entry.class == class);
+    months.all(|entry| change.removed.contains(&(start_ms, *entry)))
 }
 
 fn should_split(core: &StoreCore, shard: &Shard, class: u8, start_ms: i64, now_ms: i64) -> bool {

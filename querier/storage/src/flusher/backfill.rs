@@ -52,11 +52,9 @@ pub(super) fn is_length_allowed(core: &StoreCore, flush: &ShardFlush, windows: u
     let Some(handle) = core.find(job.shard) else { return false };
     let shard = handle.state.read();
 
-    // The compactor's clock is slightly ahead, so it may already be splitting a month that starts to expire.
-    let latest_now_ms = now_ms.saturating_add(core.config.window_ms);
     let is_allowed = |class: u8| {
         core.allows_window_count(class, windows)
-            && (windows <= WINDOWS_PER_DAY || core.allows_month(&shard, class, job.window_ms, latest_now_ms))
+            && (windows <= WINDOWS_PER_DAY || core.allows_month(&shard, class, job.window_ms, now_ms))
     };
     core.classes.numbers().filter(|class| job.includes_class(*class)).all(is_allowed)
 }

@@ -189,3 +189,25 @@ fn month_expires_in_days_after_its_last_reader() {
     assert_eq!(generations(&node)[0], (3, WINDOWS_PER_DAY));
     assert_eq!(node.sample_count(&Tenant::default()), 7 * 5);
 }
+
+#[test]
+fn first_write_wins_if_a_month_is_flushed_during_its_split() {
+    let node = new_node();
+    write_days(&node, 0..10, 1.0);
+    flush(node.store());
+    let expected = node.all_samples();
+
+    // Only the compactor's clock has reached the expiry of the month.
+    let second_flush = std::sync::Once::new();
+    let throttle = |_: u64| {
+        second_flush.call_once(|| {
+            write_days(&node, 0..10, 100.0);
+            flush(node.store());
+        });
+        true
+    };
+    node.store().compact(MONTH_START_MS + 201 * DAY_MS, false, &throttle).unwrap();
+
+    assert!(second_flush.is_completed());
+    assert_eq!(node.all_samples(), expected);
+}
