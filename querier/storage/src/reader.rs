@@ -23,7 +23,7 @@ use tricord_model::{ShardId, Tenant, allocation};
 use crate::Error;
 use crate::cold::ColdReads;
 use crate::generation::{DiskReadContext, GenerationReader, IoPolicy};
-use crate::manifest::{MAX_GENERATION_WINDOWS, ManifestEntry};
+use crate::manifest::{MAX_GENERATION_WINDOWS, ManifestEntry, day_len_ms, month_start};
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::store_core::StoreCore;
@@ -232,8 +232,14 @@ impl StoreReader {
     ) -> Result<(), Error> {
         self.core.corruptions.check_not_lost(shard.id, range.from_ms, range.until_ms)?;
 
-        let first = range.from_ms.saturating_sub(self.max_generation_span_ms());
-        for (window_ms, manifest) in shard.manifest.range(first..=range.until_ms) {
+        // Only a month can start more than a day before the range.
+        let window_len_ms = self.core.config.window_ms;
+        let first_ms = range.from_ms.saturating_sub(day_len_ms(window_len_ms));
+        let month_ms = month_start(range.from_ms, window_len_ms);
+        let month = shard.manifest.get_key_value(&month_ms).filter(|_| month_ms < first_ms);
+
+        for (window_ms, manifest) in month.into_iter().chain(shard.manifest.range(first_ms..=range.until_ms))
+        {
             for entry in manifest {
                 if filter(entry)
                     && (entry.cold.is_none() || !self.skips_cold)

@@ -88,6 +88,8 @@ pub(crate) enum CacheKeyKind {
     MergedOperations = 20,
     /// The operation index of a generation that stores none.
     DerivedOperations = 21,
+    /// The series of a month that have no samples in a range of days.
+    AbsentSeries = 22,
 }
 
 /// Builds a cache key.

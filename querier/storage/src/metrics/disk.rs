@@ -21,7 +21,7 @@ use crate::generation::{CacheKeyKind, GenerationReader, StoredValue};
 use crate::keys::{self, KeySection};
 use crate::metrics::sample_runs::LoadedBlocks;
 
-/// Maximum number of timestamp blocks that stay loaded while a catalog is derived.
+/// Maximum number of timestamp blocks that stay loaded during a scan of all series.
 const MAX_LOADED_TIME_BLOCKS: usize = 64;
 
 /// Receives a label value and its encoded postings. Returns whether to continue.
@@ -144,6 +144,25 @@ impl<'a> GenerationReader<'a> {
     pub(crate) fn select_cached(&self, matchers: &[Matcher]) -> Result<Arc<RoaringBitmap>, Error> {
         self.cache.get_or_load(self.selection_cache_key(CacheKeyKind::Positions, matchers), || {
             self.select(matchers)
+        })
+    }
+
+    /// Returns the positions of the series that have no samples in `[from_ms, until_ms]`.
+    pub(crate) fn absent_series(&self, from_ms: i64, until_ms: i64) -> Result<Arc<RoaringBitmap>, Error> {
+        let mut key = self.cache_key(CacheKeyKind::AbsentSeries);
+        key.number(from_ms.cast_unsigned()).number(until_ms.cast_unsigned());
+
+        self.cache.get_or_load(key.finish(), || {
+            let mut absent = RoaringBitmap::new();
+            let mut blocks = LoadedBlocks::default();
+            self.scan_series(&self.select(&[])?, &mut |position, series| {
+                blocks.release_blocks(MAX_LOADED_TIME_BLOCKS);
+                if blocks.find_timestamps(self, series.location, from_ms, until_ms)?.is_empty() {
+                    absent.insert(position);
+                }
+                Ok(())
+            })?;
+            Ok(absent)
         })
     }
 

@@ -117,6 +117,19 @@ impl LoadedBlocks {
         Ok((from < to).then_some(SampleRun { block, slot: location.slot, times, column, from, to }))
     }
 
+    /// Returns the timestamps of a series in `[from_ms, until_ms]`, without decoding its values.
+    pub(crate) fn find_timestamps(
+        &mut self,
+        reader: &GenerationReader<'_>,
+        location: ValueLocation,
+        from_ms: i64,
+        until_ms: i64,
+    ) -> Result<&[i64], Error> {
+        let Some(run) = self.find_run(reader, location, from_ms, until_ms)? else { return Ok(&[]) };
+        let times = self.timestamps(run)?;
+        Ok(&times[times.partition_point(|t_ms| *t_ms < from_ms)..])
+    }
+
     /// Returns the parts of a run that are outside the deleted ranges.
     pub(crate) fn without_ranges(
         &self,

@@ -211,3 +211,24 @@ fn first_write_wins_if_a_month_is_flushed_during_its_split() {
     assert!(second_flush.is_completed());
     assert_eq!(node.all_samples(), expected);
 }
+
+#[test]
+fn series_and_label_lists_of_a_month_are_precise_to_a_day() {
+    let node = new_node();
+    write_days(&node, 0..10, 1.0);
+    flush(node.store());
+    assert_eq!(generations(&node), [(0, WINDOWS_PER_MONTH)]);
+
+    let day_ms = MONTH_START_MS + 4 * DAY_MS;
+    let range = (day_ms + WINDOW_MS, day_ms + 2 * WINDOW_MS);
+    let selectors = [vec![Matcher::equal("job", "test")]];
+    let list_series = || node.reader().series(&selectors, range, 0, None).unwrap();
+    assert_eq!(list_series(), [labels("a", 0), labels("short", 4)]);
+    assert_eq!(node.reader().label_values("instance", &[], range, 0, None).unwrap(), ["0", "4"]);
+
+    let empty_days = (MONTH_START_MS + 10 * DAY_MS, i64::MAX);
+    assert!(node.reader().label_names(&[], empty_days, 0, None).unwrap().is_empty());
+
+    node.delete(SHARD.0, &metric_deletion("a", day_ms, day_ms + DAY_MS - 1));
+    assert_eq!(list_series(), [labels("short", 4)]);
+}

@@ -90,7 +90,7 @@ impl StoreReader {
     ) -> Result<Vec<String>, Error> {
         let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(Vec::new()) };
 
-        // The results of generations without deleted series are cached.
+        // The results of generations without omitted series are cached.
         let mut cacheable = Vec::with_capacity(self.handles.len());
         let mut uncached = Vec::new();
         let mut generations = Vec::new();
@@ -111,12 +111,12 @@ impl StoreReader {
             };
 
             for generation in generations.drain(..) {
-                if !self.has_tombstones(&deletes, &generation) {
+                if !self.may_omit_series(&deletes, &generation, range) {
                     cacheable.push((handle.id, generation));
                     continue;
                 }
                 let reader = self.generation_reader(generation, handle.id);
-                match self.selected_positions(&reader, &generation, matchers, &mut deletes)? {
+                match self.selected_positions(&reader, &generation, matchers, range, &mut deletes)? {
                     None => cacheable.push((handle.id, generation)),
                     Some(positions) if positions.is_empty() => {}
                     Some(positions) => uncached.push((reader, positions)),
@@ -143,16 +143,21 @@ impl StoreReader {
     }
 
     /// Returns the positions of the series in a generation that match any selector and are not fully deleted.
-    /// Returns `None` if that is every series.
+    /// In a month, they must have samples on a day that overlaps `range`. Returns `None` if that is every series.
     pub(super) fn selected_positions(
         &self,
         reader: &GenerationReader<'_>,
         generation: &(i64, ManifestEntry),
         matchers: &[Vec<Matcher>],
+        range: TimeRange,
         deletes: &mut TombstoneMatcher,
     ) -> Result<Option<RoaringBitmap>, Error> {
-        let deleted = self.fully_deleted_series(reader, generation, deletes)?;
-        select_positions(reader, matchers, &deleted)
+        let days = self.partial_month(generation, range);
+        let mut omitted = self.fully_deleted_series(reader, generation, days, deletes)?;
+        if let Some((from_ms, until_ms)) = days {
+            omitted |= &*reader.absent_series(from_ms, until_ms)?;
+        }
+        select_positions(reader, matchers, &omitted)
     }
 
     /// Returns the values of `label`, or the label names, of the series in these generations that match any
@@ -253,21 +258,21 @@ impl StoreReader {
     }
 }
 
-/// Returns the positions of the series that match any selector and are not in `deleted`. Returns `None` if
+/// Returns the positions of the series that match any selector and are not in `omitted`. Returns `None` if
 /// that is every series.
 fn select_positions(
     reader: &GenerationReader<'_>,
     matchers: &[Vec<Matcher>],
-    deleted: &RoaringBitmap,
+    omitted: &RoaringBitmap,
 ) -> Result<Option<RoaringBitmap>, Error> {
-    if matchers.is_empty() && deleted.is_empty() {
+    if matchers.is_empty() && omitted.is_empty() {
         return Ok(None);
     }
     let mut selected = RoaringBitmap::new();
     for matchers in selectors_or_all(matchers) {
         selected |= &*reader.select_cached(matchers)?;
     }
-    selected -= deleted;
+    selected -= omitted;
     let is_everything = selected.len() == reader.select_cached(&[])?.len();
     Ok((!is_everything).then_some(selected))
 }

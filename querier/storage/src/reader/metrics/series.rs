@@ -52,13 +52,14 @@ impl StoreReader {
             for generation in generations {
                 self.check_cancel()?;
                 let reader = self.generation_reader(generation, handle.id);
-                if !self.has_tombstones(&deletes, &generation)
+                if !self.may_omit_series(&deletes, &generation, range)
                     && add_small_selection(&reader, matchers, &mut seen, &mut in_memory)?
                 {
                     continue;
                 }
 
-                let positions = self.selected_positions(&reader, &generation, matchers, &mut deletes)?;
+                let positions =
+                    self.selected_positions(&reader, &generation, matchers, range, &mut deletes)?;
                 on_disk.extend(GenerationCursor::new(reader, positions, &mut |labels| {
                     in_memory.push(labels);
                     if in_memory.len() > limit_to_usize(limit).saturating_mul(2) {

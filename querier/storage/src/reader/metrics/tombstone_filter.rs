@@ -7,7 +7,7 @@ use tricord_model::DeletionSpec;
 use crate::Error;
 use crate::generation::GenerationReader;
 use crate::logs::LogsQuery;
-use crate::manifest::ManifestEntry;
+use crate::manifest::{ManifestEntry, day_len_ms, day_start};
 use crate::metrics::sample_runs::LoadedBlocks;
 use crate::reader::{StoreReader, TimeRange};
 use crate::shard::Shard;
@@ -41,18 +41,48 @@ impl StoreReader {
         (*window_ms, window_ms.saturating_add(self.span_ms(entry) - 1))
     }
 
-    /// Returns the positions of the series in a generation whose samples are all deleted.
+    /// Returns the days of a month that overlap `range`, or `None` if the entire generation counts as
+    /// overlapping. Lists of series and labels are therefore the same for a month as for its days.
+    pub(super) fn partial_month(
+        &self,
+        generation: &(i64, ManifestEntry),
+        range: TimeRange,
+    ) -> Option<(i64, i64)> {
+        if !generation.1.is_month() {
+            return None;
+        }
+
+        let window_len_ms = self.core.config.window_ms;
+        let (first_ms, last_ms) = self.generation_range(generation);
+        let from_ms = day_start(range.from_ms.max(first_ms), window_len_ms);
+        let until_ms = day_start(range.until_ms.min(last_ms), window_len_ms) + day_len_ms(window_len_ms) - 1;
+        (from_ms > first_ms || until_ms < last_ms).then_some((from_ms, until_ms))
+    }
+
+    /// Returns whether a list of the series in `range` may have to omit some series of a generation.
+    pub(super) fn may_omit_series(
+        &self,
+        deletes: &TombstoneMatcher,
+        generation: &(i64, ManifestEntry),
+        range: TimeRange,
+    ) -> bool {
+        self.has_tombstones(deletes, generation) || self.partial_month(generation, range).is_some()
+    }
+
+    /// Returns the positions of the series in a generation whose samples are all deleted. If `days` is set,
+    /// only the samples in that inclusive range count.
     pub(super) fn fully_deleted_series(
         &self,
         reader: &GenerationReader<'_>,
         generation: &(i64, ManifestEntry),
+        days: Option<(i64, i64)>,
         deletes: &mut TombstoneMatcher,
     ) -> Result<RoaringBitmap, Error> {
         if !self.has_tombstones(deletes, generation) {
             return Ok(RoaringBitmap::new());
         }
 
-        let (from_ms, until_ms) = self.generation_range(generation);
+        let (from_ms, until_ms) = days.unwrap_or_else(|| self.generation_range(generation));
         let mut ids = RoaringBitmap::new();
         for tombstone in deletes.applicable(generation.1.deletes_applied_through, from_ms, until_ms) {
             for selector in &tombstone.deletion.selectors {
@@ -66,11 +96,10 @@ impl StoreReader {
             let row = series.to_row(series.labels()?);
             let ranges =
                 deletes.deleted_ranges(row.fingerprint, &row.labels, generation.1.deletes_applied_through);
-            let is_deleted = ranges.covers(from_ms, until_ms)
-                || match blocks.find_run(reader, row.location, i64::MIN, i64::MAX)? {
-                    Some(run) => blocks.without_ranges(run, &ranges)?.is_empty(),
-                    None => false,
-                };
+            let is_deleted = ranges.covers(from_ms, until_ms) || {
+                let times = blocks.find_timestamps(reader, row.location, from_ms, until_ms)?;
+                !times.is_empty() && ranges.surviving_runs(times).next().is_none()
+            };
             if is_deleted {
                 deleted.insert(id);
             }
