@@ -334,3 +334,14 @@ fn months_are_split_before_their_days_move() {
         assert_eq!(node.store().days_to_freeze(SHARD, LATER_MS, LATER_MS, false).len(), 8);
     }
 }
+
+#[test]
+fn day_with_only_exemplars_is_frozen() {
+    let node = ColdNode::new(&MemoryBucket::new());
+    let exemplars = vec![Exemplar { labels: labels("trace", 0), t_ms: DAY_START_MS, value: 1.0 }];
+    node.write(SHARD.0, batch(vec![SeriesBatch { exemplars, ..series("a", 0, &[(DAY_START_MS + 1, 1.0)]) }]));
+    node.delete(SHARD.0, &metric_deletion("a", DAY_START_MS + 1, DAY_START_MS + 1));
+
+    assert_eq!(node.store().flush().unwrap().samples, 0);
+    assert_eq!(node.store().days_to_freeze(SHARD, LATER_MS, LATER_MS, false), [DAY_START_MS]);
+}

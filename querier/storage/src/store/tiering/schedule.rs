@@ -1,14 +1,15 @@
 //! Finds the days that must move to cold storage or be rewritten there, and validates their freezes.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
 use tricord_model::{Seq, ShardId};
 use tricord_replication::{TieringEntry, TieringStep};
 
 use crate::cold::entry::{self, ColdEntry};
-use crate::compactor::LATE_DATA_DIVISOR;
 use crate::compactor::purge::{self, StorageTier};
 use crate::compactor::rules::has_pending_downsampling;
+use crate::compactor::{LATE_DATA_DIVISOR, ShardSources};
 use crate::error::BucketError;
 use crate::manifest::{day_len_ms, day_start};
 use crate::{Error, Store, ValidatedBatch};
@@ -88,14 +89,20 @@ impl Store {
             }
         }
 
+        // A day without records can still have roll-ups or exemplars. If it has no tenants either, it may be
+        // left from the split of a month, and the other replicas may not have it.
+        let has_tenants = |day_ms: i64| {
+            let sources = state.day_generations(day_ms).collect();
+            let input = ShardSources { handle: Arc::clone(&handle), sources, tombstones: Vec::new() };
+            input.tenants(core).is_ok_and(|tenants| !tenants.is_empty())
+        };
+
         days.retain(|day_ms, DaySize { cold_records, local_records }| {
             let Some(local_records) = *local_records else { return false };
             let is_settled = state.windows.range(state.day_range(*day_ms)).next().is_none();
             let is_worthwhile = local_records.saturating_mul(LATE_DATA_DIVISOR) >= cold_records.unwrap_or(0);
-            // Splitting a month can leave empty days, which the other replicas may not have.
-            let has_data = local_records > 0 || cold_records.is_some();
             (forced || is_settled && is_worthwhile)
-                && has_data
+                && (local_records > 0 || cold_records.is_some() || has_tenants(*day_ms))
                 && !state.is_in_month(*day_ms)
                 && state.tiering_step(*day_ms) == TieringStep::Idle
                 && state.corruption.is_none()
