@@ -3,6 +3,9 @@
 //! Each retention class has its own files. The index files are ingested first, followed by the data files,
 //! whose manifest entries commit the generation. A crash in between leaves indexes without manifest entries.
 //! Startup removes them and replays the data from the WAL.
+//!
+//! An ingestion takes time in proportion to the number of files in RocksDB, so small windows are ingested in
+//! batches.
 
 mod backfill;
 mod job;
@@ -12,17 +15,40 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use tricord_model::Tenant;
+use tricord_model::{ShardId, Tenant};
 
 use super::keys::{self, GenerationId, KeySection};
 use crate::config::{FlushReport, StoreStats};
 use crate::error::Error;
-use crate::generation::{FlushJob, FlushWriter, flush_writer};
+use crate::generation::flush_writer::{self, FlushOutput};
+use crate::generation::{FlushJob, FlushWriter};
 use crate::ledger::LedgerWriter;
+use crate::manifest::ManifestEntry;
 use crate::shard::Shard;
 use crate::signal::Signal;
 use crate::store_core::StoreCore;
 use job::ShardFlush;
+
+/// A batch is committed when it has this many generations.
+const MAX_BATCH_GENERATIONS: usize = 256;
+/// A batch is committed when its memtables reach this size, because only the commit frees them.
+const MAX_BATCH_MEMTABLE_BYTES: usize = 16 << 20;
+
+/// A generation whose files are written but not yet ingested.
+struct StagedGeneration {
+    window_ms: i64,
+    files: Vec<FlushOutput>,
+    manifest: Vec<(ShardId, ManifestEntry)>,
+    memtable_samples: u64,
+}
+
+/// The generations that a flush commits next, and the report of its earlier commits.
+#[derive(Default)]
+struct FlushBatch {
+    staged: Vec<StagedGeneration>,
+    memtable_bytes: usize,
+    report: FlushReport,
+}
 
 /// Flushes memtables to RocksDB, and trims the flushed entries from the WAL.
 pub(crate) struct Flusher {
@@ -73,7 +99,7 @@ impl Flusher {
         should_continue: &dyn Fn() -> bool,
     ) -> Result<FlushReport, Error> {
         let _flush_guard = self.core.locks.flush();
-        let mut report = FlushReport::default();
+        let mut batch = FlushBatch::default();
         let mut sealed_windows = BTreeSet::new();
         let handles = self.core.handles();
         for handle in &handles {
@@ -90,44 +116,53 @@ impl Flusher {
                         .iter()
                         .filter(|memtable| memtable.last_modified_seq() > shard.committed)
                         .count();
-                    report.uncommitted += uncommitted as u64;
+                    batch.report.uncommitted += uncommitted as u64;
                     sealed_windows.insert(*window_ms);
                 }
             }
         }
 
         let now_ms = self.clock_ms.load(Ordering::Relaxed);
-        for (start_ms, windows) in backfill::plan_flushes(&self.core, &sealed_windows, now_ms) {
-            if !should_continue() {
-                break;
-            }
-            if windows > 1 {
-                self.flush_range(start_ms, windows, now_ms, &mut report)?;
-            } else {
-                while self.flush_window(start_ms, &mut report)? {}
-            }
-        }
+        let attempts = backfill::plan_flushes(&self.core, &sealed_windows, now_ms);
+        let result =
+            attempts.into_iter().take_while(|_| should_continue()).try_for_each(|(start_ms, windows)| {
+                if windows > 1 {
+                    self.flush_range(start_ms, windows, now_ms, &mut batch)
+                } else {
+                    self.flush_window(start_ms, &mut batch)
+                }
+            });
+
+        // Keep the generations that were written before a failure.
+        self.commit(&mut batch)?;
+        result?;
 
         // The ledger, which records the data that must exist on disk, must list the new generations before a
         // shard's base (the start of WAL replay) advances past the flushed entries.
         self.ledger.write_if_stale()?;
         self.core.state_rows.write_rows(self.core.wal()?, &handles)?;
-        Ok(report)
+        Ok(batch.report)
     }
 
-    /// Writes one generation of a window. Returns whether the window has more to flush.
-    fn flush_window(&self, window_ms: i64, report: &mut FlushReport) -> Result<bool, Error> {
+    /// Writes the sealed and committed memtables of a window. Its last generation may stay in `batch`.
+    fn flush_window(&self, window_ms: i64, batch: &mut FlushBatch) -> Result<(), Error> {
         let handles = self.core.handles();
-        let mut flushes: Vec<ShardFlush> =
-            handles.iter().filter_map(|handle| handle.state.read().prepare_flush(window_ms)).collect();
-        if flushes.is_empty() {
-            return Ok(false);
-        }
+        loop {
+            let mut flushes: Vec<ShardFlush> =
+                handles.iter().filter_map(|handle| handle.state.read().prepare_flush(window_ms)).collect();
+            if flushes.is_empty() {
+                return Ok(());
+            }
 
-        flushes.iter_mut().try_for_each(|flush| self.choose_classes(&mut flush.job))?;
-        flushes.iter_mut().for_each(|flush| flush.read_existing_spans(self.core.read_context()));
-        self.write_generation(window_ms, 1, &flushes, report)?;
-        Ok(flushes.iter().any(|flush| flush.has_more))
+            flushes.iter_mut().try_for_each(|flush| self.choose_classes(&mut flush.job))?;
+            flushes.iter_mut().for_each(|flush| flush.read_existing_spans(self.core.read_context()));
+            self.write_generation(window_ms, 1, &flushes, batch)?;
+
+            if !flushes.iter().any(|flush| flush.has_more) {
+                return Ok(());
+            }
+            self.commit(batch)?;
+        }
     }
 
     /// Writes a day or a month as one generation, for the shards that permit it.
@@ -136,7 +171,7 @@ impl Flusher {
         start_ms: i64,
         windows: u16,
         now_ms: i64,
-        report: &mut FlushReport,
+        batch: &mut FlushBatch,
     ) -> Result<(), Error> {
         // The output is buffered in memory, so the shards may need several generations.
         let max_samples = self.core.config.work_buffer_bytes() / size_of::<f64>() as u64;
@@ -154,22 +189,22 @@ impl Flusher {
             samples += flush.samples();
             flushes.push(flush);
             if samples >= max_samples {
-                self.write_generation(start_ms, windows, &flushes, report)?;
+                self.write_generation(start_ms, windows, &flushes, batch)?;
                 flushes.clear();
                 samples = 0;
             }
         }
 
-        if flushes.is_empty() { Ok(()) } else { self.write_generation(start_ms, windows, &flushes, report) }
+        if flushes.is_empty() { Ok(()) } else { self.write_generation(start_ms, windows, &flushes, batch) }
     }
 
-    /// Writes and commits a generation that covers `windows` windows from `window_ms`.
+    /// Writes a generation that covers `windows` windows from `window_ms`, and commits `batch` if necessary.
     fn write_generation(
         &self,
         window_ms: i64,
         windows: u16,
         flushes: &[ShardFlush],
-        report: &mut FlushReport,
+        batch: &mut FlushBatch,
     ) -> Result<(), Error> {
         // After a power loss, the SST files must not contain entries that the WAL has lost.
         self.core.sync_wal()?;
@@ -190,27 +225,48 @@ impl Flusher {
             files.push(writer.finish()?);
         }
 
-        self.ledger.mark_stale();
+        let memtable_samples = flushes.iter().map(ShardFlush::samples).sum();
+        batch.staged.push(StagedGeneration { window_ms, files, manifest, memtable_samples });
+        batch.memtable_bytes += flushes.iter().map(ShardFlush::bytes).sum::<usize>();
+
+        // The windows of a day or month are attempted next, and would be written again without a commit.
+        let is_full =
+            batch.staged.len() >= MAX_BATCH_GENERATIONS || batch.memtable_bytes >= MAX_BATCH_MEMTABLE_BYTES;
+        if windows > 1 || is_full { self.commit(batch) } else { Ok(()) }
+    }
+
+    /// Ingests the staged generations and drops their memtables.
+    fn commit(&self, batch: &mut FlushBatch) -> Result<(), Error> {
+        let mut staged = std::mem::take(&mut batch.staged);
+        batch.memtable_bytes = 0;
+        if staged.is_empty() {
+            return Ok(());
+        }
+
         // Ingest all classes atomically, because a manifest entry asserts that its window is flushed up to a
         // WAL entry in every class.
-        report.bytes += flush_writer::ingest(&self.core.rocks, files)?;
+        let files = staged.iter_mut().flat_map(|generation| std::mem::take(&mut generation.files)).collect();
+        self.ledger.mark_stale();
+        batch.report.bytes += flush_writer::ingest(&self.core.rocks, files)?;
 
-        let memtable_samples: u64 = flushes.iter().map(ShardFlush::samples).sum();
-        let written_samples: u64 = manifest.iter().map(|(_, entry)| entry.records[Signal::Metrics]).sum();
-        for (shard, entry) in manifest {
-            report.add(entry.records);
-            if let Some(handle) = self.core.find(shard) {
-                handle.state.write().mark_flushed(window_ms, entry);
-                handle.update_memory_usage();
+        for StagedGeneration { window_ms, manifest, memtable_samples, .. } in staged {
+            let written_samples: u64 = manifest.iter().map(|(_, entry)| entry.records[Signal::Metrics]).sum();
+            for (shard, entry) in manifest {
+                batch.report.add(entry.records);
+                if let Some(handle) = self.core.find(shard) {
+                    handle.state.write().mark_flushed(window_ms, entry);
+                    handle.update_memory_usage();
+                }
             }
+
+            batch.report.windows += 1;
+            self.duplicate_samples.fetch_add(memtable_samples - written_samples, Ordering::Relaxed);
+            self.flushed_windows.fetch_add(1, Ordering::Relaxed);
         }
 
         // Mark the ledger stale again, because it may have been written in the meantime without the new
         // manifest entries.
         self.ledger.mark_stale();
-        report.windows += 1;
-        self.duplicate_samples.fetch_add(memtable_samples - written_samples, Ordering::Relaxed);
-        self.flushed_windows.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 

@@ -78,15 +78,15 @@ pub(crate) fn delete_shard_generations(
     shards_by_generation: &BTreeMap<GenerationId, Vec<ShardId>>,
     used: &HashSet<GenerationId>,
 ) -> Result<(), Error> {
-    let mut batch = core.rocks.batch();
-    for (generation, shards) in shards_by_generation {
-        if !used.contains(generation) {
-            let prefix = keys::generation(*generation);
-            core.rocks.delete_range(keys::DATA, &prefix, &keys::prefix_end(&prefix))?;
-            core.rocks.delete_range(keys::INDEX, &prefix, &keys::prefix_end(&prefix))?;
-            continue;
-        }
+    let unused: Vec<GenerationId> =
+        shards_by_generation.keys().copied().filter(|generation| !used.contains(generation)).collect();
+    delete_generations(core, keys::DATA, &unused)?;
+    delete_generations(core, keys::INDEX, &unused)?;
 
+    let mut batch = core.rocks.batch();
+    for (generation, shards) in
+        shards_by_generation.iter().filter(|(generation, _)| used.contains(*generation))
+    {
         for shard in shards {
             let prefix = keys::shard(*generation, *shard);
             batch.delete(keys::DATA, &keys::manifest_entry(*generation, *shard));
@@ -96,4 +96,20 @@ pub(crate) fn delete_shard_generations(
     }
 
     if batch.is_empty() { Ok(()) } else { Ok(core.rocks.write(batch, true)?) }
+}
+
+/// Deletes sorted generations from a column family. A deletion takes time in proportion to the number of files
+/// in RocksDB, so generations with no keys between them are deleted together. Nothing may be ingested
+/// concurrently.
+fn delete_generations(core: &StoreCore, family: &str, generations: &[GenerationId]) -> Result<(), Error> {
+    let end_key = |generation: GenerationId| keys::prefix_end(&keys::generation(generation));
+    let is_adjacent = |previous: &GenerationId, next: &GenerationId| {
+        let gap = core.rocks.cursor(family, &end_key(*previous), &keys::generation(*next));
+        gap.is_ok_and(|cursor| cursor.item().is_none() && cursor.status().is_ok())
+    };
+
+    for run in generations.chunk_by(is_adjacent) {
+        core.rocks.delete_range(family, &keys::generation(run[0]), &end_key(run[run.len() - 1]))?;
+    }
+    Ok(())
 }

@@ -78,6 +78,11 @@ impl ShardFlush {
         self.memtables.iter().map(|(_, memtable)| memtable.tables.metrics.samples).sum()
     }
 
+    /// Returns the estimated memory usage of the memtables.
+    pub(super) fn bytes(&self) -> usize {
+        self.memtables.iter().map(|(_, memtable)| memtable.tables.bytes()).sum()
+    }
+
     fn tables<T>(&self, select: impl Fn(&SignalTables) -> &T) -> Vec<&T> {
         self.memtables.iter().map(|(_, memtable)| select(&memtable.tables)).collect()
     }

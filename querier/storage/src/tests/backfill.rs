@@ -232,3 +232,21 @@ fn series_and_label_lists_of_a_month_are_precise_to_a_day() {
     node.delete(SHARD.0, &metric_deletion("a", day_ms, day_ms + DAY_MS - 1));
     assert_eq!(list_series(), [labels("short", 4)]);
 }
+
+#[test]
+fn deleting_replaced_windows_keeps_the_generations_between_them() {
+    let mut node = new_node();
+    let write_span = |shard: u32, window: u8| {
+        let spans = vec![span(window, 1, MONTH_START_MS + i64::from(window) * WINDOW_MS)];
+        node.write(shard, Batch { spans, ..Batch::default() });
+    };
+    for window in [1, 2, 4, 5] {
+        write_span(SHARD.0, window);
+    }
+
+    // A shard with a single generation is not compacted.
+    write_span(SHARD.0 + 1, 3);
+    check_unchanged(&mut node, |store| assert_eq!(store.flush().unwrap().windows, 5));
+    check_unchanged(&mut node, compact);
+    assert_eq!(generations(&node), [(0, WINDOWS_PER_DAY)]);
+}
