@@ -9,7 +9,7 @@ use super::sampling::SHARD;
 use super::*;
 use crate::manifest::{WINDOWS_PER_DAY, WINDOWS_PER_MONTH};
 
-const DAY_MS: i64 = 48 * WINDOW_MS;
+pub(super) const DAY_MS: i64 = 48 * WINDOW_MS;
 /// The start of a month that has ended.
 pub(super) const MONTH_START_MS: i64 = (T0 / (32 * DAY_MS) - 2) * 32 * DAY_MS;
 

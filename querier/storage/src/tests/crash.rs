@@ -1,5 +1,6 @@
 //! Tests of crashes during a flush, power loss, corruption, and incompatible data directories.
 
+use super::backfill::{MONTH_START_MS, generations, write_days};
 use super::*;
 use crate::wal::tests::lossy_files::LossyFileSystem;
 
@@ -7,7 +8,8 @@ use crate::wal::tests::lossy_files::LossyFileSystem;
 fn lossy_node() -> (TestNode, LossyFileSystem) {
     let files = LossyFileSystem::default();
     let dir = tempfile::tempdir().unwrap();
-    let config = StoreConfig { segment_bytes: 1000, ..StoreConfig::new(dir.path().join("store")) };
+    let retention = RetentionPolicy::with_period_ms(None);
+    let config = StoreConfig { segment_bytes: 1000, retention, ..StoreConfig::new(dir.path().join("store")) };
     let mut node = TestNode { dir, config, files: Arc::new(files.clone()), store: None };
     node.open().unwrap();
     (0..2).for_each(|shard| node.store().create_shard(ShardId(shard)).unwrap());
@@ -35,6 +37,51 @@ fn acknowledged_writes_survive_power_loss() {
         node.open().unwrap();
         assert_eq!(floats(&node.all_samples()[&labels("a", 1)]), expected);
     }
+}
+
+#[test]
+fn backfill_survives_power_loss_before_ledger_is_written() {
+    let (mut node, mut files) = lossy_node();
+    let ledger_path = node.config.dir.join("LEDGER");
+
+    // Flushes and compacts the past, loses power, and returns the number of generations after the restart.
+    let mut crash = |node: &mut TestNode| {
+        let expected = (node.all_samples(), node.spans());
+        node.store().allow_long_generations(NOW_MS);
+        node.store().flusher.flush(&|_, window_ms| window_ms < T0).unwrap();
+
+        // The reader keeps the replaced generations on disk.
+        let ledger = std::fs::read(&ledger_path).unwrap();
+        let reader = node.reader();
+        node.store().compact(NOW_MS, false, &|_| true).unwrap();
+        drop(reader);
+
+        files = files.simulate_power_loss(0);
+        node.store = None;
+        std::fs::write(&ledger_path, ledger).unwrap();
+        node.files = Arc::new(files.clone());
+        node.open().unwrap();
+
+        assert_eq!((node.all_samples(), node.spans()), expected);
+        generations(node).len()
+    };
+
+    write_days(&node, 2..5, 1.0);
+    assert_eq!(crash(&mut node), 3);
+    write_days(&node, 0..9, 100.0);
+    assert_eq!(crash(&mut node), 1);
+
+    // The open window keeps the later entries in the WAL.
+    node.write(0, batch(vec![series("live", 0, &[(T0, 1.0)])]));
+    write_days(&node, 5..15, 200.0);
+    assert_eq!(crash(&mut node), 2);
+
+    // A span splits both months into days.
+    node.write(0, Batch { spans: vec![span(1, 1, MONTH_START_MS)], ..Batch::default() });
+    assert_eq!(crash(&mut node), 2 * 32 + 1);
+
+    node.store().commit(ShardId(0), node.store().position(ShardId(0)).seq);
+    assert_eq!(node.store().flush().unwrap().samples, 1);
 }
 
 /// Copies a directory in the state in which a crash would leave it.

@@ -6,13 +6,18 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 use tricord_model::{Exemplar, MatchOp, SampleValue};
 
+use super::backfill::{DAY_MS, MONTH_START_MS};
 use super::*;
 
 #[derive(Clone, Debug)]
 enum ModelStep {
     /// Writes samples of a series: shard, instance, and timestamps with values.
     Write(u32, u32, Vec<(i64, u8)>),
+    /// Writes a span to a shard at this time, which makes the next compaction split its month.
+    WriteSpan(u32, i64),
     Flush,
+    /// Flushes the windows before this time. Later windows keep their entries in the WAL.
+    FlushBefore(i64),
     Maintain(i64),
     /// Compacts the windows that have ended at this time, or all windows if `None`.
     Compact(Option<i64>),
@@ -53,11 +58,38 @@ fn step() -> impl Strategy<Value = ModelStep> {
     ]
 }
 
+/// Returns steps that also write and delete the days around the boundary of two past months.
+fn backfill_step() -> impl Strategy<Value = ModelStep> {
+    const INTERVAL_MS: i64 = DAY_MS / 4;
+    let time = || (80i64..136).prop_map(|index| MONTH_START_MS + index * INTERVAL_MS);
+    let sample_count = prop_oneof![1i64..8, 32i64..48];
+
+    let write = (0u32..2, 0u32..3, time(), sample_count, any::<u8>());
+    let write = write.prop_map(|(shard, instance, start_ms, count, value)| {
+        let samples = (0..count).map(|index| (start_ms + index * INTERVAL_MS, value));
+        ModelStep::Write(shard, instance, samples.collect())
+    });
+    let delete = (0u32..2, time(), 0..3 * DAY_MS)
+        .prop_map(|(shard, start_ms, len_ms)| ModelStep::Delete(shard, "1|2", start_ms, start_ms + len_ms));
+
+    prop_oneof![
+        8 => step(),
+        5 => write,
+        2 => delete,
+        1 => (0u32..2, time()).prop_map(|(shard, time_ms)| ModelStep::WriteSpan(shard, time_ms)),
+        1 => time().prop_map(ModelStep::FlushBefore),
+        2 => Just(ModelStep::FlushBefore(T0 - DAY_MS)),
+        2 => Just(ModelStep::Compact(Some(NOW_MS))),
+        1 => Just(ModelStep::Reopen),
+    ]
+}
+
 #[derive(Default)]
 struct ReferenceModel {
     samples: BTreeMap<Labels, BTreeMap<i64, f64>>,
     /// Timestamps and the bits of the values.
     exemplars: BTreeMap<Labels, BTreeSet<(i64, u64)>>,
+    span_count: u8,
 }
 
 impl ReferenceModel {
@@ -92,6 +124,16 @@ fn run_step(node: &mut TestNode, model: &mut ReferenceModel, step: &ModelStep) {
             for (t, v) in samples {
                 stored.entry(t).or_insert(v);
             }
+        }
+        ModelStep::WriteSpan(shard, time_ms) => {
+            model.span_count += 1;
+            node.write(
+                *shard,
+                Batch { spans: vec![span(model.span_count, 1, *time_ms)], ..Batch::default() },
+            );
+        }
+        ModelStep::FlushBefore(end_ms) => {
+            node.store().flusher.flush(&|_, window_ms| window_ms < *end_ms).unwrap();
         }
         ModelStep::Flush => drop(node.store().flush().unwrap()),
         ModelStep::Maintain(now) => drop(node.store().maintain(*now).unwrap()),
@@ -244,6 +286,38 @@ proptest! {
         ] {
             check(&node, &model, &matchers, T0 - 2 * WINDOW_MS, T0);
             check(&node, &model, &matchers, T0 - 1_200_000, T0 + 400_000);
+        }
+    }
+}
+
+/// Checks the samples and the series list of one day.
+fn check_day(node: &TestNode, model: &ReferenceModel, day_ms: i64) {
+    let last_ms = day_ms + DAY_MS - 1;
+    check(node, model, &[], day_ms - 1, last_ms);
+
+    let present =
+        model.samples.iter().filter(|(_, samples)| samples.range(day_ms..=last_ms).next().is_some());
+    let expected: Vec<Labels> = present.map(|(labels, _)| labels.clone()).collect();
+    assert_eq!(node.reader().series(&[], (day_ms, last_ms), 0, None).unwrap(), expected);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 8, max_shrink_iters: 60, failure_persistence: None, ..ProptestConfig::default() })]
+    #[test]
+    fn backfills_match_reference_model(steps in prop::collection::vec(backfill_step(), 15..30)) {
+        let mut node = backfill::new_node();
+        let mut model = ReferenceModel::default();
+
+        for step in &steps {
+            node.store().allow_long_generations(NOW_MS);
+            run_step(&mut node, &mut model, step);
+
+            check(&node, &model, &[], i64::MIN, i64::MAX - 1);
+            check_lists(&node, &model);
+            assert_eq!(node.spans().len(), usize::from(model.span_count));
+            for day in [24, 31, 32, 36] {
+                check_day(&node, &model, MONTH_START_MS + day * DAY_MS);
+            }
         }
     }
 }

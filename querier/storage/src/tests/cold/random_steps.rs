@@ -32,7 +32,34 @@ fn attempted<T>(result: Result<T, Error>) -> Option<T> {
 impl Replicas {
     fn new(seed: u64) -> Self {
         let bucket = MemoryBucket::new();
-        let nodes = [ColdNode::new(&bucket), ColdNode::new(&bucket)];
+        Self::with_nodes(seed, [ColdNode::new(&bucket), ColdNode::new(&bucket)])
+    }
+
+    /// Creates replicas with eight days of samples, which the primary has flushed as a month and the follower
+    /// as days.
+    fn with_backfill(seed: u64) -> Self {
+        let bucket = MemoryBucket::new();
+        let node = TestNode::with_config(|config| {
+            config.max_future_ms = 1000 * WINDOW_MS;
+            config.retention = RetentionPolicy::with_period_ms(None);
+        });
+        node.store().store_epoch(SHARD, Epoch(1)).unwrap();
+        let primary = ColdNode { node, bucket: Arc::clone(&bucket) };
+        let replicas = Self::with_nodes(seed, [primary, ColdNode::new(&bucket)]);
+
+        let samples: Vec<_> = (0..8 * 48).map(|window| (DAY_START_MS + window * WINDOW_MS, -1.0)).collect();
+        replicas.nodes[0].write(SHARD.0, batch(vec![series("a", 0, &samples)]));
+        replicas.commit();
+
+        for (node, generations) in replicas.nodes.iter().zip([1, 8]) {
+            node.store().allow_long_generations(DAY_START_MS + 40 * DAY_MS);
+            assert_eq!(node.store().flush().unwrap().windows, generations);
+        }
+        replicas.nodes[0].store().attach_cold_storage(bucket, CACHE_BYTES).unwrap();
+        replicas
+    }
+
+    fn with_nodes(seed: u64, nodes: [ColdNode; 2]) -> Self {
         Self {
             rng: StdRng::seed_from_u64(seed),
             nodes,
@@ -192,4 +219,19 @@ fn replicas_never_lose_or_duplicate_data() {
         installs += replicas.installs;
     }
     assert!(u64::from(installs) >= 2 * seeds, "only {installs} records were installed");
+}
+
+#[test]
+fn replicas_with_months_and_days_stay_equal() {
+    for seed in 0..3 {
+        let mut replicas = Replicas::with_backfill(seed);
+        assert!(replicas.compare_checksums("after the backfill") > 0);
+
+        for number in 0..30 {
+            let context = format!("seed {seed}, step {number}");
+            replicas.step(number);
+            replicas.check(&context);
+            replicas.compare_checksums(&context);
+        }
+    }
 }
