@@ -8,7 +8,7 @@ mod dedup;
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
-use tricord_model::format_timestamp;
+use tricord_model::{Tenant, format_timestamp};
 
 use crate::{SeriesQuota, WriteCounts};
 pub(crate) use dedup::{DedupWindow, TenantDedupWindow};
@@ -125,6 +125,8 @@ pub(crate) trait ApplyTarget<T> {
 
     /// Records the hashes of the entry's request parts, so that retries are deduplicated.
     fn record_part_hashes(&mut self, hashes: impl Iterator<Item = u64>);
+
+    fn tenant_name(&self) -> &Tenant;
 
     fn window_len_ms(&self) -> i64;
 }

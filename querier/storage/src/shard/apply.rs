@@ -137,6 +137,10 @@ impl<T: EventTable> ApplyTarget<T> for ApplyContext<'_> {
         self.record_hashes(hashes);
     }
 
+    fn tenant_name(&self) -> &Tenant {
+        self.tenant_name
+    }
+
     fn window_len_ms(&self) -> i64 {
         self.shard.window_len_ms
     }

@@ -1,20 +1,21 @@
 //! The chunks in the write buffer of a span table.
 //!
 //! A small tenant has only a few spans in each shard, and they stay buffered until the flush. They are too few to
-//! compress on their own, but resemble the other spans of their context, which therefore supplies a dictionary.
+//! compress on their own, but resemble the tenant's other spans with the same context, which supply a dictionary.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tricord_model::codec::{Reader, Writer};
-use tricord_model::{SpanView, TraceId};
+use tricord_model::{SpanView, Tenant, TraceId};
 
 use super::block::SpanContext;
 use super::spans::{SPAN_OVERHEAD_BYTES, StartTimeBounds};
 use crate::Error;
 use crate::segments::DataSize;
 
-/// The size limit of a context's dictionary. LZ4 indexes the dictionary again for every chunk.
+/// The size limit of a dictionary. LZ4 indexes the dictionary again for every chunk.
 const MAX_DICTIONARY_BYTES: usize = 2 << 10;
 /// The size of the fields that precede the message in a row.
 const ROW_HEADER_BYTES: usize = 32;
@@ -32,7 +33,8 @@ pub(crate) struct SpanChunk {
     span_count: u32,
     /// The uncompressed size of the rows.
     rows_bytes: u32,
-    is_compressed: bool,
+    /// Set if the rows are compressed.
+    dictionary: Option<Arc<Bytes>>,
 }
 
 impl SpanChunk {
@@ -62,19 +64,19 @@ impl SpanChunk {
             trace_count: trace_count as u32,
             span_count: spans.len() as u32,
             rows_bytes: rows_bytes as u32,
-            is_compressed: false,
+            dictionary: None,
         }
     }
 
-    /// Compresses the rows of a new chunk. They become the dictionary if the context has none.
-    pub(super) fn compress(&mut self) {
+    /// Compresses the rows of a new chunk. They become the dictionary if the tenant has none for the context.
+    pub(super) fn compress(&mut self, tenant: &Tenant) {
         let (trace_ids, rows) = self.split();
         let sample = &rows[..rows.len().min(MAX_DICTIONARY_BYTES)];
-        let dictionary = self.context.dictionary.get_or_init(|| sample.to_vec());
-        let compressed = lz4_flex::block::compress_with_dict(rows, dictionary);
+        let dictionary = self.context.dictionary(tenant, sample);
+        let compressed = lz4_flex::block::compress_with_dict(rows, &dictionary);
 
         self.bytes = [trace_ids.as_flattened(), compressed.as_slice()].concat().into();
-        self.is_compressed = true;
+        self.dictionary = Some(dictionary);
     }
 
     /// Returns the trace IDs and the stored rows.
@@ -86,7 +88,7 @@ impl SpanChunk {
     /// Returns the spans, and decompresses them if necessary.
     pub(crate) fn decode(&self) -> Result<DecodedChunk<'_>, Error> {
         let (trace_ids, stored) = self.split();
-        let Some(dictionary) = self.context.dictionary.get().filter(|_| self.is_compressed) else {
+        let Some(dictionary) = &self.dictionary else {
             return Ok(DecodedChunk { trace_ids, rows: Cow::Borrowed(stored) });
         };
 
@@ -112,7 +114,10 @@ impl DataSize for SpanChunk {
     }
 
     fn memory_bytes(&self) -> usize {
-        size_of::<Self>() + CHUNK_OVERHEAD_BYTES + self.bytes.len() + self.context.shared_bytes()
+        let dictionary_bytes =
+            self.dictionary.as_ref().map_or(0, |shared| shared.len() / Arc::strong_count(shared));
+        let shared_bytes = self.context.shared_bytes() + dictionary_bytes;
+        size_of::<Self>() + CHUNK_OVERHEAD_BYTES + self.bytes.len() + shared_bytes
     }
 }
 

@@ -69,6 +69,7 @@ pub(crate) fn validate<'a>(
 pub(crate) fn apply(section: &[u8], context: &mut impl ApplyTarget<SpanTable>) -> Result<(), Error> {
     let span_contexts = read_span_contexts(section)?;
     let spans = SpansView::read(section)?.collect::<Result<Vec<_>, CodecError>>()?;
+    let tenant_name = context.tenant_name().clone();
     let window_len_ms = context.window_len_ms();
     let start_ms = |span: &SpanView<'_>| (span.start_ns / 1_000_000) as i64;
     let run_key = |span: &SpanView<'_>| (span.resource_index, start_ms(span) / window_len_ms);
@@ -76,7 +77,7 @@ pub(crate) fn apply(section: &[u8], context: &mut impl ApplyTarget<SpanTable>) -
         let span_context = SpanContext::intern(span_contexts[run[0].resource_index].encoded)?;
         let oldest_ms = run.iter().map(start_ms).fold(i64::MAX, i64::min);
         context.insert_records(oldest_ms, run.len() as u64, |table, tenant| {
-            table.push(tenant, span_context, run);
+            table.push(tenant, &tenant_name, span_context, run);
         });
     }
     Ok(())

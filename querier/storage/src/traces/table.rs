@@ -6,7 +6,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tricord_model::SpanView;
+use tricord_model::{SpanView, Tenant};
 
 use super::block::SpanContext;
 use super::chunk::SpanChunk;
@@ -33,7 +33,13 @@ pub(crate) struct SpanTable {
 
 impl SpanTable {
     /// Appends spans that have the same context.
-    pub(super) fn push(&mut self, tenant: u32, context: Arc<SpanContext>, spans: &[SpanView<'_>]) {
+    pub(super) fn push(
+        &mut self,
+        tenant: u32,
+        tenant_name: &Tenant,
+        context: Arc<SpanContext>,
+        spans: &[SpanView<'_>],
+    ) {
         let record = self.catalog.resource_record(tenant, context.catalog_key());
         for span in spans {
             self.catalog.add_time(record, (span.start_ns / 1_000_000) as i64);
@@ -45,7 +51,7 @@ impl SpanTable {
         let list = self.spans.entry(tenant).or_default();
         let mut chunk = SpanChunk::new(context, spans);
         if list.memory_bytes() + chunk.uncompressed_bytes() < SMALL_LIST_BYTES {
-            chunk.compress();
+            chunk.compress(tenant_name);
         }
 
         self.bytes += chunk.memory_bytes();

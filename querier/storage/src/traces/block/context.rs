@@ -9,9 +9,9 @@ use std::sync::{Arc, LazyLock, OnceLock, Weak};
 use bytes::Bytes;
 use foldhash::HashMap;
 use foldhash::fast::RandomState;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tricord_model::codec::{Reader, Writer};
-use tricord_model::{SpanRecord, TraceId};
+use tricord_model::{SpanRecord, Tenant, TraceId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::rollup::service_name;
@@ -42,8 +42,8 @@ pub struct SpanContext {
     /// The first four fields as they are encoded in WAL entries and blocks.
     pub(super) encoded: Bytes,
     pub(super) service_tag: ServiceTag,
-    /// The compression dictionary of buffered chunks.
-    pub(crate) dictionary: OnceLock<Vec<u8>>,
+    /// The compression dictionaries of buffered chunks. They contain spans, so tenants must not share them.
+    dictionaries: Mutex<HashMap<Tenant, Weak<Bytes>>>,
     catalog_key: OnceLock<Arc<[u8]>>,
     filter_hashes: OnceLock<Vec<u64>>,
 }
@@ -147,7 +147,7 @@ impl SpanContext {
             service: service.into(),
             encoded: encoded.clone(),
             service_tag: ServiceTag::new(service),
-            dictionary: OnceLock::new(),
+            dictionaries: Mutex::default(),
             catalog_key: OnceLock::new(),
             filter_hashes: OnceLock::new(),
         })
@@ -168,6 +168,22 @@ impl SpanContext {
         }
     }
 
+    /// Returns the tenant's compression dictionary. If none is in use, `sample` becomes the dictionary.
+    pub(crate) fn dictionary(&self, tenant: &Tenant, sample: &[u8]) -> Arc<Bytes> {
+        let mut dictionaries = self.dictionaries.lock();
+        if let Some(dictionary) = dictionaries.get(tenant).and_then(Weak::upgrade) {
+            return dictionary;
+        }
+
+        if dictionaries.len() == dictionaries.capacity() {
+            dictionaries.retain(|_, dictionary| dictionary.strong_count() > 0);
+        }
+
+        let dictionary = Arc::new(Bytes::copy_from_slice(sample));
+        dictionaries.insert(tenant.clone(), Arc::downgrade(&dictionary));
+        dictionary
+    }
+
     /// Returns the key of the resource's catalog record.
     pub(crate) fn catalog_key(&self) -> &Arc<[u8]> {
         self.catalog_key.get_or_init(|| resource_key(&self.resource))
@@ -182,7 +198,6 @@ impl SpanContext {
     pub(crate) fn shared_bytes(self: &Arc<Self>) -> usize {
         // The schema URLs, the service and the hashes are assumed to take half as much as the encoded form.
         let context_bytes = size_of::<Self>() + self.encoded.len() * 3 / 2;
-        let dictionary_bytes = self.dictionary.get().map_or(0, Vec::len);
-        (context_bytes + dictionary_bytes) / Arc::strong_count(self)
+        context_bytes / Arc::strong_count(self)
     }
 }

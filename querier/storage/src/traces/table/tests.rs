@@ -74,7 +74,12 @@ fn push(table: &mut SpanTable, spans: &[SpanRecord]) {
     let contexts = read_span_contexts(&section).unwrap();
     for span in SpansView::read(&section).unwrap() {
         let span = span.unwrap();
-        table.push(TENANT, SpanContext::intern(contexts[span.resource_index].encoded).unwrap(), &[span]);
+        table.push(
+            TENANT,
+            &Tenant::default(),
+            SpanContext::intern(contexts[span.resource_index].encoded).unwrap(),
+            &[span],
+        );
     }
 
     table.spans[&TENANT].seal().unwrap();
@@ -191,8 +196,8 @@ fn resource_attributes_cost_less_than_a_tenth_of_their_size() {
     assert!(disk_bytes(&spans) - disk_bytes(&bare_spans) < max_bytes);
 }
 
-#[test]
-fn small_buffers_share_a_dictionary() {
+/// Buffers the same 1 KiB message in 100 lists, and returns the average memory usage of a list.
+fn bytes_per_small_buffer(tenant_name: impl Fn(u32) -> Tenant) -> usize {
     // The message is incompressible on its own.
     let message: Bytes =
         (0..128_u8).flat_map(|seed| xxhash_rust::xxh3::xxh3_64(&[seed]).to_le_bytes()).collect();
@@ -207,10 +212,16 @@ fn small_buffers_share_a_dictionary() {
             .unwrap()
             .map(|span| SpanView { resource_index: 0, ..span.unwrap() })
             .collect();
-        table.push(tenant, context, &spans);
+        table.push(tenant, &tenant_name(tenant), context, &spans);
 
         let buffer = table.spans[&tenant].contents().buffer;
         assert_eq!(buffer[0].decode().unwrap().spans().collect::<Vec<_>>(), spans);
     }
-    assert!(table.bytes < 100 * message.len(), "{} bytes", table.bytes);
+    table.bytes / 100
+}
+
+#[test]
+fn small_buffers_share_a_dictionary_only_within_a_tenant() {
+    assert!(bytes_per_small_buffer(|_| Tenant::default()) < 1024);
+    assert!(bytes_per_small_buffer(|number| Tenant::new(&number.to_string()).unwrap()) > 1024);
 }
