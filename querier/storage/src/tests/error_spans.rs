@@ -93,6 +93,23 @@ fn error_query_reads_only_error_spans() {
 }
 
 #[test]
+fn tiny_generation_has_no_copy_and_keeps_the_copy_of_its_window() {
+    let node = TestNode::new();
+    node.store().store_epoch(SHARD, Epoch(1)).unwrap();
+    write_traces_with_errors(&node, 1..101, 25, DAY_START_MS);
+    node.store().flush().unwrap();
+    write_traces_with_errors(&node, 101..102, 1, DAY_START_MS);
+    node.store().flush().unwrap();
+    assert_eq!(read_error_spans(&node), (4 + 4, vec![25, 50, 75, 100, 101]));
+
+    // Sampling prevents compaction from merging the generations.
+    sample(&node, (DAY_START_MS, DAY_START_MS + WINDOW_MS - 1));
+    node.store().flush().unwrap();
+    node.store().clean_tombstones(LATER_MS, &|_| true).unwrap();
+    assert_eq!(read_error_spans(&node), (2 + 4, vec![25, 75, 101]));
+}
+
+#[test]
 fn spans_count_once_when_rollup_is_missing() {
     let node = TestNode::new();
     node.store().store_epoch(SHARD, Epoch(1)).unwrap();

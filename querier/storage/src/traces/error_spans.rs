@@ -2,23 +2,26 @@
 //! data.
 //!
 //! The copy is written only if there are few error spans. An empty first block means that there are none.
+//! A flush omits the copy of a tiny span block, which is as fast to read as its copy.
 
 use tricord_model::Tenant;
 
 use super::block::{BoundaryFlags, EncodedBlock, SpanRows};
 use super::merge::MergedSources;
 use super::sampling_compaction::write_sampled_blocks;
-use super::spans::TARGET_BLOCK_BYTES;
+use super::spans::{TARGET_BLOCK_BYTES, is_unweighted_columnar};
 use crate::Error;
-use crate::generation::{CompactionInput, CompactionWriter};
-use crate::keys::{self, BLOCKS_PER_WINDOW, KeySection};
+use crate::generation::{CompactionInput, CompactionWriter, GenerationReader};
+use crate::keys::{self, BLOCKS_PER_WINDOW, KeySection, TINY_SPAN_BLOCK_BYTES};
 
 /// No copy is written if more than one in this many spans is an error, because reading all spans is then
 /// about as fast.
 const MAX_ERROR_SHARE_DIVISOR: usize = 8;
-/// Up to this many error spans are always copied. Otherwise a small late generation without a copy would make
-/// compaction discard the copy for the entire window.
+/// Up to this many error spans are copied regardless of their share. Otherwise a small late generation without
+/// a copy would make compaction discard the copy for the entire window.
 const ALWAYS_WRITE_MAX_SPANS: usize = 1000;
+/// A block with more spans takes longer to decode than a copy of its error spans, even if it is tiny.
+const MAX_TINY_BLOCK_SPANS: u64 = 48;
 
 /// Encodes the error spans of one generation and window.
 pub(super) struct ErrorSpanBlocks {
@@ -43,6 +46,11 @@ impl ErrorSpanBlocks {
         }
     }
 
+    /// Returns whether reading all spans, whose blocks have `block_bytes` in total, is as fast as reading the copy.
+    pub(super) fn is_redundant(&self, total_spans: u64, block_bytes: usize) -> bool {
+        self.span_count > 0 && total_spans <= MAX_TINY_BLOCK_SPANS && block_bytes < TINY_SPAN_BLOCK_BYTES
+    }
+
     /// Returns the blocks to store, which are none if errors are too large a share of the spans.
     pub(super) fn finish(self) -> Vec<Vec<u8>> {
         match self.span_count {
@@ -55,7 +63,7 @@ impl ErrorSpanBlocks {
 
 impl CompactionWriter<'_, '_> {
     /// Copies the error span blocks of one window, provided that every source with spans has them. The blocks of `merged`
-    /// replace those of its sources.
+    /// replace those of its sources. A tiny source serves as its own copy, so that the other sources keep theirs.
     pub(super) fn compact_error_spans(
         &mut self,
         input: &CompactionInput<'_>,
@@ -76,12 +84,17 @@ impl CompactionWriter<'_, '_> {
             if prefixes.contains(reader.prefix()) || !reader.has_spans(window_index)? {
                 continue;
             }
-            if !reader.has_block(KeySection::FailedSpans, window_index)? {
-                return Ok(());
-            }
 
-            has_any = true;
-            let (from, to) = reader.block_range(KeySection::FailedSpans, window_index);
+            let section = if reader.has_block(KeySection::FailedSpans, window_index)? {
+                has_any = true;
+                KeySection::FailedSpans
+            } else if is_tiny_source(&reader, window_index)? {
+                KeySection::Spans
+            } else {
+                return Ok(());
+            };
+
+            let (from, to) = reader.block_range(section, window_index);
             if sampling.is_empty() {
                 reader.scan(keys::DATA, &from, &to, &mut |_, block| {
                     if !block.is_empty() {
@@ -98,7 +111,11 @@ impl CompactionWriter<'_, '_> {
             }
         }
 
-        if has_any && blocks.is_empty() {
+        if !has_any {
+            return Ok(());
+        }
+
+        if blocks.is_empty() {
             blocks.push(Vec::new());
         }
         for (block, number) in blocks.into_iter().zip(window as u32 * BLOCKS_PER_WINDOW..) {
@@ -107,4 +124,17 @@ impl CompactionWriter<'_, '_> {
         }
         Ok(())
     }
+}
+
+/// Returns whether the span blocks of a window are small enough to serve as error span blocks.
+fn is_tiny_source(reader: &GenerationReader<'_>, window_index: Option<u16>) -> Result<bool, Error> {
+    let (from, to) = reader.block_range(KeySection::Spans, window_index);
+    let mut bytes = 0;
+    let mut is_tiny = false;
+    reader.scan(keys::DATA, &from, &to, &mut |_, block| {
+        bytes += block.len();
+        is_tiny = bytes < TINY_SPAN_BLOCK_BYTES && is_unweighted_columnar(block);
+        Ok(is_tiny)
+    })?;
+    Ok(is_tiny)
 }

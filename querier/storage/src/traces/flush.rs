@@ -48,6 +48,7 @@ pub(crate) fn flush(
             writer,
             prefix,
             block_count: 0,
+            block_bytes: 0,
             span_count: 0,
             first_blocks: Vec::new(),
             errors: ErrorSpanBlocks::new(input.lists.iter().map(|list| list.span_count()).sum()),
@@ -159,6 +160,8 @@ struct SpanWriter<'a> {
     writer: &'a mut FlushWriter,
     prefix: Vec<u8>,
     block_count: u32,
+    /// The total size of the span blocks.
+    block_bytes: usize,
     span_count: u64,
     first_blocks: Vec<(TraceId, u32)>,
     errors: ErrorSpanBlocks,
@@ -199,6 +202,7 @@ impl SpanWriter<'_> {
             self.first_blocks.extend(block.new_trace_ids().map(|id| (id, number)));
 
             let encoded = block.encode();
+            self.block_bytes += encoded.block.len();
             self.writer.put_index(keys::block(&self.prefix, KeySection::SpanFilters, number), encoded.filter);
             self.writer.put_data(keys::block(&self.prefix, KeySection::Spans, number), encoded.block);
         }
@@ -240,8 +244,10 @@ impl SpanWriter<'_> {
 
     /// Writes the error spans, the indexes and the roll-up. Returns the number of spans.
     fn finish(mut self) -> u64 {
-        for (number, block) in (0..).zip(self.errors.finish()) {
-            self.writer.put_data(keys::block(&self.prefix, KeySection::FailedSpans, number), block);
+        if !self.errors.is_redundant(self.span_count, self.block_bytes) {
+            for (number, block) in (0..).zip(self.errors.finish()) {
+                self.writer.put_data(keys::block(&self.prefix, KeySection::FailedSpans, number), block);
+            }
         }
 
         if let Some(encoded) = self.operations.encode_for_storage(self.span_count) {

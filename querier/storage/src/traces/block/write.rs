@@ -173,7 +173,11 @@ impl BlockRows<'_> {
             rows.iter().for_each(|row| filter.add_events_and_links(self.source.remainder(row)));
         }
 
-        self.write_remainders(&rows, &mut block);
+        let remainder_compression = match location {
+            BlockLocation::Memory => Compression::Zstd,
+            BlockLocation::Disk => compression,
+        };
+        self.write_remainders(&rows, remainder_compression, &mut block);
         self.write_columns(&rows, compression, &mut filter, &mut block);
         (EncodedBlock { block, filter: filter.finish() }, contexts)
     }
@@ -260,14 +264,14 @@ impl BlockRows<'_> {
         content
     }
 
-    fn write_remainders(&self, rows: &[&SpanRow], out: &mut Vec<u8>) {
+    fn write_remainders(&self, rows: &[&SpanRow], compression: Compression, out: &mut Vec<u8>) {
         let mut lens = Vec::with_capacity(rows.len());
         rows.iter().for_each(|row| Writer::new(&mut lens).u64(self.source.remainder(row).len() as u64));
 
         let mut content = FrameBuilder::default();
         content.writer().bytes(&lens);
         rows.iter().for_each(|row| content.bytes.extend_from_slice(self.source.remainder(row)));
-        content.write(out);
+        content.write_with(compression, out);
     }
 
     /// Appends the string columns, and adds the attributes to `filter`.
