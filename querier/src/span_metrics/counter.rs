@@ -54,19 +54,21 @@ pub(super) struct PeriodCounts {
 #[derive(Debug)]
 pub(super) struct SpanCounter {
     config: Arc<CounterConfig>,
-    tenants: HashMap<Tenant, TenantCounter>,
+    /// The counters are boxed, because the table keeps its capacity after a burst from many tenants.
+    tenants: HashMap<Tenant, Box<TenantCounter>>,
+    key: KeyBuffer,
 }
 
 #[derive(Debug, Default)]
 struct TenantCounter {
     calls: HashMap<LabelKey, CallStats>,
     edges: ServiceGraph,
-    roots: RootResolver,
+    /// Allocated only if `by_trace_root` is set.
+    roots: Option<Box<RootResolver>>,
     /// Hashes of the spans in this period and the previous one. The value is whether the span was last seen
     /// in an odd period.
     seen: HashMap<u64, bool>,
     is_odd_period: bool,
-    key: KeyBuffer,
 }
 
 /// The service and resource that the spans of one process share.
@@ -130,13 +132,13 @@ fn to_exemplar(view: &SpanView<'_>, span: &SpanFields<'_>) -> ExemplarSpan {
 
 impl SpanCounter {
     pub(super) fn new(config: Arc<CounterConfig>) -> Self {
-        Self { config, tenants: HashMap::new() }
+        Self { config, tenants: HashMap::new(), key: KeyBuffer::default() }
     }
 
     /// Counts encoded spans of a tenant.
     pub(super) fn add(&mut self, tenant: &Tenant, encoded: &[u8]) -> Result<(), CodecError> {
         if !self.tenants.contains_key(tenant) {
-            self.tenants.insert(tenant.clone(), TenantCounter::default());
+            self.tenants.insert(tenant.clone(), Box::default());
         }
         let Some(counter) = self.tenants.get_mut(tenant) else { return Ok(()) };
         let spans = SpansView::read(encoded)?;
@@ -145,7 +147,7 @@ impl SpanCounter {
         for view in spans {
             let view = view?;
             if let Some(origin) = origins.get(view.resource_index).filter(|origin| origin.is_counted) {
-                counter.add(&view, origin, &self.config);
+                counter.add(&view, origin, &self.config, &mut self.key);
             }
         }
         for receipt in ReceiptReader::new(receipts(encoded)) {
@@ -159,7 +161,7 @@ impl SpanCounter {
         let config = Arc::clone(&self.config);
         let mut results = Vec::new();
         self.tenants.retain(|tenant, counter| {
-            let counts = counter.end_period(&config);
+            let counts = counter.end_period(&config, &mut self.key);
             if !(counts.calls.is_empty() && counts.edges.is_empty()) {
                 results.push((tenant.clone(), counts));
             }
@@ -170,7 +172,13 @@ impl SpanCounter {
 }
 
 impl TenantCounter {
-    fn add(&mut self, view: &SpanView<'_>, origin: &SpanOrigin<'_>, config: &CounterConfig) {
+    fn add(
+        &mut self,
+        view: &SpanView<'_>,
+        origin: &SpanOrigin<'_>,
+        config: &CounterConfig,
+        key: &mut KeyBuffer,
+    ) {
         let span = SpanFields::parse(view.span);
         if !self.mark_seen(span_hash(
             &view.trace_id,
@@ -180,7 +188,7 @@ impl TenantCounter {
             return;
         }
 
-        let key = self.key.begin(origin.node.name.as_bytes()).push(span.name).push(&[span.kind, span.status]);
+        key.begin(origin.node.name.as_bytes()).push(span.name).push(&[span.kind, span.status]);
         for name in &config.dimensions {
             let value = span.attribute(name).or_else(|| resource_attribute(origin.resource, name));
             key.push(value.unwrap_or_default().as_bytes());
@@ -189,12 +197,13 @@ impl TenantCounter {
         let exemplar = to_exemplar(view, &span);
         let bytes = view.span.len() as u64;
         if config.by_trace_root {
+            let roots = self.roots.get_or_insert_default();
             if span.parent.is_none() {
                 let root = RootSpan { service: Arc::clone(&origin.node), name: span.name.into() };
-                self.roots.insert(view.trace_id, root);
+                roots.insert(view.trace_id, root);
             }
             let pending = PendingSpan { key: key.key().into(), span: exemplar, bytes };
-            if let Some(PendingSpan { key, span, bytes }) = self.roots.defer(pending) {
+            if let Some(PendingSpan { key, span, bytes }) = roots.defer(pending) {
                 record_call(&mut self.calls, &key, span, bytes, &config.span_bounds);
             }
         } else {
@@ -228,13 +237,15 @@ impl TenantCounter {
         self.seen.insert(id, self.is_odd_period).is_none()
     }
 
-    fn end_period(&mut self, config: &CounterConfig) -> PeriodCounts {
+    fn end_period(&mut self, config: &CounterConfig, buffer: &mut KeyBuffer) -> PeriodCounts {
         let is_odd_period = self.is_odd_period;
         self.seen.retain(|_, seen_in_odd| *seen_in_odd == is_odd_period);
         self.seen.shrink_to(2 * self.seen.len());
         self.is_odd_period = !is_odd_period;
-        for (PendingSpan { key, span, bytes }, root) in self.roots.end_period() {
-            let key = self.key.resume(&key);
+
+        let resolved = self.roots.as_deref_mut().map(RootResolver::end_period).unwrap_or_default();
+        for (PendingSpan { key, span, bytes }, root) in resolved {
+            let key = buffer.resume(&key);
             if let Some(RootSpan { service, name }) = root {
                 key.push(service.name.as_bytes()).push(&name);
             }
@@ -247,7 +258,9 @@ impl TenantCounter {
     }
 
     fn is_empty(&self) -> bool {
-        self.seen.is_empty() && self.edges.is_empty() && self.roots.is_empty()
+        self.seen.is_empty()
+            && self.edges.is_empty()
+            && self.roots.as_deref().is_none_or(RootResolver::is_empty)
     }
 }
 

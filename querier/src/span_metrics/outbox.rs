@@ -338,6 +338,7 @@ impl PeriodOutbox {
             }
             is_undelivered
         });
+        self.pending.shrink_to_fit();
         delivered
     }
 }

@@ -4,6 +4,7 @@ mod series;
 mod unix_seconds;
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
@@ -40,7 +41,19 @@ struct TenantSeries {
     name: Tenant,
     /// Slots of the series that are not evicted.
     by_fingerprint: HashTable<u32>,
-    postings: HeadPostings,
+    /// Allocated for the first series, because a small tenant has only spans in most shards.
+    postings: Option<Box<HeadPostings>>,
+}
+
+impl TenantSeries {
+    fn postings(&self) -> &HeadPostings {
+        static EMPTY: LazyLock<HeadPostings> = LazyLock::new(HeadPostings::default);
+
+        match &self.postings {
+            Some(postings) => postings,
+            None => LazyLock::force(&EMPTY),
+        }
+    }
 }
 
 /// All in-memory series of a shard. Slots are assigned in arrival order and reused once they are free. A
@@ -143,7 +156,7 @@ impl SeriesRegistry {
 
     /// Returns the label sets of a tenant. Panics if the tenant number is unknown.
     pub(crate) fn label_sets(&self, tenant: u32) -> &LabelSetPool {
-        self.tenants[tenant as usize].postings.sets()
+        self.tenants[tenant as usize].postings().sets()
     }
 
     /// Builds the labels of a series.
@@ -275,7 +288,7 @@ impl SeriesRegistry {
 
     /// Updates the postings of a tenant and keeps `label_bytes` in sync.
     fn update_postings<R>(&mut self, tenant: u32, update: impl FnOnce(&mut HeadPostings) -> R) -> Option<R> {
-        let postings = &mut self.tenants.get_mut(tenant as usize)?.postings;
+        let postings = self.tenants.get_mut(tenant as usize)?.postings.get_or_insert_default().as_mut();
         self.label_bytes -= postings.bytes();
         let result = update(postings);
         self.label_bytes += postings.bytes();
@@ -440,9 +453,9 @@ impl SeriesRegistry {
     /// Returns the IDs of a tenant's series that satisfy all matchers.
     pub(crate) fn select(&self, tenant: u32, matchers: &[Matcher]) -> RoaringBitmap {
         let labels = |id| self.get(id).map(|series| series.labels);
-        self.tenants
-            .get(tenant as usize)
-            .map_or_else(RoaringBitmap::new, |tenant_series| tenant_series.postings.select(matchers, labels))
+        self.tenants.get(tenant as usize).map_or_else(RoaringBitmap::new, |tenant_series| {
+            tenant_series.postings().select(matchers, labels)
+        })
     }
 
     /// Returns the IDs of the idle series. A series without a write since startup is treated as written at
@@ -466,7 +479,7 @@ impl SeriesRegistry {
 
     /// Returns the inverted index of a tenant.
     pub(crate) fn postings(&self, tenant: u32) -> Option<&HeadPostings> {
-        self.tenants.get(tenant as usize).map(|tenant_series| &tenant_series.postings)
+        self.tenants.get(tenant as usize).map(TenantSeries::postings)
     }
 }
 
