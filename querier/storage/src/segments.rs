@@ -52,6 +52,12 @@ pub(crate) trait DataSize {
 
     /// Returns the approximate memory usage.
     fn memory_bytes(&self) -> usize;
+
+    /// Returns the size that counts toward [`MIN_SEALED_BYTES`]. A tiny chunk counts with its memory usage, which is
+    /// many times the size of its records.
+    fn buffered_bytes(&self) -> usize {
+        self.uncompressed_bytes().max(self.memory_bytes())
+    }
 }
 
 /// Returns the total uncompressed size of chunks or segments.
@@ -84,10 +90,9 @@ impl<S: Segment> SegmentContents<S> {
         segments.chain(chunks).sum()
     }
 
-    /// Returns whether the buffer is large enough for maintenance to seal it. A tiny chunk counts with its memory
-    /// usage, which is many times the size of its records.
+    /// Returns whether the buffer is large enough for maintenance to seal it.
     fn is_worth_sealing(&self) -> bool {
-        let sizes = self.buffer.iter().map(|chunk| chunk.uncompressed_bytes().max(chunk.memory_bytes()));
+        let sizes = self.buffer.iter().map(|chunk| chunk.buffered_bytes());
         sizes.sum::<usize>() >= MIN_SEALED_BYTES
     }
 }

@@ -119,6 +119,11 @@ impl DataSize for SpanChunk {
         let shared_bytes = self.context.shared_bytes() + dictionary_bytes;
         size_of::<Self>() + CHUNK_OVERHEAD_BYTES + self.bytes.len() + shared_bytes
     }
+
+    /// A few compressed chunks take less memory than their segment would.
+    fn buffered_bytes(&self) -> usize {
+        self.memory_bytes()
+    }
 }
 
 /// The uncompressed contents of a [`SpanChunk`].

@@ -8,6 +8,7 @@ use tricord_model::{SpanRecord, SpansView, TraceId, encode_spans, read_span_cont
 use super::super::block::{self, BoundaryFlags};
 use super::super::spans::sort_spans;
 use super::*;
+use crate::segments::MaintenanceMode;
 
 const TENANT: u32 = 1;
 const START_NS: u64 = 1_800_000_000_000_000_000;
@@ -224,4 +225,21 @@ fn bytes_per_small_buffer(tenant_name: impl Fn(u32) -> Tenant) -> usize {
 fn small_buffers_share_a_dictionary_only_within_a_tenant() {
     assert!(bytes_per_small_buffer(|_| Tenant::default()) < 1024);
     assert!(bytes_per_small_buffer(|number| Tenant::new(&number.to_string()).unwrap()) > 1024);
+}
+
+#[test]
+fn chunks_that_are_small_after_compression_stay_buffered() {
+    let record = SpanRecord { span: vec![0; 1024].into(), ..span(0, 0, &Bytes::new()) };
+    let section = encode_spans(&[record]);
+    let context = SpanContext::intern(read_span_contexts(&section).unwrap()[0].encoded).unwrap();
+    let spans: Vec<_> = SpansView::read(&section).unwrap().map(Result::unwrap).collect();
+
+    let mut table = SpanTable::default();
+    for _ in 0..10 {
+        table.push(TENANT, &Tenant::default(), Arc::clone(&context), &spans);
+    }
+
+    let list = &table.spans[&TENANT];
+    list.maintain(MaintenanceMode::Replay).unwrap();
+    assert_eq!(list.contents().buffer.len(), 10);
 }
