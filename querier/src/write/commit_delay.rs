@@ -16,8 +16,11 @@ use tricord_runtime::Backoff;
 /// A rate measurement covers at least this number of writes and [`MIN_MEASUREMENT_TIME`].
 const MIN_MEASUREMENT_WRITES: u64 = 64;
 const MIN_MEASUREMENT_TIME: Duration = Duration::from_millis(500);
-/// Time for which writes are delayed before the baseline is measured again.
-const BASELINE_TTL: Duration = Duration::from_secs(15);
+/// A baseline is valid for this multiple of the time that its measurement took, within the bounds below. At low
+/// rates a measurement takes seconds, during which writes share no syncs.
+const BASELINE_TTL_FACTOR: u32 = 30;
+const MIN_BASELINE_TTL: Duration = Duration::from_secs(15);
+const MAX_BASELINE_TTL: Duration = Duration::from_secs(60);
 
 /// The delay is just long enough to collect this number of writes. Larger groups save little more.
 const TARGET_WRITES_PER_DELAY: f64 = 16.0;
@@ -78,7 +81,7 @@ impl CommitDelayPolicy {
         let has_rate_doubled = current.is_complete() && current.rate() > 2.0 * phase.baseline.rate();
         if phase.missed_writes > MAX_MISSED_WRITES || current.is_slower_than(phase.baseline) {
             self.retry_at = now + self.backoff.next_delay();
-        } else if current.elapsed >= BASELINE_TTL {
+        } else if current.elapsed >= phase.baseline_ttl() {
             self.backoff.reset();
         } else if !has_rate_doubled {
             return Some(phase.deadline);
@@ -124,6 +127,11 @@ struct DelayPhase {
 }
 
 impl DelayPhase {
+    /// Returns the time for which writes are delayed before the baseline is measured again.
+    fn baseline_ttl(&self) -> Duration {
+        (self.baseline.elapsed * BASELINE_TTL_FACTOR).clamp(MIN_BASELINE_TTL, MAX_BASELINE_TTL)
+    }
+
     fn record_write(&mut self, now: Instant) {
         let half_delay = self.delay / 2;
         if now < self.deadline {

@@ -62,6 +62,16 @@ fn independent_clients_share_commits_even_after_a_bulk_load() {
 }
 
 #[test]
+fn measurements_take_a_small_share_of_the_writes_at_a_low_rate() {
+    let start = Instant::now();
+    let mut policy = CommitDelayPolicy::new(MAX_DELAY, start);
+
+    let arrivals = (1..=10_000_u64).map(|index| start + Duration::from_millis(30 * index));
+    let undelayed = arrivals.filter(|now| policy.record_write(*now, true).is_none()).count();
+    assert!((200..500).contains(&undelayed), "{undelayed}");
+}
+
+#[test]
 fn rare_writes_and_a_zero_limit_disable_the_delay() {
     for (max_delay, mean_interval_ms) in [(MAX_DELAY, 90), (Duration::ZERO, 5)] {
         let mut node = SimulatedNode::new(max_delay);
