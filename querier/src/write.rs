@@ -53,6 +53,9 @@ pub(crate) struct ShardWriter {
     /// Threads for validation. It is CPU-bound, so the pool is only slightly larger than the CPU count.
     pool: BlockingPool,
     group_commit: Arc<GroupCommitQueue>,
+    /// Groups the internal writes that arrive within one timer tick, such as the span metrics of many tenants.
+    /// It is `None` if the commit delay is disabled.
+    internal_group_commit: Option<Arc<GroupCommitQueue>>,
     in_flight: Arc<Semaphore>,
     pub(crate) memory: Arc<MemoryGuard>,
     write_timeout: Duration,
@@ -85,22 +88,27 @@ impl ShardWriter {
 
         // Delayed writes hold concurrency permits, so most permits are left for other writes.
         let max_delayed = limits.max_concurrent / 4;
-        let store = Arc::clone(&replicas.store);
-        let hosted = Arc::clone(&replicas);
-        let group_commit = GroupCommitQueue::new(
-            limits.max_commit_delay,
-            max_delayed,
-            pool.clone(),
-            scheduler.clone(),
-            move |shard| hosted.shard(shard).is_some_and(|handle| handle.append_lock.is_locked()),
-            move || store.wake_wal(),
-        );
+        let new_queue = || {
+            let store = Arc::clone(&replicas.store);
+            let hosted = Arc::clone(&replicas);
+            GroupCommitQueue::new(
+                limits.max_commit_delay,
+                max_delayed,
+                pool.clone(),
+                scheduler.clone(),
+                move |shard| hosted.shard(shard).is_some_and(|handle| handle.append_lock.is_locked()),
+                move || store.wake_wal(),
+            )
+        };
+        let group_commit = new_queue();
+        let internal_group_commit = (!limits.max_commit_delay.is_zero()).then(new_queue);
 
         Self {
             replicas,
             scheduler,
             pool,
             group_commit,
+            internal_group_commit,
             in_flight: Arc::new(Semaphore::new(limits.max_concurrent.max(1))),
             memory,
             write_timeout: limits.timeout.max(Duration::from_millis(1)),
@@ -125,9 +133,17 @@ impl ShardWriter {
         let timeout = self.effective_timeout(request.timeout_ms);
         let deadline = started + timeout;
         let run_inline = bytes <= MAX_INLINE_BYTES && self.replicas.store.is_replayed();
-        // Internal writers send requests in sequence, so their delays would add up.
+        // Internal writers send requests in sequence, so the full delays would add up.
         let may_wait = run_inline && !request.internal;
         let slot = if may_wait { self.group_commit.reserve(bytes, timeout) } else { None };
+        let group = if let Some(start_at) = slot.as_ref().and_then(|slot| slot.start_at) {
+            self.metrics.delayed_writes.inc();
+            Some((&self.group_commit, start_at))
+        } else if run_inline && request.internal {
+            self.internal_group_commit.as_ref().map(|queue| (queue, started))
+        } else {
+            None
+        };
 
         let scheduler = self.scheduler.clone();
         let validate = move || -> Vec<AppendOutcome> {
@@ -136,11 +152,9 @@ impl ShardWriter {
             })
         };
 
-        let start_at = slot.as_ref().and_then(|slot| slot.start_at);
-        let results = if let Some(start_at) = start_at {
-            self.metrics.delayed_writes.inc();
+        let results = if let Some((queue, start_at)) = group {
             let shard_ids = shards.iter().copied().map(ShardId).collect();
-            self.group_commit.run(start_at, shard_ids, move || wait_for_acks(validate(), deadline)).await?
+            queue.run(start_at, shard_ids, move || wait_for_acks(validate(), deadline)).await?
         } else {
             let _write = self.scheduler.begin_write();
             self.append_and_wait(run_inline, validate, deadline).await
