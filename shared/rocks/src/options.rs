@@ -101,12 +101,18 @@ pub(crate) fn build(options: &RocksOptions) -> (rocksdb::Options, Vec<(&'static 
     (db, families.collect())
 }
 
-fn family_options(family: &ColumnFamilySpec, cache: &Cache, options: &RocksOptions) -> rocksdb::Options {
+/// Returns the options that define the format of an SST file.
+pub(crate) fn table_options(block_bytes: usize) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
-    table.set_block_cache(cache);
-    table.set_block_size(family.block_bytes);
+    table.set_block_size(block_bytes);
     table.set_format_version(5);
     table.set_checksum_type(ChecksumType::XXH3);
+    table
+}
+
+fn family_options(family: &ColumnFamilySpec, cache: &Cache, options: &RocksOptions) -> rocksdb::Options {
+    let mut table = table_options(family.block_bytes);
+    table.set_block_cache(cache);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table.set_index_type(BlockBasedIndexType::BinarySearch);

@@ -5,6 +5,10 @@ use std::path::{Path, PathBuf};
 use rocksdb::{DBCompressionType, SstFileWriter};
 
 use crate::Error;
+use crate::options::table_options;
+
+/// The block size of a file that is compressed on demand. Each block stores the common text of its values again.
+const COMPRESSED_BLOCK_BYTES: usize = 48 << 10;
 
 /// Buffers key-value pairs in memory and writes them as one SST file.
 ///
@@ -39,7 +43,8 @@ impl SstWriter {
         let compressible_bytes: usize = compressible.map(|(_, value)| value.len()).sum();
         let total_bytes: usize = self.pairs.iter().map(|(_, value)| value.len()).sum();
 
-        if 4 * compressible_bytes >= total_bytes {
+        if 4 * compressible_bytes >= total_bytes.max(1) {
+            self.options.set_block_based_table_factory(&table_options(COMPRESSED_BLOCK_BYTES));
             self.options.set_compression_type(DBCompressionType::Zstd);
         }
     }
