@@ -178,7 +178,7 @@ proxy:
   max_samples: 3
   max_series: 4
   max_partial_bytes: 1MiB
-  result_cache_bytes: 128MiB
+  result_cache_bytes: 2MiB
   max_fragments_in_flight: 5
   missing_shard_wait: 500ms
   hedge_after: 0s

@@ -141,6 +141,7 @@ proxy:
   max_samples: 3
   max_series: 4
   max_partial_bytes: 1048576
+  result_cache_bytes: 2MiB
   max_fragments_in_flight: 5
   missing_shard_wait: "0.5"
   hedge_after: "0"
