@@ -124,7 +124,7 @@ impl<'a> ProtoFields<'a> {
     /// # Errors
     /// [`WireError::Truncated`] or [`WireError::Malformed`]. Unlike the iterator, it also rejects field
     /// numbers outside protobuf's range.
-    #[inline]
+    #[inline(always)]
     pub fn try_next(&mut self) -> Result<Option<(u32, WireValue<'a>)>, WireError> {
         if self.0.is_empty() {
             return Ok(None);
@@ -167,8 +167,8 @@ impl<'a> ProtoFields<'a> {
         Ok(u64::from_le_bytes(self.array()?))
     }
 
-    /// Reads the value that follows `tag`. Always inlined, because it does most of the work of both `next`
-    /// and `try_next`.
+    /// Reads the value that follows `tag`. Like `next` and `try_next`, it is always inlined, so that the cursor
+    /// and the value stay in registers.
     #[inline(always)]
     fn value(&mut self, tag: u64) -> Result<WireValue<'a>, WireError> {
         Ok(match tag & 7 {
@@ -197,7 +197,7 @@ impl<'a> ProtoFields<'a> {
 impl<'a> Iterator for ProtoFields<'a> {
     type Item = (u32, WireValue<'a>);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.0.is_empty() {
             return None;
