@@ -1,10 +1,12 @@
 //! Property test of the result cache: after any sequence of changes, a response equals the uncached response.
 
+use std::time::Instant;
+
 use anyhow::{Context, Result, ensure};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
-use serde_json::json;
+use serde_json::{Value, json};
 use tricord_testkit::{
     ClusterTopology, FakeClock, LocalCluster, RemoteSeries, START_TIMEOUT, TestClient, env_number, eventually,
 };
@@ -16,6 +18,7 @@ use crate::traces::apis::now_ns;
 const SECOND_NS: u64 = 1_000_000_000;
 const STEP_S: u64 = 60;
 const RANGE_S: u64 = 20 * STEP_S;
+const WINDOW_S: u64 = 1800;
 const RETENTION_S: u64 = 3 * 3600;
 const HITS: &str = "tricord_proxy_result_cache_hits_total";
 
@@ -179,14 +182,28 @@ impl Dashboard {
     }
 
     async fn compare(&self, client: &TestClient, panel: Panel) -> Result<()> {
-        let before = self.query(client, panel, "1").await?;
-        let cached = self.query(client, panel, "0").await?;
-        if cached != before {
+        let deadline = Instant::now() + START_TIMEOUT;
+        loop {
+            let before = self.query(client, panel, "1").await?;
+            let cached = self.query(client, panel, "0").await?;
+            if cached == before {
+                return Ok(());
+            }
+
             // The retention horizon may have passed a record between the two queries.
             let after = self.query(client, panel, "1").await?;
-            ensure!(cached == after, "{panel:?} returned\n{cached}\ninstead of\n{after}");
+            if cached == after {
+                return Ok(());
+            }
+
+            // A second query fetches the exemplars, and omits those of a briefly unavailable shard. The horizon
+            // can also move between the two. Any other difference fails at once.
+            let values = parse_without_exemplars(&cached)?;
+            let has_same_values =
+                values == parse_without_exemplars(&before)? || values == parse_without_exemplars(&after)?;
+            let should_retry = has_same_values && Instant::now() < deadline;
+            ensure!(should_retry, "{panel:?} returned\n{cached}\ninstead of\n{after}");
         }
-        Ok(())
     }
 
     async fn compare_panels(&self) -> Result<()> {
@@ -215,6 +232,16 @@ impl Dashboard {
     }
 }
 
+/// Parses a response, and removes the exemplars of its TraceQL series.
+fn parse_without_exemplars(response: &str) -> Result<Value> {
+    let mut body: Value = serde_json::from_str(response)?;
+    let series = body.get_mut("series").and_then(Value::as_array_mut);
+    for fields in series.into_iter().flatten().filter_map(Value::as_object_mut) {
+        fields.remove("exemplars");
+    }
+    Ok(body)
+}
+
 /// Starts a cluster with data in the dashboard's range. The proxy runs with the command-line prefix `wrapper`.
 async fn start_dashboard(wrapper: &[&str]) -> Result<Dashboard> {
     let mut topology = ClusterTopology { metadata: 1, shards: 3, ..ClusterTopology::default() };
@@ -228,8 +255,10 @@ async fn start_dashboard(wrapper: &[&str]) -> Result<Dashboard> {
         cluster.restart_with("proxy-1", wrapper, &[]).await?;
     }
 
-    let now_s = now_ns() / SECOND_NS;
-    let start_s = (now_s - RETENTION_S + 1800) / STEP_S * STEP_S;
+    // A window ends at the same step in every run, so that a seed reproduces the division of the data.
+    let horizon_s = now_ns() / SECOND_NS - RETENTION_S;
+    let start_s = (horizon_s + WINDOW_S / 2).next_multiple_of(WINDOW_S) + WINDOW_S / 2;
+
     let rng = StdRng::seed_from_u64(env_number("RESULT_CACHE_SEED", 1));
     let proxy = cluster.proxy()?.with_result_cache();
     let mut dashboard = Dashboard { cluster, proxy, rng, start_s };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
 use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
 use super::{BINARY, TIMEOUT, ingester_and_proxy};
@@ -21,6 +22,9 @@ const MIN_DELAYED_WRITES: f64 = 100.0;
 async fn write_independently(client: TestClient, stop: Arc<AtomicBool>) -> Vec<usize> {
     let mut writes = JoinSet::new();
     let mut bursts = tokio::time::interval(BURST_INTERVAL);
+    // Catching up after a stall would inflate the baseline rate, and the node would then stop delaying writes.
+    bursts.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     while !stop.load(Ordering::Relaxed) {
         bursts.tick().await;
         for _ in 0..WRITES_PER_BURST {
@@ -49,6 +53,10 @@ async fn kill_during_group_commits_keeps_acknowledged_writes_and_logs_failures()
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let node = TestClient::new(&cluster.member("querier-1")?.http);
+
+    // Writes would pile up while the shards have no primary. This query needs all shards.
+    let parameters = [("query", "grouped"), ("partial_response", "deny")];
+    eventually(TIMEOUT, || proxy.api("/api/v1/query", &parameters)).await?;
 
     let stop = Arc::new(AtomicBool::new(false));
     let writer = tokio::spawn(write_independently(ingester.clone(), Arc::clone(&stop)));

@@ -92,7 +92,6 @@ fn restart_does_not_change_which_increments_of_several_clients_count() {
     assert_eq!(floats(&node.all_samples()[&labels("d", 1)]).last(), Some(&(T0 + 22, 4.0)));
 }
 
-/// When a follower leaves or joins, a new epoch starts while validated entries are not yet durable.
 #[test]
 fn truncation_restores_the_committed_total_from_its_row() {
     let node = TestNode::new();
@@ -110,6 +109,7 @@ fn truncation_restores_the_committed_total_from_its_row() {
     assert_eq!(floats(&node.all_samples()[&labels("d", 1)]), [(T0 + 10, 1.0), (T0 + 20, 5.0)]);
 }
 
+/// When a follower leaves or joins, a new epoch starts while validated entries are not yet durable.
 #[test]
 fn running_total_continues_in_new_epoch() {
     let node = TestNode::new();

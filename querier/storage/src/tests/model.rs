@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use tricord_model::{Exemplar, MatchOp, SampleValue};
 
 use super::backfill::{DAY_MS, MONTH_START_MS};
@@ -302,7 +303,14 @@ fn check_day(node: &TestNode, model: &ReferenceModel, day_ms: i64) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 8, max_shrink_iters: 60, failure_persistence: None, ..ProptestConfig::default() })]
+    // Set `PROPTEST_RNG_SEED` to run other cases.
+    #![proptest_config(ProptestConfig {
+        cases: 8,
+        max_shrink_iters: 60,
+        failure_persistence: None,
+        rng_seed: RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
     #[test]
     fn backfills_match_reference_model(steps in prop::collection::vec(backfill_step(), 15..30)) {
         let mut node = backfill::new_node();
