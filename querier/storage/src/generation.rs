@@ -13,6 +13,7 @@ pub(crate) mod flush_writer;
 mod reader;
 pub(crate) mod source;
 pub(crate) mod sst_writer;
+pub(crate) mod staged_files;
 
 pub(crate) use cache::{CacheKeyKind, CacheWeight, ReadCache};
 pub use check::CheckStats;

@@ -99,8 +99,8 @@ pub(crate) fn delete_shard_generations(
 }
 
 /// Deletes sorted generations from a column family. A deletion takes time in proportion to the number of files
-/// in RocksDB, so generations with no keys between them are deleted together. Nothing may be ingested
-/// concurrently.
+/// in RocksDB, so generations with no keys between them are deleted together. After startup, the caller must
+/// hold the flush lock, so that no generation is installed between them.
 fn delete_generations(core: &StoreCore, family: &str, generations: &[GenerationId]) -> Result<(), Error> {
     let end_key = |generation: GenerationId| keys::prefix_end(&keys::generation(generation));
     let is_adjacent = |previous: &GenerationId, next: &GenerationId| {

@@ -2,11 +2,11 @@
 //! commit it.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use tricord_model::{ShardId, Tenant};
 use tricord_rocks::{RocksDb, SstWriter};
 
+use super::staged_files::StagedFiles;
 use crate::Error;
 use crate::config::StoreConfig;
 use crate::keys::{self, GenerationId};
@@ -47,31 +47,30 @@ pub(crate) struct FlushWriter {
     pub(crate) windows: u16,
     /// The approximate limit for memtable data that is decompressed at the same time, in bytes.
     pub(crate) max_decoded_bytes: u64,
-    index: (SstWriter, PathBuf),
-    data: (SstWriter, PathBuf),
+    index: (SstWriter, StagedFiles),
+    data: (SstWriter, StagedFiles),
 }
 
 /// The files of a generation, complete but not yet ingested.
 pub(crate) struct FlushOutput {
-    index: Option<PathBuf>,
-    data: PathBuf,
+    index: StagedFiles,
+    data: StagedFiles,
     bytes: u64,
 }
 
 /// Ingests all index files atomically, and then all data files atomically. Returns their total size in bytes.
 pub(crate) fn ingest(rocks: &RocksDb, files: Vec<FlushOutput>) -> Result<u64, Error> {
-    let mut indexes = Vec::new();
-    let mut data = Vec::new();
+    let mut indexes = StagedFiles::new(keys::INDEX);
+    let mut data = StagedFiles::new(keys::DATA);
     let mut bytes = 0;
     for file in files {
-        indexes.extend(file.index);
-        data.push(file.data);
+        indexes.append(file.index);
+        data.append(file.data);
         bytes += file.bytes;
     }
-    if !indexes.is_empty() {
-        rocks.ingest(keys::INDEX, &indexes)?;
-    }
-    rocks.ingest(keys::DATA, &data)?;
+
+    indexes.ingest(rocks)?;
+    data.ingest(rocks)?;
     Ok(bytes)
 }
 
@@ -85,12 +84,14 @@ impl FlushWriter {
     ) -> Result<Self, Error> {
         let dir = &config.staging_dir();
         std::fs::create_dir_all(dir).map_err(|error| Error::io("create directory", dir, &error))?;
-        let file = |family: &str| -> Result<(SstWriter, PathBuf), Error> {
+        let file = |family: &'static str| -> Result<(SstWriter, StagedFiles), Error> {
             let path = dir.join(format!(
                 "{}-{}-{}-{family}.sst",
                 generation.class, generation.window_ms, generation.number
             ));
-            Ok((rocks.sst_writer(family, &path)?, path))
+            let mut staged = StagedFiles::new(family);
+            let writer = staged.create(rocks, &path)?;
+            Ok((writer, staged))
         };
         let max_decoded_bytes = config.work_buffer_bytes();
         let index = file(keys::INDEX)?;
@@ -115,11 +116,11 @@ impl FlushWriter {
 
     /// Writes both files to disk. An empty index file is skipped.
     pub(crate) fn finish(self) -> Result<FlushOutput, Error> {
-        let Self { index: (index, index_path), data: (mut data, data_path), .. } = self;
-        let mut output = FlushOutput { index: None, data: data_path, bytes: 0 };
+        let Self { index: (index, index_file), data: (mut data, data_file), .. } = self;
+        let mut output = FlushOutput { index: StagedFiles::new(keys::INDEX), data: data_file, bytes: 0 };
         if !index.is_empty() {
             output.bytes += index.finish()?;
-            output.index = Some(index_path);
+            output.index = index_file;
         }
 
         data.compress_if_worthwhile(keys::is_tiny_span_block);

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use tricord_rocks::RocksDb;
 
+use super::staged_files::StagedFiles;
 use crate::Error;
 use crate::keys::{self, KeySection, KeyValue};
 
@@ -41,7 +42,7 @@ pub(crate) struct RollingSstWriter<'a> {
     target_bytes: u64,
     /// Bytes in `pairs` and `sections`.
     buffered_bytes: u64,
-    paths: Vec<PathBuf>,
+    files: StagedFiles,
     /// Bytes added since the last call to `take_unreported_bytes`.
     unreported_bytes: u64,
     written_bytes: u64,
@@ -59,7 +60,7 @@ impl<'a> RollingSstWriter<'a> {
             boundaries: Vec::new(),
             target_bytes: buffer_bytes.clamp(MIN_FILE_BYTES, MAX_FILE_BYTES),
             buffered_bytes: 0,
-            paths: Vec::new(),
+            files: StagedFiles::new(family),
             unreported_bytes: 0,
             written_bytes: 0,
         }
@@ -110,9 +111,8 @@ impl<'a> RollingSstWriter<'a> {
             return sink(self.family, &pairs);
         }
         let name = self.stem.file_name().unwrap_or_default().to_string_lossy();
-        let path = self.stem.with_file_name(format!("{name}-{}-{}.sst", self.family, self.paths.len()));
-        let mut file = self.rocks.sst_writer(self.family, &path)?;
-        self.paths.push(path);
+        let path = self.stem.with_file_name(format!("{name}-{}-{}.sst", self.family, self.files.count()));
+        let mut file = self.files.create(self.rocks, &path)?;
         for (key, value) in pairs {
             file.put(key, value);
         }
@@ -150,10 +150,7 @@ impl<'a> RollingSstWriter<'a> {
     /// Ingests all files into RocksDB atomically, and returns their total size in bytes.
     pub(crate) fn ingest(mut self) -> Result<u64, Error> {
         self.finish_file()?;
-        if !self.paths.is_empty() {
-            self.rocks.ingest(self.family, &self.paths)?;
-        }
-        self.paths.clear();
+        self.files.ingest(self.rocks)?;
         Ok(self.written_bytes)
     }
 
@@ -162,21 +159,9 @@ impl<'a> RollingSstWriter<'a> {
         let Some(mut last) = writers.pop() else { return Ok(()) };
         for mut writer in writers {
             writer.finish_file()?;
-            last.paths.append(&mut writer.paths);
+            last.files.append(writer.files);
         }
         last.ingest().map(|_| ())
-    }
-}
-
-impl Drop for RollingSstWriter<'_> {
-    fn drop(&mut self) {
-        for path in &self.paths {
-            if let Err(error) = std::fs::remove_file(path)
-                && error.kind() != std::io::ErrorKind::NotFound
-            {
-                tracing::warn!(path = %path.display(), %error, "cannot remove output file of an aborted compaction");
-            }
-        }
     }
 }
 
@@ -223,7 +208,11 @@ mod tests {
             assert!(writer.buffered_bytes < MIN_FILE_BYTES);
         }
         writer.finish_file().unwrap();
-        assert_eq!(writer.paths.len(), 4, "two full files, and one each for the keys before and after them");
+        assert_eq!(
+            writer.files.count(),
+            4,
+            "two full files, and one each for the keys before and after them"
+        );
         writer.ingest().unwrap();
         for section in [KeySection::LogHeads, KeySection::LogTexts] {
             for number in 0..5 {

@@ -250,3 +250,25 @@ fn deleting_replaced_windows_keeps_the_generations_between_them() {
     check_unchanged(&mut node, compact);
     assert_eq!(generations(&node), [(0, WINDOWS_PER_DAY)]);
 }
+
+#[test]
+fn failed_flush_commits_the_earlier_windows_and_removes_its_files() {
+    let mut node = new_node();
+    let spans = (0..3u8).map(|window| span(window + 1, 1, MONTH_START_MS + i64::from(window) * WINDOW_MS));
+    node.write(SHARD.0, Batch { spans: spans.collect(), ..Batch::default() });
+
+    // The second window fails after its index is written, because a directory has the name of its data file.
+    let staging_dir = node.config.staging_dir();
+    let blocked_path = staging_dir.join(format!("0-{}-1-data.sst", MONTH_START_MS + WINDOW_MS));
+    check_unchanged(&mut node, |store| {
+        std::fs::create_dir_all(&blocked_path).unwrap();
+        assert!(store.flush().is_err());
+
+        std::fs::remove_dir(&blocked_path).unwrap();
+        assert_eq!(std::fs::read_dir(&staging_dir).unwrap().count(), 0);
+    });
+    assert_eq!(generations(&node), [(0, 1)]);
+
+    check_unchanged(&mut node, flush);
+    assert_eq!(generations(&node), [(0, 1); 3]);
+}

@@ -11,6 +11,7 @@ use tricord_model::{Epoch, Seq, ShardId};
 use super::send::ItemKind;
 use crate::cold::entry::{is_tiering_entry, without_objects};
 use crate::cold::object::is_segment_of;
+use crate::generation::staged_files::StagedFiles;
 use crate::keys::{self, GenerationId, StateRowKind};
 use crate::manifest::{RetentionClasses, decode_manifest_entry};
 use crate::shard::handle::ShardHandle;
@@ -309,11 +310,12 @@ impl<'a> SnapshotInstaller<'a> {
 
             self.file_count += 1;
             let path: PathBuf = dir.join(format!("install-{}-{}.sst", self.shard, self.file_count));
-            let mut file = self.core.rocks.sst_writer(family, &path)?;
+            let mut staged = StagedFiles::new(family);
+            let mut file = staged.create(&self.core.rocks, &path)?;
             pairs.drain(..).for_each(|(key, value)| file.put(key, value));
             file.compress_if_worthwhile(keys::is_tiny_span_block);
             file.finish()?;
-            self.core.rocks.ingest(family, &[path])?;
+            staged.ingest(&self.core.rocks)?;
         }
 
         let mut batch = self.core.rocks.batch();
