@@ -272,3 +272,27 @@ fn failed_flush_commits_the_earlier_windows_and_removes_its_files() {
     check_unchanged(&mut node, flush);
     assert_eq!(generations(&node), [(0, 1); 3]);
 }
+
+#[test]
+fn month_is_restored_from_a_snapshot_and_from_a_backup() {
+    let source = new_node();
+    // The open window keeps the month's entry in the WAL, so the snapshot has its samples twice.
+    source.write(SHARD.0, batch(vec![series("live", 0, &[(T0, 1.0)])]));
+    write_days(&source, 0..10, 1.0);
+    source.store().flusher.flush(&|_, window_ms| window_ms < T0).unwrap();
+    source.write(SHARD.0, batch(vec![series("late", 0, &[(MONTH_START_MS + 5 * DAY_MS, 1.0)])]));
+
+    for is_backup in [false, true] {
+        let mut target = new_node();
+        let (position, mut chunks) = source.store().snapshot(SHARD).unwrap();
+        if is_backup {
+            target.store().install_backup(SHARD, position.seq, &mut chunks).unwrap();
+        } else {
+            target.store().install(SHARD, position, &mut chunks).unwrap();
+        }
+        assert_eq!(generations(&target), [(0, WINDOWS_PER_MONTH)]);
+        assert_eq!(query_results(&target), query_results(&source));
+
+        check_unchanged(&mut target, |store| assert_eq!(store.flush().unwrap().samples, 2));
+    }
+}

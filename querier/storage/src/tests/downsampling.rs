@@ -4,8 +4,10 @@ use tricord_model::downsampling::{DownsampledRange, DownsamplingRule};
 use tricord_model::{FloatHistogram, HumanDuration, SampleValue};
 use tricord_promql::parser::parse_selector;
 
+use super::backfill::{MONTH_START_MS, generations};
 use super::compaction::DAY_START_MS;
 use super::*;
+use crate::manifest::{WINDOWS_PER_DAY, WINDOWS_PER_MONTH};
 
 const DAY_MS: i64 = 48 * WINDOW_MS;
 /// The test data covers the first six hours of a day, which is one compacted window.
@@ -197,4 +199,39 @@ fn primary_rejects_matching_samples_before_the_cutoff() {
     let counts = node.append(0, written, END_MS + DAY_MS);
     assert_eq!((counts.samples, counts.rejected_samples), (3, 1));
     assert!(counts.reasons[0].contains("downsampled to 5m"), "{:?}", counts.reasons);
+}
+
+#[test]
+fn month_is_downsampled_when_all_of_it_is_due_and_survives_a_split() {
+    let mut node = TestNode::with_config(|config| config.retention = policy(300));
+    for day in 0..8 {
+        let day_ms = MONTH_START_MS + day * DAY_MS;
+        let samples: Vec<_> = (0..120i64).map(|n| (day_ms + n * 15_000, (n * n % 101) as f64)).collect();
+        node.write_at(batch(vec![series("temperature", 1, &samples)]), day_ms + WINDOW_MS);
+    }
+    node.store().allow_long_generations(NOW_MS);
+    node.store().flush().unwrap();
+
+    let read_series = |reader: StoreReader| {
+        let (_, mut points) = reader.select(&[], MONTH_START_MS - 1, T0, u64::MAX).unwrap().remove(0);
+        narrow_ranges_to_samples(&mut points);
+        points
+    };
+    let cutoffs = node.config.retention.downsampling().cutoffs(&Tenant::default(), NOW_MS);
+    let expected = read_series(node.reader().with_downsampling(Some(Arc::new(cutoffs))));
+    assert!(expected.len() < 8 * 120);
+
+    let due_ms = MONTH_START_MS + 33 * DAY_MS + WINDOW_MS;
+    assert_eq!([due_ms - 1, due_ms, due_ms].map(|now_ms| node.downsample_at(now_ms)), [0, 1, 0]);
+    assert_eq!(generations(&node), [(0, WINDOWS_PER_MONTH)]);
+    assert_eq!(node.stored_samples(), expected.len() as u64);
+    assert!(read_series(node.reader()) == expected);
+
+    // A span splits the month into days.
+    node.write(0, Batch { spans: vec![span(1, 1, MONTH_START_MS)], ..Batch::default() });
+    node.store().flush().unwrap();
+    node.store().compact(NOW_MS, false, &|_| true).unwrap();
+    node.reopen();
+    assert_eq!(generations(&node)[0], (0, WINDOWS_PER_DAY));
+    assert!(read_series(node.reader()) == expected);
 }
