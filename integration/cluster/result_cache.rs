@@ -197,7 +197,7 @@ impl Dashboard {
             }
 
             // A second query fetches the exemplars, and omits those of a briefly unavailable shard. The horizon
-            // can also move between the two. Any other difference fails at once.
+            // can also move between the two. Any other difference fails immediately.
             let values = parse_without_exemplars(&cached)?;
             let has_same_values =
                 values == parse_without_exemplars(&before)? || values == parse_without_exemplars(&after)?;

@@ -22,7 +22,7 @@ const MIN_DELAYED_WRITES: f64 = 100.0;
 async fn write_independently(client: TestClient, stop: Arc<AtomicBool>) -> Vec<usize> {
     let mut writes = JoinSet::new();
     let mut bursts = tokio::time::interval(BURST_INTERVAL);
-    // Catching up after a stall would inflate the baseline rate, and the node would then stop delaying writes.
+    // Catching up after a stall would raise the baseline rate, and the node would then stop delaying writes.
     bursts.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
     while !stop.load(Ordering::Relaxed) {
