@@ -214,7 +214,7 @@ impl Shard {
     /// Marks the entries up to `seq` as committed.
     pub(crate) fn commit(&mut self, seq: Seq) {
         self.committed = self.committed.max(seq);
-        self.registry.totals.commit(self.committed);
+        self.registry.totals.discard_replaced(self.committed);
     }
 
     /// Seals the open memtables of the selected windows. Empty memtables are left unchanged.

@@ -3,6 +3,10 @@
 //! A series normally has one total in memory, the result of its last applied entry. Other versions exist only
 //! while entries are in flight. The primary needs the result of the last validated entry, and a state row must
 //! have the result of the last committed entry, because later entries may be truncated.
+//!
+//! A replay does not know which entries are committed, and keeping a version per entry would take memory in
+//! proportion to the WAL. It discards the replaced totals, so the state rows must wait until the replayed entries
+//! are committed or the shard is rebuilt.
 
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
@@ -43,6 +47,8 @@ pub(crate) struct RunningTotals {
     validated: FastMap<u32, DeltaState>,
     /// Unwritten totals, each with the uncommitted entry that replaced it, in WAL order.
     replaced: VecDeque<(Seq, AppliedTotal)>,
+    /// The last entry whose totals were discarded from `replaced`.
+    discarded_through: Seq,
     /// Unwritten totals of removed series. They are needed if the eviction is truncated.
     removed: Vec<AppliedTotal>,
     /// The state rows have the totals of all entries up to this one.
@@ -133,10 +139,13 @@ impl RunningTotals {
         self.applied.get_mut(self.indexes[slot] as usize)?.replace(total)
     }
 
-    /// Frees the totals that were replaced by the entries up to `committed`.
-    pub(crate) fn commit(&mut self, committed: Seq) {
-        let count = self.replaced.partition_point(|(replaced_seq, _)| *replaced_seq <= committed);
-        self.bytes -= self.replaced.drain(..count).map(|(_, total)| total.bytes()).sum::<usize>();
+    /// Frees the totals that were replaced by the entries up to `through`.
+    pub(crate) fn discard_replaced(&mut self, through: Seq) {
+        let count = self.replaced.partition_point(|(replaced_seq, _)| *replaced_seq <= through);
+        for (replaced_seq, total) in self.replaced.drain(..count) {
+            self.discarded_through = replaced_seq;
+            self.bytes -= total.bytes();
+        }
 
         // One entry can update every series, so spare capacity could take more memory than the totals.
         if self.replaced.capacity() > 4 * self.replaced.len() {
@@ -172,6 +181,11 @@ impl RunningTotals {
                 self.replace(slot, total);
             }
         }
+    }
+
+    /// Returns whether all totals that [`RunningTotals::rows_through`] needs for `through` are still in memory.
+    pub(crate) fn has_rows_through(&self, through: Seq) -> bool {
+        through >= self.discarded_through
     }
 
     /// Iterates over the series IDs and totals that bring the state rows up to `through`, the last entry that
@@ -246,7 +260,7 @@ mod tests {
         apply(&mut totals, 1, 8, 1);
         (1..=5).for_each(|seq| apply(&mut totals, 0, 7, seq));
 
-        totals.commit(Seq(3));
+        totals.discard_replaced(Seq(3));
         assert_eq!(rows(&totals, 3), [(7, 3), (8, 1)]);
 
         totals.mark_persisted(Seq(3));
@@ -254,7 +268,7 @@ mod tests {
         assert_eq!(rows(&totals, 4), [(7, 4)]);
         assert_eq!(rows(&totals, 5), [(7, 5)]);
 
-        totals.commit(Seq(5));
+        totals.discard_replaced(Seq(5));
         assert_eq!(totals.bytes(), 2 * size_of::<AppliedTotal>());
     }
 
@@ -283,11 +297,11 @@ mod tests {
         }
         assert_eq!(totals.bytes() / 8_000, 3);
 
-        totals.commit(Seq(2));
+        totals.discard_replaced(Seq(2));
         assert_eq!(totals.bytes() / 8_000, 2);
 
         totals.remove(0, 7);
-        totals.commit(Seq(3));
+        totals.discard_replaced(Seq(3));
         totals.mark_persisted(Seq(3));
         assert_eq!(totals.bytes(), 0);
     }

@@ -188,7 +188,7 @@ impl Shard {
         self.applied = WalPosition { seq: entry.seq, epoch: entry.epoch };
         self.checkpoint.add_samples(applied.records[Signal::Metrics]);
         if entry.seq <= self.committed {
-            self.registry.totals.commit(entry.seq);
+            self.registry.totals.discard_replaced(entry.seq);
         }
         Ok(applied)
     }

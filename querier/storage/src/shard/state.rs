@@ -391,7 +391,7 @@ impl StateRows {
     }
 
     /// Adds a shard's pending rows to `batch`. Returns the last entry that they cover and the new base, or
-    /// `None` if nothing needs to be written.
+    /// `None` if there is nothing to write yet.
     fn collect_rows(
         &self,
         wal: &Wal,
@@ -400,6 +400,10 @@ impl StateRows {
     ) -> Option<(Seq, WalPosition)> {
         shard.check_not_fenced().ok()?;
         let through = shard.committed.min(shard.applied.seq);
+        if !shard.registry.totals.has_rows_through(through) {
+            return None;
+        }
+
         let size_before = batch.size_bytes();
 
         // Find the last entry that the shard no longer needs once these rows are on disk.

@@ -147,6 +147,7 @@ fn try_restore_checkpoint(
     for &(after, through) in &checkpoint.required {
         visit_entries(core, id, after, through, |entry| {
             let applied = shard.apply_with_checkpoint(entry, Some(&checkpoint))?;
+            shard.registry.totals.discard_replaced(entry.seq);
             records = [records, applied.records].into_iter().sum();
             sealer.add(entry, |mode| shard.maintain_segments(mode));
             Ok(true)
@@ -195,6 +196,7 @@ fn apply_pending_entries(core: &StoreCore, handle: &ShardHandle) -> Result<(), E
     visit_entries(core, handle.id, after, through, |entry| {
         // An entry that fails to apply has already fenced the shard.
         let is_applied = core.apply_to(handle, entry).is_ok();
+        handle.state.write().registry.totals.discard_replaced(entry.seq);
         sealer.add(entry, |mode| handle.maintain_segments(mode));
         Ok(is_applied)
     })
@@ -233,6 +235,7 @@ fn reload_shard(core: &StoreCore, state: &Shard) -> Result<Shard, Error> {
     let mut sealer = ReplaySealer::default();
     visit_entries(core, state.id, shard.applied.seq, last, |entry| {
         shard.apply(entry)?;
+        shard.registry.totals.discard_replaced(entry.seq);
         sealer.add(entry, |mode| shard.maintain_segments(mode));
         Ok(true)
     })?;

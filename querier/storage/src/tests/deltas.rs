@@ -1,6 +1,6 @@
 //! Tests of increments (OTLP delta temporality). Each is counted exactly once, in any arrival order.
 
-use tricord_model::{BucketSpan, FloatHistogram, SampleValue};
+use tricord_model::{BucketSpan, FloatHistogram, MetricMetadata, SampleValue};
 
 use super::*;
 
@@ -107,6 +107,80 @@ fn truncation_restores_the_committed_total_from_its_row() {
     node.store().truncate(ShardId(0), Seq(1)).unwrap();
     node.write(0, delta_batch(&[(T0 + 10, T0 + 20, 4.0)]));
     assert_eq!(floats(&node.all_samples()[&labels("d", 1)]), [(T0 + 10, 1.0), (T0 + 20, 5.0)]);
+}
+
+/// When a follower leaves or joins, a new epoch starts while validated entries are not yet durable.
+#[test]
+fn replay_keeps_one_total_per_series() {
+    let total_bytes = |node: &TestNode| {
+        let handle = node.store().core.shards.find(ShardId(0)).unwrap();
+        handle.state.read().registry.totals.bytes()
+    };
+
+    for has_checkpoint in [false, true] {
+        let mut node = TestNode::new();
+        for step in 0..10 {
+            node.write(0, delta_batch(&[(T0 + step * 10, T0 + step * 10 + 10, 1.0)]));
+        }
+        if has_checkpoint {
+            node.checkpoint();
+        }
+        let expected = total_bytes(&node);
+
+        node.reopen();
+        assert_eq!(total_bytes(&node), expected, "after a restart");
+
+        node.store().truncate(ShardId(0), Seq(9)).unwrap();
+        assert_eq!(total_bytes(&node), expected, "after a truncation");
+    }
+}
+
+#[test]
+fn wal_keeps_a_committed_total_that_the_replay_discarded() {
+    let base_seq = |node: &TestNode| {
+        let handle = node.store().core.shards.find(ShardId(0)).unwrap();
+        handle.state.read().base.seq
+    };
+
+    let mut node = TestNode::new();
+    node.write(0, delta_batch(&[(T0, T0 + 10, 1.0)]));
+
+    // Simulate the replay after a crash between the flush of the first entry and the write of its state rows.
+    let handle = node.store().core.shards.find(ShardId(0)).unwrap();
+    handle.state.write().seal(&|_, _| true);
+    node.append(0, delta_batch(&[(T0 + 10, T0 + 20, 2.0)]), NOW_MS);
+    handle.state.write().registry.totals.discard_replaced(Seq(2));
+    drop(handle);
+
+    node.store().flush().unwrap();
+    assert_eq!(base_seq(&node), Seq(0));
+
+    node.store().truncate(ShardId(0), Seq(1)).unwrap();
+    node.write(0, delta_batch(&[(T0 + 10, T0 + 20, 4.0)]));
+    assert_eq!(floats(&node.all_samples()[&labels("d", 1)]), [(T0 + 10, 1.0), (T0 + 20, 5.0)]);
+
+    node.reopen();
+    node.store().commit(ShardId(0), Seq(2));
+    node.store().flush().unwrap();
+    assert_eq!(base_seq(&node), Seq(2));
+}
+
+#[test]
+fn snapshot_includes_unwritten_totals_and_metadata() {
+    let source = TestNode::new();
+    let metadata = vec![("d".to_owned(), MetricMetadata::default())];
+    source.write(0, Batch { metadata, ..delta_batch(&[(T0, T0 + 10, 1.0)]) });
+    source.write(0, delta_batch(&[(T0 + 10, T0 + 20, 2.0)]));
+
+    let mut target = TestNode::new();
+    let (position, mut chunks) = source.store().snapshot(ShardId(0)).unwrap();
+    target.store().install(ShardId(0), position, &mut chunks).unwrap();
+    target.store().flush().unwrap();
+    target.reopen();
+
+    target.write(0, delta_batch(&[(T0 + 20, T0 + 30, 4.0)]));
+    assert_eq!(floats(&target.all_samples()[&labels("d", 1)]).last(), Some(&(T0 + 30, 7.0)));
+    assert_eq!(target.reader().metadata("", 0).unwrap().len(), 1);
 }
 
 /// When a follower leaves or joins, a new epoch starts while validated entries are not yet durable.

@@ -356,10 +356,14 @@ impl<'a> SnapshotInstaller<'a> {
     }
 
     fn append_entries(&mut self) -> Result<(), Error> {
-        self.open_shard()?;
+        let handle = self.open_shard()?;
         self.buffered_bytes = 0;
         let entries = std::mem::take(&mut self.entries);
-        if entries.is_empty() { Ok(()) } else { self.core.wal()?.append_and_wait(entries) }
+        let Some(last_seq) = entries.last().map(|entry| entry.seq) else { return Ok(()) };
+
+        self.core.wal()?.append_and_wait(entries)?;
+        handle.state.write().registry.totals.discard_replaced(last_seq);
+        Ok(())
     }
 
     fn finish(&mut self, position: WalPosition, previous_epoch: Option<Epoch>) -> Result<(), Error> {
