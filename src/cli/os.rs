@@ -10,12 +10,14 @@ use tricord_runtime::Shutdown;
 
 use crate::cli::stderr;
 
-/// The variable with jemalloc's options. It has a prefix where jemalloc does not replace `malloc`.
-const OPTIONS_VARIABLE: &str = if cfg!(target_os = "macos") { "_RJEM_MALLOC_CONF" } else { "MALLOC_CONF" };
+/// The variable with jemalloc's options.
+const OPTIONS_VARIABLE: &str = "_RJEM_MALLOC_CONF";
 /// Older releases documented this variable as the way to prevent the re-execution.
 const LEGACY_OPTIONS_VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
 /// Freed pages are returned immediately, and neither arenas nor idle threads keep many free blocks.
 const SMALL_MEMORY_OPTIONS: &str = "dirty_decay_ms:0,narenas:2,tcache_max:4096";
+/// RocksDB and zstd use glibc's allocator, in which each thread's heap would keep the size of its own peak.
+const GLIBC_VARIABLES: [(&str, &str); 2] = [("MALLOC_ARENA_MAX", "1"), ("MALLOC_MMAP_THRESHOLD_", "131072")];
 /// With a memory limit below this size, the allocator returns freed pages immediately.
 const SMALL_MEMORY_LIMIT_BYTES: u64 = 1 << 30;
 
@@ -30,7 +32,10 @@ pub(super) fn configure_allocator(memory_limit_bytes: u64) -> Result<()> {
     }
 
     let Some(mut command) = current_command() else { return Ok(()) };
-    let error = command.env(OPTIONS_VARIABLE, SMALL_MEMORY_OPTIONS).exec();
+    command.env(OPTIONS_VARIABLE, SMALL_MEMORY_OPTIONS);
+    command.envs(GLIBC_VARIABLES.into_iter().filter(|(name, _)| std::env::var_os(name).is_none()));
+
+    let error = command.exec();
     bail!(
         "cannot re-execute tricord: {error}; set the environment variable {OPTIONS_VARIABLE}={SMALL_MEMORY_OPTIONS}"
     )

@@ -1,6 +1,7 @@
 //! Installs the global allocator: jemalloc, with the per-thread byte count of [`tricord_model::allocation`].
 //!
-//! On Linux, jemalloc also replaces `malloc` for RocksDB and zstd. Its options are in `.cargo/config.toml`.
+//! jemalloc's options are in `.cargo/config.toml`. It does not replace `malloc` for RocksDB and zstd, because the
+//! process would then deadlock at startup under libfaketime, which the clock tests use.
 //!
 //! This is a separate crate so that all other crates can forbid unsafe code.
 
