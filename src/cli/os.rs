@@ -14,8 +14,8 @@ use crate::cli::stderr;
 const OPTIONS_VARIABLE: &str = "_RJEM_MALLOC_CONF";
 /// Older releases documented this variable as the way to prevent the re-execution.
 const LEGACY_OPTIONS_VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
-/// Freed pages are returned immediately, and neither arenas nor idle threads keep many free blocks.
-const SMALL_MEMORY_OPTIONS: &str = "dirty_decay_ms:0,narenas:2,tcache_max:4096";
+/// Freed pages are returned immediately, and only two arenas keep free blocks.
+const SMALL_MEMORY_OPTIONS: &str = "dirty_decay_ms:0,narenas:2";
 /// RocksDB and zstd use glibc's allocator, in which each thread's heap would keep the size of its own peak.
 const GLIBC_VARIABLES: [(&str, &str); 2] = [("MALLOC_ARENA_MAX", "1"), ("MALLOC_MMAP_THRESHOLD_", "131072")];
 /// With a memory limit below this size, the allocator returns freed pages immediately.
