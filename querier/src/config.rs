@@ -139,7 +139,7 @@ impl Default for Config {
             retention_classes: RetentionSettings::default(),
             fsync: Fsync::Always,
             fsync_interval: HumanDuration::from_secs(1),
-            max_commit_delay: HumanDuration::from_millis(40),
+            max_commit_delay: HumanDuration::from_millis(100),
             memory_limit_bytes: ByteSize::default(),
             block_cache_bytes: ByteSize::default(),
             read_cache_bytes: ByteSize::default(),

@@ -23,9 +23,9 @@ const MIN_BASELINE_TTL: Duration = Duration::from_secs(15);
 const MAX_BASELINE_TTL: Duration = Duration::from_secs(60);
 
 /// The delay is just long enough to collect this number of writes. Larger groups save little more.
-const TARGET_WRITES_PER_DELAY: f64 = 16.0;
+const TARGET_WRITES_PER_DELAY: f64 = 10.0;
 /// If a delay collects fewer writes on average, its timer costs more than the group saves.
-const MIN_WRITES_PER_DELAY: f64 = 0.5;
+const MIN_WRITES_PER_DELAY: f64 = 1.0;
 /// Timers are too coarse for a shorter delay, and at such rates writes share syncs without one.
 const MIN_DELAY: Duration = Duration::from_millis(2);
 
@@ -33,6 +33,10 @@ const MIN_DELAY: Duration = Duration::from_millis(2);
 const MAX_RATE_DEVIATIONS: f64 = 2.0;
 /// Limit of [`DelayPhase::missed_writes`]. Independent clients reach it with a probability of e^-8 per group.
 const MAX_MISSED_WRITES: f64 = 8.0;
+/// A client that waits for each response sends its next write within this time after a group's deadline.
+const RESEND_TIME: Duration = Duration::from_millis(8);
+/// Limit of [`DelayPhase::resend_probability`].
+const MIN_RESEND_PROBABILITY: f64 = 1e-6;
 /// Bounds of the time without a delay after the delay has slowed clients down.
 const MIN_RETRY_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(8);
@@ -79,7 +83,7 @@ impl CommitDelayPolicy {
 
         phase.record_write(now);
         let has_rate_doubled = current.is_complete() && current.rate() > 2.0 * phase.baseline.rate();
-        if phase.missed_writes > MAX_MISSED_WRITES || current.is_slower_than(phase.baseline) {
+        if phase.has_waiting_clients() || current.is_slower_than(phase.baseline) {
             self.retry_at = now + self.backoff.next_delay();
         } else if current.elapsed >= phase.baseline_ttl() {
             self.backoff.reset();
@@ -101,8 +105,14 @@ impl CommitDelayPolicy {
         }
 
         let deadline = now + delay;
-        self.phase =
-            Some(DelayPhase { baseline, delay, deadline, has_late_write: false, missed_writes: 0.0 });
+        self.phase = Some(DelayPhase {
+            baseline,
+            delay,
+            deadline,
+            has_late_write: false,
+            missed_writes: 0.0,
+            resend_probability: 1.0,
+        });
         self.restart_measurement(now);
         Some(deadline)
     }
@@ -124,9 +134,16 @@ struct DelayPhase {
     /// The number of late writes that the baseline predicts for the groups since the last late write. Clients
     /// that wait for their responses send at the start of a delay, and then nothing.
     missed_writes: f64,
+    /// The probability that independent clients start each of the latest groups within [`RESEND_TIME`]. It detects
+    /// one sequential client among independent clients, whose writes hide it from the other checks.
+    resend_probability: f64,
 }
 
 impl DelayPhase {
+    fn has_waiting_clients(&self) -> bool {
+        self.missed_writes > MAX_MISSED_WRITES || self.resend_probability < MIN_RESEND_PROBABILITY
+    }
+
     /// Returns the time for which writes are delayed before the baseline is measured again.
     fn baseline_ttl(&self) -> Duration {
         (self.baseline.elapsed * BASELINE_TTL_FACTOR).clamp(MIN_BASELINE_TTL, MAX_BASELINE_TTL)
@@ -144,6 +161,14 @@ impl DelayPhase {
         } else {
             self.missed_writes += self.baseline.rate() * half_delay.as_secs_f64();
         }
+
+        if now < self.deadline + RESEND_TIME {
+            let expected_writes = self.baseline.rate() * RESEND_TIME.as_secs_f64();
+            self.resend_probability *= 1.0 - (-expected_writes).exp();
+        } else {
+            self.resend_probability = 1.0;
+        }
+
         self.has_late_write = false;
         self.deadline = now + self.delay;
     }

@@ -99,3 +99,21 @@ fn closed_loop_clients_keep_their_throughput() {
         assert!(writes * 100 >= undelayed * 97, "{clients} clients: {writes} of {undelayed}");
     }
 }
+
+#[test]
+fn a_sequential_client_among_independent_clients_ends_the_delay() {
+    let mut node = SimulatedNode::new(MAX_DELAY);
+    // The delay starts after the first measurement.
+    node.run_open_loop(MIN_MEASUREMENT_WRITES as u32 + 3, 20);
+    assert!(node.policy.phase.is_some());
+
+    let is_delayed = |_: &u32| {
+        let sent = node.last_ack;
+        let ack = node.write(sent);
+        // An independent write arrives late in each group.
+        node.write(ack - COMMIT_TIME - (ack - sent - COMMIT_TIME) / 4);
+        node.policy.phase.is_some()
+    };
+    let delayed_writes = (0..1_000).take_while(is_delayed).count();
+    assert!(delayed_writes < 15, "{delayed_writes}");
+}
