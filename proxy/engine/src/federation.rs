@@ -65,6 +65,7 @@ fn foreign_kind(body: &FragmentBody) -> Option<MemberKind> {
         | B::Downsampled { .. }
         | B::Catalog(_)
         | B::Changes(_)
+        | B::OperationStats(_)
         | B::Sql(_)
         | B::Profiles(_) => None,
     }

@@ -52,6 +52,7 @@ pub mod lookup;
 pub mod member_query;
 pub mod merge;
 mod metrics;
+pub mod operation_stats;
 pub mod plan;
 pub mod profiles;
 pub mod promql;

@@ -180,6 +180,7 @@ pub fn estimate_partial_bytes(partial: &Partial, encoded: u64) -> u64 {
         PartialBody::Catalog(records) => records.len(),
         PartialBody::LogSeries(states) => return encoded.max(states.memory_bytes() as u64),
         PartialBody::Profiles(result) => return encoded.max(result.memory_bytes() as u64),
+        PartialBody::OperationStats(stats) => return encoded.max(stats.memory_bytes()),
         PartialBody::LogStreams(streams) => streams.len(),
         PartialBody::LogLines(lines) => {
             return encoded

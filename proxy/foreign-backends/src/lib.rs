@@ -118,7 +118,7 @@ fn required_kind(body: &FragmentBody) -> Result<Option<BackendKind>, Error> {
         | B::Traceql(_)
         | B::TraceqlSeries(_)
         | B::TraceqlValues(_) => Some(BackendKind::Tempo),
-        B::Catalog(_) | B::Changes(_) | B::Profiles(_) => None,
+        B::Catalog(_) | B::Changes(_) | B::OperationStats(_) | B::Profiles(_) => None,
         B::Sql(_) => {
             return Err(Error::Unsupported("SQL cannot read Prometheus, Loki or Tempo members".to_owned()));
         }

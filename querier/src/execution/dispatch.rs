@@ -23,6 +23,7 @@ pub(crate) enum PreparedBody {
     Profiles(ProfileBudget),
     TraceSearch(Box<trace::TraceSearch>),
     TraceMetric(Box<trace::MetricQuery>),
+    OperationStats(Box<trace::OperationScan>),
     #[cfg(feature = "sql")]
     Sql(Box<super::sql::PreparedSql>),
 }
@@ -85,6 +86,10 @@ pub(crate) fn evaluate(
         FragmentBody::TraceqlSeries(_) => match prepared {
             PreparedBody::TraceMetric(query) => trace::traceql_series(reader, query, cancelled),
             _ => Err(invalid("TraceQL fragment was not parsed before evaluation")),
+        },
+        FragmentBody::OperationStats(_) => match prepared {
+            PreparedBody::OperationStats(scan) => trace::operation_stats(reader, scan, cancelled),
+            _ => Err(invalid("operation statistics fragment was not prepared before evaluation")),
         },
         FragmentBody::TraceqlValues(query) => trace::traceql_values(reader, query, cancelled),
         FragmentBody::Changes(probe) => Ok(Partial::new(PartialBody::Changes(reader.changes(probe)?))),

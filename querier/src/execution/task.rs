@@ -174,6 +174,9 @@ impl FragmentTask {
                     fragment.limits,
                 )?))
             }
+            FragmentBody::OperationStats(query) => {
+                PreparedBody::OperationStats(Box::new(trace::OperationScan::new(query, fragment.limits)))
+            }
             _ => PreparedBody::None,
         };
 
@@ -441,6 +444,7 @@ impl FragmentTask {
         match &self.prepared {
             PreparedBody::TraceSearch(search) => trace::finish_search(search, &mut partial)?,
             PreparedBody::TraceMetric(query) => partial.body = PartialBody::SpanSeries(query.finish()?),
+            PreparedBody::OperationStats(scan) => partial.body = PartialBody::OperationStats(scan.finish()),
             _ => {}
         }
 
@@ -482,6 +486,7 @@ fn can_split_into_batches(body: &FragmentBody) -> bool {
             | FragmentBody::TraceSearch(_)
             | FragmentBody::Traceql(_)
             | FragmentBody::TraceqlSeries(_)
+            | FragmentBody::OperationStats(_)
             | FragmentBody::Sql(_)
             | FragmentBody::Profiles(_)
     )

@@ -7,6 +7,7 @@ mod indexed_lists;
 mod large_traces;
 mod lists;
 mod metrics;
+mod operation_stats;
 mod projected_columns;
 mod records;
 mod rollup;
@@ -29,6 +30,7 @@ use super::{Error, invalid};
 use filter::ConditionFilter;
 pub(super) use indexed_lists::is_indexed_list;
 pub(super) use metrics::MetricQuery;
+pub(super) use operation_stats::OperationScan;
 pub(super) use search::TraceSearch;
 use search::{ConditionMatcher, ScanResult, TraceMatcher, end_or_unbounded};
 use traceql::TraceqlMatcher;
@@ -113,6 +115,17 @@ pub(super) fn traceql_series(
     let mut stats = query.scan(reader, cancelled)?;
     stats.bytes = reader.bytes_read();
     Ok(Partial { stats, ..Partial::new(PartialBody::SpanSeries(Default::default())) })
+}
+
+/// Runs one batch of a query of operation statistics. [`OperationScan::finish`] returns the result.
+pub(super) fn operation_stats(
+    reader: &StoreReader,
+    scan: &OperationScan,
+    cancelled: &AtomicBool,
+) -> Result<Partial, Error> {
+    let mut stats = scan.scan(reader, cancelled)?;
+    stats.bytes = reader.bytes_read();
+    Ok(Partial { stats, ..Partial::new(PartialBody::OperationStats(Default::default())) })
 }
 
 /// Lists the attribute names, or the values of one attribute, of the spans that pass a TraceQL query's

@@ -12,6 +12,7 @@ pub mod changes;
 pub mod compare;
 pub mod correlate;
 pub mod correlation;
+pub mod entities;
 pub mod impact;
 pub mod logs;
 pub mod on_call;

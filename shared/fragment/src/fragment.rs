@@ -14,6 +14,7 @@ use crate::changes::ChangeProbe;
 use crate::error::Error;
 use crate::limits::{QueryLimits, is_default};
 use crate::log::{LogLinesQuery, LogSeriesQuery, LogStreamsQuery};
+use crate::operation_stats::OperationStatsQuery;
 use crate::sql::SqlFragment;
 use crate::trace::{
     SearchQuery, SpanCondition, SpanField, TraceById, TraceqlSearch, TraceqlSeries, TraceqlValues,
@@ -143,6 +144,8 @@ pub enum FragmentBody {
     /// Attribute names or values of the spans that match a TraceQL filter. Returns `Names`, formatted as for
     /// `SpanTags` and `SpanTagValues`.
     TraceqlValues(TraceqlValues),
+    /// The requests and calls of services, by operation and time. Returns `OperationStats`.
+    OperationStats(OperationStatsQuery),
     /// A LogQL log query. Returns `LogLines`.
     LogLines(LogLinesQuery),
     /// A LogQL range aggregation. Returns `LogSeries`.

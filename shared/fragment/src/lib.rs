@@ -14,6 +14,7 @@ mod error;
 mod fragment;
 mod limits;
 pub mod log;
+pub mod operation_stats;
 mod partial;
 pub mod sql;
 pub mod trace;

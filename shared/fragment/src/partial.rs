@@ -22,6 +22,7 @@ use crate::changes::ChangeSummary;
 use crate::error::Error;
 use crate::limits::{CostEstimate, FragmentStats};
 use crate::log::{LogLines, LogStreamSummary, LogTotals};
+use crate::operation_stats::OperationStats;
 use crate::sql::SqlRows;
 use crate::trace::{ServiceOperation, TraceSummary};
 
@@ -86,6 +87,8 @@ pub enum PartialBody {
     LogTotals(LogTotals),
     /// Aggregation states of a TraceQL metric query.
     SpanSeries(SpanSeries),
+    /// The requests and calls of services.
+    OperationStats(OperationStats),
     /// Records of the resource catalog, sorted by signal and labels.
     Catalog(Vec<PartialRecord>),
     /// The rows of a SQL fragment.
@@ -288,6 +291,7 @@ impl PartialBody {
                 result.encode(out);
             }
             Self::Changes(summary) => write_msgpack(21, summary, out)?,
+            Self::OperationStats(stats) => write_msgpack(22, stats, out)?,
         }
         Ok(())
     }
@@ -317,6 +321,7 @@ impl PartialBody {
             19 => Self::Profiles(ProfileResult::decode(input)?),
             20 => Self::Raw(bulk::read_list(input, bulk::decode_downsampled)?),
             21 => Self::Changes(from_msgpack(input.bytes()?)?),
+            22 => Self::OperationStats(from_msgpack(input.bytes()?)?),
             _ => return Err(encoding_error(&"unknown result type")),
         };
         if input.is_empty() { Ok(body) } else { Err(encoding_error(&"trailing bytes after the result")) }

@@ -20,6 +20,7 @@ pub mod codec;
 mod credentials;
 mod deletion;
 pub mod downsampling;
+pub mod duration_buckets;
 mod error;
 mod histogram;
 mod ids;

@@ -67,7 +67,7 @@ impl NodeRole {
 /// | 3 | dense columns in compacted windows |
 /// | 4 | [`RestoreState`] |
 /// | 5 | [archives](tricord_model::Tenant::archive), [`StoredWriteRules`], version 2 log blocks, profiles, roll-ups, downsampled series, the cold tier and notification state |
-/// | 6 | namespaces, imports and mirrors of the configuration store; change probes; the TraceQL hint `zero_bucket` |
+/// | 6 | namespaces, imports and mirrors of the configuration store; change probes; operation statistics; the TraceQL hint `zero_bucket` |
 pub const FORMAT_LEVEL: u32 = 6;
 
 /// The format level from which the configuration store has namespaces, and data nodes mirror it.
@@ -75,6 +75,9 @@ pub const STORE_FORMAT_LEVEL: u32 = 6;
 
 /// The format level from which all data nodes apply the TraceQL hint `zero_bucket`.
 pub const ZERO_BUCKET_FORMAT_LEVEL: u32 = 6;
+
+/// The format level from which all data nodes compute operation statistics.
+pub const OPERATION_STATS_FORMAT_LEVEL: u32 = 6;
 
 /// The format level from which all data nodes respond to the change probes of the result cache.
 pub const CHANGE_PROBE_FORMAT_LEVEL: u32 = 6;

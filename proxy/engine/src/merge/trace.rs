@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use tricord_fragment::operation_stats::OperationStats;
 use tricord_fragment::trace::{ServiceOperation, TraceSummary};
 use tricord_fragment::{Partial, PartialBody};
 use tricord_model::SpanRecord;
@@ -70,6 +71,18 @@ pub fn merge_series(partials: Vec<Partial>) -> Result<PartialSeries, Error> {
         merged.merge(states);
     }
     Ok(merged)
+}
+
+/// Merges the statistics of operations.
+///
+/// # Errors
+/// Same as [`merge_spans`].
+pub fn merge_operation_stats(partials: Vec<Partial>) -> Result<OperationStats, Error> {
+    let parts = partials.into_iter().map(|partial| match partial.body {
+        PartialBody::OperationStats(stats) => Ok(stats),
+        _ => Err(unexpected_partial("operation statistics")),
+    });
+    Ok(OperationStats::merge(parts.collect::<Result<Vec<_>, _>>()?))
 }
 
 /// Returns the operations, sorted and deduplicated.

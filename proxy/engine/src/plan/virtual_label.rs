@@ -145,6 +145,7 @@ pub fn rewrite_fragment(source: &LabeledSource, body: FragmentBody) -> Result<Op
         B::Metadata { .. }
         | B::Catalog(_)
         | B::Changes(_)
+        | B::OperationStats(_)
         | B::TraceById(_)
         | B::TraceSearch(_)
         | B::Operations { .. }

@@ -114,6 +114,7 @@ fn extend(body: &mut PartialBody, incoming: PartialBody) -> Result<(), Error> {
         (PartialBody::Operations(merged), PartialBody::Operations(incoming)) => merged.extend(incoming),
         // These bodies are empty, because the batches add their results to shared state.
         (PartialBody::SpanSeries(_), PartialBody::SpanSeries(_))
+        | (PartialBody::OperationStats(_), PartialBody::OperationStats(_))
         | (PartialBody::Traces(_), PartialBody::Traces(_)) => {}
         (PartialBody::Sql(merged), PartialBody::Sql(incoming)) => merged.append(incoming),
         _ => return Err(mismatched_kinds_error()),

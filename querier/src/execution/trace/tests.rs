@@ -4,6 +4,7 @@ mod fragments;
 mod indexed_lists;
 mod large_traces;
 mod maintenance;
+mod operation_stats;
 mod rollup;
 
 use std::path::Path;

@@ -6,6 +6,7 @@ use crate::types::causes::{CausesParams, CausesReport};
 use crate::types::changes::{Change, ChangesParams, ChangesReport, NewChangeParams};
 use crate::types::compare::{CompareParams, CompareReport};
 use crate::types::correlate::{CorrelateParams, CorrelateReport};
+use crate::types::entities::{EntitiesParams, EntityList};
 use crate::types::impact::{ImpactParams, ImpactReport};
 use crate::types::snapshots::{Snapshot, SnapshotParams};
 use crate::types::source_links::{FrameLinks, SourceLinksParams};
@@ -24,6 +25,8 @@ crate::endpoint::endpoints! {
         SERVICES(CatalogParams) -> ServiceList = GET|POST ["/services"], Read;
         /// [Services and the calls between them](catalog.md#service-map)
         SERVICE_MAP(CatalogParams) -> ServiceMap = GET|POST ["/service_map"], Read;
+        /// [Services, endpoints, hosts, databases and other entities](entities.md)
+        ENTITIES(EntitiesParams) -> EntityList = GET|POST ["/entities"], Read;
         /// [Root causes](incident-analysis.md#root-causes)
         CAUSES(CausesParams) -> CausesReport = GET|POST ["/causes"], Read;
         /// [Attribute comparison](incident-analysis.md#comparing-attributes)

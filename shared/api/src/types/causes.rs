@@ -6,13 +6,14 @@ use tricord_model::period::Period;
 
 use super::changes::Change;
 use super::correlation::{QueryLanguage, ServiceId, ServiceParams};
+use super::entities::EntityId;
 use crate::parameters::parameters;
 use crate::time::{DurationParam, TimeParam};
 
 parameters! {
     /// The parameters of a root cause analysis.
     pub struct CausesParams {
-        /// The service, whose name is required.
+        /// The service in which the problem is observed. The default is every service that receives outside requests.
         pub service: ServiceParams,
         /// The end of the analyzed window. The default is now.
         pub time: Option<TimeParam>,
@@ -35,7 +36,7 @@ pub enum CausesVerdict {
     Inconclusive,
 }
 
-/// A period, and the number of its traces that were analyzed.
+/// A period, and the number of its traced requests that were analyzed.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SampledPeriod {
     #[serde(flatten)]
@@ -51,6 +52,9 @@ pub struct CausesReport {
     pub causes: Vec<Cause>,
     pub window: SampledPeriod,
     pub baseline: SampledPeriod,
+    /// The data that was compared, such as `spans of 5 services`.
+    #[serde(default)]
+    pub checked: Vec<String>,
 }
 
 /// The most specific suspect that the evidence supports.
@@ -88,11 +92,44 @@ pub struct Cause {
     pub version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<Change>,
-    /// The strength of the evidence, at least 1.
+    /// The blamed entity.
+    #[serde(default)]
+    pub entity: EntityId,
+    /// The start of the problem in Unix seconds, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub onset: Option<f64>,
+    /// The share of requests that fail, plus a tenth of the share of time that requests lose. Absent if no harm
+    /// to requests was measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub harm: Option<f64>,
+    /// The entities from the most affected service to the blamed entity.
+    #[serde(default)]
+    pub path: Vec<EntityId>,
+    /// The harmed entry points, the most affected first.
+    #[serde(default)]
+    pub affected: Vec<AffectedEndpoint>,
+    /// The harm divided by its threshold, or else the strength of the evidence. It is at least 1.
     pub score: f64,
-    /// One sentence that describes the strongest evidence.
+    /// States what broke, since when, who is affected and the next step.
     pub summary: String,
+    /// What to do first. The summary ends with it.
+    #[serde(default)]
+    pub next_step: String,
     pub evidence: Vec<CauseEvidence>,
+}
+
+/// An entry point whose requests a cause harms.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AffectedEndpoint {
+    #[serde(flatten)]
+    pub service: ServiceId,
+    /// Empty if the data does not distinguish endpoints.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub endpoint: String,
+    /// The share of the window's requests that fail or are missing because of the cause.
+    pub failed_share: f64,
+    /// The time that the cause adds to the mean request of the window.
+    pub added_seconds: f64,
 }
 
 /// What a piece of evidence shows.
@@ -119,7 +156,7 @@ pub enum EvidenceKind {
     MissingLog,
     /// A larger share of the service's log lines are errors.
     ErrorLogs,
-    /// CPU usage, memory usage or restarts rose.
+    /// A metric of the entity is abnormal, such as its CPU usage or its lock waits.
     ResourceUsage,
     /// A function uses more CPU, and a larger share of the service's CPU time.
     CpuProfile,
@@ -127,6 +164,10 @@ pub enum EvidenceKind {
     NewVersion,
     /// A deployment or another change of the service precedes the problem.
     Change,
+    /// Requests make more calls than before.
+    CallCount,
+    /// Requests at an entry point fail or take longer.
+    Impact,
 }
 
 /// An observation about a cause, with a query that returns the underlying data.
@@ -139,4 +180,7 @@ pub struct CauseEvidence {
     pub query: String,
     #[serde(flatten)]
     pub period: Period,
+    /// The number of spans or log lines that the query matches in its period, if the description states it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
 }

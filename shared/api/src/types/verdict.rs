@@ -78,6 +78,7 @@ pub enum MeasurementKind {
     ErrorLogs,
     Cpu,
     Memory,
+    Calls,
 }
 
 /// The result of one test, with the queries that return its data in the window and in the baseline.

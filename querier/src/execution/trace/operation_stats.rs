@@ -1,0 +1,111 @@
+//! Counts the requests and calls of services by operation, step and duration.
+//!
+//! [`span_facts`] reduces each span to a few interned values, using [`normalization`] to remove IDs and literals.
+//! The facts of a batch of shards are sorted by trace, which joins the parts of a trace and removes duplicates
+//! without decoding any span twice. [`call_tree`] then relates the spans of each trace, and [`aggregator`] counts
+//! them.
+
+mod aggregator;
+mod call_tree;
+mod normalization;
+mod span_facts;
+
+use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tricord_fragment::operation_stats::{OperationStats, OperationStatsQuery};
+use tricord_fragment::{FragmentStats, QueryLimits};
+use tricord_storage::traces::BlockPredicate;
+
+use super::super::{Error, too_many_bytes};
+use super::search::check_cancelled;
+use super::span_reader::SpanReader;
+use aggregator::OperationAggregator;
+use span_facts::SpanFacts;
+
+/// Spans are related only to the spans that start at most this long before or after the query's time range.
+const JOIN_MARGIN_NS: u64 = 30_000_000_000;
+
+/// The state of a query, which all of its batches share.
+pub(crate) struct OperationScan {
+    query: OperationStatsQuery,
+    limits: QueryLimits,
+    /// The aggregators that no batch is using.
+    idle_aggregators: Mutex<Vec<OperationAggregator>>,
+    scanned_spans: AtomicU64,
+}
+
+impl OperationScan {
+    pub(crate) fn new(query: &OperationStatsQuery, limits: QueryLimits) -> Self {
+        Self {
+            query: query.clone(),
+            limits,
+            idle_aggregators: Mutex::default(),
+            scanned_spans: AtomicU64::new(0),
+        }
+    }
+
+    /// Counts the spans of one batch of shards.
+    pub(super) fn scan(
+        &self,
+        source: &dyn SpanReader,
+        cancelled: &AtomicBool,
+    ) -> Result<FragmentStats, Error> {
+        let query = &self.query;
+        let idle = self.idle_aggregators.lock().pop();
+        let mut aggregator = idle.unwrap_or_else(|| OperationAggregator::new(query));
+
+        let end_ns = query.start_ns.saturating_add(query.step_ns.saturating_mul(query.steps.into()));
+        let range = (query.start_ns.saturating_sub(JOIN_MARGIN_NS), end_ns.saturating_add(JOIN_MARGIN_NS));
+        let predicate = BlockPredicate::default()
+            .with_service(query.service.as_deref())
+            .span_local(query.service.is_some());
+
+        let mut facts: Vec<SpanFacts> = Vec::new();
+        let mut stats = FragmentStats::default();
+        source.visit_batches(range, 0, &predicate, &mut |mut batch, _, _| {
+            stats.spans += batch.count() as u64;
+            self.scanned_spans.fetch_add(batch.count() as u64, Ordering::Relaxed);
+            if self.check_limits(size_of_val(facts.as_slice())).is_err() || cancelled.load(Ordering::Relaxed)
+            {
+                return Ok(ControlFlow::Break(()));
+            }
+
+            aggregator.reader.read_batch(&mut batch, range, &mut facts)?;
+            Ok(ControlFlow::Continue(()))
+        })?;
+        check_cancelled(cancelled)?;
+        self.check_limits(size_of_val(facts.as_slice()))?;
+
+        // The sort is stable because it then only merges the runs that the blocks already have.
+        facts.sort_by_key(|span| span.trace_id);
+        for trace in facts.chunk_by_mut(|a, b| a.trace_id == b.trace_id) {
+            aggregator.add_trace(trace);
+        }
+
+        self.check_limits(aggregator.memory_bytes())?;
+        self.idle_aggregators.lock().push(aggregator);
+        Ok(stats)
+    }
+
+    /// Returns the operations of all batches.
+    pub(crate) fn finish(&self) -> OperationStats {
+        OperationStats::merge(self.idle_aggregators.lock().drain(..).map(OperationAggregator::finish))
+    }
+
+    fn check_limits(&self, bytes: usize) -> Result<(), Error> {
+        let max_spans = self.limits.max_samples;
+        if self.scanned_spans.load(Ordering::Relaxed) > max_spans {
+            let message = format!(
+                "the analysis reads more than {max_spans} spans on one data node; use a shorter time range or \
+                 raise the proxy's max_samples"
+            );
+            return Err(Error::new(tricord_wire::ErrorKind::Limit, message));
+        }
+        if bytes as u64 > self.limits.max_bytes {
+            return Err(too_many_bytes(self.limits.max_bytes));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,370 @@
+//! Reduces stored spans to the few values that operation statistics need, with strings replaced by IDs.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use foldhash::fast::RandomState;
+use indexmap::IndexSet;
+use tricord_fragment::operation_stats::{
+    FieldValue, OperationField, OperationStatsQuery, SERVICE_ATTRIBUTES,
+};
+use tricord_model::captures::is_capture_resource;
+use tricord_model::text::truncate_chars;
+use tricord_model::{Labels, Signal, SpanRecord, TraceId, identity_names, protobuf, span_weight};
+use tricord_storage as storage;
+use tricord_storage::traces::{SpanBlock, column};
+use tricord_traceql::columns::SpanColumns as _;
+use tricord_traceql::value::Kind;
+
+use super::super::span_reader::{BlockColumns, ScanBatch};
+use super::normalization::{mask_ids, normalize_field};
+
+/// Field numbers of OTLP messages.
+const RESOURCE_ATTRIBUTES: u32 = 1;
+const SCOPE_NAME: u32 = 1;
+const SPAN_TRACE_STATE: u32 = 3;
+const SPAN_PARENT_ID: u32 = 4;
+const SPAN_NAME: u32 = 5;
+const SPAN_KIND: u32 = 6;
+const SPAN_ATTRIBUTES: u32 = 9;
+const SPAN_EVENTS: u32 = 11;
+const SPAN_STATUS: u32 = 15;
+const EVENT_ATTRIBUTES: u32 = 3;
+const STATUS_CODE: u32 = 3;
+const STATUS_ERROR: u64 = 2;
+
+const MAX_EXCEPTION_CHARS: usize = 200;
+
+/// The ID of an interned string. The empty string has the ID 0.
+pub(super) type StringId = u32;
+
+/// For each field, the position of its attribute in the query and its value.
+type FieldIds = [(u16, StringId); OperationField::COUNT];
+
+/// One span. Equal facts come from duplicates of a span.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SpanFacts {
+    pub(super) trace_id: TraceId,
+    pub(super) id: [u8; 8],
+    /// All zeros for a root span.
+    pub(super) parent_id: [u8; 8],
+    pub(super) start_ns: u64,
+    pub(super) duration_ns: u64,
+    pub(super) weight: u64,
+    pub(super) process: SpanProcess,
+    pub(super) name: StringId,
+    pub(super) exception: StringId,
+    /// The index of the span's field values.
+    pub(super) fields: u32,
+    pub(super) kind: Kind,
+    pub(super) is_failed: bool,
+    /// Whether the span names the system that it calls.
+    pub(super) has_peer: bool,
+}
+
+/// The process and the library that recorded a span.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct SpanProcess {
+    /// The index of the identity labels.
+    pub(super) resource: u32,
+    /// The index of the labels that identify the service.
+    pub(super) service: u32,
+    pub(super) scope: StringId,
+}
+
+/// Returns whether a field has a meaning for spans of a kind. On a server span, an address is the server's own.
+fn applies_to(field: OperationField, kind: Kind) -> bool {
+    match field {
+        OperationField::Route => kind == Kind::Server,
+        OperationField::MessagingSystem | OperationField::Destination => {
+            matches!(kind, Kind::Producer | Kind::Consumer | Kind::Client)
+        }
+        OperationField::StatusCode | OperationField::ErrorType => kind != Kind::Internal,
+        _ => matches!(kind, Kind::Client | Kind::Producer),
+    }
+}
+
+/// Reads the facts of spans, and holds the values that their IDs refer to.
+pub(super) struct FactReader {
+    attributes: Vec<(OperationField, Arc<str>)>,
+    service: Option<String>,
+    strings: IndexSet<Arc<str>, RandomState>,
+    labels: IndexSet<Labels, RandomState>,
+    field_sets: IndexSet<FieldIds, RandomState>,
+    /// The indexes of the identity labels and service labels of each encoded resource, unless it is skipped.
+    resources: HashMap<Bytes, Option<[u32; 2]>, RandomState>,
+    string_bytes: usize,
+}
+
+impl FactReader {
+    pub(super) fn new(query: &OperationStatsQuery) -> Self {
+        Self {
+            attributes: query.attributes.iter().map(|(field, name)| (*field, name.as_str().into())).collect(),
+            service: query.service.clone(),
+            strings: IndexSet::from_iter([Arc::from("")]),
+            labels: IndexSet::default(),
+            field_sets: IndexSet::default(),
+            resources: HashMap::default(),
+            string_bytes: 0,
+        }
+    }
+
+    pub(super) fn string(&self, id: StringId) -> &Arc<str> {
+        &self.strings[id as usize]
+    }
+
+    pub(super) fn labels(&self, index: u32) -> &Labels {
+        &self.labels[index as usize]
+    }
+
+    /// Returns the field values at an index.
+    pub(super) fn field_values(&self, index: u32) -> Arc<[FieldValue]> {
+        let present = self.field_sets[index as usize].iter().filter(|(_, text)| *text != 0);
+        let values = present.map(|(position, text)| {
+            let (field, attribute) = &self.attributes[usize::from(*position)];
+            FieldValue { field: *field, attribute: Arc::clone(attribute), text: self.string(*text).clone() }
+        });
+        values.collect()
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.string_bytes + self.field_sets.len() * size_of::<FieldIds>()
+    }
+
+    fn intern(&mut self, text: &str) -> StringId {
+        let known = self.strings.get_index_of(text);
+        known.unwrap_or_else(|| {
+            self.string_bytes += text.len() + size_of::<String>();
+            self.strings.insert_full(text.into()).0
+        }) as StringId
+    }
+
+    /// Returns `None` for the spans of other services, and for captures, which duplicate application spans.
+    fn read_process(&mut self, resource: &Bytes, scope: &[u8]) -> Option<SpanProcess> {
+        let known = self.resources.get(resource).copied();
+        let indexes = known.unwrap_or_else(|| {
+            let indexes = self.intern_resource(resource);
+            self.resources.insert(resource.clone(), indexes);
+            indexes
+        });
+
+        let [resource, service] = indexes?;
+        Some(SpanProcess { resource, service, scope: self.intern(protobuf::text(scope, SCOPE_NAME)) })
+    }
+
+    fn intern_resource(&mut self, resource: &[u8]) -> Option<[u32; 2]> {
+        let read = |name: &&'static str| {
+            Some((*name, protobuf::attribute_text(resource, RESOURCE_ATTRIBUTES, name)?))
+        };
+        let attributes: Vec<(&str, Cow<'_, str>)> =
+            identity_names(Signal::Traces).iter().filter_map(read).collect();
+        let identity = Labels::from_pairs(attributes.iter().map(|(name, value)| (*name, &**value)));
+
+        let is_other = |service: &str| identity.get("service.name").unwrap_or_default() != service;
+        if self.service.as_deref().is_some_and(is_other) || is_capture_resource(resource) {
+            return None;
+        }
+
+        self.string_bytes += resource.len();
+        let service = identity.filtered(|name| SERVICE_ATTRIBUTES.contains(&name));
+        Some([identity, service].map(|labels| self.labels.insert_full(labels).0 as u32))
+    }
+
+    /// Reads the exception type of a failed span from a message that has its events.
+    fn read_exception(&mut self, message: &[u8]) -> StringId {
+        let events = protobuf::messages(message, SPAN_EVENTS);
+        let types =
+            events.filter_map(|event| protobuf::attribute_text(event, EVENT_ATTRIBUTES, "exception.type"));
+        types.last().map_or(0, |name| self.intern(truncate_chars(&name, MAX_EXCEPTION_CHARS)))
+    }
+
+    /// Sets the fields of a span. A route is appended to a name that has none, such as `GET`.
+    fn set_fields(&mut self, span: &mut SpanFacts, fields: FieldIds) {
+        use OperationField::{Address, DatabaseSystem, PeerService, Route};
+
+        let text = |field: OperationField| fields[field as usize].1;
+        if text(Route) != 0 && !self.string(span.name).contains('/') {
+            span.name = self.intern(&format!("{} {}", self.string(span.name), self.string(text(Route))));
+        }
+
+        span.has_peer = [PeerService, Address, DatabaseSystem].into_iter().any(|field| text(field) != 0);
+        span.fields = self.field_sets.insert_full(fields).0 as u32;
+    }
+
+    /// Appends the facts of the spans that start in the inclusive `range`.
+    pub(super) fn read_batch(
+        &mut self,
+        batch: &mut ScanBatch<'_>,
+        range: (u64, u64),
+        facts: &mut Vec<SpanFacts>,
+    ) -> Result<(), storage::Error> {
+        let mut rows = batch.matching_rows(None, range)?;
+        if rows.is_empty() {
+            return Ok(());
+        }
+
+        let mut record_rows: Vec<usize> = match batch {
+            ScanBatch::Block(block) => block.verbatim_rows()?,
+            _ => rows.iter().collect(),
+        };
+        record_rows.retain(|row| rows.contains(*row));
+        for row in record_rows {
+            rows.set(row, false);
+            let trace = batch.traces().partition_point(|(_, trace_rows)| trace_rows.end <= row);
+            let weight = batch.trace_weights().and_then(|weights| weights.get(trace)).copied().unwrap_or(1);
+            facts.extend(self.read_record(&batch.spans(row..row + 1)?[0], weight));
+        }
+
+        if let ScanBatch::Block(block) = batch {
+            self.read_block(block, rows.iter().collect(), facts)?;
+        }
+        Ok(())
+    }
+
+    fn read_record(&mut self, record: &SpanRecord, trace_weight: u32) -> Option<SpanFacts> {
+        let message = &record.span[..];
+        let is_failed = protobuf::number(protobuf::bytes(message, SPAN_STATUS), STATUS_CODE) == STATUS_ERROR;
+        let weight = span_weight(&record.trace_id, protobuf::text(message, SPAN_TRACE_STATE));
+        let mut span = SpanFacts {
+            trace_id: record.trace_id,
+            id: record.span_id,
+            parent_id: protobuf::bytes(message, SPAN_PARENT_ID).try_into().unwrap_or_default(),
+            start_ns: record.start_ns,
+            duration_ns: record.end_ns.saturating_sub(record.start_ns),
+            weight: weight.saturating_mul(trace_weight.into()),
+            process: self.read_process(&record.resource, &record.scope)?,
+            name: self.intern(&mask_ids(protobuf::text(message, SPAN_NAME))),
+            exception: if is_failed { self.read_exception(message) } else { 0 },
+            fields: 0,
+            kind: Kind::of_number(protobuf::number(message, SPAN_KIND)),
+            is_failed,
+            has_peer: false,
+        };
+
+        let mut fields = FieldIds::default();
+        for (position, (field, attribute)) in self.attributes.clone().into_iter().enumerate() {
+            let is_wanted = fields[field as usize].1 == 0 && applies_to(field, span.kind);
+            if is_wanted && let Some(text) = protobuf::attribute_text(message, SPAN_ATTRIBUTES, &attribute) {
+                fields[field as usize] = self.intern_field(position, &text);
+            }
+        }
+        self.set_fields(&mut span, fields);
+        Some(span)
+    }
+
+    fn intern_field(&mut self, position: usize, text: &str) -> (u16, StringId) {
+        match self.intern(&normalize_field(self.attributes[position].0, text)) {
+            0 => (0, 0),
+            id => (position as u16, id),
+        }
+    }
+
+    /// Appends the facts of `rows`, none of which is stored verbatim.
+    fn read_block(
+        &mut self,
+        block: &mut SpanBlock<'_>,
+        mut rows: Vec<usize>,
+        facts: &mut Vec<SpanFacts>,
+    ) -> Result<(), storage::Error> {
+        let mut processes = vec![None; block.contexts().len()];
+        rows.retain(|row| {
+            let index = block.headers()[*row].context as usize;
+            let context = &block.contexts()[index];
+            processes[index]
+                .get_or_insert_with(|| self.read_process(&context.resource, &context.scope))
+                .is_some()
+        });
+        if rows.is_empty() {
+            return Ok(());
+        }
+
+        let number = |text: &str| text.parse().unwrap_or(0);
+        let kinds = map_column(block, column::KIND, &rows, |text| Kind::of_number(number(text)))?;
+        let failures = map_column(block, column::CODE, &rows, |text| number(text) == STATUS_ERROR)?;
+        let names = map_column(block, column::NAME, &rows, |text| self.intern(&mask_ids(text)))?;
+        let fields = self.read_field_columns(block, &rows, &kinds)?;
+        let weights = BlockColumns(block).weights()?;
+
+        let mut trace = 0;
+        for (index, row) in rows.into_iter().enumerate() {
+            while block.traces()[trace].1.end <= row {
+                trace += 1;
+            }
+            let header = block.headers()[row];
+            let Some(Some(process)) = processes[header.context as usize] else { continue };
+            let trace_weight = block.weights().map_or(1, |weights| weights[trace]);
+
+            let mut span = SpanFacts {
+                trace_id: block.traces()[trace].0,
+                id: header.id,
+                parent_id: header.parent.unwrap_or_default(),
+                start_ns: header.start_ns,
+                duration_ns: header.end_ns.saturating_sub(header.start_ns),
+                weight: weights
+                    .as_ref()
+                    .map_or(1, |weights| weights[row])
+                    .saturating_mul(trace_weight.into()),
+                process,
+                name: names[index],
+                exception: if failures[index] { self.read_exception(block.remainder(row)?) } else { 0 },
+                fields: 0,
+                kind: kinds[index],
+                is_failed: failures[index],
+                has_peer: false,
+            };
+            self.set_fields(&mut span, fields[index]);
+            facts.push(span);
+        }
+        Ok(())
+    }
+
+    /// Returns the fields of each of `rows`. Only the dictionary values that they use are normalized.
+    fn read_field_columns(
+        &mut self,
+        block: &mut SpanBlock<'_>,
+        rows: &[usize],
+        kinds: &[Kind],
+    ) -> Result<Vec<FieldIds>, storage::Error> {
+        let mut fields = vec![FieldIds::default(); rows.len()];
+        for position in 0..self.attributes.len() {
+            let (field, attribute) = self.attributes[position].clone();
+            for prefix in [column::TEXT, column::INT] {
+                let Some(values) = block.column(&format!("{}{attribute}", char::from(prefix)))? else {
+                    continue;
+                };
+
+                let mut ids = vec![None; values.values.len()];
+                for ((row, kind), row_fields) in rows.iter().zip(kinds).zip(&mut fields) {
+                    let Some(code) = (values.codes[*row] as usize).checked_sub(1) else { continue };
+                    let slot = &mut row_fields[field as usize];
+                    if slot.1 == 0 && applies_to(field, *kind) {
+                        *slot = *ids[code]
+                            .get_or_insert_with(|| self.intern_field(position, &values.values[code]));
+                    }
+                }
+            }
+        }
+        Ok(fields)
+    }
+}
+
+/// Returns the converted value of each of `rows`. `convert` is called once for each distinct value, and receives
+/// an empty string for rows without a value.
+fn map_column<T: Copy>(
+    block: &mut SpanBlock<'_>,
+    name: &str,
+    rows: &[usize],
+    mut convert: impl FnMut(&str) -> T,
+) -> Result<Vec<T>, storage::Error> {
+    let Some(strings) = block.column(name)? else { return Ok(vec![convert(""); rows.len()]) };
+
+    let mut converted = vec![None; strings.values.len() + 1];
+    let values = rows.iter().map(|row| {
+        let code = strings.codes[*row] as usize;
+        let text = code.checked_sub(1).map_or("", |index| strings.values[index].as_str());
+        *converted[code].get_or_insert_with(|| convert(text))
+    });
+    Ok(values.collect())
+}
