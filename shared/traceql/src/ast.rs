@@ -26,6 +26,13 @@ impl Query {
     pub fn has_zero_bucket(&self) -> bool {
         self.hints.iter().any(|(name, value)| name == "zero_bucket" && *value == Value::Bool(true))
     }
+
+    /// Returns whether the query has the hint `precise=true`. Histograms and quantiles then use 16 buckets per
+    /// doubling instead of one.
+    #[must_use]
+    pub fn is_precise(&self) -> bool {
+        self.hints.iter().any(|(name, value)| name == "precise" && *value == Value::Bool(true))
+    }
 }
 
 /// The main expression of a query.

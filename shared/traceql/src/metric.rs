@@ -2,6 +2,7 @@
 //! [`finish`] converts the merged state into time series.
 
 mod aggregator;
+mod bucket;
 mod exemplar;
 mod finish;
 mod second_stage;
@@ -18,6 +19,7 @@ use tricord_model::codec::{CodecError, Reader, Writer};
 
 use crate::value::Value;
 pub use aggregator::{RollupRequirements, SpanAggregator, span_labels, trace_hash};
+pub use bucket::{Bucket, estimate_quantile};
 use exemplar::ExemplarSampler;
 pub use exemplar::{Exemplar, NamedValues};
 pub use finish::{TimeSeries, finish};
@@ -48,12 +50,36 @@ impl PartialSeries {
     /// and merges the series whose keys become equal.
     #[must_use]
     pub fn regroup(self, key_len: usize, map: impl Fn(&[Value<'static>]) -> Vec<Value<'static>>) -> Self {
-        let map_key = |key: &[Value<'static>]| {
+        self.map_keys(|key| {
             let (group, bucket) = key.split_at(key_len.min(key.len()));
             [map(group).as_slice(), bucket].concat()
-        };
+        })
+    }
+
+    /// Gives all buckets of a histogram or quantile the same resolution. If a data node or federation member
+    /// ignored the hint `precise`, the precise buckets are merged into power-of-two buckets.
+    #[must_use]
+    pub fn with_uniform_buckets(self) -> Self {
+        let buckets = || self.keys().filter_map(Bucket::from_key).filter(|bucket| *bucket != Bucket::ZERO);
+        let is_mixed = buckets().any(Bucket::is_precise) && !buckets().all(Bucket::is_precise);
+        if !is_mixed {
+            return self;
+        }
+
+        self.map_keys(|key| {
+            let mut key = key.to_vec();
+            if let Some(bucket) = Bucket::from_key(&key) {
+                key.pop();
+                key.push(bucket.to_power_of_two().to_key());
+            }
+            key
+        })
+    }
+
+    /// Replaces each series key, and merges the series whose keys become equal.
+    fn map_keys(self, map_key: impl Fn(&[Value<'static>]) -> Vec<Value<'static>>) -> Self {
         let mut regrouped = Self { series: BTreeMap::new(), exemplars: self.exemplars };
-        regrouped.exemplars.map_series_keys(map_key);
+        regrouped.exemplars.map_series_keys(&map_key);
         for (key, state) in self.series {
             regrouped.merge_state(map_key(&key), state);
         }

@@ -34,6 +34,7 @@ pub(crate) struct MetricQuery {
     exemplars: usize,
     is_weighted: bool,
     has_zero_bucket: bool,
+    is_precise: bool,
     window_ns: u64,
     limits: QueryLimits,
     /// The aggregators that no batch is using. Each batch continues with one of them, so series are created and
@@ -51,6 +52,7 @@ impl MetricQuery {
         let parsed = tricord_traceql::parse(&query.query).map_err(|error| invalid(error.to_string()))?;
         let is_weighted = parsed.is_weighed();
         let has_zero_bucket = parsed.has_zero_bucket();
+        let is_precise = parsed.is_precise();
         let Body::Series(Series::Of(metric)) = parsed.body else {
             return Err(invalid("expected a single metrics query"));
         };
@@ -68,6 +70,7 @@ impl MetricQuery {
             exemplars: query.exemplars as usize,
             is_weighted,
             has_zero_bucket,
+            is_precise,
             window_ns: window_ms.unsigned_abs().saturating_mul(1_000_000),
             limits,
             idle_aggregators: Mutex::default(),
@@ -86,6 +89,7 @@ impl MetricQuery {
             SpanAggregator::new(&self.metric, self.grid, self.exemplars)
                 .with_sampling_weights(self.is_weighted)
                 .with_zero_bucket(self.has_zero_bucket)
+                .with_precise_buckets(self.is_precise)
         });
 
         // If the query depends on entire traces, the spans that make a trace match may be outside the range.

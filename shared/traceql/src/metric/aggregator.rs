@@ -10,6 +10,7 @@ use std::hash::BuildHasher;
 use tricord_model::allocation;
 use tricord_series::StepGrid;
 
+use super::bucket::Bucket;
 use super::exemplar::{Exemplar, ExemplarSampler, NamedValues};
 use super::series_state::{SeriesState, StateKind};
 use super::{PartialSeries, series_bytes};
@@ -36,10 +37,12 @@ pub struct SpanAggregator {
     /// The attribute whose values are aggregated.
     measured: Option<SpanFilter>,
     kind: StateKind,
-    /// Whether spans are counted per power-of-two bucket of `measured`, for histograms and quantiles.
+    /// Whether spans are counted per bucket of `measured`, for histograms and quantiles.
     is_bucketed: bool,
-    /// The bucket of the values that have no power-of-two bucket, or `None` to omit them.
-    zero_bucket: Option<u32>,
+    /// Whether the query has buckets, and they are precise.
+    is_precise: bool,
+    /// The bucket of the values that have no other bucket, or `None` to omit them.
+    zero_bucket: Option<Bucket>,
     /// For `compare()`, the filter and the optional time range that define the selection.
     comparison: Option<(SpanFilter, Option<(i64, i64)>)>,
     is_local_comparison: bool,
@@ -96,6 +99,7 @@ impl SpanAggregator {
                 .map(|attribute| (compile_attribute(attribute), attribute.missing_group_value()))
                 .collect(),
             is_bucketed: kind == StateKind::Counts && measured.is_some(),
+            is_precise: false,
             zero_bucket: None,
             measured: measured.map(compile_attribute),
             kind,
@@ -122,7 +126,13 @@ impl SpanAggregator {
     /// Sets whether histograms count the values below 2 in bucket 0. By default, they omit these values.
     #[must_use]
     pub fn with_zero_bucket(self, has_zero_bucket: bool) -> Self {
-        Self { zero_bucket: has_zero_bucket.then_some(0), ..self }
+        Self { zero_bucket: has_zero_bucket.then_some(Bucket::ZERO), ..self }
+    }
+
+    /// Sets whether histograms and quantiles use 16 buckets per doubling. By default, they use one.
+    #[must_use]
+    pub fn with_precise_buckets(self, is_precise: bool) -> Self {
+        Self { is_precise: is_precise && self.is_bucketed, ..self }
     }
 
     /// Counts each subsequently added span `multiplier` times. Used when the caller processes only a sample
@@ -186,8 +196,10 @@ impl SpanAggregator {
             let number = |value: &Value<'_>| value.number().filter(|_| !values.is_list);
             let Some(value) = values.items.first() else { return };
             if self.is_bucketed {
-                let Some(bucket) = log2_bucket(value).or(self.zero_bucket) else { return };
-                key.push(Value::Int(i64::from(bucket)));
+                let Some(bucket) = Bucket::from_value(value, self.is_precise).or(self.zero_bucket) else {
+                    return;
+                };
+                key.push(bucket.to_key());
             }
             let Some(number) = number(value) else { return };
             measured = Some(number);
@@ -264,16 +276,6 @@ impl SpanAggregator {
 #[must_use]
 pub fn trace_hash(trace_id: &AttributeValues<'_>) -> u64 {
     EXEMPLAR_HASHER.hash_one(&trace_id.items)
-}
-
-/// Returns the exponent of the smallest power of two that is at least `value`. Returns `None` for values
-/// below 2 and for non-integers.
-#[inline]
-fn log2_bucket(value: &Value<'_>) -> Option<u32> {
-    match value {
-        Value::Int(integer) | Value::Duration(integer) if *integer >= 2 => Some((integer - 1).ilog2() + 1),
-        _ => None,
-    }
 }
 
 /// Returns the labels of an exemplar: trace ID, span ID, span name and service name.

@@ -7,6 +7,7 @@ use tricord_series::StepGrid;
 
 use super::PartialSeries;
 use super::aggregator::SELECTION;
+use super::bucket::{Bucket, estimate_quantile};
 use super::exemplar::{Exemplar, NamedValues};
 use super::series_state::SeriesState;
 use super::step_counts::StepCounts;
@@ -44,6 +45,11 @@ pub fn finish(
     mut partial: PartialSeries,
     max_exemplars: usize,
 ) -> Vec<TimeSeries> {
+    if matches!(metric.function, MetricFunction::QuantileOverTime(..) | MetricFunction::HistogramOverTime(_))
+    {
+        partial = partial.with_uniform_buckets();
+    }
+
     let selected_exemplars = partial.exemplars.take(max_exemplars);
     let group_labels = |key: &[Value<'static>]| -> NamedValues {
         let label = |(attribute, value): (&Attribute, &Value<'static>)| (attribute.label(), value.clone());
@@ -58,8 +64,9 @@ pub fn finish(
                 for quantile in quantiles {
                     let mut points = allocation::charged_vec(0.0, grid.points);
                     for step_cells in cells.chunk_by(|a, b| a.step == b.step) {
-                        points[step_cells[0].step] =
-                            estimate_quantile(*quantile, step_cells) / unit_divisor(attribute, true);
+                        let counts = step_cells.iter().map(|cell| (cell.bucket, cell.count));
+                        let estimate = estimate_quantile(*quantile, counts).unwrap_or(0.0);
+                        points[step_cells[0].step] = estimate / unit_divisor(attribute, true);
                     }
                     let mut labels = group_labels(&key);
                     labels.push(("p".to_owned(), Value::Float(*quantile)));
@@ -98,11 +105,11 @@ pub fn finish(
                     }
                 };
                 let mut labels = group_labels(&key);
-                if let (MetricFunction::HistogramOverTime(attribute), Some(Value::Int(power))) =
-                    (function, key.last())
+                if let (MetricFunction::HistogramOverTime(attribute), Some(bucket)) =
+                    (function, Bucket::from_key(&key))
                 {
-                    let bucket = 2f64.powi(*power as i32) / unit_divisor(attribute, true);
-                    labels.push(("__bucket".to_owned(), Value::Float(bucket)));
+                    let bound = bucket.upper_bound() / unit_divisor(attribute, true);
+                    labels.push(("__bucket".to_owned(), Value::Float(bound)));
                 } else if metric.by.is_empty() {
                     labels.push(("__name__".to_owned(), Value::text(function.name())));
                 }
@@ -152,15 +159,16 @@ fn measured_attribute(function: &MetricFunction) -> Option<&Attribute> {
     }
 }
 
-/// Per-step counts by bucket. A bucket's key is the base-2 exponent of its upper bound.
-type Log2Buckets = BTreeMap<i64, StepCounts>;
+/// Per-step counts by bucket.
+type BucketCounts = BTreeMap<Bucket, StepCounts>;
 
 /// Collects the buckets of each group.
-fn group_buckets(partial: PartialSeries) -> BTreeMap<Vec<Value<'static>>, Log2Buckets> {
-    let mut series: BTreeMap<Vec<Value<'static>>, Log2Buckets> = BTreeMap::new();
+fn group_buckets(partial: PartialSeries) -> BTreeMap<Vec<Value<'static>>, BucketCounts> {
+    let mut series: BTreeMap<Vec<Value<'static>>, BucketCounts> = BTreeMap::new();
     for (mut key, state) in partial.series {
-        if let (Some(Value::Int(power)), SeriesState::Counts(counts)) = (key.pop(), state) {
-            series.entry(key).or_default().insert(power, counts);
+        if let (Some(bucket), SeriesState::Counts(counts)) = (Bucket::from_key(&key), state) {
+            key.pop();
+            series.entry(key).or_default().insert(bucket, counts);
         }
     }
     series
@@ -169,36 +177,20 @@ fn group_buckets(partial: PartialSeries) -> BTreeMap<Vec<Value<'static>>, Log2Bu
 /// The nonzero count of one bucket at one step.
 struct BucketCell {
     step: usize,
-    power: i64,
+    bucket: Bucket,
     count: u64,
 }
 
 /// Returns the cells of the first `points` steps, sorted by step and then by bucket.
-fn sorted_cells(buckets: &Log2Buckets, points: usize) -> Vec<BucketCell> {
+fn sorted_cells(buckets: &BucketCounts, points: usize) -> Vec<BucketCell> {
     let mut cells = Vec::new();
-    for (power, counts) in buckets {
+    for (bucket, counts) in buckets {
         let entries = counts.sorted_entries().into_iter().filter(|(step, _)| *step < points);
-        cells.extend(entries.map(|(step, count)| BucketCell { step, power: *power, count }));
+        cells.extend(entries.map(|(step, count)| BucketCell { step, bucket: *bucket, count }));
     }
     // The sort is stable, so the buckets of a step stay in ascending order.
     cells.sort_by_key(|cell| cell.step);
     cells
-}
-
-/// Estimates a quantile from the cells of one step, interpolating linearly between the exponents of a
-/// bucket's bounds.
-fn estimate_quantile(quantile: f64, cells: &[BucketCell]) -> f64 {
-    let total: u64 = cells.iter().map(|cell| cell.count).sum();
-    let rank = ((quantile * total as f64).ceil() as u64).max(1);
-    let mut below = 0;
-    for cell in cells {
-        if below + cell.count >= rank {
-            let fraction = (rank - below) as f64 / cell.count as f64;
-            return ((cell.power - 1) as f64 + fraction).exp2();
-        }
-        below += cell.count;
-    }
-    0.0
 }
 
 /// Builds the result of `compare()`. For each attribute, separately for the selection and the baseline, it

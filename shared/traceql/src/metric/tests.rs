@@ -60,11 +60,20 @@ const GRID: StepGrid = StepGrid::with_points(0, 10_000_000_000, 3);
 
 /// Aggregates the spans on two simulated shards, checks that the partials round-trip, and merges them.
 fn run_query(text: &str, spans: &[(u64, u64, &'static str)]) -> Vec<(String, Vec<f64>)> {
+    run_with_precision(text, spans, [false; 2])
+}
+
+/// Like [`run_query`]. `precise_shards` determines which of the shards apply the hint `precise`.
+fn run_with_precision(
+    text: &str,
+    spans: &[(u64, u64, &'static str)],
+    precise_shards: [bool; 2],
+) -> Vec<(String, Vec<f64>)> {
     let metric = parse_metric(text);
     let (left, right) = spans.split_at(spans.len() / 2);
     let mut merged = PartialSeries::default();
-    for shard_spans in [right, left] {
-        let mut aggregator = SpanAggregator::new(&metric, GRID, 4);
+    for (shard_spans, is_precise) in [right, left].into_iter().zip(precise_shards) {
+        let mut aggregator = SpanAggregator::new(&metric, GRID, 4).with_precise_buckets(is_precise);
         assert!(aggregator.is_span_local());
         (0..shard_spans.len()).for_each(|span| aggregator.add_span(&TestSpans(shard_spans.to_vec()), span));
         let mut bytes = Vec::new();
@@ -98,6 +107,27 @@ fn aggregates_spans_into_series() {
     assert_eq!(buckets.len(), 3, "1 ns is too short for a bucket");
     let quantiles = run_query("{} | quantile_over_time(duration, 1)", &spans);
     assert_eq!(quantiles, [series("p=1.0", [4e-9, 16e-9, 4e-9])]);
+}
+
+#[test]
+fn precise_quantiles_are_within_three_percent() {
+    for nanos in [2, 1_000, 1 << 20, (1 << 20) + 1, 270_000_000, 530_000_000, 1 << 62] {
+        let spans = [(0, nanos, "a"); 4];
+        let quantiles = run_with_precision("{} | quantile_over_time(duration, 0.95)", &spans, [true; 2]);
+        let ratio = quantiles[0].1[0] * 1e9 / nanos as f64;
+        assert!((0.97..1.03).contains(&ratio), "{nanos} ns: {ratio}");
+    }
+}
+
+#[test]
+fn result_has_power_of_two_buckets_if_one_shard_ignores_the_precise_hint() {
+    let spans = [1_024, 1_025, 270_000_000, 1_000, 530_000_000, 2].map(|nanos| (0, nanos, "a"));
+    for text in ["{} | quantile_over_time(duration, 0.5, 0.9) by(name)", "{} | histogram_over_time(duration)"]
+    {
+        let expected = run_query(text, &spans);
+        assert_eq!(run_with_precision(text, &spans, [true, false]), expected, "{text}");
+        assert_ne!(run_with_precision(text, &spans, [true, true]), expected, "{text}");
+    }
 }
 
 #[test]

@@ -270,6 +270,32 @@ fn zero_bucket_counts_spans_without_a_duration() {
 }
 
 #[test]
+fn precise_hint_separates_durations_within_a_doubling() {
+    let shard = TestShard::new();
+    let start_ns = (T0 + 500) * 1_000_000_000;
+    let spans = (0..900u64).map(|number| {
+        let mut span = span(1, 1, 0, start_ns);
+        span.trace_id[8..].copy_from_slice(&number.to_be_bytes());
+        span.end_time_unix_nano = start_ns + if number < 600 { 270_000_000 } else { 530_000_000 };
+        with_service("shop", &span)
+    });
+    shard.write(&spans.collect::<Vec<_>>());
+
+    let check = || {
+        for filter in ["{}", "{ duration < 1s }", "{ trace:duration < 1s }"] {
+            for (hint, expected) in [("", vec![900]), ("with(precise=true)", vec![600, 300])] {
+                let query = format!("{filter} | histogram_over_time(duration) {hint}");
+                let counts = shard.evaluate_first_window(&query).into_counts().map(|(_, count)| count);
+                assert_eq!(counts.collect::<Vec<_>>(), expected, "{query}");
+            }
+        }
+    };
+    check();
+    shard.store().flush().unwrap();
+    check();
+}
+
+#[test]
 fn split_comparison_matches_separate_queries() {
     let mut shard = TestShard::new();
     let spans = shard.generate_traces(50, (T0, T0 + 600));

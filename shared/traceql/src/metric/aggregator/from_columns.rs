@@ -6,8 +6,9 @@ use std::collections::HashMap;
 use foldhash::fast::RandomState;
 use tricord_series::StepGrid;
 
+use super::super::bucket::Bucket;
 use super::super::exemplar::{Exemplar, ExemplarSampler, NamedValues};
-use super::{SpanAggregator, log2_bucket};
+use super::SpanAggregator;
 use crate::ast::{Attribute, Intrinsic};
 use crate::columns::{DictionaryColumn, SpanColumns};
 use crate::filter::SpanFilter;
@@ -20,8 +21,9 @@ type ExemplarLabelsFn<'a, C> = &'a dyn Fn(&mut C, usize) -> Result<NamedValues, 
 
 /// Marks an index that has not been looked up yet.
 const UNRESOLVED: u32 = u32::MAX;
-/// The number of power-of-two buckets.
-const BUCKET_COUNT: usize = 64;
+/// The number of adjacent buckets in one page of [`BucketSlots`].
+const PAGE_BUCKETS: usize = 16;
+const PAGES_PER_GROUP: usize = Bucket::COUNT.div_ceil(PAGE_BUCKETS);
 
 /// Caches the most recent step and its time range, because adjacent rows usually start in the same step.
 #[derive(Default)]
@@ -44,11 +46,14 @@ impl StepCache {
     }
 }
 
-/// Cache of the series of each group's buckets, so that a row needs no key to find its series.
+/// Cache of the series of each group's buckets, so that a row needs no key to find its series. A group uses
+/// few of the possible buckets, so their slots are allocated in pages.
 #[derive(Default)]
 pub(super) struct BucketSlots {
-    /// The index in `slots` of each group's first bucket.
+    /// The index in `pages` of each group's first page.
     offsets: HashMap<Vec<Value<'static>>, u32, RandomState>,
+    /// The index in `slots` of each page's first bucket.
+    pages: Vec<u32>,
     slots: Vec<u32>,
 }
 
@@ -58,10 +63,22 @@ impl BucketSlots {
             return *offset;
         }
 
-        let offset = self.slots.len() as u32;
-        self.slots.extend([UNRESOLVED; BUCKET_COUNT]);
+        let offset = self.pages.len() as u32;
+        self.pages.extend([UNRESOLVED; PAGES_PER_GROUP]);
         self.offsets.insert(group.to_vec(), offset);
         offset
+    }
+
+    /// Returns the index in `slots` of a bucket of the group at `offset`.
+    #[inline]
+    fn position(&mut self, offset: u32, bucket: Bucket) -> usize {
+        let number = bucket.0 as usize;
+        let page = &mut self.pages[offset as usize + number / PAGE_BUCKETS];
+        if *page == UNRESOLVED {
+            *page = self.slots.len() as u32;
+            self.slots.extend([UNRESOLVED; PAGE_BUCKETS]);
+        }
+        *page as usize + number % PAGE_BUCKETS
     }
 }
 
@@ -82,8 +99,8 @@ impl GroupColumn {
         &self.values[code * self.key_len..][..self.key_len]
     }
 
-    fn series_key(&self, code: usize, bucket: Option<u32>) -> Vec<Value<'static>> {
-        self.key(code).iter().cloned().chain(bucket.map(|bucket| Value::Int(i64::from(bucket)))).collect()
+    fn series_key(&self, code: usize, bucket: Option<Bucket>) -> Vec<Value<'static>> {
+        self.key(code).iter().cloned().chain(bucket.map(Bucket::to_key)).collect()
     }
 
     /// Appends the keys of `other` to the keys of this column. Only the codes of `rows` remain valid.
@@ -121,11 +138,13 @@ impl MeasuredColumn {
 
     /// Returns the number in a row and its bucket, or `None` if the row has no number.
     #[inline]
-    fn get(&self, row: usize) -> Option<(f64, Option<u32>)> {
+    fn get(&self, row: usize, is_precise: bool) -> Option<(f64, Option<Bucket>)> {
         match self {
-            Self::Durations(nanos) => Some((nanos[row] as f64, log2_bucket(&Value::Duration(nanos[row])))),
+            Self::Durations(nanos) => {
+                Some((nanos[row] as f64, Bucket::from_value(&Value::Duration(nanos[row]), is_precise)))
+            }
             Self::Attribute(column) => match column.values[column.codes[row] as usize].items.as_slice() {
-                [value] => Some((value.number()?, log2_bucket(value))),
+                [value] => Some((value.number()?, Bucket::from_value(value, is_precise))),
                 _ => None,
             },
         }
@@ -166,7 +185,7 @@ impl SpanAggregator {
         for row in rows.iter() {
             let time_ns = i64::try_from(starts[row]).unwrap_or(i64::MAX);
             let Some(step) = step_cache.step_index(&self.grid, time_ns) else { continue };
-            let (value, bucket) = match measured.as_ref().map(|column| column.get(row)) {
+            let (value, bucket) = match measured.as_ref().map(|column| column.get(row, self.is_precise)) {
                 None => (None, None),
                 Some(Some((number, _))) if !self.is_bucketed => (Some(number), None),
                 Some(Some((number, Some(bucket)))) => (Some(number), Some(bucket)),
@@ -206,18 +225,18 @@ impl SpanAggregator {
         &mut self,
         groups: &GroupColumn,
         code: usize,
-        bucket: Option<u32>,
+        bucket: Option<Bucket>,
         index: &mut u32,
     ) -> u32 {
         if *index == UNRESOLVED {
             let key = groups.key(code);
             *index = if self.is_bucketed { self.bucket_slots.offset(key) } else { self.slot_for_key(key) };
         }
-        let Some(exponent) = bucket else { return *index };
+        let Some(bucket) = bucket else { return *index };
 
-        let position = (*index + exponent) as usize;
+        let position = self.bucket_slots.position(*index, bucket);
         if self.bucket_slots.slots[position] == UNRESOLVED {
-            self.bucket_slots.slots[position] = self.slot_for_key(&groups.series_key(code, bucket));
+            self.bucket_slots.slots[position] = self.slot_for_key(&groups.series_key(code, Some(bucket)));
         }
         self.bucket_slots.slots[position]
     }

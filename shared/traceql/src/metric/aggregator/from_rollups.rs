@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use super::super::bucket::Bucket;
 use super::super::series_state::StateKind;
 use super::SpanAggregator;
 use crate::ast::{Attribute, Intrinsic};
 use crate::spans::{SpanSource, service_name};
-use crate::value::Value;
 
 /// The level of detail that rollups must have to serve a query.
 ///
@@ -41,7 +41,7 @@ impl SpanAggregator {
             self.measured.as_ref().is_some_and(|expr| !expr.as_attribute().is_some_and(is_duration));
         let is_weighted_count =
             self.kind == StateKind::Counts && self.comparison.is_none() && self.is_weighted;
-        if !is_weighted_count || self.max_exemplars > 0 || measures_other_attribute {
+        if !is_weighted_count || self.is_precise || self.max_exemplars > 0 || measures_other_attribute {
             return None;
         }
         let mut referenced = BTreeSet::new();
@@ -74,7 +74,7 @@ impl SpanAggregator {
         bucket: Option<u8>,
         counts: impl IntoIterator<Item = (i64, u64)>,
     ) {
-        let bucket = bucket.map(u32::from).or(self.zero_bucket);
+        let bucket = bucket.map(|exponent| Bucket(u32::from(exponent))).or(self.zero_bucket);
         let is_match =
             self.local_filter.as_ref().is_some_and(|filter| filter.matches_locally(representative, 0));
         if !is_match || self.is_bucketed && bucket.is_none() {
@@ -85,7 +85,7 @@ impl SpanAggregator {
             let Some(step) = self.grid.bucket_index(time_ns) else { continue };
             let slot = *cached_slot.get_or_insert_with(|| {
                 let mut key = self.group_values(representative, None, 0);
-                key.extend(bucket.filter(|_| self.is_bucketed).map(|bucket| Value::Int(i64::from(bucket))));
+                key.extend(bucket.filter(|_| self.is_bucketed).map(Bucket::to_key));
                 self.slot_for_key(&key)
             });
             self.states[slot as usize].add(step, 0.0, span_count);
