@@ -12,6 +12,7 @@ mod edge_key;
 mod edges;
 mod labels;
 mod outbox;
+mod peers;
 mod roots;
 mod series;
 mod settings;

@@ -7,7 +7,6 @@
 //! A span waits for its counterpart until the next period ends. A call to an uninstrumented service is
 //! counted at that point. A database call is counted immediately.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -17,7 +16,8 @@ use tricord_model::{SpanLinkReceipt, SpanView, TraceId};
 use super::durations::{BucketBounds, DurationHistogram, ExemplarSpan};
 use super::edge_key::{GraphNode, build_key, unscoped_key};
 use super::labels::{KeyBuffer, LabelKey};
-use super::span::{PeerAttribute, SpanFields, kind};
+use super::peers::{AddressTable, PeerAddress, database_server, peer_service};
+use super::span::{SpanFields, kind};
 
 /// Maximum number of waiting callers, and of waiting callees, per shard, tenant and period. Additional spans
 /// can pair with the waiting spans but do not wait themselves.
@@ -28,9 +28,6 @@ const DATABASE: &str = "database";
 const MESSAGING: &str = "messaging_system";
 const VIRTUAL: &str = "virtual_node";
 
-const DATABASE_NAMES: [PeerAttribute; 4] =
-    [PeerAttribute::DbNamespace, PeerAttribute::DbName, PeerAttribute::DbSystemName, PeerAttribute::DbSystem];
-
 /// Statistics of the calls from one service to another.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct EdgeStats {
@@ -40,6 +37,8 @@ pub(super) struct EdgeStats {
     pub(super) client: DurationHistogram,
     /// Durations as measured by the server.
     pub(super) server: DurationHistogram,
+    /// Whether the server is named after its network address.
+    pub(super) is_named_by_address: bool,
 }
 
 /// The span at one end of a call.
@@ -63,9 +62,20 @@ impl EdgeEndpoint {
 #[derive(Clone, Debug)]
 struct CallerSpan {
     endpoint: EdgeEndpoint,
-    /// The `peer.service` attribute, if the span has one.
+    /// The name of the called service, if the span has one.
     peer: Option<Arc<str>>,
+    /// The called address, if the span has one and does not name the service.
+    address: Option<Arc<PeerAddress>>,
     is_paired: bool,
+}
+
+impl CallerSpan {
+    fn mark_paired(&mut self) {
+        self.is_paired = true;
+        if let Some(address) = &self.address {
+            address.mark_instrumented();
+        }
+    }
 }
 
 /// The spans that one caller has called, each with its span ID.
@@ -85,6 +95,7 @@ pub(super) struct ServiceGraph {
     edges: HashMap<LabelKey, EdgeStats>,
     current: UnpairedSpans,
     previous: UnpairedSpans,
+    addresses: AddressTable,
     key: KeyBuffer,
 }
 
@@ -147,9 +158,8 @@ impl ServiceGraph {
         endpoint: EdgeEndpoint,
         bounds: &BucketBounds,
     ) {
-        let database = if endpoint.is_message { None } else { first_peer_attribute(span, &DATABASE_NAMES) };
-        if let Some(name) = database {
-            let server = database_server(span).unwrap_or(name);
+        let database = if endpoint.is_message { None } else { database_server(span) };
+        if let Some(server) = database {
             let client = endpoint.service.values();
             let server = endpoint.service.peer_values(&server);
             return self.record_edge(client, server, DATABASE, Some(&endpoint), Some(&endpoint), bounds);
@@ -176,14 +186,17 @@ impl ServiceGraph {
             self.record_pair(&endpoint, callee, bounds);
         }
 
-        // Name the server only by `peer.service`, not by its network address. Otherwise a server whose spans
-        // arrive late would appear as a separate service, named after its address.
         if self.current.callers.len() < MAX_UNPAIRED_SPANS {
-            let peer = span
-                .peer(PeerAttribute::Service)
-                .filter(|_| !endpoint.is_message)
-                .map(|peer| Arc::from(&*peer));
-            self.current.callers.insert(id, CallerSpan { endpoint, peer, is_paired: !callees.is_empty() });
+            let is_request = !endpoint.is_message;
+            let peer: Option<Arc<str>> =
+                peer_service(span).filter(|_| is_request).map(|peer| Arc::from(&*peer));
+            let address = if is_request && peer.is_none() { self.addresses.intern(span) } else { None };
+
+            let mut caller = CallerSpan { endpoint, peer, address, is_paired: false };
+            if !callees.is_empty() {
+                caller.mark_paired();
+            }
+            self.current.callers.insert(id, caller);
         }
     }
 
@@ -207,7 +220,7 @@ impl ServiceGraph {
         match parent {
             Some(parent) => self.store_unpaired(parent, view.span_id, endpoint),
             None => {
-                let client = span.peer(PeerAttribute::Service).unwrap_or(USER.into());
+                let client = peer_service(span).unwrap_or(USER.into());
                 let client = endpoint.service.peer_values(&client);
                 let server = endpoint.service.values();
                 self.record_edge(client, server, VIRTUAL, None, Some(&endpoint), bounds);
@@ -245,7 +258,7 @@ impl ServiceGraph {
             return false;
         };
         if !caller.endpoint.is_fetch_for(callee) {
-            caller.is_paired = true;
+            caller.mark_paired();
             let caller = caller.endpoint.clone();
             self.record_pair(&caller, callee, bounds);
         }
@@ -301,20 +314,27 @@ impl ServiceGraph {
         // The tables are not reused, because each would keep the size of its busiest period.
         let expired = std::mem::replace(&mut self.previous, std::mem::take(&mut self.current));
         for caller in expired.callers.into_values().filter(|caller| !caller.is_paired) {
-            if let Some(peer) = &caller.peer {
-                let endpoint = Some(&caller.endpoint);
-                let service = &caller.endpoint.service;
-                self.record_edge(
-                    service.values(),
-                    service.peer_values(peer),
-                    VIRTUAL,
-                    endpoint,
-                    endpoint,
-                    bounds,
-                );
-            }
+            self.record_unpaired(&caller, bounds);
         }
+
+        self.addresses.clear_if_full();
         std::mem::take(&mut self.edges)
+    }
+
+    /// Counts a call for which no callee has arrived, if the caller names its peer.
+    fn record_unpaired(&mut self, caller: &CallerSpan, bounds: &BucketBounds) {
+        let host = caller.address.as_deref().and_then(PeerAddress::external_host);
+        let Some(peer) = caller.peer.as_deref().or(host) else { return };
+
+        let endpoint = Some(&caller.endpoint);
+        let client = caller.endpoint.service.values();
+        let server = caller.endpoint.service.peer_values(peer);
+        self.record_edge(client, server, VIRTUAL, endpoint, endpoint, bounds);
+
+        // The buffer still holds the key of that edge.
+        if let Some(edge) = self.edges.get_mut(self.key.key()) {
+            edge.is_named_by_address = host.is_some();
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -331,6 +351,7 @@ pub(super) fn remove_scopes(edges: HashMap<LabelKey, EdgeStats>) -> HashMap<Labe
         let total = merged.entry(unscoped_key(&key)).or_default();
         total.count = total.count.saturating_add(edge.count);
         total.failed = total.failed.saturating_add(edge.failed);
+        total.is_named_by_address |= edge.is_named_by_address;
         total.client.merge(edge.client);
         total.server.merge(edge.server);
     }
@@ -350,19 +371,4 @@ fn call_weight(caller: Option<&EdgeEndpoint>, callee: Option<&EdgeEndpoint>) -> 
         (Some(caller), Some(callee)) => caller.weight.max(callee.weight),
         _ => 1,
     }
-}
-
-fn first_peer_attribute<'a>(span: &SpanFields<'a>, names: &[PeerAttribute]) -> Option<Cow<'a, str>> {
-    names.iter().find_map(|name| span.peer(*name))
-}
-
-/// Returns the database server that a client span names.
-fn database_server<'a>(span: &SpanFields<'a>) -> Option<Cow<'a, str>> {
-    first_peer_attribute(span, &[PeerAttribute::Service, PeerAttribute::ServerAddress]).or_else(|| {
-        let address = span.peer(PeerAttribute::Address)?;
-        Some(match span.peer(PeerAttribute::Port) {
-            Some(port) => format!("{address}:{port}").into(),
-            None => address,
-        })
-    })
 }

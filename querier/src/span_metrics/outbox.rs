@@ -21,6 +21,9 @@ use super::settings::SpanMetricsConfig;
 const IDLE_EMIT_PERIODS: u64 = 20;
 /// Number of periods without a span after which a label set no longer counts toward the limit.
 const EVICT_AFTER_PERIODS: u64 = 240;
+/// An edge to a network address is added only while the tenant's edges are below the label set limit divided by
+/// this value. A client that calls arbitrary hosts therefore cannot displace the edges between services.
+const ADDRESS_EDGE_LIMIT_DIVISOR: usize = 4;
 /// Approximate memory of a label set's series, times three because a node also holds replicas of the label sets
 /// that other nodes create.
 const LABEL_SET_BYTES: u64 = 3 * 10_000;
@@ -139,13 +142,15 @@ struct LabelSetLimit {
 }
 
 /// Groups the counts of `parts` by label set. Label sets beyond the limit are grouped by service only. Also
-/// returns the number of spans or calls in the label sets beyond the limit, as given by `count`. If
-/// `idle_part` is set, it supplies zero counts for recently active label sets that have no new spans.
+/// returns the number of spans or calls in the label sets beyond the limit, as given by `count`. The limit
+/// for a new label set is divided by its `limit_divisor`. If `idle_part` is set, it supplies zero counts for
+/// recently active label sets that have no new spans.
 fn group_by_label_set<'a, T>(
     parts: impl Iterator<Item = (usize, &'a HashMap<LabelKey, T>)>,
     active: &'a mut HashMap<LabelKey, u64>,
     limits: &mut LabelSetLimit,
     count: fn(&T) -> u64,
+    limit_divisor: fn(&T) -> usize,
     idle_part: Option<(usize, &'a T)>,
 ) -> (PartsByKey<'a, T>, u64) {
     let mut sets = PartsByKey::new();
@@ -154,8 +159,8 @@ fn group_by_label_set<'a, T>(
         for (key, stats) in counts {
             let is_active =
                 active.get_mut(key).map(|last_active_period| *last_active_period = limits.period).is_some();
-            let has_capacity =
-                !is_active && active.len() < limits.max_label_sets && limits.new_label_sets > 0;
+            let max_label_sets = limits.max_label_sets / limit_divisor(stats);
+            let has_capacity = !is_active && active.len() < max_label_sets && limits.new_label_sets > 0;
             if has_capacity {
                 limits.new_label_sets -= 1;
                 active.insert(key.clone(), limits.period);
@@ -284,6 +289,7 @@ impl PeriodOutbox {
             &mut active.calls,
             &mut limits,
             |calls| calls.durations.count,
+            |_| 1,
             idle_hash.map(|_| (pending.len(), &no_calls)),
         );
         let (edges, overflow_edges) = group_by_label_set(
@@ -291,6 +297,7 @@ impl PeriodOutbox {
             &mut active.edges,
             &mut limits,
             |edge| edge.count,
+            |edge| if edge.is_named_by_address { ADDRESS_EDGE_LIMIT_DIVISOR } else { 1 },
             idle_hash.map(|_| (pending.len(), &no_edge)),
         );
         self.new_label_sets = limits.new_label_sets;
@@ -346,6 +353,26 @@ impl PeriodOutbox {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn edges_to_addresses_leave_room_for_edges_between_services() {
+        let config = SpanMetricsConfig { max_label_sets: 8, ..SpanMetricsConfig::default() };
+        let mut outbox = PeriodOutbox::new(&config);
+        for (hash, is_named_by_address) in [(1, true), (2, false)] {
+            let mut counts = PeriodCounts::default();
+            for number in 0..6 {
+                let edge = EdgeStats { count: 1, is_named_by_address, ..EdgeStats::default() };
+                counts.edges.insert(format!("{hash}-{number}").as_bytes().into(), edge);
+            }
+            let tenant = Tenant::default();
+            outbox.pending.push(PendingPeriod { hash, source: ShardId(0), end: Seq(hash), tenant, counts });
+        }
+
+        let message = outbox.build_message(Tenant::default(), &[0, 1], 1, None);
+        let edges = &outbox.active[&Tenant::default()].edges;
+        assert_eq!(edges.keys().filter(|key| key.starts_with(b"2")).count(), 6);
+        assert_eq!(message.over_limit, 4);
+    }
 
     #[test]
     fn failure_in_a_group_keeps_only_the_periods_of_that_tenant() {

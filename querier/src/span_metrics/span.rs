@@ -26,7 +26,10 @@ const LINKS: u32 = 13;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PeerAttribute {
     Service,
+    ServiceName,
     ServerAddress,
+    ServerPort,
+    NetPeerName,
     Address,
     Port,
     DbNamespace,
@@ -41,7 +44,10 @@ impl PeerAttribute {
     fn from_key(key: &[u8]) -> Option<Self> {
         Some(match key {
             b"peer.service" => Self::Service,
+            b"service.peer.name" => Self::ServiceName,
             b"server.address" => Self::ServerAddress,
+            b"server.port" | b"net.peer.port" => Self::ServerPort,
+            b"net.peer.name" => Self::NetPeerName,
             b"network.peer.address" => Self::Address,
             b"network.peer.port" => Self::Port,
             b"db.namespace" => Self::DbNamespace,

@@ -180,6 +180,32 @@ fn graph_includes_databases_queues_and_virtual_nodes() {
     assert!(shard.0.end_period().is_empty() && shard.0.tenants.is_empty());
 }
 
+#[test]
+fn peers_are_named_by_current_and_older_attributes() {
+    let check = |attrs: &[(&str, &str)], expected: &str| {
+        let mut shard = TestShard::new(&SpanMetricsConfig::default());
+        shard.add(&[span("shop", CLIENT, 2, 1, attrs)]);
+        assert_eq!([shard.edges(), shard.edges()].concat(), [edge(expected, 1, 0)], "{attrs:?}");
+    };
+    let host = ("net.peer.name", "host");
+    check(&[("service.peer.name", "bank"), host], "shop bank virtual_node");
+    check(&[("server.address", "api.example"), ("server.port", "443")], "shop api.example virtual_node");
+    check(&[host], "shop host virtual_node");
+    check(&[("db.system", "redis"), host], "shop host database");
+    check(&[("db.system", "redis"), ("db.name", "0"), host], "shop host database");
+    check(&[("db.system", "mysql"), ("db.name", "orders"), host], "shop orders database");
+    check(&[("db.system", "redis")], "shop redis database");
+}
+
+#[test]
+fn lost_server_span_does_not_create_a_node_for_the_address() {
+    let call = |id, port| span("web", CLIENT, id, 1, &[("server.address", "host"), ("server.port", port)]);
+    let mut shard = TestShard::new(&SpanMetricsConfig::default());
+    shard.add(&[call(2, "80"), call(3, "80"), call(4, "81"), span("shop", SERVER, 5, 3, &[])]);
+    assert_eq!(shard.edges(), [edge("web shop ", 1, 0)]);
+    assert_eq!(shard.edges(), [edge("web host virtual_node", 1, 0)], "only the call to the other port");
+}
+
 /// Returns the spans of a trace in which `web` calls `shop`, which uses a database and sends a message, and
 /// the span that consumes the message in another trace. Span IDs start after `base`.
 fn purchase(base: u8, scope: &[(&str, &str)]) -> (Vec<SpanRecord>, SpanRecord) {
