@@ -70,6 +70,7 @@ name_set!(
     [
         "container.image.name",
         "container.image.tag",
+        "container.image.tags",
         "deployment.environment",
         "deployment.environment.name",
         // Separates DeepFlow's captures from the spans of the service that they observe.
@@ -100,6 +101,7 @@ name_set!(
         "container",
         "container_image_name",
         "container_image_tag",
+        "container_image_tags",
         "deployment_environment",
         "deployment_environment_name",
         "env",
@@ -170,6 +172,12 @@ pub fn series_identity<'a>(
             let recorded = if value.starts_with(SPAN_METRICS_PREFIX) { SPAN_METRICS_PREFIX } else { value };
             RECORDED_METRICS.contains(&recorded).then_some((name, recorded))
         })
+}
+
+/// Returns the element of `container.image.tags` that serves as the version: the first tag other than `latest`,
+/// or else `latest`.
+pub fn select_image_tag<'a>(tags: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    tags.filter(|tag| !tag.is_empty()).min_by_key(|tag| *tag == "latest")
 }
 
 /// Returns whether two values of a resource's field are equal, or one of them is unknown (empty).
