@@ -42,6 +42,10 @@ pub struct SignalActivity {
     #[serde(rename = "last_seen", with = "unix_seconds")]
     #[schemars(with = "f64")]
     pub last_seen_ms: i64,
+    /// Whether scrapes are failing, and there is no other data since they began to fail. Failed scrapes do not
+    /// count toward `last_seen`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_down: bool,
 }
 
 /// A resource and the data that it produced.
@@ -68,10 +72,14 @@ pub struct ResourceList {
 pub struct ServiceDetails {
     #[serde(flatten)]
     pub activity: SignalActivity,
-    /// The number of pods, plus the number of instances outside of pods.
+    /// The number of pods, plus the number of instances outside of pods. Those that were replaced, have stopped
+    /// or are down do not count.
     pub instances: usize,
-    /// In the order of their first data.
+    /// All versions in the window, in the order of their first data.
     pub versions: Vec<String>,
+    /// The versions that were running at the time of the service's last data, in the same order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub current_versions: Vec<String>,
     /// Whether some spans are DeepFlow captures, which a query for requests must exclude.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_captures: bool,
