@@ -314,6 +314,33 @@ async fn new_images_and_rollbacks_are_detected_and_merged_with_records() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn deployment_is_detected_from_the_array_of_image_tags() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let (client, start_s) = (server.client(), recent_s() - 3_600);
+    let mut groups = Vec::new();
+    for minute in 0..40_i64 {
+        let tag = if minute < 20 { "1" } else { "2" };
+        let tags = json!({ "values": [{ "stringValue": "latest" }, { "stringValue": tag }] });
+        let attributes = json!([
+            { "key": "service.name", "value": { "stringValue": "cart" } },
+            { "key": "container.image.name", "value": { "stringValue": "cart" } },
+            { "key": "container.image.tags", "value": { "arrayValue": tags } },
+        ]);
+        let time_ns = format!("{}000000000", start_s + minute * 60);
+        let span = json!({
+            "traceId": format!("{:032x}", minute + 1), "spanId": format!("{:016x}", 1), "name": "order",
+            "kind": 2, "startTimeUnixNano": time_ns, "endTimeUnixNano": time_ns,
+        });
+        groups.push(json!({ "resource": { "attributes": attributes }, "scopeSpans": [{ "spans": [span] }] }));
+    }
+    let body = json!({ "resourceSpans": groups });
+    client.post("/v1/traces", &JSON, body.to_string()).await?.success()?;
+
+    assert_eq!(list(&client, start_s).await?, ["1200 detected deployment from image cart:1 to cart:2"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cluster_returns_the_same_bytes_as_a_single_process() -> Result<()> {
     let single = SingleProcess::start(BINARY).await?;
     let topology = ClusterTopology { metadata: 1, ..ClusterTopology::default() };

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 pub use tricord_model::ResourceIdentity;
 use tricord_model::captures::{SIGNAL_SOURCE, is_capture_source};
-use tricord_model::{Labels, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL};
+use tricord_model::{Labels, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL, select_image_tag};
 
 /// The `service_name` that the ingester gives to a log stream without a name.
 const UNKNOWN_SERVICE: &str = "unknown_service";
@@ -61,6 +61,8 @@ pub fn resolve_labels(signal: Signal, labels: &Labels) -> ResourceIdentity {
 #[must_use]
 pub fn resolve_attributes<'a>(get: impl Fn(&str) -> Option<Cow<'a, str>>) -> ResourceIdentity {
     let first = |names: &[&str]| names.iter().find_map(|name| get(name)).unwrap_or_default().into_owned();
+    // Storage records one element of the array `container.image.tags`.
+    let image_tag = first(&["container.image.tag", "container.image.tags"]);
     ResourceIdentity {
         environment: first(&["deployment.environment.name", "deployment.environment"]),
         namespace: first(&["service.namespace"]),
@@ -69,8 +71,8 @@ pub fn resolve_attributes<'a>(get: impl Fn(&str) -> Option<Cow<'a, str>>) -> Res
         pod: first(&["k8s.pod.name"]),
         pod_namespace: first(&["k8s.namespace.name"]),
         node: first(&["k8s.node.name", "host.name"]),
-        version: first(&["service.version", "container.image.tag"]),
-        image: format_image(&first(&["container.image.name"]), &first(&["container.image.tag"])),
+        version: first(&["service.version", "container.image.tag", "container.image.tags"]),
+        image: format_image(&first(&["container.image.name"]), &image_tag),
         repository: first(&["vcs.repository.url.full"]),
         revision: first(&["vcs.ref.head.revision"]),
     }
@@ -200,10 +202,14 @@ fn read_details(signal: Signal, labels: &Labels) -> ResourceIdentity {
     let first = |names: &[&str]| first_label(labels, names).to_owned();
     // On other series, `version` is often the version of a protocol or library.
     let has_own_version = matches!(signal, Signal::Logs | Signal::Profiles) || labels.name() == TARGET_INFO;
-    let version_labels =
-        ["service_version", "app_kubernetes_io_version", "container_image_tag", VERSION_LABEL];
+    let image_tag = read_image_tag(labels);
+    let version = ["service_version", "app_kubernetes_io_version"]
+        .iter()
+        .find_map(|name| labels.get(name))
+        .or(image_tag)
+        .or_else(|| labels.get(VERSION_LABEL).filter(|_| has_own_version));
     let image = match labels.get("container_image_name") {
-        Some(name) => format_image(name, first_label(labels, &["container_image_tag"])),
+        Some(name) => format_image(name, image_tag.unwrap_or_default()),
         None => first(&["image"]),
     };
 
@@ -223,11 +229,20 @@ fn read_details(signal: Signal, labels: &Labels) -> ResourceIdentity {
         pod: first(&["k8s_pod_name", "pod"]),
         pod_namespace: first(&["k8s_namespace_name", "namespace"]),
         node: first(&["k8s_node_name", "node", "host_name", "hostname", "host"]),
-        version: first(if has_own_version { &version_labels[..] } else { &version_labels[..3] }),
+        version: version.unwrap_or_default().to_owned(),
         image,
         repository: first(&["vcs_repository_url_full"]),
         revision: first(&["vcs_ref_head_revision"]),
     }
+}
+
+/// Returns the image tag of a series, log stream or profile. `container_image_tags` is a JSON array, whose strings
+/// need no unescaping because a tag has only letters, digits, `_`, `.` and `-`.
+fn read_image_tag(labels: &Labels) -> Option<&str> {
+    labels.get("container_image_tag").or_else(|| {
+        let tags = labels.get("container_image_tags")?;
+        select_image_tag(tags.split(['[', ']', '"', ',', ' ']))
+    })
 }
 
 /// Returns whether a series is about a Kubernetes object other than the target that exposes it.

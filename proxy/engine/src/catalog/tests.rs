@@ -68,6 +68,19 @@ fn format_service(resource: &ResourceIdentity) -> String {
 }
 
 #[test]
+fn image_tags_give_the_version_and_the_image() {
+    for line in [
+        "traces service.name=a container.image.name=cart container.image.tags=1.2",
+        r#"metrics job=a container_image_name=cart container_image_tags=["latest","1.2"]"#,
+        "logs app=a container_image_name=cart container_image_tag=1.2 version=7",
+    ] {
+        let entries = resolve(line);
+        let resource = &entries[0].resource;
+        assert_eq!((resource.version.as_str(), resource.image.as_str()), ("1.2", "cart:1.2"), "{line}");
+    }
+}
+
+#[test]
 fn every_spelling_resolves_to_its_service() {
     for (line, entry) in CATALOG.trim().lines().zip(resolve(CATALOG)) {
         assert_eq!(format_service(&entry.resource), line.split_once(" -> ").unwrap().1, "{line}");
