@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::logql::LogQueryExecutor;
 use crate::promql::{QueryRequest, execute};
 use crate::tenants::TenantSet;
-use crate::traceql::TraceQueryExecutor;
+use crate::traceql::{MetricHints, TraceQueryExecutor};
 
 /// Returns the context of a query at the current time that reads all members of the federation and allows no
 /// partial results.
@@ -128,7 +128,7 @@ pub async fn evaluate_traceql(
     grid: EvalGrid,
 ) -> Result<QueryValue, Error> {
     let query = tricord_traceql::parse(text).map_err(|error| Error::BadData(error.to_string()))?;
-    let is_weighted = query.is_weighed();
+    let hints = MetricHints::from_query(&query);
     let Body::Series(series) = query.body else {
         return Err(Error::BadData(
             "expected a metric query, but got a span search; append a function such as `| rate()`".to_owned(),
@@ -152,6 +152,6 @@ pub async fn evaluate_traceql(
         SeriesColumn { labels: Labels::from_pairs(pairs), drop_name: false, floats, histograms: Vec::new() }
     };
 
-    let result = executor.evaluate_metrics(&series, steps, Some(0), is_weighted).await?;
+    let result = executor.evaluate_with_hints(&series, steps, Some(0), hints).await?;
     Ok(QueryValue::Vector(result.items.into_iter().map(to_column).collect()))
 }

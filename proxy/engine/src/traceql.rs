@@ -4,6 +4,8 @@ mod executor;
 mod incremental_search;
 mod stored_message;
 
-pub use executor::{LoadedTrace, PartialList, SERVICE_NAME, TraceQueryExecutor, TraceSearchRequest};
+pub use executor::{
+    LoadedTrace, MetricHints, PartialList, SERVICE_NAME, TraceQueryExecutor, TraceSearchRequest,
+};
 pub use incremental_search::IncrementalSearch;
 pub use stored_message::decode;

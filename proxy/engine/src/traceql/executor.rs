@@ -28,6 +28,7 @@ use crate::tags::mentions::TagMentions;
 use crate::tags::traceql::rewrite_query;
 use crate::tags::{QueryTags, reject_tags};
 use crate::tenant_fanout::fetch;
+pub use metrics::MetricHints;
 
 /// One trace may use the memory budget divided by this value, which leaves memory for rendering it.
 const TRACE_MEMORY_DIVISOR: u64 = 4;

@@ -13,7 +13,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::plan::traceql::{self as plan, SpanRead};
 use tricord_proxy_engine::plan::tree::PlanStep;
 use tricord_proxy_engine::scatter::MissingShard;
-use tricord_proxy_engine::traceql::TraceQueryExecutor;
+use tricord_proxy_engine::traceql::{MetricHints, TraceQueryExecutor};
 use tricord_series::StepGrid;
 use tricord_traceql::ast::{Body, Query, Series};
 
@@ -28,15 +28,14 @@ use crate::state::Proxy;
 /// A planned TraceQL query that can be run.
 enum ExplainQuery {
     Traces(TraceqlSearch),
-    /// A metrics query. The flag enables extrapolation from sampled traces.
-    Series(Series, StepGrid, bool),
+    Series(Series, StepGrid, MetricHints),
 }
 
 impl ExplainQuery {
     /// Plans `query` with the request's parameters. A metrics query is a range query if `start` or `since` is
     /// set, and an instant query otherwise.
     fn plan(context: &RequestContext, query: Query) -> Result<(Self, PlanStep<SpanRead>), Error> {
-        let extrapolate = query.is_weighed();
+        let hints = MetricHints::from_query(&query);
         match query.body {
             Body::Spans(stages) => {
                 let query = search::traceql_search(context, &stages)?;
@@ -47,7 +46,7 @@ impl ExplainQuery {
                 let is_range = ["start", "since"].iter().any(|name| !context.params.get(name).is_empty());
                 let grid = if is_range { metrics::range_grid } else { metrics::instant_grid }(context)?;
                 let tree = plan::explain_metric_query(&series, grid);
-                Ok((Self::Series(series, grid, extrapolate), tree))
+                Ok((Self::Series(series, grid, hints), tree))
             }
         }
     }
@@ -63,8 +62,8 @@ impl ExplainQuery {
     async fn run(self, executor: &TraceQueryExecutor<'_>) -> Result<Vec<MissingShard>, Error> {
         Ok(match self {
             Self::Traces(query) => executor.search_traceql(query).await?.missing,
-            Self::Series(series, grid, extrapolate) => {
-                executor.evaluate_metrics(&series, grid, Some(0), extrapolate).await?.missing
+            Self::Series(series, grid, hints) => {
+                executor.evaluate_with_hints(&series, grid, Some(0), hints).await?.missing
             }
         })
     }

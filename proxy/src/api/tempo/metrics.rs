@@ -6,7 +6,7 @@ use tricord_api::time::{parse_duration, parse_rfc3339};
 use tricord_model::time_units::NANOS_PER_SECOND;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::scatter::describe_missing;
-use tricord_proxy_engine::traceql::{PartialList, TraceQueryExecutor};
+use tricord_proxy_engine::traceql::{MetricHints, PartialList, TraceQueryExecutor};
 use tricord_series::StepGrid;
 use tricord_traceql::ast::{Body, Series};
 use tricord_traceql::metric::TimeSeries;
@@ -36,8 +36,7 @@ pub(super) struct MetricsQuery {
     pub(super) grid: StepGrid,
     /// Maximum number of exemplars. `None` selects the default.
     exemplars: Option<u32>,
-    /// Whether counts are extrapolated from sampled traces.
-    extrapolate: bool,
+    hints: MetricHints,
     max_series: usize,
 }
 
@@ -56,7 +55,7 @@ impl MetricsQuery {
     fn parse_with_grid(context: &RequestContext, grid: StepGrid) -> Result<Self, Error> {
         let params = &context.params;
         let query = tricord_traceql::parse(query_text(context)).map_err(invalid_query)?;
-        let extrapolate = query.is_weighed();
+        let hints = MetricHints::from_query(&query);
         let series: Series = match query.body {
             Body::Series(series) => series,
             Body::Spans(_) => {
@@ -76,7 +75,7 @@ impl MetricsQuery {
             0 => usize::MAX,
             count => usize::try_from(count).unwrap_or(usize::MAX),
         };
-        Ok(Self { series, grid, exemplars, extrapolate, max_series })
+        Ok(Self { series, grid, exemplars, hints, max_series })
     }
 
     /// Runs the query and returns at most `maxSeries` series.
@@ -85,7 +84,7 @@ impl MetricsQuery {
         executor: &TraceQueryExecutor<'_>,
     ) -> Result<PartialList<TimeSeries>, Error> {
         let mut result =
-            executor.evaluate_metrics(&self.series, self.grid, self.exemplars, self.extrapolate).await?;
+            executor.evaluate_with_hints(&self.series, self.grid, self.exemplars, self.hints).await?;
         result.items.truncate(self.max_series);
         Ok(result)
     }

@@ -7,7 +7,7 @@ use tricord_fragment::FragmentBody;
 use tricord_fragment::trace::TraceqlSeries;
 use tricord_model::Signal;
 use tricord_series::StepGrid;
-use tricord_traceql::ast::{Metric, Series};
+use tricord_traceql::ast::{Metric, Query, Series};
 use tricord_traceql::metric::{PartialSeries, SpanAggregator, TimeSeries, evaluate, finish};
 use tricord_traceql::value::Value;
 
@@ -25,6 +25,33 @@ const DEFAULT_EXEMPLARS: u32 = 100;
 /// Approximate number of matching spans to choose exemplars from when roll-ups provide the counts.
 const EXEMPLAR_SAMPLE_SPANS: u64 = 10_000;
 
+/// The hints of a metric query that the data nodes apply.
+#[derive(Clone, Copy, Debug)]
+pub struct MetricHints {
+    /// Whether spans are extrapolated to account for sampling.
+    is_weighted: bool,
+    /// Whether histograms and quantiles use 16 buckets per doubling.
+    is_precise: bool,
+}
+
+impl MetricHints {
+    /// Reads the hints of a query.
+    #[must_use]
+    pub fn from_query(query: &Query) -> Self {
+        Self { is_weighted: query.is_weighed(), is_precise: query.is_precise() }
+    }
+
+    /// Returns the text to append to a metrics function.
+    fn clause(self) -> &'static str {
+        match (self.is_weighted, self.is_precise) {
+            (true, false) => "",
+            (true, true) => " with(precise=true)",
+            (false, false) => " with(extrapolate=false)",
+            (false, true) => " with(extrapolate=false, precise=true)",
+        }
+    }
+}
+
 /// The settings that all metrics functions of a query share.
 #[derive(Clone, Copy)]
 struct MetricSettings {
@@ -32,15 +59,12 @@ struct MetricSettings {
     exemplars: u32,
     /// Whether exemplars may be chosen from a sample of the matching spans.
     may_sample: bool,
-    is_weighted: bool,
+    hints: MetricHints,
 }
 
 impl TraceQueryExecutor<'_> {
-    /// Evaluates a metric query. With `is_weighted`, spans are extrapolated to account for sampling.
-    ///
-    /// If `exemplars` is set, that many exemplars are chosen from all matching spans. Otherwise, up to
-    /// [`DEFAULT_EXEMPLARS`] are chosen, possibly from only a sample of the matching spans.
-    #[tricord_runtime::boxed_future]
+    /// Like [`Self::evaluate_with_hints`], with power-of-two buckets. With `is_weighted`, spans are extrapolated to
+    /// account for sampling.
     pub async fn evaluate_metrics(
         &self,
         series: &Series,
@@ -48,9 +72,25 @@ impl TraceQueryExecutor<'_> {
         exemplars: Option<u32>,
         is_weighted: bool,
     ) -> Result<PartialList<TimeSeries>, Error> {
+        self.evaluate_with_hints(series, grid, exemplars, MetricHints { is_weighted, is_precise: false })
+            .await
+    }
+
+    /// Evaluates a metric query.
+    ///
+    /// If `exemplars` is set, that many exemplars are chosen from all matching spans. Otherwise, up to
+    /// [`DEFAULT_EXEMPLARS`] are chosen, possibly from only a sample of the matching spans.
+    #[tricord_runtime::boxed_future]
+    pub async fn evaluate_with_hints(
+        &self,
+        series: &Series,
+        grid: StepGrid,
+        exemplars: Option<u32>,
+        hints: MetricHints,
+    ) -> Result<PartialList<TimeSeries>, Error> {
         let may_sample = exemplars.is_none();
         let exemplars = exemplars.unwrap_or(DEFAULT_EXEMPLARS);
-        let settings = MetricSettings { grid, exemplars, may_sample, is_weighted };
+        let settings = MetricSettings { grid, exemplars, may_sample, hints };
 
         let budget = self.session.engine.memory();
         let result = budget.query().run(self.scan_and_evaluate(series, settings)).await??;
@@ -94,11 +134,10 @@ impl TraceQueryExecutor<'_> {
         &self,
         subplan: usize,
         metric: &Metric,
-        MetricSettings { grid, exemplars, may_sample, is_weighted }: MetricSettings,
+        MetricSettings { grid, exemplars, may_sample, hints }: MetricSettings,
     ) -> Result<(PartialSeries, Vec<MissingShard>), Error> {
-        let hints = if is_weighted { "" } else { " with(extrapolate=false)" };
         let query = TraceqlSeries {
-            query: format!("{metric}{hints}"),
+            query: format!("{metric}{}", hints.clause()),
             first_ns: grid.start_ns,
             step_ns: grid.step_ns,
             points: grid.points as u32,
@@ -108,7 +147,8 @@ impl TraceQueryExecutor<'_> {
         // still come from the roll-ups, which are fast and exact.
         let has_separate_exemplars = may_sample
             && SpanAggregator::new(metric, grid, 0)
-                .with_sampling_weights(is_weighted)
+                .with_sampling_weights(hints.is_weighted)
+                .with_precise_buckets(hints.is_precise)
                 .rollup_requirements()
                 .is_some();
         let exemplar_query = has_separate_exemplars.then(|| query.clone());
