@@ -109,10 +109,10 @@ async fn services_and_resources_join_every_spelling() -> Result<()> {
     ensure!(services[1]["error_ratio"] == 0.2 && services[1]["first_seen"] == time_s, "{services}");
     // The rate covers only the time since the first span, not the whole hour.
     ensure!(services[1]["request_rate"].as_f64() > Some(10.0 / 1800.0), "{services}");
-    // `cart` is measured from its spans, and `web` in the form that roll-ups serve.
+    // `cart` is grouped by its scope, and `web` only by its name.
     ensure!(services[1]["latency_seconds"] == services[2]["latency_seconds"], "{services}");
     let p95 = services[1]["latency_seconds"]["p95"].as_f64().context("no latency")?;
-    ensure!((0.05..0.2).contains(&p95), "{services}");
+    ensure!((0.097..0.103).contains(&p95), "{services}");
 
     let resources = client.api("/api/v1/resources", &[("service", "cart"), ("environment", "prod")]).await?;
     let expected = json!([["cart-prod", "cart-prod", "n1", ["metrics", "logs", "traces"]]]);
@@ -123,6 +123,53 @@ async fn services_and_resources_join_every_spelling() -> Result<()> {
     let other = server.client().with_tenant("other").api("/api/v1/services", &[]).await?;
     ensure!(other["services"] == json!([]), "{other}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn traceql_quantiles_are_precise_only_with_the_hint() -> Result<()> {
+    let (server, time_s) = (SingleProcess::start(BINARY).await?, data_time_s());
+    let client = server.client();
+    write_shop(&client, time_s).await?;
+
+    let (start, end) = ((time_s - 60).to_string(), (time_s + 60).to_string());
+    for (hint, expected) in [("", 0.134..0.135), ("with(precise=true)", 0.097..0.103)] {
+        let query = format!("{{}} | quantile_over_time(duration, 1) {hint}");
+        let parameters = [("q", query.as_str()), ("start", start.as_str()), ("end", end.as_str())];
+        let body = client.get("/tempo/api/metrics/query", &parameters).await?.success()?.json()?;
+        let seconds = body["series"][0]["value"].as_f64().context("no value")?;
+        ensure!(expected.contains(&seconds), "{query}: {body}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn withdrawn_versions_replaced_instances_and_failed_scrapes_do_not_count() -> Result<()> {
+    let (server, end_s) = (SingleProcess::start(BINARY).await?, data_time_s());
+    let client = server.client();
+    let time_s = |minute: i64| end_s - (30 - minute) * 60;
+    let mut samples = String::new();
+    for (series, value, minutes) in [
+        (r#"target_info{job="cart",instance="a",service_version="1"}"#, 1, 0..=10),
+        (r#"target_info{job="cart",instance="b",service_version="2"}"#, 1, 10..=20),
+        (r#"target_info{job="cart",instance="c",service_version="1"}"#, 1, 20..=30),
+        (r#"up{job="host",instance="dead"}"#, 1, 0..=12),
+        (r#"up{job="host",instance="dead"}"#, 0, 13..=30),
+        (r#"scrape_duration_seconds{job="host",instance="dead"}"#, 1, 0..=30),
+    ] {
+        for minute in minutes {
+            samples.push_str(&format!("{series} {value} {}000\n", time_s(minute)));
+        }
+    }
+    eventually(START_TIMEOUT, || client.import(&samples)).await?;
+
+    let services = &client.api("/api/v1/services", &[]).await?["services"];
+    let fields = ["/service", "/instances", "/versions", "/current_versions", "/last_seen", "/is_down"];
+    let expected =
+        json!([["cart", 1, ["1", "2"], ["1"], end_s, null], ["host", 0, [], null, time_s(12), true]]);
+    check_rows(services, &fields, expected)?;
+
+    let resources = client.api("/api/v1/resources", &[("service", "host")]).await?;
+    check_rows(&resources["resources"], &["/last_seen", "/is_down"], json!([[time_s(12), true]]))
 }
 
 #[tokio::test(flavor = "multi_thread")]

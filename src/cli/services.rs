@@ -30,7 +30,7 @@ const HEADERS: [&str; 10] = [
     "p95",
     "last seen",
 ];
-/// The table shows only the newest versions.
+/// The table shows only the newest of the running versions.
 const MAX_VERSIONS: usize = 3;
 
 /// Lists the services that send telemetry, with their request rates, errors and latencies
@@ -97,7 +97,11 @@ fn render(list: &ServiceList) -> String {
 
 fn render_row(ServiceSummary { service, details }: &ServiceSummary) -> Vec<String> {
     let signals: Vec<String> = details.activity.signals.iter().map(variant_name).collect();
-    let (older, newest) = details.versions.split_at(details.versions.len().saturating_sub(MAX_VERSIONS));
+    // An older server does not report the current versions.
+    let has_current_versions = !details.current_versions.is_empty() || details.activity.is_down;
+    let versions = if has_current_versions { &details.current_versions } else { &details.versions };
+    let (older, newest) = versions.split_at(versions.len().saturating_sub(MAX_VERSIONS));
+    let down_note = if details.activity.is_down { " (down)" } else { "" };
     let stats = details.traffic.as_ref().map(|traffic| traffic.stats);
     let latency = details.traffic.as_ref().and_then(|traffic| traffic.latency_seconds.as_ref());
 
@@ -111,7 +115,7 @@ fn render_row(ServiceSummary { service, details }: &ServiceSummary) -> Vec<Strin
         stats.map(|stats| format!("{:.2}", stats.request_rate)).unwrap_or_default(),
         stats.map(|stats| format!("{:.1}%", stats.error_ratio * 100.0)).unwrap_or_default(),
         latency.map(|latency| format!("{:.1} ms", latency.p95 * 1000.0)).unwrap_or_default(),
-        format_timestamp(details.activity.last_seen_ms),
+        format!("{}{down_note}", format_timestamp(details.activity.last_seen_ms)),
     ];
     cells.into_iter().map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).collect()
 }

@@ -2,6 +2,8 @@
 
 mod call_sample;
 mod edges;
+mod failed_scrapes;
+mod instances;
 mod map;
 mod traffic;
 
@@ -20,6 +22,7 @@ use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 pub(crate) use call_sample::sample_calls;
 pub(crate) use edges::{ServiceEdge, query_request_counters, resolve_edges};
+use failed_scrapes::FailedScrapes;
 pub use map::build_service_map;
 
 /// Selects a part of the catalog.
@@ -55,33 +58,47 @@ impl CatalogRequest {
     }
 }
 
-fn summarize_activity(entries: &[&CatalogEntry]) -> SignalActivity {
+/// Returns the catalog entries of `window`, whose times exclude the failed scrapes, and the failing targets.
+async fn load_catalog(
+    session: &CorrelationSession<'_>,
+    window: Period,
+) -> Result<(Vec<CatalogEntry>, FailedScrapes), Error> {
+    let mut entries = session.list_resources(window).await?;
+    let failed_scrapes = FailedScrapes::remove_from(session, window, &mut entries).await?;
+    Ok((entries, failed_scrapes))
+}
+
+fn summarize_activity(entries: &[&CatalogEntry], failed_scrapes: &FailedScrapes) -> SignalActivity {
     SignalActivity {
         signals: entries.iter().map(|entry| entry.signal).collect(),
         first_seen_ms: entries.iter().map(|entry| entry.first_seen_ms).min().unwrap_or(0),
         last_seen_ms: entries.iter().map(|entry| entry.last_seen_ms).max().unwrap_or(0),
+        is_down: failed_scrapes.is_down(entries),
     }
 }
 
-fn summarize_service(entries: &[&CatalogEntry], traffic: Option<ServiceTraffic>) -> ServiceDetails {
-    let resources = || entries.iter().map(|entry| &entry.resource);
-    let in_pods = || resources().filter(|resource| !resource.pod.is_empty());
-    let pods: HashSet<_> = in_pods().map(|resource| &resource.pod).collect();
-    let mut outside_pods: HashSet<_> = resources().map(|resource| &resource.instance).collect();
-    for resource in in_pods() {
-        outside_pods.remove(&resource.instance);
-    }
-    outside_pods.retain(|instance| !instance.is_empty());
-
+fn summarize_service(
+    entries: &[&CatalogEntry],
+    window: Period,
+    failed_scrapes: &FailedScrapes,
+    traffic: Option<ServiceTraffic>,
+) -> ServiceDetails {
     let mut versions: Vec<(i64, &String)> =
         entries.iter().map(|entry| (entry.first_seen_ms, &entry.resource.version)).collect();
     versions.sort_unstable();
     let mut seen = HashSet::new();
     versions.retain(|(_, version)| !version.is_empty() && seen.insert(*version));
+    let versions: Vec<String> = versions.into_iter().map(|(_, version)| version.clone()).collect();
+
+    let running = instances::find_running(entries, window.end_ms, failed_scrapes);
+    let mut current_versions = versions.clone();
+    current_versions.retain(|version| running.versions.contains(version.as_str()));
+
     ServiceDetails {
-        activity: summarize_activity(entries),
-        instances: pods.len() + outside_pods.len(),
-        versions: versions.into_iter().map(|(_, version)| version.clone()).collect(),
+        activity: summarize_activity(entries, failed_scrapes),
+        instances: running.count,
+        versions,
+        current_versions,
         has_captures: entries.iter().any(|entry| entry.is_capture()),
         traffic,
     }
@@ -97,7 +114,7 @@ pub async fn list_resources(
     session: &CorrelationSession<'_>,
     request: &CatalogRequest,
 ) -> Result<ResourceList, Error> {
-    let entries = session.list_resources(request.window).await?;
+    let (entries, failed_scrapes) = load_catalog(session, request.window).await?;
     let mut groups: BTreeMap<&ResourceIdentity, Vec<&CatalogEntry>> = BTreeMap::new();
     for entry in original_entries(&entries) {
         let resource = &entry.resource;
@@ -112,7 +129,7 @@ pub async fn list_resources(
     request.truncate(session, "resources", &mut groups);
     let resources = groups.into_iter().map(|(resource, entries)| ResourceSummary {
         resource: resource.clone(),
-        activity: summarize_activity(&entries),
+        activity: summarize_activity(&entries, &failed_scrapes),
     });
     Ok(ResourceList { window: request.window, resources: resources.collect() })
 }
@@ -126,14 +143,14 @@ pub async fn list_services(
     session: &CorrelationSession<'_>,
     request: &CatalogRequest,
 ) -> Result<ServiceList, Error> {
-    let entries = session.list_resources(request.window).await?;
+    let (entries, failed_scrapes) = load_catalog(session, request.window).await?;
     let mut groups = Vec::from_iter(group_by_service(&entries));
     groups.retain(|(service, _)| request.accepts_service(service));
     request.truncate(session, "services", &mut groups);
     let listed: BTreeSet<ServiceId> = groups.iter().map(|(service, _)| service.clone()).collect();
     let mut traffic = traffic::measure(session, request.window, &entries, &listed).await?;
     let services = groups.into_iter().map(|(service, entries)| {
-        let details = summarize_service(&entries, traffic.remove(&service));
+        let details = summarize_service(&entries, request.window, &failed_scrapes, traffic.remove(&service));
         ServiceSummary { service, details }
     });
     Ok(ServiceList { window: request.window, services: services.collect() })

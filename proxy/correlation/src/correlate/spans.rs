@@ -153,7 +153,10 @@ async fn add_examples(
 /// Returns the highest bucket boundary that at least `wanted` successful spans exceed.
 fn find_threshold_ns(rows: &[&SpanGroup], wanted: u64) -> Option<u64> {
     let successful = rows.iter().filter(|row| !row.is_error());
-    let mut buckets: Vec<(u64, u64)> = successful.flat_map(|row| row.buckets.iter().copied()).collect();
+    let mut buckets: Vec<(u64, u64)> = successful
+        .flat_map(|row| &row.buckets)
+        .map(|(bucket, spans)| (bucket.upper_bound() as u64, *spans))
+        .collect();
     buckets.sort_unstable();
 
     let mut count = 0;

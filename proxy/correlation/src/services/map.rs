@@ -11,7 +11,7 @@ use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors};
 
 use super::edges::{DATABASE, MESSAGING_SYSTEM, ServiceEdge, query_counters, resolve_edges};
 use super::traffic;
-use super::{CatalogRequest, group_by_service, sample_calls, summarize_service};
+use super::{CatalogRequest, group_by_service, load_catalog, sample_calls, summarize_service};
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
@@ -30,8 +30,8 @@ pub async fn build_service_map(
     request: &CatalogRequest,
 ) -> Result<ServiceMap, Error> {
     let window = request.window;
-    let (entries, counters) =
-        try_join(session.list_resources(window), query_counters(session, window)).await?;
+    let ((entries, failed_scrapes), counters) =
+        try_join(load_catalog(session, window), query_counters(session, window)).await?;
     let edges = resolve_edges(&entries, &counters);
     let (mut edges, sampled_traces) = match edges.is_empty() {
         true => sample_edges(session, request, &entries).boxed().await?,
@@ -47,8 +47,9 @@ pub async fn build_service_map(
     let listed: BTreeSet<ServiceId> = kinds.keys().cloned().collect();
     let mut traffic = traffic::measure(session, window, &entries, &listed).await?;
     let services = kinds.into_iter().map(|(service, kind)| {
-        let details =
-            groups.get(&service).map(|entries| summarize_service(entries, traffic.remove(&service)));
+        let details = groups
+            .get(&service)
+            .map(|entries| summarize_service(entries, window, &failed_scrapes, traffic.remove(&service)));
         MapNode { service, kind, details }
     });
     let periods = traffic::ActivePeriods::new(window, &entries);

@@ -1,7 +1,9 @@
 //! Request rate, error ratio and latency of services, from TraceQL metrics over the spans' own times.
 //!
-//! Roll-ups know only the name of a service. They serve every name that has one service and no DeepFlow
-//! captures. The spans of the other names are read, and grouped by the attributes that determine their service.
+//! Roll-ups know only the name of a service. They count the requests of every name that has one service and no
+//! DeepFlow captures. Their duration buckets are coarse, so the latencies come from a second query that reads the
+//! spans, unless there are too many or sampling has removed some. The spans of the other names are always read,
+//! and grouped by the attributes that determine their service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +14,7 @@ use tricord_model::text::quote;
 use tricord_model::{Labels, Signal};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
+use tricord_traceql::metric::{Bucket, estimate_quantile};
 use tricord_traceql::value::{Status, Value};
 
 use crate::period::Period;
@@ -30,13 +33,16 @@ const SCOPE_ATTRIBUTES: [&str; 5] = [
 ];
 /// The group value of spans that do not have the attribute.
 const MISSING_VALUE: &str = "nil";
+/// With more requests in the window, reading their spans would make the response slow.
+const MAX_SCANNED_REQUESTS: u64 = 2_000_000;
+const COARSE_LATENCY_WARNING: &str = "some latency quantiles are estimated from power-of-two buckets and can be \
+     off by up to a factor of two; for precise quantiles, select a service or a shorter, recent window";
 
 #[derive(Default)]
 struct RequestCounts {
     requests: f64,
     errors: f64,
-    /// The upper bound in seconds and the count of each power-of-two duration bucket. Bounds may repeat.
-    buckets: Vec<(f64, f64)>,
+    buckets: BTreeMap<Bucket, u64>,
 }
 
 impl RequestCounts {
@@ -46,17 +52,26 @@ impl RequestCounts {
             self.errors += group.spans as f64;
         }
 
-        let buckets = group.buckets.iter().map(|&(bound_ns, spans)| (bound_ns as f64 / 1e9, spans as f64));
-        self.buckets.extend(buckets);
+        for &(bucket, spans) in &group.buckets {
+            *self.buckets.entry(bucket).or_default() += spans;
+        }
     }
 
-    fn into_traffic(mut self, window: Period) -> ServiceTraffic {
-        self.buckets.sort_by(|left, right| left.0.total_cmp(&right.0));
-        let merged = self.buckets.chunk_by(|left, right| left.0 == right.0);
-        let buckets: Vec<(f64, f64)> =
-            merged.map(|equal| (equal[0].0, equal.iter().map(|(_, count)| count).sum())).collect();
-        let quantiles = [0.5, 0.95, 0.99].map(|quantile| estimate_quantile(&buckets, quantile));
-        let latency_seconds = match quantiles {
+    fn is_precise(&self) -> bool {
+        self.buckets.keys().all(|bucket| bucket.is_precise())
+    }
+
+    fn into_traffic(self, window: Period) -> ServiceTraffic {
+        // During an upgrade, only some data nodes return precise buckets.
+        let is_precise = self.is_precise();
+        let mut buckets: BTreeMap<Bucket, u64> = BTreeMap::new();
+        for (bucket, spans) in self.buckets {
+            *buckets.entry(if is_precise { bucket } else { bucket.to_power_of_two() }).or_default() += spans;
+        }
+
+        let counts = buckets.iter().map(|(bucket, spans)| (*bucket, *spans));
+        let seconds = |quantile: f64| estimate_quantile(quantile, counts.clone()).map(|nanos| nanos / 1e9);
+        let latency_seconds = match [0.5, 0.95, 0.99].map(seconds) {
             [Some(p50), Some(p95), Some(p99)] => Some(LatencyQuantiles { p50, p95, p99 }),
             _ => None,
         };
@@ -64,19 +79,7 @@ impl RequestCounts {
     }
 }
 
-/// Interpolates like `quantile_over_time`, whose results could not be merged for a service with several
-/// groups.
-fn estimate_quantile(buckets: &[(f64, f64)], quantile: f64) -> Option<f64> {
-    let total: f64 = buckets.iter().map(|(_, count)| count).sum();
-    let mut rank = (quantile * total).ceil().max(1.0);
-    for (bound, count) in buckets {
-        if rank <= *count {
-            return Some(bound * (rank / count - 1.0).exp2());
-        }
-        rank -= count;
-    }
-    None
-}
+type CountsByService = BTreeMap<ServiceId, RequestCounts>;
 
 /// Services by the values of the attributes that their spans are grouped by.
 type ServicesByGroup = BTreeMap<Labels, ServiceId>;
@@ -111,14 +114,18 @@ pub(super) async fn measure(
             }
         }
     }
-    let (from_rollups, from_spans) = try_join(
-        count_requests(session, window, &by_name, &NAME_ATTRIBUTES),
-        count_requests(session, window, &by_scope, &SCOPE_ATTRIBUTES),
-    )
-    .await?;
-    let counts = from_rollups.into_iter().chain(from_spans);
+
+    let (mut counts, from_spans) =
+        try_join(count_by_name(session, window, &by_name), count_by_scope(session, window, &by_scope))
+            .await?;
+    counts.extend(from_spans);
+    if !counts.values().all(RequestCounts::is_precise) {
+        session.warn(COARSE_LATENCY_WARNING.to_owned());
+    }
+
     let periods = ActivePeriods::new(window, entries);
     Ok(counts
+        .into_iter()
         .map(|(service, counts)| (service.clone(), counts.into_traffic(periods.get(&service))))
         .collect())
 }
@@ -151,63 +158,102 @@ impl ActivePeriods {
     }
 }
 
-async fn count_requests(
+/// Counts the requests of services whose names are unique.
+async fn count_by_name(
     session: &CorrelationSession<'_>,
     window: Period,
     services: &ServicesByGroup,
-    attributes: &[&str],
-) -> Result<BTreeMap<ServiceId, RequestCounts>, Error> {
-    let names: BTreeSet<&str> = services.values().map(|service| service.name.as_str()).collect();
-    let name_condition = match Vec::from_iter(names).as_slice() {
+) -> Result<CountsByService, Error> {
+    let condition = match service_names(services).as_slice() {
         [] => return Ok(BTreeMap::new()),
-        [name] => format!("resource.service.name = {} && ", quote(name)),
-        _ if attributes.len() == 1 => String::new(),
-        names => format!("resource.service.name =~ {} && ", any_of(names)),
+        [name] => format!("resource.service.name = {} && {REQUEST_SPAN}", quote(name)),
+        _ => REQUEST_SPAN.to_owned(),
     };
+    let grouping = "resource.service.name, status";
 
-    let condition = format!("{name_condition}{REQUEST_SPAN}");
-    let result = query_requests(session, window, &condition, attributes).await;
+    let result = session.count_spans(&condition, grouping, window).await;
     let Some(groups) = session.skip_over_limit("request rates", result)? else {
         return Ok(BTreeMap::new());
     };
+    let mut counts = assign_to_services(&groups, services, &NAME_ATTRIBUTES);
+    let total = groups.iter().map(|group| group.spans).fold(0, u64::saturating_add);
+    if total == 0 || total > MAX_SCANNED_REQUESTS {
+        return Ok(counts);
+    }
 
-    let mut counts: BTreeMap<ServiceId, RequestCounts> =
-        services.values().map(|service| (service.clone(), RequestCounts::default())).collect();
-    for group in groups {
-        let service = services.get(&group_labels(&group, attributes));
-        if let Some(counts) = service.and_then(|service| counts.get_mut(service)) {
-            counts.add(&group);
+    let groups = match session.count_spans_precisely(&condition, grouping, window).await {
+        Ok((groups, None)) => groups,
+        Ok((_, Some(_))) | Err(Error::Execution(_)) => return Ok(counts),
+        Err(error) => return Err(error),
+    };
+    for (service, scanned) in assign_to_services(&groups, services, &NAME_ATTRIBUTES) {
+        // If the scan found fewer requests, sampling has removed spans that the roll-ups still count.
+        if let Some(known) = counts.get_mut(&service).filter(|known| scanned.requests >= known.requests) {
+            *known = scanned;
         }
     }
     Ok(counts)
 }
 
-/// Counts the spans that satisfy `condition` by `attributes`. Failed spans are in groups of their own.
-async fn query_requests(
+/// Counts the requests of services that share their name with another service or with captures.
+async fn count_by_scope(
     session: &CorrelationSession<'_>,
     window: Period,
-    condition: &str,
-    attributes: &[&str],
-) -> Result<Vec<SpanGroup>, Error> {
-    let grouping = attributes.iter().map(|name| format!("resource.{name}")).collect::<Vec<_>>().join(", ");
-    if attributes.len() == 1 {
-        return session.count_spans(condition, &format!("{grouping}, status"), window).await;
-    }
+    services: &ServicesByGroup,
+) -> Result<CountsByService, Error> {
+    let name_condition = match service_names(services).as_slice() {
+        [] => return Ok(BTreeMap::new()),
+        [name] => format!("resource.service.name = {}", quote(name)),
+        names => format!("resource.service.name =~ {}", any_of(names)),
+    };
+    let condition = format!("{name_condition} && {REQUEST_SPAN} && {NOT_CAPTURE_CONDITION}");
+    let grouping = SCOPE_ATTRIBUTES.map(|name| format!("resource.{name}")).join(", ");
 
     // `by()` accepts only five attributes, so the status needs a second query, which reads only failed spans.
-    let succeeded = format!("{condition} && {NOT_CAPTURE_CONDITION} && status != error");
-    let failed = format!("{condition} && {NOT_CAPTURE_CONDITION} && status = error");
-    let (mut groups, failed_groups) = try_join(
-        session.count_spans(&succeeded, &grouping, window),
-        session.count_spans(&failed, &grouping, window),
+    let succeeded = format!("{condition} && status != error");
+    let failed = format!("{condition} && status = error");
+    let result = try_join(
+        session.count_spans_precisely(&succeeded, &grouping, window),
+        session.count_spans_precisely(&failed, &grouping, window),
     )
-    .await?;
+    .await;
+    let Some((successes, failures)) = session.skip_over_limit("request rates", result)? else {
+        return Ok(BTreeMap::new());
+    };
 
+    let (mut groups, notice) = successes;
+    let (failed_groups, failed_notice) = failures;
+    if let Some(notice) = notice.or(failed_notice) {
+        session.warn(notice.to_owned());
+    }
     for mut group in failed_groups {
         group.key.push(Value::Status(Status::Error));
         groups.push(group);
     }
-    Ok(groups)
+    Ok(assign_to_services(&groups, services, &SCOPE_ATTRIBUTES))
+}
+
+/// Returns the distinct names in ascending order.
+fn service_names(services: &ServicesByGroup) -> Vec<&str> {
+    let names: BTreeSet<&str> = services.values().map(|service| service.name.as_str()).collect();
+    Vec::from_iter(names)
+}
+
+/// Adds up the groups of each service. The key of a group starts with the values of `attributes`.
+fn assign_to_services(
+    groups: &[SpanGroup],
+    services: &ServicesByGroup,
+    attributes: &[&str],
+) -> CountsByService {
+    let mut counts: CountsByService =
+        services.values().map(|service| (service.clone(), RequestCounts::default())).collect();
+    for group in groups {
+        let service = services.get(&group_labels(group, attributes));
+        if let Some(counts) = service.and_then(|service| counts.get_mut(service)) {
+            counts.add(group);
+        }
+    }
+    counts
 }
 
 /// Returns the attributes of a group as the catalog spells them.
@@ -221,14 +267,28 @@ fn group_labels(group: &SpanGroup, attributes: &[&str]) -> Labels {
 mod tests {
     use super::*;
 
-    #[test]
-    fn quantiles_merge_the_buckets_of_several_groups() {
-        let buckets = vec![(4.0, 2.0), (1.0, 25.0), (2.0, 48.0), (1.0, 25.0)];
-        let counts = RequestCounts { requests: 100.0, errors: 5.0, buckets };
+    /// Returns the p50 and the p99 of groups that each have a duration in milliseconds, a count and a resolution.
+    fn quantiles_ms(groups: &[(i64, u64, bool)]) -> [f64; 2] {
+        let mut counts = RequestCounts::default();
+        for &(duration_ms, spans, is_precise) in groups {
+            let bucket = Bucket::from_value(&Value::Duration(duration_ms * 1_000_000), is_precise).unwrap();
+            counts.add(&SpanGroup { key: Vec::new(), spans, buckets: vec![(bucket, spans)] });
+        }
+
         let traffic = counts.into_traffic(Period::new("window", 0, 50_000).unwrap());
         let latency = traffic.latency_seconds.unwrap();
-        assert_eq!((traffic.stats.request_rate, traffic.stats.error_ratio), (2.0, 0.05));
-        assert!(latency.p50 == 1.0 && (1.0..2.0).contains(&latency.p95) && (2.0..4.0).contains(&latency.p99));
-        assert_eq!(estimate_quantile(&[], 0.5), None);
+        [latency.p50, latency.p99].map(|seconds| seconds * 1000.0)
+    }
+
+    #[test]
+    fn quantiles_merge_the_buckets_of_several_groups() {
+        let [p50, p99] = quantiles_ms(&[(530, 40, true), (270, 30, true), (270, 30, true)]);
+        assert!((p50 / 270.0 - 1.0).abs() < 0.03 && (p99 / 530.0 - 1.0).abs() < 0.03, "{p50} {p99}");
+    }
+
+    #[test]
+    fn one_coarse_group_makes_all_buckets_coarse() {
+        let mixed = quantiles_ms(&[(100, 60, true), (530, 40, false)]);
+        assert_eq!(mixed, quantiles_ms(&[(100, 60, false), (530, 40, false)]));
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::TraceQueryExecutor;
-use tricord_traceql::metric::PartialSeries;
+use tricord_traceql::metric::{Bucket, PartialSeries};
 use tricord_traceql::value::{Status, Value};
 
 use super::{CorrelationSession, single_step_query};
@@ -16,9 +16,8 @@ pub(crate) struct SpanGroup {
     /// The values of the `by` attributes.
     pub(crate) key: Vec<Value<'static>>,
     pub(crate) spans: u64,
-    /// The upper bound in nanoseconds and the count of each power-of-two duration bucket. Spans that are
-    /// shorter than 2 ns are in no bucket.
-    pub(crate) buckets: Vec<(u64, u64)>,
+    /// The count of each duration bucket, in nanoseconds. Spans that are shorter than 2 ns are in no bucket.
+    pub(crate) buckets: Vec<(Bucket, u64)>,
 }
 
 impl SpanGroup {
@@ -30,16 +29,39 @@ impl SpanGroup {
 
 impl CorrelationSession<'_> {
     /// Counts the spans that start in `period` and satisfy a TraceQL condition, grouped by the comma-separated
-    /// `attributes`.
+    /// `attributes`. The buckets are powers of two, which roll-ups can serve.
     pub(crate) async fn count_spans(
         &self,
         condition: &str,
         attributes: &str,
         period: Period,
     ) -> Result<Vec<SpanGroup>, Error> {
-        let histogram_query = format!(
-            "{{ {condition} }} | histogram_over_time(duration) by ({attributes}) with(zero_bucket=true)"
-        );
+        let (groups, notice) = self.gather_groups(condition, attributes, period, false).await?;
+        self.outcome.lock().warnings.extend(notice.map(str::to_owned));
+        Ok(groups)
+    }
+
+    /// Like [`Self::count_spans`], but reads the spans to get precise buckets. Older data nodes still return
+    /// power-of-two buckets. Also returns a notice if the counts are extrapolated from sampled traces.
+    pub(crate) async fn count_spans_precisely(
+        &self,
+        condition: &str,
+        attributes: &str,
+        period: Period,
+    ) -> Result<(Vec<SpanGroup>, Option<&'static str>), Error> {
+        self.gather_groups(condition, attributes, period, true).await
+    }
+
+    async fn gather_groups(
+        &self,
+        condition: &str,
+        attributes: &str,
+        period: Period,
+        is_precise: bool,
+    ) -> Result<(Vec<SpanGroup>, Option<&'static str>), Error> {
+        let hints = format!("with(zero_bucket=true, precise={is_precise})");
+        let histogram_query =
+            format!("{{ {condition} }} | histogram_over_time(duration) by ({attributes}) {hints}");
         let has_zero_bucket = self.engine.supports_zero_bucket();
         let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
         let (histogram, missing) =
@@ -54,8 +76,7 @@ impl CorrelationSession<'_> {
             totals = states;
         }
 
-        self.outcome.lock().warnings.extend(executor.extrapolation_notice().map(str::to_owned));
-        Ok(build_groups(histogram, totals))
+        Ok((build_groups(histogram, totals), executor.extrapolation_notice()))
     }
 }
 
@@ -63,12 +84,11 @@ impl CorrelationSession<'_> {
 fn build_groups(histogram: PartialSeries, totals: PartialSeries) -> Vec<SpanGroup> {
     let mut groups: BTreeMap<Vec<Value<'static>>, SpanGroup> = BTreeMap::new();
     for (mut key, spans) in histogram.into_counts() {
-        let bucket = key.pop();
+        let bucket = Bucket::from_key(&key).filter(|bucket| *bucket != Bucket::ZERO);
+        key.pop();
         let group = groups.entry(key).or_default();
         group.spans = group.spans.saturating_add(spans);
-        if let Some(Value::Int(exponent @ 1..=63)) = bucket {
-            group.buckets.push((1_u64 << exponent, spans));
-        }
+        group.buckets.extend(bucket.map(|bucket| (bucket, spans)));
     }
 
     for (key, spans) in totals.into_counts() {
@@ -97,7 +117,7 @@ mod tests {
         assert_eq!(groups.len(), 1);
         assert!(groups[0].is_error());
         assert_eq!(groups[0].spans, 7);
-        assert_eq!(groups[0].buckets, [(1024, 3)]);
+        assert_eq!(groups[0].buckets, [(Bucket::from_value(&Value::Duration(1024), false).unwrap(), 3)]);
     }
 
     #[test]

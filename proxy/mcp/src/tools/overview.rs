@@ -99,19 +99,23 @@ fn summarize_alerts(mut alerts: Vec<RuleAlert>) -> Vec<Value> {
     alerts.iter().map(summarize).collect()
 }
 
-/// The traffic of a service in one period. All fields are zero if it had none.
+/// The traffic of a service in one period. All numbers are zero if it had none.
 #[derive(Clone, Copy, Debug, Default)]
 struct ServiceTraffic {
     requests: f64,
     errors: f64,
     error_ratio: f64,
     p95_seconds: f64,
+    /// Whether scrapes of the service are failing, and it sends no other data.
+    is_down: bool,
 }
 
 impl ServiceTraffic {
     fn from_response(summary: &ServiceSummary) -> Self {
-        let Some(traffic) = &summary.details.traffic else { return Self::default() };
+        let is_down = summary.details.activity.is_down;
+        let Some(traffic) = &summary.details.traffic else { return Self { is_down, ..Self::default() } };
         Self {
+            is_down,
             requests: traffic.stats.requests as f64,
             errors: traffic.stats.errors as f64,
             error_ratio: traffic.stats.error_ratio,
@@ -133,7 +137,12 @@ impl ServiceTraffic {
             && self.p95_seconds >= (baseline.p95_seconds * 2.0).max(baseline.p95_seconds + 0.01);
         let expected_requests = baseline.requests * range.duration_ms() as f64 / HOUR_MS as f64;
         let is_silent = self.requests == 0.0 && expected_requests >= MIN_REQUESTS;
-        let symptoms = [("errors", has_errors), ("latency", is_slow), ("no_requests", is_silent)];
+        let symptoms = [
+            ("down", self.is_down),
+            ("errors", has_errors),
+            ("latency", is_slow),
+            ("no_requests", is_silent),
+        ];
         symptoms.into_iter().filter_map(|(name, is_present)| is_present.then_some(name)).collect()
     }
 
@@ -201,6 +210,14 @@ mod tests {
         decode_fixture(&json!({
             "service": name, "signals": [], "first_seen": 0, "last_seen": 0, "instances": 1, "versions": [],
         }))
+    }
+
+    #[test]
+    fn service_whose_scrapes_fail_is_unhealthy() {
+        let mut host = service_without_traffic("host");
+        host.details.activity.is_down = true;
+        let (unhealthy, _) = rate_services(&[host], &[], TimeRange { start_ms: 0, end_ms: HOUR_MS });
+        assert_eq!(unhealthy[0]["symptoms"], json!(["down"]));
     }
 
     #[test]
