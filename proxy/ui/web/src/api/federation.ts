@@ -36,9 +36,9 @@ export function useLocalCluster(): string | undefined {
  * Like `useApi`, but reads only the local cluster if it has a name. Use it for a result that must agree with the service
  * catalog, which is not federated.
  */
-export function useLocalApi<T>(request: ApiRequest | undefined): ApiQuery<T> {
+export function useLocalApi<T>(request: ApiRequest | undefined, load = fetchApi<T>): ApiQuery<T> {
   const clusters = useLocalCluster();
-  return useApi(request && { ...request, clusters });
+  return useApi(request && { ...request, clusters }, load);
 }
 
 export function useIsFederated(): boolean {

@@ -9,7 +9,7 @@ import { Age } from "../../components/Age";
 import { textColumn } from "../../components/columns";
 import { DataTable, type TableColumn, TEN_ROWS_HEIGHT } from "../../components/DataTable";
 import { QueryPanel } from "../../components/Panel";
-import { EmptyState } from "../../components/status";
+import { Badge, EmptyState } from "../../components/status";
 import { openRelated } from "../../related/relatedLink";
 import { useTimeRange } from "../../state/timeRange";
 import { useParam } from "../../state/url";
@@ -24,7 +24,7 @@ function toInstances(resources: readonly ResourceSummary[], service: ServiceId):
   for (const resource of [...resources].sort((a, b) => a.last_seen - b.last_seen)) {
     const name = instanceName(resource);
     if (name && serviceKey({ ...resource, service: service.service }) === serviceKey(service))
-      instances.set(name, { ...instances.get(name), ...resource });
+      instances.set(name, { ...instances.get(name), ...resource, is_down: resource.is_down });
   }
   // Whole minutes keep running instances from changing places on every refresh.
   const newest = [...instances.values()].reduce((time, { last_seen }) => Math.max(time, last_seen), 0);
@@ -35,7 +35,17 @@ function toInstances(resources: readonly ResourceSummary[], service: ServiceId):
 }
 
 const COLUMNS: TableColumn<ResourceSummary>[] = [
-  textColumn("Instance", "minmax(96px, 2fr)", instanceName),
+  {
+    ...textColumn("Instance", "minmax(96px, 2fr)", instanceName),
+    render: (instance) => (
+      <span className="service-name-cell">
+        <span className="truncate" title={instanceName(instance)}>
+          {instanceName(instance)}
+        </span>
+        {instance.is_down && <Badge tone="error">Down</Badge>}
+      </span>
+    ),
+  },
   textColumn("Node", "minmax(64px, 1fr)", ({ node }) => node, { isOptional: true }),
   textColumn("Version", "68px", ({ version }) => version),
   {

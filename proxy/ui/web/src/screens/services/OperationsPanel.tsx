@@ -13,12 +13,19 @@ import { quote } from "../../lib/escape";
 import { pluralize } from "../../lib/format";
 import { useTimeRange } from "../../state/timeRange";
 import { openHref, screenHref } from "../../state/url";
+import { fetchLatency } from "./fetchLatency";
 import { MEASURES, measureColumn } from "./measures";
 import { type InstantTraceMetrics, type Operation, toOperations } from "./operations";
 import { requestSpans, trafficQueries } from "./traffic";
 
-function useInstantQuery(q: string): ApiQuery<InstantTraceMetrics> {
-  return useLocalApi({ path: "/tempo/api/metrics/query", params: { q, ...secondsParams(useTimeRange()) } });
+function useInstantQuery(
+  q: string,
+  load?: typeof fetchLatency<InstantTraceMetrics>,
+): ApiQuery<InstantTraceMetrics> {
+  return useLocalApi(
+    { path: "/tempo/api/metrics/query", params: { q, ...secondsParams(useTimeRange()) } },
+    load,
+  );
 }
 
 export function OperationsPanel({
@@ -29,7 +36,7 @@ export function OperationsPanel({
   condition: string;
 }): ReactElement {
   const queries = trafficQueries(condition, ["name"]);
-  const [rate, p95] = [useInstantQuery(queries.rate), useInstantQuery(queries.p95)];
+  const [rate, p95] = [useInstantQuery(queries.rate), useInstantQuery(queries.p95, fetchLatency)];
   const [rateData, p95Data] = [rate.response?.data, p95.response?.data];
   const operations = useMemo(
     () => toOperations(rateData ?? {}, p95Data ?? {}, service.request_rate),

@@ -118,6 +118,7 @@ function NameCell({
   return (
     <span className="service-name-cell">
       <ServiceLink id={service} toHref={toHref} />
+      {service.is_down && <Badge tone="error">Down</Badge>}
       {service.status === "cause" && (
         <Badge tone="error" icon={Crosshair}>
           Likely cause
@@ -138,7 +139,7 @@ function serviceColumns(
   toHref: (id: ServiceId) => string,
 ): TableColumn<RankedService>[] {
   const hasScopes = new Set(services.map(formatScope)).size > 1;
-  const hasVersions = services.some(({ versions }) => versions.length);
+  const hasVersions = services.some(({ current_versions }) => current_versions);
   return [
     {
       header: "Service",
@@ -150,7 +151,9 @@ function serviceColumns(
     ...(services.some(hasSpans)
       ? MEASURES.map((measure) => trendColumn(measure, trends))
       : [optionalColumn("Signals", "1fr", ({ signals }) => signals.join(", "))]),
-    ...(hasVersions ? [optionalColumn("Version", "72px", ({ versions }) => versions.at(-1))] : []),
+    ...(hasVersions
+      ? [optionalColumn("Version", "72px", ({ current_versions }) => current_versions?.join(", "))]
+      : []),
     {
       header: "Instances",
       width: "72px",

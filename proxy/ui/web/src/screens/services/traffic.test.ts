@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { TimeSeries } from "../../api/series";
 import { toOperations } from "./operations";
-import { findSharedNames, groupTraffic, namesCondition, serviceCondition } from "./traffic";
+import { findSharedNames, groupTraffic, namesCondition, serviceCondition, trafficQueries } from "./traffic";
 
 function series(status: string, ...values: number[]): TimeSeries {
   return { labels: { status }, points: values.map((value, index) => [(index + 1) * 10, value]) };
@@ -28,6 +28,12 @@ test("steps without requests have no ratio or latency, and the step in progress 
 test("a service whose only requests are in the step in progress shows that step", () => {
   const traffic = groupTraffic({ rate: [series("error", 0, 2)], p95: [] }, () => "", 15).get("");
   assert.deepEqual(traffic?.errorRatio, [[15, 1]]);
+});
+
+test("only the latency query asks for precise buckets", () => {
+  const { rate, p95 } = trafficQueries("true", ["name"]);
+  assert.match(rate, /with \(exemplars=false\)$/);
+  assert.match(p95, /with \(exemplars=false, precise=true\)$/);
 });
 
 test("only services with spans share a name", () => {

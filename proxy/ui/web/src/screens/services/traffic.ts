@@ -1,7 +1,7 @@
 // The TraceQL queries for the requests of services, and their conversion to rate, error and latency series.
 //
-// The queries select the same spans as /api/v1/services, and use the spans' own times. They are served from
-// roll-ups unless they need a service's namespace or environment.
+// The queries select the same spans as /api/v1/services, and use the spans' own times. Rates are served from
+// roll-ups unless they need a service's namespace or environment. Precise latencies always read the spans.
 
 import type { ServiceId, ServiceSummary } from "../../api/generated";
 import type { SeriesPoint, TimeSeries } from "../../api/series";
@@ -62,12 +62,14 @@ export function requestSpans(condition: string): string {
   return `{ ${condition} && (kind = server || kind = consumer || nestedSetParent < 0) }`;
 }
 
+export const PRECISE_HINT = ", precise=true";
+
 export function trafficQueries(condition: string, groupBy: readonly string[]): { rate: string; p95: string } {
-  const query = (metric: string, attributes: readonly string[]): string =>
-    `${requestSpans(condition)} | ${metric} by (${attributes.join(", ")}) with (exemplars=false)`;
+  const query = (metric: string, attributes: readonly string[], hints = ""): string =>
+    `${requestSpans(condition)} | ${metric} by (${attributes.join(", ")}) with (exemplars=false${hints})`;
   return {
     rate: query("rate()", [...groupBy, "status"]),
-    p95: query("quantile_over_time(duration, 0.95)", groupBy),
+    p95: query("quantile_over_time(duration, 0.95)", groupBy, PRECISE_HINT),
   };
 }
 

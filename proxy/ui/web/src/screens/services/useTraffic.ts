@@ -6,6 +6,7 @@ import { type RangeQueryData, rangeQueryRequest, toTimeSeries } from "../../api/
 import { serviceKey } from "../../api/serviceId";
 import type { ApiQuery } from "../../api/useApi";
 import { useTimeRange } from "../../state/timeRange";
+import { fetchLatency } from "./fetchLatency";
 import { groupTraffic, type TrafficSeries, toServiceId, trafficQueries } from "./traffic";
 
 export interface TrafficResult {
@@ -28,6 +29,7 @@ export function useTraffic(
   );
   const p95 = useLocalApi<RangeQueryData>(
     queries && rangeQueryRequest("traceql", queries.p95, range, stepMs),
+    fetchLatency,
   );
   const [rateData, p95Data] = [rate.response?.data, p95.response?.data];
   const byService = useMemo(() => {
