@@ -4,7 +4,7 @@ import { ApiError, type ApiRequest, type ApiResponse, fetchApi, type RequestOpti
 import { PRECISE_HINT } from "./traffic";
 
 /** The statuses of a query that exceeds a limit or times out. */
-const LIMIT_STATUSES = [422, 503];
+const LIMIT_STATUSES = [400, 503];
 const COARSE_WARNING =
   "Latencies are estimates that can be off by up to a factor of two. Select a shorter time range for precise values.";
 
