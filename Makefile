@@ -32,7 +32,7 @@ ARGS ?=
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run demo build test test-all test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-ui screenshots lint fmt package deps runner-deps test-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
+.PHONY: help run demo build test test-all test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-ui lab screenshots lint fmt package deps runner-deps test-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
 
 help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -124,6 +124,10 @@ bench-notifications: build ## compares accepting and delivering alerts with Aler
 
 bench-ui: browser-deps build ## measures the web UI against its performance budgets
 	$(UI_NPM) run bench
+
+lab: ## records faults of a real application for scoring root cause analysis; see bench/lab/README.md (ARGS="DIRECTORY --seed 1")
+	bench/lab/setup.sh
+	$(TRICORD_CACHE)/lab/venv/bin/python -m bench.lab.record $(ARGS)
 
 screenshots: browser-deps build ## regenerates the screenshots of the web UI
 	$(UI_NPM) run screenshots
