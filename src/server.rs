@@ -443,6 +443,7 @@ fn start_proxy(role: ProcessRole, process: &ProcessContext, cluster: &ClusterHan
         ingestion_limits: Arc::new(move |tenant: &tricord_model::Tenant| {
             limits.for_tenant(tenant).to_overrides()
         }),
+        entity_definitions: Arc::new(process.settings.entity_definitions()?),
     };
 
     let proxy = Proxy::new(config, deps).context("query proxy")?;

@@ -95,6 +95,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
             "traceql",
             "fragment",
             "runtime",
+            "yaml",
             "proxy-engine",
         ],
     ),

@@ -1,5 +1,6 @@
 //! The proxy's settings.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use schemars::JsonSchema;
@@ -77,6 +78,9 @@ pub struct Config {
     /// resource attribute `vcs.repository.url.full`.
     #[schemars(extend("x-value" = "[{service: NAME, tenant: NAME, repository: URL, url_template: TEXT, build_path_prefix: DIR, replacement: DIR},…]"))]
     pub source_links: Vec<SourceLinkOverride>,
+    /// YAML file that extends the built-in knowledge of span attributes, error messages and exporters, which the
+    /// entity list and root cause analysis use. It is read at startup.
+    pub entity_definitions: PathBuf,
     /// The span attribute that holds an RpcID path such as 0.2.1. Trace lookups use it to reconnect the spans
     /// whose parents were lost. Empty disables this repair.
     pub rpc_id_attribute: String,
@@ -117,6 +121,7 @@ impl Default for Config {
             enable_admin_api: false,
             cors_origins: vec!["*".to_owned()],
             source_links: Vec::new(),
+            entity_definitions: PathBuf::new(),
             rpc_id_attribute: String::new(),
             max_snapshots: 50,
             max_snapshot_bytes: ByteSize::mib(10 << 10),

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tricord_agent_control::{ControlPlane, MAX_MESSAGE_BYTES};
+use tricord_correlation::EntityDefinitions;
 use tricord_metadata_client::{ClusterHandle, TenantUse};
 use tricord_model::{LimitOverrides, Tenant};
 use tricord_proxy_engine::scatter::ScatterExecutor;
@@ -39,6 +40,8 @@ pub struct ProxyDeps {
     pub shutdown: tricord_runtime::Shutdown,
     /// Returns the configured ingestion limits of a tenant for which no ingester reports them.
     pub ingestion_limits: IngestionLimitsFn,
+    /// The knowledge of span attributes and exporters.
+    pub entity_definitions: Arc<EntityDefinitions>,
 }
 
 /// The query proxy. Clones share their state.
@@ -64,6 +67,7 @@ struct ProxyState {
     scheduler: tricord_runtime::FairScheduler,
     shutdown: tricord_runtime::Shutdown,
     ingestion_limits: IngestionLimitsFn,
+    entity_definitions: Arc<EntityDefinitions>,
 }
 
 impl Proxy {
@@ -93,6 +97,7 @@ impl Proxy {
             scheduler: deps.scheduler,
             shutdown: deps.shutdown,
             ingestion_limits: deps.ingestion_limits,
+            entity_definitions: deps.entity_definitions,
             engine,
             config,
             metrics: ProxyMetrics::new(&deps.metrics),
@@ -130,6 +135,12 @@ impl Proxy {
     #[must_use]
     pub fn scatter(&self) -> &ScatterExecutor {
         self.engine().scatter()
+    }
+
+    /// Returns the knowledge of span attributes and exporters.
+    #[must_use]
+    pub fn entity_definitions(&self) -> Arc<EntityDefinitions> {
+        Arc::clone(&self.0.entity_definitions)
     }
 
     pub(crate) fn metrics(&self) -> &ProxyMetrics {

@@ -7,16 +7,20 @@
 //! Each feature is a module. `correlate`, `services`, `tags` and `source_links` connect data to its context.
 //! `causes`, `compare`, `impact`, `changes` and `verdict` analyze incidents and deployments, and `snapshots`
 //! preserves their data. `trace_analysis`, `trace_completion` and `trace_repair` work on loaded traces, and
-//! `alerts` has the lookups for alert enrichment.
+//! `alerts` has the lookups for alert enrichment. `entities`, `causes` and `verdict` get their series from one `reader`,
+//! which `definitions` configure.
 
 pub mod alerts;
 pub mod causes;
 pub mod changes;
 pub mod compare;
 pub mod correlate;
+mod definitions;
+pub mod entities;
 pub mod impact;
 mod log_fields;
 mod period;
+mod reader;
 mod resource;
 mod service_graph;
 pub mod services;
@@ -31,6 +35,7 @@ pub mod trace_repair;
 mod union_find;
 pub mod verdict;
 
+pub use definitions::EntityDefinitions;
 pub use period::Period;
 pub use resource::ServiceId;
 pub use session::{CorrelationSession, SessionOutcome};

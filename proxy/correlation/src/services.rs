@@ -37,19 +37,19 @@ pub struct CatalogRequest {
 }
 
 impl CatalogRequest {
-    fn accepts(&self, environment: &str, namespace: &str, name: &str) -> bool {
+    pub(crate) fn accepts(&self, environment: &str, namespace: &str, name: &str) -> bool {
         let is_match = |expected: &str, actual: &str| expected.is_empty() || expected == actual;
         is_match(&self.filter.environment, environment)
             && is_match(&self.filter.namespace, namespace)
             && is_match(&self.filter.name, name)
     }
 
-    fn accepts_service(&self, service: &ServiceId) -> bool {
+    pub(crate) fn accepts_service(&self, service: &ServiceId) -> bool {
         self.accepts(&service.environment, &service.namespace, &service.name)
     }
 
     /// Applies the limit, with a warning if it removes any of the `what`.
-    fn truncate<T>(&self, session: &CorrelationSession<'_>, what: &str, items: &mut Vec<T>) {
+    pub(crate) fn truncate<T>(&self, session: &CorrelationSession<'_>, what: &str, items: &mut Vec<T>) {
         if items.len() > self.limit {
             let (limit, count) = (self.limit, items.len());
             session.warn(format!("only {limit} of {count} {what} are listed; add a filter or raise limit"));

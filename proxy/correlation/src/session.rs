@@ -3,6 +3,7 @@
 mod catalog;
 mod changes;
 mod lookups;
+mod operations;
 mod profiles;
 mod span_counts;
 mod tag_tables;
@@ -167,10 +168,6 @@ impl<'a> CorrelationSession<'a> {
         period: Period,
     ) -> Result<Vec<TimeSeries>, Error> {
         let grid = StepGrid::with_points(period.end_ns(), period.end_ns() - period.start_ns(), 1);
-        self.evaluate_traceql_on_grid(query, grid).await
-    }
-
-    async fn evaluate_traceql_on_grid(&self, query: &str, grid: StepGrid) -> Result<Vec<TimeSeries>, Error> {
         let query = tricord_traceql::parse(query).map_err(|error| Error::BadData(error.to_string()))?;
         let is_weighted = query.is_weighed();
         let Body::Series(series) = query.body else {
@@ -217,7 +214,8 @@ impl<'a> CorrelationSession<'a> {
         Ok(found.lines.into_iter().map(|line| line.text).collect())
     }
 
-    async fn read_lines(
+    /// Returns the oldest or the newest `limit` lines of a LogQL query in `period`, and their memory reservation.
+    pub(crate) async fn read_lines(
         &self,
         query: &str,
         period: Period,
@@ -276,6 +274,16 @@ impl<'a> CorrelationSession<'a> {
         query: &str,
         grid: EvalGrid,
     ) -> Result<Vec<SeriesColumn>, Error> {
+        self.evaluate_promql_with_lookback(query, grid, grid.step_ms).await
+    }
+
+    /// Evaluates a PromQL query that returns an instant vector.
+    pub(crate) async fn evaluate_promql_with_lookback(
+        &self,
+        query: &str,
+        grid: EvalGrid,
+        lookback_ms: i64,
+    ) -> Result<Vec<SeriesColumn>, Error> {
         let expr = tricord_promql::parser::parse(query, &ParserOptions::default())
             .map_err(|error| Error::Internal(format!("invalid generated query {query}: {error}")))?;
         let request = QueryRequest {
@@ -283,7 +291,7 @@ impl<'a> CorrelationSession<'a> {
             expr,
             text: query.into(),
             grid,
-            lookback_ms: Some(grid.step_ms),
+            lookback_ms: Some(lookback_ms),
             count_steps: false,
             limit: 0,
         };

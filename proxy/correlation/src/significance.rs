@@ -1,10 +1,11 @@
 //! Statistical tests. Each returns a **surprise**: the negative decimal logarithm of the probability of a
 //! result at least this extreme if nothing had changed. A surprise of 3 means a chance of one in a thousand.
 
+use std::collections::BTreeMap;
 use std::f64::consts::LN_10;
 
 /// A number of hits among a number of trials.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Proportion {
     pub(crate) hits: f64,
     pub(crate) total: f64,
@@ -13,6 +14,12 @@ pub(crate) struct Proportion {
 impl Proportion {
     pub(crate) fn new(hits: usize, total: usize) -> Self {
         Self { hits: hits as f64, total: total as f64 }
+    }
+
+    /// Adds trials that are all hits or all misses.
+    pub(crate) fn add(&mut self, trials: f64, is_hit: bool) {
+        self.total += trials;
+        self.hits += if is_hit { trials } else { 0.0 };
     }
 
     /// Returns the share of hits, or 0 if there are no trials.
@@ -25,6 +32,61 @@ impl Proportion {
     pub(crate) fn smoothed_share(self) -> f64 {
         (self.hits + 1.0) / (self.total + 1.0)
     }
+}
+
+impl std::iter::Sum for Proportion {
+    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+        parts.fold(Self::default(), |sum, part| Self {
+            hits: sum.hits + part.hits,
+            total: sum.total + part.total,
+        })
+    }
+}
+
+/// Returns the smallest value that `share` of the values do not exceed. NaN values are ignored.
+pub(crate) fn quantile(values: impl Iterator<Item = f64>, share: f64) -> Option<f64> {
+    let mut values: Vec<f64> = values.filter(|value| !value.is_nan()).collect();
+    let rank = ((values.len() as f64 * share).ceil() as usize).clamp(1, values.len().max(1));
+    (!values.is_empty()).then(|| *values.select_nth_unstable_by(rank - 1, f64::total_cmp).1)
+}
+
+/// Returns the bucket that has a quantile, given the count of each bucket.
+pub(crate) fn bucket_quantile(buckets: &BTreeMap<u16, f64>, share: f64) -> Option<u16> {
+    let mut remaining = buckets.values().sum::<f64>() * share;
+    let reached = buckets.iter().find(|(_, count)| {
+        remaining -= **count;
+        remaining <= 0.0
+    });
+    reached.or(buckets.last_key_value()).map(|(bucket, _)| *bucket)
+}
+
+/// The center and the spread of some values, which a minority of outliers does not affect.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RobustLevel {
+    pub(crate) median: f64,
+    /// The median absolute deviation, scaled to match the standard deviation of a normal distribution. It is at
+    /// least 5% of the median.
+    pub(crate) deviation: f64,
+}
+
+impl RobustLevel {
+    pub(crate) fn new(values: impl Iterator<Item = f64> + Clone) -> Option<Self> {
+        let median = quantile(values.clone(), 0.5)?;
+        let deviation = 1.48 * quantile(values.map(|value| (value - median).abs()), 0.5)?;
+        Some(Self { median, deviation: deviation.max(0.05 * median.abs()) })
+    }
+}
+
+/// Returns the surprise of `observed` having a higher share than `baseline`, by the likelihood ratio of the G-test.
+/// A surprise of 3.5 corresponds to four standard deviations.
+pub(crate) fn g_test_surprise(observed: Proportion, baseline: Proportion) -> f64 {
+    if observed.share() <= baseline.share() || baseline.total == 0.0 {
+        return 0.0;
+    }
+
+    let pooled = [observed, baseline].into_iter().sum::<Proportion>().share();
+    let misses = Proportion { hits: baseline.total - baseline.hits, ..baseline };
+    binomial_surprise(observed, pooled) + binomial_surprise(misses, 1.0 - pooled)
 }
 
 /// Returns the surprise of at least `observed.hits` hits if each trial hits with `probability`. This is the
@@ -79,6 +141,13 @@ mod tests {
         check(fisher_surprise(Proportion::new(3, 4), Proportion::new(1, 4)), 17.0 / 70.0);
         check(fisher_surprise(Proportion::new(1, 4), Proportion::new(3, 4)), 1.0);
         assert!(fisher_surprise(Proportion::new(3000, 3000), Proportion::new(0, 6000)).is_finite());
+    }
+
+    #[test]
+    fn g_test_is_the_ratio_of_the_likelihoods() {
+        // With one share for all trials, each of the eight outcomes has a probability of a half.
+        check(g_test_surprise(Proportion::new(4, 4), Proportion::new(0, 4)), 1.0 / 256.0);
+        check(g_test_surprise(Proportion::new(1, 4), Proportion::new(3, 4)), 1.0);
     }
 
     #[test]

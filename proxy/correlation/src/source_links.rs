@@ -152,6 +152,13 @@ impl CodeLocations {
         locations
     }
 
+    /// Describes the innermost frame of the application, as in `checkout (orders.py:42)`.
+    pub(crate) fn describe_top_frame(&self) -> Option<String> {
+        let frame = self.0.first()?.first()?;
+        let location = format!("{}:{}", frame.path.rsplit('/').next()?, frame.line);
+        Some(if frame.function.is_empty() { location } else { format!("{} ({location})", frame.function) })
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -4,7 +4,7 @@
 //! therefore repeated for a control that was not deployed: the old version if it is still running, and
 //! otherwise the same time on previous days. A change that the control also shows is expected.
 //!
-//! [`subject`] finds the deployment, [`cohort`] loads the data, and [`measurement`] applies the tests in
+//! [`subject`] finds the deployment, [`cohort`] and [`requests`] load the data, and [`measurement`] applies the tests in
 //! [`statistics`] and [`latency`]. [`dependency`] checks whether a regression comes from another service.
 
 mod catalog_cache;
@@ -12,8 +12,11 @@ mod cohort;
 mod dependency;
 mod latency;
 mod measurement;
+mod requests;
 mod statistics;
 mod subject;
+
+use std::sync::Arc;
 
 use futures::future::{try_join, try_join_all};
 use tricord_api::types::changes::Change;
@@ -24,6 +27,7 @@ use tricord_api::types::verdict::{
 use tricord_model::time_units::DAY_MS;
 use tricord_proxy_engine::Error;
 
+use crate::definitions::EntityDefinitions;
 use crate::period::{MINUTE_MS, Period};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
@@ -48,6 +52,8 @@ pub struct VerdictRequest {
     pub window_ms: i64,
     /// The time of the request, in Unix milliseconds.
     pub now_ms: i64,
+    /// The knowledge of attribute names and exporters.
+    pub definitions: Arc<EntityDefinitions>,
 }
 
 /// Rates a deployment. It writes nothing.
@@ -79,7 +85,7 @@ pub async fn rate_deployment(
     let available_ms =
         (next_ms.unwrap_or(i64::MAX).min(request.now_ms) - start_ms).clamp(0, request.window_ms);
     let minutes = available_ms / MINUTE_MS;
-    let catalogs = CatalogCache::default();
+    let catalogs = CatalogCache::new(request.definitions.clone());
     if minutes > 0 {
         let window = Period::new("window", start_ms, start_ms + minutes * MINUTE_MS)?;
         report.analysis =
@@ -147,7 +153,7 @@ async fn control_day(
     let offset_ms = days_ago * DAY_MS;
     let window = Period::new("control period", window.start_ms - offset_ms, window.end_ms - offset_ms)?;
     let (baseline, catalog) = catalogs.load(session, window).await?;
-    let entries = ServiceEntries { catalog: &catalog, service };
+    let entries = ServiceEntries { directory: &catalog, definitions: &catalogs.definitions, service };
     let has_data = entries.iter().next().is_some();
     Ok(has_data.then(|| Comparison { candidate: entries.cohort(window), baseline: entries.cohort(baseline) }))
 }
@@ -160,7 +166,7 @@ async fn analyze(
     window: Period,
 ) -> Result<DeploymentAnalysis, Error> {
     let (baseline, catalog) = catalogs.load(session, window).await?;
-    let entries = ServiceEntries { catalog: &catalog, service };
+    let entries = ServiceEntries { directory: &catalog, definitions: &catalogs.definitions, service };
     let detected = change.filter(|change| change.detected_ms.is_some());
     let [version, previous] =
         detected.map_or(["", ""], |change| [&change.version, &change.previous_version].map(String::as_str));

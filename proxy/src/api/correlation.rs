@@ -22,6 +22,7 @@ pub(super) fn routes() -> Router<Proxy> {
         .bind_typed(&routes::correlation::RESOURCES, catalog::list_resources)
         .bind_typed(&routes::correlation::SERVICES, catalog::list_services)
         .bind_typed(&routes::correlation::SERVICE_MAP, catalog::build_service_map)
+        .bind_typed(&routes::correlation::ENTITIES, catalog::list_entities)
         .bind_typed(&routes::correlation::CAUSES, causes::find_causes)
         .bind_typed(&routes::correlation::COMPARE, compare::compare)
         .bind_typed(&routes::correlation::IMPACT, impact::find_impact)

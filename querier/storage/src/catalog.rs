@@ -14,3 +14,4 @@ pub(crate) mod encoding;
 pub(crate) mod identity;
 
 pub(crate) use builder::{CatalogBuilder, ONLY_TENANT, RecordId, resource_key};
+pub use identity::resource_labels;

@@ -60,6 +60,7 @@ pub mod wal;
 #[cfg(test)]
 mod tests;
 
+pub use crate::catalog::resource_labels;
 pub use crate::cold::{BucketFile, ColdBackupOptions, ColdBucket, ColdReads, shard_directory};
 pub use crate::config::{
     ClassStats, CleanupReport, CompactionReport, FlushReport, FsyncMode, ReplayProgress, SeriesQuota,

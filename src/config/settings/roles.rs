@@ -110,6 +110,20 @@ impl Settings {
         }
     }
 
+    /// Returns the built-in entity definitions, extended by the operator's file.
+    pub(crate) fn entity_definitions(&self) -> Result<tricord_correlation::EntityDefinitions> {
+        let path = &self.proxy.entity_definitions;
+        let load = || {
+            let text = if path.as_os_str().is_empty() {
+                String::new()
+            } else {
+                crate::config::file::read_text(path)?
+            };
+            anyhow::Ok(tricord_correlation::EntityDefinitions::new(&text)?)
+        };
+        load().with_context(|| format!("setting proxy.entity_definitions: {}", path.display()))
+    }
+
     /// Validates the settings of all roles, regardless of this process's role, because all processes may
     /// share one file.
     pub(crate) fn validate(&self) -> Result<()> {

@@ -93,7 +93,14 @@ impl CorrelationBackend for ProxyCorrelationBackend {
     ) -> Result<Option<RankedCause>, BackendError> {
         let window = Period::new("window", now_ms.saturating_sub(WINDOW_MS), now_ms)
             .map_err(|error| classify_error(error.into()))?;
-        let request = CausesRequest { service: to_correlation_id(service), window, baseline: None, now_ms };
+        let definitions = self.0.entity_definitions();
+        let request = CausesRequest {
+            service: to_correlation_id(service),
+            window,
+            baseline: None,
+            now_ms,
+            definitions,
+        };
         let mut causes = Vec::new();
         for tenant in tenants {
             let report = find_causes(&self.session(tenant), &request).await.map_err(classify_error)?;

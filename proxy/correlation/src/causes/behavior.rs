@@ -2,17 +2,25 @@
 //! span or a response from a callee. Each operation is compared only with itself, so a different mix of
 //! requests changes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
+use tricord_model::TraceId;
 use tricord_model::text::quote;
+use tricord_proxy_engine::Error;
 
-use super::finding::{Finding, format_proportion};
+use super::finding::Finding;
+use super::loader::load_sample;
+use super::periods::AnalysisPeriods;
 use super::phrases::phrase_filter;
 use super::sample::{EventId, Observation, OperationKey, SampleComparison, SpanEvent};
+use super::wording::format_percent;
 use crate::QueryLanguage;
 use crate::log_fields::level_filter;
-use crate::resource::ServiceSelectors;
+use crate::period::Period;
+use crate::reader::service_entity;
+use crate::resource::{ServiceId, ServiceSelectors, any_of};
+use crate::session::CorrelationSession;
 use crate::significance::{Proportion, fisher_surprise};
 
 /// The surprise at which a change is significant.
@@ -20,6 +28,19 @@ const SIGNIFICANT_SURPRISE: f64 = 4.5;
 /// Events that are present or absent in a larger share of the baseline depend on the request's data, and are
 /// ignored.
 const MAX_BASELINE_SHARE: f64 = 0.02;
+/// The number of time slices from which traces are sampled.
+const WINDOW_SLICES: i64 = 10;
+const BASELINE_SLICES: i64 = 20;
+/// The score of a change that is seen in only one slice. Under heavy traffic, its traces are nearly simultaneous.
+const MAX_SINGLE_SLICE_SCORE: f64 = 0.9;
+/// The most findings that are compared with each other.
+const MAX_FINDINGS: usize = 200;
+/// A finding explains another if it precedes it in this share of its traces, which then gets this part of its score.
+const MIN_PRECEDED_SHARE: f64 = 0.8;
+const EXPLAINED_FACTOR: f64 = 0.9;
+
+/// A finding, and when in each affected trace its span ended.
+type TracedFinding = (Finding, HashMap<TraceId, i64>);
 
 /// An event that appeared or vanished.
 #[derive(Clone, Copy)]
@@ -65,7 +86,6 @@ fn is_suspicious(
 ) -> bool {
     let sample = if has_appeared { &samples.window } else { &samples.baseline };
     match sample.events.get(&event) {
-        Some(SpanEvent::ErrorOrigin) => has_appeared,
         Some(SpanEvent::Callee(_)) => !has_appeared,
         Some(SpanEvent::Phrase { is_error: true, .. }) => has_appeared,
         Some(SpanEvent::Phrase { .. } | SpanEvent::Child(_)) => !is_redeployed,
@@ -106,23 +126,106 @@ fn find_changes(
     [appeared.max_by(by_surprise), vanished.max_by(by_surprise)]
 }
 
-pub(super) fn detect(samples: &SampleComparison) -> Vec<Finding> {
+/// Compares samples of the traces of the services that `filter` selects. `traced` are the services with spans.
+pub(super) async fn detect(
+    session: &CorrelationSession<'_>,
+    filter: &ServiceId,
+    traced: &BTreeSet<ServiceId>,
+    periods: &AnalysisPeriods,
+) -> Result<Vec<Finding>, Error> {
+    let query = match filter.name.is_empty() {
+        _ if traced.is_empty() => return Ok(Vec::new()),
+        true => {
+            format!("{{ resource.service.name =~ {} }}", any_of(traced.iter().map(|service| &service.name)))
+        }
+        false => format!("{{ {} }}", filter.span_condition()),
+    };
+
+    let is_normal = |slice: &Period| {
+        let steps = periods.timeline.steps.iter().zip(&periods.is_baseline).take(periods.first_recent_step);
+        steps
+            .filter(|(step, _)| step.start_ms < slice.end_ms)
+            .last()
+            .is_some_and(|(_, is_baseline)| *is_baseline)
+    };
+    let window_slices = periods.window.slices(WINDOW_SLICES).collect();
+    let baseline_slices = periods.baseline.slices(BASELINE_SLICES).filter(is_normal).collect();
+    let (window, baseline) = futures::try_join!(
+        load_sample(session, &query, filter, periods.window, window_slices),
+        load_sample(session, &query, filter, periods.baseline, baseline_slices),
+    )?;
+
+    let samples = SampleComparison { window, baseline };
+    let findings = tricord_runtime::blocking_when(true, move || demote_reactions(compare(&samples))).await;
+
+    // The catalog may know a namespace or an environment that the spans do not declare.
+    let resolved = findings.into_iter().filter_map(|finding| {
+        let service = traced
+            .get(&finding.service)
+            .or_else(|| traced.iter().find(|known| finding.service.matches(known)))?;
+        Some(Finding { entity: service_entity(service), service: service.clone(), ..finding })
+    });
+    Ok(resolved.collect())
+}
+
+fn compare(samples: &SampleComparison) -> Vec<TracedFinding> {
     let mut findings = Vec::new();
     for (key, window) in &samples.window.operations {
         let Some(baseline) = samples.baseline.operations.get(key) else { continue };
         let [window, baseline] = [window, baseline]
             .map(|all| all.iter().filter(|observation| observation.is_complete).collect::<Vec<_>>());
+
         for change in find_changes(samples, &window, &baseline).into_iter().flatten() {
-            let affected = window.iter().copied().filter(|observation| change.affects(observation));
-            findings.extend(explain(samples, key, change).map(|finding| finding.with_affected(affected)));
+            let affected: Vec<&Observation> =
+                window.iter().copied().filter(|one| change.affects(one)).collect();
+            findings
+                .extend(explain(samples, key, change).map(|finding| add_observations(finding, &affected)));
         }
     }
     findings
 }
 
+fn add_observations(mut finding: Finding, affected: &[&Observation]) -> TracedFinding {
+    let mut ends: HashMap<TraceId, i64> = HashMap::new();
+    for observation in affected {
+        let mut processes = observation.callee.iter().chain([&observation.resource]);
+        finding.processes.extend(processes.find(|process| process.service == finding.service).cloned());
+        ends.entry(observation.trace)
+            .and_modify(|end| *end = observation.end_ns.min(*end))
+            .or_insert(observation.end_ns);
+    }
+
+    let starts = || affected.iter().map(|observation| observation.slice.start_ms);
+    finding.onset_ms = starts().min();
+    if starts().min() == starts().max() {
+        finding.score = finding.score.min(MAX_SINGLE_SLICE_SCORE);
+    }
+    (finding, ends)
+}
+
+/// A caller reacts to a faulty callee by taking another code path. Such a finding must rank below a finding of
+/// another service that precedes it in the same traces.
+fn demote_reactions(mut findings: Vec<TracedFinding>) -> Vec<Finding> {
+    findings.retain(|(finding, _)| finding.score >= 1.0);
+    findings.sort_by(|a, b| b.0.score.total_cmp(&a.0.score));
+    findings.truncate(MAX_FINDINGS);
+
+    let demote = |(finding, ends): &TracedFinding| {
+        let explaining = findings.iter().filter(|(other, other_ends)| {
+            let preceded =
+                ends.iter().filter(|(trace, end)| other_ends.get(*trace).is_some_and(|other| other < *end));
+            other.service != finding.service
+                && preceded.count() as f64 >= MIN_PRECEDED_SHARE * ends.len() as f64
+        });
+        let score = explaining.map(|(other, _)| other.score * EXPLAINED_FACTOR).fold(finding.score, f64::min);
+        Finding { score, ..finding.clone() }
+    };
+    findings.iter().map(demote).collect()
+}
+
 /// Describes a change. The evidence of a vanished event is a query over the baseline, where the event exists.
 fn explain(samples: &SampleComparison, key: &OperationKey, change: EventChange) -> Option<Finding> {
-    use EvidenceKind::{Errors, MissingLog, MissingSpan, NewLog, NewSpan, Silence};
+    use EvidenceKind::{MissingLog, MissingSpan, NewLog, NewSpan, Silence};
     use QueryLanguage::{Logql, Traceql};
 
     let sample = if change.has_appeared { &samples.window } else { &samples.baseline };
@@ -147,20 +250,15 @@ fn explain(samples: &SampleComparison, key: &OperationKey, change: EventChange) 
             let query = format!("{{ {operation} }} > {{ {} }}", callee.span_condition());
             (Silence, format!("does not reach {callee}"), Traceql, query)
         }
-        (SpanEvent::ErrorOrigin, _) => {
-            (Errors, "fails".to_owned(), Traceql, format!("{{ {operation} && status = error }}"))
-        }
     };
     let description = format!(
-        "in {} requests ({} in the baseline), {key} {action}",
-        format_proportion(change.window),
-        format_proportion(change.baseline)
+        "{key} {action} in {} of the sampled requests, against {} in the baseline",
+        format_percent(change.window.share()),
+        format_percent(change.baseline.share())
     );
-    let evidence = CauseEvidence { kind, description, language, query, period: sample.period };
-    let score = change.surprise / SIGNIFICANT_SURPRISE;
-    Some(match event {
-        SpanEvent::Callee(callee) => Finding::new(callee.clone(), score, evidence),
-        SpanEvent::ErrorOrigin => Finding::for_operation(key, &samples.baseline, score, evidence),
-        SpanEvent::Phrase { .. } | SpanEvent::Child(_) => Finding::new(key.service.clone(), score, evidence),
-    })
+
+    let evidence = CauseEvidence { kind, description, language, query, period: sample.period, count: None };
+    let service = if let SpanEvent::Callee(callee) = event { callee } else { &key.service };
+    let next_step = format!("compare a recent trace of {service} and its log lines with an older one");
+    Some(Finding::new(service.clone(), change.surprise / SIGNIFICANT_SURPRISE, evidence, next_step))
 }

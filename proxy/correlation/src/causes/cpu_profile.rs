@@ -3,7 +3,7 @@
 //! A function must use more cores and a larger share of the service's CPU time. More traffic or more instances
 //! raise only the cores, and a decline in other work raises only the share.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use futures::future::try_join;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -14,10 +14,10 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors};
 
 use super::finding::Finding;
-use super::resource_usage::MAX_SCORE;
-use super::sample::SampleComparison;
+use super::periods::AnalysisPeriods;
 use crate::QueryLanguage;
 use crate::period::{MINUTE_MS, Period};
+use crate::reader::SystemReader;
 use crate::resource::ServiceId;
 use crate::session::{CorrelationSession, ProfileSelection};
 
@@ -36,6 +36,8 @@ const MIN_ADDED_CORES: f64 = 0.02;
 const MIN_FUNCTION_CPU_NS: u64 = 500_000_000;
 /// A function is named instead of its callers if it has this share of the largest growth.
 const MIN_EXPLAINED_SHARE: f64 = 0.8;
+/// The highest score. High usage does not prove that requests are affected.
+const MAX_SCORE: f64 = 1.2;
 const MAX_NAME_CHARS: usize = 200;
 
 /// A function's part of the CPU usage in one period.
@@ -124,23 +126,24 @@ fn find_regression<'a>(window: &'a MergedProfile, baseline: &MergedProfile) -> O
 }
 
 pub(super) async fn detect(
-    session: &CorrelationSession<'_>,
-    samples: &SampleComparison,
+    reader: &SystemReader<'_>,
+    services: &BTreeSet<ServiceId>,
+    periods: &AnalysisPeriods,
 ) -> Result<Vec<Finding>, Error> {
-    let [window, baseline] = [samples.window.period, samples.baseline.period]
-        .map(|period| Period { start_ms: period.start_ms.max(period.end_ms - MAX_PERIOD_MS), ..period });
-    let mut entries = list_profiled_resources(session, baseline).await?;
-    if entries.is_empty() {
+    let session = reader.session;
+    let entries = reader.directory.entries();
+    if !entries.iter().any(|entry| entry.signal == Signal::Profiles) {
         return Ok(Vec::new());
     }
-    // A selector must be valid in both periods, which may have different pods.
-    entries.extend(list_profiled_resources(session, window).await?);
+
+    let [window, baseline] = [periods.window, periods.baseline]
+        .map(|period| Period { start_ms: period.start_ms.max(period.end_ms - MAX_PERIOD_MS), ..period });
     let mut comparisons = Vec::new();
-    for service in samples.window.services().into_iter().filter(|service| !service.name.is_empty()) {
+    for service in services {
         let is_selected = |entry: &CatalogEntry| {
             entry.resource.service == service.name && service.matches(&ServiceId::from(&entry.resource))
         };
-        for matchers in build_selectors(&entries, Signal::Profiles, is_selected) {
+        for matchers in build_selectors(entries, Signal::Profiles, is_selected) {
             comparisons.push(compare(session, service, matchers, window, baseline));
         }
     }
@@ -151,19 +154,6 @@ pub(super) async fn detect(
     let findings: Vec<Option<Finding>> =
         stream::iter(comparisons).buffered(COMPARISON_CONCURRENCY).try_collect().await?;
     Ok(findings.into_iter().flatten().collect())
-}
-
-async fn list_profiled_resources(
-    session: &CorrelationSession<'_>,
-    period: Period,
-) -> Result<Vec<CatalogEntry>, Error> {
-    let mut entries = match session.list_resources(period).await {
-        // `resource_usage` reads the catalog too, and reports the limit.
-        Err(Error::Execution(_)) => Vec::new(),
-        entries => entries?,
-    };
-    entries.retain(|entry| entry.signal == Signal::Profiles);
-    Ok(entries)
 }
 
 async fn compare(
@@ -193,9 +183,11 @@ async fn compare(
             language: QueryLanguage::Pyroscope,
             query: selection.query(),
             period: window,
+            count: None,
         };
         let score = (growth.share_gain() / SIGNIFICANT_SHARE_GAIN).min(MAX_SCORE);
-        Some(Finding::new(service, score, evidence))
+        let next_step = format!("compare the CPU profiles of {service}");
+        Some(Finding::new(service, score, evidence, next_step))
     };
     Ok(tricord_runtime::blocking_when(true, build_finding).await)
 }

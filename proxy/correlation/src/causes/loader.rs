@@ -10,7 +10,7 @@ use tricord_proxy_engine::resources::QueryResources;
 
 use super::sample::{SampledTrace, TraceSample};
 use crate::period::{NANOS_PER_MS, Period};
-use crate::resource::{ServiceId, ServiceSelectors, any_of};
+use crate::resource::{ServiceId, any_of};
 use crate::session::CorrelationSession;
 use crate::trace_analysis::{self, TraceAnalyzer, TraceProfile};
 
@@ -29,31 +29,22 @@ const LOG_MARGIN_MS: i64 = 2_000;
 /// Log lines are queried at most this long after a slice, even if one of its traces lasts longer.
 const MAX_LOG_OVERHANG_MS: i64 = 300_000;
 
-#[derive(Clone, Copy, Debug)]
-pub(super) struct SampleOptions {
-    /// The number of time slices. Each contributes its newest traces, which spreads the sample over the period.
-    pub(super) slices: i64,
-    /// Whether to sample only traces in which the service failed. Their log lines are not loaded.
-    pub(super) failed_only: bool,
-}
-
-/// Loads a sample of the traces of `service` that start in `period`.
+/// Loads a sample of the traces that start in `period` and match a TraceQL query. Each of `slices` contributes its
+/// newest traces, which spreads the sample over the period.
 pub(super) async fn load_sample(
     session: &CorrelationSession<'_>,
+    query: &str,
     service: &ServiceId,
     period: Period,
-    options: SampleOptions,
+    slices: Vec<Period>,
 ) -> Result<TraceSample, Error> {
-    let status = if options.failed_only { " && status = error" } else { "" };
-    let query = format!("{{ {}{status} }}", service.span_condition());
     let mut sample = TraceSample::new(period);
     let load_slice = async |slice: Period| {
-        let mut traces = load_traces(session, &query, slice).await?;
-        let needs_lines = !options.failed_only && !traces.is_empty();
-        let lines = if needs_lines { load_lines(session, &mut traces, slice).await? } else { None };
+        let mut traces = load_traces(session, query, slice).await?;
+        let lines = if traces.is_empty() { None } else { load_lines(session, &mut traces, slice).await? };
         Ok::<_, Error>((slice, traces, lines))
     };
-    let loads: Vec<_> = period.slices(options.slices).map(&load_slice).collect();
+    let loads: Vec<_> = slices.into_iter().map(&load_slice).collect();
     let mut slices = stream::iter(loads).buffered(SLICE_CONCURRENCY);
     while let Some((slice, mut traces, lines)) = slices.try_next().await? {
         let (service, known_events) = (service.clone(), sample.events.len());

@@ -1,6 +1,7 @@
 //! A sample of a service's traces, with their spans grouped by operation.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
@@ -9,11 +10,12 @@ use hex::FromHex;
 use tricord_fragment::log::{LineLabels, LogLines};
 use tricord_model::TraceId;
 use tricord_model::logs::DETECTED_LEVEL;
+use tricord_model::text::quote;
 
 use super::phrases::phrases;
 use crate::log_fields::ERROR_LEVELS;
 use crate::period::Period;
-use crate::resource::{ResourceId, ServiceId};
+use crate::resource::{ResourceId, ServiceId, ServiceSelectors};
 use crate::trace_analysis::{CalledPeer, SpanProfile, TraceProfile};
 
 /// Example lines are truncated to this many characters.
@@ -29,11 +31,32 @@ pub(super) struct OperationKey {
     pub(super) peer: Option<CalledPeer>,
 }
 
+impl OperationKey {
+    /// Returns the TraceQL condition, without braces, that selects the operation's spans.
+    pub(super) fn span_condition(&self) -> String {
+        let peer =
+            self.peer.as_ref().map(|peer| format!(" && span.{} = {}", peer.attribute, quote(&peer.name)));
+        format!(
+            "{} && name = {}{}",
+            self.service.span_condition(),
+            quote(&self.name),
+            peer.unwrap_or_default()
+        )
+    }
+}
+
+impl fmt::Display for OperationKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.peer {
+            Some(peer) => write!(f, "{:?} from {} to {}", self.name, self.service, peer.name),
+            None => write!(f, "{:?} of {}", self.name, self.service),
+        }
+    }
+}
+
 /// Something that a span did.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum SpanEvent {
-    /// The span failed, and no descendant explains the failure.
-    ErrorOrigin,
     /// The span has a child of the same service with this name.
     Child(Arc<str>),
     /// The span's call reached this service.
@@ -46,7 +69,7 @@ pub(super) enum SpanEvent {
 /// Identifies a [`SpanEvent`] in both samples.
 pub(super) type EventId = u64;
 
-pub(super) fn event_id(event: impl std::hash::Hash) -> EventId {
+fn event_id(event: impl std::hash::Hash) -> EventId {
     FixedState::default().hash_one(event)
 }
 
@@ -60,8 +83,6 @@ pub(super) struct Observation {
     pub(super) resource: Arc<ResourceId>,
     /// The process that the spans called.
     pub(super) callee: Option<Arc<ResourceId>>,
-    /// The median self time of the spans.
-    pub(super) self_ns: i64,
     /// The earliest end of the spans, relative to the start of the trace.
     pub(super) end_ns: i64,
     /// The sorted events of any span, and the sorted events that all spans have.
@@ -76,11 +97,9 @@ pub(super) struct Observation {
 #[derive(Debug)]
 pub(super) struct TraceSample {
     pub(super) period: Period,
-    /// For each trace, the duration of its first span in the service.
-    pub(super) request_durations_ns: Vec<i64>,
     pub(super) operations: BTreeMap<OperationKey, Vec<Observation>>,
     pub(super) events: HashMap<EventId, SpanEvent, RandomState>,
-    pub(super) resources: BTreeSet<Arc<ResourceId>>,
+    resources: BTreeSet<Arc<ResourceId>>,
 }
 
 /// The samples of the two periods.
@@ -101,27 +120,7 @@ pub(super) struct SampledTrace {
 
 impl TraceSample {
     pub(super) fn new(period: Period) -> Self {
-        Self {
-            period,
-            request_durations_ns: Vec::new(),
-            operations: BTreeMap::new(),
-            events: HashMap::default(),
-            resources: BTreeSet::new(),
-        }
-    }
-
-    pub(super) fn trace_count(&self) -> usize {
-        self.request_durations_ns.len()
-    }
-
-    /// Returns the services that the sampled requests reached.
-    pub(super) fn services(&self) -> BTreeSet<&ServiceId> {
-        self.resources.iter().map(|resource| &resource.service).collect()
-    }
-
-    /// Returns the sampled processes of a service.
-    pub(super) fn processes<'a>(&'a self, service: &'a ServiceId) -> impl Iterator<Item = &'a ResourceId> {
-        self.resources.iter().map(|resource| &**resource).filter(move |resource| resource.service == *service)
+        Self { period, operations: BTreeMap::new(), events: HashMap::default(), resources: BTreeSet::new() }
     }
 
     /// Adds the phrases of each line to the events of its span. A line without a known span ID belongs to the
@@ -167,7 +166,7 @@ impl TraceSample {
         id
     }
 
-    /// Adds the spans of `service` and their descendants.
+    /// Adds the spans of `service` and their descendants. An empty name selects all spans.
     pub(super) fn add_trace(&mut self, service: &ServiceId, trace: SampledTrace, slice: Period) {
         let SampledTrace {
             id,
@@ -175,19 +174,15 @@ impl TraceSample {
             mut events,
             has_all_lines,
         } = trace;
-        let Some(request) = spans.iter().find(|span| service.matches(&span.resource.service)) else { return };
-        self.request_durations_ns.push(request.duration_ns);
 
         let mut is_reached = vec![false; spans.len()];
         let mut groups: BTreeMap<_, Vec<usize>> = BTreeMap::new();
         for (index, span) in spans.iter().enumerate() {
             is_reached[index] = span.parent.is_some_and(|parent| is_reached[parent])
+                || service.name.is_empty()
                 || service.matches(&span.resource.service);
             if !is_reached[index] {
                 continue;
-            }
-            if span.is_error_origin {
-                events[index].push(self.intern(SpanEvent::ErrorOrigin));
             }
             if let Some(callee) = span.callee {
                 events[index].push(self.intern(SpanEvent::Callee(spans[callee].resource.service.clone())));
@@ -201,15 +196,12 @@ impl TraceSample {
 
         for ((key, resource, callee), indexes) in groups {
             let resource = self.intern_resource(resource);
-            let mut self_times_ns: Vec<i64> = indexes.iter().map(|index| spans[*index].self_ns).collect();
-            self_times_ns.sort_unstable();
             let (any_events, common_events) = combine_events(indexes.iter().map(|index| &events[*index]));
             let observation = Observation {
                 trace: id,
                 slice,
                 resource,
                 callee: callee.map(|callee| self.intern_resource(callee)),
-                self_ns: self_times_ns[self_times_ns.len() / 2],
                 end_ns: indexes.iter().map(|index| spans[*index].end_ns).min().unwrap_or(0),
                 any_events,
                 common_events,

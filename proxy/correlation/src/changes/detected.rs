@@ -162,11 +162,15 @@ fn describe(
 }
 
 fn evidence(entry: &CatalogEntry, time_ms: i64) -> ChangeEvidence {
-    let language = QueryLanguage::from(entry.signal);
+    ChangeEvidence::new(QueryLanguage::from(entry.signal), entry_query(entry), time_ms)
+}
+
+/// Returns a query for the data of a catalog entry, in the language of its signal.
+pub(crate) fn entry_query(entry: &CatalogEntry) -> String {
     let (prefix, separator) = if entry.signal == Signal::Traces { ("resource.", " && ") } else { ("", ", ") };
     let conditions: Vec<String> =
         entry.labels.iter().map(|(name, value)| format!("{prefix}{name} = {}", quote(value))).collect();
-    ChangeEvidence::new(language, format!("{{ {} }}", conditions.join(separator)), time_ms)
+    format!("{{ {} }}", conditions.join(separator))
 }
 
 #[cfg(test)]

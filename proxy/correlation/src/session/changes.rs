@@ -4,7 +4,6 @@ use tricord_logql::metric::MetricSeries;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::write::{LogRecord, write_logs_in_context};
 use tricord_series::StepGrid;
-use tricord_traceql::metric::TimeSeries;
 
 use super::CorrelationSession;
 use crate::period::{NANOS_PER_MS, Period};
@@ -19,18 +18,6 @@ fn step_grid(period: Period, step_ms: i64) -> StepGrid {
 }
 
 impl CorrelationSession<'_> {
-    /// Evaluates a TraceQL metric query for each step of `period`.
-    pub(crate) async fn evaluate_traceql_in_steps(
-        &self,
-        query: &str,
-        period: Period,
-        step_ms: i64,
-    ) -> Result<Vec<TimeSeries>, Error> {
-        let series = self.evaluate_traceql_on_grid(query, step_grid(period, step_ms)).await?;
-        self.reserve(series.iter().map(|series| series.points.len() as u64 * BYTES_PER_POINT).sum())?;
-        Ok(series)
-    }
-
     /// Evaluates a LogQL metric query at the end of each step of `period`.
     pub(crate) async fn evaluate_logql_in_steps(
         &self,

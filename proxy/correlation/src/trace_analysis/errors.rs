@@ -27,7 +27,7 @@ pub(super) struct ErrorAnalysis {
 
 /// The closest failure at or below a span. The derived order breaks ties in favor of the earliest failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct NearestFailure {
+struct NearestFailure {
     /// Number of tree levels between the span and the failure.
     levels: u32,
     failed_at_ns: i64,
@@ -42,7 +42,7 @@ pub(super) fn analyze_errors(analyzer: &TraceAnalyzer<'_>) -> ErrorAnalysis {
 }
 
 /// Returns the nearest failure of every span, and the failed spans that no descendant's failure explains.
-pub(super) fn find_origins(analyzer: &TraceAnalyzer<'_>) -> (Vec<Option<NearestFailure>>, Vec<u32>) {
+fn find_origins(analyzer: &TraceAnalyzer<'_>) -> (Vec<Option<NearestFailure>>, Vec<u32>) {
     let (mut nearest, mut origins) = (vec![None; analyzer.spans.len()], Vec::new());
     for index in analyzer.tree.order.iter().rev().copied() {
         let below = find_cause(analyzer, &nearest, index).map(|(nearest, _)| nearest);

@@ -8,7 +8,6 @@ use foldhash::fast::RandomState;
 use tricord_traceql::value::Kind;
 
 use super::TraceAnalyzer;
-use super::errors::find_origins;
 use super::spans::peer_attribute;
 use crate::resource::ResourceId;
 
@@ -33,13 +32,8 @@ pub(crate) struct SpanProfile {
     pub(crate) peer: Option<CalledPeer>,
     /// The server span of this client span.
     pub(crate) callee: Option<usize>,
-    /// The span's self time. For a span with a callee, this is the time that the call was in transit.
-    pub(crate) self_ns: i64,
-    pub(crate) duration_ns: i64,
     /// The end of the span, relative to the start of the trace.
     pub(crate) end_ns: i64,
-    /// Whether the span failed, and no failure of a descendant explains it.
-    pub(crate) is_error_origin: bool,
 }
 
 /// The stored spans of a trace. Parents precede their children.
@@ -55,9 +49,6 @@ pub(crate) struct TraceProfile {
 
 impl TraceProfile {
     pub(crate) fn new(analyzer: &TraceAnalyzer<'_>) -> Self {
-        let mut is_origin = vec![false; analyzer.spans.len()];
-        find_origins(analyzer).1.into_iter().for_each(|index| is_origin[index as usize] = true);
-        let self_times_ns = self_times_without_sibling_calls(analyzer);
         let mut resources: HashMap<&[u8], Arc<ResourceId>, RandomState> = HashMap::default();
         // The profile index of each span. A lost span has the index of its closest stored ancestor.
         let mut positions: Vec<Option<usize>> = vec![None; analyzer.spans.len()];
@@ -92,10 +83,7 @@ impl TraceProfile {
                 peer: peer
                     .map(|(attribute, _)| CalledPeer { attribute, name: analyzer.strings.get(span.peer) }),
                 callee: None,
-                self_ns: self_times_ns[index as usize],
-                duration_ns: span.duration_ns(),
                 end_ns: span.end_ns - analyzer.start_ns,
-                is_error_origin: is_origin[index as usize],
             });
         }
         let to_signed = |time_ns: u64| i64::try_from(time_ns).unwrap_or(i64::MAX);
@@ -108,28 +96,4 @@ impl TraceProfile {
             has_lost_spans: lost.any(|index| analyzer.tree.parent(index).is_some()),
         }
     }
-}
-
-/// Returns the self times, adjusted for calls that were recorded as siblings. If a span covers the start and
-/// more than half of the longest client span among its siblings, the overlap is subtracted from its self
-/// time. Asynchronous frameworks often record a handler and the call that it waits for as siblings. Without
-/// the adjustment, the handler would be blamed for a slow callee.
-fn self_times_without_sibling_calls(analyzer: &TraceAnalyzer<'_>) -> Vec<i64> {
-    let mut self_times_ns = analyzer.self_times_ns.clone();
-    for &parent in &analyzer.tree.order {
-        let siblings = || {
-            let children = analyzer.tree.children(parent).iter();
-            children.map(|index| (*index as usize, &analyzer.spans[*index as usize]))
-        };
-        let calls = siblings().map(|(_, span)| span).filter(|span| span.kind == Kind::Client);
-        let Some(call) = calls.max_by_key(|span| span.duration_ns()) else { continue };
-        for (index, span) in siblings().filter(|(_, span)| !span.is_call() && span.start_ns <= call.start_ns)
-        {
-            let overlap_ns = span.end_ns.min(call.end_ns) - call.start_ns;
-            if overlap_ns > call.duration_ns() / 2 {
-                self_times_ns[index] = (self_times_ns[index] - overlap_ns).max(0);
-            }
-        }
-    }
-    self_times_ns
 }

@@ -9,34 +9,39 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::BASELINE_MS;
+use crate::definitions::EntityDefinitions;
 use crate::period::Period;
+use crate::reader::EntityDirectory;
 use crate::session::CorrelationSession;
 
-type SharedEntries = Arc<[CatalogEntry]>;
-
 /// Catalog entries by the start and end of a window. The session keeps their memory reserved.
-#[derive(Default)]
-pub(super) struct CatalogCache(Mutex<BTreeMap<(i64, i64), SharedEntries>>);
+pub(super) struct CatalogCache {
+    directories: Mutex<BTreeMap<(i64, i64), Arc<EntityDirectory>>>,
+    pub(super) definitions: Arc<EntityDefinitions>,
+}
 
 impl CatalogCache {
+    pub(super) fn new(definitions: Arc<EntityDefinitions>) -> Self {
+        Self { directories: Mutex::default(), definitions }
+    }
+
     /// Returns the baseline of a window, and the catalog entries of both.
     pub(super) async fn load(
         &self,
         session: &CorrelationSession<'_>,
         window: Period,
-    ) -> Result<(Period, SharedEntries), Error> {
+    ) -> Result<(Period, Arc<EntityDirectory>), Error> {
         let baseline = Period::new("baseline", window.start_ms - BASELINE_MS, window.start_ms)?;
         let key = (window.start_ms, window.end_ms);
-        let cached = self.0.lock().get(&key).cloned();
+        let cached = self.directories.lock().get(&key).cloned();
         if let Some(entries) = cached {
             return Ok((baseline, entries));
         }
         let entries = session.list_resources(Period { end_ms: window.end_ms, ..baseline }).await?;
-        let entries = SharedEntries::from(entries);
-        self.0.lock().insert(key, Arc::clone(&entries));
+        let entries = Arc::new(EntityDirectory::new(entries));
+        self.directories.lock().insert(key, Arc::clone(&entries));
         Ok((baseline, entries))
     }
 }

@@ -1,20 +1,26 @@
 //! A cohort is some of a service's processes in one period. This module selects and loads its data by minute.
 
-use futures::future::{try_join, try_join4};
+use std::sync::Arc;
+
+use futures::future::try_join4;
 use tricord_model::logs::DETECTED_LEVEL;
 use tricord_model::{METRIC_NAME, Matcher, Signal};
 use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector, format_span_condition};
 
-use super::latency::RequestDurations;
+use super::requests::RequestData;
 use crate::changes::split_image;
+use crate::definitions::EntityDefinitions;
 use crate::log_fields::ERROR_LEVELS;
 use crate::period::{MINUTE_MS, NANOS_PER_MS, Period};
+use crate::reader::{EntityDirectory, Operation, OperationOptions, SystemReader, Timeline};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 use crate::significance::Proportion;
 
+/// If the service has more spans in a period, only a sample of its traces is read.
+const MAX_SPANS: u64 = 500_000;
 /// Counters of CPU seconds, in order of preference.
 const CPU_METRICS: [&str; 6] = [
     "process_cpu_seconds_total",
@@ -36,7 +42,8 @@ const MEMORY_METRICS: [&str; 4] = [
 #[derive(Clone, Copy)]
 pub(super) struct ServiceEntries<'a> {
     /// The entries of all services, because selectors must exclude the other services.
-    pub(super) catalog: &'a [CatalogEntry],
+    pub(super) directory: &'a Arc<EntityDirectory>,
+    pub(super) definitions: &'a Arc<EntityDefinitions>,
     pub(super) service: &'a ServiceId,
 }
 
@@ -51,7 +58,7 @@ impl<'a> ServiceEntries<'a> {
     }
 
     pub(super) fn iter(self) -> impl Iterator<Item = &'a CatalogEntry> {
-        self.catalog.iter().filter(move |entry| self.contains(entry))
+        self.directory.entries().iter().filter(move |entry| self.contains(entry))
     }
 
     pub(super) fn has_versions(self) -> bool {
@@ -66,11 +73,20 @@ impl<'a> ServiceEntries<'a> {
 
     fn select(self, period: Period, is_selected: impl Fn(&CatalogEntry) -> bool) -> Cohort {
         let [traces, logs, metrics] = [Signal::Traces, Signal::Logs, Signal::Metrics].map(|signal| {
-            build_selectors(self.catalog, signal, |entry: &CatalogEntry| {
+            build_selectors(self.directory.entries(), signal, |entry: &CatalogEntry| {
                 self.contains(entry) && !entry.is_capture() && is_selected(entry)
             })
         });
-        Cohort { period, traces, logs, metrics }
+        Cohort {
+            period,
+            traces,
+            logs,
+            metrics,
+            service: self.service.clone(),
+            version: String::new(),
+            directory: self.directory.clone(),
+            definitions: self.definitions.clone(),
+        }
     }
 
     /// Selects all processes of the service.
@@ -80,7 +96,7 @@ impl<'a> ServiceEntries<'a> {
 
     /// Selects the processes of one version.
     pub(super) fn version_cohort(self, period: Period, version: &str) -> Cohort {
-        self.select(period, |entry| has_version(entry, version))
+        Cohort { version: version.to_owned(), ..self.select(period, |entry| has_version(entry, version)) }
     }
 }
 
@@ -94,10 +110,7 @@ pub(super) struct UsageMetrics {
 /// The data of a cohort. Each list has one element per minute, or is empty if the cohort lacks the signal.
 #[derive(Clone)]
 pub(super) struct CohortData {
-    /// The failed requests among all requests.
-    pub(super) errors: Vec<Proportion>,
-    /// The durations of successful requests.
-    pub(super) durations: Vec<RequestDurations>,
+    pub(super) requests: RequestData,
     /// The error lines among all log lines.
     pub(super) error_logs: Vec<Proportion>,
     /// The mean cores and bytes per process. NaN marks a minute without samples.
@@ -111,6 +124,11 @@ pub(super) struct Cohort {
     traces: Vec<Vec<Matcher>>,
     logs: Vec<Vec<Matcher>>,
     metrics: Vec<Vec<Matcher>>,
+    service: ServiceId,
+    /// The version that selects the processes' request metrics, or an empty string for all versions.
+    version: String,
+    directory: Arc<EntityDirectory>,
+    definitions: Arc<EntityDefinitions>,
 }
 
 impl Cohort {
@@ -118,10 +136,11 @@ impl Cohort {
     pub(super) fn or(self, fallback: Self) -> Self {
         let or = |own: Vec<Vec<Matcher>>, other| if own.is_empty() { other } else { own };
         Self {
-            period: self.period,
+            version: if self.metrics.is_empty() { fallback.version } else { self.version },
             traces: or(self.traces, fallback.traces),
             logs: or(self.logs, fallback.logs),
             metrics: or(self.metrics, fallback.metrics),
+            ..self
         }
     }
 
@@ -141,6 +160,12 @@ impl Cohort {
     /// Returns a TraceQL query that applies a metrics function to the successful requests.
     pub(super) fn successes_query(&self, function: &str) -> String {
         format!("{{ {} && status != error }} | {function}", self.request_condition())
+    }
+
+    /// Returns a TraceQL query for the number of outbound calls.
+    pub(super) fn calls_query(&self) -> String {
+        let condition = format_span_condition(&self.traces);
+        format!("{{ ({condition}) && (kind = client || kind = producer) }} | count_over_time() by (name)")
     }
 
     /// Returns a LogQL query for the lines per minute and level.
@@ -216,56 +241,35 @@ impl Cohort {
         session: &CorrelationSession<'_>,
         metrics: UsageMetrics,
     ) -> Result<CohortData, Error> {
-        let ((errors, durations), error_logs, cpu, memory) = try_join4(
+        let (requests, error_logs, cpu, memory) = try_join4(
             self.load_requests(session),
             self.load_levels(session),
             self.load_usage(session, metrics.cpu),
             self.load_usage(session, metrics.memory),
         )
         .await?;
-        Ok(CohortData { errors, durations, error_logs, cpu, memory })
+        Ok(CohortData { requests, error_logs, cpu, memory })
     }
 
-    async fn load_requests(
-        &self,
-        session: &CorrelationSession<'_>,
-    ) -> Result<(Vec<Proportion>, Vec<RequestDurations>), Error> {
-        if self.traces.is_empty() {
-            return Ok((Vec::new(), Vec::new()));
-        }
-        let histograms = self.requests_query("histogram_over_time(duration) by (name, status)");
-        let sums = self.successes_query("sum_over_time(duration) by (name)");
-        let (histograms, sums) = try_join(
-            session.evaluate_traceql_in_steps(&histograms, self.period, MINUTE_MS),
-            session.evaluate_traceql_in_steps(&sums, self.period, MINUTE_MS),
-        )
-        .await?;
-        let mut errors = vec![Proportion::new(0, 0); self.minutes()];
-        let mut durations = vec![RequestDurations::default(); self.minutes()];
-        for series in &histograms {
-            let [(_, name), (_, status), (_, bucket)] = &series.labels[..] else { continue };
-            let (name, is_error) = (name.to_unquoted_string(), status.to_unquoted_string() == "error");
-            let power = bucket.number().unwrap_or(1.0).log2().round() as i32;
-            for ((errors, durations), count) in errors.iter_mut().zip(&mut durations).zip(&series.points) {
-                if *count > 0.0 {
-                    errors.total += count;
-                    match is_error {
-                        true => errors.hits += count,
-                        false => durations.add_requests(&name, power, *count),
-                    }
-                }
-            }
-        }
-        for series in &sums {
-            let Some((_, name)) = series.labels.first() else { continue };
-            let name = name.to_unquoted_string();
-            for (durations, seconds) in durations.iter_mut().zip(&series.points) {
-                if seconds.is_finite() {
-                    durations.add_seconds(&name, *seconds);
-                }
-            }
-        }
-        Ok((errors, durations))
+    fn contains(&self, operation: &Operation) -> bool {
+        let Some(key) = operation.span_key() else {
+            return *operation.service() == self.service
+                && (self.version.is_empty() || operation.process.version == self.version);
+        };
+        let is_match =
+            |matcher: &Matcher| matcher.matches(key.resource.get(&matcher.name).unwrap_or_default());
+        self.traces.iter().any(|matchers| matchers.iter().all(is_match))
+    }
+
+    async fn load_requests(&self, session: &CorrelationSession<'_>) -> Result<RequestData, Error> {
+        let mut timeline = Timeline::default();
+        timeline.push(self.period, MINUTE_MS, self.minutes() as i64, MAX_SPANS);
+        let reader = SystemReader::new(session, &self.definitions, &self.directory, &timeline).await?;
+
+        let options = OperationOptions { service: Some(&self.service.name), buckets_self_time: false };
+        let mut operations = reader.read_operations(options).await?.operations;
+        operations.retain(|operation| self.contains(operation));
+        Ok(RequestData::new(&operations, self.minutes()))
     }
 
     async fn load_levels(&self, session: &CorrelationSession<'_>) -> Result<Vec<Proportion>, Error> {

@@ -33,7 +33,10 @@ fn find_failure(measurements: &[VerdictMeasurement]) -> Option<&VerdictMeasureme
             MeasurementKind::Errors | MeasurementKind::Latency | MeasurementKind::SlowRequests => true,
             // A service that still reports its CPU or memory usage is up, and has only lost its callers.
             MeasurementKind::Requests => !measurements.iter().any(is_usage),
-            MeasurementKind::ErrorLogs | MeasurementKind::Cpu | MeasurementKind::Memory => false,
+            MeasurementKind::ErrorLogs
+            | MeasurementKind::Cpu
+            | MeasurementKind::Memory
+            | MeasurementKind::Calls => false,
         }
     })
 }
@@ -55,7 +58,8 @@ pub(super) async fn explain_regressions(
         return Ok(None);
     }
     let (window, baseline) = (analysis.window, Some(analysis.baseline));
-    let request = CausesRequest { service: service.clone(), window, baseline, now_ms };
+    let definitions = catalogs.definitions.clone();
+    let request = CausesRequest { service: service.clone(), window, baseline, now_ms, definitions };
     let result = Box::pin(find_causes(session, &request)).await;
     let Some(report) = session.skip_over_limit("the dependencies", result)? else { return Ok(None) };
     for cause in report.causes {

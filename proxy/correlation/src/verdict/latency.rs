@@ -6,17 +6,18 @@
 use std::collections::BTreeMap;
 
 use tricord_api::types::verdict::RegressionAssessment;
+use tricord_model::duration_buckets::BUCKETS_PER_DOUBLING;
 
 use super::statistics::{Comparison, MIN_TRIALS, SLICE_MINUTES, is_sustained, median};
-use crate::significance::Proportion;
+use crate::significance::{Proportion, bucket_quantile};
 
 /// The typical duration must exceed its expected value by this factor.
 const MIN_TYPICAL_FACTOR: f64 = 1.25;
-/// The exact mean must rise too, because a tiny rise can move nearly equal durations into the next bucket.
+/// The mean must rise too, because the typical request may be a small part of the total time.
 const MIN_MEAN_FACTOR: f64 = 1.1;
 const MIN_STANDARD_ERRORS: f64 = 3.0;
-/// The variance that rounding to a bucket adds.
-const BUCKET_VARIANCE: f64 = 1.0 / 12.0;
+/// The smallest variance of the logarithms that is assumed.
+const MIN_VARIANCE: f64 = 1.0 / 12.0;
 /// Operations with fewer requests in the baseline are not compared.
 const MIN_BASELINE_REQUESTS: f64 = 5.0;
 /// A request is slow if it takes more than twice this quantile of its operation's baseline.
@@ -24,8 +25,8 @@ const NORMAL_QUANTILE: f64 = 0.95;
 
 #[derive(Clone, Default)]
 struct DurationHistogram {
-    /// Request counts by the base-2 logarithm of the bucket's upper bound.
-    buckets: BTreeMap<i32, f64>,
+    /// Request counts by [bucket](tricord_model::duration_buckets).
+    buckets: BTreeMap<u16, f64>,
     seconds: f64,
 }
 
@@ -37,21 +38,12 @@ impl DurationHistogram {
     /// Returns the mean and the variance of the logarithms.
     fn moments(&self) -> (f64, f64) {
         let moment = |exponent: i32| {
-            let terms = self.buckets.iter().map(|(power, count)| f64::from(*power).powi(exponent) * count);
+            let terms = self.buckets.iter().map(|(bucket, count)| {
+                (f64::from(*bucket) / f64::from(BUCKETS_PER_DOUBLING)).powi(exponent) * count
+            });
             terms.sum::<f64>() / self.count()
         };
         (moment(1), moment(2) - moment(1).powi(2))
-    }
-
-    fn quantile_bucket(&self, quantile: f64) -> i32 {
-        let mut remaining = self.count() * quantile;
-        for (power, count) in &self.buckets {
-            remaining -= count;
-            if remaining <= 0.0 {
-                return *power;
-            }
-        }
-        0
     }
 }
 
@@ -70,8 +62,8 @@ struct LatencyShift {
 }
 
 impl RequestDurations {
-    pub(super) fn add_requests(&mut self, operation: &str, power: i32, count: f64) {
-        *self.0.entry(operation.to_owned()).or_default().buckets.entry(power).or_default() += count;
+    pub(super) fn add_requests(&mut self, operation: &str, bucket: u16, count: f64) {
+        *self.0.entry(operation.to_owned()).or_default().buckets.entry(bucket).or_default() += count;
     }
 
     pub(super) fn add_seconds(&mut self, operation: &str, seconds: f64) {
@@ -82,8 +74,8 @@ impl RequestDurations {
         let mut merged = Self::default();
         for (operation, histogram) in minutes.iter().flat_map(|minute| &minute.0) {
             merged.add_seconds(operation, histogram.seconds);
-            for (power, count) in &histogram.buckets {
-                merged.add_requests(operation, *power, *count);
+            for (bucket, count) in &histogram.buckets {
+                merged.add_requests(operation, *bucket, *count);
             }
         }
         merged
@@ -108,7 +100,7 @@ impl RequestDurations {
             let weight = after.count() / requests;
             let ((after_mean, after_variance), (before_mean, before_variance)) =
                 (after.moments(), before.moments());
-            let variance = after_variance.max(before_variance).max(BUCKET_VARIANCE);
+            let variance = after_variance.max(before_variance).max(MIN_VARIANCE);
             shift.log_ratio += weight * (after_mean - before_mean);
             shift.variance += weight.powi(2) * variance * (1.0 / after.count() + 1.0 / before.count());
             shift.mean_seconds += after.seconds / requests;
@@ -120,7 +112,8 @@ impl RequestDurations {
     fn count_slow(&self, baseline: &Self) -> Proportion {
         let mut slow = Proportion::new(0, 0);
         for [after, before] in self.pairs(baseline) {
-            let first_slow = before.quantile_bucket(NORMAL_QUANTILE) + 2;
+            let first_slow =
+                bucket_quantile(&before.buckets, NORMAL_QUANTILE).unwrap_or(0) + BUCKETS_PER_DOUBLING + 1;
             slow.hits += after.buckets.range(first_slow..).map(|(_, count)| count).sum::<f64>();
             slow.total += after.count();
         }
@@ -171,13 +164,15 @@ pub(super) fn assess_latency(
 
 #[cfg(test)]
 mod tests {
+    use tricord_model::duration_buckets::bucket_index;
+
     use super::*;
 
     /// Returns five equal minutes. Each operation has a duration in seconds and a number of requests.
     fn minutes(operations: &[(&str, f64, f64)]) -> Vec<RequestDurations> {
         let mut minute = RequestDurations::default();
         for (name, seconds, count) in operations {
-            minute.add_requests(name, seconds.log2().ceil() as i32, *count);
+            minute.add_requests(name, bucket_index((seconds * 1e9) as u64), *count);
             minute.add_seconds(name, seconds * count);
         }
         vec![minute; 5]

@@ -4,6 +4,7 @@ use tricord_api::types::verdict::{MeasurementKind, RegressionAssessment, Verdict
 
 use super::cohort::{Cohort, CohortData, UsageMetrics};
 use super::latency::{RequestDurations, assess_latency, count_slow};
+use super::requests::{RequestData, assess_calls};
 use super::statistics::{Comparison, assess_share, assess_traffic, assess_usage, total};
 use crate::QueryLanguage;
 use crate::significance::Proportion;
@@ -22,6 +23,7 @@ fn describe_kind(kind: MeasurementKind) -> &'static str {
         MeasurementKind::ErrorLogs => "the share of error lines",
         MeasurementKind::Cpu => "the CPU usage per process",
         MeasurementKind::Memory => "the memory usage per process",
+        MeasurementKind::Calls => "the number of calls per request",
     }
 }
 
@@ -34,16 +36,27 @@ fn format_value(kind: MeasurementKind, value: f64) -> String {
         MeasurementKind::Requests => format!("{value:.0} per minute"),
         MeasurementKind::Cpu => format!("{value:.2} cores"),
         MeasurementKind::Memory => format!("{:.0} MiB", value / MIB),
+        MeasurementKind::Calls => format!("{value:.1}"),
     }
 }
 
-fn build_query(kind: MeasurementKind, cohort: &Cohort, metrics: UsageMetrics) -> (QueryLanguage, String) {
+fn build_query(
+    kind: MeasurementKind,
+    cohort: &Cohort,
+    data: &CohortData,
+    metrics: UsageMetrics,
+) -> (QueryLanguage, String) {
+    if let Some(query) = data.requests.metric_query(kind) {
+        return (QueryLanguage::Promql, query);
+    }
+
     let usage = |name: Option<&str>| (QueryLanguage::Promql, cohort.usage_query(name.unwrap_or_default()));
     let traceql = match kind {
         MeasurementKind::Errors => cohort.requests_query("count_over_time() by (status)"),
         MeasurementKind::Latency => cohort.successes_query("avg_over_time(duration) by (name)"),
         MeasurementKind::SlowRequests => cohort.successes_query("histogram_over_time(duration)"),
         MeasurementKind::Requests => cohort.requests_query("count_over_time()"),
+        MeasurementKind::Calls => cohort.calls_query(),
         MeasurementKind::ErrorLogs => return (QueryLanguage::Logql, cohort.levels_query()),
         MeasurementKind::Cpu => return usage(metrics.cpu),
         MeasurementKind::Memory => return usage(metrics.memory),
@@ -57,9 +70,13 @@ fn project<T>(data: &Comparison<CohortData>, field: fn(&CohortData) -> T) -> Com
 
 fn durations(data: &Comparison<CohortData>) -> Comparison<&[RequestDurations]> {
     Comparison {
-        candidate: data.candidate.durations.as_slice(),
-        baseline: data.baseline.durations.as_slice(),
+        candidate: data.candidate.requests.durations.as_slice(),
+        baseline: data.baseline.requests.durations.as_slice(),
     }
+}
+
+fn requests_of(data: &Comparison<CohortData>) -> Comparison<&RequestData> {
+    Comparison { candidate: &data.candidate.requests, baseline: &data.baseline.requests }
 }
 
 /// Returns whether there are more error lines per minute. Their share also rises if fewer other lines are logged.
@@ -89,16 +106,23 @@ pub(super) fn measure(
     };
     let control_durations: Vec<_> = controls.iter().map(durations).collect();
     let slow_controls: Vec<_> = control_durations.iter().copied().map(count_slow).collect();
-    let requests = levels(|data| data.errors.iter().map(|minute| minute.total).collect());
+    let requests = levels(|data| data.requests.errors.iter().map(|minute| minute.total).collect());
     let (cpu, memory) = (levels(|data| data.cpu.clone()), levels(|data| data.memory.clone()));
     let error_logs = share(|data| data.error_logs.clone()).map(|assessment| RegressionAssessment {
         is_regression: assessment.is_regression && (!has_all_traffic || has_more_error_lines(observed)),
         ..assessment
     });
+    let request_controls: Vec<_> = controls.iter().map(requests_of).collect();
+    let (endpoint, calls) = assess_calls(requests_of(observed), &request_controls).unzip();
+    let has_durations = observed.candidate.requests.has_single_durations();
     let assessments = [
-        (MeasurementKind::Errors, share(|data| data.errors.clone())),
+        (MeasurementKind::Errors, share(|data| data.requests.errors.clone())),
         (MeasurementKind::Latency, assess_latency(durations(observed), &control_durations)),
-        (MeasurementKind::SlowRequests, assess_share(&count_slow(durations(observed)), &slow_controls)),
+        (
+            MeasurementKind::SlowRequests,
+            assess_share(&count_slow(durations(observed)), &slow_controls).filter(|_| has_durations),
+        ),
+        (MeasurementKind::Calls, calls),
         (MeasurementKind::Requests, assess_traffic(&requests.0, &requests.1).filter(|_| has_all_traffic)),
         (MeasurementKind::ErrorLogs, error_logs),
         (MeasurementKind::Cpu, assess_usage(&cpu.0, &cpu.1, MIN_CPU_INCREASE_CORES)),
@@ -110,11 +134,14 @@ pub(super) fn measure(
         let [value, baseline, expected] = [assessment.value, assessment.baseline, assessment.expected]
             .map(|value| format_value(kind, value));
         let mut description = format!("{} is {value}, compared with {baseline} before", describe_kind(kind));
+        if let Some(endpoint) = endpoint.filter(|name| kind == MeasurementKind::Calls && !name.is_empty()) {
+            description = format!("for {endpoint}, {description}");
+        }
         if expected != baseline {
             description.push_str(&format!(" and {expected} expected from the control"));
         }
-        let (language, query) = build_query(kind, &cohorts.candidate, metrics);
-        let (_, baseline_query) = build_query(kind, &cohorts.baseline, metrics);
+        let (language, query) = build_query(kind, &cohorts.candidate, &observed.candidate, metrics);
+        let (_, baseline_query) = build_query(kind, &cohorts.baseline, &observed.baseline, metrics);
         measurements.push(VerdictMeasurement {
             kind,
             assessment,

@@ -1,7 +1,9 @@
-//! `GET /api/v1/resources`, `/api/v1/services` and `/api/v1/service_map`: views of the resource catalog.
+//! `GET /api/v1/resources`, `/api/v1/services`, `/api/v1/service_map` and `/api/v1/entities`: views of the resource catalog.
 
 use tricord_api::types::catalog::{CatalogParams, ResourceList, ServiceList, ServiceMap};
+use tricord_api::types::entities::{EntitiesParams, EntityList};
 use tricord_correlation::Period;
+use tricord_correlation::entities::{self, EntitiesRequest};
 use tricord_correlation::services::{self, CatalogRequest};
 use tricord_proxy_engine::Error;
 
@@ -26,6 +28,19 @@ pub(super) async fn list_services(call: ApiCall, params: CatalogParams) -> ApiRe
 pub(super) async fn build_service_map(call: ApiCall, params: CatalogParams) -> ApiResult<ServiceMap> {
     let request = parse_request(params, call.context.now_ms);
     run_in_session(&call, request, |session, request| Box::pin(services::build_service_map(session, request)))
+        .await
+}
+
+pub(super) async fn list_entities(call: ApiCall, params: EntitiesParams) -> ApiResult<EntityList> {
+    let EntitiesParams { service, kind, start, end, time, window, limit } = params;
+    let catalog =
+        parse_request(CatalogParams { service, start, end, time, window, limit }, call.context.now_ms);
+    let request = catalog.and_then(|catalog| {
+        let kind = (!kind.is_empty()).then(|| serde_json::from_value(kind.into())).transpose();
+        let kind = kind.map_err(|error| Error::invalid_parameter("kind", error.to_string()))?;
+        Ok(EntitiesRequest { catalog, kind, definitions: call.proxy.entity_definitions() })
+    });
+    run_in_session(&call, request, |session, request| Box::pin(entities::list_entities(session, request)))
         .await
 }
 

@@ -114,6 +114,7 @@ pub(super) async fn rate_deployment(call: ApiCall, params: VerdictParams) -> Api
         time_ms: params.time.map(|time| time.0),
         window_ms: params.window.map_or(DEFAULT_WINDOW_MS, |window| window.0),
         now_ms: call.context.now_ms,
+        definitions: call.proxy.entity_definitions(),
     });
     run_in_session(&call, request, |session, request| Box::pin(verdict::rate_deployment(session, request)))
         .await

@@ -31,6 +31,12 @@ pub(super) fn resource_identity(resource: &[u8]) -> IdentityPairs<'_> {
     identity
 }
 
+/// Returns the labels by which the catalog records an encoded OTLP resource.
+#[must_use]
+pub fn resource_labels(resource: &[u8]) -> Labels {
+    Labels::from_sorted(&resource_identity(resource))
+}
+
 /// Returns the text of an encoded `AnyValue`. Only strings count, and one element of the array of image tags.
 fn identity_value<'a>(name: &str, value: &'a [u8]) -> &'a str {
     let text = protobuf::text(value, 1);

@@ -1,6 +1,5 @@
 //! Reduces stored spans to the few values that operation statistics need, with strings replaced by IDs.
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -12,7 +11,7 @@ use tricord_fragment::operation_stats::{
 };
 use tricord_model::captures::is_capture_resource;
 use tricord_model::text::truncate_chars;
-use tricord_model::{Labels, Signal, SpanRecord, TraceId, identity_names, protobuf, span_weight};
+use tricord_model::{Labels, SpanRecord, TraceId, protobuf, span_weight};
 use tricord_storage as storage;
 use tricord_storage::traces::{SpanBlock, column};
 use tricord_traceql::columns::SpanColumns as _;
@@ -22,7 +21,6 @@ use super::super::span_reader::{BlockColumns, ScanBatch};
 use super::normalization::{mask_ids, normalize_field};
 
 /// Field numbers of OTLP messages.
-const RESOURCE_ATTRIBUTES: u32 = 1;
 const SCOPE_NAME: u32 = 1;
 const SPAN_TRACE_STATE: u32 = 3;
 const SPAN_PARENT_ID: u32 = 4;
@@ -155,13 +153,7 @@ impl FactReader {
     }
 
     fn intern_resource(&mut self, resource: &[u8]) -> Option<[u32; 2]> {
-        let read = |name: &&'static str| {
-            Some((*name, protobuf::attribute_text(resource, RESOURCE_ATTRIBUTES, name)?))
-        };
-        let attributes: Vec<(&str, Cow<'_, str>)> =
-            identity_names(Signal::Traces).iter().filter_map(read).collect();
-        let identity = Labels::from_pairs(attributes.iter().map(|(name, value)| (*name, &**value)));
-
+        let identity = storage::resource_labels(resource);
         let is_other = |service: &str| identity.get("service.name").unwrap_or_default() != service;
         if self.service.as_deref().is_some_and(is_other) || is_capture_resource(resource) {
             return None;

@@ -1,0 +1,84 @@
+//! Decides whether a change explains a suspect. A change that merely precedes a problem does not.
+
+use tricord_api::types::changes::{Change, ROLLBACK};
+use tricord_api::types::entities::EntityKind;
+
+use super::location::DominantValue;
+use super::suspect::{BlameContext, Suspect};
+use super::symptom::Symptom;
+use crate::period::MINUTE_MS;
+use crate::resource::ServiceId;
+
+/// A problem that starts later than this after a change has another cause.
+const MAX_DELAY_MS: i64 = 2 * MINUTE_MS;
+/// The onset may be off by this many steps.
+const ONSET_ERROR_STEPS: i64 = 2;
+/// The time after a change was healthy if it would otherwise have had this many abnormal requests.
+const MIN_EXPECTED_HITS: f64 = 3.0;
+
+impl BlameContext<'_> {
+    fn ran_in_baseline(&self, service: &ServiceId, version: &str) -> bool {
+        let mut operations = self
+            .graph
+            .operations
+            .iter()
+            .filter(|one| one.process.version == version && one.service() == service);
+        operations.any(|operation| {
+            operation.cells.iter().any(|cell| self.periods.is_baseline[usize::from(cell.step)])
+        })
+    }
+
+    fn is_just_before(&self, change: &Change, onset_ms: i64) -> bool {
+        let mut times = [change.time_ms].into_iter().chain(change.detected_ms);
+        times.any(|time_ms| {
+            (-ONSET_ERROR_STEPS * self.periods.step_ms()..=MAX_DELAY_MS).contains(&(onset_ms - time_ms))
+        })
+    }
+
+    /// Returns whether a symptom started with a change, or with the first few requests after it.
+    fn starts_with(&self, symptom: &Symptom, change: &Change) -> bool {
+        let deviation = &symptom.deviation;
+        let steps = self.periods.first_recent_step..deviation.onset;
+        let first = steps.clone().find(|step| self.periods.step_start_ms(*step) >= change.time_ms);
+        let is_next_request = first.is_some_and(|first| {
+            first > steps.start
+                && deviation.sum(first..steps.end).total * symptom.share(self.periods) < MIN_EXPECTED_HITS
+        });
+        is_next_request || self.is_just_before(change, self.periods.step_start_ms(deviation.onset))
+    }
+
+    /// Returns the change that explains a suspect. `changes` are sorted newest first.
+    pub(super) fn find_change<'c>(&self, suspect: &Suspect, changes: &'c [Change]) -> Option<&'c Change> {
+        let service = suspect.service();
+        let symptom = suspect.symptoms.first();
+        let is_service = suspect.entity.kind == EntityKind::Service;
+        if suspect.entity.kind == EntityKind::Host || (!is_service && symptom.is_none()) {
+            return None;
+        }
+
+        let version: Option<DominantValue> = match symptom {
+            Some(symptom) if !is_service => self.locate_observer(symptom).version,
+            _ => self.locate(suspect).version,
+        };
+        // The calls of a new version may fail because it sends a new statement, or calls a wrong address.
+        let is_new_call =
+            symptom.is_some_and(|symptom| self.graph.groups[symptom.groups[0]].baseline.count == 0.0);
+
+        changes.iter().filter(|change| change.service.matches(&service)).find(|change| {
+            let affected = version.as_ref().filter(|_| !change.version.is_empty());
+            let is_other_version = affected.is_some_and(|affected| affected.value != change.version);
+            let restores_healthy_version =
+                change.kind == ROLLBACK && self.ran_in_baseline(&service, &change.version);
+            if is_other_version || restores_healthy_version {
+                return false;
+            }
+
+            // A leak harms requests only later, so the onset of its metric counts too.
+            let mut onsets = suspect.findings.iter().filter_map(|finding| finding.onset_ms);
+            let is_timely = symptom.is_some_and(|symptom| self.starts_with(symptom, change))
+                || onsets.any(|onset_ms| self.is_just_before(change, onset_ms));
+            affected.is_some_and(|affected| affected.has_healthy_siblings)
+                || (is_timely && (is_service || is_new_call))
+        })
+    }
+}

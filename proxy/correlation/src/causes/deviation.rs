@@ -1,0 +1,142 @@
+//! The course of an abnormal share over time: when it started, and whether it lasts.
+
+use std::ops::Range;
+
+use super::periods::AnalysisPeriods;
+use crate::significance::Proportion;
+
+/// A step is abnormal if its share reaches this part of the window's share.
+const MIN_RELATIVE_SHARE: f64 = 0.25;
+/// A deviation has ended if its share fell to this part of its earlier level.
+const ENDED_RELATIVE_SHARE: f64 = 0.15;
+/// The end of a deviation can be seen only if this many hits would have followed otherwise.
+const MIN_EXPECTED_HITS: f64 = 3.0;
+/// A deviation that has ended after at most this many steps was a hiccup, such as a restart or a pause.
+const MAX_TRANSIENT_STEPS: usize = 2;
+
+/// How a deviation relates to the window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DeviationCourse {
+    /// It affects enough of the window to be a problem.
+    Sustained,
+    /// It is too short.
+    Transient,
+    /// It started before the window and ended early in it, so it belongs to an earlier incident.
+    Earlier,
+}
+
+/// The abnormal events among all events in each step, such as failed requests.
+#[derive(Clone, Debug)]
+pub(super) struct Deviation {
+    pub(super) steps: Vec<Proportion>,
+    /// The share in the baseline.
+    pub(super) normal_share: f64,
+    /// The first abnormal step.
+    pub(super) onset: usize,
+}
+
+impl Deviation {
+    /// Creates a deviation. Its onset is the start that maximizes the hits above the midpoint of the normal share
+    /// and the window's share.
+    pub(super) fn new(steps: Vec<Proportion>, normal_share: f64, periods: &AnalysisPeriods) -> Self {
+        let mut deviation = Self { steps, normal_share, onset: periods.window_steps.start };
+        let midpoint = normal_share.midpoint(deviation.sum(periods.window_steps.clone()).share());
+        let last = deviation.abnormal_steps(periods).last().unwrap_or(deviation.onset);
+
+        let mut excess = 0.0;
+        let mut max_excess = 0.0;
+        for step in (periods.first_recent_step..=last).rev() {
+            excess += deviation.steps[step].hits - midpoint * deviation.steps[step].total;
+            if excess > max_excess {
+                max_excess = excess;
+                deviation.onset = step;
+            } else if excess < max_excess - Self::recovery_hits(midpoint, max_excess) {
+                break;
+            }
+        }
+        deviation
+    }
+
+    /// Returns the number of missing hits that separates a deviation from an earlier one.
+    fn recovery_hits(midpoint: f64, max_excess: f64) -> f64 {
+        (max_excess / 4.0).max(2.0 * MIN_EXPECTED_HITS * midpoint.sqrt())
+    }
+
+    pub(super) fn sum(&self, steps: Range<usize>) -> Proportion {
+        self.steps[steps].iter().copied().sum()
+    }
+
+    /// Returns the steps of the window from the onset on.
+    pub(super) fn affected_steps(&self, periods: &AnalysisPeriods) -> Range<usize> {
+        self.onset.max(periods.window_steps.start)..periods.window_steps.end
+    }
+
+    fn abnormal_steps(&self, periods: &AnalysisPeriods) -> impl Iterator<Item = usize> {
+        let window_share = self.sum(periods.window_steps.clone()).share();
+        let min_share = self.normal_share + (window_share - self.normal_share) * MIN_RELATIVE_SHARE;
+        periods.window_steps.clone().filter(move |step| self.steps[*step].share() > min_share)
+    }
+
+    fn has_ended_by(&self, step: usize, periods: &AnalysisPeriods) -> bool {
+        let before =
+            self.sum(self.onset.clamp(periods.window_steps.start, step)..step).share() - self.normal_share;
+        let after = self.sum(step..periods.window_steps.end);
+        after.total * before >= MIN_EXPECTED_HITS
+            && after.share() - self.normal_share < before * ENDED_RELATIVE_SHARE
+    }
+
+    /// Classifies the deviation. It needs `min_steps` abnormal steps, unless too few steps have any events.
+    pub(super) fn course(&self, periods: &AnalysisPeriods, min_steps: usize) -> DeviationCourse {
+        let window = periods.window_steps.clone();
+        let abnormal: Vec<usize> = self.abnormal_steps(periods).collect();
+        if self.onset < window.start && self.has_ended_by(window.start.midpoint(window.end), periods) {
+            return DeviationCourse::Earlier;
+        }
+
+        let active_steps = window.clone().filter(|step| self.steps[*step].total > 0.0).count();
+        let is_short = abnormal.len() < min_steps.min(active_steps.div_ceil(2).max(2)).min(window.len());
+        let is_over = abnormal.last().is_some_and(|last| self.has_ended_by(last + 1, periods));
+        if is_short || (is_over && abnormal.len() <= MAX_TRANSIENT_STEPS) {
+            return DeviationCourse::Transient;
+        }
+        DeviationCourse::Sustained
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::period::Period;
+
+    /// Each character of `lead` and `window` is a step with 10 events. A digit is the number of hits.
+    #[track_caller]
+    fn check(lead: &str, window: &str, onset: isize, course: DeviationCourse) {
+        let [window_start_ms, end_ms] =
+            [lead.len(), lead.len() + window.len()].map(|steps| (steps as i64 + 1) * 15_000);
+        let periods = AnalysisPeriods::new(
+            Period { start_ms: window_start_ms, end_ms },
+            Period { start_ms: 0, end_ms: 15_000 },
+        );
+        let hits = format!("0{lead}{window}");
+        let steps =
+            hits.chars().map(|hits| Proportion::new(hits.to_digit(10).unwrap() as usize, 10)).collect();
+
+        let deviation = Deviation::new(steps, 0.0, &periods);
+        let actual_onset = deviation.onset as isize - periods.window_steps.start as isize;
+        assert_eq!((actual_onset, deviation.course(&periods, 2)), (onset, course));
+    }
+
+    #[test]
+    fn the_onset_may_precede_the_window_but_not_a_recovery() {
+        check("0000", "00016556", 4, DeviationCourse::Sustained);
+        check("0055", "56556565", -2, DeviationCourse::Sustained);
+        check("99999000", "56556565", 0, DeviationCourse::Sustained);
+    }
+
+    #[test]
+    fn hiccups_and_earlier_incidents_are_not_sustained() {
+        check("0000", "00990000", 2, DeviationCourse::Transient);
+        check("0099", "99900000", -2, DeviationCourse::Earlier);
+        check("0000", "09990000", 1, DeviationCourse::Sustained);
+    }
+}

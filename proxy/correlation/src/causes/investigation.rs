@@ -1,0 +1,333 @@
+//! Gathers the details and findings that the analysis of requests calls for, and ranks the suspects.
+
+use std::collections::BTreeSet;
+
+use futures::future::try_join_all;
+use tricord_api::types::causes::{CausesReport, CausesVerdict, SampledPeriod};
+use tricord_api::types::changes::Change;
+use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_model::{Signal, TraceId, is_compatible};
+use tricord_proxy_engine::Error;
+
+use super::finding::Finding;
+use super::graph::{EndpointNode, Totals};
+use super::report::CauseBuilder;
+use super::request_analysis::RequestAnalysis;
+use super::summary::describe_change;
+use super::suspect::{BlameContext, HarmfulSymptom, Suspect, target_entity};
+use super::symptom::{Symptom, SymptomKind};
+use super::wording::format_time_of_day;
+use super::{behavior, cpu_profile, error_logs, metric_anomalies, restarts};
+use crate::changes::list_changes;
+use crate::log_fields::level_filter;
+use crate::period::MINUTE_MS;
+use crate::reader::{
+    CallTarget, FailureExample, MetricSeries, OperationSource, SystemReader, host_name, load_log_example,
+    load_span_example, service_entity,
+};
+use crate::resource::ServiceId;
+
+const MAX_CAUSES: usize = 3;
+/// The most symptoms whose blame is decided, and the most failures whose message is loaded.
+const MAX_SYMPTOMS: usize = 100;
+const MAX_EXAMPLES: usize = 10;
+/// Changes are searched this long before the window.
+const MAX_CHANGE_AGE_MS: i64 = 60 * MINUTE_MS;
+/// The score of a severe symptom that harms no requests, such as a failure that the caller handles.
+const HANDLED_SYMPTOM_SCORE: f64 = 2.0;
+
+fn count_of(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// The steps of one request after its operations have been analyzed.
+pub(super) struct Investigation<'a> {
+    reader: &'a SystemReader<'a>,
+    filter: &'a ServiceId,
+    analysis: RequestAnalysis,
+    checked: Vec<String>,
+}
+
+impl<'a> Investigation<'a> {
+    pub(super) fn new(
+        reader: &'a SystemReader<'a>,
+        filter: &'a ServiceId,
+        analysis: RequestAnalysis,
+    ) -> Self {
+        Self { reader, filter, analysis, checked: Vec::new() }
+    }
+
+    fn context(&self) -> BlameContext<'_> {
+        let RequestAnalysis { graph, periods, sites, .. } = &self.analysis;
+        BlameContext { graph, periods, sites, definitions: self.reader.definitions }
+    }
+
+    /// Returns the services in scope whose requests come from a signal.
+    fn services_from(&self, signal: Signal) -> BTreeSet<ServiceId> {
+        let operations = self.analysis.sites.values().map(|groups| self.analysis.graph.operation(groups[0]));
+        operations
+            .filter(|operation| operation.signal() == signal)
+            .map(|operation| operation.service().clone())
+            .collect()
+    }
+
+    pub(super) async fn run(mut self, metrics: Vec<MetricSeries>) -> Result<CausesReport, Error> {
+        for (signal, source) in [(Signal::Traces, "spans"), (Signal::Metrics, "request metrics")] {
+            let count = self.services_from(signal).len();
+            self.checked.extend((count > 0).then(|| format!("{source} of {}", count_of(count, "service"))));
+        }
+
+        let symptoms = self.load_examples().await?;
+        let mut findings = self.check_metrics(metrics, "health metrics").await;
+        findings.extend(restarts::detect(
+            self.reader.directory.entries(),
+            &self.analysis.scope,
+            self.analysis.periods.window,
+        ));
+        let mut suspects = self.rank(symptoms.clone(), findings.clone());
+
+        let is_clear = suspects.first().is_some_and(|suspect| self.has_clear_harm(suspect));
+        let profiled = if is_clear {
+            suspects.iter().map(Suspect::service).collect()
+        } else {
+            self.analysis.scope.clone()
+        };
+        findings.extend(cpu_profile::detect(self.reader, &profiled, &self.analysis.periods).await?);
+        if !is_clear {
+            findings.extend(self.search_other_signals().await?);
+        }
+        suspects = self.rank(symptoms, findings);
+
+        let changes = self.load_changes(&suspects).await?;
+        self.report(&suspects, &changes).await
+    }
+
+    /// Returns the symptoms that may matter, with the messages of the failures.
+    async fn load_examples(&mut self) -> Result<Vec<HarmfulSymptom>, Error> {
+        let mut symptoms = std::mem::take(&mut self.analysis.symptoms);
+        symptoms.sort_by(|a, b| b.harm.total().total_cmp(&a.harm.total()));
+        symptoms.truncate(MAX_SYMPTOMS);
+
+        let failures =
+            symptoms.iter_mut().filter(|one| one.symptom.kind == SymptomKind::Failures).take(MAX_EXAMPLES);
+        let load = async |one: &mut HarmfulSymptom| {
+            one.symptom.example = self.load_example(&one.symptom).await?;
+            Ok::<_, Error>(())
+        };
+        let loads: Vec<_> = failures.map(&load).collect();
+        try_join_all(loads).await?;
+        Ok(symptoms)
+    }
+
+    /// Returns the details of a failure from a span or, if a service records none there, from its error lines.
+    async fn load_example(&self, symptom: &Symptom) -> Result<FailureExample, Error> {
+        let RequestAnalysis { graph, periods, .. } = &self.analysis;
+        let mut trace_filter = String::new();
+        if let OperationSource::Spans { example: Some(span), .. } =
+            symptom.typical_operation(graph, periods).source
+        {
+            let example = load_span_example(self.reader.session, span).await?;
+            if !example.message.is_empty() || !example.exception.is_empty() {
+                return Ok(example);
+            }
+            trace_filter = format!(" | trace_id=\"{}\"", TraceId(span.trace_id));
+        }
+
+        let selectors = self.reader.log_selectors(|service| *service == symptom.site.service);
+        for selector in selectors.iter().filter(|_| symptom.site.target == CallTarget::Unknown) {
+            let query = format!("{selector}{trace_filter} {}", level_filter(true));
+            if let Some(example) = load_log_example(self.reader.session, &query, periods.window).await? {
+                return Ok(example);
+            }
+        }
+        Ok(FailureExample::default())
+    }
+
+    /// Returns the services in scope, the systems that they call and the hosts that they run on.
+    fn related_entities(&self) -> BTreeSet<EntityId> {
+        let scope = &self.analysis.scope;
+        let mut related: BTreeSet<EntityId> = scope.iter().map(service_entity).collect();
+        let groups = self.analysis.sites.values().flatten();
+        related
+            .extend(groups.filter_map(|group| target_entity(&self.analysis.graph.operation(*group).target)));
+
+        let resources = self.reader.directory.entries().iter().map(|entry| &entry.resource);
+        for resource in resources.filter(|resource| scope.contains(&ServiceId::from(*resource))) {
+            for environment in [resource.environment.clone(), String::new()] {
+                let name = host_name(resource).to_owned();
+                related.insert(EntityId { kind: EntityKind::Host, environment, name, ..EntityId::default() });
+            }
+        }
+        related
+    }
+
+    /// Returns the abnormal series of the related entities. Without spans, the databases, caches and queues that a
+    /// service uses are unknown, so all of them count.
+    async fn check_metrics(&mut self, mut metrics: Vec<MetricSeries>, what: &str) -> Vec<Finding> {
+        let related = self.related_entities();
+        let has_spans = !self.services_from(Signal::Traces).is_empty();
+        metrics.retain(|series| {
+            let is_store = !matches!(series.entity.kind, EntityKind::Service | EntityKind::Host);
+            let may_be_related =
+                self.filter.name.is_empty() || (is_store && !has_spans && !self.analysis.scope.is_empty());
+            related.contains(&series.entity)
+                || (may_be_related && is_compatible(&self.filter.environment, &series.entity.environment))
+        });
+
+        self.checked.extend((!metrics.is_empty()).then(|| format!("{} series of {what}", metrics.len())));
+        let periods = self.analysis.periods.clone();
+        let mut findings =
+            tricord_runtime::blocking_when(true, move || metric_anomalies::detect(&metrics, &periods)).await;
+
+        // The exporter of a database is not a service of its own.
+        let stores: BTreeSet<ServiceId> = findings
+            .iter()
+            .filter(|one| one.entity.kind != EntityKind::Service)
+            .map(|one| one.service.clone())
+            .collect();
+        findings.retain(|one| {
+            one.entity.kind != EntityKind::Service
+                || !stores.contains(&one.service)
+                || self.analysis.graph.services.contains_key(&one.service)
+        });
+        findings
+    }
+
+    fn has_clear_harm(&self, suspect: &Suspect) -> bool {
+        let is_clear = |symptom: &Symptom| {
+            symptom.kind == SymptomKind::Failures
+                || symptom.kind == SymptomKind::Silence
+                || self.context().is_severe(symptom)
+        };
+        suspect.harm.is_reported() && suspect.symptoms.iter().chain(&suspect.consequences).any(is_clear)
+    }
+
+    /// Searches the signals that show a fault even if requests seem normal or are not measured.
+    async fn search_other_signals(&mut self) -> Result<Vec<Finding>, Error> {
+        let RequestAnalysis { scope, periods, .. } = &self.analysis;
+        let traced = self.services_from(Signal::Traces);
+        let (mut findings, changed_behavior) = futures::try_join!(
+            error_logs::detect(self.reader, scope, periods),
+            behavior::detect(self.reader.session, self.filter, &traced, periods),
+        )?;
+        findings.extend(changed_behavior);
+
+        let has_logs = !self.reader.log_selectors(|service| scope.contains(service)).is_empty();
+        self.checked.extend(has_logs.then(|| "error logs".to_owned()));
+        self.checked
+            .extend((!traced.is_empty()).then(|| "child spans and log lines of sampled traces".to_owned()));
+
+        if self.analysis.entries.is_empty() && !self.analysis.scope.is_empty() {
+            let metrics = self.reader.read_undefined_metrics().await?;
+            findings.extend(self.check_metrics(metrics, "other metrics").await);
+        }
+        Ok(findings)
+    }
+
+    /// Returns the score of a suspect that harms no requests.
+    fn strength(&self, suspect: &Suspect) -> f64 {
+        let is_severe = suspect.symptoms.iter().any(|symptom| self.context().is_severe(symptom));
+        let strongest = suspect.findings.first().map_or(0.0, |finding| finding.score);
+        strongest.max(if is_severe { HANDLED_SYMPTOM_SCORE } else { 0.0 })
+    }
+
+    /// Returns the suspects to report: first those that harm requests, then those with strong evidence.
+    fn rank(&self, symptoms: Vec<HarmfulSymptom>, findings: Vec<Finding>) -> Vec<Suspect> {
+        let context = self.context();
+        let suspects =
+            context.merge_consequences(context.merge_by_host(context.find_suspects(symptoms, findings)));
+        let (mut ranked, mut harmless): (Vec<_>, Vec<_>) =
+            suspects.into_iter().partition(|suspect| suspect.harm.is_reported());
+
+        // Next to a clear cause, the metrics and logs of other entities mostly show its effects.
+        let is_clear = ranked.first().is_some_and(|suspect| self.has_clear_harm(suspect));
+        for suspect in &mut harmless {
+            suspect.symptoms.retain(|symptom| context.is_severe(symptom));
+        }
+        harmless
+            .retain(|suspect| self.strength(suspect) >= 1.0 && !(is_clear && suspect.symptoms.is_empty()));
+        harmless.sort_by(|a, b| self.strength(b).total_cmp(&self.strength(a)));
+
+        ranked.extend(harmless);
+        ranked.truncate(MAX_CAUSES);
+        ranked
+    }
+
+    /// Returns the recent changes of the suspects' services, newest first.
+    async fn load_changes(&self, suspects: &[Suspect]) -> Result<Vec<Change>, Error> {
+        if suspects.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let session = self.reader.session;
+        let changes = list_changes(session, self.analysis.periods.window.widen(MAX_CHANGE_AGE_MS, 0)).await;
+        let mut changes = session.skip_over_limit("changes", changes)?.unwrap_or_default();
+        changes.retain(|change| suspects.iter().any(|suspect| change.service.matches(&suspect.service())));
+        Ok(changes)
+    }
+
+    async fn report(&self, suspects: &[Suspect], changes: &[Change]) -> Result<CausesReport, Error> {
+        let context = self.context();
+        let session = self.reader.session;
+        let builds = suspects.iter().map(|suspect| {
+            CauseBuilder::new(context, suspect, changes).build(session, self.strength(suspect))
+        });
+        let mut causes = try_join_all(builds).await?;
+        for index in 1..causes.len() {
+            causes[index].score = causes[index].score.min(causes[index - 1].score);
+        }
+
+        let mut checked = self.checked.clone();
+        let is_blamed = |change: &&Change| {
+            causes
+                .iter()
+                .filter_map(|cause| cause.change.as_ref())
+                .any(|blamed| blamed.sort_key() == change.sort_key())
+        };
+        for change in changes.iter().filter(|change| !is_blamed(change)).take(MAX_CAUSES) {
+            checked.push(format!(
+                "{} at {} does not explain the onset",
+                describe_change(change),
+                format_time_of_day(change.time_ms)
+            ));
+        }
+        for symptom in self.analysis.earlier.iter().take(MAX_CAUSES) {
+            checked.push(format!(
+                "an earlier problem of {} ended in the first half of the window",
+                symptom.site.service
+            ));
+        }
+
+        let periods = &self.analysis.periods;
+        let window = SampledPeriod { period: periods.window, traces: self.count_traces(|node| node.window) };
+        let baseline =
+            SampledPeriod { period: periods.baseline, traces: self.count_traces(|node| node.baseline) };
+        self.warn_if_empty(&window, &baseline);
+
+        let verdict = if causes.is_empty() { CausesVerdict::Inconclusive } else { CausesVerdict::Found };
+        Ok(CausesReport { verdict, causes, window, baseline, checked })
+    }
+
+    fn count_traces(&self, totals: fn(&EndpointNode) -> Totals) -> usize {
+        let graph = &self.analysis.graph;
+        let nodes = self.analysis.entries.iter().map(|entry| &graph.nodes[*entry]);
+        let traced = nodes.filter(|node| graph.operation(node.inbound[0]).span_key().is_some());
+        traced.map(|node| totals(node).samples).sum::<f64>().round() as usize
+    }
+
+    fn warn_if_empty(&self, window: &SampledPeriod, baseline: &SampledPeriod) {
+        let subject = if self.filter.name.is_empty() {
+            "any service".to_owned()
+        } else {
+            format!("service {}", self.filter)
+        };
+        let warning = if self.checked.is_empty() {
+            format!("found no traces of {subject}, and no metrics or logs, so there is nothing to compare")
+        } else if window.traces > 0 && baseline.traces == 0 {
+            format!("the baseline has no traces of {subject}, so there is nothing to compare")
+        } else {
+            return;
+        };
+        self.reader.session.warn(warning);
+    }
+}

@@ -1,0 +1,90 @@
+//! The window, the baseline and the time between them, as steps of one timeline.
+
+use std::ops::Range;
+
+use crate::period::{MINUTE_MS, Period};
+use crate::reader::Timeline;
+
+const MIN_STEP_MS: i64 = 15_000;
+const MAX_WINDOW_STEPS: i64 = 40;
+const MAX_BASELINE_STEPS: i64 = 240;
+/// The length of the default baseline.
+const DEFAULT_BASELINE_MS: i64 = 60 * MINUTE_MS;
+/// The time between the default baseline and the window, in which the onset of a problem is searched.
+const LEAD_MS: i64 = 30 * MINUTE_MS;
+/// With less history before the lead, the default baseline is the older half of the history.
+const MIN_DEFAULT_BASELINE_MS: i64 = 10 * MINUTE_MS;
+/// The most spans that are read from each period. More spans are sampled.
+const MAX_WINDOW_SPANS: u64 = 300_000;
+const MAX_BASELINE_SPANS: u64 = 200_000;
+const MAX_LEAD_SPANS: u64 = 100_000;
+
+/// Returns the period that an analysis of `window` may read.
+pub(super) fn history_of(window: Period, baseline: Option<Period>) -> Period {
+    window.widen(if baseline.is_some() { LEAD_MS } else { LEAD_MS + DEFAULT_BASELINE_MS }, 0)
+}
+
+/// Returns the hour before the lead or, if the data starts later, the older half of the data before the window.
+pub(super) fn default_baseline(window: Period, first_seen_ms: Option<i64>) -> Period {
+    let lead_start_ms = (window.start_ms - LEAD_MS).max(1);
+    let hour = Period { start_ms: (lead_start_ms - DEFAULT_BASELINE_MS).max(0), end_ms: lead_start_ms };
+    let Some(first_ms) = first_seen_ms.filter(|first_ms| *first_ms < window.start_ms) else { return hour };
+
+    let start_ms = (first_ms - first_ms % 1_000).max(hour.start_ms);
+    let middle_ms = start_ms.midpoint(window.start_ms) / 1_000 * 1_000;
+    let end_ms = if hour.end_ms - start_ms >= MIN_DEFAULT_BASELINE_MS {
+        hour.end_ms
+    } else if middle_ms - start_ms >= MINUTE_MS {
+        middle_ms
+    } else {
+        window.start_ms
+    };
+    Period { start_ms, end_ms }
+}
+
+/// The steps that an analysis compares.
+#[derive(Clone, Debug)]
+pub(super) struct AnalysisPeriods {
+    pub(super) timeline: Timeline,
+    pub(super) window: Period,
+    pub(super) baseline: Period,
+    pub(super) window_steps: Range<usize>,
+    /// Whether each step counts as normal. Earlier incidents are removed from a default baseline.
+    pub(super) is_baseline: Vec<bool>,
+    /// The first step after the baseline. The steps from here to the end of the window are consecutive.
+    pub(super) first_recent_step: usize,
+}
+
+impl AnalysisPeriods {
+    pub(super) fn new(window: Period, baseline: Period) -> Self {
+        let step_ms = MIN_STEP_MS.max(window.duration_ms() / MAX_WINDOW_STEPS);
+        let mut timeline = Timeline::default();
+        let baseline_steps = timeline.push(baseline, step_ms, MAX_BASELINE_STEPS, MAX_BASELINE_SPANS);
+
+        let earliest_ms = if baseline.end_ms <= window.start_ms { baseline.end_ms } else { 0 };
+        let lead = Period { start_ms: earliest_ms.max(window.start_ms - LEAD_MS), end_ms: window.start_ms };
+        if lead.duration_ms() >= step_ms {
+            timeline.push(lead, step_ms, MAX_BASELINE_STEPS, MAX_LEAD_SPANS);
+        }
+
+        let window_steps = timeline.push(window, step_ms, MAX_WINDOW_STEPS, MAX_WINDOW_SPANS);
+        let is_baseline = (0..timeline.len()).map(|step| baseline_steps.contains(&step)).collect();
+        Self { timeline, window, baseline, window_steps, is_baseline, first_recent_step: baseline_steps.end }
+    }
+
+    pub(super) fn step_count(&self) -> usize {
+        self.timeline.len()
+    }
+
+    pub(super) fn step_ms(&self) -> i64 {
+        self.timeline.steps[self.window_steps.start].duration_ms()
+    }
+
+    pub(super) fn step_start_ms(&self, step: usize) -> i64 {
+        self.timeline.steps[step].start_ms
+    }
+
+    pub(super) fn baseline_steps(&self) -> impl Iterator<Item = usize> + Clone {
+        (0..self.first_recent_step).filter(|step| self.is_baseline[*step])
+    }
+}

@@ -1,0 +1,216 @@
+//! Turns a suspect into a cause, with its summary and evidence.
+
+use futures::future::try_join_all;
+use tricord_api::types::causes::{AffectedEndpoint, Cause, CauseEvidence, CauseKind, EvidenceKind};
+use tricord_api::types::changes::Change;
+use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_model::format_timestamp;
+use tricord_proxy_engine::Error;
+
+use super::evidence::EvidenceDraft;
+use super::harm::HARM_THRESHOLD;
+use super::location::{DominantValue, FaultLocation};
+use super::summary::describe_change;
+use super::suspect::{BlameContext, Suspect};
+use super::symptom::SymptomKind;
+use super::wording::{format_number, format_time_of_day};
+use crate::reader::{CallTarget, service_entity};
+use crate::session::CorrelationSession;
+
+/// The most symptoms, findings and affected endpoints that a cause lists.
+const MAX_SYMPTOMS: usize = 3;
+const MAX_FINDINGS: usize = 3;
+const MAX_AFFECTED: usize = 10;
+
+fn round(value: f64, decimals: i32) -> f64 {
+    (value * 10f64.powi(decimals)).round() / 10f64.powi(decimals)
+}
+
+fn change_evidence(change: &Change) -> CauseEvidence {
+    let (language, query, period) = change.evidence_query();
+    let description = format!("{} was at {}", describe_change(change), format_timestamp(change.time_ms));
+    CauseEvidence { kind: EvidenceKind::Change, description, language, query, period, count: None }
+}
+
+fn change_next_step(change: &Change) -> String {
+    match change.previous_version.as_str() {
+        _ if !change.is_deployment() => format!("revert {}", describe_change(change)),
+        "" => format!("roll back {}", change.service),
+        previous => format!("roll back {} to {previous}", change.service),
+    }
+}
+
+/// Builds the cause of one suspect.
+pub(super) struct CauseBuilder<'a> {
+    context: BlameContext<'a>,
+    suspect: &'a Suspect,
+    change: Option<&'a Change>,
+    location: FaultLocation,
+}
+
+impl<'a> CauseBuilder<'a> {
+    /// `changes` are sorted newest first.
+    pub(super) fn new(context: BlameContext<'a>, suspect: &'a Suspect, changes: &'a [Change]) -> Self {
+        Self {
+            context,
+            suspect,
+            change: context.find_change(suspect, changes),
+            location: context.locate(suspect),
+        }
+    }
+
+    /// Returns the faulty instance if the service has healthy ones too.
+    fn faulty_instance(&self) -> Option<&str> {
+        let instance = self.location.instance.as_ref().filter(|instance| instance.has_healthy_siblings)?;
+        // A host name is more useful than a generated ID.
+        let node = self
+            .location
+            .node
+            .as_ref()
+            .filter(|node| node.has_healthy_siblings && instance.value.len() >= 32);
+        Some(&node.unwrap_or(instance).value)
+    }
+
+    fn kind(&self) -> CauseKind {
+        let is_in_transit = self.suspect.symptoms.first().is_some_and(|symptom| {
+            symptom.kind == SymptomKind::Slowness
+                && matches!(symptom.site.target, CallTarget::Service(..) | CallTarget::Peer(_))
+        });
+        match self.suspect.entity.kind {
+            _ if self.change.is_some() => CauseKind::Change,
+            EntityKind::Host => CauseKind::Node,
+            EntityKind::Service if self.faulty_instance().is_some() => CauseKind::Instance,
+            EntityKind::Service if !is_in_transit => CauseKind::Service,
+            _ => CauseKind::Call,
+        }
+    }
+
+    fn onset_ms(&self) -> Option<i64> {
+        let symptom = self.suspect.symptoms.first().or(self.suspect.consequences.first());
+        let of_symptom = symptom.map(|symptom| self.context.periods.step_start_ms(symptom.deviation.onset));
+        of_symptom.or_else(|| self.suspect.findings.first()?.onset_ms)
+    }
+
+    /// Describes the harm, unless the symptom already does.
+    fn impact(&self) -> Option<String> {
+        let Suspect { harm, symptoms, .. } = self.suspect;
+        let is_silence = symptoms.first().is_some_and(|symptom| symptom.kind == SymptomKind::Silence);
+        self.context.describe_harm(harm).filter(|_| harm.is_reported() && !is_silence)
+    }
+
+    fn summary(&self, next_step: &str) -> String {
+        let Suspect { entity, symptoms, findings, harm, .. } = self.suspect;
+        let mut findings = findings.iter().filter(|finding| symptoms.is_empty() || finding.score >= 1.0);
+        let mut clauses = Vec::new();
+
+        clauses.extend(self.onset_ms().map(|onset_ms| format!("since {}", format_time_of_day(onset_ms))));
+        clauses.extend(self.change.map(|change| format!("after {}", describe_change(change))));
+        if entity.kind == EntityKind::Host && !symptoms.is_empty() {
+            clauses.push(format!(
+                "{} services are abnormal only on host {}; for example",
+                symptoms.len(),
+                entity.name
+            ));
+        } else if let Some(instance) = self.faulty_instance().filter(|_| self.change.is_none()) {
+            clauses.push(format!("only on {instance}"));
+        }
+
+        let main = symptoms.first().map(|symptom| self.context.describe_symptom(symptom));
+        clauses.extend(main.or_else(|| Some(findings.next()?.evidence.description.clone())));
+        clauses.extend(self.impact());
+
+        let growth = symptoms.first().and_then(|symptom| self.context.traffic_growth(symptom));
+        let mut remarks = vec![clauses.join(", ")];
+        remarks.extend(growth.map(|growth| format!("traffic is {} times the usual", format_number(growth))));
+        remarks.extend(findings.next().map(|finding| finding.evidence.description.clone()));
+        remarks.extend((!harm.is_reported()).then(|| "no harm to requests was measured".to_owned()));
+
+        let mut sentence = remarks.join("; ");
+        if sentence.starts_with("since ") || sentence.starts_with("after ") {
+            sentence[..1].make_ascii_uppercase();
+        }
+        format!("{sentence}. Next: {next_step}.")
+    }
+
+    fn evidence(&self) -> Vec<EvidenceDraft> {
+        let Suspect { symptoms, findings, consequences, harm, .. } = self.suspect;
+        let context = &self.context;
+        let service = self.suspect.service();
+
+        let mut drafts: Vec<_> =
+            symptoms.iter().take(MAX_SYMPTOMS).map(|symptom| context.symptom_evidence(symptom)).collect();
+        drafts.extend(findings.iter().take(MAX_FINDINGS).map(|finding| finding.evidence.clone().into()));
+        drafts.extend(self.change.map(|change| change_evidence(change).into()));
+        drafts.extend(consequences.first().map(|symptom| context.symptom_evidence(symptom)));
+        if findings.is_empty()
+            && !symptoms.iter().take(MAX_SYMPTOMS).any(|symptom| symptom.site.service == service)
+        {
+            drafts.extend(context.service_evidence(&service));
+        }
+
+        let worst = harm.entries.iter().max_by(|a, b| a.1.total().total_cmp(&b.1.total()));
+        if let Some(((entry, entry_harm), impact)) = worst.zip(self.impact()) {
+            let has_failures = impact.starts_with("failing") && entry_harm.failed_share > 0.0;
+            drafts.extend(context.impact_evidence(*entry, has_failures, format!("the problem is {impact}")));
+        }
+        drafts
+    }
+
+    fn path(&self, entity: &EntityId) -> Vec<EntityId> {
+        let nodes = self.suspect.harm.path.iter().filter(|_| self.suspect.harm.is_reported());
+        let mut path: Vec<EntityId> =
+            nodes.map(|node| service_entity(&self.context.graph.nodes[*node].service)).collect();
+        path.push(entity.clone());
+        path.dedup();
+        path
+    }
+
+    fn affected(&self) -> Vec<AffectedEndpoint> {
+        let mut entries =
+            Vec::from_iter(self.suspect.harm.entries.iter().filter(|_| self.suspect.harm.is_reported()));
+        entries.sort_by(|a, b| b.1.total().total_cmp(&a.1.total()));
+
+        let affected = entries.into_iter().take(MAX_AFFECTED).map(|(node, harm)| AffectedEndpoint {
+            service: self.context.graph.nodes[*node].service.clone(),
+            endpoint: self.context.graph.nodes[*node].endpoint.to_string(),
+            failed_share: round(harm.failed_share, 4),
+            added_seconds: round(harm.added_seconds, 4),
+        });
+        affected.collect()
+    }
+
+    /// Returns the cause. `strength` is its score if no harm was measured.
+    pub(super) async fn build(self, session: &CorrelationSession<'_>, strength: f64) -> Result<Cause, Error> {
+        let suspect = self.suspect;
+        let evidence = try_join_all(self.evidence().into_iter().map(|draft| draft.finish(session))).await?;
+        let next_step = self.change.map_or_else(|| self.context.next_step(suspect), change_next_step);
+        let harm = suspect.harm.is_reported().then(|| suspect.harm.total());
+
+        let service = suspect.service();
+        let entity = if self.change.is_some() { service_entity(&service) } else { suspect.entity.clone() };
+        let name_if = |is_named: bool| is_named.then(|| entity.name.clone());
+        let value =
+            |dominant: &Option<DominantValue>| dominant.as_ref().map(|dominant| dominant.value.clone());
+        let changed_version =
+            self.change.map(|change| change.version.clone()).filter(|version| !version.is_empty());
+
+        Ok(Cause {
+            kind: self.kind(),
+            peer: name_if(!matches!(entity.kind, EntityKind::Service | EntityKind::Host)),
+            instance: value(&self.location.instance),
+            node: name_if(entity.kind == EntityKind::Host).or_else(|| value(&self.location.node)),
+            version: changed_version.or_else(|| value(&self.location.version)),
+            change: self.change.cloned(),
+            onset: self.onset_ms().map(|onset_ms| (onset_ms / 1000) as f64),
+            harm: harm.map(|harm| round(harm, 4)),
+            path: self.path(&entity),
+            affected: self.affected(),
+            score: round(harm.map_or(strength, |harm| harm / HARM_THRESHOLD), 2),
+            summary: self.summary(&next_step),
+            service,
+            entity,
+            next_step,
+            evidence,
+        })
+    }
+}

@@ -1,0 +1,121 @@
+//! Finds entry points and consumers that have stopped working, in which case they also report no failures.
+
+use std::collections::BTreeMap;
+
+use tricord_fragment::operation_stats::OperationRole;
+
+use super::deviation::{Deviation, DeviationCourse};
+use super::graph::{CallGraph, Totals};
+use super::periods::AnalysisPeriods;
+use super::symptom::{CellTest, Symptom, SymptomKind, SymptomSite};
+use crate::reader::FailureExample;
+use crate::resource::ServiceId;
+use crate::significance::Proportion;
+
+/// The share of the expected work that must be missing. Outside traffic varies, but all messages must be consumed.
+const MIN_MISSING_REQUEST_SHARE: f64 = 0.9;
+const MIN_MISSING_MESSAGE_SHARE: f64 = 0.5;
+const MIN_MISSING_SAMPLES: f64 = 15.0;
+/// The shortest silence. Metrics are exported less often than spans.
+const MIN_SPAN_SILENCE_MS: i64 = 40_000;
+const MIN_METRIC_SILENCE_MS: i64 = 150_000;
+
+/// Returns the groups that send messages to the consumer that has the inbound `groups`.
+fn find_producers(graph: &CallGraph, service: &ServiceId, groups: &[usize]) -> Vec<usize> {
+    let is_producer = |group: &usize| {
+        let target = &graph.operation(*group).target;
+        let is_same_queue =
+            || target.peer().is_some() && groups.iter().any(|own| graph.operation(*own).target == *target);
+        graph.operation(*group).role == OperationRole::Produce
+            && (graph.parts_of(&[*group]).any(|part| part.consumer.as_deref() == Some(service))
+                || is_same_queue())
+    };
+    (0..graph.groups.len()).filter(is_producer).collect()
+}
+
+/// Returns the missing work among the expected work in each step.
+fn count_missing(
+    served: &[Totals],
+    sent: Option<&[Totals]>,
+    periods: &AnalysisPeriods,
+) -> Option<Vec<Proportion>> {
+    // Without producers, the expected work is proportional to time.
+    let demand = |step: usize| match sent {
+        Some(sent) => sent[step].count - sent[step].failures,
+        None => periods.timeline.steps[step].duration_ms() as f64,
+    };
+    let active = periods.baseline_steps().skip_while(|step| served[*step].count == 0.0);
+    let mut normal = Totals::default();
+    active.clone().for_each(|step| normal += served[step]);
+    let normal_demand: f64 = active.map(demand).sum();
+    if normal.samples < MIN_MISSING_SAMPLES || normal_demand <= 0.0 {
+        return None;
+    }
+
+    let steps = served.iter().enumerate().map(|(step, served)| {
+        let expected = normal.count / normal_demand * demand(step);
+        let samples_per_count = normal.mean(normal.samples);
+        Proportion {
+            hits: (expected - served.count) * samples_per_count,
+            total: expected * samples_per_count,
+        }
+    });
+    Some(steps.collect())
+}
+
+fn detect_in_service(
+    graph: &CallGraph,
+    service: &ServiceId,
+    mut groups: Vec<usize>,
+    periods: &AnalysisPeriods,
+) -> Option<Symptom> {
+    groups.sort_by(|a, b| graph.groups[*b].baseline.count.total_cmp(&graph.groups[*a].baseline.count));
+    let busiest = graph.operation(*groups.first()?);
+    let producers = if busiest.role == OperationRole::Consume {
+        find_producers(graph, service, &groups)
+    } else {
+        Vec::new()
+    };
+    let sent = (!producers.is_empty()).then(|| graph.totals_by_step(&producers, periods));
+    let served = graph.totals_by_step(&groups, periods);
+    let steps = count_missing(&served, sent.as_deref(), periods)?;
+
+    let min_share = if sent.is_some() { MIN_MISSING_MESSAGE_SHARE } else { MIN_MISSING_REQUEST_SHARE };
+    let deviation = Deviation::new(steps, 0.0, periods);
+    let affected = deviation.onset..periods.window_steps.end;
+    let missing = deviation.sum(affected.clone());
+    let last_steps = deviation.sum(affected.end.saturating_sub(2).max(affected.start)..affected.end);
+
+    // A batch job is silent between its runs.
+    let normal: Vec<usize> = periods.baseline_steps().skip_while(|step| served[*step].count == 0.0).collect();
+    let longest_pause = normal.split(|step| served[*step].count > 0.0).map(<[usize]>::len).max().unwrap_or(0);
+    let min_ms = if busiest.span_key().is_some() { MIN_SPAN_SILENCE_MS } else { MIN_METRIC_SILENCE_MS };
+
+    let is_silent = missing.share() >= min_share
+        && last_steps.hits >= min_share * last_steps.total
+        && missing.hits >= MIN_MISSING_SAMPLES
+        && affected.len() > 2 * longest_pause
+        && periods.window.end_ms - periods.step_start_ms(deviation.onset) >= min_ms;
+    is_silent.then(|| Symptom {
+        site: SymptomSite::own_work(service),
+        kind: SymptomKind::Silence,
+        groups,
+        test: CellTest::None,
+        deviation,
+        course: DeviationCourse::Sustained,
+        strength: missing.hits / MIN_MISSING_SAMPLES,
+        example: FailureExample::default(),
+    })
+}
+
+/// Returns the services whose entry points, or whose consumers, are silent at the end of the window.
+pub(super) fn detect(graph: &CallGraph, entries: &[usize], periods: &AnalysisPeriods) -> Vec<Symptom> {
+    let mut services: BTreeMap<(&ServiceId, bool), Vec<usize>> = BTreeMap::new();
+    for node in entries.iter().map(|entry| &graph.nodes[*entry]) {
+        services.entry((&node.service, node.is_consumer)).or_default().extend(&node.inbound);
+    }
+    services
+        .into_iter()
+        .filter_map(|((service, _), groups)| detect_in_service(graph, service, groups, periods))
+        .collect()
+}

@@ -1,0 +1,343 @@
+//! Knowledge of attribute names, exporters and error messages, which is data rather than code.
+//!
+//! `entity-definitions.yaml` is compiled into the binary. An operator's file has the same format, and its entries
+//! take precedence.
+
+use std::collections::BTreeMap;
+
+use regex_automata::meta::Regex;
+use serde::{Deserialize, Deserializer};
+use tricord_api::types::entities::{EntityKind, MetricRole};
+use tricord_fragment::operation_stats::{OperationField, OperationRole};
+use tricord_model::text::{is_plain_label, is_plain_metric};
+use tricord_model::{Signal, compile_search, identity_names};
+use tricord_promql::parser::{ParserOptions, parse};
+use tricord_proxy_engine::Error;
+
+const BUILT_IN: &str = include_str!("../entity-definitions.yaml");
+
+/// The built-in definitions, together with the operator's.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct EntityDefinitions {
+    /// The span attributes of each field, the preferred name first.
+    span_attributes: BTreeMap<OperationField, Vec<String>>,
+    /// The database systems that are caches.
+    pub(crate) caches: Vec<String>,
+    /// The names of database spans that wait for a connection instead of running a statement.
+    connection_spans: Vec<TextPattern>,
+    failures: Vec<FailureDefinition>,
+    /// In order of preference. A service's requests are read from the first definition that has data for it.
+    pub(crate) requests: Vec<RequestDefinition>,
+    pub(crate) metrics: Vec<MetricDefinition>,
+}
+
+/// A regular expression that may match anywhere in a text.
+#[derive(Debug)]
+pub(crate) struct TextPattern(Regex);
+
+impl TextPattern {
+    pub(crate) fn is_match(&self, text: &str) -> bool {
+        self.0.is_match(text)
+    }
+}
+
+impl<'de> Deserialize<'de> for TextPattern {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        compile_search(&String::deserialize(deserializer)?).map(Self).map_err(serde::de::Error::custom)
+    }
+}
+
+/// What a failure says about its cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum FailureClass {
+    /// The caller had no free connection in its own pool.
+    Pool,
+    /// The callee could not be reached.
+    Unreachable,
+    /// The caller stopped waiting.
+    Timeout,
+    /// The callee refused the request.
+    Rejected,
+}
+
+/// The meaning of a kind of error message.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct FailureDefinition {
+    /// Matches `status CODE`, the exception type or the message.
+    pattern: TextPattern,
+    pub(crate) class: FailureClass,
+    /// `$name` is the name of the blamed entity.
+    pub(crate) next_step: String,
+}
+
+/// Counters of the requests that a service serves, or of the calls that it makes. Each list of labels is in order
+/// of preference.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RequestDefinition {
+    pub(crate) role: OperationRole,
+    /// The counter of all requests. The default is the count of the first of `durations`.
+    #[serde(default)]
+    pub(crate) total: String,
+    /// The counter of failed requests, if a status label does not identify them.
+    #[serde(default)]
+    pub(crate) failures: String,
+    /// Histograms or summaries of the duration, without a suffix. A name that ends in `milliseconds` has that
+    /// unit, and all others have seconds.
+    #[serde(default)]
+    pub(crate) durations: Vec<String>,
+    /// Label matchers that restrict all of these metrics.
+    #[serde(default)]
+    pub(crate) matchers: String,
+    #[serde(default)]
+    pub(crate) endpoint_labels: Vec<String>,
+    #[serde(default)]
+    pub(crate) status_labels: Vec<String>,
+    /// Matches the statuses of failed requests.
+    pub(crate) failed_status: Option<TextPattern>,
+    /// The labels that name the service, if it is not the target that exposes the metrics.
+    #[serde(default)]
+    pub(crate) service_labels: Vec<String>,
+    /// The labels of that service's namespace and environment.
+    #[serde(default)]
+    pub(crate) namespace_labels: Vec<String>,
+    #[serde(default)]
+    pub(crate) environment_labels: Vec<String>,
+    /// The labels with the name or address of the callee.
+    #[serde(default)]
+    pub(crate) peer_labels: Vec<String>,
+    /// The kind of the callee, unless it is a service or an external API.
+    pub(crate) peer_kind: Option<EntityKind>,
+}
+
+/// The direction in which a change of a metric is harmful.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum HarmfulDirection {
+    #[default]
+    Rise,
+    Fall,
+}
+
+/// The unit of a metric's values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum MetricUnit {
+    #[default]
+    Number,
+    Ratio,
+    Bytes,
+    Seconds,
+    Cores,
+    PerSecond,
+}
+
+impl MetricUnit {
+    /// Returns the name in the definitions file, or an empty string for a plain number.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Number => "",
+            Self::Ratio => "ratio",
+            Self::Bytes => "bytes",
+            Self::Seconds => "seconds",
+            Self::Cores => "cores",
+            Self::PerSecond => "per_second",
+        }
+    }
+}
+
+/// A metric that shows the health of an entity.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct MetricDefinition {
+    /// A noun phrase, such as `CPU usage`.
+    pub(crate) title: String,
+    /// The spellings of the metric. The query runs for each that exists.
+    pub(crate) names: Vec<String>,
+    /// PromQL with the placeholders `$metric`, `$filter` for label matchers, and `$resource` for a `by` list.
+    #[serde(default = "default_query")]
+    pub(crate) query: String,
+    #[serde(default)]
+    pub(crate) entity: EntityKind,
+    /// The product of a database, cache or queue, as spans name it.
+    #[serde(default)]
+    pub(crate) system: String,
+    /// The labels that name the entity, if its identity labels do not.
+    #[serde(default)]
+    pub(crate) name_labels: Vec<String>,
+    pub(crate) role: MetricRole,
+    #[serde(default)]
+    pub(crate) unit: MetricUnit,
+    #[serde(default)]
+    pub(crate) harmful: HarmfulDirection,
+    /// A smaller change is never abnormal.
+    pub(crate) min_change: f64,
+    /// `$name` is the name of the entity.
+    #[serde(default)]
+    pub(crate) next_step: String,
+}
+
+fn default_query() -> String {
+    "$metric{$filter}".to_owned()
+}
+
+impl MetricDefinition {
+    /// Returns the query for the metric `name`, grouped by `labels` and restricted by `matchers`.
+    pub(crate) fn expand(&self, name: &str, labels: &[&str], matchers: &str) -> String {
+        let query = self.query.replace("$metric", name).replace("$resource", &labels.join(", "));
+        // Label values come last, because they may contain the other placeholders.
+        query.replace("$filter", matchers)
+    }
+
+    fn validate(&self) -> Result<(), String> {
+        use EntityKind::{Cache, Database, Host, Queue, Service};
+
+        if ![Service, Host, Database, Cache, Queue].contains(&self.entity) {
+            return Err("entity must be service, host, database, cache or queue".to_owned());
+        }
+        if !(self.min_change > 0.0 && self.min_change.is_finite()) {
+            return Err("min_change must be a positive number".to_owned());
+        }
+        if self.names.is_empty() || !self.query.contains("$filter") {
+            return Err("names must not be empty, and query must contain $filter".to_owned());
+        }
+
+        let mut queries =
+            self.names.iter().map(|name| self.expand(name, identity_names(Signal::Metrics), ""));
+        queries.try_for_each(|query| check_query(&query))
+    }
+}
+
+impl RequestDefinition {
+    /// Returns the labels by which the counters are grouped, apart from the identity labels.
+    pub(crate) fn labels(&self) -> impl Iterator<Item = &str> {
+        let lists = [
+            &self.endpoint_labels,
+            &self.status_labels,
+            &self.service_labels,
+            &self.namespace_labels,
+            &self.environment_labels,
+            &self.peer_labels,
+        ];
+        lists.into_iter().flatten().map(String::as_str)
+    }
+
+    fn validate(&self) -> Result<(), String> {
+        if self.total.is_empty() && self.durations.is_empty() {
+            return Err("set total or durations".to_owned());
+        }
+        if self.role.is_inbound() != self.peer_labels.is_empty() {
+            return Err(
+                "peer_labels must be set for the roles call and produce, and only for them".to_owned()
+            );
+        }
+
+        let mut metrics = self.durations.iter().chain([&self.total, &self.failures]).map(String::as_str);
+        let invalid_metric = metrics.find(|name| !name.is_empty() && !is_plain_metric(name));
+        if let Some(name) = invalid_metric.or_else(|| self.labels().find(|name| !is_plain_label(name))) {
+            return Err(format!("{name:?} is not a valid name"));
+        }
+        check_query(&format!("metric{{{}}}", self.matchers))
+    }
+}
+
+fn check_query(query: &str) -> Result<(), String> {
+    parse(query, &ParserOptions::default()).map(drop).map_err(|error| format!("invalid PromQL: {error}"))
+}
+
+impl EntityDefinitions {
+    /// Returns the built-in definitions, extended by the YAML text of an operator's file, which may be empty.
+    ///
+    /// # Errors
+    /// [`Error::BadData`] with a message that names the invalid entry.
+    pub fn new(extension: &str) -> Result<Self, Error> {
+        let invalid = |problem| Error::BadData(format!("invalid entity definitions: {problem}"));
+        let built_in = Self::parse(BUILT_IN).map_err(invalid)?;
+        let mut all = Self::parse(extension).map_err(invalid)?;
+
+        for (field, names) in built_in.span_attributes {
+            all.span_attributes.entry(field).or_default().extend(names);
+        }
+        all.caches.extend(built_in.caches);
+        all.connection_spans.extend(built_in.connection_spans);
+        all.failures.extend(built_in.failures);
+        all.requests.extend(built_in.requests);
+
+        let overridden: Vec<_> =
+            all.metrics.iter().map(|own| (own.title.clone(), own.names.clone())).collect();
+        let is_kept = |metric: &MetricDefinition| {
+            !overridden.iter().any(|(title, names)| *title == metric.title && *names == metric.names)
+        };
+        all.metrics.extend(built_in.metrics.into_iter().filter(is_kept));
+        Ok(all)
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let parsed: Option<Self> = tricord_yaml::from_str(text).map_err(|error| error.to_string())?;
+        let definitions = parsed.unwrap_or_default();
+
+        for (index, request) in definitions.requests.iter().enumerate() {
+            request.validate().map_err(|problem| format!("entry {} of requests: {problem}", index + 1))?;
+        }
+        for metric in &definitions.metrics {
+            metric.validate().map_err(|problem| format!("metric {:?}: {problem}", metric.title))?;
+        }
+        Ok(definitions)
+    }
+
+    /// Returns each field with each of its span attributes.
+    pub(crate) fn span_attributes(&self) -> Vec<(OperationField, String)> {
+        let fields = self.span_attributes.iter();
+        fields.flat_map(|(field, names)| names.iter().map(|name| (*field, name.clone()))).collect()
+    }
+
+    pub(crate) fn is_connection_span(&self, name: &str) -> bool {
+        self.connection_spans.iter().any(|pattern| pattern.is_match(name))
+    }
+
+    /// Returns the first definition that matches the text of a failure.
+    pub(crate) fn classify_failure(&self, text: &str) -> Option<&FailureDefinition> {
+        self.failures.iter().find(|failure| failure.pattern.is_match(text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_extension_precedes_and_overrides_the_built_in_definitions() {
+        let built_in = EntityDefinitions::new("# Nothing yet.").unwrap();
+        let first = &built_in.metrics[0];
+        let extension = format!(
+            "span_attributes: {{route: [my.route]}}\n\
+             metrics: [{{title: {:?}, names: {:?}, role: up, min_change: 7}}]",
+            first.title, first.names
+        );
+
+        let extended = EntityDefinitions::new(&extension).unwrap();
+        assert_eq!(extended.span_attributes[&OperationField::Route][..2], ["my.route", "http.route"]);
+        assert_eq!((extended.metrics.len(), extended.metrics[0].min_change), (built_in.metrics.len(), 7.0));
+    }
+
+    #[test]
+    fn invalid_entries_are_named() {
+        for (text, expected) in [
+            ("metric: []", "unknown field `metric`"),
+            ("metrics: [{title: Lag, names: [a], role: backlog, min_change: 0}]", "\"Lag\": min_change"),
+            (
+                "metrics: [{title: a, names: [a], role: up, min_change: 1, query: '($filter'}]",
+                "invalid PromQL",
+            ),
+            ("requests: [{role: call, total: a}]", "entry 1 of requests: peer_labels"),
+            ("requests: [{role: serve, total: 'a{'}]", "not a valid name"),
+            ("connection_spans: ['(']", "missing closing"),
+        ] {
+            let error = EntityDefinitions::new(text).unwrap_err().to_string();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! Collects entities and their relations from catalog entries, operations, metrics and exceptions.
+
+use std::collections::BTreeMap;
+
+use tricord_api::types::catalog::{LatencyQuantiles, RequestStats, ServiceTraffic};
+use tricord_api::types::entities::{
+    Entity, EntityId, EntityKind, EntityMetric, EntityRelation, RelationKind,
+};
+use tricord_fragment::operation_stats::OperationRole;
+use tricord_model::Signal;
+use tricord_model::duration_buckets::midpoint_ns;
+use tricord_proxy_engine::catalog::CatalogEntry;
+
+use super::exceptions::ExceptionGroup;
+use crate::definitions::HarmfulDirection;
+use crate::period::Period;
+use crate::reader::{CallTarget, MetricSeries, Operation, PeerSystem, service_entity, workload_name};
+use crate::resource::{ResourceId, ServiceId};
+use crate::significance::{Proportion, bucket_quantile};
+
+/// An entity, and the requests or calls that it received.
+#[derive(Default)]
+struct EntityRow {
+    entity: Entity,
+    failures: Option<Proportion>,
+    /// The number of spans in each duration bucket.
+    buckets: BTreeMap<u16, f64>,
+}
+
+impl EntityRow {
+    fn relate(&mut self, relation: RelationKind, target: &EntityId) {
+        self.entity.relations.insert(EntityRelation { relation, target: target.clone() });
+    }
+
+    fn count(&mut self, operation: &Operation) {
+        for cell in &operation.cells {
+            self.failures.get_or_insert_default().add(cell.count, operation.is_failed());
+            if operation.span_key().is_some() {
+                *self.buckets.entry(cell.bucket).or_default() += cell.count;
+            }
+        }
+    }
+}
+
+/// Returns the ID of an entity that is part of a service.
+fn part_of(service: &ServiceId, kind: EntityKind, name: &str) -> EntityId {
+    EntityId { kind, parent: service.name.clone(), name: name.to_owned(), ..service_entity(service) }
+}
+
+#[derive(Default)]
+pub(super) struct EntityTable {
+    rows: BTreeMap<EntityId, EntityRow>,
+}
+
+impl EntityTable {
+    fn row(&mut self, id: &EntityId, signal: Signal) -> &mut EntityRow {
+        let row = self.rows.entry(id.clone()).or_default();
+        row.entity.signals.insert(signal);
+        row
+    }
+
+    /// Adds an entity that is part of a service.
+    fn part_row(
+        &mut self,
+        service: &ServiceId,
+        kind: EntityKind,
+        name: &str,
+        signal: Signal,
+    ) -> &mut EntityRow {
+        let parent = service_entity(service);
+        self.row(&parent, signal);
+        let row = self.row(&part_of(service, kind, name), signal);
+        row.relate(RelationKind::PartOf, &parent);
+        row
+    }
+
+    /// Adds a process and its host, and returns the row of its instance or else of its service.
+    fn process_row(&mut self, process: &ResourceId, signal: Signal) -> &mut EntityRow {
+        let environment = process.service.environment.clone();
+        let host = EntityId {
+            kind: EntityKind::Host,
+            environment,
+            name: process.node.clone(),
+            ..EntityId::default()
+        };
+        if !host.name.is_empty() {
+            self.row(&host, signal);
+        }
+
+        let row = match process.instance.as_str() {
+            "" => self.row(&service_entity(&process.service), signal),
+            instance => self.part_row(&process.service, EntityKind::Instance, instance, signal),
+        };
+        if !host.name.is_empty() {
+            row.relate(RelationKind::RunsOn, &host);
+        }
+        row
+    }
+
+    fn peer_row(&mut self, peer: &PeerSystem, signal: Signal) -> &mut EntityRow {
+        let row = self.row(&peer.id, signal);
+        if row.entity.system.is_empty() {
+            row.entity.system = peer.system.to_string();
+        }
+        row
+    }
+
+    pub(super) fn add_catalog(&mut self, entries: &[CatalogEntry]) {
+        for entry in
+            entries.iter().filter(|entry| !entry.is_span_metrics() && !entry.resource.service.is_empty())
+        {
+            let resource = &entry.resource;
+            let workload = EntityId {
+                kind: EntityKind::Workload,
+                environment: resource.environment.clone(),
+                namespace: resource.pod_namespace.clone(),
+                name: workload_name(&entry.labels, &resource.pod).to_owned(),
+                parent: String::new(),
+            };
+
+            let row = self.process_row(&resource.clone().into(), entry.signal);
+            if !workload.name.is_empty() {
+                row.relate(RelationKind::PartOf, &workload);
+                self.row(&workload, entry.signal);
+            }
+        }
+    }
+
+    pub(super) fn add_operation(&mut self, operation: &Operation) {
+        let signal = operation.signal();
+        let service = operation.service();
+        let caller = service_entity(service);
+        if !operation.role.is_inbound() {
+            return self.add_call(operation, &caller);
+        }
+
+        self.row(&caller, signal).count(operation);
+        if !operation.process.instance.is_empty() {
+            self.process_row(&operation.process, signal).count(operation);
+        }
+        let endpoint = if operation.endpoint.is_empty() { &operation.name } else { &operation.endpoint };
+        if !endpoint.is_empty() {
+            self.part_row(service, EntityKind::Endpoint, endpoint, signal).count(operation);
+        }
+        if let Some(queue) = operation.target.peer() {
+            self.peer_row(queue, signal).relate(RelationKind::Calls, &caller);
+        }
+    }
+
+    fn add_call(&mut self, operation: &Operation, caller: &EntityId) {
+        let signal = operation.signal();
+        let mut targets = Vec::new();
+        match &operation.target {
+            CallTarget::Unknown => return,
+            CallTarget::Service(callee, endpoint) => {
+                targets.push(service_entity(callee));
+                targets
+                    .extend((!endpoint.is_empty()).then(|| part_of(callee, EntityKind::Endpoint, endpoint)));
+                self.rows.entry(service_entity(callee)).or_default();
+            }
+            CallTarget::Connection(peer) => {
+                self.peer_row(peer, signal);
+                targets.push(peer.id.clone());
+            }
+            CallTarget::Peer(peer) => {
+                let row = self.peer_row(peer, signal);
+                if peer.id.kind != EntityKind::Queue || operation.role == OperationRole::Produce {
+                    row.count(operation);
+                }
+                if let Some(consumer) = &operation.consumer {
+                    row.relate(RelationKind::Calls, &service_entity(consumer));
+                }
+                targets.push(peer.id.clone());
+
+                if let Some(text) = operation.statement() {
+                    let parent = peer.id.name.clone();
+                    let statement = EntityId {
+                        kind: EntityKind::Statement,
+                        parent,
+                        name: text.to_owned(),
+                        ..peer.id.clone()
+                    };
+                    let row = self.row(&statement, signal);
+                    row.count(operation);
+                    row.relate(RelationKind::PartOf, &peer.id);
+                    targets.push(statement);
+                }
+            }
+        }
+
+        self.row(caller, signal).relate(RelationKind::Calls, &targets[0]);
+        if !operation.endpoint.is_empty() {
+            let row = self.part_row(operation.service(), EntityKind::Endpoint, &operation.endpoint, signal);
+            row.relate(RelationKind::Calls, &targets[targets.len() - 1]);
+        }
+    }
+
+    /// Adds the last value of a series, if it is the worst of its metric.
+    pub(super) fn add_metric(&mut self, series: &MetricSeries) {
+        let definition = &series.definition;
+        let is_of_process = series.entity.kind == EntityKind::Service;
+        let row = self.row(&series.entity, Signal::Metrics);
+        if row.entity.system.is_empty() {
+            row.entity.system.clone_from(&definition.system);
+        }
+
+        let Some(&value) = series.values.last().filter(|value| !value.is_nan()) else { return };
+        let unit = definition.unit.name().to_owned();
+        let metric = EntityMetric {
+            title: definition.title.clone(),
+            role: definition.role,
+            unit,
+            value,
+            query: series.query(),
+        };
+        let add = |row: &mut EntityRow| match row
+            .entity
+            .metrics
+            .iter_mut()
+            .find(|known| known.title == metric.title)
+        {
+            Some(known) if (value > known.value) == (definition.harmful == HarmfulDirection::Rise) => {
+                *known = metric.clone()
+            }
+            Some(_) => {}
+            None => row.entity.metrics.push(metric.clone()),
+        };
+
+        add(row);
+        if is_of_process {
+            add(self.process_row(&series.process, Signal::Metrics));
+        }
+    }
+
+    pub(super) fn add_exception(&mut self, group: ExceptionGroup) {
+        let row = self.part_row(&group.service, EntityKind::Exception, &group.name, group.signal);
+        row.failures.get_or_insert_default().add(group.count, true);
+        if row.entity.message.is_empty() {
+            row.entity.message = group.message;
+        }
+    }
+
+    pub(super) fn finish(self, window: Period) -> Vec<Entity> {
+        let entities = self.rows.into_iter().map(|(id, row)| {
+            let seconds = |share: f64| Some(midpoint_ns(bucket_quantile(&row.buckets, share)?) / 1e9);
+            let latency =
+                || Some(LatencyQuantiles { p50: seconds(0.5)?, p95: seconds(0.95)?, p99: seconds(0.99)? });
+            let traffic = row.failures.map(|failures| ServiceTraffic {
+                stats: RequestStats::new(failures.total, failures.hits, window),
+                latency_seconds: latency(),
+            });
+            Entity { id, traffic, ..row.entity }
+        });
+        entities.collect()
+    }
+}

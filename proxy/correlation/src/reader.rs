@@ -1,0 +1,92 @@
+//! Reads the behavior of a system as time series, from whichever signals exist.
+//!
+//! Entities, root causes and deployment verdicts all use this reader. The requests and calls of a service come from
+//! its [`spans`] if it has any, and otherwise from its [`request_metrics`]. Sources are never added together.
+//! [`health_metrics`] describe the state of entities, and [`log_levels`] count their error lines. All series have
+//! the steps of one [`Timeline`], and the [`EntityDirectory`] assigns them to entities.
+
+mod directory;
+mod example;
+mod health_metrics;
+mod log_levels;
+mod operation;
+mod request_metrics;
+mod spans;
+mod timeline;
+
+use std::collections::BTreeSet;
+
+use tricord_model::Signal;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::CatalogEntry;
+
+use crate::definitions::EntityDefinitions;
+use crate::session::CorrelationSession;
+pub(crate) use directory::{EntityDirectory, host_name, service_entity, workload_name};
+pub(crate) use example::{FailureExample, load_log_example, load_span_example};
+pub(crate) use health_metrics::{MetricSeries, assign_exporters};
+pub(crate) use operation::{CallTarget, Operation, OperationSource, PeerSystem, StepCell};
+pub(crate) use timeline::{Timeline, TimelineSegment};
+
+/// The number of queries that a reader runs concurrently.
+const QUERY_CONCURRENCY: usize = 4;
+
+/// Reads the series of one timeline.
+pub(crate) struct SystemReader<'a> {
+    pub(crate) session: &'a CorrelationSession<'a>,
+    pub(crate) definitions: &'a EntityDefinitions,
+    pub(crate) directory: &'a EntityDirectory,
+    pub(crate) timeline: &'a Timeline,
+    /// The names of the metrics that have series in the timeline.
+    metric_names: BTreeSet<String>,
+}
+
+/// Selects the operations to read.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct OperationOptions<'a> {
+    /// The name of the only service to read. Its calls are then resolved only by their addresses.
+    pub(crate) service: Option<&'a str>,
+    /// Whether cells are bucketed by self time instead of by duration.
+    pub(crate) buckets_self_time: bool,
+}
+
+/// The requests and calls of the services.
+pub(crate) struct OperationSet {
+    pub(crate) operations: Vec<Operation>,
+    /// Whether the counts of the last segment are extrapolated from a sample of the stored traces.
+    pub(crate) is_sampled: bool,
+}
+
+impl<'a> SystemReader<'a> {
+    pub(crate) async fn new(
+        session: &'a CorrelationSession<'a>,
+        definitions: &'a EntityDefinitions,
+        directory: &'a EntityDirectory,
+        timeline: &'a Timeline,
+    ) -> Result<Self, Error> {
+        let mut metric_names = BTreeSet::new();
+        for segment in timeline.segments.iter().filter(|segment| segment.has_own_series) {
+            let names = session.list_metric_names(segment.period).await;
+            metric_names.extend(session.skip_over_limit("metrics", names)?.unwrap_or_default());
+        }
+        Ok(Self { session, definitions, directory, timeline, metric_names })
+    }
+
+    fn has_signal(&self, signal: Signal) -> bool {
+        self.directory.entries().iter().any(|entry: &CatalogEntry| entry.signal == signal)
+    }
+
+    /// Returns the requests and calls of all services.
+    pub(crate) async fn read_operations(&self, options: OperationOptions<'_>) -> Result<OperationSet, Error> {
+        let mut set = spans::read(self, options).await?;
+
+        let has_requested_service = options.service.is_some() && !set.operations.is_empty();
+        if !has_requested_service {
+            let mut from_metrics = request_metrics::read(self, &set.operations).await?;
+            from_metrics
+                .retain(|operation| options.service.is_none_or(|name| operation.service().name == name));
+            set.operations.extend(from_metrics);
+        }
+        Ok(set)
+    }
+}

@@ -1,0 +1,214 @@
+//! Assigns spans, series and addresses to the services of the resource catalog.
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_fragment::operation_stats::SERVICE_ATTRIBUTES;
+use tricord_model::{Labels, METRIC_NAME, Signal, is_compatible, series_identity};
+use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity, resolve_labels};
+
+use crate::resource::{ResourceId, ServiceId};
+
+/// The characters of the suffixes that Kubernetes generates. They exclude vowels, so that no words appear.
+const GENERATED_CHARACTERS: &str = "bcdfghjklmnpqrstvwxz2456789";
+
+/// Returns the entity of a service.
+pub(crate) fn service_entity(service: &ServiceId) -> EntityId {
+    EntityId {
+        kind: EntityKind::Service,
+        environment: service.environment.clone(),
+        namespace: service.namespace.clone(),
+        parent: String::new(),
+        name: service.name.clone(),
+    }
+}
+
+/// Splits an address, or a URL without a path, into its host and its port.
+pub(super) fn split_address(address: &str) -> (&str, &str) {
+    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
+    match address.rsplit_once(':') {
+        Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, port),
+        _ => (address, ""),
+    }
+}
+
+/// Returns whether a host name means a different machine to each process.
+pub(super) fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// Returns the node of a resource, or else the host of its scrape address.
+pub(crate) fn host_name(resource: &ResourceIdentity) -> &str {
+    if resource.node.is_empty() { split_address(&resource.instance).0 } else { &resource.node }
+}
+
+/// Returns the Deployment that the labels name, or else the name of the pod without its generated suffixes.
+pub(crate) fn workload_name<'a>(labels: &'a Labels, pod: &'a str) -> &'a str {
+    if let Some(name) = labels.get("k8s.deployment.name").or(labels.get("k8s_deployment_name")) {
+        return name;
+    }
+
+    let is_generated = |suffix: &str| suffix.chars().all(|c| GENERATED_CHARACTERS.contains(c));
+    match pod.rsplit_once('-') {
+        Some((owner, suffix)) if suffix.len() == 5 && is_generated(suffix) => match owner.rsplit_once('-') {
+            Some((deployment, hash)) if (6..=10).contains(&hash.len()) && is_generated(hash) => deployment,
+            _ => owner,
+        },
+        Some((stateful_set, ordinal)) if ordinal.parse::<u32>().is_ok() => stateful_set,
+        _ => pod,
+    }
+}
+
+/// The catalog entries of a timeline, with indexes.
+pub(crate) struct EntityDirectory {
+    entries: Vec<CatalogEntry>,
+    by_labels: HashMap<(Signal, Labels), usize>,
+    /// The services with spans, by their [`SERVICE_ATTRIBUTES`].
+    by_service_labels: HashMap<Labels, Arc<ServiceId>>,
+    by_name: HashMap<String, BTreeSet<ServiceId>>,
+}
+
+impl EntityDirectory {
+    /// Creates a directory. A pod that belongs to no service is assigned to a service with its workload's name.
+    pub(crate) fn new(mut entries: Vec<CatalogEntry>) -> Self {
+        let mut by_labels = HashMap::new();
+        let mut by_service_labels = HashMap::new();
+        let mut by_name: HashMap<String, BTreeSet<ServiceId>> = HashMap::new();
+        for (index, entry) in entries.iter_mut().enumerate() {
+            name_after_workload(&mut entry.resource, &entry.labels);
+            by_labels.insert((entry.signal, entry.labels.clone()), index);
+
+            let service = ServiceId::from(&entry.resource);
+            if entry.signal == Signal::Traces {
+                let labels = entry.labels.filtered(|name| SERVICE_ATTRIBUTES.contains(&name));
+                by_service_labels.entry(labels).or_insert_with(|| Arc::new(service.clone()));
+            }
+            if !service.name.is_empty() {
+                by_name.entry(service.name.clone()).or_default().insert(service);
+            }
+        }
+        Self { entries, by_labels, by_service_labels, by_name }
+    }
+
+    pub(crate) fn entries(&self) -> &[CatalogEntry] {
+        &self.entries
+    }
+
+    /// Returns the process that has the identity attributes of a span.
+    pub(super) fn span_process(&self, attributes: &Labels) -> ResourceId {
+        let service = self.span_service(&attributes.filtered(|name| SERVICE_ATTRIBUTES.contains(&name)));
+        ResourceId { service: (*service).clone(), ..self.resolve(Signal::Traces, attributes.clone()).into() }
+    }
+
+    /// Returns the service that has the [`SERVICE_ATTRIBUTES`] of a span.
+    pub(super) fn span_service(&self, attributes: &Labels) -> Arc<ServiceId> {
+        let known = self.by_service_labels.get(attributes).cloned();
+        known.unwrap_or_else(|| Arc::new(ServiceId::from(&resolve_labels(Signal::Traces, attributes))))
+    }
+
+    /// Returns the resource of a series or log stream.
+    pub(super) fn series_resource(&self, signal: Signal, labels: &Labels) -> ResourceIdentity {
+        let identity = series_identity(labels.iter().filter(|(name, _)| *name != METRIC_NAME));
+        self.resolve(signal, Labels::from_pairs(identity))
+    }
+
+    fn resolve(&self, signal: Signal, labels: Labels) -> ResourceIdentity {
+        let key = (signal, labels);
+        if let Some(index) = self.by_labels.get(&key) {
+            return self.entries[*index].resource.clone();
+        }
+
+        let mut resource = resolve_labels(signal, &key.1);
+        name_after_workload(&mut resource, &key.1);
+        if let Some(service) = self.find_service(&ServiceId::from(&resource)) {
+            resource.namespace.clone_from(&service.namespace);
+            resource.environment.clone_from(&service.environment);
+        }
+        resource
+    }
+
+    /// Returns the only service that has the name of `wanted` and does not contradict its other fields.
+    pub(crate) fn find_service(&self, wanted: &ServiceId) -> Option<&ServiceId> {
+        let services = self.by_name.get(&wanted.name)?;
+        let mut compatible = services.iter().filter(|service| {
+            is_compatible(&service.environment, &wanted.environment)
+                && is_compatible(&service.namespace, &wanted.namespace)
+        });
+        services.get(wanted).or_else(|| compatible.next().filter(|_| compatible.next().is_none()))
+    }
+
+    /// Returns the service that `caller` reaches at an address, if the host is named after the service or after one
+    /// of its replicas, such as `cart-2`. In a Kubernetes cluster, the host may include a namespace.
+    pub(super) fn find_callee(&self, caller: &ServiceId, address: &str) -> Option<&ServiceId> {
+        let host = split_address(address).0;
+        let (name, domain) = host.split_once('.').unwrap_or((host, ""));
+        let namespace = domain.split('.').next().unwrap_or_default();
+        let is_internal =
+            !domain.contains('.') || [".svc", ".local", ".internal"].iter().any(|end| host.ends_with(end));
+
+        let replicated = name.rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok());
+        let names =
+            [Some(host), is_internal.then_some(name), replicated.filter(|_| is_internal).map(|pair| pair.0)];
+        names.into_iter().flatten().find_map(|name| {
+            let namespaces = [namespace, caller.namespace.as_str(), ""];
+            namespaces.into_iter().find_map(|namespace| {
+                let environment = caller.environment.clone();
+                self.find_service(&ServiceId {
+                    environment,
+                    namespace: namespace.to_owned(),
+                    name: name.to_owned(),
+                })
+            })
+        })
+    }
+}
+
+fn name_after_workload(resource: &mut ResourceIdentity, labels: &Labels) {
+    if resource.service.is_empty() && !resource.pod.is_empty() {
+        resource.service = workload_name(labels, &resource.pod).to_owned();
+        if resource.namespace.is_empty() {
+            resource.namespace.clone_from(&resource.pod_namespace);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn workload_names_omit_generated_suffixes() {
+        for (pod, expected) in [
+            ("cart-api-7c9f8d6b5d-x2lqz", "cart-api"),
+            ("log-agent-x2lqz", "log-agent"),
+            ("postgres-0", "postgres"),
+            ("debug-shell", "debug-shell"),
+        ] {
+            assert_eq!(workload_name(&Labels::empty(), pod), expected);
+        }
+    }
+
+    #[test]
+    fn addresses_resolve_only_to_services_that_they_name() {
+        let entry = |[name, namespace]: [&str; 2]| {
+            let labels = Labels::from_pairs([("service.name", name), ("service.namespace", namespace)]);
+            let resource = resolve_labels(Signal::Traces, &labels);
+            CatalogEntry { resource, signal: Signal::Traces, labels, first_seen_ms: 0, last_seen_ms: 0 }
+        };
+        let directory =
+            EntityDirectory::new([["cart", "shop"], ["cart", "test"], ["api", "shop"]].map(entry).into());
+        let caller = ServiceId { namespace: "shop".to_owned(), ..ServiceId::default() };
+
+        for (address, expected) in [
+            ("cart:8080", Some("shop/cart")),
+            ("cart-2", Some("shop/cart")),
+            ("cart.test.svc.cluster.local", Some("test/cart")),
+            ("api.bank.example:443", None),
+        ] {
+            let callee = directory.find_callee(&caller, address).map(ToString::to_string);
+            assert_eq!(callee.as_deref(), expected, "{address}");
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! Reads the metrics that show the health of entities, such as CPU usage and lock waits.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use tricord_api::types::entities::{EntityId, EntityKind, MetricRole};
+use tricord_model::text::{format_label, is_plain_metric, quote};
+use tricord_model::{Labels, METRIC_NAME, Signal, identity_names, is_compatible, is_identity_name};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::ResourceIdentity;
+
+use super::directory::{is_loopback, split_address};
+use super::{
+    Operation, PeerSystem, QUERY_CONCURRENCY, SystemReader, host_name, service_entity, workload_name,
+};
+use crate::definitions::{HarmfulDirection, MetricDefinition, MetricUnit};
+use crate::resource::{ResourceId, ServiceId};
+
+/// A gauge keeps its value for this long after its last sample.
+const LOOKBACK_MS: i64 = 150_000;
+/// The most metrics without a definition that are read.
+const MAX_UNDEFINED_METRICS: usize = 200;
+/// Series with these name parts describe the collection of metrics, or are not measurements.
+const IGNORED_SUFFIXES: [&str; 6] =
+    ["_bucket", "_sum", "_info", "_created", "_time_seconds", "_timestamp_seconds"];
+const IGNORED_PREFIXES: [&str; 3] = ["scrape_", "ALERTS", "traces_"];
+
+/// One series of a metric definition.
+#[derive(Debug)]
+pub(crate) struct MetricSeries {
+    pub(crate) definition: Arc<MetricDefinition>,
+    /// Whether the definition comes from the definitions file, and not from the name of the metric.
+    pub(crate) is_defined: bool,
+    pub(crate) metric: Arc<str>,
+    pub(crate) entity: EntityId,
+    /// The process that the series is about, or the exporter of another kind of entity.
+    pub(crate) process: ResourceId,
+    pub(crate) labels: Labels,
+    /// One value for each step of the timeline. NaN marks a step without a value.
+    pub(crate) values: Vec<f64>,
+}
+
+/// Returns the value of the first of `names` that is set, or an empty string.
+pub(super) fn first_label<'a>(labels: &'a Labels, names: &[String]) -> &'a str {
+    names.iter().find_map(|name| labels.get(name)).unwrap_or_default()
+}
+
+/// Formats labels as PromQL matchers without braces.
+pub(super) fn format_matchers(labels: &Labels) -> String {
+    let matchers = labels.iter().map(|(name, value)| format!("{}={}", format_label(name), quote(value)));
+    matchers.collect::<Vec<_>>().join(", ")
+}
+
+impl MetricSeries {
+    fn is_identity_label(&self, name: &str) -> bool {
+        is_identity_name(Signal::Metrics, name) || self.definition.name_labels.iter().any(|own| own == name)
+    }
+
+    /// Returns the labels that distinguish the series of one process, such as a memory pool or a mount point.
+    pub(crate) fn detail_labels(&self) -> Labels {
+        self.labels.filtered(|name| !self.is_identity_label(name))
+    }
+
+    /// Returns the PromQL query of the series, together with the other series of its process.
+    pub(crate) fn query(&self) -> String {
+        let identity = self.labels.filtered(|name| self.is_identity_label(name));
+        let mut names: Vec<&str> = identity.iter().map(|(name, _)| name).collect();
+        if names.is_empty() {
+            names.push("instance");
+        }
+        self.definition.expand(&self.metric, &names, &format_matchers(&identity))
+    }
+}
+
+/// Returns a definition that sums a metric by process. A histogram is reduced to its mean.
+fn infer_definition(name: &str, names: &BTreeSet<String>) -> MetricDefinition {
+    let rate = |metric: &str| format!("sum by ($resource) (irate({metric}{{$filter}}[3m]))");
+    let sum =
+        name.strip_suffix("_count").map(|family| format!("{family}_sum")).filter(|sum| names.contains(sum));
+    let (title, query) = match sum {
+        Some(sum) => (
+            format!("mean of {}", name.trim_end_matches("_count")),
+            format!("{} / {}", rate(&sum), rate(name)),
+        ),
+        None if name.ends_with("_total") => (format!("rate of {name}"), rate(name)),
+        None => (format!("value of {name}"), "sum by ($resource) ($metric{$filter})".to_owned()),
+    };
+
+    MetricDefinition {
+        title,
+        names: vec![name.to_owned()],
+        query,
+        entity: EntityKind::Service,
+        system: String::new(),
+        name_labels: Vec::new(),
+        role: MetricRole::Usage,
+        unit: MetricUnit::Number,
+        harmful: HarmfulDirection::Rise,
+        min_change: 0.0,
+        next_step: String::new(),
+    }
+}
+
+impl SystemReader<'_> {
+    /// Returns the series of all defined metrics.
+    #[tricord_runtime::boxed_future]
+    pub(crate) async fn read_health_metrics(&self) -> Result<Vec<MetricSeries>, Error> {
+        let mut metrics = Vec::new();
+        for definition in &self.definitions.metrics {
+            let existing = definition.names.iter().filter(|name| self.metric_names.contains(*name));
+            metrics.extend(existing.map(|name| (Arc::new(definition.clone()), name.as_str())));
+        }
+        self.read_metrics(metrics, true).await
+    }
+
+    /// Returns the series of the metrics that no definition mentions.
+    #[tricord_runtime::boxed_future]
+    pub(crate) async fn read_undefined_metrics(&self) -> Result<Vec<MetricSeries>, Error> {
+        let is_defined = |name: &String| {
+            let is_family = |family: &String| name.starts_with(family.as_str());
+            self.definitions.metrics.iter().any(|metric| metric.names.contains(name))
+                || self
+                    .definitions
+                    .requests
+                    .iter()
+                    .any(|one| one.total == *name || one.durations.iter().any(is_family))
+        };
+        let is_ignored = |name: &String| {
+            IGNORED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+                || IGNORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        };
+
+        let names = self
+            .metric_names
+            .iter()
+            .filter(|name| is_plain_metric(name) && !is_defined(name) && !is_ignored(name));
+        let mut metrics: Vec<_> =
+            names.map(|name| (Arc::new(infer_definition(name, &self.metric_names)), name.as_str())).collect();
+        if metrics.len() > MAX_UNDEFINED_METRICS {
+            let count = metrics.len();
+            self.session.warn(format!(
+                "compared only {MAX_UNDEFINED_METRICS} of {count} metrics without a definition"
+            ));
+            metrics.truncate(MAX_UNDEFINED_METRICS);
+        }
+        self.read_metrics(metrics, false).await
+    }
+
+    async fn read_metrics(
+        &self,
+        metrics: Vec<(Arc<MetricDefinition>, &str)>,
+        is_defined: bool,
+    ) -> Result<Vec<MetricSeries>, Error> {
+        let read = async |(definition, name): (Arc<MetricDefinition>, &str)| {
+            let result = self.read_metric(definition, name, is_defined).await;
+            self.session.skip_over_limit(name, result).map(Option::unwrap_or_default)
+        };
+        let reads: Vec<_> = metrics.into_iter().map(&read).collect();
+        stream::iter(reads).buffered(QUERY_CONCURRENCY).try_concat().await
+    }
+
+    async fn read_metric(
+        &self,
+        definition: Arc<MetricDefinition>,
+        name: &str,
+        is_defined: bool,
+    ) -> Result<Vec<MetricSeries>, Error> {
+        let query = definition.expand(name, identity_names(Signal::Metrics), "");
+        let mut series: BTreeMap<Labels, Vec<f64>> = BTreeMap::new();
+        for segment in &self.timeline.segments {
+            let columns =
+                self.session.evaluate_promql_with_lookback(&query, segment.grid(), LOOKBACK_MS).await?;
+            for column in columns {
+                let labels = column.labels.filtered(|name| name != METRIC_NAME);
+                let values = series.entry(labels).or_insert_with(|| vec![f64::NAN; self.timeline.len()]);
+                for (value, found) in values[segment.steps.clone()].iter_mut().zip(column.floats) {
+                    *value = if found.is_finite() { found } else { f64::NAN };
+                }
+            }
+        }
+        self.session.reserve((series.len() * self.timeline.len() * size_of::<f64>()) as u64)?;
+
+        let metric: Arc<str> = name.into();
+        let series = series.into_iter().map(|(labels, values)| {
+            let mut resource = self.directory.series_resource(Signal::Metrics, &labels);
+            let entity = self.find_entity(&definition, &labels, &mut resource);
+            let definition = definition.clone();
+            MetricSeries {
+                definition,
+                is_defined,
+                metric: metric.clone(),
+                entity,
+                process: resource.into(),
+                labels,
+                values,
+            }
+        });
+        Ok(series.filter(|series| !series.entity.name.is_empty()).collect())
+    }
+
+    /// Returns the entity of a series. If an exporter reports on another service, `resource` is changed to it.
+    fn find_entity(
+        &self,
+        definition: &MetricDefinition,
+        labels: &Labels,
+        resource: &mut ResourceIdentity,
+    ) -> EntityId {
+        let named = first_label(labels, &definition.name_labels);
+        let name = match definition.entity {
+            EntityKind::Service => {
+                let workload = workload_name(labels, &resource.pod);
+                let subject = if workload.is_empty() { named } else { workload };
+                let is_named_after_job =
+                    resource.service.is_empty() || labels.get("job") == Some(&resource.service);
+                if is_named_after_job && !definition.name_labels.is_empty() && !subject.is_empty() {
+                    let namespace = resource.pod_namespace.clone();
+                    let declared =
+                        ServiceId { namespace, name: subject.to_owned(), ..ServiceId::from(&*resource) };
+                    let service = self.directory.find_service(&declared).cloned().unwrap_or(declared);
+                    resource.namespace = service.namespace;
+                    resource.service = service.name;
+                }
+                return service_entity(&ServiceId::from(&*resource));
+            }
+            EntityKind::Host => host_name(resource),
+            EntityKind::Queue if !named.is_empty() => named,
+            _ => {
+                let mut addresses =
+                    [named, &resource.instance].into_iter().map(|address| split_address(address).0);
+                let host =
+                    addresses.find(|host| !host.is_empty() && !host.starts_with('/') && !is_loopback(host));
+                host.unwrap_or(&resource.instance)
+            }
+        };
+        let environment = resource.environment.clone();
+        EntityId { kind: definition.entity, environment, name: name.to_owned(), ..EntityId::default() }
+    }
+}
+
+/// Assigns the series of exporters to the databases, caches and queues that `operations` use. An exporter belongs to
+/// the system with its host or, if there is only one exporter and one system of a product, to that system.
+pub(crate) fn assign_exporters(series: &mut [MetricSeries], operations: &[Operation]) {
+    let peers: BTreeSet<&PeerSystem> =
+        operations.iter().filter_map(|operation| operation.target.peer()).collect();
+    let is_exporter =
+        |series: &MetricSeries| !matches!(series.entity.kind, EntityKind::Service | EntityKind::Host);
+    let exporters = series.iter().filter(|series| is_exporter(series));
+    let exporters: BTreeSet<(EntityId, String)> =
+        exporters.map(|series| (series.entity.clone(), series.definition.system.clone())).collect();
+
+    let find_peer = |entity: &EntityId, system: &str| {
+        let only = |is_match: &dyn Fn(&PeerSystem) -> bool| {
+            let compatible = peers.iter().filter(|peer| {
+                peer.id.kind == entity.kind && is_compatible(&peer.id.environment, &entity.environment)
+            });
+            let matching: BTreeSet<&EntityId> =
+                compatible.filter(|peer| is_match(peer)).map(|peer| &peer.id).collect();
+            matching.first().filter(|_| matching.len() == 1).map(|id| (*id).clone())
+        };
+        let is_only_exporter = exporters.iter().filter(|(_, other)| other == system).count() == 1;
+        only(&|peer| split_address(&peer.id.name).0 == entity.name)
+            .or_else(|| only(&|peer| is_only_exporter && !system.is_empty() && *peer.system == *system))
+    };
+    let assignments: BTreeMap<&EntityId, EntityId> =
+        exporters.iter().filter_map(|(entity, system)| Some((entity, find_peer(entity, system)?))).collect();
+
+    for series in series {
+        if let Some(peer) = assignments.get(&series.entity) {
+            series.entity = peer.clone();
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Counts the error lines and the other lines of services.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tricord_logql::metric::MetricSeries;
+use tricord_model::logs::DETECTED_LEVEL;
+use tricord_model::{Labels, Signal};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector};
+
+use super::{SystemReader, TimelineSegment};
+use crate::log_fields::ERROR_LEVELS;
+use crate::period::NANOS_PER_MS;
+use crate::resource::ServiceId;
+use crate::significance::Proportion;
+
+/// The labels that determine the service of a stream.
+const SERVICE_LABELS: &str = "service_name, service_namespace, deployment_environment_name, deployment_environment, \
+                              environment, env, job, app, service, namespace, k8s_namespace_name";
+/// The label under which the attribute `exception.type` is stored.
+const EXCEPTION_TYPE: &str = "exception_type";
+/// A service with fewer error lines in the last segment is omitted.
+const MIN_ERROR_LINES: f64 = 3.0;
+/// Only the services with the most error lines are read in the other segments.
+const MAX_SERVICES: usize = 20;
+
+/// The error lines among all lines of a service, for each step of the timeline.
+type LogLevelSeries = BTreeMap<ServiceId, Vec<Proportion>>;
+
+impl SystemReader<'_> {
+    /// Returns the LogQL selectors of the streams of some services.
+    pub(crate) fn log_selectors(&self, is_wanted: impl Fn(&ServiceId) -> bool) -> Vec<String> {
+        let is_selected = |entry: &CatalogEntry| is_wanted(&ServiceId::from(&entry.resource));
+        let alternatives = build_selectors(self.directory.entries(), Signal::Logs, is_selected);
+        alternatives.iter().map(|matchers| format_selector(matchers)).collect()
+    }
+
+    /// Returns the series of the wanted services that log errors in the last segment.
+    #[tricord_runtime::boxed_future]
+    pub(crate) async fn read_log_levels(
+        &self,
+        services: &BTreeSet<ServiceId>,
+    ) -> Result<LogLevelSeries, Error> {
+        let mut series = LogLevelSeries::new();
+        let Some((last, earlier)) = self.timeline.segments.split_last() else { return Ok(series) };
+        self.count_lines(last, services, &mut series).await?;
+
+        let errors = |steps: &[Proportion]| steps.iter().map(|step| step.hits).sum::<f64>();
+        let mut ranked: Vec<_> =
+            series.into_iter().filter(|(_, steps)| errors(steps) >= MIN_ERROR_LINES).collect();
+        ranked.sort_by(|a, b| errors(&b.1).total_cmp(&errors(&a.1)));
+        ranked.truncate(MAX_SERVICES);
+
+        let mut series = LogLevelSeries::from_iter(ranked);
+        let services = series.keys().cloned().collect();
+        for segment in earlier {
+            self.count_lines(segment, &services, &mut series).await?;
+        }
+        Ok(series)
+    }
+
+    /// Counts the log records of the wanted services in the last segment, by service and `exception.type`.
+    pub(crate) async fn count_logged_exceptions(
+        &self,
+        is_wanted: impl Fn(&ServiceId) -> bool,
+    ) -> Result<BTreeMap<(ServiceId, String), f64>, Error> {
+        let mut counts = BTreeMap::new();
+        let Some(last) = self.timeline.segments.last() else { return Ok(counts) };
+        for selector in self.log_selectors(is_wanted) {
+            let query = format!("{selector} | {EXCEPTION_TYPE}!=\"\"");
+            let labels = format!("{SERVICE_LABELS}, {EXCEPTION_TYPE}");
+            for found in self.session.count_lines(&query, &labels, last.period).await? {
+                let lines: f64 = found.points.iter().map(|(_, lines)| lines).sum();
+                *counts.entry(self.split_labels(&found, EXCEPTION_TYPE)).or_default() += lines;
+            }
+        }
+        Ok(counts)
+    }
+
+    /// Returns the service of a series, and the value of its label `name`.
+    fn split_labels(&self, series: &MetricSeries, name: &str) -> (ServiceId, String) {
+        let pairs = series.labels.iter().filter(|(_, value)| !value.is_empty());
+        let labels = Labels::from_pairs(pairs.map(|(name, value)| (name.as_str(), value.as_str())));
+        let service = ServiceId::from(&self.directory.series_resource(Signal::Logs, &labels));
+        (service, labels.get(name).unwrap_or_default().to_owned())
+    }
+
+    async fn count_lines(
+        &self,
+        segment: &TimelineSegment,
+        services: &BTreeSet<ServiceId>,
+        series: &mut LogLevelSeries,
+    ) -> Result<(), Error> {
+        for selector in self.log_selectors(|service| services.contains(service)) {
+            let step_ms = segment.step_ms;
+            let query = format!(
+                "sum by ({SERVICE_LABELS}, {DETECTED_LEVEL}) (count_over_time({selector} [{step_ms}ms]))"
+            );
+
+            for found in self.session.evaluate_logql_in_steps(&query, segment.period, step_ms).await? {
+                let (service, level) = self.split_labels(&found, DETECTED_LEVEL);
+                let is_error = ERROR_LEVELS.contains(&level.as_str());
+
+                let steps =
+                    series.entry(service).or_insert_with(|| vec![Proportion::default(); self.timeline.len()]);
+                for (time_ns, lines) in found.points {
+                    let index = (time_ns / NANOS_PER_MS - segment.period.start_ms) / step_ms - 1;
+                    if let Some(step) = steps[segment.steps.clone()].get_mut(index as usize) {
+                        step.total += lines;
+                        step.hits += if is_error { lines } else { 0.0 };
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}

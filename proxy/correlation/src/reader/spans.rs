@@ -1,0 +1,254 @@
+//! Reads operations from spans, and identifies the system that each call goes to.
+//!
+//! A call whose trace has the callee's span needs no guess. The other calls, such as those to a service that is
+//! down, go where the same calls went at other times. If they never had a callee, their address names them.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_fragment::operation_stats::{
+    Callee, OperationField, OperationKey, OperationOutcome, OperationRole, OperationStatsQuery, SpanExample,
+};
+use tricord_model::{Labels, Signal};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::operation_stats::SampledOperations;
+
+use super::directory::{is_loopback, split_address};
+use super::{
+    CallTarget, Operation, OperationOptions, OperationSet, OperationSource, PeerSystem, StepCell,
+    SystemReader, TimelineSegment,
+};
+use crate::resource::{ResourceId, ServiceId};
+
+/// The cells of a key in all segments, and its example in the last segment.
+type KeySeries = (Vec<StepCell>, Option<SpanExample>);
+
+pub(super) async fn read(
+    reader: &SystemReader<'_>,
+    options: OperationOptions<'_>,
+) -> Result<OperationSet, Error> {
+    let mut set = OperationSet { operations: Vec::new(), is_sampled: false };
+    if !reader.has_signal(Signal::Traces) {
+        return Ok(set);
+    }
+
+    let segments = &reader.timeline.segments;
+    let results = try_join_all(segments.iter().map(|segment| read_segment(reader, segment, options))).await;
+    let Some(results) = reader.session.skip_over_limit("spans", results)? else { return Ok(set) };
+    set.is_sampled = results.last().is_some_and(|result| result.scale > 1.0);
+
+    let segments = segments.clone();
+    let series = tricord_runtime::blocking_when(true, move || join_segments(&segments, results)).await;
+    set.operations = build_operations(reader, series);
+    Ok(set)
+}
+
+async fn read_segment(
+    reader: &SystemReader<'_>,
+    segment: &TimelineSegment,
+    options: OperationOptions<'_>,
+) -> Result<SampledOperations, Error> {
+    let query = OperationStatsQuery {
+        start_ns: segment.period.start_ns().unsigned_abs(),
+        step_ns: segment.step_ms.unsigned_abs() * 1_000_000,
+        steps: segment.steps.len() as u16,
+        attributes: reader.definitions.span_attributes(),
+        service: options.service.map(str::to_owned),
+        buckets_self_time: options.buckets_self_time,
+    };
+    reader.session.read_operations(query, segment.max_spans).await
+}
+
+fn join_segments(
+    segments: &[TimelineSegment],
+    results: Vec<SampledOperations>,
+) -> BTreeMap<OperationKey, KeySeries> {
+    let mut series: BTreeMap<OperationKey, KeySeries> = BTreeMap::new();
+    for (index, SampledOperations { stats, scale }) in results.into_iter().enumerate() {
+        let first_step = segments[index].steps.start as u16;
+        let samples_per_count = stats.spans as f64 / stats.weighted_spans.max(1) as f64;
+
+        for (key, operation) in stats.operations {
+            let (cells, example) = series.entry(key).or_default();
+            cells.extend(operation.cells.iter().map(|cell| StepCell {
+                step: first_step + cell.step,
+                bucket: cell.bucket,
+                samples: (cell.count as f64 * samples_per_count) as f32,
+                count: cell.count as f64 * scale,
+                seconds: cell.duration_ns as f64 * scale / 1e9,
+                self_seconds: cell.self_ns as f64 * scale / 1e9,
+            }));
+            if index + 1 == segments.len() {
+                *example = Some(operation.example);
+            }
+        }
+    }
+    series
+}
+
+/// Returns the host and the port that a call went to.
+fn call_address(key: &OperationKey) -> (&str, &str) {
+    let (host, port) = split_address(key.text(OperationField::Address));
+    (host, if port.is_empty() { key.text(OperationField::Port) } else { port })
+}
+
+/// Identifies similar calls by the calling service and the address, and optionally by the endpoint and the name.
+type CallSite<'a> = (&'a ServiceId, (&'a str, &'a str), Option<[&'a str; 2]>);
+
+/// Finds the targets of calls.
+struct TargetResolver<'a> {
+    reader: &'a SystemReader<'a>,
+    /// The number of calls that reached each callee.
+    callees: HashMap<CallSite<'a>, BTreeMap<&'a Callee, f64>>,
+    /// The ports of each host in each environment.
+    ports: HashMap<(&'a str, &'a str), BTreeSet<&'a str>>,
+    /// The number of calls that each instrumentation scope recorded, by service and statement.
+    scopes: HashMap<(&'a ServiceId, &'a str, &'a str), BTreeMap<&'a str, f64>>,
+}
+
+impl<'a> TargetResolver<'a> {
+    fn call_sites(service: &'a ServiceId, key: &'a OperationKey) -> [CallSite<'a>; 2] {
+        let address = call_address(key);
+        [(service, address, Some([&*key.endpoint, &*key.name])), (service, address, None)]
+    }
+
+    fn add(&mut self, service: &'a ServiceId, key: &'a OperationKey, count: f64) {
+        if let Some(callee) = key.callee.as_ref().filter(|_| key.role == OperationRole::Call) {
+            for site in Self::call_sites(service, key) {
+                *self.callees.entry(site).or_default().entry(callee).or_default() += count;
+            }
+        }
+
+        let (host, port) = call_address(key);
+        if !port.is_empty() {
+            self.ports.entry((&service.environment, host)).or_default().insert(port);
+        }
+        if let Some(statement) = key.field(OperationField::Statement) {
+            let site = (service, key.text(OperationField::DatabaseSystem), &*statement.text);
+            *self.scopes.entry(site).or_default().entry(&key.scope).or_default() += count;
+        }
+    }
+
+    /// Returns whether another library, such as an ORM, recorded the same statement more often.
+    fn is_duplicate(&self, service: &'a ServiceId, key: &'a OperationKey) -> bool {
+        let site = (service, key.text(OperationField::DatabaseSystem), key.text(OperationField::Statement));
+        let scopes = self.scopes.get(&site).into_iter().flatten();
+        scopes.min_by(|a, b| b.1.total_cmp(a.1)).is_some_and(|(scope, _)| **scope != *key.scope)
+    }
+
+    fn callee_target(&self, callee: &Callee, endpoint: Arc<str>) -> CallTarget {
+        CallTarget::Service(self.reader.directory.span_service(&callee.service), endpoint)
+    }
+
+    /// Returns the service that the same calls reached at other times, if they all reached the same one.
+    fn usual_target(&self, service: &'a ServiceId, key: &'a OperationKey) -> Option<CallTarget> {
+        let [exact, by_address] = Self::call_sites(service, key);
+        let has_address = !call_address(key).0.is_empty();
+        let callees = self.callees.get(&exact).or(self.callees.get(&by_address).filter(|_| has_address))?;
+
+        let (usual, _) = callees.iter().max_by(|a, b| a.1.total_cmp(b.1))?;
+        let is_only_service = callees.keys().all(|callee| callee.service == usual.service);
+        is_only_service.then(|| self.callee_target(usual, usual.endpoint.clone()))
+    }
+
+    fn resolve(&self, service: &'a ServiceId, key: &'a OperationKey) -> CallTarget {
+        use OperationField::{
+            Database, DatabaseSystem, Destination, MessagingSystem, PeerService, Statement,
+        };
+
+        let (host, port) = call_address(key);
+        let has_several_ports =
+            self.ports.get(&(&service.environment, host)).is_some_and(|ports| ports.len() > 1);
+        let needs_port = !port.is_empty() && !host.is_empty() && (has_several_ports || is_loopback(host));
+        let address = if needs_port { format!("{host}:{port}") } else { host.to_owned() };
+
+        let peer = |kind: EntityKind, system: &str, names: &[&str]| {
+            let name = names.iter().find(|name| !name.is_empty())?;
+            let environment = service.environment.clone();
+            let id = EntityId { kind, environment, name: (*name).to_owned(), ..EntityId::default() };
+            Some(Arc::new(PeerSystem { id, system: system.into() }))
+        };
+        let declared = key.text(PeerService);
+        let broker = key.text(MessagingSystem);
+        let database = key.text(DatabaseSystem);
+
+        let target = if key.role == OperationRole::Serve {
+            None
+        } else if key.role != OperationRole::Call || !broker.is_empty() {
+            peer(EntityKind::Queue, broker, &[key.text(Destination), &address, broker]).map(CallTarget::Peer)
+        } else if let Some(callee) = &key.callee {
+            Some(self.callee_target(callee, callee.endpoint.clone()))
+        } else if !database.is_empty() {
+            let definitions = self.reader.definitions;
+            let is_cache = definitions.caches.iter().any(|cache| cache == database);
+            let is_connection = key.field(Statement).is_none() && definitions.is_connection_span(&key.name);
+
+            let kind = if is_cache { EntityKind::Cache } else { EntityKind::Database };
+            let system = peer(kind, database, &[declared, &address, key.text(Database), database]);
+            system.map(if is_connection { CallTarget::Connection } else { CallTarget::Peer })
+        } else {
+            let named = || {
+                [declared, host].into_iter().find_map(|name| self.reader.directory.find_callee(service, name))
+            };
+            self.usual_target(service, key)
+                .or_else(|| Some(CallTarget::Service(Arc::new(named()?.clone()), Arc::default())))
+                .or_else(|| peer(EntityKind::External, "", &[declared, &address]).map(CallTarget::Peer))
+        };
+        target.unwrap_or(CallTarget::Unknown)
+    }
+}
+
+/// Returns the exception type of a failure, or else its status.
+fn describe_failure(key: &OperationKey) -> Arc<str> {
+    let status = key.text(OperationField::StatusCode);
+    let error_type = key.text(OperationField::ErrorType);
+
+    // A client library may raise an exception for a status, which then says more.
+    let has_response = key.role == OperationRole::Call && status.parse::<u32>().is_ok_and(|code| code >= 400);
+    let is_specific_type = !error_type.is_empty() && error_type != status && error_type != "_OTHER";
+    match key.outcome {
+        OperationOutcome::Success => Arc::default(),
+        _ if !key.exception.is_empty() && !has_response => key.exception.clone(),
+        _ if is_specific_type && !has_response => error_type.into(),
+        _ if !status.is_empty() => format!("status {status}").into(),
+        _ => Arc::default(),
+    }
+}
+
+fn build_operations(reader: &SystemReader<'_>, series: BTreeMap<OperationKey, KeySeries>) -> Vec<Operation> {
+    let mut processes: HashMap<Labels, Arc<ResourceId>> = HashMap::new();
+    for key in series.keys() {
+        let resolve = || Arc::new(reader.directory.span_process(&key.resource));
+        processes.entry(key.resource.clone()).or_insert_with(resolve);
+    }
+    let service_of = |key: &OperationKey| &processes[&key.resource].service;
+
+    let mut resolver =
+        TargetResolver { reader, callees: HashMap::new(), ports: HashMap::new(), scopes: HashMap::new() };
+    for (key, (cells, _)) in series.iter().filter(|(key, _)| !key.role.is_inbound()) {
+        resolver.add(service_of(key), key, cells.iter().map(|cell| cell.count).sum());
+    }
+    let resolve =
+        |key| (!resolver.is_duplicate(service_of(key), key)).then(|| resolver.resolve(service_of(key), key));
+    let targets: Vec<Option<CallTarget>> = series.keys().map(resolve).collect();
+    drop(resolver);
+
+    let operations = series.into_iter().zip(targets).filter_map(|((key, (cells, example)), target)| {
+        let consumer = key.callee.as_ref().filter(|_| key.role == OperationRole::Produce);
+        Some(Operation {
+            process: processes[&key.resource].clone(),
+            role: key.role,
+            endpoint: key.endpoint.clone(),
+            name: key.field(OperationField::Statement).map_or(&key.name, |statement| &statement.text).clone(),
+            target: target?,
+            consumer: consumer.map(|callee| reader.directory.span_service(&callee.service)),
+            outcome: key.outcome,
+            failure: describe_failure(&key),
+            cells,
+            source: OperationSource::Spans { key, example },
+        })
+    });
+    operations.collect()
+}

@@ -1,0 +1,75 @@
+//! The time steps that all series of a reader share.
+
+use std::ops::Range;
+
+use tricord_promql::value::EvalGrid;
+
+use crate::period::Period;
+
+/// A period that is divided into equal steps, and is read with one query.
+#[derive(Clone, Debug)]
+pub(crate) struct TimelineSegment {
+    pub(crate) period: Period,
+    pub(crate) step_ms: i64,
+    /// The indexes of its steps in the timeline.
+    pub(crate) steps: Range<usize>,
+    /// If the period has more spans, only a sample of its traces is read.
+    pub(super) max_spans: u64,
+    /// Whether the segment is searched for metrics that the other segments do not have.
+    pub(super) has_own_series: bool,
+}
+
+impl TimelineSegment {
+    /// Returns a grid with a point at the end of each step.
+    pub(super) fn grid(&self) -> EvalGrid {
+        EvalGrid {
+            start_ms: self.period.start_ms + self.step_ms,
+            end_ms: self.period.end_ms,
+            step_ms: self.step_ms,
+        }
+    }
+}
+
+/// A list of steps. A step includes its end.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Timeline {
+    pub(crate) segments: Vec<TimelineSegment>,
+    pub(crate) steps: Vec<Period>,
+}
+
+impl Timeline {
+    /// Appends up to `max_steps` steps of about `step_ms` that end with `period`, and returns their indexes. The
+    /// first step may start a few milliseconds after the period.
+    pub(crate) fn push(
+        &mut self,
+        period: Period,
+        step_ms: i64,
+        max_steps: i64,
+        max_spans: u64,
+    ) -> Range<usize> {
+        let count = ((period.duration_ms() + step_ms / 2) / step_ms).clamp(1, max_steps);
+        let step_ms = period.duration_ms() / count;
+        let start_ms = period.end_ms - count * step_ms;
+
+        let steps = self.steps.len()..self.steps.len() + count as usize;
+        let period = Period { start_ms, ..period };
+        self.steps.extend(period.slices(count));
+
+        // Only the first and the last segment are compared with each other.
+        if let [_, .., middle] = self.segments.as_mut_slice() {
+            middle.has_own_series = false;
+        }
+        self.segments.push(TimelineSegment {
+            period,
+            step_ms,
+            steps: steps.clone(),
+            max_spans,
+            has_own_series: true,
+        });
+        steps
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.steps.len()
+    }
+}
