@@ -2,11 +2,14 @@
 
 mod catalog;
 mod catalog_storage;
+mod cause_summaries;
 mod causes;
 mod changes;
 mod compare;
 mod correlate;
+mod entities;
 mod impact;
+mod library_app;
 mod simulated_shop;
 mod snapshots;
 mod source_links;

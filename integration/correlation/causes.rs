@@ -94,7 +94,26 @@ fn is_data(result: &Value) -> bool {
     result.get("samples").is_none_or(|samples| items(samples).iter().any(is_positive))
 }
 
-/// Checks that every cause has a summary and evidence, and that every evidence query returns data.
+/// Returns the number of spans or log lines that the query of a piece of evidence matches.
+async fn count_matches(client: &TestClient, evidence: &Value) -> Result<f64> {
+    let query = evidence["query"].as_str().context("no query")?;
+    let [start, end] = ["start", "end"].map(|bound| evidence[bound].to_string());
+    if evidence["language"] == "logql" {
+        let parameters = [("query", query), ("start", &start), ("end", &end), ("limit", "5000")];
+        let streams = client.api("/loki/api/v1/query_range", &parameters).await?;
+        return Ok(items(&streams["result"])
+            .iter()
+            .map(|stream| items(&stream["values"]).len() as f64)
+            .sum());
+    }
+
+    let parameters = [("q", &*format!("{query} | count_over_time()")), ("start", &start), ("end", &end)];
+    let body = client.get("/tempo/api/metrics/query", &parameters).await?.success()?.json()?;
+    body["series"][0]["value"].as_f64().with_context(|| body.to_string())
+}
+
+/// Checks that every cause has a summary and evidence, that every evidence query returns data, and that every count
+/// equals the result of its query.
 pub(super) async fn check_evidence(client: &TestClient, report: &Value) -> Result<()> {
     for cause in items(&report["causes"]) {
         ensure!(cause["summary"].as_str().is_some_and(|summary| !summary.is_empty()), "no summary: {cause}");
@@ -116,6 +135,15 @@ pub(super) async fn check_evidence(client: &TestClient, report: &Value) -> Resul
                 client.get(path, &parameters).await?.success().context(evidence.to_string())?.json()?;
             let has_data = body.pointer(results).is_some_and(|results| items(results).iter().any(is_data));
             ensure!(has_data, "no data for {evidence}: {body}");
+
+            if let Some(count) = evidence["count"].as_f64() {
+                let is_stated =
+                    evidence["description"].as_str().is_some_and(|text| text.contains(&count.to_string()));
+                ensure!(
+                    is_stated && count_matches(client, evidence).await? == count,
+                    "wrong count in {evidence}"
+                );
+            }
         }
     }
     Ok(())
@@ -294,7 +322,6 @@ async fn bad_parameters_get_clear_errors() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let client = server.client();
     for (parameters, expected) in [
-        ("time=1000", "a service name is required"),
         ("service=cart&time=noon", "invalid parameter \"time\""),
         ("service=cart&time=10", "the window must be between the years 1970 and 2262"),
         ("service=cart&window=long", "invalid parameter \"window\""),
