@@ -86,8 +86,13 @@ test("the healthy scenario names no cause", async (context) => {
   await walk(`${demo.url}/ui/overview`, async (page) => {
     await page.getByText("No alerts are firing").waitFor();
     await page.goto(`${demo.url}/ui/investigate`);
-    await page.getByRole("link", { name: "frontend" }).click();
     const causes = page.getByRole("region", { name: "Likely causes" });
-    await poll("the analysis", () => causes.getByText("differ clearly from the baseline").isVisible());
+    const checked = causes.getByRole("list", { name: "What was checked" }).getByText(/spans of \d+ service/i);
+    await poll("the analysis of all services", () => checked.isVisible());
+    await causes.getByText("No cause found").waitFor();
+
+    await page.getByRole("table", { name: "Services" }).getByRole("link", { name: "frontend" }).click();
+    await page.getByRole("heading", { name: "frontend", level: 1 }).waitFor();
+    await poll("the analysis of one service", () => checked.isVisible());
   });
 });

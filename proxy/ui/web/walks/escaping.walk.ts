@@ -108,6 +108,7 @@ const VIEWS: readonly [screen: string, params: Record<string, string>, text: str
   ["alerts", {}, MARKUP],
   ["investigate", { alert: JSON.stringify(ALERT_LABELS) }, SCRIPT_URL],
   ["investigate", { service: "constructor" }, "constructor"],
+  ["investigate", {}, MARKUP],
   ["sql", { q: "SELECT line, service_name, labels, metadata FROM logs" }, MARKUP],
   ["status", { tab: "cardinality", metric: "orders", label: "note" }, MARKUP],
 ];

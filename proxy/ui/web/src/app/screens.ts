@@ -62,7 +62,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
-    localData: "Causes, changes and impact",
+    localData: "Causes and changes",
   },
   "on-call": {
     label: "On-call",

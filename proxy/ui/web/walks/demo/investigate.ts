@@ -24,14 +24,24 @@ function alertLink(page: Page): Locator {
   return page.getByRole("link", { name: /FrontendErrorRatioHigh/ });
 }
 
-/** Waits for the analysis, checks that it blames the deployment, and returns the link to its error lines. */
-async function findErrorLogsLink(page: Page): Promise<Locator> {
+/** Waits for the analysis, checks that it blames the deployment, and returns the first cause. */
+async function findDeploymentCause(page: Page): Promise<Locator> {
   const cause = page.getByRole("region", { name: "Likely causes" }).getByRole("listitem").first();
   await poll("the analysis", () => cause.isVisible());
   assert.equal(await cause.getByRole("heading").innerText(), "Deployment of payment 2.4.0");
+  assert.match(
+    await cause.innerText(),
+    /Next step\s+Roll back .*\s+Path\s+frontend → .*payment\s+Affected\s+frontend/,
+  );
+  return cause;
+}
+
+/** Returns the link to the error lines of the faulty deployment. */
+async function findErrorLogsLink(page: Page): Promise<Locator> {
+  const cause = await findDeploymentCause(page);
   const changes = page.getByRole("region", { name: "Changes on the call path" }).getByRole("listitem");
   await changes.filter({ hasText: "payment 2.4.0" }).getByText("Bad", { exact: true }).waitFor();
-  return cause.getByRole("listitem").filter({ hasText: "are errors" }).getByRole("link", { name: "Logs" });
+  return cause.getByRole("listitem").filter({ hasText: "error lines" }).getByRole("link", { name: "Logs" });
 }
 
 async function waitForFailingLine(page: Page): Promise<void> {
@@ -50,12 +60,19 @@ export function investigateWalks({ url }: TestServer): void {
       const summary = await poll("the summary", () => page.evaluate(() => navigator.clipboard.readText()));
       assert.ok(summary.startsWith(`## [FrontendErrorRatioHigh](${url}/ui/investigate?`), summary);
       assert.match(summary, /\*\*Owner of frontend:\*\* storefront, \[runbook\]\(https:/);
-      assert.match(summary, /1\. \*\*Deployment of payment 2\.4\.0\*\*\n {3}- .*\[query\]\(http:/);
+      assert.match(summary, /1\. \*\*Deployment of payment 2\.4\.0\*\*: Since .* Next: roll back /);
+      assert.match(summary, /\n {3}- .*\[query\]\(http:/);
       await logsLink.click();
       await waitForFailingLine(page);
     }));
 
-  test("the same path works by keyboard, and each screen is accessible", () =>
+  test("without a service, the whole system is analyzed", () =>
+    walk(`${url}/ui/investigate`, async (page) => {
+      await findDeploymentCause(page);
+      await assertAccessible(page);
+    }));
+
+  test("the path from the overview works by keyboard, and each screen is accessible", () =>
     walk(`${url}/ui/overview`, async (page) => {
       await assertAccessible(page);
       await pressWithKeyboard(alertLink(page));

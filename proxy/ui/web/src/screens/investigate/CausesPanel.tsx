@@ -3,24 +3,20 @@
 import { RefreshCw } from "lucide-react";
 import type { ReactElement } from "react";
 import { parseEnvironmentChoices } from "../../api/correlate";
-import type { Cause, CausesReport, SampledPeriod } from "../../api/generated";
+import type { SampledPeriod } from "../../api/generated";
 import { serviceKey } from "../../api/serviceId";
 import { IconButton } from "../../components/Button";
 import { Select } from "../../components/inputs";
-import { ExternalLink, Link } from "../../components/Link";
 import { Panel, QueryPanel, QueryResult } from "../../components/Panel";
-import { Badge, EmptyState } from "../../components/status";
-import { serviceColor } from "../../lib/colors";
-import { formatNumber, pluralize } from "../../lib/format";
+import { Notice } from "../../components/status";
+import { capitalize, pluralize } from "../../lib/format";
 import { EnvironmentChoice } from "../../related/EnvironmentChoice";
-import { serviceHref } from "../../state/links";
 import { refresh, useTimeRange, useTimeZone } from "../../state/timeRange";
-import { currentHref, screenHref, setParams, useChoiceParam, useParam } from "../../state/url";
-import { describeCause, describeEvidence, observedEvidence } from "./analysis";
-import { EvidenceRow, TimeAxis } from "./EvidenceRow";
+import { setParams, useChoiceParam } from "../../state/url";
+import { CauseItem } from "./CauseItem";
+import { TimeAxis } from "./EvidenceRow";
 import { formatPeriod } from "./facts";
 import { type Analysis, WINDOWS } from "./useAnalysis";
-import { useOwner } from "./useOwner";
 
 const TITLE = "Likely causes";
 const SKELETON_HEIGHT = 160;
@@ -28,13 +24,16 @@ const WINDOW_OPTIONS = WINDOWS.map((value) => ({ value, label: value.replace("m"
   (a, b) => Number.parseInt(a.value, 10) - Number.parseInt(b.value, 10),
 );
 
-export function CausesPanel({ analysis, onsetMs }: { analysis: Analysis; onsetMs?: number }): ReactElement {
+export function CausesPanel({ analysis }: { analysis: Analysis }): ReactElement {
   const { service, causes, scope, period } = analysis;
   const timeZone = useTimeZone();
-  if (!service) return <UnknownService scope={scope} />;
+  if (!causes.request) return <UnresolvedScope scope={scope} />;
+
   const report = causes.response?.data;
-  const describe = ({ start, end, traces }: SampledPeriod): string =>
-    `${formatPeriod({ startMs: start * 1000, endMs: end * 1000 }, timeZone)} (${pluralize(traces, "trace")})`;
+  function describe({ start, end, traces }: SampledPeriod): string {
+    const text = formatPeriod({ startMs: start * 1000, endMs: end * 1000 }, timeZone);
+    return traces > 0 ? `${text} (${pluralize(traces, "trace")})` : text;
+  }
   return (
     <QueryPanel
       title={TITLE}
@@ -46,41 +45,59 @@ export function CausesPanel({ analysis, onsetMs }: { analysis: Analysis; onsetMs
       skeletonHeight={SKELETON_HEIGHT}
       isFlush
     >
-      {(data) =>
-        data.causes.length === 0 ? (
-          <EmptyState title="Not enough evidence">{explainInconclusive(data, service.service)}</EmptyState>
-        ) : (
-          <>
-            <ol>
-              {data.causes.map((cause, index) => (
-                <CauseItem
-                  key={serviceKey(cause)}
-                  cause={cause}
-                  rank={index + 1}
-                  baseline={data.baseline}
-                  timeMs={period.endMs}
-                  markerMs={onsetMs ?? period.startMs}
-                />
-              ))}
-            </ol>
-            <TimeAxis
-              markerLabel={onsetMs === undefined ? "start of the analyzed period" : "onset of the alert"}
-            />
-          </>
-        )
-      }
+      {(data) => (
+        <>
+          {scope.response && !service && (
+            <Notice>
+              This alert does not identify one service, so all services were analyzed. A cause may be
+              unrelated to the alert. To narrow the analysis, keep a label such as service_name, job or pod in
+              the result of the rule.
+            </Notice>
+          )}
+          {data.causes.length === 0 ? (
+            <Inconclusive checked={data.checked} />
+          ) : (
+            <>
+              <ol>
+                {data.causes.map((cause, index) => (
+                  <CauseItem
+                    key={JSON.stringify([serviceKey(cause), cause.entity, cause.summary])}
+                    cause={cause}
+                    rank={index + 1}
+                    baseline={data.baseline}
+                    timeMs={period.endMs}
+                  />
+                ))}
+              </ol>
+              <TimeAxis hasMarker={data.causes.some(({ onset }) => onset !== undefined)} />
+            </>
+          )}
+        </>
+      )}
     </QueryPanel>
   );
 }
 
-function explainInconclusive({ window, baseline }: CausesReport, service: string): string {
-  if (window.traces === 0)
-    return `The analysis needs traces, and ${service} has none in the analyzed period.`;
-  if (baseline.traces === 0) return `There are no earlier traces of ${service} to compare with.`;
-  return `Neither ${service} nor the services that it calls differ clearly from the baseline. To analyze another period, drag across it in the chart.`;
+function Inconclusive({ checked }: { checked: readonly string[] }): ReactElement {
+  return (
+    <div className="investigate-inconclusive">
+      <h3>No cause found</h3>
+      <p className="secondary">
+        If the problem was at another time, change the time range. {checked.length > 0 && "What was checked:"}
+      </p>
+      {checked.length > 0 && (
+        <ul aria-label="What was checked">
+          {[...new Set(checked)].map((phrase) => (
+            <li key={phrase}>{capitalize(phrase)}</li>
+          ))}
+        </ul>
+      )}
+    </div>
+  );
 }
 
-function UnknownService({ scope }: Pick<Analysis, "scope">): ReactElement {
+/** Replaces the causes while the service of the subject is being looked up, or if the lookup failed. */
+function UnresolvedScope({ scope }: Pick<Analysis, "scope">): ReactElement {
   const choices = parseEnvironmentChoices(scope.error?.message ?? "");
   return (
     <Panel title={TITLE}>
@@ -88,18 +105,7 @@ function UnknownService({ scope }: Pick<Analysis, "scope">): ReactElement {
         <EnvironmentChoice choices={choices} onChoose={(env) => setParams({ env })} />
       ) : (
         <QueryResult query={scope} skeletonHeight={SKELETON_HEIGHT}>
-          {() => (
-            <EmptyState
-              title="This alert does not identify one service"
-              action={
-                <Link className="button default" href={() => screenHref("investigate")}>
-                  Choose a service
-                </Link>
-              }
-            >
-              Keep a label such as service_name, job or pod in the result of the rule.
-            </EmptyState>
-          )}
+          {() => null}
         </QueryResult>
       )}
     </Panel>
@@ -123,61 +129,5 @@ function PeriodControls(): ReactElement {
       />
       <IconButton icon={RefreshCw} label="Analyze the end of the time range" onPress={analyzeLatest} />
     </>
-  );
-}
-
-interface CauseItemProps {
-  cause: Cause;
-  rank: number;
-  baseline: SampledPeriod;
-  timeMs: number;
-  markerMs: number;
-}
-
-function CauseItem({ cause, rank, baseline, timeMs, markerMs }: CauseItemProps): ReactElement {
-  const { owner, runbook } = useOwner(cause, timeMs);
-  const showsAll = useParam("evidence") === "all" || rank === 1;
-  const allEvidence = observedEvidence(cause);
-  const shown = showsAll ? allEvidence : allEvidence.slice(0, 1);
-  return (
-    <li className="investigate-cause">
-      <div className="row wrap">
-        <Badge tone={rank === 1 ? "accent" : "neutral"}>{rank}</Badge>
-        <h3 className="truncate">
-          <Link href={() => serviceHref(cause)}>{describeCause(cause)}</Link>
-        </h3>
-        <span
-          className="secondary"
-          title="The strength of the evidence. It is at least 1, and is not a probability."
-        >
-          Score {formatNumber(cause.score)}
-        </span>
-        {rank > 1 && allEvidence.length > 1 && (
-          <Link
-            className="investigate-more"
-            href={() => currentHref({ evidence: showsAll ? undefined : "all" })}
-          >
-            {showsAll ? "Less evidence" : "More evidence"}
-          </Link>
-        )}
-        <span className="fill" />
-        <span className="row secondary">
-          {owner && <span className="truncate">Owner: {owner}</span>}
-          {runbook && <ExternalLink url={runbook}>Runbook</ExternalLink>}
-        </span>
-      </div>
-      <ul>
-        {shown.map((evidence) => (
-          <EvidenceRow
-            key={evidence.kind}
-            evidence={evidence}
-            sentence={describeEvidence(evidence, cause)}
-            color={evidence.kind.startsWith("error") ? "--error" : serviceColor(cause.service)}
-            markerMs={markerMs}
-            baseline={baseline}
-          />
-        ))}
-      </ul>
-    </li>
   );
 }

@@ -12,7 +12,7 @@ import type { ColorToken } from "../../lib/colors";
 import { chooseStepMs, formatClock, type TimeRange } from "../../lib/time";
 import { baselineRangeParams, suggestedQueryHref } from "../../state/links";
 import { useTimeRange, useTimeZone } from "../../state/timeRange";
-import { evidenceMetricQuery } from "./analysis";
+import { evidenceMetricQuery, sumSeries } from "./analysis";
 
 const SPARKLINE_HEIGHT = 32;
 const LINK_LABELS = { promql: "Metrics", logql: "Logs", traceql: "Traces", pyroscope: "Profile" };
@@ -35,7 +35,8 @@ interface EvidenceRowProps {
   evidence: CauseEvidence;
   sentence: string;
   color: ColorToken;
-  markerMs: number;
+  /** The onset of the cause, if it is known. */
+  markerMs?: number;
   /** The period with which a profile is compared. */
   baseline: SampledPeriod;
 }
@@ -62,7 +63,7 @@ export function EvidenceRow({
       <div>
         <QueryResult query={query} skeletonHeight={SPARKLINE_HEIGHT}>
           {(data) => {
-            const series = "step_ms" in data ? toTotalPoints(data) : (toTimeSeries(data)[0]?.points ?? []);
+            const series = "step_ms" in data ? toTotalPoints(data) : sumSeries(toTimeSeries(data));
             const points =
               language === "promql" || language === "pyroscope"
                 ? series
@@ -83,11 +84,11 @@ export function EvidenceRow({
 }
 
 /** Labels the time axis that all sparklines share. */
-export function TimeAxis({ markerLabel }: { markerLabel: string }): ReactElement {
+export function TimeAxis({ hasMarker }: { hasMarker: boolean }): ReactElement {
   const [{ startMs, endMs }, timeZone] = [useTimeRange(), useTimeZone()];
   return (
     <div className="investigate-evidence investigate-axis secondary">
-      <p>The dashed line marks the {markerLabel}.</p>
+      <p>{hasMarker && "The dashed line marks the onset."}</p>
       <div className="row">
         <span className="fill">{formatClock(startMs, timeZone).slice(0, 5)}</span>
         {formatClock(endMs, timeZone).slice(0, 5)}

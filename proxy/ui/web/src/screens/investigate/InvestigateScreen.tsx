@@ -1,14 +1,11 @@
-// Selects the subject of an investigation: an alert, a service, or else a list of services to choose from.
+// Selects the subject of an investigation: an alert, a service, or else the whole system.
 
 import { type ReactElement, useMemo } from "react";
-import { Screen } from "../../components/Screen";
 import { Notice } from "../../components/status";
 import type { Labels } from "../../lib/format";
-import { investigateServiceHref } from "../../state/links";
 import { useEnvironment } from "../../state/session";
 import { useParam } from "../../state/url";
-import { ServicesPanel } from "../services/ServicesPanel";
-import { Investigation } from "./Investigation";
+import { Investigation, SystemInvestigation } from "./Investigation";
 
 function parseLabels(json: string): Labels | undefined {
   try {
@@ -28,12 +25,8 @@ export default function InvestigateScreen(): ReactElement {
   const key = JSON.stringify([alert, service, namespace, environment]);
   if (labels) return <Investigation key={key} labels={labels} />;
   if (service) return <Investigation key={key} selected={{ service, namespace, environment }} />;
-  return (
-    <Screen title="Investigate">
-      {alert && (
-        <Notice tone="error">The alert in this link is not a JSON object of labels with an alertname.</Notice>
-      )}
-      <ServicesPanel title="Choose the service to investigate" toHref={investigateServiceHref} />
-    </Screen>
+  const notice = alert && (
+    <Notice tone="error">The alert in this link is not a JSON object of labels with an alertname.</Notice>
   );
+  return <SystemInvestigation key={key} notice={notice} />;
 }

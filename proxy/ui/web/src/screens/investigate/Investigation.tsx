@@ -1,7 +1,7 @@
-// The investigation of one alert or service.
+// The investigation of one alert, one service or the whole system.
 
 import { Network } from "lucide-react";
-import type { ReactElement } from "react";
+import type { ReactElement, ReactNode } from "react";
 import { alertName, describeAlert } from "../../api/alerts";
 import type { ServiceId } from "../../api/generated";
 import { serviceLabels } from "../../api/serviceId";
@@ -13,16 +13,16 @@ import { Screen } from "../../components/Screen";
 import { Badge } from "../../components/status";
 import type { Labels } from "../../lib/format";
 import { openRelated } from "../../related/relatedLink";
-import { suggestedQueryHref } from "../../state/links";
+import { investigateServiceHref, suggestedQueryHref } from "../../state/links";
 import { useTenant } from "../../state/session";
 import { rangeParams, useTimeRange, useTimeZone } from "../../state/timeRange";
 import { currentHref } from "../../state/url";
 import { AlertBadge } from "../alerts/AlertBadge";
+import { ServicesPanel } from "../services/ServicesPanel";
 import { CausesPanel } from "./CausesPanel";
 import { ChangesPanel } from "./ChangesPanel";
 import { ExamplesPanel } from "./ExamplesPanel";
 import { causeFact, type Fact, impactFact, onsetFact, ownerFact, symptomFact } from "./facts";
-import { ImpactPanel } from "./ImpactPanel";
 import { SymptomPanels } from "./SymptomPanels";
 import { toMarkdown } from "./summary";
 import { type AlertDetails, useAlert } from "./useAlert";
@@ -30,6 +30,8 @@ import { type Analysis, useAnalysis } from "./useAnalysis";
 import { useOwner } from "./useOwner";
 import { type SymptomChart, useSymptoms } from "./useSymptoms";
 import "./investigate.css";
+
+const SERVICES_HEIGHT = 520;
 
 /** Exactly one of the two is set. */
 interface InvestigationProps {
@@ -67,13 +69,12 @@ export function Investigation({ labels, selected }: InvestigationProps): ReactEl
       <FactList facts={facts} />
       <div className="investigate-layout">
         <div className="stack">
+          <CausesPanel analysis={analysis} />
           <SymptomPanels charts={charts} alert={alert} analysis={analysis} />
-          <CausesPanel analysis={analysis} onsetMs={alert?.episode?.onsetMs} />
         </div>
         <div className="stack">
           {service && <ChangesPanel analysis={analysis} />}
-          {service && <ImpactPanel analysis={analysis} />}
-          {topCause && <ExamplesPanel cause={topCause} period={period} />}
+          {topCause?.service && <ExamplesPanel cause={topCause} period={period} />}
         </div>
       </div>
       {alert && (
@@ -81,6 +82,29 @@ export function Investigation({ labels, selected }: InvestigationProps): ReactEl
           <PropertyList properties={Object.entries({ ...annotations, ...alert.labels })} />
         </Panel>
       )}
+    </Screen>
+  );
+}
+
+/** Analyzes all entry points, and lists the services to which the analysis can be narrowed. */
+export function SystemInvestigation({ notice }: { notice?: ReactNode }): ReactElement {
+  const analysis = useAnalysis(undefined, undefined);
+  const title = "All services";
+  const toolbar = (
+    <>
+      <span className="fill" />
+      <CopySummary title={title} facts={[]} analysis={analysis} />
+    </>
+  );
+  return (
+    <Screen title={title} hasHeading toolbar={toolbar}>
+      {notice}
+      <CausesPanel analysis={analysis} />
+      <ServicesPanel
+        title="Investigate one service"
+        toHref={investigateServiceHref}
+        maxHeight={SERVICES_HEIGHT}
+      />
     </Screen>
   );
 }
@@ -163,10 +187,8 @@ function CopySummary(props: { title: string; facts: readonly Fact[]; analysis: A
         currentHref({ ...rangeParams(range), at: analysis.period.endMs / 1000, related: undefined }),
       ),
       facts: [...facts, { label: "Time zone", value: timeZone }],
-      causes: analysis.causes.response?.data.causes,
-      warnings: [
-        ...new Set([analysis.causes, analysis.impact].flatMap(({ response }) => response?.warnings ?? [])),
-      ],
+      report: analysis.causes.response?.data,
+      warnings: analysis.causes.response?.warnings ?? [],
       queryUrl: (query) => toAbsoluteUrl(suggestedQueryHref(query)),
     });
   return <CopyButton label="Copy summary" getText={getText} />;

@@ -1,14 +1,30 @@
 // Chooses the period to analyze, and describes causes and their evidence.
 
-import type { Cause, CauseEvidence, Change } from "../../api/generated";
-import { capitalize } from "../../lib/format";
+import type { AffectedEndpoint, Cause, CauseEvidence, Change, EntityKind } from "../../api/generated";
+import type { SeriesPoint, TimeSeries } from "../../api/series";
+import { capitalize, formatPercent, formatSeconds } from "../../lib/format";
 import { MINUTE_MS, type TimeRange, toDurationLiteral } from "../../lib/time";
+import { isMetricQuery } from "../../query/filters";
 import type { Params } from "../../state/url";
 
 /** The server's default baseline ends this long before the analyzed period. */
 const BASELINE_GAP_MS = 30 * MINUTE_MS;
 /** A fault can precede its alert by about this long. */
 const ONSET_MARGIN_MS = 10 * MINUTE_MS;
+
+const ENTITY_LABELS: Record<EntityKind, string> = {
+  service: "Service",
+  endpoint: "Endpoint",
+  instance: "Instance",
+  workload: "Workload",
+  host: "Host",
+  database: "Database",
+  statement: "Statement",
+  cache: "Cache",
+  queue: "Queue",
+  external: "External API",
+  exception: "Exception",
+};
 
 /** The latest period in which an alert was pending or firing. */
 export interface AlertEpisode {
@@ -40,27 +56,53 @@ export function baselineParams(period: TimeRange, episode?: AlertEpisode): Param
 
 /** Returns a metric query for a piece of evidence. A search becomes a count of its matches. */
 export function evidenceMetricQuery({ language, query }: CauseEvidence, stepMs: number): string {
+  if (language === "promql" || language === "pyroscope" || isMetricQuery(language, query)) return query;
   if (language === "traceql") return `${query} | count_over_time()`;
-  return language === "logql" ? `sum(count_over_time(${query} [${toDurationLiteral(stepMs)}]))` : query;
+  return `sum(count_over_time(${query} [${toDurationLiteral(stepMs)}]))`;
+}
+
+/** Adds up the series of a piece of evidence, because a sparkline has one line. */
+export function sumSeries(series: readonly TimeSeries[]): SeriesPoint[] {
+  const sums = new Map<number, number>();
+  for (const [timeMs, value] of series.flatMap(({ points }) => points)) {
+    if (Number.isFinite(value)) sums.set(timeMs, (sums.get(timeMs) ?? 0) + value);
+  }
+  return [...sums].sort(([a], [b]) => a - b);
 }
 
 export function describeChange({ kind, service, version }: Change): string {
   return `${capitalize(kind.replaceAll("_", " "))} of ${service}${version ? ` ${version}` : ""}`;
 }
 
-export function describeCause({ kind, service, peer, instance, node, version, change }: Cause): string {
+/** Names the blamed entity and its kind. */
+export function describeCause({ kind, entity, instance, change }: Cause): string {
   if (change) return describeChange(change);
-  if (kind === "change") return `Version ${version} of ${service}`;
-  if (kind === "node") return `Node ${node}`;
-  if (kind === "instance") return `Instance ${instance}`;
-  if (kind === "call") return peer ? `Calls from ${service} to ${peer}` : `Calls to ${service}`;
-  return `Service ${service}`;
+  if (kind === "instance" && instance) return `Instance ${instance} of ${entity.name}`;
+  if (kind === "call" && entity.kind === "service") return `Calls to service ${entity.name}`;
+  return `${ENTITY_LABELS[entity.kind]} ${entity.name}`;
 }
 
-/** Returns the sentence of a piece of evidence, without the namespace that each service name repeats. */
-export function describeEvidence({ description }: CauseEvidence, { service, namespace }: Cause): string {
-  const text = namespace ? ` ${description}`.replaceAll(` ${namespace}/`, " ").trim() : description;
-  return text.startsWith(service) ? text : capitalize(text);
+/** Returns the summary without the next step that ends it. */
+export function describeProblem({ summary, next_step }: Cause): string {
+  const suffix = ` Next: ${next_step}.`;
+  return summary.endsWith(suffix) ? summary.slice(0, -suffix.length) : summary;
+}
+
+export function describeEndpoint({ service, endpoint }: AffectedEndpoint): string {
+  return endpoint ? `${service} ${endpoint}` : service;
+}
+
+/** Returns a text such as `11% fail, 250 ms slower`. */
+export function describeHarm({ failed_share, added_seconds }: AffectedEndpoint): string {
+  const failures = failed_share > 0 && `${formatPercent(failed_share)} fail`;
+  const delay = added_seconds > 0 && `${formatSeconds(added_seconds)} slower`;
+  return [failures, delay].filter(Boolean).join(", ") || "barely affected";
+}
+
+/** Returns the sentence of a piece of evidence. A name at its start keeps its case. */
+export function describeEvidence({ description }: CauseEvidence, { service, path }: Cause): string {
+  const names = [service, ...path.map(({ name }) => name)];
+  return names.some((name) => name && description.startsWith(name)) ? description : capitalize(description);
 }
 
 /** Returns the evidence except for the change, which `describeCause` already states. */

@@ -1,8 +1,8 @@
 // The facts at the top of an investigation: the symptom, its onset, the cause, the impact and the owner.
 
-import { formatCount, formatOptional, formatPercent, NO_VALUE, pluralize } from "../../lib/format";
+import { formatOptional, NO_VALUE } from "../../lib/format";
 import { formatClock, formatDateTime, formatElapsed, type TimeRange } from "../../lib/time";
-import { describeCause } from "./analysis";
+import { describeCause, describeEndpoint, describeHarm } from "./analysis";
 import type { AlertDetails } from "./useAlert";
 import type { Analysis } from "./useAnalysis";
 import type { Ownership } from "./useOwner";
@@ -52,31 +52,19 @@ export function onsetFact({ episode, rule, queries }: AlertDetails, nowMs: numbe
 export function causeFact({ causes, topCause }: Analysis, timeZone: string): Fact {
   const label = "Likely cause";
   if (!topCause) return { label, value: causes.response ? "None found" : NO_VALUE };
-  const { kind, change, service, peer, node, version, evidence } = topCause;
-  if (change) {
-    const detail = `Changed at ${formatClock(change.time * 1000, timeZone)}`;
-    return { label, value: version ? `${service} ${version}` : service, detail };
-  }
+  const { change, entity, onset } = topCause;
+  const value = change?.version ? `${entity.name} ${change.version}` : entity.name;
   const detail =
-    kind === "service"
-      ? pluralize(evidence.length, "piece of evidence", "pieces of evidence")
-      : describeCause(topCause);
-  return { label, value: (kind === "node" ? node : peer) ?? service, detail };
+    onset === undefined ? describeCause(topCause) : `Since ${formatClock(onset * 1000, timeZone)}`;
+  return { label, value, detail };
 }
 
-export function impactFact({ impact, countsFailures }: Analysis): Fact {
-  const label = "Affected requests";
-  const report = impact.response?.data;
-  if (!report) return { label, value: NO_VALUE };
-  const { affected, total, share } = report.requests;
-  if (affected === 0) return { label, value: "None found", detail: `In the traces of ${report.service}` };
-  return {
-    label,
-    value: formatPercent(share),
-    detail: countsFailures
-      ? `${formatCount(affected)} of ${formatCount(total)} failed in ${report.service}`
-      : `${pluralize(affected, "request")} reached ${report.service}`,
-  };
+export function impactFact({ topCause }: Analysis): Fact {
+  const label = "Most affected requests";
+  if (!topCause) return { label, value: NO_VALUE };
+  const worst = topCause.affected[0];
+  if (!worst) return { label, value: "No harm measured" };
+  return { label, value: describeHarm(worst), detail: describeEndpoint(worst) };
 }
 
 export function ownerFact({ owner, runbook, query }: Ownership, service: string | undefined): Fact {

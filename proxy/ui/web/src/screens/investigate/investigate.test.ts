@@ -1,13 +1,33 @@
-// Tests the symptom of a rule, the choice of the analyzed period and the Markdown summary.
+// Tests the symptom of a rule, the choice of the analyzed period, the texts of a cause and the Markdown summary.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { Cause, QueryLanguage } from "../../api/generated";
 import type { RangeQueryLanguage } from "../../api/series";
-import { baselineParams, chooseAnalysisEndMs } from "./analysis";
+import {
+  baselineParams,
+  chooseAnalysisEndMs,
+  describeCause,
+  describeHarm,
+  describeProblem,
+  evidenceMetricQuery,
+  sumSeries,
+} from "./analysis";
 import { toMarkdown } from "./summary";
 import { toSymptom } from "./symptom";
 
 const MINUTE_MS = 60_000;
+const CAUSE: Cause = {
+  kind: "call",
+  service: "pay",
+  entity: { kind: "external", name: "cards.example" },
+  path: [],
+  affected: [],
+  score: 1,
+  summary: 'cards.example returns "a. Next: b". Next: check its quota.',
+  next_step: "check its quota",
+  evidence: [],
+};
 
 test("the symptom is the expression without its threshold", () => {
   function check(query: string, expected: [string, number?], language: RangeQueryLanguage = "promql"): void {
@@ -49,12 +69,74 @@ test("the baseline of a long incident ends before its onset", () => {
   });
 });
 
+test("the title of a cause names the entity and its kind", () => {
+  const entity = { kind: "service", name: "pay" } as const;
+  assert.equal(describeCause(CAUSE), "External API cards.example");
+  assert.equal(describeCause({ ...CAUSE, entity }), "Calls to service pay");
+  assert.equal(describeCause({ ...CAUSE, entity, kind: "service", instance: "pay-1" }), "Service pay");
+  assert.equal(
+    describeCause({ ...CAUSE, entity, kind: "instance", instance: "pay-1" }),
+    "Instance pay-1 of pay",
+  );
+});
+
+test("only the final next step is removed from a summary", () => {
+  assert.equal(describeProblem(CAUSE), 'cards.example returns "a. Next: b".');
+});
+
+test("the harm to an endpoint omits what is zero", () => {
+  function check(failed_share: number, added_seconds: number, expected: string): void {
+    assert.equal(describeHarm({ service: "web", failed_share, added_seconds }), expected);
+  }
+  check(0.11, 0, "11% fail");
+  check(0, 0.25, "250 ms slower");
+  check(0.11, 0.25, "11% fail, 250 ms slower");
+});
+
+test("a search becomes a count, and a metric query stays unchanged", () => {
+  function check(language: QueryLanguage, query: string, expected = query): void {
+    const evidence = { kind: "errors", description: "", language, query, start: 0, end: 1 } as const;
+    assert.equal(evidenceMetricQuery(evidence, MINUTE_MS), expected);
+  }
+  check("traceql", "{ status = error }", "{ status = error } | count_over_time()");
+  check("traceql", "{} | rate() by (kind, status)");
+  check("logql", '{a="b"}', 'sum(count_over_time({a="b"} [1m]))');
+  check("promql", "up");
+});
+
+test("the series of a piece of evidence are added up", () => {
+  const sum = sumSeries([
+    { labels: {}, points: [[2, 1]] },
+    {
+      labels: {},
+      points: [
+        [1, 5],
+        [2, 2],
+        [3, Number.NaN],
+      ],
+    },
+  ]);
+  assert.deepEqual(sum, [
+    [1, 5],
+    [2, 3],
+  ]);
+});
+
+test("the Markdown has the escaped summary of each cause", () => {
+  const report = { causes: [{ ...CAUSE, summary: "*x*\nfails. Next: check its quota." }], checked: [] };
+  const markdown = toMarkdown({ title: "", url: "", facts: [], report, warnings: [], queryUrl: () => "" });
+  assert.ok(
+    markdown.endsWith("1. **External API cards.example**: \\*x\\* fails. Next: check its quota.\n"),
+    markdown,
+  );
+});
+
 test("telemetry cannot add Markdown to the summary", () => {
   const markdown = toMarkdown({
     title: "a](x)",
     url: "http://host/ui?q=(a)",
     facts: [{ label: "Owner", value: "<b>@all\n# *x*", runbook: "javascript:[x]" }],
-    causes: [],
+    report: { causes: [], checked: ["spans of <b>"] },
     warnings: [],
     queryUrl: () => "",
   });
@@ -62,6 +144,7 @@ test("telemetry cannot add Markdown to the summary", () => {
     "## [a\\](x)](http://host/ui?q=%28a%29)",
     "- **Owner:** \\<b\\>\\@all \\# \\*x\\*, javascript:\\[x\\]",
     "### Likely causes",
-    "Not enough evidence.",
+    "No cause found.",
+    "- Checked: spans of \\<b\\>",
   ]);
 });

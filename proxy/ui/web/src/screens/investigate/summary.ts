@@ -1,6 +1,6 @@
 // Writes an investigation as Markdown, for a chat message or a ticket.
 
-import type { Cause, CauseEvidence } from "../../api/generated";
+import type { CauseEvidence, CausesReport } from "../../api/generated";
 import { toHttpUrl } from "../../lib/escape";
 import { describeCause, describeEvidence, observedEvidence } from "./analysis";
 import type { Fact } from "./facts";
@@ -11,7 +11,7 @@ export interface InvestigationSummary {
   url: string;
   facts: readonly Fact[];
   /** Undefined if no analysis has finished. */
-  causes: readonly Cause[] | undefined;
+  report: Pick<CausesReport, "causes" | "checked"> | undefined;
   warnings: readonly string[];
   queryUrl(query: CauseEvidence): string;
 }
@@ -32,18 +32,20 @@ function factLine({ label, value, detail, runbook }: Fact): string {
   return `- **${escapeMarkdown(label)}:** ${text}${reference ? `, ${reference}` : ""}`;
 }
 
-export function toMarkdown({ title, url, facts, causes, warnings, queryUrl }: InvestigationSummary): string {
-  const causeLines = causes?.flatMap((cause, index) => [
-    `${index + 1}. **${escapeMarkdown(describeCause(cause))}**`,
+export function toMarkdown({ title, url, facts, report, warnings, queryUrl }: InvestigationSummary): string {
+  const causeLines = report?.causes.flatMap((cause, index) => [
+    `${index + 1}. **${escapeMarkdown(describeCause(cause))}**: ${escapeMarkdown(cause.summary)}`,
     ...observedEvidence(cause).map(
       (evidence) =>
         `   - ${escapeMarkdown(describeEvidence(evidence, cause))} (${link("query", queryUrl(evidence))})`,
     ),
   ]);
+  const checkedLines = report?.checked.map((phrase) => `- Checked: ${escapeMarkdown(phrase)}`) ?? [];
+  const inconclusive = ["No cause found.", ...checkedLines].join("\n");
   const blocks = [
     `## ${link(title, url)}`,
     facts.map(factLine).join("\n"),
-    causeLines && `### Likely causes\n\n${causeLines.join("\n") || "Not enough evidence."}`,
+    causeLines && `### Likely causes\n\n${causeLines.join("\n") || inconclusive}`,
     ...warnings.map((warning) => `Warning: ${escapeMarkdown(warning)}`),
   ];
   return `${blocks.filter(Boolean).join("\n\n")}\n`;

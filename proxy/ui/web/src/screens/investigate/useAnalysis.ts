@@ -7,14 +7,7 @@ import {
   correlateRequest,
   serviceOriginParams,
 } from "../../api/correlate";
-import type {
-  Cause,
-  CausesReport,
-  Change,
-  CorrelateReport,
-  ImpactReport,
-  ServiceId,
-} from "../../api/generated";
+import type { Cause, CausesReport, Change, CorrelateReport, ServiceId } from "../../api/generated";
 import { serviceParams } from "../../api/serviceId";
 import { type ApiQuery, useApiOnce } from "../../api/useApi";
 import { parseDuration, type TimeRange } from "../../lib/time";
@@ -28,16 +21,13 @@ export const WINDOWS = ["5m", "2m", "15m", "30m"] as const;
 
 export interface Analysis {
   period: TimeRange;
-  /** The service with the symptom. */
+  /** The service with the symptom. Without one, the whole system is analyzed. */
   service?: ServiceId;
   /** The changes on the service's call path, the suspected one first, and then the newest. */
   changes: Change[];
   topCause?: Cause;
-  /** Whether `impact` counts failed requests, rather than all requests that reach the service. */
-  countsFailures: boolean;
   scope: ApiQuery<CorrelateReport>;
   causes: ApiQuery<CausesReport>;
-  impact: ApiQuery<ImpactReport>;
 }
 
 function hasSettled({ response, error }: ApiQuery<unknown>): boolean {
@@ -56,10 +46,12 @@ function usePeriod(alert: AlertDetails | undefined): TimeRange {
   return { startMs: endMs - windowMs, endMs };
 }
 
+/** Analyzes the service of `alert`, or `selected`, or else the whole system. */
 export function useAnalysis(alert: AlertDetails | undefined, selected: ServiceId | undefined): Analysis {
   const [period, environment] = [usePeriod(alert), useEnvironment()];
   const origin = selected ? serviceOriginParams(selected) : { alert: JSON.stringify(alert?.labels) };
-  const isReady = alert?.queries.every(hasSettled) ?? true;
+  const hasSubject = alert !== undefined || selected !== undefined;
+  const isReady = hasSubject && (alert?.queries.every(hasSettled) ?? true);
   const scopeParams = {
     ...origin,
     ...correlatePeriodParams(period),
@@ -71,37 +63,23 @@ export function useAnalysis(alert: AlertDetails | undefined, selected: ServiceId
   const report = scope.error ? undefined : scope.response?.data;
   const service = report && (commonService(report.resources) ?? selected ?? alert?.active?.service);
   const causes = useApiOnce<CausesReport>(
-    service && {
-      path: "/api/v1/causes",
-      params: {
-        ...serviceParams(service),
-        ...periodParams(period),
-        ...baselineParams(period, alert?.episode),
-      },
-    },
-  );
-  const topCause = causes.response?.data.causes[0];
-  // A service that is down sends no spans, so its impact is that of the service with the symptom.
-  const evidenceKind = topCause?.evidence[0]?.kind;
-  const culprit = evidenceKind === "silence" ? undefined : topCause;
-  const countsFailures = !culprit || evidenceKind === "errors";
-  const impact = useApiOnce<ImpactReport>(
-    service && hasSettled(causes) && !causes.isLoading
+    report || !hasSubject
       ? {
-          path: "/api/v1/impact",
+          path: "/api/v1/causes",
           params: {
-            ...serviceParams(culprit ?? service),
+            ...(service ? serviceParams(service) : { environment }),
             ...periodParams(period),
-            failed: String(countsFailures),
+            ...baselineParams(period, alert?.episode),
           },
         }
       : undefined,
   );
+  const topCause = causes.response?.data.causes[0];
   const suspect = topCause?.change;
   const others = (report?.changes ?? []).filter(
     ({ service, time }) => service !== suspect?.service || time !== suspect.time,
   );
   others.sort((a, b) => b.time - a.time);
   const changes = suspect ? [suspect, ...others] : others;
-  return { period, service, changes, topCause, countsFailures, scope, causes, impact };
+  return { period, service, changes, topCause, scope, causes };
 }

@@ -1,0 +1,120 @@
+// One cause: the blamed entity, the summary, the next step, the affected endpoints and the evidence.
+
+import type { ReactElement } from "react";
+import type { AffectedEndpoint, Cause, SampledPeriod } from "../../api/generated";
+import { serviceKey } from "../../api/serviceId";
+import { ExternalLink, Link } from "../../components/Link";
+import { Badge } from "../../components/status";
+import { serviceColor } from "../../lib/colors";
+import { capitalize, pluralize } from "../../lib/format";
+import { formatDateTime } from "../../lib/time";
+import { serviceHref } from "../../state/links";
+import { useTimeZone } from "../../state/timeRange";
+import { currentHref, useParam } from "../../state/url";
+import {
+  describeCause,
+  describeEndpoint,
+  describeEvidence,
+  describeHarm,
+  describeProblem,
+  observedEvidence,
+} from "./analysis";
+import { EvidenceRow } from "./EvidenceRow";
+import { useOwner } from "./useOwner";
+
+const MAX_ENDPOINTS = 3;
+
+interface CauseItemProps {
+  cause: Cause;
+  rank: number;
+  baseline: SampledPeriod;
+  timeMs: number;
+}
+
+export function CauseItem({ cause, rank, baseline, timeMs }: CauseItemProps): ReactElement {
+  const { owner, runbook } = useOwner(cause.service ? cause : undefined, timeMs);
+  const timeZone = useTimeZone();
+  const showsEvidence = useParam("evidence") === "all" || rank === 1;
+  const onsetMs = cause.onset === undefined ? undefined : cause.onset * 1000;
+  const title = describeCause(cause);
+  return (
+    <li className="investigate-cause">
+      <div className="row wrap">
+        <Badge tone={rank === 1 ? "accent" : "neutral"}>{rank}</Badge>
+        <h3 className="truncate" title={title}>
+          {cause.service ? <Link href={() => serviceHref(cause)}>{title}</Link> : title}
+        </h3>
+        {onsetMs !== undefined && (
+          <span className="secondary">Since {formatDateTime(onsetMs, timeZone)}</span>
+        )}
+        {rank > 1 && (
+          <Link
+            className="investigate-more"
+            href={() => currentHref({ evidence: showsEvidence ? undefined : "all" })}
+          >
+            {showsEvidence ? "Hide evidence" : "Show evidence"}
+          </Link>
+        )}
+        <span className="fill" />
+        <span className="row secondary">
+          {owner && (
+            <span className="truncate">
+              Owner of {cause.service}: {owner}
+            </span>
+          )}
+          {runbook && <ExternalLink url={runbook}>Runbook</ExternalLink>}
+        </span>
+      </div>
+      <p className="investigate-problem">{describeProblem(cause)}</p>
+      <CauseDetails cause={cause} />
+      {showsEvidence && (
+        <ul aria-label="Evidence">
+          {observedEvidence(cause).map((evidence) => (
+            <EvidenceRow
+              key={`${evidence.kind} ${evidence.description} ${evidence.query}`}
+              evidence={evidence}
+              sentence={describeEvidence(evidence, cause)}
+              color={evidence.kind.startsWith("error") ? "--error" : serviceColor(cause.service)}
+              markerMs={onsetMs}
+              baseline={baseline}
+            />
+          ))}
+        </ul>
+      )}
+    </li>
+  );
+}
+
+function CauseDetails({ cause: { next_step, path, affected } }: { cause: Cause }): ReactElement {
+  return (
+    <dl className="investigate-details">
+      <dt className="secondary">Next step</dt>
+      <dd>
+        <strong>{capitalize(next_step)}</strong>
+      </dd>
+      {path.length > 1 && (
+        <>
+          <dt className="secondary">Path</dt>
+          <dd>{path.map(({ name }) => name).join(" → ")}</dd>
+        </>
+      )}
+      {affected.length > 0 && <AffectedEndpoints endpoints={affected} />}
+    </dl>
+  );
+}
+
+function AffectedEndpoints({ endpoints }: { endpoints: readonly AffectedEndpoint[] }): ReactElement {
+  const omitted = endpoints.length - MAX_ENDPOINTS;
+  return (
+    <>
+      <dt className="secondary">Affected</dt>
+      {endpoints.slice(0, MAX_ENDPOINTS).map((affected) => (
+        <dd key={`${serviceKey(affected)} ${affected.endpoint}`}>
+          <Link href={() => serviceHref(affected)}>{describeEndpoint(affected)}</Link>
+          <span className="secondary"> · {describeHarm(affected)}</span>
+        </dd>
+      ))}
+      {omitted > 0 && <dd className="secondary">and {pluralize(omitted, "more endpoint")}</dd>}
+    </>
+  );
+}
