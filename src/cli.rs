@@ -61,7 +61,7 @@ Examples:
   tricord sql 'SELECT count(*) FROM spans'  query it with SQL
   tricord logs --follow                     tail the logs that the server receives
   tricord services                          list the services that send data
-  tricord investigate checkout              find the likely causes of a problem in a service
+  tricord investigate                       find the likely causes of a current problem
   tricord changes                           list the deployments and other changes of the last day
   tricord on-call pages                     list the pages that need a response
   tricord import tsdb /var/lib/prometheus   import the history of a Prometheus server

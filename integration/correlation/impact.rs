@@ -153,3 +153,18 @@ async fn investigate_prints_the_verdict_endpoints_and_warnings() -> Result<()> {
     ensure!(stdout.ends_with("web (environment test)  buy       7         7      100.0%\n"), "{stdout}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn investigate_requests_the_impact_only_for_a_service() -> Result<()> {
+    let tricord = start_with_requests().await?;
+    for service in [Some("pay"), None] {
+        let arguments = ["investigate", "--json", "--environment", "test", "--url", tricord.http()];
+        let output = tokio::process::Command::new(BINARY).args(arguments).args(service).output().await?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+        let printed: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+        ensure!(printed["causes"].is_object(), "{printed}");
+        ensure!(printed.get("impact").is_some() == service.is_some(), "{printed}");
+    }
+    Ok(())
+}

@@ -1,9 +1,10 @@
-//! `tricord investigate`: prints the likely causes of a problem in a service, and the affected endpoints.
+//! `tricord investigate`: prints the likely causes of a problem in one service or in the whole system.
 
 pub(super) mod report;
 
 use anyhow::Result;
 use clap::Args;
+use futures::future::OptionFuture;
 use serde_json::json;
 use tricord_api::client::parse_parameter;
 use tricord_api::routes::correlation;
@@ -17,16 +18,17 @@ use crate::config::CliOverrides;
 
 const EXAMPLES: &str = "\
 Examples:
+  tricord investigate
   tricord investigate checkout
   tricord investigate checkout --namespace shop --environment production --window 15m
   tricord investigate checkout --time 2026-05-01T12:00:00Z --json";
 
-/// Prints the likely causes of a problem in a service, with queries as evidence, and the affected endpoints
+/// Prints the likely causes of a problem, with the next step, the affected endpoints and queries as evidence
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct InvestigateArguments {
-    /// The service in which the problem is observed (service.name)
-    service: String,
+    /// The service in which the problem is observed (service.name) [default: every entry point]
+    service: Option<String>,
     /// Namespace of the service (service.namespace)
     #[arg(long)]
     namespace: Option<String>,
@@ -47,7 +49,7 @@ pub(crate) struct InvestigateArguments {
     /// End of the period without the problem, as RFC 3339 or Unix seconds
     #[arg(long, value_name = "TIME", requires = "baseline_start")]
     baseline_end: Option<String>,
-    /// Print the JSON responses as the fields `causes` and `impact` of one object
+    /// Print the JSON responses as the fields `causes` and, with a service, `impact` of one object
     #[arg(long)]
     json: bool,
     /// Succeed even if shards are missing from the result or may be missing their newest writes
@@ -58,7 +60,7 @@ pub(crate) struct InvestigateArguments {
 impl InvestigateArguments {
     fn params(&self) -> Result<CausesParams> {
         let service = ServiceParams {
-            name: self.service.clone(),
+            name: self.service.clone().unwrap_or_default(),
             namespace: self.namespace.clone().unwrap_or_default(),
             environment: self.environment.clone().unwrap_or_default(),
         };
@@ -72,28 +74,34 @@ impl InvestigateArguments {
     }
 }
 
-/// Requests both analyses and prints the report.
+/// Requests the causes, and the impact if a service is given, and prints the report.
 pub(crate) async fn run(arguments: &InvestigateArguments, overrides: &CliOverrides) -> Result<()> {
     let server = arguments.client.api_client(overrides)?;
     let params = arguments.params()?;
     let causes_request = correlation::CAUSES.request(&params).into_form();
     let CausesParams { service, time, window, .. } = params;
+    let has_service = !service.name.is_empty();
     let params = ImpactParams { service, time, window, ..ImpactParams::default() };
-    let impact_request = correlation::IMPACT.request(&params).into_form();
+    let impact_request = has_service.then(|| correlation::IMPACT.request(&params).into_form());
 
-    let (causes, impact) =
-        futures::future::join(server.call(causes_request), server.call(impact_request)).await;
+    let impact_call = OptionFuture::from(impact_request.map(|request| server.call(request)));
+    let (causes, impact) = futures::future::join(server.call(causes_request), impact_call).await;
     let (causes, causes_response) = causes?;
-    let (impact, impact_response) = impact?;
+    let (impact, impact_response) = impact.transpose()?.unzip();
 
     let text = if arguments.json {
-        format!("{}\n", json!({ "causes": causes_response.to_json()?, "impact": impact_response.to_json()? }))
+        let mut object = json!({ "causes": causes_response.to_json()? });
+        if let Some(response) = &impact_response {
+            object["impact"] = response.to_json()?;
+        }
+        format!("{object}\n")
     } else {
         let (flags, profiles_url) = (arguments.client.to_flags(&server), server.screen_url("profiles")?);
-        report::render(&causes, &impact, &flags, &profiles_url)
+        report::render(&causes, impact.as_ref(), &flags, &profiles_url)
     };
     table::print(&text)?;
-    log_annotations(&[&causes_response, &impact_response]);
-    causes_response.ensure_complete(arguments.allow_partial)?;
-    impact_response.ensure_complete(arguments.allow_partial)
+
+    let responses: Vec<_> = std::iter::once(&causes_response).chain(&impact_response).collect();
+    log_annotations(&responses);
+    responses.iter().try_for_each(|response| response.ensure_complete(arguments.allow_partial))
 }

@@ -1,28 +1,41 @@
 //! Renders the responses of the causes and impact APIs as text.
 
 use reqwest::Url;
+use tricord_api::client::seconds_to_ms;
 use tricord_api::time::TimeParam;
-use tricord_api::types::causes::{Cause, CauseEvidence, CauseKind, CausesReport};
+use tricord_api::types::causes::{
+    AffectedEndpoint, Cause, CauseEvidence, CausesReport, CausesVerdict, SampledPeriod,
+};
 use tricord_api::types::correlation::{QueryLanguage, ServiceId};
+use tricord_api::types::entities::EntityKind;
 use tricord_api::types::impact::{EndpointImpact, ImpactReport};
 use tricord_model::format_timestamp;
 use tricord_model::period::Period;
 
-use crate::cli::table::{self, escape_control_chars, escape_optional, variant_name};
+use crate::cli::table::{self, escape_control_chars, variant_name};
 
-/// Renders the `data` fields of both responses. `client_flags` direct the evidence commands to the server.
-/// Evidence from profiles is a link to the screen at `profiles_url`.
+/// Maximum number of affected endpoints that are printed for one cause.
+const MAX_AFFECTED_ENDPOINTS: usize = 3;
+
+/// Renders the `data` fields of the responses. `impact` is `None` if the whole system was analyzed.
+/// `client_flags` direct the evidence commands to the server. Evidence from profiles is a link to the screen at
+/// `profiles_url`.
 pub(super) fn render(
     causes: &CausesReport,
-    impact: &ImpactReport,
+    impact: Option<&ImpactReport>,
     client_flags: &[String],
     profiles_url: &Url,
 ) -> String {
-    let service = format_service(&impact.service, &[]);
+    let service = impact.map_or_else(|| "all".to_owned(), |impact| format_service(&impact.service, &[]));
     let mut out = format!("Service:  {service}\nVerdict:  {}\n", variant_name(&causes.verdict));
-    for (label, sample) in [("Window:  ", causes.window), ("Baseline:", causes.baseline)] {
-        let traces = table::format_count(sample.traces as u64, "trace");
-        out.push_str(&format!("{label} {}, {traces} analyzed\n", format_period(sample.period)));
+    out.push_str(&format!("Window:   {}\n", format_sampled_period(causes.window)));
+    out.push_str(&format!("Baseline: {}\n", format_sampled_period(causes.baseline)));
+
+    if causes.verdict == CausesVerdict::Inconclusive && !causes.checked.is_empty() {
+        out.push_str("\nChecked:\n");
+        for phrase in &causes.checked {
+            out.push_str(&format!("  {}\n", escape_control_chars(phrase)));
+        }
     }
 
     let format_query = |evidence: &CauseEvidence| match evidence.language {
@@ -32,32 +45,80 @@ pub(super) fn render(
     for (index, cause) in causes.causes.iter().enumerate() {
         out.push_str(&render_cause(index + 1, cause, format_query));
     }
-    out.push_str(&render_endpoints(impact));
+    out.extend(impact.map(render_endpoints));
     out
 }
 
-fn render_cause(rank: usize, cause: &Cause, format_query: impl Fn(&CauseEvidence) -> String) -> String {
-    let details = [
-        ("instance", cause.instance.as_ref()),
-        ("node", cause.node.as_ref()),
-        ("version", cause.version.as_ref()),
-    ];
-    let suspect = match cause.kind {
-        CauseKind::Node => format!("node {}", escape_optional(&cause.node)),
-        _ => format_service(&cause.service, &details),
-    };
+fn format_sampled_period(SampledPeriod { period, traces }: SampledPeriod) -> String {
+    match traces {
+        0 => format_period(period),
+        _ => format!("{}, {} analyzed", format_period(period), table::format_count(traces as u64, "trace")),
+    }
+}
 
-    let mut out = format!("\n{rank}. {suspect}, score {:.1}\n", cause.score);
-    out.push_str(&format!("   {}\n", escape_control_chars(&cause.summary)));
+fn render_cause(rank: usize, cause: &Cause, format_query: impl Fn(&CauseEvidence) -> String) -> String {
+    let suffix = format!(" Next: {}.", cause.next_step);
+    let problem = cause.summary.strip_suffix(&suffix).unwrap_or(&cause.summary);
+    let mut out = format!("\n{rank}. {}\n   {}\n", format_suspect(cause), escape_control_chars(problem));
+
+    let onset = cause.onset.map(|seconds| format_timestamp(seconds_to_ms(seconds)));
+    let names: Vec<&str> = cause.path.iter().map(|entity| entity.name.as_str()).collect();
+    let path = if names.len() > 1 { names.join(" -> ") } else { String::new() };
+    let mut fields =
+        vec![("Next:", cause.next_step.clone()), ("Onset:", onset.unwrap_or_default()), ("Path:", path)];
+
+    for (index, affected) in cause.affected.iter().take(MAX_AFFECTED_ENDPOINTS).enumerate() {
+        fields.push((if index == 0 { "Affected:" } else { "" }, format_affected(affected)));
+    }
+    if cause.affected.len() > MAX_AFFECTED_ENDPOINTS {
+        fields.push(("", format!("and {} more", cause.affected.len() - MAX_AFFECTED_ENDPOINTS)));
+    }
+    for (label, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+        out.push_str(&format!("   {label:9} {}\n", escape_control_chars(value)));
+    }
+
+    if !cause.evidence.is_empty() {
+        out.push_str("   Evidence:\n");
+    }
     for evidence in &cause.evidence {
-        if evidence.description != cause.summary {
-            out.push_str(&format!("   {}\n", escape_control_chars(&evidence.description)));
-        }
-        out.push_str(&format!("     {}\n", format_query(evidence)));
+        out.push_str(&format!("     {}\n", escape_control_chars(&evidence.description)));
+        out.push_str(&format!("       {}\n", format_query(evidence)));
     }
     out
 }
 
+/// Formats the kind and the name of the blamed entity.
+fn format_suspect(cause: &Cause) -> String {
+    let name = escape_control_chars(&cause.entity.name);
+    match cause.entity.kind {
+        EntityKind::Service => {
+            let details = [
+                ("instance", cause.instance.as_ref()),
+                ("node", cause.node.as_ref()),
+                ("version", cause.version.as_ref()),
+            ];
+            format!("service {}", format_service(&cause.service, &details))
+        }
+        EntityKind::External => format!("external API {name}"),
+        kind => format!("{} {name}", variant_name(&kind)),
+    }
+}
+
+/// Returns an unescaped text such as `web POST /buy, 11.0% fail, 250 ms slower`.
+fn format_affected(affected: &AffectedEndpoint) -> String {
+    let mut text = format!("{} {}", affected.service.name, affected.endpoint).trim_end().to_owned();
+    if affected.failed_share > 0.0 {
+        text.push_str(&format!(", {:.1}% fail", affected.failed_share * 100.0));
+    }
+
+    let added_ms = seconds_to_ms(affected.added_seconds);
+    if added_ms > 0 {
+        text.push_str(&format!(", {added_ms} ms slower"));
+    }
+    text
+}
+
+/// Renders the traced endpoints that call the service, or nothing if there are none.
 fn render_endpoints(impact: &ImpactReport) -> String {
     let row = |endpoint: &EndpointImpact| {
         vec![
@@ -70,10 +131,10 @@ fn render_endpoints(impact: &ImpactReport) -> String {
     };
     let rows: Vec<Vec<String>> = impact.endpoints.iter().map(row).collect();
     if rows.is_empty() {
-        return "\nAffected endpoints: none\n".to_owned();
+        return String::new();
     }
     let endpoints = table::render(&["service", "endpoint", "affected", "total", "share"], &rows);
-    format!("\nAffected endpoints (requests that reach the service):\n{endpoints}")
+    format!("\nEndpoints whose requests reach the service:\n{endpoints}")
 }
 
 /// Returns the `tricord query` command that runs an evidence query.
@@ -167,12 +228,15 @@ mod tests {
     }
 
     fn cause(name: &str, evidence: &Value) -> Value {
-        json!({ "kind": "service", "service": name, "score": 1, "summary": name, "evidence": [evidence] })
+        json!({
+            "kind": "service", "service": name, "score": 1, "summary": name, "next_step": name,
+            "evidence": [evidence],
+        })
     }
 
     fn causes(verdict: &str, causes: &[Value]) -> CausesReport {
         let report = json!({
-            "verdict": verdict, "causes": causes,
+            "verdict": verdict, "causes": causes, "checked": ["spans of 5 services", "error logs"],
             "window": { "start": 1_777_629_300, "end": 1_777_629_600, "traces": 1 },
             "baseline": { "start": 1_777_622_400, "end": 1_777_626_000, "traces": 240 },
         });
@@ -182,7 +246,14 @@ mod tests {
     #[test]
     fn renders_causes_with_commands_and_endpoints() {
         let cause = json!({
-            "kind": "instance", "service": "pay", "instance": "pay-1", "score": 4.26, "summary": "charge fails",
+            "kind": "instance", "service": "pay", "instance": "pay-1", "score": 4.26,
+            "entity": { "kind": "service", "name": "pay" }, "onset": 1_777_629_360,
+            "summary": "charge fails. Next: restart pay-1.", "next_step": "restart pay-1",
+            "path": [{ "kind": "service", "name": "web" }, { "kind": "service", "name": "pay" }],
+            "affected": [
+                { "service": "web", "endpoint": "POST /buy", "failed_share": 0.11, "added_seconds": 0 },
+                { "service": "app", "failed_share": 0, "added_seconds": 0.25 },
+            ],
             "evidence": [evidence("charge fails", "traceql", "{ status = error }"), evidence("CPU rose", "promql", "cpu")],
         });
         let impact = impact("cart", "shop", &[endpoint("web", "POST /buy")]);
@@ -194,35 +265,58 @@ Verdict:  found
 Window:   2026-05-01T09:55:00Z to 2026-05-01T10:00:00Z, 1 trace analyzed
 Baseline: 2026-05-01T08:00:00Z to 2026-05-01T09:00:00Z, 240 traces analyzed
 
-1. pay (instance pay-1), score 4.3
-   charge fails
-     tricord query --tenant a --language traceql {range} '{{ status = error }}'
-   CPU rose
-     tricord query --tenant a --language promql {range} cpu
+1. service pay (instance pay-1)
+   charge fails.
+   Next:     restart pay-1
+   Onset:    2026-05-01T09:56:00Z
+   Path:     web -> pay
+   Affected: web POST /buy, 11.0% fail
+             app, 250 ms slower
+   Evidence:
+     charge fails
+       tricord query --tenant a --language traceql {range} '{{ status = error }}'
+     CPU rose
+       tricord query --tenant a --language promql {range} cpu
 
-Affected endpoints (requests that reach the service):
+Endpoints whose requests reach the service:
 service  endpoint   affected  total  share
 web      POST /buy  3         8      37.5%
 "
         );
         let flags = ["--tenant", "a"].map(str::to_owned);
-        assert_eq!(render(&causes("found", &[cause]), &impact, &flags, &profiles_url()), expected);
+        assert_eq!(render(&causes("found", &[cause]), Some(&impact), &flags, &profiles_url()), expected);
     }
 
     #[test]
     fn links_to_the_diff_of_a_profile() {
         let cause = cause("pay", &evidence("hash grew", "pyroscope", "{a=\"b\"}"));
-        let report = render(&causes("found", &[cause]), &impact("pay", "", &[]), &[], &profiles_url());
+        let report = render(&causes("found", &[cause]), None, &[], &profiles_url());
         let link = "http://localhost/ui/profiles?tenant=a&query=%7Ba%3D%22b%22%7D&from=1777629300&to=1777629600.5\
                     &baseline_start=1777622400&baseline_end=1777626000\n";
         assert!(report.contains(link), "{report}");
     }
 
     #[test]
-    fn renders_an_inconclusive_verdict_without_endpoints() {
-        let report = render(&causes("inconclusive", &[]), &impact("cart", "", &[]), &[], &profiles_url());
+    fn lists_what_was_checked_if_the_verdict_is_inconclusive() {
+        let impact = impact("cart", "", &[]);
+        let report = render(&causes("inconclusive", &[]), Some(&impact), &[], &profiles_url());
         assert!(report.contains("Verdict:  inconclusive\n"), "{report}");
-        assert!(report.ends_with("240 traces analyzed\n\nAffected endpoints: none\n"), "{report}");
+        assert!(report.ends_with("analyzed\n\nChecked:\n  spans of 5 services\n  error logs\n"), "{report}");
+    }
+
+    #[test]
+    fn renders_an_analysis_of_the_whole_system_without_traces() {
+        let mut cause = cause("pay", &evidence("calls fail", "promql", "failures"));
+        cause["entity"] = json!({ "kind": "database", "name": "orders" });
+        let mut causes = causes("found", &[cause]);
+        (causes.window.traces, causes.baseline.traces) = (0, 0);
+
+        let report = render(&causes, None, &[], &profiles_url());
+        assert!(
+            report.starts_with("Service:  all\n") && report.contains("\n1. database orders\n"),
+            "{report}"
+        );
+        assert!(!report.contains("traces"), "{report}");
     }
 
     #[test]
@@ -241,7 +335,7 @@ web      POST /buy  3         8      37.5%
         let name = "a\u{1b}[2J\r\nb\u{9b}";
         let cause = cause(name, &evidence("", "logql", name));
         let impact = impact(name, "", &[endpoint(name, name)]);
-        let report = render(&causes("found", &[cause]), &impact, &[], &profiles_url());
-        assert_eq!(report.matches(r"a\u001b[2J\u000d\u000ab\u009b").count(), 6, "{report}");
+        let report = render(&causes("found", &[cause]), Some(&impact), &[], &profiles_url());
+        assert_eq!(report.matches(r"a\u001b[2J\u000d\u000ab\u009b").count(), 7, "{report}");
     }
 }
