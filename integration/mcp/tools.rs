@@ -73,6 +73,7 @@ fn cases() -> Vec<(&'static str, Value, &'static str, Value)> {
         ("correlate", json!({"labels": {"service_name": "shop"}}), "/resources/0/service", json!("shop")),
         ("compare", comparison, "/selection/total", json!(1)),
         ("find_root_cause", json!({"service": "shop"}), "/verdict", json!("inconclusive")),
+        ("find_root_cause", json!({}), "/verdict", json!("inconclusive")),
     ]
 }
 

@@ -70,7 +70,8 @@ async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Erro
         }
     };
     let hint = if unhealthy.is_empty() && alerts.is_empty() {
-        "No alert is active and no service is unhealthy. Use discover and query to look further."
+        "No alert is active and no service is unhealthy. To look further, call find_root_cause without a service, \
+         or use discover and query."
     } else {
         "Call find_root_cause for an unhealthy service, or correlate with the labels of an alert. A change alone \
          is not evidence of a cause. Alerts are the current ones, regardless of the time range."
