@@ -56,7 +56,7 @@ pub(crate) struct IncidentCause {
 pub struct RankedCause {
     /// The suspected service.
     pub service: ServiceId,
-    /// One sentence that describes the strongest evidence.
+    /// States what broke, since when, who is affected and the next step.
     pub summary: String,
 }
 
@@ -90,23 +90,16 @@ impl ServiceTopology {
         ranked: Option<&RankedCause>,
     ) -> Incident {
         let ResolvedService { id, selector } = service;
-        let origin = self.graph.follow_failures(id);
 
         if let Some(ranked) =
             ranked.filter(|cause| is_compatible(&cause.service.environment, &id.environment))
         {
             let cause = self.locate_ranked_cause(&ranked.service.or_environment(&id.environment));
-            let evidence = match origin {
-                FailureOrigin::Service { service, evidence, .. } if service == cause => {
-                    format!("{}\n{evidence}", ranked.summary)
-                }
-                _ => ranked.summary.clone(),
-            };
-            return self.incident_with_cause(id, cause, evidence);
+            return self.incident_with_cause(id, cause, ranked.summary.clone());
         }
 
         let is_in_graph = self.graph.services(&id.name).iter().any(|other| other.is_compatible_with(id));
-        match origin {
+        match self.graph.follow_failures(id) {
             FailureOrigin::Service { service, evidence, .. } => {
                 self.incident_with_cause(id, service, evidence)
             }

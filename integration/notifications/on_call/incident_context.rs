@@ -55,7 +55,7 @@ async fn page_names_the_cause_the_changes_and_the_owner() -> Result<()> {
         bail!("incomplete context: {}", latest.body)
     })
     .await?;
-    ensure!(!paged.text("/context/evidence").is_empty(), "{paged:?}");
+    ensure!(paged.text("/context/evidence").contains(" Next: roll back "), "{paged:?}");
     let link = paged.text("/context/investigateURL");
     ensure!(link.starts_with(&format!("{EXTERNAL_URL}/ui/investigate?")), "{link}");
     let labels = json!({"alertname": "Slow", "env": "production", "job": "k8s/web", "pager": "first-pager"});

@@ -173,6 +173,16 @@ fn ranking_takes_precedence_within_the_environment() {
 }
 
 #[test]
+fn summary_of_the_ranking_replaces_the_failing_calls_as_evidence() {
+    let graph = graph(&["web shop 100 50"]);
+    let summary = "shop fails 40% of its requests. Next: roll back shop to 1.";
+    let ranked = RankedCause { service: service("shop", ""), summary: summary.to_owned() };
+
+    let web = graph.resolve(&alert("web", "")).unwrap();
+    assert_eq!(graph.find_incident("Errors", &web, Some(&ranked)).cause.unwrap().evidence, summary);
+}
+
+#[test]
 fn lists_the_changes_on_the_call_path_nearest_first() {
     let graph =
         graph(&["web shop 1 0 live", "shop bank 1 0 live", "bank store 1 0 live", "web ads 1 0 live"]);
