@@ -127,7 +127,8 @@ impl AlertEnricher {
         let since_ms = now_ms.saturating_sub(ANALYSIS_PERIOD_MS);
         let recent =
             alerts.iter().filter(|alert| alert.is_firing && alert.notification.starts_at_ms >= since_ms);
-        let services = recent.filter_map(|alert| batch.topology.traced_service(alert.service.as_ref()?));
+        let services =
+            recent.filter_map(|alert| Some(batch.topology.analyzed_service(alert.service.as_ref()?)));
         self.rankings.refresh(&batch.tenants, services.collect(), now_ms);
 
         assignments.evict_expired(now_ms, batch.resend_ms);
@@ -166,7 +167,7 @@ impl AlertEnricher {
             let identities = Self::identify_with_catalog(&topology, pending, deadline).await;
             let services: BTreeSet<ServiceId> = identities
                 .iter()
-                .filter_map(|alert| topology.traced_service(&topology.resolve(alert)?))
+                .filter_map(|alert| Some(topology.analyzed_service(&topology.resolve(alert)?)))
                 .collect();
             enricher.rankings.refresh(&tenants, services, now_ms);
         });
@@ -217,8 +218,8 @@ impl AlertEnricher {
             starts_ms.max(now_ms.saturating_sub(batch.resend_ms)).saturating_sub(MAX_ANALYSIS_AGE_MS);
         let incident = match &service {
             Some(service) => {
-                let traced = topology.traced_service(service);
-                let ranked = traced.and_then(|traced| self.rankings.latest(&batch.tenants, traced, since_ms));
+                let ranked =
+                    self.rankings.latest(&batch.tenants, topology.analyzed_service(service), since_ms);
                 topology.find_incident(name, service, ranked.as_ref())
             }
             None => Incident::named(&identity.environment, name),

@@ -56,6 +56,8 @@ pub(crate) struct IncidentCause {
 pub struct RankedCause {
     /// The suspected service.
     pub service: ServiceId,
+    /// Whether the cause is a system without spans that the service calls, such as a database.
+    pub blames_peer: bool,
     /// States what broke, since when, who is affected and the next step.
     pub summary: String,
 }
@@ -94,7 +96,8 @@ impl ServiceTopology {
         if let Some(ranked) =
             ranked.filter(|cause| is_compatible(&cause.service.environment, &id.environment))
         {
-            let cause = self.locate_ranked_cause(&ranked.service.or_environment(&id.environment));
+            let service = ranked.service.or_environment(&id.environment);
+            let cause = if ranked.blames_peer { self.locate_failing_peer(&service) } else { service };
             return self.incident_with_cause(id, cause, ranked.summary.clone());
         }
 
@@ -112,10 +115,9 @@ impl ServiceTopology {
         }
     }
 
-    /// Returns a ranked cause as the graph names it, so that alerts with and without a ranking get the same
-    /// incident. The ranking attributes the failures of a system without spans, such as a database, to its
-    /// caller.
-    fn locate_ranked_cause(&self, cause: &ServiceId) -> ServiceId {
+    /// Returns the failing system without spans that a service calls, or else the service. The name comes from the
+    /// graph, so that alerts with and without a ranking get the same incident.
+    fn locate_failing_peer(&self, cause: &ServiceId) -> ServiceId {
         match self.graph.worst_callee(cause).filter(|edge| edge.is_virtual) {
             Some(edge) => edge.server.or_environment(&cause.environment),
             None => cause.clone(),

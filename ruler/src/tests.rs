@@ -136,7 +136,11 @@ impl CorrelationBackend for MemoryBackend {
     ) -> Result<Option<RankedCause>, BackendError> {
         self.hang_if_requested().await;
         self.has_ranked.store(true, Ordering::Relaxed);
-        Ok(Some(RankedCause { service: service("mail"), summary: "mail is slow".to_owned() }))
+        Ok(Some(RankedCause {
+            service: service("mail"),
+            blames_peer: false,
+            summary: "mail is slow".to_owned(),
+        }))
     }
 
     async fn find_hints(&self, _: &[Tenant], _: &ResolvedService, _: i64, _: u32) -> ServiceHints {

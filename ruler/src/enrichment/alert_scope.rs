@@ -38,8 +38,8 @@ pub(crate) struct AlertScope {
 struct LocatedAlert {
     identity: AlertIdentity,
     service: Option<ResolvedService>,
-    /// The service as its spans identify it.
-    traced: Option<ServiceId>,
+    /// The service to analyze.
+    analyzed: Option<ServiceId>,
 }
 
 impl AlertEnricher {
@@ -74,24 +74,26 @@ impl AlertEnricher {
             .map(|alert| identities.next().unwrap_or_else(|| self.backend.identify_alert(&alert.labels)))
             .map(|identity| {
                 let service = topology.resolve(&identity);
-                let traced = service.as_ref().and_then(|service| topology.traced_service(service));
-                LocatedAlert { identity, service, traced }
+                let analyzed = service.as_ref().map(|service| topology.analyzed_service(service));
+                LocatedAlert { identity, service, analyzed }
             })
             .collect();
 
         // The newest alert of a service determines the time of its analysis.
         let mut analysis_times = BTreeMap::new();
-        for (alert, LocatedAlert { traced, .. }) in alerts.iter().zip(&located) {
-            if let Some(traced) = traced.clone().filter(|_| now_ms - alert.active_at_ms <= MAX_ALERT_AGE_MS) {
+        for (alert, LocatedAlert { analyzed, .. }) in alerts.iter().zip(&located) {
+            if let Some(analyzed) =
+                analyzed.clone().filter(|_| now_ms - alert.active_at_ms <= MAX_ALERT_AGE_MS)
+            {
                 let time_ms = now_ms.min(alert.active_at_ms.saturating_add(MAX_ANALYSIS_DELAY_MS));
-                let latest_ms = analysis_times.entry(traced).or_insert(time_ms);
+                let latest_ms = analysis_times.entry(analyzed).or_insert(time_ms);
                 *latest_ms = time_ms.max(*latest_ms);
             }
         }
         self.rankings.refresh_at(tenants, analysis_times.clone());
 
         let mut scopes = Vec::new();
-        for (alert, LocatedAlert { identity, service, traced }) in alerts.iter().zip(located) {
+        for (alert, LocatedAlert { identity, service, analyzed }) in alerts.iter().zip(located) {
             let name = alert.labels.get(ALERT_NAME_LABEL).unwrap_or_default();
             let Some(service) = service else {
                 let incident = Incident::named(&identity.environment, name);
@@ -105,9 +107,9 @@ impl AlertEnricher {
                 continue;
             };
 
-            let ranked = traced.clone().and_then(|traced| {
-                let since_ms = analysis_times.get(&traced)? - MAX_ANALYSIS_AGE_MS;
-                self.rankings.latest(tenants, traced, since_ms)
+            let ranked = analyzed.clone().and_then(|analyzed| {
+                let since_ms = analysis_times.get(&analyzed)? - MAX_ANALYSIS_AGE_MS;
+                self.rankings.latest(tenants, analyzed, since_ms)
             });
             let mut incident = topology.find_incident(name, &service, ranked.as_ref());
             let mut suspect = None;
@@ -117,8 +119,8 @@ impl AlertEnricher {
                 suspect = incident.cause.take().map(|cause| cause.service);
             }
 
-            let is_analyzing =
-                ranked.is_none() && traced.is_some_and(|traced| self.rankings.is_analyzing(tenants, traced));
+            let is_analyzing = ranked.is_none()
+                && analyzed.is_some_and(|analyzed| self.rankings.is_analyzing(tenants, analyzed));
             let annotations = self
                 .configured_annotations(&service.id.name)
                 .map(|(name, text)| (name, text.to_owned()))

@@ -160,23 +160,25 @@ fn calls_to_a_silent_service_count_for_that_service() {
 #[test]
 fn ranking_takes_precedence_within_the_environment() {
     let graph = graph(&["web shop 100 50 live", "web mail 100 0 live", "shop ?orders 100 50 live"]);
-    let check = |job: &str, cause: ServiceId, expected: &str| {
-        let ranked = RankedCause { service: cause, summary: "it is slow".to_owned() };
+    let check = |job: &str, cause: ServiceId, blames_peer: bool, expected: &str| {
+        let ranked = RankedCause { service: cause, blames_peer, summary: "it is slow".to_owned() };
         let service = graph.resolve(&alert(job, "")).unwrap();
         assert_eq!(describe(&graph.find_incident("Errors", &service, Some(&ranked))), expected);
     };
-    check("web", service("mail", "live"), "live/mail symptom");
-    check("mail", service("mail", "live"), "live/mail cause");
-    check("web", service("mail", "test"), "live/orders symptom");
+    check("web", service("mail", "live"), false, "live/mail symptom");
+    check("mail", service("mail", "live"), false, "live/mail cause");
+    check("web", service("mail", "test"), false, "live/orders symptom");
     // The ranking names the caller of a failing database.
-    check("web", service("shop", "live"), "live/orders symptom");
+    check("web", service("shop", "live"), true, "live/orders symptom");
+    check("web", service("shop", "live"), false, "live/shop symptom");
 }
 
 #[test]
 fn summary_of_the_ranking_replaces_the_failing_calls_as_evidence() {
     let graph = graph(&["web shop 100 50"]);
     let summary = "shop fails 40% of its requests. Next: roll back shop to 1.";
-    let ranked = RankedCause { service: service("shop", ""), summary: summary.to_owned() };
+    let ranked =
+        RankedCause { service: service("shop", ""), blames_peer: false, summary: summary.to_owned() };
 
     let web = graph.resolve(&alert("web", "")).unwrap();
     assert_eq!(graph.find_incident("Errors", &web, Some(&ranked)).cause.unwrap().evidence, summary);

@@ -73,14 +73,15 @@ impl ServiceTopology {
         ResolvedService { selector: ServiceId { namespace, ..id.clone() }, id }
     }
 
-    /// Returns the service as its spans identify it, or `None` if it is not known to have spans.
-    pub(crate) fn traced_service(&self, service: &ResolvedService) -> Option<ServiceId> {
+    /// Returns the service to analyze, as its spans identify it if it has any.
+    pub(crate) fn analyzed_service(&self, service: &ResolvedService) -> ServiceId {
         let mut services = self.declared(&service.id.name);
         services.retain(|other| other.is_compatible_with(&service.id));
         // The graph of another generator, such as Tempo's, may lack the environments that the spans have.
-        let has_environment = services.iter().any(|other| !other.environment.is_empty());
+        let has_environment =
+            services.is_empty() || services.iter().any(|other| !other.environment.is_empty());
         let environment = if has_environment { service.id.environment.clone() } else { String::new() };
-        (!services.is_empty()).then(|| ServiceId { environment, ..service.selector.clone() })
+        ServiceId { environment, ..service.selector.clone() }
     }
 }
 

@@ -107,7 +107,11 @@ impl CorrelationBackend for ProxyCorrelationBackend {
             causes.extend(report.causes.into_iter().take(1));
         }
         let top = causes.into_iter().max_by(|a, b| a.score.total_cmp(&b.score));
-        Ok(top.map(|cause| RankedCause { service: to_ruler_id(cause.service), summary: cause.summary }))
+        Ok(top.map(|cause| RankedCause {
+            service: to_ruler_id(cause.service),
+            blames_peer: cause.peer.is_some(),
+            summary: cause.summary,
+        }))
     }
 
     async fn find_hints(

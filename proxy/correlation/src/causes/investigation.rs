@@ -87,12 +87,16 @@ impl<'a> Investigation<'a> {
         let mut suspects = self.rank(symptoms.clone(), findings.clone());
 
         let is_clear = suspects.first().is_some_and(|suspect| self.has_clear_harm(suspect));
-        let profiled = if is_clear {
+        let searched = if is_clear {
             suspects.iter().map(Suspect::service).collect()
         } else {
             self.analysis.scope.clone()
         };
-        findings.extend(cpu_profile::detect(self.reader, &profiled, &self.analysis.periods).await?);
+        let (functions, errors) = futures::try_join!(
+            cpu_profile::detect(self.reader, &searched, &self.analysis.periods),
+            error_logs::detect(self.reader, &searched, &self.analysis.periods),
+        )?;
+        findings.extend(functions.into_iter().chain(errors));
         if !is_clear {
             findings.extend(self.search_other_signals().await?);
         }
@@ -206,11 +210,7 @@ impl<'a> Investigation<'a> {
     async fn search_other_signals(&mut self) -> Result<Vec<Finding>, Error> {
         let RequestAnalysis { scope, periods, .. } = &self.analysis;
         let traced = self.services_from(Signal::Traces);
-        let (mut findings, changed_behavior) = futures::try_join!(
-            error_logs::detect(self.reader, scope, periods),
-            behavior::detect(self.reader.session, self.filter, &traced, periods),
-        )?;
-        findings.extend(changed_behavior);
+        let mut findings = behavior::detect(self.reader.session, self.filter, &traced, periods).await?;
 
         let has_logs = !self.reader.log_selectors(|service| scope.contains(service)).is_empty();
         self.checked.extend(has_logs.then(|| "error logs".to_owned()));

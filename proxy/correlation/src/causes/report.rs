@@ -8,6 +8,7 @@ use tricord_model::format_timestamp;
 use tricord_proxy_engine::Error;
 
 use super::evidence::EvidenceDraft;
+use super::finding::Finding;
 use super::harm::HARM_THRESHOLD;
 use super::location::{DominantValue, FaultLocation};
 use super::summary::describe_change;
@@ -100,7 +101,10 @@ impl<'a> CauseBuilder<'a> {
 
     fn summary(&self, next_step: &str) -> String {
         let Suspect { entity, symptoms, findings, harm, .. } = self.suspect;
-        let mut findings = findings.iter().filter(|finding| symptoms.is_empty() || finding.score >= 1.0);
+        // Error lines repeat what a symptom already says.
+        let adds_detail =
+            |finding: &&Finding| finding.score >= 1.0 && finding.evidence.kind != EvidenceKind::ErrorLogs;
+        let mut findings = findings.iter().filter(|finding| symptoms.is_empty() || adds_detail(finding));
         let mut clauses = Vec::new();
 
         clauses.extend(self.onset_ms().map(|onset_ms| format!("since {}", format_time_of_day(onset_ms))));
