@@ -18,7 +18,11 @@ caches: [redis, valkey, memcached]
 connection_spans: ['(?i)connect|acquire|checkout']
 
 failures:
-  - pattern: '(?i)too many (clients|connections)|connection slots|max number of clients|connection limit'
+  - pattern: '(?i)too many (clients|connections)|connection slots'
+    class: rejected
+    entity: database
+    next_step: find the clients that hold the connections of $name, or raise its connection limit
+  - pattern: '(?i)max number of clients|connection limit'
     class: rejected
     next_step: find the clients that hold the connections of $name, or raise its connection limit
   - pattern: '(?i)refused|no route to host|unreachable|ENOTFOUND|EAI_AGAIN|no such host|UnknownHost|not known|shutting down|starting up|administrator command'

@@ -69,6 +69,8 @@ pub(crate) struct FailureDefinition {
     /// Matches `status CODE`, the exception type or the message.
     pattern: TextPattern,
     pub(crate) class: FailureClass,
+    /// The kind of system that reports this failure, if only one kind does.
+    pub(crate) entity: Option<EntityKind>,
     /// `$name` is the name of the blamed entity.
     pub(crate) next_step: String,
 }

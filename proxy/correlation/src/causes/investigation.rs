@@ -82,7 +82,7 @@ impl<'a> Investigation<'a> {
         findings.extend(restarts::detect(
             self.reader.directory.entries(),
             &self.analysis.scope,
-            self.analysis.periods.window,
+            &self.analysis.periods,
         ));
         let mut suspects = self.rank(symptoms.clone(), findings.clone());
 

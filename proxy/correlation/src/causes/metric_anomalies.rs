@@ -28,6 +28,8 @@ const MIN_UNDEFINED_FACTOR: f64 = 3.0;
 /// Usage is abnormal only if this share of the window is, or if its last steps are.
 const MIN_ABNORMAL_SHARE: f64 = 0.5;
 const MIN_FINAL_STEPS: usize = 4;
+/// Usage must be abnormal for longer than this, so that one sample of a minute is not enough.
+const MIN_USAGE_MS: i64 = MINUTE_MS;
 /// A process uses more resources for this long after its start.
 const WARM_UP_MS: i64 = 3 * MINUTE_MS;
 /// Scores approach this limit. A stopped or restarting entity outranks any usage, and a host is also affected by
@@ -119,10 +121,15 @@ fn detect_shift(
     let steps = (0..periods.step_count())
         .map(|step| Proportion::new(usize::from(is_abnormal(&step)), usize::from(shift(step).is_some())));
     let deviation = Deviation::new(steps.collect(), 0.0, periods);
+    let is_brief = definition.role == MetricRole::Usage
+        && periods.window.end_ms - periods.step_start_ms(deviation.onset) <= MIN_USAGE_MS;
     let is_event = definition.role <= MetricRole::Restarts;
     // A rate or a count over some minutes outlasts its cause, so an earlier problem must last until the end.
     let is_leftover = deviation.onset < periods.window_steps.start && !window.last().is_some_and(is_abnormal);
-    if !(is_lasting || is_event) || is_leftover || deviation.course(periods, 2) != DeviationCourse::Sustained
+    if !(is_lasting || is_event)
+        || is_brief
+        || is_leftover
+        || deviation.course(periods, 2) != DeviationCourse::Sustained
     {
         return None;
     }

@@ -12,25 +12,34 @@ use crate::reader::FailureExample;
 use crate::resource::ServiceId;
 use crate::significance::Proportion;
 
-/// The share of the expected work that must be missing. Outside traffic varies, but all messages must be consumed.
+/// The share of the expected work that must be missing. Outside traffic varies, but all known calls and messages must be served.
 const MIN_MISSING_REQUEST_SHARE: f64 = 0.9;
-const MIN_MISSING_MESSAGE_SHARE: f64 = 0.5;
+const MIN_MISSING_SENT_SHARE: f64 = 0.5;
 const MIN_MISSING_SAMPLES: f64 = 15.0;
 /// The shortest silence. Metrics are exported less often than spans.
 const MIN_SPAN_SILENCE_MS: i64 = 40_000;
 const MIN_METRIC_SILENCE_MS: i64 = 150_000;
 
-/// Returns the groups that send messages to the consumer that has the inbound `groups`.
-fn find_producers(graph: &CallGraph, service: &ServiceId, groups: &[usize]) -> Vec<usize> {
-    let is_producer = |group: &usize| {
-        let target = &graph.operation(*group).target;
-        let is_same_queue =
-            || target.peer().is_some() && groups.iter().any(|own| graph.operation(*own).target == *target);
-        graph.operation(*group).role == OperationRole::Produce
-            && (graph.parts_of(&[*group]).any(|part| part.consumer.as_deref() == Some(service))
-                || is_same_queue())
+/// Returns the groups that send work to the inbound `groups` of a service, unless some of it comes from outside.
+fn find_senders(graph: &CallGraph, service: &ServiceId, groups: &[usize]) -> Vec<usize> {
+    let is_consumer = graph.operation(groups[0]).role == OperationRole::Consume;
+    let is_entry = graph.nodes[graph.groups[groups[0]].node].is_entry;
+
+    let is_sender = |group: &usize| {
+        let operation = graph.operation(*group);
+        let is_same_queue = |own: &usize| {
+            operation.target.peer().is_some() && graph.operation(*own).target == operation.target
+        };
+        match operation.role {
+            OperationRole::Produce if is_consumer => {
+                graph.parts_of(&[*group]).any(|part| part.consumer.as_deref() == Some(service))
+                    || groups.iter().any(is_same_queue)
+            }
+            OperationRole::Call => !is_entry && operation.target.service() == Some(service),
+            _ => false,
+        }
     };
-    (0..graph.groups.len()).filter(is_producer).collect()
+    (0..graph.groups.len()).filter(is_sender).collect()
 }
 
 /// Returns the missing work among the expected work in each step.
@@ -39,9 +48,9 @@ fn count_missing(
     sent: Option<&[Totals]>,
     periods: &AnalysisPeriods,
 ) -> Option<Vec<Proportion>> {
-    // Without producers, the expected work is proportional to time.
+    // Without senders, the expected work is proportional to time.
     let demand = |step: usize| match sent {
-        Some(sent) => sent[step].count - sent[step].failures,
+        Some(sent) => sent[step].count,
         None => periods.timeline.steps[step].duration_ms() as f64,
     };
     let active = periods.baseline_steps().skip_while(|step| served[*step].count == 0.0);
@@ -71,16 +80,16 @@ fn detect_in_service(
 ) -> Option<Symptom> {
     groups.sort_by(|a, b| graph.groups[*b].baseline.count.total_cmp(&graph.groups[*a].baseline.count));
     let busiest = graph.operation(*groups.first()?);
-    let producers = if busiest.role == OperationRole::Consume {
-        find_producers(graph, service, &groups)
-    } else {
-        Vec::new()
-    };
-    let sent = (!producers.is_empty()).then(|| graph.totals_by_step(&producers, periods));
+    let senders = find_senders(graph, service, &groups);
+    let mut sent = (!senders.is_empty()).then(|| graph.totals_by_step(&senders, periods));
+    if busiest.role == OperationRole::Consume {
+        // A message that could not be sent is not missing.
+        sent.iter_mut().flatten().for_each(|step| step.count -= step.failures);
+    }
     let served = graph.totals_by_step(&groups, periods);
     let steps = count_missing(&served, sent.as_deref(), periods)?;
 
-    let min_share = if sent.is_some() { MIN_MISSING_MESSAGE_SHARE } else { MIN_MISSING_REQUEST_SHARE };
+    let min_share = if sent.is_some() { MIN_MISSING_SENT_SHARE } else { MIN_MISSING_REQUEST_SHARE };
     let deviation = Deviation::new(steps, 0.0, periods);
     let affected = deviation.onset..periods.window_steps.end;
     let missing = deviation.sum(affected.clone());

@@ -70,7 +70,9 @@ impl BlameContext<'_> {
                 format!("{service} does not consume {share} of the messages of {queue}, so the backlog grows")
             }
             SymptomKind::Silence => {
-                format!("{service} reports {share} fewer requests than usual, so it is down or unreachable")
+                format!(
+                    "{service} reports {share} fewer requests than usual, so it is down, unreachable or sends no telemetry"
+                )
             }
         }
     }
@@ -90,12 +92,18 @@ impl BlameContext<'_> {
         let Some(target) = target else {
             let work = match operation.role.is_inbound() {
                 true if symptom.groups.len() > 1 => {
-                    format!("its {} and similar ones", describe_requests(operation))
+                    format!(
+                        "the requests to {} endpoints, such as its {},",
+                        symptom.groups.len(),
+                        describe_requests(operation)
+                    )
                 }
                 true => format!("its {}", describe_requests(operation)),
                 false => format!("its {} calls", operation.name),
             };
-            return format!("{service} fails {share} of {work}{with_failure}");
+            return format!("{service} fails {share} of {work}{with_failure}")
+                .trim_end_matches(',')
+                .to_owned();
         };
         match class {
             Some(FailureClass::Pool) => format!(
@@ -207,7 +215,7 @@ impl BlameContext<'_> {
         let for_failure = || Some(self.classify(symptom?)?.next_step.replace("$name", name));
         let is_failing = symptom.is_some_and(|symptom| symptom.kind == SymptomKind::Failures);
 
-        let specific = advice(&|role| role == Some(MetricRole::Restarts))
+        let specific = advice(&|role| matches!(role, Some(MetricRole::Restarts | MetricRole::Up)))
             .or_else(for_failure)
             .or_else(|| advice(&|_| !is_failing));
         specific.unwrap_or_else(|| {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_api::types::entities::{EntityId, EntityKind, MetricRole};
+use tricord_model::is_compatible;
 
 use super::finding::Finding;
 use super::graph::{CallGraph, HarmKind};
@@ -130,22 +131,31 @@ impl<'a> BlameContext<'a> {
             && (other_callers == 0 || outbound > 1)
     }
 
-    /// Returns the dependency whose host the failure of a service names, as in `connection to db:5432 refused`.
-    fn named_dependency(&self, symptom: &Symptom) -> Option<EntityId> {
+    /// Returns the dependency that the failure of a service is about. The message may name its host, as in
+    /// `connection to db:5432 refused`, or be typical of a kind of system of which the service uses only one.
+    fn named_dependency(&self, symptom: &Symptom, definition: &FailureDefinition) -> Option<EntityId> {
+        let sites = self.sites.keys().filter(|site| site.service == symptom.site.service);
+        let dependencies: BTreeSet<EntityId> = sites.filter_map(|site| target_entity(&site.target)).collect();
+
         let text = symptom.example.text();
         let words: BTreeSet<&str> =
             text.split(|c: char| !c.is_alphanumeric() && !"-._".contains(c)).collect();
-        let targets = self.sites.keys().filter(|site| site.service == symptom.site.service);
-        let mut entities = targets.filter_map(|site| target_entity(&site.target));
-        entities.find(|entity| words.contains(entity.name.split(':').next().unwrap_or_default()))
+        let is_named = |entity: &&EntityId| words.contains(entity.name.split(':').next().unwrap_or_default());
+
+        let mut of_kind = dependencies.iter().filter(|entity| Some(entity.kind) == definition.entity);
+        let only_of_kind = of_kind.next().filter(|_| of_kind.next().is_none());
+        let named =
+            dependencies.iter().find(is_named).filter(|_| definition.class == FailureClass::Unreachable);
+        only_of_kind.or(named).cloned()
     }
 
     fn blamed_entity(&self, symptom: &Symptom) -> EntityId {
-        let class = self.classify(symptom).map(|failure| failure.class);
+        let definition = self.classify(symptom);
+        let class = definition.map(|definition| definition.class);
         let blamed = match (symptom.kind, &symptom.site.target) {
             (SymptomKind::Failures, _) if class == Some(FailureClass::Pool) => None,
-            (SymptomKind::Failures, CallTarget::Unknown) if class == Some(FailureClass::Unreachable) => {
-                self.named_dependency(symptom)
+            (SymptomKind::Failures, CallTarget::Unknown) => {
+                definition.and_then(|definition| self.named_dependency(symptom, definition))
             }
             (SymptomKind::Failures, target) => target_entity(target),
             (SymptomKind::Slowness, CallTarget::Connection(_)) => None,
@@ -226,7 +236,7 @@ impl<'a> BlameContext<'a> {
         let is_traced = self.graph.operation(symptom.groups[0]).span_key().is_some();
         if is_traced
             || symptom.site.target != CallTarget::Unknown
-            || cause.entity.environment != effect.entity.environment
+            || !is_compatible(&cause.entity.environment, &effect.entity.environment)
         {
             return None;
         }

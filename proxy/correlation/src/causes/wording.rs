@@ -5,14 +5,21 @@ use tricord_api::types::entities::{EntityId, EntityKind};
 use crate::definitions::MetricUnit;
 use crate::reader::FailureExample;
 
+const MAX_DECIMALS: isize = 6;
+/// A longer message is shown with its start and its end, where libraries put the underlying error.
+const MAX_MESSAGE_CHARS: usize = 140;
+
 /// Formats a number with two or three significant digits.
 pub(super) fn format_number(value: f64) -> String {
-    let decimals = match value.abs() {
+    let decimals: isize = match value.abs() {
         _ if value.fract() == 0.0 => 0,
+        ..0.1 => 1 - value.abs().log10().floor() as isize,
         ..1.0 => 2,
         ..10.0 => 1,
         _ => 0,
     };
+    let decimals = decimals.min(MAX_DECIMALS).unsigned_abs();
+
     // Adding zero removes the sign of a negative zero.
     format!("{:.decimals$}", value + 0.0)
 }
@@ -62,15 +69,30 @@ pub(super) fn describe_entity(entity: &EntityId) -> String {
     if entity.name.contains(kind) { entity.name.clone() } else { format!("{kind} {}", entity.name) }
 }
 
+/// Removes the middle of a long message, between words.
+fn shorten(message: &str) -> String {
+    let chars: Vec<char> = message.chars().collect();
+    if chars.len() <= MAX_MESSAGE_CHARS {
+        return message.to_owned();
+    }
+
+    let start = String::from_iter(&chars[..MAX_MESSAGE_CHARS / 2]);
+    let end = String::from_iter(&chars[chars.len() - MAX_MESSAGE_CHARS / 2..]);
+    let start = start.rsplit_once(' ').map_or(start.as_str(), |(words, _)| words);
+    let end = end.split_once(' ').map_or(end.as_str(), |(_, words)| words);
+    format!("{start} … {end}")
+}
+
 /// Describes a failure, as in `KeyError: 'coupon' at checkout (orders.py:42)`. `failure` is its type or status.
 pub(super) fn describe_example(failure: &str, example: &FailureExample) -> String {
     let kind = if failure.is_empty() { &example.exception } else { failure };
     let short_kind = if kind.contains(' ') { kind } else { kind.rsplit('.').next().unwrap_or_default() };
 
-    let mut text = match example.message.as_str() {
+    let message = shorten(&example.message);
+    let mut text = match message.as_str() {
         "" => short_kind.to_owned(),
-        message if message.contains(short_kind) => format!("\"{message}\""),
-        message => format!("{short_kind} \"{message}\""),
+        _ if message.contains(short_kind) => format!("\"{message}\""),
+        _ => format!("{short_kind} \"{message}\""),
     };
     if !example.frame.is_empty() && !text.is_empty() {
         text.push_str(&format!(" at {}", example.frame));
@@ -86,6 +108,7 @@ mod tests {
     fn figures_are_short() {
         assert_eq!([0.004, 0.114, 1.0].map(format_percent), ["0.4%", "11%", "100%"]);
         assert_eq!([0.00123, 0.27, 2.04].map(format_seconds), ["1.2 ms", "270 ms", "2.0 s"]);
+        assert_eq!([0.00123, 12.0, 1e-9].map(format_number), ["0.0012", "12", "0.000000"]);
         assert_eq!(format_time_of_day(86_400_000 + 14 * 3_600_000 + 150_000), "14:02 UTC");
     }
 }

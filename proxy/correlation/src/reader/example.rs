@@ -17,7 +17,7 @@ const SPAN_STATUS: u32 = 15;
 const STATUS_MESSAGE: u32 = 2;
 const EVENT_ATTRIBUTES: u32 = 3;
 
-const MAX_MESSAGE_CHARS: usize = 200;
+const MAX_MESSAGE_CHARS: usize = 500;
 /// The most spans in which the details of a failed span are searched.
 const MAX_SEARCHED_SPANS: usize = 50;
 
