@@ -9,7 +9,7 @@ span_attributes:
   database: [db.namespace, db.name]
   statement: [db.query.text, db.statement, db.query.summary, db.operation.name, db.operation]
   messaging_system: [messaging.system]
-  destination: [messaging.destination.name, messaging.destination]
+  destination: [messaging.destination.name, messaging.destination, messaging.rabbitmq.destination.routing_key, messaging.rabbitmq.routing_key]
   status_code: [http.response.status_code, http.status_code, rpc.response.status_code, rpc.grpc.status_code, db.response.status_code]
   error_type: [error.type]
 
@@ -195,21 +195,25 @@ metrics:
     min_change: 0.3
     next_step: look for leaked files or sockets in $name
 
-  # Containers and Kubernetes
+  # Containers and Kubernetes. The filter on `id` omits the parent cgroups, which add up many containers.
   - <<: *cpu
     names: [container_cpu_usage_seconds_total, container_cpu_time_seconds_total]
-    query: &container_rate sum by ($resource, name) (irate($metric{container!="POD", id!="/", $filter}[3m]))
+    query: &container_rate >-
+      sum by ($resource, name) (irate($metric{container!="POD",
+      id!~"/(docker|kubepods|burstable|besteffort|system|user|slice|[./-])*|.*[.]service", $filter}[3m]))
     name_labels: &container [container, name]
     min_change: 0.1
   - {<<: *cpu, names: [k8s_pod_cpu_usage, container_cpu_usage], query: '$metric{$filter}', min_change: 0.1}
   - <<: *memory
     names: [container_memory_working_set_bytes, container_memory_usage_bytes]
-    query: max by ($resource, name) ($metric{container!="POD", id!="/", $filter})
+    query: >-
+      max by ($resource, name) ($metric{container!="POD",
+      id!~"/(docker|kubepods|burstable|besteffort|system|user|slice|[./-])*|.*[.]service", $filter})
     name_labels: *container
     min_change: 5.0e+7
   - title: share of throttled CPU periods
     names: [container_cpu_cfs_throttled_periods_total]
-    query: irate($metric{$filter}[3m]) / irate(container_cpu_cfs_periods_total{$filter}[3m])
+    query: max by ($resource, name) (irate($metric{$filter}[3m]) / irate(container_cpu_cfs_periods_total{$filter}[3m]))
     name_labels: *container
     role: waiting
     unit: ratio
@@ -223,6 +227,15 @@ metrics:
     unit: bytes
     min_change: 1.0e+7
     next_step: find what reads or writes files in $name
+  - &container_count
+    title: number of sockets
+    names: [container_sockets]
+    query: max by ($resource, name) ($metric{container!="POD", id!="/", $filter})
+    name_labels: *container
+    role: usage
+    min_change: 100
+    next_step: look for leaked sockets or waiting requests in $name
+  - {<<: *container_count, title: number of threads, names: [container_threads], next_step: take a thread dump of $name}
   - title: rate of lost packets
     names: [container_network_transmit_packets_dropped_total, container_network_receive_packets_dropped_total]
     query: sum by ($resource, name) (irate($metric{id!="/", $filter}[3m]))

@@ -23,7 +23,7 @@ use table::EntityTable;
 /// Counters are read in steps, so that a restart loses little.
 const MAX_STEPS: i64 = 30;
 /// If the window has more spans, only a sample of its traces is read.
-const MAX_SPANS: u64 = 1_000_000;
+const MAX_SPANS: u64 = 500_000;
 
 /// Selects entities.
 #[derive(Clone, Debug)]

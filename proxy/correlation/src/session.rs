@@ -102,8 +102,9 @@ impl<'a> CorrelationSession<'a> {
     /// Charges `bytes` to the query memory budget until the session ends.
     pub(crate) fn reserve(&self, bytes: u64) -> Result<(), Error> {
         let (total, reservation) = &mut *self.memory.lock();
+        reservation.resize(*total + bytes, self.engine.memory())?;
         *total += bytes;
-        reservation.resize(*total, self.engine.memory())
+        Ok(())
     }
 
     /// Charges `bytes` to the query memory budget until the result is dropped.

@@ -1,7 +1,7 @@
 //! Reads the requests and calls of services from spans, at a bounded cost.
 //!
-//! Spans are sharded by trace ID, so some of the shards hold a uniform sample of whole traces. One shard is read
-//! first, and its span count determines how many shards fit the budget.
+//! Spans are sharded by trace ID, so some of the shards hold a uniform sample of whole traces. The spans of a few
+//! shards are counted first, which determines how many shards fit the budget.
 
 use std::num::NonZeroUsize;
 
@@ -16,6 +16,9 @@ use crate::lookup::LookupResult;
 use crate::merge::trace::merge_operation_stats;
 use crate::scatter::{ReplicaSelection, ShardSelection};
 use crate::tenant_fanout::fetch;
+
+/// The number of shards whose spans are counted to estimate the total.
+const ESTIMATE_SHARDS: usize = 4;
 
 /// The operations of a sample of traces.
 #[derive(Debug)]
@@ -46,9 +49,9 @@ pub async fn read_operations(
     let shard_count = map.shards.len().max(1);
 
     let _permit = engine.admit(context).await?;
-    let read = async |stride: usize| {
+    let read = async |stride: usize, is_estimate: bool| {
         let shards = ShardSelection::EveryNth(NonZeroUsize::new(stride).unwrap_or(NonZeroUsize::MIN));
-        let body = FragmentBody::OperationStats(query.clone());
+        let body = FragmentBody::OperationStats(OperationStatsQuery { is_estimate, ..query.clone() });
         let scattered = fetch(engine, context, shards, ReplicaSelection::Even, body).await?;
         let missing = context.check_missing(scattered.missing)?;
 
@@ -63,13 +66,8 @@ pub async fn read_operations(
         })
     };
 
-    let first = read(shard_count).await?;
-    let estimated_spans = first.value.stats.spans.saturating_mul(shard_count as u64);
-    let stride = usize::try_from(estimated_spans.div_ceil(max_spans.max(1))).unwrap_or(usize::MAX).max(1);
-    if stride >= shard_count {
-        return Ok(first);
-    }
-
-    drop(first);
-    read(stride).await
+    let estimate = read(shard_count.div_ceil(ESTIMATE_SHARDS), true).await?.value;
+    let estimated_spans = estimate.stats.spans as f64 * estimate.scale;
+    let stride = (estimated_spans / max_spans.max(1) as f64).ceil() as usize;
+    read(stride.clamp(1, shard_count), false).await
 }

@@ -65,6 +65,8 @@ pub struct OperationStatsQuery {
     pub service: Option<String>,
     /// Whether cells are bucketed by self time instead of by duration.
     pub buckets_self_time: bool,
+    /// Whether the result has only [`OperationStats::spans`], which then includes duplicates.
+    pub is_estimate: bool,
 }
 
 /// The way in which work enters or leaves a service.
@@ -234,8 +236,6 @@ pub struct OperationStats {
     pub spans: u64,
     /// The sum of the sampling weights of those spans.
     pub weighted_spans: u64,
-    /// The number of root spans among them.
-    pub traces: u64,
 }
 
 impl OperationStats {
@@ -247,7 +247,6 @@ impl OperationStats {
             merged.operations.extend(part.operations);
             merged.spans += part.spans;
             merged.weighted_spans = merged.weighted_spans.saturating_add(part.weighted_spans);
-            merged.traces += part.traces;
         }
 
         merged.operations.sort_by(|a, b| a.0.cmp(&b.0));

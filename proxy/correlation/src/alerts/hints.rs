@@ -14,6 +14,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::ResourceIdentity;
 use tricord_proxy_engine::tags::table::TagTable;
 
+use crate::log_fields::ERROR_LEVELS;
 use crate::period::{MINUTE_MS, Period};
 use crate::resource::{ServiceId, ServiceSelectors, any_of};
 use crate::session::CorrelationSession;
@@ -165,7 +166,7 @@ fn environment_matchers(service: &ServiceId) -> Vec<String> {
 fn error_log_query(service: &ServiceId) -> String {
     let mut stages = vec![
         format!("{{service_name={}}}", quote(&service.name)),
-        "detected_level=~\"error|critical|fatal\"".to_owned(),
+        format!("detected_level=~{}", any_of(ERROR_LEVELS)),
     ];
     stages.extend(environment_matchers(service));
     if !service.namespace.is_empty() {
@@ -219,7 +220,7 @@ mod tests {
     fn log_query_accepts_lines_without_an_environment() {
         let service =
             ServiceId { environment: "live".to_owned(), namespace: String::new(), name: "shop".to_owned() };
-        let expected = "{service_name=\"shop\"} | detected_level=~\"error|critical|fatal\" \
+        let expected = "{service_name=\"shop\"} | detected_level=~\"error|critical|fatal|SEVERE\" \
                         | deployment_environment_name=~\"|live\" | deployment_environment=~\"|live\"";
         assert_eq!(error_log_query(&service), expected);
     }

@@ -29,8 +29,8 @@ const SIGNIFICANT_SURPRISE: f64 = 4.5;
 /// ignored.
 const MAX_BASELINE_SHARE: f64 = 0.02;
 /// The number of time slices from which traces are sampled.
-const WINDOW_SLICES: i64 = 10;
-const BASELINE_SLICES: i64 = 20;
+const WINDOW_SLICES: i64 = 6;
+const BASELINE_SLICES: i64 = 8;
 /// The score of a change that is seen in only one slice. Under heavy traffic, its traces are nearly simultaneous.
 const MAX_SINGLE_SLICE_SCORE: f64 = 0.9;
 /// The most findings that are compared with each other.

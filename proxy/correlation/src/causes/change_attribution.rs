@@ -1,7 +1,7 @@
 //! Decides whether a change explains a suspect. A change that merely precedes a problem does not.
 
 use tricord_api::types::changes::{Change, ROLLBACK};
-use tricord_api::types::entities::EntityKind;
+use tricord_api::types::entities::{EntityKind, MetricRole};
 
 use super::location::DominantValue;
 use super::suspect::{BlameContext, Suspect};
@@ -17,15 +17,11 @@ const ONSET_ERROR_STEPS: i64 = 2;
 const MIN_EXPECTED_HITS: f64 = 3.0;
 
 impl BlameContext<'_> {
-    fn ran_in_baseline(&self, service: &ServiceId, version: &str) -> bool {
-        let mut operations = self
-            .graph
-            .operations
-            .iter()
-            .filter(|one| one.process.version == version && one.service() == service);
-        operations.any(|operation| {
-            operation.cells.iter().any(|cell| self.periods.is_baseline[usize::from(cell.step)])
-        })
+    /// Returns whether a version of a service served requests in any step for which `is_included` is true.
+    fn has_requests(&self, service: &ServiceId, version: &str, is_included: impl Fn(usize) -> bool) -> bool {
+        let operations = self.graph.operations.iter();
+        let own = operations.filter(|one| one.process.version == version && one.service() == service);
+        own.flat_map(|operation| &operation.cells).any(|cell| is_included(cell.step.into()))
     }
 
     fn is_just_before(&self, change: &Change, onset_ms: i64) -> bool {
@@ -61,14 +57,21 @@ impl BlameContext<'_> {
             _ => self.locate(suspect).version,
         };
         // The calls of a new version may fail because it sends a new statement, or calls a wrong address.
-        let is_new_call =
-            symptom.is_some_and(|symptom| self.graph.groups[symptom.groups[0]].baseline.count == 0.0);
+        let is_new = |group: &usize| self.graph.groups[*group].baseline.count == 0.0;
+        let is_down = suspect.findings.iter().any(|finding| finding.role == Some(MetricRole::Up));
+        let is_new_call = !is_down && symptom.is_some_and(|symptom| symptom.groups.iter().all(is_new));
 
         changes.iter().filter(|change| change.service.matches(&service)).find(|change| {
-            let affected = version.as_ref().filter(|_| !change.version.is_empty());
+            // The version of a change may be an image tag that the requests do not have.
+            let is_observed =
+                !change.version.is_empty() && self.has_requests(&service, &change.version, |_| true);
+            let affected =
+                version.as_ref().filter(|affected| is_observed || affected.value == change.version);
             let is_other_version = affected.is_some_and(|affected| affected.value != change.version);
-            let restores_healthy_version =
-                change.kind == ROLLBACK && self.ran_in_baseline(&service, &change.version);
+
+            let is_baseline = |step: usize| self.periods.is_baseline[step];
+            let restores_healthy_version = change.kind == ROLLBACK
+                && (!is_observed || self.has_requests(&service, &change.version, is_baseline));
             if is_other_version || restores_healthy_version {
                 return false;
             }

@@ -13,7 +13,7 @@ use super::symptom::{CellTest, Symptom, SymptomKind};
 use super::wording::format_seconds;
 use crate::QueryLanguage;
 use crate::period::Period;
-use crate::reader::{CallTarget, Operation, OperationSource};
+use crate::reader::{CallTarget, Operation, OperationSource, quote_attribute};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 
@@ -113,7 +113,7 @@ impl BlameContext<'_> {
         let key = operation.span_key()?;
         // The name of a request may have been extended by its route, and IDs in any name are masked.
         let name = match key.field(OperationField::Route) {
-            Some(route) => format!(" && span.{} = {}", route.attribute, quote(&route.text)),
+            Some(route) => format!(" && span.{} = {}", quote_attribute(&route.attribute), quote(&route.text)),
             None if key.name.contains("{id}") => String::new(),
             None => format!(" && name = {}", quote(&key.name)),
         };

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use super::graph::{CallGraph, HarmKind};
 use super::periods::AnalysisPeriods;
 use super::symptom::{Symptom, SymptomKind, SymptomSite};
+use crate::significance::Proportion;
 
 /// The smallest harm that is reported.
 pub(super) const HARM_THRESHOLD: f64 = 0.002;
@@ -190,7 +191,8 @@ impl<'a> HarmTracer<'a> {
     /// Missing requests count like failed ones.
     fn harm_of_silence(&self, symptom: &Symptom, periods: &AnalysisPeriods) -> Harm {
         let busiest = &self.graph.groups[symptom.groups[0]];
-        let expected = symptom.deviation.sum(periods.window_steps.clone());
+        let missing = symptom.deviation.sum(symptom.deviation.affected_steps(periods)).hits;
+        let expected = Proportion { hits: missing, ..symptom.deviation.sum(periods.window_steps.clone()) };
         let requests = expected.total / busiest.baseline.mean(busiest.baseline.samples);
 
         let weight = requests / (self.total_requests + requests * expected.share());

@@ -12,7 +12,7 @@ use tricord_proxy_engine::Error;
 use super::finding::Finding;
 use super::graph::{EndpointNode, Totals};
 use super::report::CauseBuilder;
-use super::request_analysis::RequestAnalysis;
+use super::request_analysis::{RequestAnalysis, is_selected};
 use super::summary::describe_change;
 use super::suspect::{BlameContext, HarmfulSymptom, Suspect, target_entity};
 use super::symptom::{Symptom, SymptomKind};
@@ -172,9 +172,12 @@ impl<'a> Investigation<'a> {
         let has_spans = !self.services_from(Signal::Traces).is_empty();
         metrics.retain(|series| {
             let is_store = !matches!(series.entity.kind, EntityKind::Service | EntityKind::Host);
-            let may_be_related =
-                self.filter.name.is_empty() || (is_store && !has_spans && !self.analysis.scope.is_empty());
-            related.contains(&series.entity)
+            let may_be_related = (self.filter.name.is_empty() && series.entity.kind != EntityKind::Service)
+                || (is_store && !has_spans && !self.analysis.scope.is_empty());
+            let is_selected = series.entity.kind == EntityKind::Service
+                && is_selected(self.filter, &series.process.service);
+            is_selected
+                || related.contains(&series.entity)
                 || (may_be_related && is_compatible(&self.filter.environment, &series.entity.environment))
         });
 
@@ -198,11 +201,8 @@ impl<'a> Investigation<'a> {
     }
 
     fn has_clear_harm(&self, suspect: &Suspect) -> bool {
-        let is_clear = |symptom: &Symptom| {
-            symptom.kind == SymptomKind::Failures
-                || symptom.kind == SymptomKind::Silence
-                || self.context().is_severe(symptom)
-        };
+        let is_clear =
+            |symptom: &Symptom| symptom.kind != SymptomKind::Slowness || self.context().is_severe(symptom);
         suspect.harm.is_reported() && suspect.symptoms.iter().chain(&suspect.consequences).any(is_clear)
     }
 

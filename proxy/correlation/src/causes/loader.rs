@@ -15,7 +15,7 @@ use crate::session::CorrelationSession;
 use crate::trace_analysis::{self, TraceAnalyzer, TraceProfile};
 
 /// The limits of one time slice. They bound the cost of a request regardless of the traffic.
-const MAX_SLICE_TRACES: u32 = 30;
+const MAX_SLICE_TRACES: u32 = 20;
 const MAX_SLICE_SPANS: u32 = 12_000;
 const MAX_SLICE_LINES: u32 = 8_000;
 /// The number of slices that are loaded concurrently.

@@ -28,8 +28,11 @@ const MIN_UNDEFINED_FACTOR: f64 = 3.0;
 /// Usage is abnormal only if this share of the window is, or if its last steps are.
 const MIN_ABNORMAL_SHARE: f64 = 0.5;
 const MIN_FINAL_STEPS: usize = 4;
-/// Usage must be abnormal for longer than this, so that one sample of a minute is not enough.
-const MIN_USAGE_MS: i64 = MINUTE_MS;
+/// Usage must be abnormal for longer than this, so that one sample of a minute is not enough. So must the
+/// availability of a process that starts or stops.
+const MIN_ABNORMAL_MS: i64 = MINUTE_MS;
+/// The most baseline values of other processes with which a new process is compared.
+const MAX_POOLED_VALUES: usize = 2_000;
 /// A process uses more resources for this long after its start.
 const WARM_UP_MS: i64 = 3 * MINUTE_MS;
 /// Scores approach this limit. A stopped or restarting entity outranks any usage, and a host is also affected by
@@ -53,7 +56,8 @@ pub(super) fn detect(all: &[MetricSeries], periods: &AnalysisPeriods) -> Vec<Fin
     let baselines: Vec<Vec<f64>> = all.iter().map(|series| baseline_values(series, periods)).collect();
     let mut pooled: BTreeMap<SeriesKind<'_>, Vec<f64>> = BTreeMap::new();
     for (series, baseline) in all.iter().zip(&baselines).filter(|(_, baseline)| !baseline.is_empty()) {
-        pooled.entry(series_kind(series)).or_default().extend(baseline);
+        let pool = pooled.entry(series_kind(series)).or_default();
+        pool.extend(baseline.iter().take(MAX_POOLED_VALUES.saturating_sub(pool.len())));
     }
     let known_entities: Vec<&EntityId> = pooled.keys().map(|kind| kind.0).collect();
 
@@ -89,6 +93,8 @@ fn detect_shift(
         (MIN_DEVIATIONS * normal.deviation).max(highest - normal.median + definition.min_change);
     if definition.role == MetricRole::Up {
         min_shift = highest - normal.median + definition.min_change.min(normal.median.abs());
+    } else if definition.role == MetricRole::Expiry {
+        min_shift = -normal.median;
     } else if !series.is_defined {
         let factor = if sign > 0.0 { MIN_UNDEFINED_FACTOR - 1.0 } else { 1.0 - 1.0 / MIN_UNDEFINED_FACTOR };
         min_shift = min_shift.max(highest - normal.median + highest.abs() * factor);
@@ -121,9 +127,17 @@ fn detect_shift(
     let steps = (0..periods.step_count())
         .map(|step| Proportion::new(usize::from(is_abnormal(&step)), usize::from(shift(step).is_some())));
     let deviation = Deviation::new(steps.collect(), 0.0, periods);
-    let is_brief = definition.role == MetricRole::Usage
-        && periods.window.end_ms - periods.step_start_ms(deviation.onset) <= MIN_USAGE_MS;
-    let is_event = definition.role <= MetricRole::Restarts;
+    let is_brief = match definition.role {
+        MetricRole::Usage => {
+            periods.window.end_ms - periods.step_start_ms(deviation.onset) <= MIN_ABNORMAL_MS
+        }
+        MetricRole::Up => {
+            (is_new || window.last() != Some(&(periods.window_steps.end - 1)))
+                && abnormal.len() as i64 * periods.step_ms() <= MIN_ABNORMAL_MS
+        }
+        _ => false,
+    };
+    let is_event = definition.role <= MetricRole::Restarts || definition.role == MetricRole::Expiry;
     // A rate or a count over some minutes outlasts its cause, so an earlier problem must last until the end.
     let is_leftover = deviation.onset < periods.window_steps.start && !window.last().is_some_and(is_abnormal);
     if !(is_lasting || is_event)

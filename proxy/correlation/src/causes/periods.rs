@@ -15,9 +15,9 @@ const LEAD_MS: i64 = 30 * MINUTE_MS;
 /// With less history before the lead, the default baseline is the older half of the history.
 const MIN_DEFAULT_BASELINE_MS: i64 = 10 * MINUTE_MS;
 /// The most spans that are read from each period. More spans are sampled.
-const MAX_WINDOW_SPANS: u64 = 300_000;
-const MAX_BASELINE_SPANS: u64 = 200_000;
-const MAX_LEAD_SPANS: u64 = 100_000;
+const MAX_WINDOW_SPANS: u64 = 120_000;
+const MAX_BASELINE_SPANS: u64 = 70_000;
+const MAX_LEAD_SPANS: u64 = 30_000;
 
 /// Returns the period that an analysis of `window` may read.
 pub(super) fn history_of(window: Period, baseline: Option<Period>) -> Period {

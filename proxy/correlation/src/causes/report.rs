@@ -14,7 +14,7 @@ use super::location::{DominantValue, FaultLocation};
 use super::summary::describe_change;
 use super::suspect::{BlameContext, Suspect};
 use super::symptom::SymptomKind;
-use super::wording::{format_number, format_time_of_day};
+use super::wording::{describe_entity, format_number, format_time_of_day};
 use crate::reader::{CallTarget, service_entity};
 use crate::session::CorrelationSession;
 
@@ -117,6 +117,10 @@ impl<'a> CauseBuilder<'a> {
             ));
         } else if let Some(instance) = self.faulty_instance().filter(|_| self.change.is_none()) {
             clauses.push(format!("only on {instance}"));
+        } else if entity.kind != EntityKind::Service
+            && symptoms.first().is_some_and(|symptom| symptom.site.target == CallTarget::Unknown)
+        {
+            clauses.push(format!("because of {}", describe_entity(entity)));
         }
 
         let main = symptoms.first().map(|symptom| self.context.describe_symptom(symptom));

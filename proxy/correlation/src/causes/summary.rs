@@ -86,7 +86,10 @@ impl BlameContext<'_> {
     ) -> String {
         let service = &symptom.site.service;
         let class = self.classify(symptom).map(|failure| failure.class);
-        let failure = describe_example(symptom.failure(), &symptom.example);
+        // A service's own exception says more than the status with which it responds.
+        let prefers_exception = target.is_none() && !symptom.example.exception.is_empty();
+        let failure =
+            describe_example(if prefers_exception { "" } else { symptom.failure() }, &symptom.example);
         let with_failure = if failure.is_empty() { failure.clone() } else { format!(" with {failure}") };
 
         let Some(target) = target else {
@@ -212,11 +215,13 @@ impl BlameContext<'_> {
                 .find(|finding| is_wanted(finding.role) && !finding.next_step.is_empty())
                 .map(|finding| finding.next_step.clone())
         };
-        let for_failure = || Some(self.classify(symptom?)?.next_step.replace("$name", name));
+        let failure = symptom.and_then(|symptom| self.classify(symptom));
+        let is_timeout = failure.is_some_and(|failure| failure.class == FailureClass::Timeout);
         let is_failing = symptom.is_some_and(|symptom| symptom.kind == SymptomKind::Failures);
 
         let specific = advice(&|role| matches!(role, Some(MetricRole::Restarts | MetricRole::Up)))
-            .or_else(for_failure)
+            .or_else(|| advice(&|role| is_timeout && role == Some(MetricRole::Waiting)))
+            .or_else(|| Some(failure?.next_step.replace("$name", name)))
             .or_else(|| advice(&|_| !is_failing));
         specific.unwrap_or_else(|| {
             let Some(symptom) = symptom else { return format!("check the abnormal metrics of {name}") };

@@ -11,6 +11,7 @@ use super::harm::Harm;
 use super::periods::AnalysisPeriods;
 use super::symptom::{SiteGroups, Symptom, SymptomKind, SymptomSite};
 use crate::definitions::{EntityDefinitions, FailureClass, FailureDefinition};
+use crate::period::MINUTE_MS;
 use crate::reader::{CallTarget, service_entity};
 use crate::resource::ServiceId;
 
@@ -23,6 +24,10 @@ const SEVERE_ADDED_SECONDS: f64 = 0.1;
 const SEVERE_FAILURE_SHARE: f64 = 0.2;
 /// A suspect with less than this part of the harm of a suspect downstream is a side effect of it.
 const MAX_SIDE_EFFECT_HARM: f64 = 0.15;
+/// The onsets of a cause and its effect may be this far apart.
+const MAX_ONSET_DISTANCE_MS: i64 = 2 * MINUTE_MS;
+/// A call is skipped if it is missing in this share of the failed requests.
+const MIN_SKIPPED_CALL_SHARE: f64 = 0.5;
 
 /// A symptom with the harm that it causes.
 #[derive(Clone, Debug)]
@@ -131,6 +136,19 @@ impl<'a> BlameContext<'a> {
             && (other_callers == 0 || outbound > 1)
     }
 
+    /// Returns the only system that the failing requests no longer call. Many clients record a span only after they
+    /// have connected.
+    fn skipped_dependency(&self, symptom: &Symptom) -> Option<EntityId> {
+        let graph = self.graph;
+        let node = &graph.nodes[graph.groups[symptom.groups[0]].node];
+        let min_skipped = MIN_SKIPPED_CALL_SHARE * node.excess[HarmKind::Failures as usize];
+
+        let skipped = node.outbound.iter().filter(|group| -graph.groups[**group].extra_calls >= min_skipped);
+        let targets: BTreeSet<EntityId> =
+            skipped.filter_map(|group| target_entity(&graph.operation(*group).target)).collect();
+        targets.first().filter(|_| targets.len() == 1).cloned()
+    }
+
     /// Returns the dependency that the failure of a service is about. The message may name its host, as in
     /// `connection to db:5432 refused`, or be typical of a kind of system of which the service uses only one.
     fn named_dependency(&self, symptom: &Symptom, definition: &FailureDefinition) -> Option<EntityId> {
@@ -144,9 +162,10 @@ impl<'a> BlameContext<'a> {
 
         let mut of_kind = dependencies.iter().filter(|entity| Some(entity.kind) == definition.entity);
         let only_of_kind = of_kind.next().filter(|_| of_kind.next().is_none());
-        let named =
-            dependencies.iter().find(is_named).filter(|_| definition.class == FailureClass::Unreachable);
-        only_of_kind.or(named).cloned()
+        if only_of_kind.is_some() || definition.class != FailureClass::Unreachable {
+            return only_of_kind.cloned();
+        }
+        dependencies.iter().find(is_named).cloned().or_else(|| self.skipped_dependency(symptom))
     }
 
     fn blamed_entity(&self, symptom: &Symptom) -> EntityId {
@@ -247,19 +266,31 @@ impl<'a> BlameContext<'a> {
         }
 
         let has_calls = self.sites.keys().any(|site| site.target.service().is_some());
-        if has_calls || cause.entity.kind != EntityKind::Service {
+        let is_neighbor = cause.entity.kind == EntityKind::Service
+            && is_compatible(&cause.entity.namespace, &effect.entity.namespace);
+        if has_calls || !is_neighbor {
             return None;
         }
+
+        // A slowdown may follow a leak at any time, but failures must start together with their cause.
+        let onset_ms = self.periods.step_start_ms(symptom.deviation.onset);
+        let is_timely = cause.findings.first().and_then(|finding| finding.onset_ms).is_some_and(|cause_ms| {
+            cause_ms <= onset_ms + MAX_ONSET_DISTANCE_MS
+                && (self.is_waiting(symptom) || cause_ms >= onset_ms - MAX_ONSET_DISTANCE_MS)
+        });
         let score = |suspect: &Suspect| {
             suspect.findings.first().filter(|finding| finding.role.is_some()).map(|finding| finding.score)
         };
         let slowdown = |suspect: &Suspect| {
-            let [seconds, normal] = suspect.symptoms.first()?.mean_seconds(self.graph, self.periods);
+            let slow = suspect.symptoms.first().filter(|symptom| symptom.kind == SymptomKind::Slowness)?;
+            let [seconds, normal] = slow.mean_seconds(self.graph, self.periods);
             (seconds > normal).then(|| 1.0 - normal / seconds)
         };
         match score(cause) {
-            Some(found) => (Some(found) > score(effect)).then_some(found),
-            None => slowdown(cause).filter(|found| !is_own_problem && Some(*found) > slowdown(effect)),
+            Some(found) => (is_timely && Some(found) > score(effect)).then_some(found),
+            None => slowdown(cause).filter(|found| {
+                !is_own_problem && self.is_waiting(symptom) && Some(*found) > slowdown(effect)
+            }),
         }
     }
 

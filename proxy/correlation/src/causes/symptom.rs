@@ -28,6 +28,7 @@ const MIN_SLOW_STEPS: usize = 3;
 /// Calls per request must rise by this number, and by [`NORMAL_FACTOR`].
 const MIN_EXTRA_CALLS_PER_REQUEST: f64 = 0.5;
 const MIN_REQUESTS: f64 = 10.0;
+const MAX_TRIALS_PER_STEP: f64 = 3.0;
 /// An operation belongs to a symptom if it has this part of the excess of the most affected one.
 const MIN_RELATIVE_EXCESS: f64 = 0.1;
 
@@ -355,10 +356,11 @@ impl SymptomDetector<'_> {
         );
         let steps: Vec<Proportion> = steps.collect();
 
-        // Requests of one step are similar, so each step is one trial.
+        // Requests of one step are similar, so a step counts as only a few trials.
         let count_steps = |selected: &mut dyn Iterator<Item = usize>| -> Proportion {
-            let active = selected.map(|step| steps[step]).filter(|step| step.total > 0.0);
-            active.map(|step| Proportion { hits: step.share(), total: 1.0 }).sum()
+            let trials =
+                selected.map(|step| (steps[step].share(), steps[step].total.min(MAX_TRIALS_PER_STEP)));
+            trials.map(|(share, total)| Proportion { hits: share * total, total }).sum()
         };
         let baseline = count_steps(&mut self.periods.baseline_steps());
         let surprise = g_test_surprise(count_steps(&mut self.periods.window_steps.clone()), baseline);

@@ -34,8 +34,7 @@ pub(super) struct ExceptionGroup {
 /// Where an example of an exception is.
 enum ExampleSource {
     Span(SpanExample),
-    /// A LogQL query.
-    Log(String),
+    Log,
 }
 
 /// A group without its frame and message.
@@ -74,17 +73,12 @@ async fn count_in_logs(
     reader: &SystemReader<'_>,
     is_wanted: impl Fn(&ServiceId) -> bool,
 ) -> Result<Vec<CountedException>, Error> {
-    let mut counted = Vec::new();
-    for ((service, exception), count) in reader.count_logged_exceptions(is_wanted).await? {
-        let selector = reader.log_selectors(|other| *other == service).into_iter().next();
-        let Some(selector) = selector else { continue };
-
-        let query = format!("{selector} | exception_type={}", quote(&exception));
-        let group =
-            ExceptionGroup { service, name: exception, message: String::new(), signal: Signal::Logs, count };
-        counted.push((group, ExampleSource::Log(query)));
-    }
-    Ok(counted)
+    let counts = reader.count_logged_exceptions(is_wanted).await?;
+    let counted = counts.into_iter().map(|((service, name), count)| {
+        let group = ExceptionGroup { service, name, message: String::new(), signal: Signal::Logs, count };
+        (group, ExampleSource::Log)
+    });
+    Ok(counted.collect())
 }
 
 /// Returns the exceptions of the requested services.
@@ -105,7 +99,10 @@ pub(super) async fn find(
         let example = match source {
             _ if rank >= MAX_EXAMPLES => FailureExample::default(),
             ExampleSource::Span(span) => load_span_example(session, span).await?,
-            ExampleSource::Log(query) => {
+            ExampleSource::Log => {
+                let selectors = reader.log_selectors(|service| *service == group.service);
+                let Some(selector) = selectors.first() else { return Ok(group) };
+                let query = format!("{selector} | exception_type={}", quote(&group.name));
                 load_log_example(session, &query, request.window).await?.unwrap_or_default()
             }
         };

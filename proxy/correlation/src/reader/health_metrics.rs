@@ -114,12 +114,16 @@ impl SystemReader<'_> {
         self.read_metrics(metrics, true).await
     }
 
-    /// Returns the series of the metrics that no definition mentions.
+    /// Returns the series of the metrics that no definition mentions. If a definition selects some metrics with a
+    /// prefix, such as `container`, the others with that prefix mostly follow the traffic, and are omitted.
     #[tricord_runtime::boxed_future]
     pub(crate) async fn read_undefined_metrics(&self) -> Result<Vec<MetricSeries>, Error> {
+        let defined = self.definitions.metrics.iter().flat_map(|metric| &metric.names);
+        let existing = defined.filter(|name| self.metric_names.contains(*name));
+        let prefixes: BTreeSet<_> = existing.map(|name| name.split('_').next()).collect();
         let is_defined = |name: &String| {
             let is_family = |family: &String| name.starts_with(family.as_str());
-            self.definitions.metrics.iter().any(|metric| metric.names.contains(name))
+            prefixes.contains(&name.split('_').next())
                 || self
                     .definitions
                     .requests
@@ -249,18 +253,26 @@ pub(crate) fn assign_exporters(series: &mut [MetricSeries], operations: &[Operat
     let exporters: BTreeSet<(EntityId, String)> =
         exporters.map(|series| (series.entity.clone(), series.definition.system.clone())).collect();
 
+    let mut peers_by_host: BTreeMap<&str, Vec<&EntityId>> = BTreeMap::new();
+    let mut peers_by_system: BTreeMap<&str, Vec<&EntityId>> = BTreeMap::new();
+    for peer in peers {
+        peers_by_host.entry(split_address(&peer.id.name).0).or_default().push(&peer.id);
+        peers_by_system.entry(&peer.system).or_default().push(&peer.id);
+    }
+    let mut exporter_counts: BTreeMap<&str, usize> = BTreeMap::new();
+    exporters.iter().for_each(|(_, system)| *exporter_counts.entry(system).or_default() += 1);
+
     let find_peer = |entity: &EntityId, system: &str| {
-        let only = |is_match: &dyn Fn(&PeerSystem) -> bool| {
-            let compatible = peers.iter().filter(|peer| {
-                peer.id.kind == entity.kind && is_compatible(&peer.id.environment, &entity.environment)
-            });
-            let matching: BTreeSet<&EntityId> =
-                compatible.filter(|peer| is_match(peer)).map(|peer| &peer.id).collect();
+        let only = |candidates: Option<&Vec<&EntityId>>| {
+            let is_match = |peer: &&EntityId| {
+                peer.kind == entity.kind && is_compatible(&peer.environment, &entity.environment)
+            };
+            let matching: BTreeSet<&EntityId> = candidates?.iter().copied().filter(is_match).collect();
             matching.first().filter(|_| matching.len() == 1).map(|id| (*id).clone())
         };
-        let is_only_exporter = exporters.iter().filter(|(_, other)| other == system).count() == 1;
-        only(&|peer| split_address(&peer.id.name).0 == entity.name)
-            .or_else(|| only(&|peer| is_only_exporter && !system.is_empty() && *peer.system == *system))
+        let is_only_exporter = !system.is_empty() && exporter_counts[system] == 1;
+        only(peers_by_host.get(entity.name.as_str()))
+            .or_else(|| only(peers_by_system.get(system).filter(|_| is_only_exporter)))
     };
     let assignments: BTreeMap<&EntityId, EntityId> =
         exporters.iter().filter_map(|(entity, system)| Some((entity, find_peer(entity, system)?))).collect();

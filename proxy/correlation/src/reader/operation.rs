@@ -177,7 +177,7 @@ impl Operation {
 }
 
 /// Returns an attribute name as TraceQL spells it.
-fn quote_attribute(name: &str) -> String {
+pub(crate) fn quote_attribute(name: &str) -> String {
     let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '.' || c == '_');
     if is_plain { name.to_owned() } else { quote(name) }
 }

@@ -124,7 +124,7 @@ impl<'a> RequestSource<'a> {
     }
 
     /// Returns the increases of a counter. Unlike `increase()`, this counts the first value of a series that
-    /// appears later than the others, which is how the first failures of a service usually appear.
+    /// appears later than the others of its target, which is how the first failures of a service usually appear.
     async fn read_increases(&self, counter: Option<&CounterName>) -> Result<Increases, Error> {
         let timeline = self.reader.timeline;
         let mut increases = Increases::new();
@@ -132,7 +132,8 @@ impl<'a> RequestSource<'a> {
 
         for segment in &timeline.segments {
             let columns = self.query(counter, segment).await?;
-            let target = |column: &SeriesColumn| column.labels.filtered(|name| name == "job");
+            let target =
+                |column: &SeriesColumn| column.labels.filtered(|name| name == "job" || name == "instance");
             let mut first_points: BTreeMap<Labels, usize> = BTreeMap::new();
             for column in &columns {
                 let first = column.floats.iter().position(|value| value.is_finite()).unwrap_or(usize::MAX);
@@ -143,7 +144,7 @@ impl<'a> RequestSource<'a> {
             }
 
             for column in columns {
-                let first_of_job = first_points[&target(&column)];
+                let first_of_target = first_points[&target(&column)];
                 let steps = increases.entry(column.labels).or_insert_with(|| vec![0.0; timeline.len()]);
                 let mut previous = None;
                 for (point, value) in
@@ -153,7 +154,7 @@ impl<'a> RequestSource<'a> {
                         Some(previous) if value >= previous => value - previous,
                         // The process restarted, or one of the summed series ended.
                         Some(previous) if value >= previous / 2.0 => continue,
-                        None if point <= first_of_job => continue,
+                        None if point <= first_of_target => continue,
                         _ => value,
                     };
                     steps[segment.steps.start + point - 1] = increase * counter.factor;
@@ -203,6 +204,11 @@ impl<'a> RequestSource<'a> {
             return Ok(Vec::new());
         }
 
+        // The increases of each counter, their sums and the cells have about as many series.
+        let steps = recent.len() * self.reader.timeline.len();
+        let bytes_per_step = 2 * (2 + self.durations.len()) * size_of::<f64>() + size_of::<StepCell>();
+        let _memory = self.reader.session.reserve_temporarily((steps * bytes_per_step) as u64)?;
+
         let sums = self.durations.iter().map(|[_, sum]| self.read_increases(Some(sum)));
         let (totals, failures, sums) = try_join3(
             self.read_increases(Some(&self.total)),
@@ -214,7 +220,11 @@ impl<'a> RequestSource<'a> {
         let series = self.combine(&totals, &failures, &sums);
         let operations =
             series.into_iter().flat_map(|(labels, series)| self.build_operations(&labels, series));
-        Ok(operations.filter(|operation| is_wanted(operation.service())).collect())
+        let operations: Vec<_> = operations.filter(|operation| is_wanted(operation.service())).collect();
+
+        let cells: usize = operations.iter().map(|operation| operation.cells.len()).sum();
+        self.reader.session.reserve((cells * size_of::<StepCell>()) as u64)?;
+        Ok(operations)
     }
 
     fn combine(
@@ -378,8 +388,5 @@ pub(super) async fn read(
         let key = (operation.service().clone(), operation.role, operation.target.clone());
         *chosen.entry(key).or_insert(source) == source
     });
-
-    let cells: usize = operations.iter().map(|operation| operation.cells.len()).sum();
-    reader.session.reserve((cells * size_of::<StepCell>()) as u64)?;
     Ok(operations)
 }

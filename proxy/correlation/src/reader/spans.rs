@@ -57,6 +57,7 @@ async fn read_segment(
         attributes: reader.definitions.span_attributes(),
         service: options.service.map(str::to_owned),
         buckets_self_time: options.buckets_self_time,
+        is_estimate: false,
     };
     reader.session.read_operations(query, segment.max_spans).await
 }

@@ -169,9 +169,8 @@ async fn count_by_name(
         [name] => format!("resource.service.name = {} && {REQUEST_SPAN}", quote(name)),
         _ => REQUEST_SPAN.to_owned(),
     };
-    let grouping = "resource.service.name, status";
 
-    let result = session.count_spans(&condition, grouping, window).await;
+    let result = session.count_spans(&condition, "resource.service.name, status", window).await;
     let Some(groups) = session.skip_over_limit("request rates", result)? else {
         return Ok(BTreeMap::new());
     };
@@ -181,7 +180,7 @@ async fn count_by_name(
         return Ok(counts);
     }
 
-    let groups = match session.count_spans_precisely(&condition, grouping, window).await {
+    let groups = match session.count_spans_precisely(&condition, "resource.service.name", window).await {
         Ok((groups, None)) => groups,
         Ok((_, Some(_))) | Err(Error::Execution(_)) => return Ok(counts),
         Err(error) => return Err(error),
@@ -189,7 +188,7 @@ async fn count_by_name(
     for (service, scanned) in assign_to_services(&groups, services, &NAME_ATTRIBUTES) {
         // If the scan found fewer requests, sampling has removed spans that the roll-ups still count.
         if let Some(known) = counts.get_mut(&service).filter(|known| scanned.requests >= known.requests) {
-            *known = scanned;
+            known.buckets = scanned.buckets;
         }
     }
     Ok(counts)

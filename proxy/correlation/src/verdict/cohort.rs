@@ -84,6 +84,7 @@ impl<'a> ServiceEntries<'a> {
             metrics,
             service: self.service.clone(),
             version: String::new(),
+            accepts_unversioned: false,
             directory: self.directory.clone(),
             definitions: self.definitions.clone(),
         }
@@ -127,16 +128,19 @@ pub(super) struct Cohort {
     service: ServiceId,
     /// The version that selects the processes' request metrics, or an empty string for all versions.
     version: String,
+    accepts_unversioned: bool,
     directory: Arc<EntityDirectory>,
     definitions: Arc<EntityDefinitions>,
 }
 
 impl Cohort {
-    /// Uses the selectors of `fallback` for the signals in which this cohort selects nothing.
+    /// Uses the selectors of `fallback` for the signals in which this cohort selects nothing, and also accepts request
+    /// metrics without a version.
     pub(super) fn or(self, fallback: Self) -> Self {
         let or = |own: Vec<Vec<Matcher>>, other| if own.is_empty() { other } else { own };
         Self {
             version: if self.metrics.is_empty() { fallback.version } else { self.version },
+            accepts_unversioned: true,
             traces: or(self.traces, fallback.traces),
             logs: or(self.logs, fallback.logs),
             metrics: or(self.metrics, fallback.metrics),
@@ -253,8 +257,9 @@ impl Cohort {
 
     fn contains(&self, operation: &Operation) -> bool {
         let Some(key) = operation.span_key() else {
-            return *operation.service() == self.service
-                && (self.version.is_empty() || operation.process.version == self.version);
+            let version = &operation.process.version;
+            let is_accepted = *version == self.version || (self.accepts_unversioned && version.is_empty());
+            return *operation.service() == self.service && (self.version.is_empty() || is_accepted);
         };
         let is_match =
             |matcher: &Matcher| matcher.matches(key.resource.get(&matcher.name).unwrap_or_default());

@@ -57,7 +57,8 @@ impl OperationScan {
         let mut aggregator = idle.unwrap_or_else(|| OperationAggregator::new(query));
 
         let end_ns = query.start_ns.saturating_add(query.step_ns.saturating_mul(query.steps.into()));
-        let range = (query.start_ns.saturating_sub(JOIN_MARGIN_NS), end_ns.saturating_add(JOIN_MARGIN_NS));
+        let margin_ns = if query.is_estimate { 0 } else { JOIN_MARGIN_NS };
+        let range = (query.start_ns.saturating_sub(margin_ns), end_ns.saturating_add(margin_ns));
         let predicate = BlockPredicate::default()
             .with_service(query.service.as_deref())
             .span_local(query.service.is_some());
@@ -72,7 +73,11 @@ impl OperationScan {
                 return Ok(ControlFlow::Break(()));
             }
 
-            aggregator.reader.read_batch(&mut batch, range, &mut facts)?;
+            if query.is_estimate {
+                aggregator.totals.spans += batch.matching_rows(None, range)?.iter().count() as u64;
+            } else {
+                aggregator.reader.read_batch(&mut batch, range, &mut facts)?;
+            }
             Ok(ControlFlow::Continue(()))
         })?;
         check_cancelled(cancelled)?;

@@ -38,7 +38,7 @@ pub(super) struct OperationAggregator {
     tree: CallTree,
     operations: HashMap<InternedKey, OperationCells, RandomState>,
     /// The span counts. The operations are added at the end.
-    totals: OperationStats,
+    pub(super) totals: OperationStats,
 }
 
 impl OperationAggregator {
@@ -75,7 +75,6 @@ impl OperationAggregator {
             if self.step_index(span.start_ns).is_some() {
                 self.totals.spans += 1;
                 self.totals.weighted_spans = self.totals.weighted_spans.saturating_add(span.weight);
-                self.totals.traces += u64::from(span.parent_id == [0; 8]);
             }
         }
 
@@ -131,11 +130,14 @@ impl OperationAggregator {
         self.reader.memory_bytes() + keys + cells * size_of::<OperationCell>()
     }
 
-    /// Returns the operations in no particular order.
+    /// Returns the sorted operations. Grouping them by resource first avoids most comparisons of long labels.
     pub(super) fn finish(self) -> OperationStats {
         let reader = &self.reader;
         let mut field_values = HashMap::with_hasher(RandomState::default());
-        let operations = self.operations.into_iter().map(|(key, cells)| {
+        let mut by_resource: HashMap<u32, Vec<(OperationKey, OperationCells)>, RandomState> =
+            HashMap::default();
+        for (key, cells) in self.operations {
+            let group = by_resource.entry(key.process.resource).or_default();
             let fields = field_values
                 .entry(key.fields)
                 .or_insert_with(|| key.fields.map(|index| reader.field_values(index)).unwrap_or_default());
@@ -154,8 +156,12 @@ impl OperationAggregator {
                 outcome: key.outcome,
                 exception: reader.string(key.exception).clone(),
             };
-            (key, cells)
-        });
-        OperationStats { operations: operations.collect(), ..self.totals }
+            group.push((key, cells));
+        }
+
+        let mut groups: Vec<_> = by_resource.into_values().collect();
+        groups.iter_mut().for_each(|group| group.sort_unstable_by(|a, b| a.0.cmp(&b.0)));
+        groups.sort_unstable_by(|a, b| a[0].0.cmp(&b[0].0));
+        OperationStats { operations: groups.into_iter().flatten().collect(), ..self.totals }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Middleware, DNS lookups and other internal spans are transparent: their time and their failures belong to the
 //! enclosing request or call. If one call is recorded by nested libraries, only the innermost span that names
-//! its peer is kept.
+//! its peer is kept. The exception is a statement: the handshakes and transport calls inside it are transparent.
 
 use tricord_fragment::operation_stats::OperationRole;
 use tricord_traceql::value::Kind;
@@ -102,7 +102,11 @@ impl CallTree {
         let is_in_call = enclosing.is_some() && !is_in_request && !is_remote;
         let has_children = || self.edges.binary_search_by_key(&Some(index), |(parent, _)| *parent).is_ok();
 
+        let outer_statement = enclosing.map_or(0, |node| spans[self.nodes[node].span].statement);
+        let is_part_of_statement = is_in_call && outer_statement != 0 && outer_statement != span.statement;
+
         match span.kind {
+            Kind::Client if is_part_of_statement => None,
             Kind::Consumer => Some(OperationRole::Consume),
             Kind::Producer => Some(OperationRole::Produce),
             Kind::Server => (!is_in_request).then_some(OperationRole::Serve),

@@ -19,6 +19,8 @@ pub(super) fn normalize_field(field: OperationField, text: &str) -> Cow<'_, str>
     let normalized = match field {
         OperationField::Address => Cow::Borrowed(strip_url(text)),
         OperationField::Statement => Cow::Owned(normalize_statement(text)),
+        // RabbitMQ's default exchange is not a queue. The routing key names the queue instead.
+        OperationField::Destination if matches!(text, "<default>" | "amq.default") => return "".into(),
         OperationField::Destination => return mask_ids(text),
         _ => Cow::Borrowed(text),
     };

@@ -54,6 +54,7 @@ pub(super) struct SpanFacts {
     pub(super) process: SpanProcess,
     pub(super) name: StringId,
     pub(super) exception: StringId,
+    pub(super) statement: StringId,
     /// The index of the span's field values.
     pub(super) fields: u32,
     pub(super) kind: Kind,
@@ -174,13 +175,14 @@ impl FactReader {
 
     /// Sets the fields of a span. A route is appended to a name that has none, such as `GET`.
     fn set_fields(&mut self, span: &mut SpanFacts, fields: FieldIds) {
-        use OperationField::{Address, DatabaseSystem, PeerService, Route};
+        use OperationField::{Address, DatabaseSystem, PeerService, Route, Statement};
 
         let text = |field: OperationField| fields[field as usize].1;
         if text(Route) != 0 && !self.string(span.name).contains('/') {
             span.name = self.intern(&format!("{} {}", self.string(span.name), self.string(text(Route))));
         }
 
+        span.statement = text(Statement);
         span.has_peer = [PeerService, Address, DatabaseSystem].into_iter().any(|field| text(field) != 0);
         span.fields = self.field_sets.insert_full(fields).0 as u32;
     }
@@ -229,6 +231,7 @@ impl FactReader {
             process: self.read_process(&record.resource, &record.scope)?,
             name: self.intern(&mask_ids(protobuf::text(message, SPAN_NAME))),
             exception: if is_failed { self.read_exception(message) } else { 0 },
+            statement: 0,
             fields: 0,
             kind: Kind::of_number(protobuf::number(message, SPAN_KIND)),
             is_failed,
@@ -301,6 +304,7 @@ impl FactReader {
                 process,
                 name: names[index],
                 exception: if failures[index] { self.read_exception(block.remainder(row)?) } else { 0 },
+                statement: 0,
                 fields: 0,
                 kind: kinds[index],
                 is_failed: failures[index],

@@ -13,7 +13,7 @@ const PRODUCER: i32 = 4;
 const CONSUMER: i32 = 5;
 
 /// Creates a span from its ID and parent, its kind and its start and end in milliseconds. A name of the form
-/// `name@host` adds an address, and a trailing `!` makes the span fail with an exception.
+/// `name@host` adds an address, an uppercase name is also a statement, and a trailing `!` makes the span fail with an exception.
 fn timed_span(
     service: &str,
     name: &str,
@@ -32,6 +32,9 @@ fn timed_span(
     let (name, host) = name.split_once('@').unwrap_or((name, ""));
     span.name = name.to_owned();
     span.attributes = vec![attribute("url.full", text(&format!("http://{host}/{id}")))];
+    if name.starts_with(char::is_uppercase) {
+        span.attributes.push(attribute("db.query.text", text(name)));
+    }
     with_service(service, &span)
 }
 
@@ -40,9 +43,13 @@ fn scan(spans: &[SpanRecord]) -> OperationStats {
         start_ns: 0,
         step_ns: 1_000 * MS,
         steps: 2,
-        attributes: vec![(OperationField::Address, "url.full".to_owned())],
+        attributes: vec![
+            (OperationField::Address, "url.full".to_owned()),
+            (OperationField::Statement, "db.query.text".to_owned()),
+        ],
         service: None,
         buckets_self_time: true,
+        is_estimate: false,
     };
     let scan = OperationScan::new(&query, QueryLimits::default());
     scan.scan(&InMemorySpans(spans.to_vec()), &AtomicBool::new(false)).unwrap();
@@ -87,6 +94,16 @@ fn parallel_calls_count_once_and_internal_spans_are_transparent() {
         "b Serve list> 50ms OwnFailure Error7",
     ];
     check(&spans, &expected);
+}
+
+#[test]
+fn a_handshake_inside_a_statement_does_not_replace_it() {
+    let spans = [
+        timed_span("a", "get!", [1, 0], SERVER, [1, 101]),
+        timed_span("a", "INCR@cache!", [2, 1], CLIENT, [2, 92]),
+        timed_span("a", "HELLO@cache!", [3, 2], CLIENT, [3, 4]),
+    ];
+    check(&spans, &["a Serve get> 10ms InheritedFailure Error1", "a Call get>cache 90ms OwnFailure Error2"]);
 }
 
 #[test]
