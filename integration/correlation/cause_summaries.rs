@@ -50,7 +50,7 @@ async fn a_deployment_is_blamed_only_for_its_own_faults() -> Result<()> {
         (
             LibraryFault::LockedTable,
             json!({ "kind": "call", "entity": { "kind": "database", "name": "db" }, "change": null }),
-            &["SELECT title FROM books WHERE id = ?", "take 2 s instead of 6 ms"],
+            &["SELECT title FROM books WHERE id = ?", "take 2 s instead of 6.0 ms"],
         ),
         (
             LibraryFault::Exception,

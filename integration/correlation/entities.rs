@@ -81,13 +81,9 @@ async fn an_operator_can_define_the_metrics_of_another_exporter() -> Result<()> 
          min_change: 100, next_step: start more workers for $name}";
 
     std::fs::write(&path, definition.replace("backlog", "backlogs"))?;
-    let data_flag = format!("--data-dir={}", directory.path().join("data").display());
-    let output = tokio::process::Command::new(BINARY).args([&flag, &data_flag]).output().await?;
-    let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        !output.status.success() && error.contains("definitions.yaml") && error.contains("backlogs"),
-        "{error}"
-    );
+    let result = SingleProcess::builder(BINARY).flags([&flag]).start().await;
+    let error = format!("{:#}", result.err().context("the server accepted an unknown role")?);
+    ensure!(error.contains("definitions.yaml") && error.contains("backlogs"), "{error}");
 
     std::fs::write(&path, definition)?;
     let server = SingleProcess::builder(BINARY).flags([flag]).start().await?;

@@ -129,10 +129,10 @@ pub async fn find_causes(
     let known: BTreeSet<ServiceId> = entries.clone().map(|entry| ServiceId::from(&entry.resource)).collect();
 
     let selected = entries.filter(|entry| is_selected(&request.service, &ServiceId::from(&entry.resource)));
-    let first_seen_ms = selected.map(|entry| (entry.signal != Signal::Traces, entry.first_seen_ms)).min();
-    let baseline = request
-        .baseline
-        .unwrap_or_else(|| default_baseline(window, first_seen_ms.map(|(_, time_ms)| time_ms)));
+    let first_seen = selected.map(|entry| (entry.signal != Signal::Traces, entry.first_seen_ms)).min();
+    let first_of_any_ms = || directory.entries().iter().map(|entry| entry.first_seen_ms).min();
+    let first_seen_ms = first_seen.map(|(_, time_ms)| time_ms).or_else(first_of_any_ms);
+    let baseline = request.baseline.unwrap_or_else(|| default_baseline(window, first_seen_ms));
     let periods = AnalysisPeriods::new(window, baseline);
 
     let timeline = periods.timeline.clone();

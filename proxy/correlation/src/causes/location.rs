@@ -1,6 +1,6 @@
 //! Narrows a suspect to an instance, a version or a host.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_fragment::operation_stats::OperationField;
@@ -75,6 +75,23 @@ impl BlameContext<'_> {
         }
     }
 
+    /// Returns whether an instance has all findings of a service, while other instances serve requests too.
+    fn is_only_abnormal_instance(&self, suspect: &Suspect, instance: &str) -> bool {
+        let service = suspect.service();
+        let late_step = self.periods.window_steps.start.midpoint(self.periods.window_steps.end);
+        let is_active = |operation: &&Operation| {
+            *operation.service() == service
+                && operation.cells.iter().any(|cell| usize::from(cell.step) >= late_step)
+        };
+        let active = self.graph.operations.iter().filter(is_active);
+        let instances: BTreeSet<&str> = active.map(|operation| operation.process.instance.as_str()).collect();
+
+        let mut abnormal = suspect.findings.iter().flat_map(|finding| &finding.processes);
+        instances.len() > 1
+            && instances.contains(instance)
+            && abnormal.all(|process| process.instance == instance)
+    }
+
     pub(super) fn locate(&self, suspect: &Suspect) -> FaultLocation {
         let service = suspect.service();
         if suspect.entity.kind != EntityKind::Service {
@@ -101,8 +118,12 @@ impl BlameContext<'_> {
                     }
                     find_dominant(&counts, 0.0)
                 };
+                let instance = dominant(|process| &process.instance).map(|instance| DominantValue {
+                    has_healthy_siblings: self.is_only_abnormal_instance(suspect, &instance.value),
+                    ..instance
+                });
                 FaultLocation {
-                    instance: dominant(|process| &process.instance),
+                    instance,
                     node: dominant(|process| &process.node),
                     version: dominant(|process| &process.version),
                 }

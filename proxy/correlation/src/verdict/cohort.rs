@@ -274,7 +274,7 @@ impl Cohort {
         let options = OperationOptions { service: Some(&self.service.name), buckets_self_time: false };
         let mut operations = reader.read_operations(options).await?.operations;
         operations.retain(|operation| self.contains(operation));
-        Ok(RequestData::new(&operations, self.minutes()))
+        Ok(RequestData::new(&operations, self.minutes(), !self.traces.is_empty()))
     }
 
     async fn load_levels(&self, session: &CorrelationSession<'_>) -> Result<Vec<Proportion>, Error> {

@@ -27,9 +27,10 @@ pub(super) struct RequestData {
 }
 
 impl RequestData {
-    pub(super) fn new(operations: &[Operation], minutes: usize) -> Self {
+    /// A cohort that `has_spans` at other times has measured zero requests even if there are no operations.
+    pub(super) fn new(operations: &[Operation], minutes: usize, has_spans: bool) -> Self {
         let mut data = Self::default();
-        if operations.iter().any(|operation| operation.role.is_inbound()) {
+        if has_spans || operations.iter().any(|operation| operation.role.is_inbound()) {
             data.errors = vec![Proportion::default(); minutes];
             data.durations = vec![RequestDurations::default(); minutes];
             operations.iter().for_each(|operation| data.add(operation));
