@@ -10,12 +10,13 @@ use super::periods::AnalysisPeriods;
 use super::symptom::{CellTest, Symptom, SymptomKind, SymptomSite};
 use crate::reader::FailureExample;
 use crate::resource::ServiceId;
-use crate::significance::Proportion;
+use crate::significance::{Proportion, binomial_surprise};
 
 /// The share of the expected work that must be missing. Outside traffic varies, but all known calls and messages must be served.
 const MIN_MISSING_REQUEST_SHARE: f64 = 0.9;
 const MIN_MISSING_SENT_SHARE: f64 = 0.5;
 const MIN_MISSING_SAMPLES: f64 = 15.0;
+const SIGNIFICANT_SURPRISE: f64 = 3.5;
 /// The shortest silence. Metrics are exported less often than spans.
 const MIN_SPAN_SILENCE_MS: i64 = 40_000;
 const MIN_METRIC_SILENCE_MS: i64 = 150_000;
@@ -100,7 +101,13 @@ fn detect_in_service(
     let longest_pause = normal.split(|step| served[*step].count > 0.0).map(<[usize]>::len).max().unwrap_or(0);
     let min_ms = if busiest.span_key().is_some() { MIN_SPAN_SILENCE_MS } else { MIN_METRIC_SILENCE_MS };
 
+    // A few samples can overestimate the normal rate, so the baseline must have significantly more than its share.
+    let before: f64 = normal.iter().map(|step| served[*step].samples).sum();
+    let split = Proportion { hits: before, total: before + missing.total - missing.hits };
+    let surprise = binomial_surprise(split, before / (before + missing.total));
+
     let is_silent = missing.share() >= min_share
+        && surprise >= SIGNIFICANT_SURPRISE
         && last_steps.hits >= min_share * last_steps.total
         && missing.hits >= MIN_MISSING_SAMPLES
         && affected.len() > 2 * longest_pause
