@@ -8,6 +8,9 @@ use super::causes::{check_evidence, items};
 use super::library_app::{BASELINE_S, LibraryApp, LibraryFault, WINDOW_S};
 use crate::BINARY;
 
+/// A tenant, its series by elapsed and faulty seconds, and the expected entity and phrase.
+type ResourceCase<'a> = (&'a str, &'a dyn Fn(f64, f64) -> Vec<String>, Option<(&'a str, &'a str)>);
+
 /// Checks that there is one cause, which has the `expected` fields and whose summary contains all `phrases`.
 async fn check_cause(
     client: &TestClient,
@@ -159,7 +162,7 @@ async fn each_resource_series_is_compared_with_itself() -> Result<()> {
     };
     let restarts = |count: i64| format!(r#"k8s_container_restart_count{{k8s_pod_name="cart-0"}} {count}"#);
 
-    let cases: [(&str, &dyn Fn(f64, f64) -> Vec<String>, Option<(&str, &str)>); 5] = [
+    let cases: [ResourceCase<'_>; 5] = [
         (
             "container",
             &|elapsed_s, faulty_s| {

@@ -193,6 +193,7 @@ proxy:
   source_links:
   - service: shop
     build_path_prefix: /opt/shop
+  entity_definitions: /etc/tricord/entities.yaml
   rpc_id_attribute: rpc.id
   max_snapshots: 7
   max_snapshot_bytes: 3GiB

@@ -134,6 +134,7 @@ querier:
     count_captures: true
     max_label_sets: 13
 proxy:
+  entity_definitions: /etc/tricord/entities.yaml
   rpc_id_attribute: rpc.id
   max_concurrent_queries: 1
   max_queued_queries: 2

@@ -144,8 +144,8 @@ pub(super) async fn detect(
     let is_normal = |slice: &Period| {
         let steps = periods.timeline.steps.iter().zip(&periods.is_baseline).take(periods.first_recent_step);
         steps
-            .filter(|(step, _)| step.start_ms < slice.end_ms)
-            .last()
+            .rev()
+            .find(|(step, _)| step.start_ms < slice.end_ms)
             .is_some_and(|(_, is_baseline)| *is_baseline)
     };
     let window_slices = periods.window.slices(WINDOW_SLICES).collect();

@@ -103,6 +103,25 @@ impl Deviation {
     }
 }
 
+/// The abnormal samples of one or more groups.
+#[derive(Clone, Copy, Default)]
+pub(super) struct SampleCounts {
+    pub(super) window: Proportion,
+    pub(super) baseline: Proportion,
+    /// The hits that the window would have without a change.
+    pub(super) expected_hits: f64,
+}
+
+impl SampleCounts {
+    pub(super) fn excess(&self) -> f64 {
+        self.window.hits - self.expected_hits
+    }
+
+    pub(super) fn expected_share(&self) -> f64 {
+        Proportion { hits: self.expected_hits, ..self.window }.share()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use tricord_model::duration_buckets::{bucket_index, midpoint_ns};
 
+use super::deviation::SampleCounts;
 use super::graph::CallGraph;
 use super::periods::AnalysisPeriods;
-use super::symptom::SampleCounts;
 use crate::reader::StepCell;
 use crate::significance::{Proportion, RobustLevel, bucket_quantile};
 

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::deviation::{Deviation, DeviationCourse};
+use super::deviation::{Deviation, DeviationCourse, SampleCounts};
 use super::graph::{CallGraph, HarmKind};
 use super::periods::AnalysisPeriods;
 use super::slowness::{SlowThreshold, find_slow_thresholds};
@@ -160,27 +160,10 @@ impl Symptom {
     }
 }
 
-/// The abnormal samples of one or more groups.
-#[derive(Clone, Copy, Default)]
-pub(super) struct SampleCounts {
-    pub(super) window: Proportion,
-    pub(super) baseline: Proportion,
-    /// The hits that the window would have without a change.
-    pub(super) expected_hits: f64,
-}
-
-impl SampleCounts {
-    fn excess(&self) -> f64 {
-        self.window.hits - self.expected_hits
-    }
-
-    fn expected_share(&self) -> f64 {
-        Proportion { hits: self.expected_hits, ..self.window }.share()
-    }
-}
-
-/// A test with the counts of each group of a site.
-type Hypothesis = (CellTest, Vec<(usize, SampleCounts)>);
+/// The counts of each group of a site.
+type GroupCounts = Vec<(usize, SampleCounts)>;
+/// A test and its results.
+type Hypothesis = (CellTest, GroupCounts);
 
 /// Finds the symptoms of a graph.
 pub(super) struct SymptomDetector<'a> {
@@ -252,7 +235,7 @@ impl SymptomDetector<'_> {
             return None;
         }
 
-        let mut levels: Vec<(BTreeMap<usize, SlowThreshold>, Vec<(usize, SampleCounts)>)> = Vec::new();
+        let mut levels: Vec<(BTreeMap<usize, SlowThreshold>, GroupCounts)> = Vec::new();
         // A call outside of any request may be a long poll, which takes longer when there is less work.
         let is_awaited =
             |group: &&usize| !self.graph.nodes[self.graph.groups[**group].node].inbound.is_empty();

@@ -8,10 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use tricord_model::time_units::MINUTE_MS;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
-use super::failed_scrapes::FailedScrapes;
+use super::failed_scrapes::{FailedScrapes, REPORT_INTERVAL_MS};
 
-/// The default interval of Prometheus' scrapes and of OpenTelemetry's metric exports, plus a margin.
-pub(super) const REPORT_INTERVAL_MS: i64 = 75_000;
 /// An instance without a successor counts as running for this long, because it may only lack requests.
 const IDLE_TIMEOUT_MS: i64 = 5 * MINUTE_MS;
 
