@@ -162,7 +162,7 @@ async fn each_resource_series_is_compared_with_itself() -> Result<()> {
     };
     let restarts = |count: i64| format!(r#"k8s_container_restart_count{{k8s_pod_name="cart-0"}} {count}"#);
 
-    let cases: [ResourceCase<'_>; 5] = [
+    let cases: [ResourceCase<'_>; 6] = [
         (
             "container",
             &|elapsed_s, faulty_s| {
@@ -176,6 +176,16 @@ async fn each_resource_series_is_compared_with_itself() -> Result<()> {
                 vec![pool("G1 Eden Space", 900), pool("G1 Old Gen", if faulty_s > 0.0 { 700 } else { 100 })]
             },
             Some(("cart", "is 700 MiB instead of 100 MiB")),
+        ),
+        (
+            // The process leaks shortly before it stops, and its last value is then repeated by the lookback.
+            "stopped",
+            &|_, faulty_s| match faulty_s {
+                0.0 => vec![pool("G1 Old Gen", 100)],
+                ..=30.0 => vec![pool("G1 Old Gen", 700)],
+                _ => Vec::new(),
+            },
+            None,
         ),
         (
             "busy",

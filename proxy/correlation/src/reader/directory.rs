@@ -110,8 +110,13 @@ impl EntityDirectory {
 
     /// Returns the resource of a series or log stream.
     pub(super) fn series_resource(&self, signal: Signal, labels: &Labels) -> ResourceIdentity {
-        let identity = series_identity(labels.iter().filter(|(name, _)| *name != METRIC_NAME));
-        self.resolve(signal, Labels::from_pairs(identity))
+        self.resolve(signal, identity_of_series(labels))
+    }
+
+    /// Returns the time of the last sample of the process that a series belongs to, if the process is known.
+    pub(super) fn last_sample_ms(&self, labels: &Labels) -> Option<i64> {
+        let index = self.by_labels.get(&(Signal::Metrics, identity_of_series(labels)))?;
+        Some(self.entries[*index].last_seen_ms)
     }
 
     fn resolve(&self, signal: Signal, labels: Labels) -> ResourceIdentity {
@@ -163,6 +168,10 @@ impl EntityDirectory {
             })
         })
     }
+}
+
+fn identity_of_series(labels: &Labels) -> Labels {
+    Labels::from_pairs(series_identity(labels.iter().filter(|(name, _)| *name != METRIC_NAME)))
 }
 
 fn name_after_workload(resource: &mut ResourceIdentity, labels: &Labels) {

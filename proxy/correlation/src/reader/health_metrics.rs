@@ -19,6 +19,8 @@ use crate::resource::{ResourceId, ServiceId};
 
 /// A gauge keeps its value for this long after its last sample.
 const LOOKBACK_MS: i64 = 150_000;
+/// A process without samples for this long has stopped.
+const STOPPED_AFTER_MS: i64 = 75_000;
 /// The most metrics without a definition that are read.
 const MAX_UNDEFINED_METRICS: usize = 200;
 /// Series with these name parts describe the collection of metrics, or are not measurements.
@@ -186,7 +188,8 @@ impl SystemReader<'_> {
         self.session.reserve((series.len() * self.timeline.len() * size_of::<f64>()) as u64)?;
 
         let metric: Arc<str> = name.into();
-        let series = series.into_iter().map(|(labels, values)| {
+        let series = series.into_iter().map(|(labels, mut values)| {
+            self.clear_after_stop(&labels, &mut values);
             let mut resource = self.directory.series_resource(Signal::Metrics, &labels);
             let entity = self.find_entity(&definition, &labels, &mut resource);
             let definition = definition.clone();
@@ -201,6 +204,19 @@ impl SystemReader<'_> {
             }
         });
         Ok(series.filter(|series| !series.entity.name.is_empty()).collect())
+    }
+
+    /// Removes the values that the lookback repeats after a process has stopped. Pushed metrics have no staleness
+    /// markers, so a replaced process would otherwise stay abnormal for minutes.
+    fn clear_after_stop(&self, labels: &Labels, values: &mut [f64]) {
+        let steps = &self.timeline.steps;
+        let has_stopped =
+            |last_ms: &i64| steps.last().is_some_and(|step| step.end_ms - last_ms > STOPPED_AFTER_MS);
+        let Some(last_ms) = self.directory.last_sample_ms(labels).filter(has_stopped) else { return };
+
+        for (value, _) in values.iter_mut().zip(steps).filter(|(_, step)| step.start_ms > last_ms) {
+            *value = f64::NAN;
+        }
     }
 
     /// Returns the entity of a series. If an exporter reports on another service, `resource` is changed to it.
