@@ -8,9 +8,14 @@ use super::suspect::{BlameContext, Suspect};
 use super::symptom::Symptom;
 use crate::period::MINUTE_MS;
 use crate::resource::ServiceId;
+use crate::significance::{Proportion, binomial_surprise};
 
 /// A problem that starts later than this after a change has another cause.
 const MAX_DELAY_MS: i64 = 2 * MINUTE_MS;
+/// With few failures or a gradual rollout, the estimated onset can be this late. The change is then blamed unless
+/// the time before that onset was significantly healthier.
+const MAX_UNCERTAIN_DELAY_MS: i64 = 5 * MINUTE_MS;
+const SIGNIFICANT_SURPRISE: f64 = 3.5;
 /// The onset may be off by this many steps.
 const ONSET_ERROR_STEPS: i64 = 2;
 /// The time after a change was healthy if it would otherwise have had this many abnormal requests.
@@ -31,16 +36,21 @@ impl BlameContext<'_> {
         })
     }
 
-    /// Returns whether a symptom started with a change, or with the first few requests after it.
+    /// Returns whether a symptom started with a change, or if too few requests show a healthy time after it.
     fn starts_with(&self, symptom: &Symptom, change: &Change) -> bool {
         let deviation = &symptom.deviation;
         let steps = self.periods.first_recent_step..deviation.onset;
         let first = steps.clone().find(|step| self.periods.step_start_ms(*step) >= change.time_ms);
-        let is_next_request = first.is_some_and(|first| {
-            first > steps.start
-                && deviation.sum(first..steps.end).total * symptom.share(self.periods) < MIN_EXPECTED_HITS
+        let onset_ms = self.periods.step_start_ms(deviation.onset);
+        let lacks_healthy_time = first.filter(|first| *first > steps.start).is_some_and(|first| {
+            let between = deviation.sum(first..steps.end);
+            let share = symptom.share(self.periods);
+            let normal = Proportion { hits: between.total - between.hits, ..between };
+            let is_uncertain = onset_ms - change.time_ms <= MAX_UNCERTAIN_DELAY_MS
+                && binomial_surprise(normal, 1.0 - share) < SIGNIFICANT_SURPRISE;
+            is_uncertain || between.total * share < MIN_EXPECTED_HITS
         });
-        is_next_request || self.is_just_before(change, self.periods.step_start_ms(deviation.onset))
+        lacks_healthy_time || self.is_just_before(change, onset_ms)
     }
 
     /// Returns the change that explains a suspect. `changes` are sorted newest first.
