@@ -1,5 +1,6 @@
 //! An observation about an entity that does not come from its requests, such as an abnormal metric.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tricord_api::types::causes::CauseEvidence;
@@ -40,4 +41,13 @@ impl Finding {
             processes: Vec::new(),
         }
     }
+}
+
+/// Returns the first finding of each kind and role before all others. One metric is often abnormal on every
+/// instance, and those findings would otherwise displace the other evidence.
+pub(super) fn distinct_first(findings: &[Finding]) -> impl Iterator<Item = &Finding> {
+    let mut seen = BTreeSet::new();
+    let (distinct, repeated): (Vec<_>, Vec<_>) =
+        findings.iter().partition(|finding| seen.insert((finding.evidence.kind, finding.role)));
+    distinct.into_iter().chain(repeated)
 }

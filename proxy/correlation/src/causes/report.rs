@@ -8,7 +8,7 @@ use tricord_model::format_timestamp;
 use tricord_proxy_engine::Error;
 
 use super::evidence::EvidenceDraft;
-use super::finding::Finding;
+use super::finding::{Finding, distinct_first};
 use super::harm::HARM_THRESHOLD;
 use super::location::{DominantValue, FaultLocation};
 use super::summary::describe_change;
@@ -130,7 +130,9 @@ impl<'a> CauseBuilder<'a> {
         let growth = symptoms.first().and_then(|symptom| self.context.traffic_growth(symptom));
         let mut remarks = vec![clauses.join(", ")];
         remarks.extend(growth.map(|growth| format!("traffic is {} times the usual", format_number(growth))));
-        remarks.extend(findings.next().map(|finding| finding.evidence.description.clone()));
+        // The name of a function says more than the CPU usage that it causes.
+        let detail = findings.min_by_key(|finding| finding.evidence.kind != EvidenceKind::CpuProfile);
+        remarks.extend(detail.map(|finding| finding.evidence.description.clone()));
         remarks.extend((!harm.is_reported()).then(|| "no harm to requests was measured".to_owned()));
 
         let mut sentence = remarks.join("; ");
@@ -147,7 +149,9 @@ impl<'a> CauseBuilder<'a> {
 
         let mut drafts: Vec<_> =
             symptoms.iter().take(MAX_SYMPTOMS).map(|symptom| context.symptom_evidence(symptom)).collect();
-        drafts.extend(findings.iter().take(MAX_FINDINGS).map(|finding| finding.evidence.clone().into()));
+        drafts.extend(
+            distinct_first(findings).take(MAX_FINDINGS).map(|finding| finding.evidence.clone().into()),
+        );
         drafts.extend(self.change.map(|change| change_evidence(change).into()));
         drafts.extend(consequences.first().map(|symptom| context.symptom_evidence(symptom)));
         if findings.is_empty()
