@@ -3,3 +3,7 @@
 pub use tricord_model::period::Period;
 
 pub(crate) use tricord_model::time_units::{MINUTE_MS, NANOS_PER_MS};
+
+/// A process without data for this long has stopped. This is the default interval of Prometheus' scrapes and of
+/// OpenTelemetry's metric exports, plus a margin.
+pub(crate) const REPORT_INTERVAL_MS: i64 = 75_000;

@@ -4,6 +4,11 @@
 use std::collections::BTreeMap;
 use std::f64::consts::LN_10;
 
+/// The surprise of four standard deviations.
+pub(crate) const SIGNIFICANT_SURPRISE: f64 = 3.5;
+/// The absence of hits means something only if at least this many were expected.
+pub(crate) const MIN_EXPECTED_HITS: f64 = 3.0;
+
 /// A number of hits among a number of trials.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Proportion {
@@ -78,7 +83,6 @@ impl RobustLevel {
 }
 
 /// Returns the surprise of `observed` having a higher share than `baseline`, by the likelihood ratio of the G-test.
-/// A surprise of 3.5 corresponds to four standard deviations.
 pub(crate) fn g_test_surprise(observed: Proportion, baseline: Proportion) -> f64 {
     if observed.share() <= baseline.share() || baseline.total == 0.0 {
         return 0.0;

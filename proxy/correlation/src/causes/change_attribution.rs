@@ -8,18 +8,15 @@ use super::suspect::{BlameContext, Suspect};
 use super::symptom::Symptom;
 use crate::period::MINUTE_MS;
 use crate::resource::ServiceId;
-use crate::significance::{Proportion, binomial_surprise};
+use crate::significance::{MIN_EXPECTED_HITS, Proportion, SIGNIFICANT_SURPRISE, binomial_surprise};
 
 /// A problem that starts later than this after a change has another cause.
 const MAX_DELAY_MS: i64 = 2 * MINUTE_MS;
 /// With few failures or a gradual rollout, the estimated onset can be this late. The change is then blamed unless
 /// the time before that onset was significantly healthier.
 const MAX_UNCERTAIN_DELAY_MS: i64 = 5 * MINUTE_MS;
-const SIGNIFICANT_SURPRISE: f64 = 3.5;
 /// The onset may be off by this many steps.
 const ONSET_ERROR_STEPS: i64 = 2;
-/// The time after a change was healthy if it would otherwise have had this many abnormal requests.
-const MIN_EXPECTED_HITS: f64 = 3.0;
 
 impl BlameContext<'_> {
     /// Returns whether a version of a service served requests in any step for which `is_included` is true.

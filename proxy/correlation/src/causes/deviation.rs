@@ -3,14 +3,12 @@
 use std::ops::Range;
 
 use super::periods::AnalysisPeriods;
-use crate::significance::Proportion;
+use crate::significance::{MIN_EXPECTED_HITS, Proportion};
 
 /// A step is abnormal if its share reaches this part of the window's share.
 const MIN_RELATIVE_SHARE: f64 = 0.25;
 /// A deviation has ended if its share fell to this part of its earlier level.
 const ENDED_RELATIVE_SHARE: f64 = 0.15;
-/// The end of a deviation can be seen only if this many hits would have followed otherwise.
-const MIN_EXPECTED_HITS: f64 = 3.0;
 /// A deviation that has ended after at most this many steps was a hiccup, such as a restart or a pause.
 const MAX_TRANSIENT_STEPS: usize = 2;
 

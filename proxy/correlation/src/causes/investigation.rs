@@ -45,6 +45,8 @@ pub(super) struct Investigation<'a> {
     reader: &'a SystemReader<'a>,
     filter: &'a ServiceId,
     analysis: RequestAnalysis,
+    /// The services in scope whose requests come from spans.
+    traced: BTreeSet<ServiceId>,
     checked: Vec<String>,
 }
 
@@ -54,7 +56,14 @@ impl<'a> Investigation<'a> {
         filter: &'a ServiceId,
         analysis: RequestAnalysis,
     ) -> Self {
-        Self { reader, filter, analysis, checked: Vec::new() }
+        let traced = analysis.services_from(Signal::Traces);
+        let measured = analysis.services_from(Signal::Metrics);
+
+        let sources = [("spans", traced.len()), ("request metrics", measured.len())];
+        let used = sources.into_iter().filter(|(_, count)| *count > 0);
+        let checked =
+            used.map(|(source, count)| format!("{source} of {}", count_of(count, "service"))).collect();
+        Self { reader, filter, analysis, traced, checked }
     }
 
     fn context(&self) -> BlameContext<'_> {
@@ -62,21 +71,7 @@ impl<'a> Investigation<'a> {
         BlameContext { graph, periods, sites, definitions: self.reader.definitions }
     }
 
-    /// Returns the services in scope whose requests come from a signal.
-    fn services_from(&self, signal: Signal) -> BTreeSet<ServiceId> {
-        let operations = self.analysis.sites.values().map(|groups| self.analysis.graph.operation(groups[0]));
-        operations
-            .filter(|operation| operation.signal() == signal)
-            .map(|operation| operation.service().clone())
-            .collect()
-    }
-
     pub(super) async fn run(mut self, metrics: Vec<MetricSeries>) -> Result<CausesReport, Error> {
-        for (signal, source) in [(Signal::Traces, "spans"), (Signal::Metrics, "request metrics")] {
-            let count = self.services_from(signal).len();
-            self.checked.extend((count > 0).then(|| format!("{source} of {}", count_of(count, "service"))));
-        }
-
         let symptoms = self.load_examples().await?;
         let mut findings = self.check_metrics(metrics, "health metrics").await;
         findings.extend(restarts::detect(
@@ -169,7 +164,7 @@ impl<'a> Investigation<'a> {
     /// service uses are unknown, so all of them count.
     async fn check_metrics(&mut self, mut metrics: Vec<MetricSeries>, what: &str) -> Vec<Finding> {
         let related = self.related_entities();
-        let has_spans = !self.services_from(Signal::Traces).is_empty();
+        let has_spans = !self.traced.is_empty();
         metrics.retain(|series| {
             let is_store = !matches!(series.entity.kind, EntityKind::Service | EntityKind::Host);
             let may_be_related = (self.filter.name.is_empty() && series.entity.kind != EntityKind::Service)
@@ -209,8 +204,8 @@ impl<'a> Investigation<'a> {
     /// Searches the signals that show a fault even if requests seem normal or are not measured.
     async fn search_other_signals(&mut self) -> Result<Vec<Finding>, Error> {
         let RequestAnalysis { scope, periods, .. } = &self.analysis;
-        let traced = self.services_from(Signal::Traces);
-        let mut findings = behavior::detect(self.reader.session, self.filter, &traced, periods).await?;
+        let traced = &self.traced;
+        let mut findings = behavior::detect(self.reader.session, self.filter, traced, periods).await?;
 
         let has_logs = !self.reader.log_selectors(|service| scope.contains(service)).is_empty();
         self.checked.extend(has_logs.then(|| "error logs".to_owned()));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tricord_model::is_compatible;
+use tricord_model::{Signal, is_compatible};
 
 use super::deviation::DeviationCourse;
 use super::earlier_incidents::exclude_incidents;
@@ -123,5 +123,14 @@ impl RequestAnalysis {
             .map(|symptom| HarmfulSymptom { harm: tracer.harm_of(&symptom, &periods), symptom })
             .collect();
         Self { graph, periods, scope, entries, sites, symptoms, earlier }
+    }
+
+    /// Returns the services in scope whose requests come from a signal.
+    pub(super) fn services_from(&self, signal: Signal) -> BTreeSet<ServiceId> {
+        let operations = self.sites.values().map(|groups| self.graph.operation(groups[0]));
+        operations
+            .filter(|operation| operation.signal() == signal)
+            .map(|operation| operation.service().clone())
+            .collect()
     }
 }

@@ -10,13 +10,12 @@ use super::periods::AnalysisPeriods;
 use super::symptom::{CellTest, Symptom, SymptomKind, SymptomSite};
 use crate::reader::FailureExample;
 use crate::resource::ServiceId;
-use crate::significance::{Proportion, binomial_surprise};
+use crate::significance::{Proportion, SIGNIFICANT_SURPRISE, binomial_surprise};
 
 /// The share of the expected work that must be missing. Outside traffic varies, but all known calls and messages must be served.
 const MIN_MISSING_REQUEST_SHARE: f64 = 0.9;
 const MIN_MISSING_SENT_SHARE: f64 = 0.5;
 const MIN_MISSING_SAMPLES: f64 = 15.0;
-const SIGNIFICANT_SURPRISE: f64 = 3.5;
 /// The shortest silence. Metrics are exported less often than spans.
 const MIN_SPAN_SILENCE_MS: i64 = 40_000;
 const MIN_METRIC_SILENCE_MS: i64 = 150_000;

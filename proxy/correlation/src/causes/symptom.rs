@@ -11,10 +11,8 @@ use super::periods::AnalysisPeriods;
 use super::slowness::{SlowThreshold, find_slow_thresholds};
 use crate::reader::{CallTarget, FailureExample, Operation, StepCell};
 use crate::resource::ServiceId;
-use crate::significance::{Proportion, binomial_surprise, g_test_surprise};
+use crate::significance::{Proportion, SIGNIFICANT_SURPRISE, binomial_surprise, g_test_surprise};
 
-/// The surprise of four standard deviations.
-const SIGNIFICANT_FAILURE_SURPRISE: f64 = 3.5;
 /// Slow requests come in bursts, for example during garbage collection, and several thresholds are tested.
 const SIGNIFICANT_SLOWNESS_SURPRISE: f64 = 6.5;
 const MIN_FAILURES: f64 = 3.0;
@@ -207,7 +205,7 @@ impl SymptomDetector<'_> {
                 Proportion { hits: (counts.expected_share() * NORMAL_FACTOR).min(1.0) * total, total };
             let surprise =
                 if counts.window.hits < MIN_FAILURES { 0.0 } else { g_test_surprise(counts.window, normal) };
-            surprise / SIGNIFICANT_FAILURE_SURPRISE
+            surprise / SIGNIFICANT_SURPRISE
         };
         self.choose(site, SymptomKind::Failures, hypotheses, strength, MIN_FAILING_STEPS)
     }
@@ -356,7 +354,7 @@ impl SymptomDetector<'_> {
             test: CellTest::None,
             course: deviation.course(self.periods, MIN_SLOW_STEPS),
             deviation,
-            strength: surprise / SIGNIFICANT_FAILURE_SURPRISE,
+            strength: surprise / SIGNIFICANT_SURPRISE,
             example: FailureExample::default(),
         };
         (symptom.strength >= 1.0).then_some(symptom)

@@ -15,12 +15,11 @@ use super::{
     Operation, PeerSystem, QUERY_CONCURRENCY, SystemReader, host_name, service_entity, workload_name,
 };
 use crate::definitions::{HarmfulDirection, MetricDefinition, MetricUnit};
+use crate::period::REPORT_INTERVAL_MS;
 use crate::resource::{ResourceId, ServiceId};
 
 /// A gauge keeps its value for this long after its last sample.
 const LOOKBACK_MS: i64 = 150_000;
-/// A process without samples for this long has stopped.
-const STOPPED_AFTER_MS: i64 = 75_000;
 /// The most metrics without a definition that are read.
 const MAX_UNDEFINED_METRICS: usize = 200;
 /// Series with these name parts describe the collection of metrics, or are not measurements.
@@ -211,7 +210,7 @@ impl SystemReader<'_> {
     fn clear_after_stop(&self, labels: &Labels, values: &mut [f64]) {
         let steps = &self.timeline.steps;
         let has_stopped =
-            |last_ms: &i64| steps.last().is_some_and(|step| step.end_ms - last_ms > STOPPED_AFTER_MS);
+            |last_ms: &i64| steps.last().is_some_and(|step| step.end_ms - last_ms > REPORT_INTERVAL_MS);
         let Some(last_ms) = self.directory.last_sample_ms(labels).filter(has_stopped) else { return };
 
         for (value, _) in values.iter_mut().zip(steps).filter(|(_, step)| step.start_ms > last_ms) {

@@ -11,13 +11,11 @@ use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
-use crate::period::Period;
+use crate::period::{Period, REPORT_INTERVAL_MS};
 use crate::resource::any_of;
 use crate::service_graph::finite_values;
 use crate::session::CorrelationSession;
 
-/// The default interval of Prometheus' scrapes and of OpenTelemetry's metric exports, plus a margin.
-pub(super) const REPORT_INTERVAL_MS: i64 = 75_000;
 /// The maximum age of a target's last `up` sample.
 const LOOKBACK_MS: i64 = 5 * MINUTE_MS;
 /// With more failing instances, the query for their last successful scrapes reads all targets.

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use tricord_model::time_units::MINUTE_MS;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
-use super::failed_scrapes::{FailedScrapes, REPORT_INTERVAL_MS};
+use super::failed_scrapes::FailedScrapes;
+use crate::period::REPORT_INTERVAL_MS;
 
 /// An instance without a successor counts as running for this long, because it may only lack requests.
 const IDLE_TIMEOUT_MS: i64 = 5 * MINUTE_MS;

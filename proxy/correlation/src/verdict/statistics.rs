@@ -33,9 +33,7 @@ pub(super) struct Comparison<T> {
 /// Returns the median of the finite values.
 pub(super) fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<f64> = values.into_iter().filter(|value| value.is_finite()).collect();
-    values.sort_by(f64::total_cmp);
-    let upper = values.get(values.len() / 2)?;
-    Some((values[(values.len() - 1) / 2] + upper) / 2.0)
+    (!values.is_empty()).then(|| tricord_series::quantile(0.5, &mut values))
 }
 
 /// Returns whether most of the minutes with data are affected, and at least two. A burst at startup is not.
