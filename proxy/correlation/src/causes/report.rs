@@ -130,7 +130,7 @@ impl<'a> CauseBuilder<'a> {
         let growth = symptoms.first().and_then(|symptom| self.context.traffic_growth(symptom));
         let mut remarks = vec![clauses.join(", ")];
         remarks.extend(growth.map(|growth| format!("traffic is {} times the usual", format_number(growth))));
-        // The name of a function says more than the CPU usage that it causes.
+        // The name of a function is more specific than the CPU usage that it causes.
         let detail = findings.min_by_key(|finding| finding.evidence.kind != EvidenceKind::CpuProfile);
         remarks.extend(detail.map(|finding| finding.evidence.description.clone()));
         remarks.extend((!harm.is_reported()).then(|| "no harm to requests was measured".to_owned()));
