@@ -24,7 +24,7 @@ use crate::session::CorrelationSession;
 use crate::significance::{Proportion, fisher_surprise};
 
 /// The surprise at which a change is significant.
-const SIGNIFICANT_SURPRISE: f64 = 4.5;
+const MIN_BEHAVIOR_SURPRISE: f64 = 4.5;
 /// Events that are present or absent in a larger share of the baseline depend on the request's data, and are
 /// ignored.
 const MAX_BASELINE_SHARE: f64 = 0.02;
@@ -260,5 +260,5 @@ fn explain(samples: &SampleComparison, key: &OperationKey, change: EventChange) 
     let evidence = CauseEvidence { kind, description, language, query, period: sample.period, count: None };
     let service = if let SpanEvent::Callee(callee) = event { callee } else { &key.service };
     let next_step = format!("compare a recent trace of {service} and its log lines with an older one");
-    Some(Finding::new(service.clone(), change.surprise / SIGNIFICANT_SURPRISE, evidence, next_step))
+    Some(Finding::new(service.clone(), change.surprise / MIN_BEHAVIOR_SURPRISE, evidence, next_step))
 }

@@ -17,7 +17,7 @@ use crate::significance::{Proportion, g_test_surprise};
 
 /// Error rates fluctuate, so a rise by this factor is normal.
 const NORMAL_FACTOR: f64 = 3.0;
-const SIGNIFICANT_SURPRISE: f64 = 4.5;
+const MIN_LOG_SURPRISE: f64 = 4.5;
 /// Scores approach this limit. Callers log their callees' failures too, and nothing shows which came first.
 const MAX_SCORE: f64 = 1.25;
 const MAX_FINDINGS: usize = 3;
@@ -47,8 +47,7 @@ fn test_error_rate(lines: &[Proportion], periods: &AnalysisPeriods) -> Option<(f
     let baseline: Proportion = periods.baseline_steps().map(|step| errors[step]).sum();
     let normal = Proportion { hits: baseline.hits * NORMAL_FACTOR * growth, ..baseline };
     let deviation = Deviation::new(errors, baseline.share(), periods);
-    let strength =
-        g_test_surprise(deviation.sum(periods.window_steps.clone()), normal) / SIGNIFICANT_SURPRISE;
+    let strength = g_test_surprise(deviation.sum(periods.window_steps.clone()), normal) / MIN_LOG_SURPRISE;
     (strength >= 1.0 && deviation.course(periods, 3) == DeviationCourse::Sustained)
         .then_some((strength, deviation))
 }

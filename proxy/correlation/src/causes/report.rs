@@ -8,7 +8,7 @@ use tricord_model::format_timestamp;
 use tricord_proxy_engine::Error;
 
 use super::evidence::EvidenceDraft;
-use super::finding::{Finding, distinct_first};
+use super::finding::{Finding, select_reported};
 use super::harm::HARM_THRESHOLD;
 use super::location::{DominantValue, FaultLocation};
 use super::summary::describe_change;
@@ -18,9 +18,8 @@ use super::wording::{describe_entity, format_number, format_time_of_day};
 use crate::reader::{CallTarget, service_entity};
 use crate::session::CorrelationSession;
 
-/// The most symptoms, findings and affected endpoints that a cause lists.
+/// The most symptoms and affected endpoints that a cause lists.
 const MAX_SYMPTOMS: usize = 3;
-const MAX_FINDINGS: usize = 3;
 const MAX_AFFECTED: usize = 10;
 
 fn round(value: f64, decimals: i32) -> f64 {
@@ -104,7 +103,9 @@ impl<'a> CauseBuilder<'a> {
         // Error lines repeat what a symptom already says.
         let adds_detail =
             |finding: &&Finding| finding.score >= 1.0 && finding.evidence.kind != EvidenceKind::ErrorLogs;
-        let mut findings = findings.iter().filter(|finding| symptoms.is_empty() || adds_detail(finding));
+        let mut findings = select_reported(findings)
+            .into_iter()
+            .filter(|finding| symptoms.is_empty() || adds_detail(finding));
         let mut clauses = Vec::new();
 
         clauses.extend(self.onset_ms().map(|onset_ms| format!("since {}", format_time_of_day(onset_ms))));
@@ -130,9 +131,7 @@ impl<'a> CauseBuilder<'a> {
         let growth = symptoms.first().and_then(|symptom| self.context.traffic_growth(symptom));
         let mut remarks = vec![clauses.join(", ")];
         remarks.extend(growth.map(|growth| format!("traffic is {} times the usual", format_number(growth))));
-        // The name of a function is more specific than the CPU usage that it causes.
-        let detail = findings.min_by_key(|finding| finding.evidence.kind != EvidenceKind::CpuProfile);
-        remarks.extend(detail.map(|finding| finding.evidence.description.clone()));
+        remarks.extend(findings.next().map(|finding| finding.evidence.description.clone()));
         remarks.extend((!harm.is_reported()).then(|| "no harm to requests was measured".to_owned()));
 
         let mut sentence = remarks.join("; ");
@@ -149,9 +148,7 @@ impl<'a> CauseBuilder<'a> {
 
         let mut drafts: Vec<_> =
             symptoms.iter().take(MAX_SYMPTOMS).map(|symptom| context.symptom_evidence(symptom)).collect();
-        drafts.extend(
-            distinct_first(findings).take(MAX_FINDINGS).map(|finding| finding.evidence.clone().into()),
-        );
+        drafts.extend(select_reported(findings).into_iter().map(|finding| finding.evidence.clone().into()));
         drafts.extend(self.change.map(|change| change_evidence(change).into()));
         drafts.extend(consequences.first().map(|symptom| context.symptom_evidence(symptom)));
         if findings.is_empty()

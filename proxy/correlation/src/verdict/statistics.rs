@@ -16,7 +16,7 @@ const MIN_FACTOR: f64 = 1.5;
 /// The factor by which a value varies without a cause, beyond sampling noise.
 const NORMAL_FACTOR: f64 = 1.25;
 const MIN_SHARE_INCREASE: f64 = 0.005;
-const SIGNIFICANT_SURPRISE: f64 = 3.0;
+const MIN_REGRESSION_SURPRISE: f64 = 3.0;
 /// A level is the median of this number of final minutes, which ignores the startup of a process.
 const LEVEL_MINUTES: usize = 3;
 /// Traffic is lost if it falls below this share of the expected traffic.
@@ -67,7 +67,7 @@ pub(super) fn assess_share(
     let active_minutes = observed.candidate.iter().filter(|minute| minute.total > 0.0);
     let is_regression = value >= (expected * MIN_FACTOR).max(expected + MIN_SHARE_INCREASE)
         && binomial_surprise(candidate, (baseline.smoothed_share() + drift) * NORMAL_FACTOR)
-            >= SIGNIFICANT_SURPRISE
+            >= MIN_REGRESSION_SURPRISE
         && slices.filter(|slice| slice.total >= MIN_TRIALS).all(|slice| value > slice.share())
         && is_sustained(active_minutes.map(|minute| minute.share() > expected));
     Some(RegressionAssessment { value, baseline: baseline.share(), expected, is_regression })
