@@ -193,6 +193,7 @@ metrics:
     role: usage
     unit: ratio
     min_change: 0.3
+    limit: 1
     next_step: look for leaked files or sockets in $name
 
   # Containers and Kubernetes. The filter on `id` omits the parent cgroups, which add up many containers.
@@ -211,6 +212,36 @@ metrics:
       id!~"/(docker|kubepods|burstable|besteffort|system|user|slice|[./-])*|.*[.]service", $filter})
     name_labels: *container
     min_change: 5.0e+7
+  - &memory_limit
+    title: share of the memory limit in use
+    names: [container_memory_working_set_bytes]
+    query: >-
+      max by ($resource, name) ($metric{container!="POD",
+      id!~"/(docker|kubepods|burstable|besteffort|system|user|slice|[./-])*|.*[.]service", $filter}
+      / (container_spec_memory_limit_bytes{$filter} > 0))
+    name_labels: *container
+    role: usage
+    unit: ratio
+    min_change: 0.5
+    limit: 1
+    next_step: take a heap profile of $name, or raise its memory limit
+  - <<: *memory_limit
+    names: [kube_pod_container_resource_limits]
+    query: >-
+      max by (namespace, pod, container) (container_memory_working_set_bytes{$filter})
+      / max by (namespace, pod, container) ($metric{resource="memory", $filter} > 0)
+  - <<: *memory_limit
+    names: [k8s_container_memory_limit_utilization_ratio, k8s_pod_memory_limit_utilization_ratio]
+    query: $metric{$filter}
+  - title: volume utilization
+    names: [kubelet_volume_stats_available_bytes]
+    query: max by (namespace, persistentvolumeclaim) (1 - $metric{$filter} / kubelet_volume_stats_capacity_bytes{$filter})
+    name_labels: [persistentvolumeclaim]
+    role: usage
+    unit: ratio
+    min_change: 0.2
+    limit: 1
+    next_step: free disk space on the volume $name, or enlarge it
   - title: share of throttled CPU periods
     names: [container_cpu_cfs_throttled_periods_total]
     query: max by ($resource, name) (irate($metric{$filter}[3m]) / irate(container_cpu_cfs_periods_total{$filter}[3m]))
@@ -283,6 +314,11 @@ metrics:
 
   # Runtimes and connection pools
   - {<<: *memory, title: heap usage after garbage collection, names: [jvm_memory_used_after_last_gc_bytes], min_change: 5.0e+7}
+  - <<: *memory_limit
+    title: share of the old generation in use after garbage collection
+    names: [jvm_memory_used_after_last_gc_bytes]
+    query: $metric{jvm_memory_pool_name=~".*(Old|Tenured).*", $filter} / (jvm_memory_limit_bytes{$filter} > 0)
+    name_labels: []
   - <<: *memory
     title: usage of the old generation
     names: [jvm_memory_used_bytes]
@@ -348,6 +384,7 @@ metrics:
     role: usage
     unit: ratio
     min_change: 0.3
+    limit: 1
     next_step: find the largest process on $name
   - <<: *host_memory
     names: [system_memory_usage_bytes]
@@ -355,11 +392,12 @@ metrics:
   - &host_disk
     title: disk utilization
     names: [node_filesystem_avail_bytes]
-    query: 1 - $metric{fstype!~"tmpfs|squashfs|overlay", $filter} / node_filesystem_size_bytes{$filter}
+    query: 1 - $metric{fstype!~"tmpfs|ramfs|squashfs|erofs|iso9660|overlay", $filter} / node_filesystem_size_bytes{$filter}
     entity: host
     role: usage
     unit: ratio
     min_change: 0.2
+    limit: 1
     next_step: free disk space on $name
   - <<: *host_disk
     names: [system_filesystem_usage_bytes]
@@ -426,6 +464,7 @@ metrics:
     role: usage
     unit: ratio
     min_change: 0.4
+    limit: 1
     next_step: find the clients that hold the connections of $name, or raise its connection limit
   - &replication
     <<: *postgres
@@ -462,6 +501,14 @@ metrics:
     min_change: 1.0e+8
     next_step: find the keys that fill $name, or raise its memory limit
   - {<<: *redis, title: share of the memory limit in use, query: '$metric{$filter} / (redis_memory_max_bytes{$filter} > 0)', unit: ratio, min_change: 0.4}
+  - <<: *redis
+    title: share of the memory limit in use without eviction
+    query: >-
+      $metric{$filter} / (redis_memory_max_bytes{$filter} > 0)
+      and on ($resource) redis_instance_info{maxmemory_policy="noeviction", $filter}
+    unit: ratio
+    min_change: 0.4
+    limit: 1
   - &redis_rate
     <<: *redis
     title: rate of evictions

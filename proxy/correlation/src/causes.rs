@@ -37,7 +37,6 @@ mod slowness;
 mod summary;
 mod suspect;
 mod symptom;
-mod wording;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,7 +49,7 @@ use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::definitions::EntityDefinitions;
 use crate::period::Period;
-use crate::reader::{EntityDirectory, OperationOptions, SystemReader, assign_exporters};
+use crate::reader::{EntityDirectory, MetricSeries, OperationOptions, SystemReader, Timeline, assign_exporters};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 use investigation::Investigation;
@@ -58,7 +57,10 @@ use periods::{AnalysisPeriods, default_baseline, history_of};
 use request_analysis::{RequestAnalysis, is_selected};
 
 /// Newer data is not analyzed. Its spans and log lines may still be in transit, and would seem to have vanished.
-const EXPORT_DELAY_MS: i64 = 15_000;
+pub(crate) const EXPORT_DELAY_MS: i64 = 15_000;
+
+/// The symptom of a cause whose requests or messages are missing.
+pub(crate) const SILENCE_SYMPTOM: &str = "missing requests";
 
 /// The problem to explain.
 #[derive(Clone, Debug)]
@@ -110,6 +112,25 @@ impl CausesRequest {
     }
 }
 
+/// How far an analysis searches if requests show no clear harm.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AnalysisDepth {
+    /// Searches all signals, because a user has observed a problem.
+    Thorough,
+    /// Omits sampled traces, metrics without a definition and the profiles of unsuspected services, so that it can run
+    /// every minute. It reports more causes, because problems may be unrelated.
+    Routine,
+}
+
+/// The causes, and the data that other checks need too.
+pub(crate) struct SystemAnalysis {
+    pub(crate) report: CausesReport,
+    pub(crate) directory: EntityDirectory,
+    pub(crate) timeline: Timeline,
+    /// The series that are meaningful without a baseline.
+    pub(crate) states: Vec<MetricSeries>,
+}
+
 /// Ranks the likely causes of a problem.
 ///
 /// # Errors
@@ -120,6 +141,15 @@ pub async fn find_causes(
     session: &CorrelationSession<'_>,
     request: &CausesRequest,
 ) -> Result<CausesReport, Error> {
+    Ok(analyze_system(session, request, AnalysisDepth::Thorough).await?.report)
+}
+
+#[tricord_runtime::boxed_future]
+pub(crate) async fn analyze_system(
+    session: &CorrelationSession<'_>,
+    request: &CausesRequest,
+    depth: AnalysisDepth,
+) -> Result<SystemAnalysis, Error> {
     let window = request.analyzed_window()?;
     let directory = EntityDirectory::new(request.load_catalog(session, window).await?);
     let entries = directory
@@ -150,5 +180,7 @@ pub async fn find_causes(
         move || RequestAnalysis::new(operations.operations, periods, &filter, known, has_default_baseline);
     let analysis = tricord_runtime::blocking_when(true, analyze).await;
 
-    Investigation::new(&reader, &request.service, analysis).run(metrics).await
+    let states = metrics.iter().filter(|series| series.definition.is_state()).cloned().collect();
+    let report = Investigation::new(&reader, &request.service, analysis, depth).run(metrics).await?;
+    Ok(SystemAnalysis { report, directory, timeline, states })
 }

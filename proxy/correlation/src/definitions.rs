@@ -177,6 +177,8 @@ pub(crate) struct MetricDefinition {
     pub(crate) harmful: HarmfulDirection,
     /// A smaller change is never abnormal.
     pub(crate) min_change: f64,
+    /// The value at which the resource is exhausted. It enables forecasts.
+    pub(crate) limit: Option<f64>,
     /// `$name` is the name of the entity.
     #[serde(default)]
     pub(crate) next_step: String,
@@ -187,6 +189,11 @@ fn default_query() -> String {
 }
 
 impl MetricDefinition {
+    /// Returns whether a value can be a problem regardless of the earlier values.
+    pub(crate) fn is_state(&self) -> bool {
+        self.limit.is_some() || matches!(self.role, MetricRole::Up | MetricRole::Restarts | MetricRole::Expiry)
+    }
+
     /// Returns the query for the metric `name`, grouped by `labels` and restricted by `matchers`.
     pub(crate) fn expand(&self, name: &str, labels: &[&str], matchers: &str) -> String {
         let query = self.query.replace("$metric", name).replace("$resource", &labels.join(", "));
@@ -202,6 +209,10 @@ impl MetricDefinition {
         }
         if !(self.min_change > 0.0 && self.min_change.is_finite()) {
             return Err("min_change must be a positive number".to_owned());
+        }
+        let is_valid_limit = |limit: f64| limit > 0.0 && limit.is_finite() && self.harmful == HarmfulDirection::Rise;
+        if !self.limit.is_none_or(is_valid_limit) {
+            return Err("limit must be a positive number, and harmful must be rise".to_owned());
         }
         if self.names.is_empty() || !self.query.contains("$filter") {
             return Err("names must not be empty, and query must contain $filter".to_owned());

@@ -65,7 +65,7 @@ pub async fn list_entities(
         exceptions = exceptions::find(&reader, &set.operations, &request.catalog).await?;
     }
 
-    let mut table = EntityTable::default();
+    let mut table = EntityTable::new(request.catalog.filter.name.clone());
     table.add_catalog(directory.entries());
     let build = move || {
         set.operations.iter().for_each(|operation| table.add_operation(operation));

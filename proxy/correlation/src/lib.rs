@@ -8,7 +8,8 @@
 //! `causes`, `compare`, `impact`, `changes` and `verdict` analyze incidents and deployments, and `snapshots`
 //! preserves their data. `trace_analysis`, `trace_completion` and `trace_repair` work on loaded traces, and
 //! `alerts` has the lookups for alert enrichment. `entities`, `causes` and `verdict` get their series from one `reader`,
-//! which `definitions` configure.
+//! which `definitions` configure. `inspection` finds problems without rules, including those of `slos`, and `incidents`
+//! tracks them over time.
 
 pub mod alerts;
 pub mod causes;
@@ -18,6 +19,8 @@ pub mod correlate;
 mod definitions;
 pub mod entities;
 pub mod impact;
+pub mod incidents;
+pub mod inspection;
 mod log_fields;
 mod period;
 mod reader;
@@ -26,6 +29,7 @@ mod service_graph;
 pub mod services;
 mod session;
 mod significance;
+pub mod slos;
 pub mod snapshots;
 pub mod source_links;
 pub mod tags;
@@ -34,6 +38,7 @@ pub mod trace_completion;
 pub mod trace_repair;
 mod union_find;
 pub mod verdict;
+mod wording;
 
 pub use definitions::EntityDefinitions;
 pub use period::Period;

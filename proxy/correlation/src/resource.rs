@@ -9,6 +9,9 @@ use tricord_proxy_engine::catalog::{ResourceIdentity, resolve_attributes};
 pub(crate) const ENVIRONMENT_ATTRIBUTES: [&str; 2] =
     ["deployment.environment.name", "deployment.environment"];
 
+/// Selects the spans through which requests enter a service, in a form that roll-ups can serve.
+pub(crate) const REQUEST_SPAN: &str = "(kind = server || kind = consumer || nestedSetParent < 0)";
+
 /// The field number of `attributes` in an OTLP resource.
 const RESOURCE_ATTRIBUTES: u32 = 1;
 

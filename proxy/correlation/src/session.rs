@@ -2,6 +2,7 @@
 
 mod catalog;
 mod changes;
+mod documents;
 mod lookups;
 mod operations;
 mod profiles;
@@ -168,7 +169,18 @@ impl<'a> CorrelationSession<'a> {
         query: &str,
         period: Period,
     ) -> Result<Vec<TimeSeries>, Error> {
-        let grid = StepGrid::with_points(period.end_ns(), period.end_ns() - period.start_ns(), 1);
+        self.evaluate_traceql_in_steps(query, period, 1).await
+    }
+
+    /// Evaluates a TraceQL metric query for each of `steps` equal parts of `period`.
+    pub(crate) async fn evaluate_traceql_in_steps(
+        &self,
+        query: &str,
+        period: Period,
+        steps: usize,
+    ) -> Result<Vec<TimeSeries>, Error> {
+        let step_ns = (period.end_ns() - period.start_ns()) / steps as i64;
+        let grid = StepGrid::with_points(period.start_ns() + step_ns, step_ns, steps);
         let query = tricord_traceql::parse(query).map_err(|error| Error::BadData(error.to_string()))?;
         let is_weighted = query.is_weighed();
         let Body::Series(series) = query.body else {

@@ -14,6 +14,7 @@ pub mod agents;
 pub mod alertmanager;
 pub mod correlation;
 pub mod federation;
+pub mod incidents;
 pub mod ingestion;
 pub mod jaeger;
 pub mod loki;
@@ -46,6 +47,7 @@ pub static GROUPS: &[&RouteGroup] = &[
     &jaeger::GROUP,
     &profiles::GROUP,
     &correlation::GROUP,
+    &incidents::GROUP,
     &signals::GROUP,
     &sql::GROUP,
     &agents::GROUP,

@@ -14,7 +14,7 @@ use super::loader::load_sample;
 use super::periods::AnalysisPeriods;
 use super::phrases::phrase_filter;
 use super::sample::{EventId, Observation, OperationKey, SampleComparison, SpanEvent};
-use super::wording::format_percent;
+use crate::wording::format_percent;
 use crate::QueryLanguage;
 use crate::log_fields::level_filter;
 use crate::period::Period;

@@ -83,6 +83,12 @@ impl Deviation {
             && after.share() - self.normal_share < before * ENDED_RELATIVE_SHARE
     }
 
+    /// Returns the first step after the deviation, if it has ended within the window.
+    pub(super) fn end(&self, periods: &AnalysisPeriods) -> Option<usize> {
+        let end = self.abnormal_steps(periods).last()? + 1;
+        self.has_ended_by(end, periods).then_some(end)
+    }
+
     /// Classifies the deviation. It needs `min_steps` abnormal steps, unless too few steps have any events.
     pub(super) fn course(&self, periods: &AnalysisPeriods, min_steps: usize) -> DeviationCourse {
         let window = periods.window_steps.clone();
@@ -93,7 +99,7 @@ impl Deviation {
 
         let active_steps = window.clone().filter(|step| self.steps[*step].total > 0.0).count();
         let is_short = abnormal.len() < min_steps.min(active_steps.div_ceil(2).max(2)).min(window.len());
-        let is_over = abnormal.last().is_some_and(|last| self.has_ended_by(last + 1, periods));
+        let is_over = self.end(periods).is_some();
         if is_short || (is_over && abnormal.len() <= MAX_TRANSIENT_STEPS) {
             return DeviationCourse::Transient;
         }

@@ -8,7 +8,7 @@ use tricord_proxy_engine::Error;
 use super::deviation::{Deviation, DeviationCourse};
 use super::finding::Finding;
 use super::periods::AnalysisPeriods;
-use super::wording::describe_example;
+use crate::wording::describe_example;
 use crate::QueryLanguage;
 use crate::log_fields::level_filter;
 use crate::reader::{SystemReader, load_log_example};

@@ -1,19 +1,17 @@
 //! Builds the queries that show a symptom. A count in a description comes from running its query.
 
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
-use tricord_fragment::operation_stats::OperationField;
 use tricord_model::duration_buckets::midpoint_ns;
-use tricord_model::text::quote;
 use tricord_proxy_engine::Error;
 
 use super::graph::CallGraph;
 use super::slowness::SlowThreshold;
 use super::suspect::BlameContext;
 use super::symptom::{CellTest, Symptom, SymptomKind};
-use super::wording::format_seconds;
+use crate::wording::format_seconds;
 use crate::QueryLanguage;
 use crate::period::Period;
-use crate::reader::{CallTarget, Operation, OperationSource, quote_attribute};
+use crate::reader::{CallTarget, Operation, OperationSource};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 
@@ -110,13 +108,7 @@ impl BlameContext<'_> {
 
     /// Returns a search for the abnormal spans of a symptom, and a description of them.
     fn select_spans(&self, symptom: &Symptom, operation: &Operation) -> Option<(String, String)> {
-        let key = operation.span_key()?;
-        // The name of a request may have been extended by its route, and IDs in any name are masked.
-        let name = match key.field(OperationField::Route) {
-            Some(route) => format!(" && span.{} = {}", quote_attribute(&route.attribute), quote(&route.text)),
-            None if key.name.contains("{id}") => String::new(),
-            None => format!(" && name = {}", quote(&key.name)),
-        };
+        let named = operation.named_span_condition()?;
         let group = &self.graph.groups[symptom.groups[0]];
 
         let (condition, spans) = match &symptom.test {
@@ -128,7 +120,7 @@ impl BlameContext<'_> {
                 let waiting_seconds =
                     group.baseline.mean(group.baseline.seconds - group.baseline.self_seconds);
                 let ms = (midpoint_ns(*bucket) / 1e6 + waiting_seconds * 1e3).floor();
-                let condition = format!("{}{name} && duration > {ms}ms", operation.span_condition()?);
+                let condition = format!("{named} && duration > {ms}ms");
                 (
                     condition,
                     format!(
@@ -137,9 +129,7 @@ impl BlameContext<'_> {
                     ),
                 )
             }
-            CellTest::None if symptom.kind == SymptomKind::ExtraCalls => {
-                (format!("{}{name}", operation.span_condition()?), "spans".to_owned())
-            }
+            CellTest::None if symptom.kind == SymptomKind::ExtraCalls => (named, "spans".to_owned()),
             CellTest::None => return None,
         };
         Some((format!("{{ {condition} }}"), spans))

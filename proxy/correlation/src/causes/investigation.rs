@@ -16,18 +16,19 @@ use super::request_analysis::{RequestAnalysis, is_selected};
 use super::summary::describe_change;
 use super::suspect::{BlameContext, HarmfulSymptom, Suspect, target_entity};
 use super::symptom::{Symptom, SymptomKind};
-use super::wording::format_time_of_day;
-use super::{behavior, cpu_profile, error_logs, metric_anomalies, restarts};
+use crate::wording::{count_of, format_time_of_day};
+use super::{AnalysisDepth, behavior, cpu_profile, error_logs, metric_anomalies, restarts};
 use crate::changes::list_changes;
 use crate::log_fields::level_filter;
 use crate::period::MINUTE_MS;
 use crate::reader::{
-    CallTarget, FailureExample, MetricSeries, OperationSource, SystemReader, host_name, load_log_example,
+    CallTarget, FailureExample, MetricSeries, OperationSource, SystemReader, host_entity, host_name, load_log_example,
     load_span_example, service_entity,
 };
 use crate::resource::ServiceId;
 
 const MAX_CAUSES: usize = 3;
+const MAX_ROUTINE_CAUSES: usize = 10;
 /// The most symptoms whose blame is decided, and the most failures whose message is loaded.
 const MAX_SYMPTOMS: usize = 100;
 const MAX_EXAMPLES: usize = 10;
@@ -36,15 +37,12 @@ const MAX_CHANGE_AGE_MS: i64 = 60 * MINUTE_MS;
 /// The score of a severe symptom that harms no requests, such as a failure that the caller handles.
 const HANDLED_SYMPTOM_SCORE: f64 = 2.0;
 
-fn count_of(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 /// The steps of one request after its operations have been analyzed.
 pub(super) struct Investigation<'a> {
     reader: &'a SystemReader<'a>,
     filter: &'a ServiceId,
     analysis: RequestAnalysis,
+    depth: AnalysisDepth,
     /// The services in scope whose requests come from spans.
     traced: BTreeSet<ServiceId>,
     checked: Vec<String>,
@@ -55,6 +53,7 @@ impl<'a> Investigation<'a> {
         reader: &'a SystemReader<'a>,
         filter: &'a ServiceId,
         analysis: RequestAnalysis,
+        depth: AnalysisDepth,
     ) -> Self {
         let traced = analysis.services_from(Signal::Traces);
         let measured = analysis.services_from(Signal::Metrics);
@@ -63,7 +62,7 @@ impl<'a> Investigation<'a> {
         let used = sources.into_iter().filter(|(_, count)| *count > 0);
         let checked =
             used.map(|(source, count)| format!("{source} of {}", count_of(count, "service"))).collect();
-        Self { reader, filter, analysis, traced, checked }
+        Self { reader, filter, analysis, depth, traced, checked }
     }
 
     fn context(&self) -> BlameContext<'_> {
@@ -82,17 +81,19 @@ impl<'a> Investigation<'a> {
         let mut suspects = self.rank(symptoms.clone(), findings.clone());
 
         let is_clear = suspects.first().is_some_and(|suspect| self.has_clear_harm(suspect));
-        let searched = if is_clear {
-            suspects.iter().map(Suspect::service).collect()
-        } else {
-            self.analysis.scope.clone()
-        };
+        let searches_everything = !is_clear && self.depth == AnalysisDepth::Thorough;
+        let suspected: BTreeSet<ServiceId> = suspects.iter().map(Suspect::service).collect();
+        let profiled = if searches_everything { &self.analysis.scope } else { &suspected };
+        let logged = if is_clear { &suspected } else { &self.analysis.scope };
         let (functions, errors) = futures::try_join!(
-            cpu_profile::detect(self.reader, &searched, &self.analysis.periods),
-            error_logs::detect(self.reader, &searched, &self.analysis.periods),
+            cpu_profile::detect(self.reader, profiled, &self.analysis.periods),
+            error_logs::detect(self.reader, logged, &self.analysis.periods),
         )?;
         findings.extend(functions.into_iter().chain(errors));
-        if !is_clear {
+
+        let has_logs = !is_clear && !self.reader.log_selectors(|service| logged.contains(service)).is_empty();
+        self.checked.extend(has_logs.then(|| "error logs".to_owned()));
+        if searches_everything {
             findings.extend(self.search_other_signals().await?);
         }
         suspects = self.rank(symptoms, findings);
@@ -152,10 +153,8 @@ impl<'a> Investigation<'a> {
 
         let resources = self.reader.directory.entries().iter().map(|entry| &entry.resource);
         for resource in resources.filter(|resource| scope.contains(&ServiceId::from(*resource))) {
-            for environment in [resource.environment.clone(), String::new()] {
-                let name = host_name(resource).to_owned();
-                related.insert(EntityId { kind: EntityKind::Host, environment, name, ..EntityId::default() });
-            }
+            let environments = [resource.environment.as_str(), ""];
+            related.extend(environments.map(|environment| host_entity(environment, host_name(resource))));
         }
         related
     }
@@ -203,12 +202,10 @@ impl<'a> Investigation<'a> {
 
     /// Searches the signals that show a fault even if requests seem normal or are not measured.
     async fn search_other_signals(&mut self) -> Result<Vec<Finding>, Error> {
-        let RequestAnalysis { scope, periods, .. } = &self.analysis;
+        let periods = &self.analysis.periods;
         let traced = &self.traced;
         let mut findings = behavior::detect(self.reader.session, self.filter, traced, periods).await?;
 
-        let has_logs = !self.reader.log_selectors(|service| scope.contains(service)).is_empty();
-        self.checked.extend(has_logs.then(|| "error logs".to_owned()));
         self.checked
             .extend((!traced.is_empty()).then(|| "child spans and log lines of sampled traces".to_owned()));
 
@@ -244,7 +241,7 @@ impl<'a> Investigation<'a> {
         harmless.sort_by(|a, b| self.strength(b).total_cmp(&self.strength(a)));
 
         ranked.extend(harmless);
-        ranked.truncate(MAX_CAUSES);
+        ranked.truncate(if self.depth == AnalysisDepth::Routine { MAX_ROUTINE_CAUSES } else { MAX_CAUSES });
         ranked
     }
 
@@ -297,7 +294,9 @@ impl<'a> Investigation<'a> {
         let window = SampledPeriod { period: periods.window, traces: self.count_traces(|node| node.window) };
         let baseline =
             SampledPeriod { period: periods.baseline, traces: self.count_traces(|node| node.baseline) };
-        self.warn_if_empty(&window, &baseline);
+        if self.depth == AnalysisDepth::Thorough {
+            self.warn_if_empty(&window, &baseline);
+        }
 
         let verdict = if causes.is_empty() { CausesVerdict::Inconclusive } else { CausesVerdict::Found };
         Ok(CausesReport { verdict, causes, window, baseline, checked })

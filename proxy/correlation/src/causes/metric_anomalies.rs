@@ -13,7 +13,7 @@ use tricord_model::Labels;
 use super::deviation::{Deviation, DeviationCourse};
 use super::finding::Finding;
 use super::periods::AnalysisPeriods;
-use super::wording::{describe_entity, format_value};
+use crate::wording::{describe_entity, format_value};
 use crate::QueryLanguage;
 use crate::definitions::HarmfulDirection;
 use crate::period::MINUTE_MS;
@@ -170,15 +170,13 @@ fn detect_shift(
 
 fn describe(series: &MetricSeries, [value, normal]: [f64; 2], periods: &AnalysisPeriods) -> CauseEvidence {
     let definition = &series.definition;
-    let details = series.detail_labels();
-    let details = if details.is_empty() { String::new() } else { format!(" {details}") };
     let subject = describe_entity(&series.entity);
 
     let description = match definition.role {
         MetricRole::Up if value == 0.0 => format!("{subject} is down ({} is 0)", series.metric),
         _ => {
             let [value, normal] = [value, normal].map(|value| format_value(value, definition.unit));
-            format!("the {}{details} of {subject} is {value} instead of {normal}", definition.title)
+            format!("{} is {value} instead of {normal}", series.describe())
         }
     };
     CauseEvidence {

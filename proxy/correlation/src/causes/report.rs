@@ -7,6 +7,7 @@ use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_model::format_timestamp;
 use tricord_proxy_engine::Error;
 
+use super::SILENCE_SYMPTOM;
 use super::evidence::EvidenceDraft;
 use super::finding::{Finding, select_reported};
 use super::harm::HARM_THRESHOLD;
@@ -14,7 +15,7 @@ use super::location::{DominantValue, FaultLocation};
 use super::summary::describe_change;
 use super::suspect::{BlameContext, Suspect};
 use super::symptom::SymptomKind;
-use super::wording::{describe_entity, format_number, format_time_of_day};
+use crate::wording::{describe_entity, format_number, format_time_of_day};
 use crate::reader::{CallTarget, service_entity};
 use crate::session::CorrelationSession;
 
@@ -89,6 +90,30 @@ impl<'a> CauseBuilder<'a> {
         let symptom = self.suspect.symptoms.first().or(self.suspect.consequences.first());
         let of_symptom = symptom.map(|symptom| self.context.periods.step_start_ms(symptom.deviation.onset));
         of_symptom.or_else(|| self.suspect.findings.first()?.onset_ms)
+    }
+
+    /// Returns the time by which all symptoms had ended, if they have.
+    fn recovered_ms(&self) -> Option<i64> {
+        let periods = self.context.periods;
+        let ends = self.suspect.symptoms.iter().map(|symptom| symptom.deviation.end(periods));
+        let ends: Vec<usize> = ends.collect::<Option<_>>()?;
+        ends.into_iter().max().map(|step| periods.step_start_ms(step))
+    }
+
+    /// Returns a short text that stays the same while the problem lasts.
+    fn symptom_name(&self) -> String {
+        let Suspect { symptoms, consequences, findings, .. } = self.suspect;
+        let Some(symptom) = symptoms.first().or(consequences.first()) else {
+            let is_logged = findings.first().is_some_and(|one| one.evidence.kind == EvidenceKind::ErrorLogs);
+            return if is_logged { "error logs" } else { "abnormal behavior" }.to_owned();
+        };
+
+        match symptom.kind {
+            SymptomKind::Failures => format!("failures {}", symptom.failure()).trim_end().to_owned(),
+            SymptomKind::Slowness => "slowness".to_owned(),
+            SymptomKind::ExtraCalls => "extra calls".to_owned(),
+            SymptomKind::Silence => SILENCE_SYMPTOM.to_owned(),
+        }
     }
 
     /// Describes the harm, unless the symptom already does.
@@ -211,6 +236,8 @@ impl<'a> CauseBuilder<'a> {
             version: changed_version.or_else(|| value(&self.location.version)),
             change: self.change.cloned(),
             onset: self.onset_ms().map(|onset_ms| (onset_ms / 1000) as f64),
+            recovered: self.recovered_ms().map(|recovered_ms| (recovered_ms / 1000) as f64),
+            symptom: self.symptom_name(),
             harm: harm.map(|harm| round(harm, 4)),
             path: self.path(&entity),
             affected: self.affected(),

@@ -8,7 +8,7 @@ use tricord_model::text::truncate_chars;
 use super::harm::{EntryHarm, Harm};
 use super::suspect::{BlameContext, Suspect, target_entity};
 use super::symptom::{Symptom, SymptomKind};
-use super::wording::{describe_entity, describe_example, format_number, format_percent, format_seconds};
+use crate::wording::{describe_entity, describe_example, format_number, format_percent, format_seconds};
 use crate::definitions::FailureClass;
 use crate::reader::{CallTarget, Operation};
 

@@ -6,11 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, TryStreamExt, stream};
+use tricord_api::types::entities::EntityExamples;
 use tricord_fragment::operation_stats::SpanExample;
 use tricord_model::Signal;
 use tricord_model::text::quote;
 use tricord_proxy_engine::Error;
 
+use super::table::span_examples;
+use crate::QueryLanguage;
+use crate::period::Period;
 use crate::reader::{
     FailureExample, Operation, OperationSource, SystemReader, load_log_example, load_span_example,
 };
@@ -29,6 +33,38 @@ pub(super) struct ExceptionGroup {
     pub(super) message: String,
     pub(super) signal: Signal,
     pub(super) count: f64,
+    /// From the first to the last step with an occurrence.
+    pub(super) occurred: Option<Period>,
+    pub(super) versions: BTreeSet<String>,
+    pub(super) examples: Option<EntityExamples>,
+}
+
+impl ExceptionGroup {
+    fn new(service: ServiceId, name: String, signal: Signal) -> Self {
+        Self {
+            service,
+            name,
+            message: String::new(),
+            signal,
+            count: 0.0,
+            occurred: None,
+            versions: BTreeSet::new(),
+            examples: None,
+        }
+    }
+
+    fn add(&mut self, count: f64, step: Period, version: &str) {
+        self.count += count;
+        self.occurred = Some(self.occurred.map_or(step, |known| span_both(known, step)));
+        if !version.is_empty() && !self.versions.contains(version) {
+            self.versions.insert(version.to_owned());
+        }
+    }
+}
+
+/// Returns the shortest period that contains both periods.
+pub(super) fn span_both(a: Period, b: Period) -> Period {
+    Period { start_ms: a.start_ms.min(b.start_ms), end_ms: a.end_ms.max(b.end_ms) }
 }
 
 /// Where an example of an exception is.
@@ -40,45 +76,45 @@ enum ExampleSource {
 /// A group without its frame and message.
 type CountedException = (ExceptionGroup, ExampleSource);
 
-fn count_in_spans(operations: &[Operation], request: &CatalogRequest) -> Vec<CountedException> {
-    let mut groups: BTreeMap<_, (f64, SpanExample)> = BTreeMap::new();
+fn count_in_spans(operations: &[Operation], steps: &[Period], request: &CatalogRequest) -> Vec<CountedException> {
+    let mut groups: BTreeMap<_, (ExceptionGroup, SpanExample)> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| request.accepts_service(operation.service())) {
         let OperationSource::Spans { key, example: Some(example) } = &operation.source else { continue };
-        if !key.exception.is_empty() {
-            let site = (operation.service(), &key.exception, &operation.endpoint);
-            let (count, newest) = groups.entry((site, operation.role.is_inbound())).or_default();
-            *count += operation.cells.iter().map(|cell| cell.count).sum::<f64>();
-            *newest = *example.max(newest);
+        if key.exception.is_empty() {
+            continue;
+        }
+
+        let site = (operation.service(), &key.exception, &operation.endpoint);
+        let (group, newest) = groups.entry((site, operation.role.is_inbound())).or_insert_with(|| {
+            (ExceptionGroup::new(operation.service().clone(), key.exception.to_string(), Signal::Traces), *example)
+        });
+        for cell in &operation.cells {
+            group.add(cell.count, steps[usize::from(cell.step)], &operation.process.version);
+        }
+        if example >= newest {
+            *newest = *example;
+            group.examples = span_examples(operation, " && status = error");
         }
     }
 
     // An exception that propagates from a call to its request is recorded twice.
-    let distinct =
-        groups.iter().filter(|((site, is_inbound), _)| *is_inbound || !groups.contains_key(&(*site, true)));
-    let counted = distinct.map(|(((service, exception, _), _), (count, example))| {
-        let service = (*service).clone();
-        let group = ExceptionGroup {
-            service,
-            name: exception.to_string(),
-            message: String::new(),
-            signal: Signal::Traces,
-            count: *count,
-        };
-        (group, ExampleSource::Span(*example))
-    });
-    counted.collect()
+    let inbound: BTreeSet<_> = groups.keys().filter(|(_, is_inbound)| *is_inbound).map(|(site, _)| *site).collect();
+    groups.retain(|(site, is_inbound), _| *is_inbound || !inbound.contains(site));
+    groups.into_values().map(|(group, example)| (group, ExampleSource::Span(example))).collect()
 }
 
 async fn count_in_logs(
     reader: &SystemReader<'_>,
     is_wanted: impl Fn(&ServiceId) -> bool,
 ) -> Result<Vec<CountedException>, Error> {
-    let counts = reader.count_logged_exceptions(is_wanted).await?;
-    let counted = counts.into_iter().map(|((service, name), count)| {
-        let group = ExceptionGroup { service, name, message: String::new(), signal: Signal::Logs, count };
-        (group, ExampleSource::Log)
-    });
-    Ok(counted.collect())
+    let mut groups = BTreeMap::new();
+    for logged in reader.count_logged_exceptions(is_wanted).await? {
+        let group = groups
+            .entry((logged.service.clone(), logged.exception.clone()))
+            .or_insert_with(|| ExceptionGroup::new(logged.service, logged.exception, Signal::Logs));
+        logged.steps.into_iter().for_each(|(step, lines)| group.add(lines, step, &logged.version));
+    }
+    Ok(groups.into_values().map(|group| (group, ExampleSource::Log)).collect())
 }
 
 /// Returns the exceptions of the requested services.
@@ -88,7 +124,7 @@ pub(super) async fn find(
     request: &CatalogRequest,
 ) -> Result<Vec<ExceptionGroup>, Error> {
     let session = reader.session;
-    let mut counted = count_in_spans(operations, request);
+    let mut counted = count_in_spans(operations, &reader.timeline.steps, request);
     let traced: BTreeSet<ServiceId> = counted.iter().map(|(group, _)| group.service.clone()).collect();
     let logged =
         count_in_logs(reader, |service| request.accepts_service(service) && !traced.contains(service)).await;
@@ -103,7 +139,10 @@ pub(super) async fn find(
                 let selectors = reader.log_selectors(|service| *service == group.service);
                 let Some(selector) = selectors.first() else { return Ok(group) };
                 let query = format!("{selector} | exception_type={}", quote(&group.name));
-                load_log_example(session, &query, request.window).await?.unwrap_or_default()
+                let example = load_log_example(session, &query, request.window).await?;
+                group.examples =
+                    Some(EntityExamples { language: QueryLanguage::Logql, query, trace_id: String::new() });
+                example.unwrap_or_default()
             }
         };
         if !example.frame.is_empty() {

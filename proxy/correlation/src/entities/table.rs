@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 
 use tricord_api::types::catalog::{LatencyQuantiles, RequestStats, ServiceTraffic};
 use tricord_api::types::entities::{
-    Entity, EntityId, EntityKind, EntityMetric, EntityRelation, RelationKind,
+    Entity, EntityExamples, EntityId, EntityKind, EntityMetric, EntityRelation, RelationKind, TimeSpent,
 };
 use tricord_fragment::operation_stats::OperationRole;
-use tricord_model::Signal;
+use tricord_model::{Signal, TraceId};
 use tricord_model::duration_buckets::midpoint_ns;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
-use super::exceptions::ExceptionGroup;
+use super::exceptions::{ExceptionGroup, span_both};
+use crate::QueryLanguage;
 use crate::definitions::HarmfulDirection;
 use crate::period::Period;
-use crate::reader::{CallTarget, MetricSeries, Operation, PeerSystem, service_entity, workload_name};
+use crate::reader::{CallTarget, MetricSeries, Operation, OperationSource, PeerSystem, host_entity, service_entity, workload_name};
 use crate::resource::{ResourceId, ServiceId};
 use crate::significance::{Proportion, bucket_quantile};
 
@@ -25,6 +26,24 @@ struct EntityRow {
     failures: Option<Proportion>,
     /// The number of spans in each duration bucket.
     buckets: BTreeMap<u16, f64>,
+    /// The total time and the number of calls by target. The own code has no target.
+    time_spent: BTreeMap<Option<EntityId>, CallTotals>,
+}
+
+#[derive(Default)]
+struct CallTotals {
+    seconds: f64,
+    calls: f64,
+}
+
+/// Returns the search for the spans of an operation.
+pub(super) fn span_examples(operation: &Operation, condition: &str) -> Option<EntityExamples> {
+    let OperationSource::Spans { example, .. } = &operation.source else { return None };
+    Some(EntityExamples {
+        language: QueryLanguage::Traceql,
+        query: format!("{{ {}{condition} }}", operation.named_span_condition()?),
+        trace_id: example.map(|span| TraceId(span.trace_id).to_string()).unwrap_or_default(),
+    })
 }
 
 impl EntityRow {
@@ -40,6 +59,40 @@ impl EntityRow {
             }
         }
     }
+
+    /// Adds the own time of requests, or the time of their calls to `target`.
+    fn add_time(&mut self, operation: &Operation, target: Option<&EntityId>) {
+        if target.is_none() && operation.span_key().is_none() {
+            return;
+        }
+
+        let totals = self.time_spent.entry(target.cloned()).or_default();
+        for cell in &operation.cells {
+            totals.seconds += if target.is_some() { cell.seconds } else { cell.self_seconds };
+            totals.calls += if target.is_some() { cell.count } else { 0.0 };
+        }
+    }
+
+    fn add_examples(&mut self, operation: &Operation) {
+        if self.entity.examples.is_none() {
+            self.entity.examples = span_examples(operation, "");
+        }
+    }
+
+    fn time_per_request(&self) -> Vec<TimeSpent> {
+        let Some(requests) = self.failures.map(|failures| failures.total).filter(|total| *total > 0.0) else {
+            return Vec::new();
+        };
+
+        let parts = self.time_spent.iter().map(|(target, totals)| TimeSpent {
+            target: target.clone(),
+            seconds: totals.seconds / requests,
+            calls: totals.calls / requests,
+        });
+        let mut parts: Vec<TimeSpent> = parts.collect();
+        parts.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
+        parts
+    }
 }
 
 /// Returns the ID of an entity that is part of a service.
@@ -47,12 +100,17 @@ fn part_of(service: &ServiceId, kind: EntityKind, name: &str) -> EntityId {
     EntityId { kind, parent: service.name.clone(), name: name.to_owned(), ..service_entity(service) }
 }
 
-#[derive(Default)]
 pub(super) struct EntityTable {
     rows: BTreeMap<EntityId, EntityRow>,
+    /// The name of the service whose entities get examples, or an empty string.
+    detailed_service: String,
 }
 
 impl EntityTable {
+    pub(super) fn new(detailed_service: String) -> Self {
+        Self { rows: BTreeMap::new(), detailed_service }
+    }
+
     fn row(&mut self, id: &EntityId, signal: Signal) -> &mut EntityRow {
         let row = self.rows.entry(id.clone()).or_default();
         row.entity.signals.insert(signal);
@@ -76,13 +134,7 @@ impl EntityTable {
 
     /// Adds a process and its host, and returns the row of its instance or else of its service.
     fn process_row(&mut self, process: &ResourceId, signal: Signal) -> &mut EntityRow {
-        let environment = process.service.environment.clone();
-        let host = EntityId {
-            kind: EntityKind::Host,
-            environment,
-            name: process.node.clone(),
-            ..EntityId::default()
-        };
+        let host = host_entity(&process.service.environment, &process.node);
         if !host.name.is_empty() {
             self.row(&host, signal);
         }
@@ -134,13 +186,21 @@ impl EntityTable {
             return self.add_call(operation, &caller);
         }
 
-        self.row(&caller, signal).count(operation);
+        let row = self.row(&caller, signal);
+        row.count(operation);
+        row.add_time(operation, None);
         if !operation.process.instance.is_empty() {
             self.process_row(&operation.process, signal).count(operation);
         }
         let endpoint = if operation.endpoint.is_empty() { &operation.name } else { &operation.endpoint };
         if !endpoint.is_empty() {
-            self.part_row(service, EntityKind::Endpoint, endpoint, signal).count(operation);
+            let is_detailed = service.name == self.detailed_service;
+            let row = self.part_row(service, EntityKind::Endpoint, endpoint, signal);
+            row.count(operation);
+            row.add_time(operation, None);
+            if is_detailed {
+                row.add_examples(operation);
+            }
         }
         if let Some(queue) = operation.target.peer() {
             self.peer_row(queue, signal).relate(RelationKind::Calls, &caller);
@@ -180,18 +240,25 @@ impl EntityTable {
                         name: text.to_owned(),
                         ..peer.id.clone()
                     };
+                    let is_detailed = caller.name == self.detailed_service;
                     let row = self.row(&statement, signal);
                     row.count(operation);
+                    if is_detailed {
+                        row.add_examples(operation);
+                    }
                     row.relate(RelationKind::PartOf, &peer.id);
                     targets.push(statement);
                 }
             }
         }
 
-        self.row(caller, signal).relate(RelationKind::Calls, &targets[0]);
+        let row = self.row(caller, signal);
+        row.relate(RelationKind::Calls, &targets[0]);
+        row.add_time(operation, Some(&targets[0]));
         if !operation.endpoint.is_empty() {
             let row = self.part_row(operation.service(), EntityKind::Endpoint, &operation.endpoint, signal);
             row.relate(RelationKind::Calls, &targets[targets.len() - 1]);
+            row.add_time(operation, Some(&targets[0]));
         }
     }
 
@@ -233,11 +300,16 @@ impl EntityTable {
     }
 
     pub(super) fn add_exception(&mut self, group: ExceptionGroup) {
+        let is_detailed = group.service.name == self.detailed_service;
         let row = self.part_row(&group.service, EntityKind::Exception, &group.name, group.signal);
         row.failures.get_or_insert_default().add(group.count, true);
         if row.entity.message.is_empty() {
             row.entity.message = group.message;
+            row.entity.examples = group.examples.filter(|_| is_detailed);
         }
+
+        row.entity.versions.extend(group.versions);
+        row.entity.occurred = row.entity.occurred.into_iter().chain(group.occurred).reduce(span_both);
     }
 
     pub(super) fn finish(self, window: Period) -> Vec<Entity> {
@@ -249,7 +321,7 @@ impl EntityTable {
                 stats: RequestStats::new(failures.total, failures.hits, window),
                 latency_seconds: latency(),
             });
-            Entity { id, traffic, ..row.entity }
+            Entity { id, traffic, time_spent: row.time_per_request(), ..row.entity }
         });
         entities.collect()
     }

@@ -25,6 +25,11 @@ pub(crate) fn service_entity(service: &ServiceId) -> EntityId {
     }
 }
 
+/// Returns the entity of a host.
+pub(crate) fn host_entity(environment: &str, name: &str) -> EntityId {
+    EntityId { kind: EntityKind::Host, environment: environment.to_owned(), name: name.to_owned(), ..EntityId::default() }
+}
+
 /// Splits an address, or a URL without a path, into its host and its port.
 pub(super) fn split_address(address: &str) -> (&str, &str) {
     let address = address.split_once("://").map_or(address, |(_, rest)| rest);

@@ -17,6 +17,7 @@ use super::{
 use crate::definitions::{HarmfulDirection, MetricDefinition, MetricUnit};
 use crate::period::REPORT_INTERVAL_MS;
 use crate::resource::{ResourceId, ServiceId};
+use crate::wording::describe_entity;
 
 /// A gauge keeps its value for this long after its last sample.
 const LOOKBACK_MS: i64 = 150_000;
@@ -28,7 +29,7 @@ const IGNORED_SUFFIXES: [&str; 6] =
 const IGNORED_PREFIXES: [&str; 3] = ["scrape_", "ALERTS", "traces_"];
 
 /// One series of a metric definition.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct MetricSeries {
     pub(crate) definition: Arc<MetricDefinition>,
     /// Whether the definition comes from the definitions file, and not from the name of the metric.
@@ -61,6 +62,13 @@ impl MetricSeries {
     /// Returns the labels that distinguish the series of one process, such as a memory pool or a mount point.
     pub(crate) fn detail_labels(&self) -> Labels {
         self.labels.filtered(|name| !self.is_identity_label(name))
+    }
+
+    /// Describes the metric and its entity, as in `the disk utilization {mountpoint="/"} of host web-1`.
+    pub(crate) fn describe(&self) -> String {
+        let details = self.detail_labels();
+        let details = if details.is_empty() { String::new() } else { format!(" {details}") };
+        format!("the {}{details} of {}", self.definition.title, describe_entity(&self.entity))
     }
 
     /// Returns the PromQL query of the series, together with the other series of its process.
@@ -99,16 +107,25 @@ fn infer_definition(name: &str, names: &BTreeSet<String>) -> MetricDefinition {
         unit: MetricUnit::Number,
         harmful: HarmfulDirection::Rise,
         min_change: 0.0,
+        limit: None,
         next_step: String::new(),
     }
 }
 
 impl SystemReader<'_> {
     /// Returns the series of all defined metrics.
-    #[tricord_runtime::boxed_future]
     pub(crate) async fn read_health_metrics(&self) -> Result<Vec<MetricSeries>, Error> {
+        self.read_selected_metrics(|_| true).await
+    }
+
+    /// Returns the series of some defined metrics.
+    #[tricord_runtime::boxed_future]
+    pub(crate) async fn read_selected_metrics(
+        &self,
+        is_selected: for<'d> fn(&'d MetricDefinition) -> bool,
+    ) -> Result<Vec<MetricSeries>, Error> {
         let mut metrics = Vec::new();
-        for definition in &self.definitions.metrics {
+        for definition in self.definitions.metrics.iter().filter(|definition| is_selected(definition)) {
             let existing = definition.names.iter().filter(|name| self.metric_names.contains(*name));
             metrics.extend(existing.map(|name| (Arc::new(definition.clone()), name.as_str())));
         }

@@ -10,7 +10,7 @@ use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_select
 
 use super::{SystemReader, TimelineSegment};
 use crate::log_fields::ERROR_LEVELS;
-use crate::period::NANOS_PER_MS;
+use crate::period::{NANOS_PER_MS, Period};
 use crate::resource::ServiceId;
 use crate::significance::Proportion;
 
@@ -19,6 +19,7 @@ const SERVICE_LABELS: &str = "service_name, service_namespace, deployment_enviro
                               environment, env, job, app, service, namespace, k8s_namespace_name";
 /// The label under which the attribute `exception.type` is stored.
 const EXCEPTION_TYPE: &str = "exception_type";
+const VERSION_LABEL: &str = "service_version";
 /// A service with fewer error lines in the last segment is omitted.
 const MIN_ERROR_LINES: f64 = 3.0;
 /// Only the services with the most error lines are read in the other segments.
@@ -26,6 +27,15 @@ const MAX_SERVICES: usize = 20;
 
 /// The error lines among all lines of a service, for each step of the timeline.
 type LogLevelSeries = BTreeMap<ServiceId, Vec<Proportion>>;
+
+/// The log records of one version of a service that have one exception type.
+pub(crate) struct LoggedException {
+    pub(crate) service: ServiceId,
+    pub(crate) exception: String,
+    pub(crate) version: String,
+    /// The steps that have records, with their number.
+    pub(crate) steps: Vec<(Period, f64)>,
+}
 
 impl SystemReader<'_> {
     /// Returns the LogQL selectors of the streams of some services.
@@ -59,19 +69,27 @@ impl SystemReader<'_> {
         Ok(series)
     }
 
-    /// Counts the log records of the wanted services in the last segment, by service and `exception.type`.
+    /// Counts the log records of the wanted services that have an `exception.type`, in the last segment.
     pub(crate) async fn count_logged_exceptions(
         &self,
         is_wanted: impl Fn(&ServiceId) -> bool,
-    ) -> Result<BTreeMap<(ServiceId, String), f64>, Error> {
-        let mut counts = BTreeMap::new();
-        let Some(last) = self.timeline.segments.last() else { return Ok(counts) };
+    ) -> Result<Vec<LoggedException>, Error> {
+        let mut counts = Vec::new();
+        let Some(&TimelineSegment { period, step_ms, .. }) = self.timeline.segments.last() else { return Ok(counts) };
         for selector in self.log_selectors(is_wanted) {
-            let query = format!("{selector} | {EXCEPTION_TYPE}!=\"\"");
-            let labels = format!("{SERVICE_LABELS}, {EXCEPTION_TYPE}");
-            for found in self.session.count_lines(&query, &labels, last.period).await? {
-                let lines: f64 = found.points.iter().map(|(_, lines)| lines).sum();
-                *counts.entry(self.split_labels(&found, EXCEPTION_TYPE)).or_default() += lines;
+            let query = format!(
+                "sum by ({SERVICE_LABELS}, {EXCEPTION_TYPE}, {VERSION_LABEL}) \
+                 (count_over_time({selector} | {EXCEPTION_TYPE}!=\"\" [{step_ms}ms]))"
+            );
+
+            for found in self.session.evaluate_logql_in_steps(&query, period, step_ms).await? {
+                let (service, exception) = self.split_labels(&found, EXCEPTION_TYPE);
+                let (_, version) = self.split_labels(&found, VERSION_LABEL);
+                let steps = found.points.into_iter().map(|(time_ns, lines)| {
+                    let end_ms = time_ns / NANOS_PER_MS;
+                    (Period { start_ms: end_ms - step_ms, end_ms }, lines)
+                });
+                counts.push(LoggedException { service, exception, version, steps: steps.collect() });
             }
         }
         Ok(counts)

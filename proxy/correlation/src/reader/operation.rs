@@ -165,6 +165,18 @@ impl Operation {
         Some(conditions.join(" && "))
     }
 
+    /// Returns the TraceQL condition for the service's spans that have this role, peer and name.
+    pub(crate) fn named_span_condition(&self) -> Option<String> {
+        let key = self.span_key()?;
+        // The name of a request may have been extended by its route, and IDs in any name are masked.
+        let name = match key.field(OperationField::Route) {
+            Some(route) => format!(" && span.{} = {}", quote_attribute(&route.attribute), quote(&route.text)),
+            None if key.name.contains("{id}") => String::new(),
+            None => format!(" && name = {}", quote(&key.name)),
+        };
+        Some(format!("{}{name}", self.span_condition()?))
+    }
+
     /// Returns the TraceQL condition for the failed spans that have this operation's status code.
     pub(crate) fn failure_condition(&self) -> Option<String> {
         let status = self.span_key()?.field(OperationField::StatusCode).map(|status| {

@@ -18,11 +18,9 @@ use tricord_traceql::metric::{Bucket, estimate_quantile};
 use tricord_traceql::value::{Status, Value};
 
 use crate::period::Period;
-use crate::resource::{ENVIRONMENT_ATTRIBUTES, ServiceId, any_of};
+use crate::resource::{ENVIRONMENT_ATTRIBUTES, REQUEST_SPAN, ServiceId, any_of};
 use crate::session::{CorrelationSession, SpanGroup};
 
-/// Selects the spans through which requests enter a service, in a form that roll-ups can serve.
-const REQUEST_SPAN: &str = "(kind = server || kind = consumer || nestedSetParent < 0)";
 const NAME_ATTRIBUTES: [&str; 1] = ["service.name"];
 const SCOPE_ATTRIBUTES: [&str; 5] = [
     "service.name",

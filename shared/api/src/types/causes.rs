@@ -98,6 +98,9 @@ pub struct Cause {
     /// The start of the problem in Unix seconds, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub onset: Option<f64>,
+    /// The end of the problem in Unix seconds, if it ended within the window.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovered: Option<f64>,
     /// The share of requests that fail, plus a tenth of the share of time that requests lose. Absent if no harm
     /// to requests was measured.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -116,6 +119,9 @@ pub struct Cause {
     #[serde(default)]
     pub next_step: String,
     pub evidence: Vec<CauseEvidence>,
+    /// Distinguishes the problems of one entity, such as `failures KeyError`.
+    #[serde(default)]
+    pub symptom: String,
 }
 
 /// An entry point whose requests a cause harms.
@@ -168,6 +174,10 @@ pub enum EvidenceKind {
     CallCount,
     /// Requests at an entry point fail or take longer.
     Impact,
+    /// Data has stopped arriving.
+    MissingData,
+    /// Events use the error budget of an SLO.
+    ErrorBudget,
 }
 
 /// An observation about a cause, with a query that returns the underlying data.

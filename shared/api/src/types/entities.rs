@@ -8,7 +8,7 @@ use tricord_model::Signal;
 use tricord_model::period::Period;
 
 use super::catalog::ServiceTraffic;
-use super::correlation::ServiceParams;
+use super::correlation::{QueryLanguage, ServiceParams};
 use crate::parameters::parameters;
 use crate::time::{DurationParam, TimeParam};
 
@@ -56,6 +56,10 @@ pub enum EntityKind {
     External,
     /// The exceptions of a service that have the same type and the same top application frame.
     Exception,
+    /// An SLO. Only findings have this kind.
+    Slo,
+    /// The path of all data, or of one signal, from the senders to Tricord. Only findings have this kind.
+    Pipeline,
 }
 
 /// Identifies an entity.
@@ -144,6 +148,42 @@ pub struct Entity {
     pub traffic: Option<ServiceTraffic>,
     pub metrics: Vec<EntityMetric>,
     pub relations: BTreeSet<EntityRelation>,
+    /// The parts of the mean request of a service or an endpoint, the largest first. Parallel calls overlap, so the
+    /// parts can add up to more than the request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub time_spent: Vec<TimeSpent>,
+    /// The steps of the window in which an exception occurred first and last. A step is a 30th of the window, and
+    /// at least a minute.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub occurred: Option<Period>,
+    /// The versions of the service in which an exception occurred.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub versions: BTreeSet<String>,
+    /// The traces or log lines of an endpoint, statement or exception. It is set only if the request names a service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub examples: Option<EntityExamples>,
+}
+
+/// The time that the mean request spends in its own code, or in calls to one target.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct TimeSpent {
+    /// Absent for the service's own code.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<EntityId>,
+    pub seconds: f64,
+    /// The number of calls per request. It is 0 for the service's own code.
+    pub calls: f64,
+}
+
+/// A search for examples of an entity.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct EntityExamples {
+    /// `traceql` or `logql`.
+    pub language: QueryLanguage,
+    pub query: String,
+    /// A recent trace, in hexadecimal.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub trace_id: String,
 }
 
 /// Entities, sorted by kind, environment, namespace, parent and name.

@@ -10,7 +10,7 @@ const MAX_DECIMALS: isize = 6;
 const MAX_MESSAGE_CHARS: usize = 140;
 
 /// Formats a number with two or three significant digits.
-pub(super) fn format_number(value: f64) -> String {
+pub(crate) fn format_number(value: f64) -> String {
     let decimals: isize = match value.abs() {
         _ if value.fract() == 0.0 => 0,
         ..0.1 => 1 - value.abs().log10().floor() as isize,
@@ -24,12 +24,12 @@ pub(super) fn format_number(value: f64) -> String {
     format!("{:.decimals$}", value + 0.0)
 }
 
-pub(super) fn format_percent(share: f64) -> String {
+pub(crate) fn format_percent(share: f64) -> String {
     let percent = share * 100.0;
     if percent > 0.0 && percent < 1.0 { format!("{percent:.1}%") } else { format!("{:.0}%", percent + 0.0) }
 }
 
-pub(super) fn format_seconds(seconds: f64) -> String {
+pub(crate) fn format_seconds(seconds: f64) -> String {
     match seconds {
         ..1.0 => format!("{} ms", format_number(seconds * 1e3)),
         ..172_800.0 => format!("{} s", format_number(seconds)),
@@ -37,7 +37,7 @@ pub(super) fn format_seconds(seconds: f64) -> String {
     }
 }
 
-pub(super) fn format_value(value: f64, unit: MetricUnit) -> String {
+pub(crate) fn format_value(value: f64, unit: MetricUnit) -> String {
     const MIB: f64 = 1_048_576.0;
     match unit {
         MetricUnit::Number => format_number(value),
@@ -51,13 +51,23 @@ pub(super) fn format_value(value: f64, unit: MetricUnit) -> String {
 }
 
 /// Formats a time as `14:02 UTC`.
-pub(super) fn format_time_of_day(time_ms: i64) -> String {
+pub(crate) fn format_time_of_day(time_ms: i64) -> String {
     let minutes = time_ms.div_euclid(60_000).rem_euclid(24 * 60);
     format!("{:02}:{:02} UTC", minutes / 60, minutes % 60)
 }
 
+/// Formats a time as `2026-03-04 14:02 UTC`.
+pub(crate) fn format_date_and_time(time_ms: i64) -> String {
+    let time = jiff::Timestamp::from_millisecond(time_ms).unwrap_or_default();
+    time.strftime("%Y-%m-%d %H:%M UTC").to_string()
+}
+
+pub(crate) fn count_of(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 /// Returns the name of an entity, with its kind unless that is obvious.
-pub(super) fn describe_entity(entity: &EntityId) -> String {
+pub(crate) fn describe_entity(entity: &EntityId) -> String {
     let kind = match entity.kind {
         EntityKind::Database => "database",
         EntityKind::Cache => "cache",
@@ -84,7 +94,7 @@ fn shorten(message: &str) -> String {
 }
 
 /// Describes a failure, as in `KeyError: 'coupon' at checkout (orders.py:42)`. `failure` is its type or status.
-pub(super) fn describe_example(failure: &str, example: &FailureExample) -> String {
+pub(crate) fn describe_example(failure: &str, example: &FailureExample) -> String {
     let kind = if failure.is_empty() { &example.exception } else { failure };
     let short_kind = if kind.contains(' ') { kind } else { kind.rsplit('.').next().unwrap_or_default() };
 

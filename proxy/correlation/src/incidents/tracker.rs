@@ -1,0 +1,196 @@
+//! Opens, updates and resolves incidents according to the findings of one inspection. It has no clock and does no I/O.
+
+use std::collections::BTreeSet;
+
+use tricord_api::types::incidents::{Incident, IncidentEvent, IncidentEventKind, IncidentStatus};
+use tricord_api::types::inspection::{Finding, FindingKind, InspectionReport, Severity};
+
+use super::is_open;
+use super::matching::{is_expected, is_related, is_repetition, is_same_problem, is_sustaining};
+use crate::inspection::is_total_outage;
+
+/// An incident is resolved after its problem has been absent for this long.
+const RESOLVE_AFTER_S: i64 = 10 * 60;
+/// A problem is compared with the time before its onset for this long. Then it is the normal state.
+pub(super) const MAX_BASELINE_AGE_S: i64 = 86_400;
+/// A finding replaces its earlier version if its harm has grown by this factor, or its predicted time has moved by this
+/// part of the remaining time. Smaller changes are not worth a write.
+const MIN_HARM_GROWTH: f64 = 1.25;
+const MIN_PREDICTION_SHIFT: f64 = 0.2;
+const MAX_OPEN_INCIDENTS: usize = 50;
+const MAX_RELATED_FINDINGS: usize = 20;
+const MAX_AFFECTED: usize = 20;
+/// A timeline of this length gets no further entries about findings, changes or flapping.
+const MAX_EVENTS: usize = 200;
+
+/// Inserts an entry in the order of time. `author` is empty for Tricord's own entries.
+pub(super) fn add_event(incident: &mut Incident, time_s: i64, kind: IncidentEventKind, text: &str, author: &str) {
+    let is_required = matches!(kind, IncidentEventKind::Note | IncidentEventKind::Expected | IncidentEventKind::Snapshot);
+    if is_required || incident.timeline.len() < MAX_EVENTS {
+        let index = incident.timeline.partition_point(|event| event.time_s <= time_s);
+        incident.timeline.insert(index, IncidentEvent { time_s, kind, text: text.to_owned(), author: author.to_owned() });
+    }
+}
+
+fn open_incident(finding: &Finding, report: &InspectionReport) -> Incident {
+    let time_s = report.window.end_ms / 1000;
+    let date = jiff::Timestamp::from_second(time_s).unwrap_or_default().strftime("%Y%m%d-%H%M");
+    let mut incident = Incident {
+        id: format!("{date}-{:06x}", rand::random::<u32>() >> 8),
+        status: IncidentStatus::Open,
+        severity: finding.severity,
+        summary: finding.summary.clone(),
+        onset_s: finding.onset_s.unwrap_or(time_s),
+        opened_s: time_s,
+        recovered_s: None,
+        resolved_s: None,
+        expected_until_s: None,
+        cause: finding.clone(),
+        related: Vec::new(),
+        affected: finding.affected.clone(),
+        alerts: Vec::new(),
+        changes: Vec::new(),
+        snapshot: None,
+        baseline: report.baseline,
+        timeline: Vec::new(),
+    };
+    add_event(&mut incident, time_s, IncidentEventKind::Opened, &finding.summary, "");
+    incident
+}
+
+fn supersedes(finding: &Finding, known: &Finding, time_s: i64) -> bool {
+    let has_grown = finding.harm > known.harm.map(|harm| harm * MIN_HARM_GROWTH);
+    let has_moved = finding.predicted_s.zip(known.predicted_s).is_some_and(|(new_s, old_s)| {
+        finding.kind == FindingKind::Forecast && (new_s - old_s).abs() as f64 > MIN_PREDICTION_SHIFT * (new_s - time_s) as f64
+    });
+    finding.severity > known.severity || has_grown || has_moved || (finding.change.is_some() && known.change.is_none())
+}
+
+fn set_cause(incident: &mut Incident, finding: &Finding) -> Finding {
+    incident.summary.clone_from(&finding.summary);
+    incident.onset_s = incident.onset_s.min(finding.onset_s.unwrap_or(i64::MAX));
+
+    for endpoint in &finding.affected {
+        let count = incident.affected.len();
+        let mut known = incident.affected.iter_mut();
+        match known.find(|known| known.service == endpoint.service && known.endpoint == endpoint.endpoint) {
+            Some(known) => {
+                known.failed_share = known.failed_share.max(endpoint.failed_share);
+                known.added_seconds = known.added_seconds.max(endpoint.added_seconds);
+            }
+            None if count < MAX_AFFECTED => incident.affected.push(endpoint.clone()),
+            None => {}
+        }
+    }
+    std::mem::replace(&mut incident.cause, finding.clone())
+}
+
+/// Records a finding in its incident. `has_cause` is whether the same inspection has found the incident's cause.
+fn add_finding(incident: &mut Incident, finding: &Finding, has_cause: bool, time_s: i64) {
+    let known = incident.related.iter().position(|known| is_same_problem(known, finding));
+    let explains_more = finding.kind < incident.cause.kind || (finding.kind == incident.cause.kind && !has_cause);
+
+    if is_same_problem(&incident.cause, finding) {
+        if supersedes(finding, &incident.cause, time_s) {
+            set_cause(incident, finding);
+        }
+    } else if explains_more && finding.recovered_s.is_none() {
+        let previous = set_cause(incident, finding);
+        incident.related.retain(|known| !is_same_problem(known, finding));
+        incident.related.insert(0, previous);
+        incident.related.truncate(MAX_RELATED_FINDINGS);
+        add_event(incident, time_s, IncidentEventKind::CauseRevised, &finding.summary, "");
+    } else if let Some(index) = known {
+        if supersedes(finding, &incident.related[index], time_s) {
+            incident.related[index] = finding.clone();
+        }
+    } else if incident.related.len() < MAX_RELATED_FINDINGS {
+        incident.related.push(finding.clone());
+        add_event(incident, time_s, IncidentEventKind::Finding, &finding.summary, "");
+    }
+
+    if finding.severity > incident.severity && is_open(incident) {
+        incident.severity = finding.severity;
+        add_event(incident, time_s, IncidentEventKind::Escalated, &finding.summary, "");
+    }
+}
+
+/// Updates the status of an incident, given the findings that sustain it.
+fn update_status(incident: &mut Incident, findings: &[&Finding], time_s: i64) {
+    if findings.iter().any(|finding| finding.recovered_s.is_none()) {
+        if incident.recovered_s.or(incident.resolved_s).is_some() {
+            add_event(incident, time_s, IncidentEventKind::Reopened, "The problem is present again.", "");
+        }
+        incident.status = IncidentStatus::Open;
+        incident.recovered_s = None;
+        incident.resolved_s = None;
+        return;
+    }
+    if !is_open(incident) {
+        return;
+    }
+
+    match incident.recovered_s {
+        None => {
+            let recovered_s = findings.iter().filter_map(|finding| finding.recovered_s).max().unwrap_or(time_s);
+            let text = match time_s - incident.onset_s {
+                ..MAX_BASELINE_AGE_S => "The problem is no longer found.",
+                _ => "The problem is no longer found. After a day, a changed level counts as normal.",
+            };
+            incident.recovered_s = Some(recovered_s);
+            add_event(incident, time_s, IncidentEventKind::Recovered, text, "");
+        }
+        Some(recovered_s) if time_s - recovered_s >= RESOLVE_AFTER_S => {
+            incident.status = IncidentStatus::Resolved;
+            incident.resolved_s = Some(time_s);
+            add_event(incident, time_s, IncidentEventKind::Resolved, "The problem has been absent for 10 minutes.", "");
+        }
+        Some(_) => {}
+    }
+}
+
+/// Applies the findings of an inspection. Returns a warning if some of them got no incident.
+pub(super) fn track(incidents: &mut Vec<Incident>, report: &InspectionReport) -> Option<String> {
+    let time_s = report.window.end_ms / 1000;
+    let lacks_data = report.findings.iter().any(is_total_outage);
+    let is_relevant = |finding: &&Finding| {
+        finding.severity > Severity::Info
+            && (!lacks_data || is_total_outage(finding))
+            && !incidents.iter().any(|incident| is_expected(incident, finding, time_s))
+    };
+    let mut findings: Vec<&Finding> = report.findings.iter().filter(is_relevant).collect();
+    findings.sort_by_key(|finding| finding.kind);
+
+    let is_found = |incident: &Incident| findings.iter().any(|finding| is_same_problem(&incident.cause, finding));
+    let mut assigned: Vec<Vec<&Finding>> = vec![Vec::new(); incidents.len()];
+    let mut skipped = BTreeSet::new();
+
+    for finding in &findings {
+        // An inspection of an earlier time does not change later incidents.
+        let mut candidates = incidents.iter().enumerate().filter(|(_, incident)| incident.opened_s <= time_s);
+        let repeated = candidates.clone().find(|(_, incident)| is_repetition(incident, finding, time_s));
+        let found = repeated.or_else(|| candidates.find(|(_, incident)| is_related(incident, finding, is_found(incident))));
+
+        if let Some((index, incident)) = found {
+            let has_cause = is_found(incident);
+            add_finding(&mut incidents[index], finding, has_cause, time_s);
+            assigned[index].push(finding);
+        } else if incidents.iter().filter(|incident| is_open(incident)).count() < MAX_OPEN_INCIDENTS {
+            incidents.push(open_incident(finding, report));
+            assigned.push(vec![finding]);
+        } else {
+            skipped.insert(&finding.entity);
+        }
+    }
+
+    for (incident, mut findings) in incidents.iter_mut().zip(assigned) {
+        findings.retain(|finding| is_sustaining(incident, finding));
+        // Without data, nothing is known about the other problems.
+        if incident.opened_s <= time_s && !(lacks_data && findings.is_empty()) {
+            update_status(incident, &findings, time_s);
+        }
+    }
+
+    let count = skipped.len();
+    (count > 0).then(|| format!("{MAX_OPEN_INCIDENTS} incidents are open, so the findings of {count} more entities got none"))
+}

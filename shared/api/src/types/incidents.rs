@@ -1,0 +1,142 @@
+//! Incidents: the problems that inspection has found, each with its history.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tricord_model::period::Period;
+
+use super::causes::AffectedEndpoint;
+use super::changes::Change;
+use super::inspection::{Finding, Severity};
+use crate::parameters::parameters;
+use crate::time::TimeParam;
+
+parameters! {
+    /// The parameters of the incident list.
+    pub struct IncidentsParams {
+        /// `open` or `resolved`. The default is both.
+        pub status: String,
+        /// Omits the incidents that were resolved before this time.
+        pub start: Option<TimeParam>,
+        /// Omits the incidents that started after this time.
+        pub end: Option<TimeParam>,
+        /// The maximum number of results. The default is 100.
+        pub limit: Option<u64>,
+    }
+}
+
+parameters! {
+    /// The parameters of a request for one incident.
+    pub struct IncidentParams {
+        /// `json` or `markdown`. The default is `json`.
+        pub format: String,
+    }
+}
+
+/// Whether an incident needs attention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum IncidentStatus {
+    Open,
+    /// The problem has been absent for 10 minutes, or was marked as expected.
+    Resolved,
+}
+
+/// One problem. Its JSON is both the stored document and the API's response. Times are in Unix seconds.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Incident {
+    /// The date and time at which the incident was opened, and a random suffix, such as `20260304-1402-9f3c`.
+    pub id: String,
+    pub status: IncidentStatus,
+    /// The highest severity so far.
+    pub severity: Severity,
+    /// The summary of the cause.
+    pub summary: String,
+    #[serde(rename = "onset")]
+    pub onset_s: i64,
+    #[serde(rename = "opened")]
+    pub opened_s: i64,
+    /// The end of the problem. An open incident with this time is recovering.
+    #[serde(rename = "recovered", skip_serializing_if = "Option::is_none")]
+    pub recovered_s: Option<i64>,
+    #[serde(rename = "resolved", skip_serializing_if = "Option::is_none")]
+    pub resolved_s: Option<i64>,
+    /// Until this time, the same problem opens no incident unless its harm doubles.
+    #[serde(rename = "expected_until", skip_serializing_if = "Option::is_none")]
+    pub expected_until_s: Option<i64>,
+    /// The finding that explains the incident, at its worst.
+    pub cause: Finding,
+    /// The other findings about the same problem.
+    pub related: Vec<Finding>,
+    /// The entry points that were harmed at any time, with their worst figures.
+    pub affected: Vec<AffectedEndpoint>,
+    /// The alerts that fired for the involved services.
+    pub alerts: Vec<IncidentAlert>,
+    /// The changes of the involved services from an hour before the onset, newest first.
+    pub changes: Vec<Change>,
+    /// The name of the snapshot that preserves the evidence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<String>,
+    /// The normal period that the incident is compared with.
+    pub baseline: Period,
+    /// Oldest first.
+    pub timeline: Vec<IncidentEvent>,
+}
+
+/// An alert of a rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct IncidentAlert {
+    pub labels: BTreeMap<String, String>,
+}
+
+/// The kind of an entry in a timeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum IncidentEventKind {
+    Opened,
+    /// The severity rose.
+    Escalated,
+    /// Another finding became the cause.
+    CauseRevised,
+    /// A related finding joined.
+    Finding,
+    Alert,
+    Change,
+    Snapshot,
+    Recovered,
+    Reopened,
+    Resolved,
+    /// The incident was marked as expected, or the mark was removed.
+    Expected,
+    Note,
+}
+
+/// An entry in the timeline of an incident.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct IncidentEvent {
+    #[serde(rename = "time")]
+    pub time_s: i64,
+    pub kind: IncidentEventKind,
+    pub text: String,
+    /// The user or token that added the entry. It is empty for entries that Tricord added.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub author: String,
+}
+
+/// Incidents, the open ones first, and then by severity and the newest first.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct IncidentList {
+    pub incidents: Vec<Incident>,
+    /// Whether this server inspects continuously. If not, no new incidents are opened.
+    pub inspection_enabled: bool,
+}
+
+/// A note, or the reason for marking an incident.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct IncidentNote {
+    pub text: String,
+    /// The name to record if the client is not authenticated.
+    pub by: String,
+}

@@ -1,0 +1,119 @@
+//! Inspection: the checks that find problems without rules.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tricord_model::period::Period;
+
+use super::causes::{AffectedEndpoint, CauseEvidence};
+use super::changes::Change;
+use super::entities::EntityId;
+use crate::parameters::parameters;
+use crate::time::TimeParam;
+
+parameters! {
+    /// The parameters of an inspection.
+    pub struct InspectParams {
+        /// The inspected time. The default is now.
+        pub time: Option<TimeParam>,
+    }
+}
+
+/// How urgent a finding is.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// An anomaly without known harm. It opens no incident.
+    #[default]
+    Info,
+    /// A problem that can wait for working hours.
+    Warning,
+    /// A problem that harms users now, or will within hours.
+    Critical,
+}
+
+impl Severity {
+    /// Returns the name that the API uses.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Info => "info",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+/// The check that produced a finding. If several findings describe one problem, the earliest kind names it.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum FindingKind {
+    /// No source sends data anymore, or no source sends one of the signals. The entity is the tenant's `pipeline`.
+    IngestionOutage,
+    /// Requests fail, are slow or are missing because of the entity.
+    Harm,
+    /// The entity reports that it is down, or cannot be scraped.
+    Unavailable,
+    /// The entity restarts repeatedly.
+    RestartLoop,
+    /// The entity has stopped sending data, while others continue.
+    Silence,
+    /// A resource of the entity is exhausted or nearly exhausted, or a certificate has expired.
+    Saturation,
+    /// A resource of the entity will be exhausted, or a certificate will expire.
+    Forecast,
+    /// The entity behaves abnormally, but no harm to requests was measured.
+    #[default]
+    Anomaly,
+    /// An SLO uses its error budget too fast.
+    SloBurn,
+}
+
+/// A problem of one entity.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Finding {
+    pub kind: FindingKind,
+    pub entity: EntityId,
+    pub severity: Severity,
+    /// States what is wrong, since when, who is affected and the next step.
+    pub summary: String,
+    /// Distinguishes the problems of one entity and kind, such as `failures KeyError` or `disk utilization`.
+    pub symptom: String,
+    /// The start of the problem in Unix seconds, if it is known.
+    #[serde(rename = "onset", skip_serializing_if = "Option::is_none")]
+    pub onset_s: Option<i64>,
+    /// The end of the problem in Unix seconds, if it has just ended.
+    #[serde(rename = "recovered", skip_serializing_if = "Option::is_none")]
+    pub recovered_s: Option<i64>,
+    /// The time at which a forecast reaches its limit, in Unix seconds.
+    #[serde(rename = "predicted_time", skip_serializing_if = "Option::is_none")]
+    pub predicted_s: Option<i64>,
+    /// The share of requests that fail, plus a tenth of the share of time that requests lose.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub harm: Option<f64>,
+    /// The entities from the most affected service to this entity.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub path: Vec<EntityId>,
+    /// The harmed entry points, the most affected first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub affected: Vec<AffectedEndpoint>,
+    /// The deployment or other change that explains the onset.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<Change>,
+    pub evidence: Vec<CauseEvidence>,
+}
+
+/// The result of an inspection.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct InspectionReport {
+    /// The period whose requests were compared with the baseline. It ends at the inspected time.
+    pub window: Period,
+    pub baseline: Period,
+    /// The most severe first.
+    pub findings: Vec<Finding>,
+    /// The data that was checked, such as `spans of 5 services`.
+    pub checked: Vec<String>,
+}
