@@ -25,7 +25,7 @@ use crate::session::CorrelationSession;
 pub(crate) use directory::{host_entity, EntityDirectory, host_name, service_entity, workload_name};
 pub(crate) use example::{FailureExample, load_log_example, load_span_example};
 pub(crate) use health_metrics::{MetricSeries, assign_exporters};
-pub(crate) use operation::{CallTarget, Operation, OperationSource, PeerSystem, StepCell, quote_attribute};
+pub(crate) use operation::{CallTarget, Operation, OperationSource, PeerSystem, StepCell};
 pub(crate) use timeline::{Timeline, TimelineSegment};
 
 /// The number of queries that a reader runs concurrently.

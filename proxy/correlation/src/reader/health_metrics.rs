@@ -28,6 +28,8 @@ const IGNORED_SUFFIXES: [&str; 6] =
     ["_bucket", "_sum", "_info", "_created", "_time_seconds", "_timestamp_seconds"];
 const IGNORED_PREFIXES: [&str; 3] = ["scrape_", "ALERTS", "traces_"];
 
+type MetricFilter = fn(&MetricDefinition) -> bool;
+
 /// One series of a metric definition.
 #[derive(Clone, Debug)]
 pub(crate) struct MetricSeries {
@@ -122,7 +124,7 @@ impl SystemReader<'_> {
     #[tricord_runtime::boxed_future]
     pub(crate) async fn read_selected_metrics(
         &self,
-        is_selected: for<'d> fn(&'d MetricDefinition) -> bool,
+        is_selected: MetricFilter,
     ) -> Result<Vec<MetricSeries>, Error> {
         let mut metrics = Vec::new();
         for definition in self.definitions.metrics.iter().filter(|definition| is_selected(definition)) {
