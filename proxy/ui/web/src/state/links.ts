@@ -1,6 +1,6 @@
-// Links to the screens that show a service, a trace, an alert or the result of a query.
+// Links to the screens that show an entity, a service, a trace, an alert or the result of a query.
 
-import type { RelatedQuery, ServiceId } from "../api/generated";
+import type { EntityId, EntityKind, RelatedQuery, ServiceId } from "../api/generated";
 import { LANGUAGE_SCREENS } from "../api/series";
 import type { Labels } from "../lib/format";
 import type { TimeRange } from "../lib/time";
@@ -10,12 +10,23 @@ import { type Params, screenHref } from "./url";
 /** The fields that a link needs from a query that the server suggests. Times are Unix seconds. */
 type LinkedQuery = Pick<RelatedQuery, "language" | "query" | "span_id" | "start" | "end">;
 
-function scopeParams({ namespace, environment }: ServiceId): Params {
+const SERVICE_PARTS: readonly EntityKind[] = ["endpoint", "instance", "exception"];
+
+function scopeParams({ namespace, environment }: Omit<ServiceId, "service">): Params {
   return { namespace, ...(environment && { env: environment }) };
 }
 
 export function serviceHref(id: ServiceId, params?: Params): string {
   return screenHref("service", { name: id.service, ...scopeParams(id), ...params });
+}
+
+/** Returns a link to the screen that shows an entity. The parts of a service are on the service's screen. */
+export function entityHref(id: EntityId): string {
+  const { kind, name, parent } = id;
+  if (kind === "slo") return screenHref("slo", { name });
+  if (kind === "service") return serviceHref({ ...id, service: name });
+  if (parent && SERVICE_PARTS.includes(kind)) return serviceHref({ ...id, service: parent });
+  return screenHref("entity", { kind, name, parent, ...scopeParams(id) });
 }
 
 export function investigateServiceHref(id: ServiceId): string {

@@ -17,6 +17,8 @@ export type ScreenName =
   | "services"
   | "service"
   | "map"
+  | "entities"
+  | "entity"
   | "sql"
   | "targets"
   | "agents"
