@@ -72,4 +72,5 @@ test("finds the native trace IDs of agents", () => {
 test("reads the time, the level and the service", () => {
   const { timeMs, level, service } = summarize("down", { detected_level: "critical" });
   assert.deepEqual([timeMs, level, service], [1_777_629_600_123, "fatal", "shop"]);
+  assert.equal(summarize("down", { detected_level: "SEVERE" }).level, "error");
 });

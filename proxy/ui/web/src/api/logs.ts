@@ -60,7 +60,10 @@ export interface LogSummary {
 
 /** Converts a value of `detected_level`. */
 export function toLogLevel(text: string | undefined): LogLevel {
-  return text === "critical" ? "fatal" : (LOG_LEVELS.find((level) => level === text) ?? "unknown");
+  if (text === "critical") return "fatal";
+  // `java.util.logging` has this name for errors.
+  if (text === "SEVERE") return "error";
+  return LOG_LEVELS.find((level) => level === text) ?? "unknown";
 }
 
 /** Parses JSON. Numbers keep their text where the browser provides it, because 64-bit IDs would be rounded. */

@@ -11,7 +11,7 @@ import { addFieldFilter, addParsers, appendStage, LEVEL_FIELD, type QueryField }
 import { useFields } from "./useFields";
 import { showQuery } from "./viewState";
 
-const ERROR_FILTER = `| ${LEVEL_FIELD}=~"error|critical|fatal"`;
+const ERROR_FILTER = `| ${LEVEL_FIELD}=~"error|critical|fatal|SEVERE"`;
 const SELECTIONS = [
   { value: "errors", label: "Error lines" },
   { value: "query", label: "Matching lines" },
