@@ -46,6 +46,8 @@ const VIEWS = {
   services: { path: "services" },
   service: { path: "services", clicks: (page) => [rowsOf(page, "Services").getByRole("link")] },
   map: { path: "map" },
+  entities: { path: "entities" },
+  entity: { path: "entities", clicks: (page) => [rowsOf(page, "Entities").getByRole("link")] },
   "metric-browser": { path: "metrics" },
   metrics: { path: `metrics?q=${encodeURIComponent(LATENCY)}` },
   logs: { path: "logs" },

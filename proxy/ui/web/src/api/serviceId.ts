@@ -23,7 +23,7 @@ export function serviceLabels({ service, namespace, environment }: ServiceId): L
   };
 }
 
-export function formatScope({ namespace, environment }: ServiceId): string {
+export function formatScope({ namespace, environment }: Omit<ServiceId, "service">): string {
   return [namespace, environment].filter(Boolean).join(" · ");
 }
 

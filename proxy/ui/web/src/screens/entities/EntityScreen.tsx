@@ -1,6 +1,101 @@
+// One entity other than a service. The screen knows no technologies: it shows what the API returns.
+
+import { Layers } from "lucide-react";
 import type { ReactElement } from "react";
+import type { Entity, EntityKind } from "../../api/generated";
+import { formatScope } from "../../api/serviceId";
+import { Link } from "../../components/Link";
+import { Panel, QueryResult } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
+import { Badge, EmptyState, NoResults } from "../../components/status";
+import { entityHref } from "../../state/links";
+import { useEnvironment } from "../../state/session";
+import { useParam } from "../../state/url";
+import { MeasureSummary } from "../services/measures";
+import { EntityLogs } from "./EntityLogs";
+import { EntitiesPanel, formatKind } from "./EntityTable";
+import { entityKey, filterKind, findEntity, findSources, findTargets, mergeMetrics } from "./entities";
+import { FindingsPanel } from "./FindingsPanel";
+import { MetricCharts } from "./MetricCharts";
+import { StatementsPanel } from "./StatementsPanel";
+import { useEntities } from "./useEntities";
 
 export default function EntityScreen(): ReactElement {
-  return <Screen title="Entity">{null}</Screen>;
+  const wanted = {
+    kind: useParam("kind") as EntityKind,
+    name: useParam("name"),
+    parent: useParam("parent"),
+    namespace: useParam("namespace"),
+    environment: useEnvironment(),
+  };
+  // The response covers all environments, because a host or an exporter often has none.
+  const query = useEntities({});
+  const entities = query.response?.data.entities ?? [];
+  const matches = findEntity(entities, wanted);
+  const entity = matches.length === 1 ? matches[0] : undefined;
+
+  const choices = matches.map((id) => (
+    <Link key={entityKey(id)} className="button default" href={() => entityHref(id)}>
+      {[id.parent, formatScope(id)].filter(Boolean).join(" · ")}
+    </Link>
+  ));
+  return (
+    <Screen title={wanted.name || "Entity"} hasHeading toolbar={entity && <EntityBadges entity={entity} />}>
+      <QueryResult query={query} skeletonHeight={212}>
+        {() => {
+          if (entity) return <EntityDetails key={entityKey(entity)} entity={entity} entities={entities} />;
+          if (matches.length > 0)
+            return <EmptyState icon={Layers} title="Several entities have this name" action={choices} />;
+          return (
+            <NoResults title="No data from this entity">Check the time range and the environment.</NoResults>
+          );
+        }}
+      </QueryResult>
+    </Screen>
+  );
+}
+
+function EntityBadges({ entity }: { entity: Entity }): ReactElement {
+  return (
+    <>
+      <Badge tone="accent">{formatKind(entity)}</Badge>
+      {entity.system && <Badge>{entity.system}</Badge>}
+      {entity.namespace && <Badge>namespace: {entity.namespace}</Badge>}
+      {entity.environment && <Badge>environment: {entity.environment}</Badge>}
+    </>
+  );
+}
+
+function EntityDetails({ entity, entities }: { entity: Entity; entities: readonly Entity[] }): ReactElement {
+  const parts = findSources(entities, "part_of", [entity]);
+  const statements = filterKind(parts, "statement");
+  const instances = parts.filter(({ kind }) => kind !== "statement");
+  const processes = findSources(entities, "runs_on", [entity]);
+  const callers = findSources(entities, "calls", [entity, ...statements]);
+
+  // The metrics and logs of a workload's pods belong to their service.
+  const services = filterKind(findTargets(entities, "part_of", instances), "service");
+  const namesakes = findEntity(entities, { ...entity, kind: "service" });
+  const owners = entity.kind === "workload" && services.length === 0 ? namesakes : services;
+  const logSources = entity.kind === "host" ? [entity] : [...services, ...namesakes];
+  const logSource = logSources.find(({ signals }) => signals.includes("logs"));
+
+  return (
+    <div className="stack">
+      <FindingsPanel entities={[entity, ...parts, ...owners]} />
+      {entity.request_rate !== undefined && (
+        <Panel title="Traffic">
+          <MeasureSummary stats={entity} />
+        </Panel>
+      )}
+      <MetricCharts metrics={mergeMetrics([entity, ...owners, ...instances])} />
+      <StatementsPanel statements={statements} />
+      <EntitiesPanel title="Instances" entities={[...instances, ...processes]} />
+      <EntitiesPanel title="Callers" entities={callers} />
+      <EntitiesPanel title="Consumers" entities={findTargets(entities, "calls", [entity])} />
+      <EntitiesPanel title="Part of" entities={findTargets(entities, "part_of", [entity])} />
+      <EntitiesPanel title="Hosts" entities={findTargets(entities, "runs_on", instances)} />
+      {logSource && <EntityLogs source={logSource} />}
+    </div>
+  );
 }

@@ -64,6 +64,7 @@ interface LogTableProps {
   onOpen(record: LogRecord): void;
   onEndReached?(): void;
   startsAtSelection?: boolean;
+  maxHeight?: number;
 }
 
 export function LogTable({ records, onOpen, ...props }: LogTableProps): ReactElement {

@@ -32,7 +32,18 @@ function toLevelSeries(data: MatrixData): ChartSeries[] {
     .sort((a, b) => rank(a) - rank(b));
 }
 
-export function VolumePanel({ query }: { query: string }): ReactElement {
+interface VolumePanelProps {
+  title?: string;
+  query: string;
+  /** Called with a narrower query if the user selects a level. */
+  onQuery?(query: string): void;
+}
+
+export function VolumePanel({
+  title = "Volume",
+  query,
+  onQuery = showQuery,
+}: VolumePanelProps): ReactElement {
   const range = useTimeRange();
   const stepMs = chooseStepMs(range, MAX_BARS);
   const markers = useChangeMarkers(range);
@@ -48,7 +59,7 @@ export function VolumePanel({ query }: { query: string }): ReactElement {
       className="button quiet small"
       title={`Show only the level ${name}`}
       onClick={() =>
-        showQuery(
+        onQuery(
           addLogFilter(query, { name: LEVEL_FIELD, value: name, source: "metadata", isExcluded: false }),
         )
       }
@@ -59,7 +70,7 @@ export function VolumePanel({ query }: { query: string }): ReactElement {
   ));
   return (
     <QueryPanel
-      title="Volume"
+      title={title}
       className="logs-volume"
       note={`Lines per ${formatSeconds(stepMs / 1000)}`}
       actions={<span className="logs-legend">{legend}</span>}

@@ -13,6 +13,7 @@ import {
 } from "../../lib/format";
 import { hasNotableErrors, type RequestStats } from "./health";
 import type { TrafficSeries } from "./traffic";
+import "./services.css";
 
 export interface Measure {
   header: string;
@@ -73,4 +74,24 @@ export function measureColumn(measure: Measure): TableColumn<RequestStats> {
     sortValue: measure.read,
     render: (stats) => <MeasureValue measure={measure} stats={stats} />,
   };
+}
+
+/** Returns the columns of the measures that at least one row has. */
+export function measureColumns(rows: readonly RequestStats[]): TableColumn<RequestStats>[] {
+  return MEASURES.filter((measure) => rows.some((row) => measure.read(row) !== undefined)).map(measureColumn);
+}
+
+export function MeasureSummary({ stats }: { stats: RequestStats }): ReactElement {
+  return (
+    <dl className="measure-summary">
+      {MEASURES.filter((measure) => measure.read(stats) !== undefined).map((measure) => (
+        <div key={measure.series}>
+          <dt className="secondary">{measure.title}</dt>
+          <dd>
+            <MeasureValue measure={measure} stats={stats} />
+          </dd>
+        </div>
+      ))}
+    </dl>
+  );
 }
