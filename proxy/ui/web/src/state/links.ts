@@ -33,6 +33,11 @@ export function investigateServiceHref(id: ServiceId): string {
   return screenHref("investigate", { service: id.service, ...scopeParams(id) });
 }
 
+/** Returns a link to the form for a new SLO of a service, or of one of its endpoints. */
+export function createSloHref(id: ServiceId, endpoint?: string): string {
+  return screenHref("slos", { create: 1, service: id.service, ...scopeParams(id), endpoint });
+}
+
 export function investigateAlertHref(labels: Labels): string {
   return screenHref("investigate", { alert: JSON.stringify(labels) });
 }

@@ -5,18 +5,11 @@ import { type ReactElement, type ReactNode, useState } from "react";
 import type { MapEdge, MapNode } from "../../api/generated";
 import { formatScope, serviceKey } from "../../api/serviceId";
 import { cssColor, serviceColor } from "../../lib/colors";
-import { formatPercent } from "../../lib/format";
+import { formatPercent, formatSeconds } from "../../lib/format";
+import type { ServiceGraph } from "../services/callGraph";
 import { hasNotableErrors } from "../services/health";
-import { ERRORS, MeasureValue, RATE } from "../services/measures";
-import {
-  type EdgeRoute,
-  edgeKey,
-  layOut,
-  NODE_SIZE,
-  type Point,
-  routeEdges,
-  type ServiceGraph,
-} from "./graph";
+import { ERRORS, LATENCY, MeasureValue, RATE } from "../services/measures";
+import { type EdgeRoute, edgeKey, layOut, NODE_SIZE, type Point, routeEdges } from "./graph";
 import { PanZoom } from "./PanZoom";
 
 const NODE_KINDS = {
@@ -127,6 +120,11 @@ function NodeContent({ node }: { node: MapNode }): ReactElement {
           </>
         )}
       </span>
+      {node.latency_seconds && (
+        <span className="secondary">
+          p95 <MeasureValue measure={LATENCY} stats={node} />
+        </span>
+      )}
     </>
   );
 }
@@ -137,6 +135,7 @@ function EdgeLabel({ edge, label }: EdgeRoute): ReactNode {
   return (
     <span className="map-label" style={{ left: label.x, top: label.y }} aria-hidden>
       {RATE.format(edge.request_rate)}
+      {edge.meanSeconds !== undefined && <span>{formatSeconds(edge.meanSeconds)}</span>}
       {hasNotableErrors(edge) && (
         <span className="text-error">{formatPercent(edge.error_ratio ?? 0)} errors</span>
       )}

@@ -1,7 +1,7 @@
 // The service map: all services, or the callers and callees of one.
 
 import { Waypoints } from "lucide-react";
-import { type ReactElement, useState } from "react";
+import { type ReactElement, useMemo, useState } from "react";
 import type { MapNode, ServiceId, ServiceMap } from "../../api/generated";
 import { secondsParams } from "../../api/series";
 import { findService, serviceKey } from "../../api/serviceId";
@@ -15,9 +15,11 @@ import { pluralize } from "../../lib/format";
 import { useEnvironment } from "../../state/session";
 import { useTimeRange } from "../../state/timeRange";
 import { screenHref, setParams, useParam } from "../../state/url";
+import { useEntities } from "../entities/useEntities";
+import { joinEntities, type ServiceGraph } from "../services/callGraph";
 import { compareWorstFirst } from "../services/health";
 import { hasSpans } from "../services/traffic";
-import { MAX_EDGES, MAX_NODES, type ServiceGraph, selectEdges, selectNeighborhood } from "./graph";
+import { MAX_EDGES, MAX_NODES, selectEdges, selectNeighborhood } from "./graph";
 import { MapGraph } from "./MapGraph";
 import { NodePanel } from "./NodePanel";
 import "./map.css";
@@ -63,7 +65,14 @@ function MapPanel({ wanted }: { wanted: ServiceId }): ReactElement {
     path: "/api/v1/service_map",
     params: { ...wanted, ...secondsParams(useTimeRange()) },
   });
-  const map = query.response?.data ?? { services: [], edges: [] };
+  const entitiesQuery = useEntities({ environment: wanted.environment });
+  const data = query.response?.data;
+  const entities = entitiesQuery.response?.data.entities;
+  const map = useMemo(
+    () => joinEntities(data ?? { services: [], edges: [] }, entities ?? []),
+    [data, entities],
+  );
+
   const [centerKey, setCenterKey] = useState("");
   const view = selectView(map, wanted, centerKey);
   if (view.center && serviceKey(view.center) !== centerKey) setCenterKey(serviceKey(view.center));
@@ -85,6 +94,7 @@ function MapPanel({ wanted }: { wanted: ServiceId }): ReactElement {
       className="fill"
       isFlush
       query={query}
+      supportingQueries={[entitiesQuery]}
     >
       {() =>
         view.services.length === 0 ? (

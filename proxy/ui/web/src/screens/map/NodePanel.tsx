@@ -1,25 +1,23 @@
 // The side panel of the selected node of the map.
 
 import type { ReactElement } from "react";
-import type { MapNode } from "../../api/generated";
 import { Link } from "../../components/Link";
 import { SidePanel } from "../../components/SidePanel";
 import { ServiceName } from "../../components/status";
-import { mapHref, serviceHref } from "../../state/links";
+import { mapHref } from "../../state/links";
 import { setParams } from "../../state/url";
-import { CALL_DIRECTIONS, CallsTable } from "../services/CallsTable";
-import { MEASURES, MeasureValue } from "../services/measures";
-import { hasSpans } from "../services/traffic";
-import type { ServiceGraph } from "./graph";
+import { CALL_DIRECTIONS, CallsTable, nodeHref } from "../services/CallsTable";
+import type { CallNode, ServiceGraph } from "../services/callGraph";
+import { MeasureSummary } from "../services/measures";
 
-export function NodePanel({ node, map }: { node: MapNode; map: ServiceGraph }): ReactElement {
+export function NodePanel({ node, map }: { node: CallNode; map: ServiceGraph }): ReactElement {
   const actions = (
     <>
       <Link className="button default" href={() => mapHref(node)}>
         Show neighbors
       </Link>
-      <Link className="button primary" href={() => serviceHref(node)}>
-        Open service
+      <Link className="button primary" href={() => nodeHref(node)}>
+        Open {node.peer?.kind === "external" ? "external API" : (node.peer?.kind ?? "service")}
       </Link>
     </>
   );
@@ -30,21 +28,10 @@ export function NodePanel({ node, map }: { node: MapNode; map: ServiceGraph }): 
       actions={actions}
       onClose={() => setParams({ node: undefined })}
     >
-      {hasSpans(node) && (
-        <dl className="map-measures">
-          {MEASURES.map((measure) => (
-            <div key={measure.series}>
-              <dt className="secondary">{measure.title}</dt>
-              <dd>
-                <MeasureValue measure={measure} stats={node} />
-              </dd>
-            </div>
-          ))}
-        </dl>
-      )}
+      {node.request_rate !== undefined && <MeasureSummary stats={node} />}
       {CALL_DIRECTIONS.map((direction) => (
         <div key={direction.title} className="map-calls">
-          <CallsTable service={node} edges={map.edges} direction={direction} />
+          <CallsTable service={node} graph={map} direction={direction} />
         </div>
       ))}
     </SidePanel>

@@ -3,7 +3,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { MapEdge } from "../../api/generated";
-import { layOut, MAX_NODES, routeEdges, type ServiceGraph, selectNeighborhood } from "./graph";
+import type { ServiceGraph } from "../services/callGraph";
+import { layOut, MAX_NODES, routeEdges, selectNeighborhood } from "./graph";
 
 function call(client: string, server: string, errors = 0): MapEdge {
   const stats = { requests: 10, errors, request_rate: 1, error_ratio: errors / 10 };

@@ -1,19 +1,17 @@
 // Selects the part of the service map to draw, and lays it out from left to right.
 
 import { Graph, layout } from "@dagrejs/dagre";
-import type { MapEdge, ServiceId, ServiceMap } from "../../api/generated";
+import type { ServiceId } from "../../api/generated";
 import { serviceKey } from "../../api/serviceId";
+import type { CallEdge, ServiceGraph } from "../services/callGraph";
 
 /** Larger graphs are unreadable, and take too long to lay out. */
 export const MAX_NODES = 50;
 export const MAX_EDGES = 150;
-export const NODE_SIZE = { width: 176, height: 52 };
-const LABEL_SIZE = { width: 56, height: 24 };
+export const NODE_SIZE = { width: 176, height: 64 };
+const LABEL_SIZE = { width: 56, height: 32 };
 /** The places to try for the label of an edge, as fractions of its curve. */
 const LABEL_FRACTIONS = [0.5, 0.65, 0.35, 0.75, 0.25];
-
-/** The nodes and edges of the service map, or of a part of it. */
-export type ServiceGraph = Pick<ServiceMap, "services" | "edges">;
 
 export interface Point {
   x: number;
@@ -29,12 +27,12 @@ export interface MapLayout {
   crossings: Map<string, Point[]>;
 }
 
-export function edgeKey({ client, server, connection_type }: MapEdge): string {
+export function edgeKey({ client, server, connection_type }: CallEdge): string {
   return `${serviceKey(client)}${serviceKey(server)}${connection_type ?? ""}`;
 }
 
 /** Returns at most `limit` edges, preferring those with errors and then the busiest. */
-export function selectEdges(edges: readonly MapEdge[], limit: number): MapEdge[] {
+export function selectEdges(edges: readonly CallEdge[], limit: number): CallEdge[] {
   return [...edges]
     .sort((a, b) => (b.errors ?? 0) - (a.errors ?? 0) || (b.requests ?? 0) - (a.requests ?? 0))
     .slice(0, limit);
@@ -84,14 +82,14 @@ export function layOut({ services, edges }: ServiceGraph): MapLayout {
 }
 
 export interface EdgeRoute {
-  edge: MapEdge;
+  edge: CallEdge;
   /** An SVG path. */
   path: string;
   label: Point;
 }
 
 /** Returns the paths of the edges, with labels that avoid each other if possible. */
-export function routeEdges(edges: readonly MapEdge[], mapLayout: MapLayout): EdgeRoute[] {
+export function routeEdges(edges: readonly CallEdge[], mapLayout: MapLayout): EdgeRoute[] {
   const routes: EdgeRoute[] = [];
   const isFree = ({ x, y }: Point): boolean =>
     routes.every(

@@ -1,12 +1,15 @@
 // The callers or the callees of a service.
 
 import type { ReactElement } from "react";
-import type { MapEdge, ServiceId } from "../../api/generated";
+import type { ServiceId } from "../../api/generated";
 import { serviceKey } from "../../api/serviceId";
 import { DataTable, type TableColumn, TEN_ROWS_HEIGHT } from "../../components/DataTable";
+import { EntityLink } from "../../components/EntityLink";
 import { Badge } from "../../components/status";
-import { serviceHref } from "../../state/links";
+import { formatOptional, formatSeconds } from "../../lib/format";
+import { entityHref, serviceHref } from "../../state/links";
 import { openHref } from "../../state/url";
+import type { CallEdge, CallNode, ServiceGraph } from "./callGraph";
 import { compareWorstFirst } from "./health";
 import { ERRORS, measureColumn, RATE } from "./measures";
 import { ServiceLink } from "./ServiceLink";
@@ -22,32 +25,52 @@ const CONNECTION_LABELS = new Map([
   ["virtual_node", "external"],
 ]);
 
+const LATENCY_COLUMN: TableColumn<CallEdge> = {
+  header: "Mean",
+  width: "68px",
+  isNumeric: true,
+  sortValue: ({ meanSeconds }) => meanSeconds,
+  render: ({ meanSeconds }) => formatOptional(meanSeconds, formatSeconds),
+};
+
+/** Returns a link to the screen of the service or the system that a node stands for. */
+export function nodeHref(node: ServiceId & Pick<CallNode, "peer">): string {
+  return node.peer ? entityHref(node.peer) : serviceHref(node);
+}
+
 interface CallsTableProps {
   service: ServiceId;
-  edges: readonly MapEdge[];
+  graph: ServiceGraph;
   direction: (typeof CALL_DIRECTIONS)[number];
 }
 
-export function CallsTable({ service, edges, direction }: CallsTableProps): ReactElement {
+export function CallsTable({ service, graph, direction }: CallsTableProps): ReactElement {
   const { title, header, own, peer } = direction;
-  const rows = edges.filter((edge) => serviceKey(edge[own]) === serviceKey(service)).sort(compareWorstFirst);
+  const rows = graph.edges
+    .filter((edge) => serviceKey(edge[own]) === serviceKey(service))
+    .sort(compareWorstFirst);
   if (rows.length === 0)
     return <p className="secondary service-no-calls">No {title.toLowerCase()} in this time range.</p>;
-  const columns: TableColumn<MapEdge>[] = [
+
+  const toHref = (id: ServiceId): string =>
+    nodeHref(graph.services.find((node) => serviceKey(node) === serviceKey(id)) ?? id);
+  const columns: TableColumn<CallEdge>[] = [
     {
       header,
       width: "minmax(96px, 1fr)",
       sortValue: (edge) => edge[peer].service,
       render: (edge) => (
         <span className="row">
-          <ServiceLink id={edge[peer]} />
+          <ServiceLink id={edge[peer]} toHref={toHref} />
           {edge.connection_type && (
             <Badge>{CONNECTION_LABELS.get(edge.connection_type) ?? edge.connection_type}</Badge>
           )}
+          {edge.queue && <EntityLink entity={edge.queue} />}
         </span>
       ),
     },
     ...[RATE, ERRORS].map(measureColumn),
+    ...(rows.some(({ meanSeconds }) => meanSeconds !== undefined) ? [LATENCY_COLUMN] : []),
   ];
   return (
     <DataTable
@@ -57,7 +80,7 @@ export function CallsTable({ service, edges, direction }: CallsTableProps): Reac
       rowKey={(edge) => `${serviceKey(edge[peer])}${edge.connection_type}`}
       sortParam={`sort${title}`}
       maxHeight={TEN_ROWS_HEIGHT}
-      onRowAction={(edge) => openHref(serviceHref(edge[peer]))}
+      onRowAction={(edge) => openHref(toHref(edge[peer]))}
     />
   );
 }

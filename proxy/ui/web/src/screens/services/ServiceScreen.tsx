@@ -1,22 +1,37 @@
-// One service: its traffic, versions, operations, instances, callers and callees.
+// One service: its traffic, endpoints, exceptions, statements, versions, instances, calls and runtime metrics.
 
 import { Boxes } from "lucide-react";
 import type { ReactElement } from "react";
-import type { MapNode, ServiceMap } from "../../api/generated";
+import type { EntityList, MapNode, ServiceMap } from "../../api/generated";
 import { secondsParams } from "../../api/series";
 import { findService, formatScope, serviceKey } from "../../api/serviceId";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { Panel, QueryResult } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
-import { EmptyState, NoResults, Notice } from "../../components/status";
+import { EmptyState, NoResults } from "../../components/status";
 import { serviceHref } from "../../state/links";
 import { useEnvironment } from "../../state/session";
 import { useTimeRange } from "../../state/timeRange";
 import { screenHref, useParam } from "../../state/url";
+import {
+  entityKey,
+  filterKind,
+  findSources,
+  findTargets,
+  mergeMetrics,
+  toServiceEntityId,
+  toServiceId,
+} from "../entities/entities";
+import { MetricCharts } from "../entities/MetricCharts";
+import { StatementsPanel } from "../entities/StatementsPanel";
+import { useEntities } from "../entities/useEntities";
 import { CALL_DIRECTIONS, CallsTable } from "./CallsTable";
+import { joinEntities } from "./callGraph";
+import { EndpointsPanel } from "./EndpointsPanel";
+import { ExceptionsPanel } from "./ExceptionsPanel";
 import { InstancesPanel } from "./InstancesPanel";
-import { OperationsPanel } from "./OperationsPanel";
+import { MeasureSummary } from "./measures";
 import { ServiceToolbar } from "./ServiceToolbar";
 import { useServiceQueries } from "./serviceQueries";
 import { TrafficCharts } from "./TrafficCharts";
@@ -45,11 +60,19 @@ function NamedService({ name }: { name: string }): ReactElement {
     path: "/api/v1/service_map",
     params: { service: name, ...secondsParams(useTimeRange()) },
   });
+  const entities = useEntities({ service: name });
   const map = query.response?.data;
-  const matches = findService(map?.services ?? [], wanted);
+
+  // A service that only the metrics of a mesh or of Kubernetes name is an entity, but not in the catalog.
+  const cataloged = findService(map?.services ?? [], wanted);
+  const derived = filterKind(entities.response?.data.entities ?? [], "service").map(
+    (entity): MapNode => ({ ...toServiceId(entity), kind: "service" }),
+  );
+  const matches = cataloged.length > 0 ? cataloged : findService(derived, wanted);
   const [service] = matches;
   if (map && service && matches.length === 1)
-    return <ServiceDetails key={serviceKey(service)} service={service} map={map} query={query} />;
+    return <ServiceDetails key={serviceKey(service)} {...{ service, map, query, entities }} />;
+
   const choices = matches.map((id) => (
     <Link key={serviceKey(id)} className="button default" href={() => serviceHref(id)}>
       {formatScope(id)}
@@ -57,7 +80,7 @@ function NamedService({ name }: { name: string }): ReactElement {
   ));
   return (
     <Screen title={name} hasHeading>
-      <QueryResult query={query} skeletonHeight={212}>
+      <QueryResult<unknown> query={map ? entities : query} skeletonHeight={212}>
         {() =>
           service ? (
             <EmptyState icon={Boxes} title="Several services have this name" action={choices} />
@@ -74,28 +97,49 @@ interface ServiceDetailsProps {
   service: MapNode;
   map: ServiceMap;
   query: ApiQuery<ServiceMap>;
+  entities: ApiQuery<EntityList>;
 }
 
-function ServiceDetails({ service, map, query }: ServiceDetailsProps): ReactElement {
+function ServiceDetails({ service, map, query, entities }: ServiceDetailsProps): ReactElement {
   const { request, queries } = useServiceQueries(service);
   const condition = excludeCaptures(
     serviceCondition(service, findSharedNames(map.services).has(service.service)),
     [service],
   );
+
+  const all = entities.response?.data.entities ?? [];
+  const id = toServiceEntityId(service);
+  const entity = all.find((other) => entityKey(other) === entityKey(id));
+  const parts = findSources(all, "part_of", [id]);
+  const endpoints = filterKind(parts, "endpoint");
+  const graph = joinEntities(map, all);
+  const metrics = entity && (
+    <MetricCharts metrics={mergeMetrics([entity, ...filterKind(parts, "instance")])} />
+  );
+
+  const isTraced = hasSpans(service);
   return (
     <Screen
       title={service.service}
       hasHeading
       toolbar={<ServiceToolbar service={service} queries={queries} />}
     >
-      <QueryResult query={query} supportingQueries={[request]}>
+      <QueryResult query={query} supportingQueries={[request, entities]}>
         {() => (
           <div className="stack">
-            {hasSpans(service) ? (
-              <TrafficCharts service={service} condition={condition} />
-            ) : (
-              <Notice>Request rate, errors and latency need spans, and {service.service} sends none.</Notice>
+            {isTraced && <TrafficCharts service={service} condition={condition} />}
+            {!isTraced && entity?.request_rate !== undefined && (
+              <Panel title="Traffic" note="From request metrics">
+                <MeasureSummary stats={entity} />
+              </Panel>
             )}
+            {!isTraced && metrics}
+            {entities.isLoading && !entities.response && (
+              <div className="skeleton" aria-busy style={{ height: 120 }} />
+            )}
+            {entity && <EndpointsPanel service={entity} endpoints={endpoints} />}
+            <ExceptionsPanel exceptions={filterKind(parts, "exception")} />
+            <StatementsPanel statements={filterKind(findTargets(all, "calls", endpoints), "statement")} />
             <div className="service-columns">
               {service.signals && (
                 <div className="stack">
@@ -103,15 +147,17 @@ function ServiceDetails({ service, map, query }: ServiceDetailsProps): ReactElem
                   <InstancesPanel service={service} />
                 </div>
               )}
-              <div className="stack">
-                {hasSpans(service) && <OperationsPanel service={service} condition={condition} />}
-                {CALL_DIRECTIONS.map((direction) => (
-                  <Panel key={direction.title} title={direction.title} isFlush>
-                    <CallsTable service={service} edges={map.edges} direction={direction} />
-                  </Panel>
-                ))}
-              </div>
+              {(isTraced || graph.edges.length > 0) && (
+                <div className="stack">
+                  {CALL_DIRECTIONS.map((direction) => (
+                    <Panel key={direction.title} title={direction.title} isFlush>
+                      <CallsTable service={service} graph={graph} direction={direction} />
+                    </Panel>
+                  ))}
+                </div>
+              )}
             </div>
+            {isTraced && metrics}
           </div>
         )}
       </QueryResult>

@@ -1,6 +1,15 @@
 // The tags of a service, and the links to its data.
 
-import { ChartLine, ChartNoAxesGantt, ChevronDown, Flame, Logs, ScanSearch, Waypoints } from "lucide-react";
+import {
+  ChartLine,
+  ChartNoAxesGantt,
+  ChevronDown,
+  Flame,
+  Logs,
+  ScanSearch,
+  Target,
+  Waypoints,
+} from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import type { MapNode, RelatedQuery, TagTableSummary } from "../../api/generated";
 import { useTags } from "../../api/tags";
@@ -11,7 +20,7 @@ import { ActionMenu } from "../../components/Overlay";
 import { Badge } from "../../components/status";
 import { toHttpUrl } from "../../lib/escape";
 import { clip } from "../../lib/format";
-import { investigateServiceHref, mapHref, queryHref } from "../../state/links";
+import { createSloHref, investigateServiceHref, mapHref, queryHref } from "../../state/links";
 import { openHref } from "../../state/url";
 import { hasSpans } from "./traffic";
 
@@ -55,6 +64,10 @@ export function ServiceToolbar({
         <Link className="button default" href={() => mapHref(service)}>
           <Waypoints />
           Map
+        </Link>
+        <Link className="button default" href={() => createSloHref(service)}>
+          <Target />
+          Create SLO
         </Link>
         {hasSpans(service) && (
           <Link className="button primary" href={() => investigateServiceHref(service)}>

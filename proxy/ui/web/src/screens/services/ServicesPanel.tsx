@@ -4,7 +4,7 @@ import { BellRing, Crosshair } from "lucide-react";
 import { type ReactElement, type ReactNode, useMemo } from "react";
 import { groupByIncident } from "../../api/alerts";
 import { useServices } from "../../api/catalog";
-import type { ServiceId, ServiceList, ServiceSummary } from "../../api/generated";
+import type { ServiceId, ServiceList } from "../../api/generated";
 import { secondsParams } from "../../api/series";
 import { formatScope, serviceKey } from "../../api/serviceId";
 import { useAlerts } from "../../api/useAlerts";
@@ -17,10 +17,19 @@ import { Badge, EmptyState, NoResults } from "../../components/status";
 import { formatCount, NO_VALUE, pluralize } from "../../lib/format";
 import { chooseStepMs, type TimeRange } from "../../lib/time";
 import { serviceHref } from "../../state/links";
+import { useEnvironment } from "../../state/session";
 import { useTimeRange } from "../../state/timeRange";
 import { openHref } from "../../state/url";
-import { hasNotableErrors, type RankedService, rankServices } from "./health";
-import { ERRORS, MEASURES, type Measure, MeasureValue, measureColumn } from "./measures";
+import { MetricSummary } from "../entities/MetricSummary";
+import { useEntities } from "../entities/useEntities";
+import {
+  addEntities,
+  hasNotableErrors,
+  type ListedService,
+  type RankedService,
+  rankServices,
+} from "./health";
+import { ERRORS, MEASURES, type Measure, MeasureValue, measureColumn, measureColumns } from "./measures";
 import { ServiceLink } from "./ServiceLink";
 import {
   excludeCaptures,
@@ -42,11 +51,11 @@ interface ServiceTrends {
   range: TimeRange;
   stepMs: number;
   queries: ApiQuery<unknown>[];
-  find(service: ServiceSummary): TrafficSeries;
+  find(service: ListedService): TrafficSeries;
 }
 
 /** Loads sparklines with two queries, and with two more if several services have the same name. */
-function useServiceTrends(services: readonly ServiceSummary[]): ServiceTrends {
+function useServiceTrends(services: readonly ListedService[]): ServiceTrends {
   const range = useTimeRange();
   const stepMs = chooseStepMs(range, SPARKLINE_POINTS);
   // A name may also occur outside the selected environment. Without a selection, this is the table's request.
@@ -103,10 +112,22 @@ function trendColumn(measure: Measure, trends: ServiceTrends): TableColumn<Ranke
 function optionalColumn(
   header: string,
   width: string,
-  read: (row: ServiceSummary) => string | undefined,
-): TableColumn<ServiceSummary> {
+  read: (row: ListedService) => string | undefined,
+): TableColumn<ListedService> {
   return textColumn(header, width, read, { isOptional: true });
 }
+
+const HEALTH_COLUMN: TableColumn<ListedService> = {
+  header: "Health",
+  width: "minmax(160px, 3fr)",
+  isOptional: true,
+  render: ({ metrics, signals }) =>
+    metrics?.length ? (
+      <MetricSummary metrics={metrics} />
+    ) : (
+      <span className="secondary">Sends {signals.join(", ")}</span>
+    ),
+};
 
 function NameCell({
   service,
@@ -134,7 +155,7 @@ function NameCell({
 }
 
 function serviceColumns(
-  services: readonly ServiceSummary[],
+  services: readonly ListedService[],
   trends: ServiceTrends,
   toHref: (id: ServiceId) => string,
 ): TableColumn<RankedService>[] {
@@ -150,7 +171,8 @@ function serviceColumns(
     ...(hasScopes ? [optionalColumn("Scope", "minmax(64px, 0.8fr)", formatScope)] : []),
     ...(services.some(hasSpans)
       ? MEASURES.map((measure) => trendColumn(measure, trends))
-      : [optionalColumn("Signals", "1fr", ({ signals }) => signals.join(", "))]),
+      : measureColumns(services)),
+    ...(services.every(hasSpans) ? [] : [HEALTH_COLUMN]),
     ...(hasVersions
       ? [optionalColumn("Version", "72px", ({ current_versions }) => current_versions?.join(", "))]
       : []),
@@ -180,11 +202,17 @@ export function ServicesPanel(props: ServicesPanelProps): ReactElement {
   const { title = "Services", toHref = serviceHref, filter = "", actions, maxHeight } = props;
   const query = useServices(useTimeRange());
   const services = query.response?.data.services;
+  const environment = useEnvironment();
+  const needsEntities = services?.some(
+    (service) => !hasSpans(service) && service.signals.includes("metrics"),
+  );
+  const entitiesQuery = useEntities(needsEntities ? { environment, kind: "service" } : undefined);
+  const entities = entitiesQuery.response?.data.entities;
   const alertsQuery = useAlerts();
   const alerts = alertsQuery.response?.data.alerts;
   const sorted = useMemo(
-    () => rankServices(services ?? [], groupByIncident(alerts ?? [])),
-    [services, alerts],
+    () => rankServices(addEntities(services ?? [], entities ?? []), groupByIncident(alerts ?? [])),
+    [services, entities, alerts],
   );
   const text = filter.trim().toLowerCase();
   const rows = sorted.filter((id) => `${id.service} ${formatScope(id)}`.toLowerCase().includes(text));
@@ -205,7 +233,7 @@ export function ServicesPanel(props: ServicesPanelProps): ReactElement {
       isFlush
       actions={actions}
       query={query}
-      supportingQueries={[alertsQuery, ...trends.queries]}
+      supportingQueries={[alertsQuery, entitiesQuery, ...trends.queries]}
     >
       {() => {
         if (sorted.length === 0) return <NoResults title="No services in this time range" />;

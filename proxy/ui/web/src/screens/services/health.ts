@@ -1,8 +1,10 @@
 // Decides which services look unhealthy, and orders them.
 
 import type { Incident } from "../../api/alerts";
-import type { LatencyQuantiles, ServiceId, ServiceSummary } from "../../api/generated";
-import { findService } from "../../api/serviceId";
+import type { Entity, EntityMetric, LatencyQuantiles, ServiceId, ServiceSummary } from "../../api/generated";
+import { findService, serviceKey } from "../../api/serviceId";
+import { toServiceId } from "../entities/entities";
+import { hasSpans } from "./traffic";
 
 /** Most services fail now and then, so lower ratios are not highlighted. */
 const NOTABLE_ERROR_RATIO = 0.02;
@@ -23,19 +25,40 @@ export function compareWorstFirst(a: RequestStats, b: RequestStats): number {
   );
 }
 
-export interface RankedService extends ServiceSummary {
+export interface ListedService extends Omit<ServiceSummary, "first_seen" | "last_seen"> {
+  /** The health metrics of a service without spans. */
+  metrics?: EntityMetric[];
+}
+
+/** Adds the traffic and the health metrics of services without spans, and the services that only metrics name. */
+export function addEntities(
+  services: readonly ServiceSummary[],
+  entities: readonly Entity[],
+): ListedService[] {
+  const listed = new Map<string, ListedService>(services.map((service) => [serviceKey(service), service]));
+  for (const entity of entities) {
+    const { signals, metrics, request_rate, error_ratio, latency_seconds } = entity;
+    const id = toServiceId(entity);
+    const service = listed.get(serviceKey(id)) ?? { ...id, signals, instances: 0, versions: [] };
+    if (!hasSpans(service))
+      listed.set(serviceKey(id), { ...service, metrics, request_rate, error_ratio, latency_seconds });
+  }
+  return [...listed.values()];
+}
+
+export interface RankedService extends ListedService {
   /** Whether the service is the likely cause of an incident, or else has a firing alert. */
   status?: "cause" | "firing";
 }
 
 /** Puts the services of incidents first, so that a service that always fails does not hide them. */
 export function rankServices(
-  services: readonly ServiceSummary[],
+  services: readonly ListedService[],
   incidents: readonly Incident[],
 ): RankedService[] {
-  const byName = new Map<string, ServiceSummary[]>();
+  const byName = new Map<string, ListedService[]>();
   for (const item of services) byName.set(item.service, [...(byName.get(item.service) ?? []), item]);
-  const statuses = new Map<ServiceSummary, RankedService["status"]>();
+  const statuses = new Map<ListedService, RankedService["status"]>();
   // An alert omits the namespace and the environment unless they are needed to identify its service.
   function mark(id: ServiceId | undefined, status: RankedService["status"]): void {
     for (const match of id ? findService(byName.get(id.service) ?? [], id) : []) statuses.set(match, status);

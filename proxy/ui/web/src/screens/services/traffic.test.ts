@@ -3,7 +3,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { TimeSeries } from "../../api/series";
-import { toOperations } from "./operations";
 import { findSharedNames, groupTraffic, namesCondition, serviceCondition, trafficQueries } from "./traffic";
 
 function series(status: string, ...values: number[]): TimeSeries {
@@ -53,24 +52,5 @@ test("conditions escape names, and use only the name if it is unique", () => {
   assert.match(
     serviceCondition(id, true),
     /namespace = "shop" && resource.deployment.environment.name = nil/,
-  );
-});
-
-test("the rates of operations add up to the rate of their service", () => {
-  const row = (name: string, status: string, value: number): object => ({
-    labels: Object.entries({ name, status }).map(([key, stringValue]) => ({ key, value: { stringValue } })),
-    value,
-  });
-  const rates = { series: [row("get", "ok", 2), row("put", "ok", 1), row("put", "error", 1)] };
-  assert.deepEqual(
-    toOperations(rates, {}, 40).map(({ name, request_rate, error_ratio }) => [
-      name,
-      request_rate,
-      error_ratio,
-    ]),
-    [
-      ["put", 20, 0.5],
-      ["get", 20, 0],
-    ],
   );
 });

@@ -58,7 +58,7 @@ export function excludeCaptures(condition: string, services: readonly Partial<Se
 }
 
 /** Returns the query for the spans through which requests enter a service. */
-export function requestSpans(condition: string): string {
+function requestSpans(condition: string): string {
   return `{ ${condition} && (kind = server || kind = consumer || nestedSetParent < 0) }`;
 }
 
