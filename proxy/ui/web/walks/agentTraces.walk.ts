@@ -73,7 +73,7 @@ test("completion adds captures, and the slowest hop is named", async () => {
 
     // The captures do not count as requests of the service.
     await page.goto(`${server.url}/ui/service?name=orders`);
-    await page.getByRole("table", { name: "Operations" }).getByText(name).click();
+    await page.getByRole("table", { name: "Endpoints" }).getByText(name).click();
     await page.waitForURL(/\/ui\/traces.*signal_source/);
   });
 });

@@ -59,6 +59,9 @@ await sendLogs(server, { service_name: MARKUP }, [[msToNanos(startMs), line, { t
 await sendLogs(server, { service_name: "__proto__" }, [
   [msToNanos(startMs), '{"msg":"other","note":"plain"}'],
 ]);
+await sendLogs(server, { service_name: "syslog", host: MARKUP }, [
+  [msToNanos(startMs - 2 * 3_600_000), "on a host"],
+]);
 const annotations = {
   summary: MARKUP,
   owner: MARKUP,
@@ -101,6 +104,8 @@ const VIEWS: readonly [screen: string, params: Record<string, string>, text: str
   ["services", {}, MARKUP],
   ["service", { name: MARKUP }, MARKUP],
   ["service", { name: "__proto__" }, "__proto__"],
+  ["entities", { from: "now-3h" }, MARKUP],
+  ["entity", { kind: "host", name: MARKUP, from: "now-3h" }, "on a host"],
   ["map", {}, "__proto__"],
   ["metrics", { q: "orders", chart: "table" }, MARKUP],
   ["logs", { view: "patterns", expand: "note" }, MARKUP],

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { Locator } from "playwright-core";
 import { assertAccessible, settle, walk } from "../support/browser";
 import { poll, type TestServer } from "../support/server";
 
@@ -43,14 +44,59 @@ export function serviceWalks(server: TestServer): void {
       await page.getByText(/^team: /).waitFor();
       await page.getByRole("table", { name: "Callers" }).getByRole("link", { name: "checkout" }).waitFor();
       await assertAccessible(page);
-      await page.getByRole("table", { name: "Operations" }).getByRole("link").first().click();
-      assert.match(new URL(page.url()).searchParams.get("q") ?? "", /service\.name = "payment" && name = /);
+      await page.getByRole("table", { name: "Endpoints" }).getByRole("link").first().click();
+      assert.match(new URL(page.url()).searchParams.get("q") ?? "", /service\.name = "payment".*Charge/);
+    }));
+
+  test("a service shows where its time goes, and its exceptions and statements lead to traces", () =>
+    walk(`${server.url}/ui/service?name=payment`, async (page) => {
+      const table = (name: string): Locator => page.getByRole("table", { name });
+      await table("Endpoints")
+        .getByRole("img", { name: /Own code/ })
+        .waitFor();
+      await page.getByRole("region", { name: "CPU usage" }).getByRole("application").waitFor();
+      await table("Exceptions")
+        .getByRole("row", { name: /IllegalStateException.*ago.*2\.4\.0/ })
+        .waitFor();
+
+      for (const name of ["Exceptions", "Statements"]) {
+        await table(name).getByRole("link").first().click();
+        await table("Traces").getByRole("link").first().waitFor();
+        await page.goBack();
+      }
+      await table("Exceptions").getByRole("link", { name: "Trace", exact: true }).click();
+      await page.getByText("IllegalStateException").first().waitFor();
+      await page.goBack();
+
+      await page
+        .getByRole("list", { name: "Time per request" })
+        .getByRole("link", { name: "payment-db" })
+        .click();
+      await page.getByRole("heading", { name: "payment-db" }).waitFor();
+      await table("Statements").getByText("INSERT INTO payments").waitFor();
+      await table("Callers").getByRole("link", { name: "payment", exact: true }).waitFor();
+      await assertAccessible(page);
+    }));
+
+  test("the map shows latency, and leads to caches and queues", () =>
+    walk(`${server.url}/ui/map`, async (page) => {
+      await page.getByRole("button", { name: /^cart-db .* p95 / }).press("Enter");
+      await page
+        .getByRole("table", { name: "Callers" })
+        .getByRole("row", { name: /cart.* ms$/ })
+        .waitFor();
+      await page.getByRole("link", { name: "Open cache" }).click();
+      await page.getByRole("table", { name: "Statements" }).getByText("HGETALL").waitFor();
+
+      await page.goBack();
+      await page.getByRole("button", { name: /^email / }).press("Enter");
+      await page.getByRole("table", { name: "Callers" }).getByRole("link", { name: "orders" }).click();
+      await page.getByRole("table", { name: "Consumers" }).getByRole("link", { name: "email" }).waitFor();
     }));
 
   test("the map runs from left to right, survives a refresh and works by keyboard", () =>
     walk(`${server.url}/ui/map`, async (page) => {
-      const node = (name: string): ReturnType<typeof page.getByRole> =>
-        page.getByRole("button", { name: new RegExp(`^${name} `) });
+      const node = (name: string): Locator => page.getByRole("button", { name: new RegExp(`^${name} `) });
       const left = async (name: string): Promise<number> => (await node(name).boundingBox())?.x ?? Number.NaN;
       assert.ok((await left("frontend")) < (await left("checkout")));
       assert.ok((await left("checkout")) < (await left("payment")));
