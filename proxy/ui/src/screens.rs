@@ -10,7 +10,7 @@ use crate::bundle::Bundle;
 use crate::redirect::redirect;
 
 /// The paths of the screens below `/ui/`. The router in `web/src` must have the same list.
-pub(crate) const SCREENS: [&str; 16] = [
+pub(crate) const SCREENS: [&str; 18] = [
     "overview",
     "metrics",
     "logs",
@@ -23,6 +23,8 @@ pub(crate) const SCREENS: [&str; 16] = [
     "services",
     "service",
     "map",
+    "entities",
+    "entity",
     "sql",
     "targets",
     "agents",

@@ -77,8 +77,11 @@ export function EntitiesPanel({
   entities: readonly Entity[];
 }): ReactNode {
   if (entities.length === 0) return null;
+
+  const hasTraffic = entities.some(({ request_rate }) => request_rate !== undefined);
+  const note = `${formatCount(entities.length)}${hasTraffic ? " · with all requests that each received" : ""}`;
   return (
-    <Panel title={title} note={formatCount(entities.length)} isFlush>
+    <Panel title={title} note={note} isFlush>
       <EntityTable label={title} entities={entities} maxHeight={TEN_ROWS_HEIGHT} />
     </Panel>
   );

@@ -50,6 +50,8 @@ function MetricChart({ metric }: { metric: EntityMetric }): ReactElement {
   const data = query.response?.data;
   const series = useMemo(() => toChartSeries(data, title), [data, title]);
 
+  // PromQL's notes concern the author of a query, and this one comes from the definitions.
+  const response = query.response && { ...query.response, infos: [] };
   const actions = (
     <>
       <strong title="The worst current value">
@@ -67,7 +69,7 @@ function MetricChart({ metric }: { metric: EntityMetric }): ReactElement {
   );
   return (
     <Panel title={title} actions={actions}>
-      <QueryResult query={query} skeletonHeight={CHART_HEIGHT}>
+      <QueryResult query={{ ...query, response }} skeletonHeight={CHART_HEIGHT}>
         {() => (
           <TimeChart
             label={title}

@@ -23,7 +23,6 @@ const COLUMNS: TableColumn<Entity>[] = [
   },
   textColumn("Database", "minmax(72px, 1fr)", ({ parent }) => parent, { isOptional: true }),
   ...MEASURES.map(measureColumn),
-  TRACE_COLUMN,
 ];
 
 /** Shows nothing if there are no statements. */
@@ -35,7 +34,7 @@ export function StatementsPanel({ statements }: { statements: readonly Entity[] 
     <Panel title="Statements" note="Slowest first, with the calls of all services" isFlush>
       <DataTable<Entity>
         label="Statements"
-        columns={COLUMNS}
+        columns={rows.some(({ examples }) => examples) ? [...COLUMNS, TRACE_COLUMN] : COLUMNS}
         rows={rows}
         rowKey={entityKey}
         sortParam="sortStatements"

@@ -131,10 +131,10 @@ function NodeContent({ node }: { node: MapNode }): ReactElement {
 
 /** The side panel lists the same numbers for assistive technology. */
 function EdgeLabel({ edge, label }: EdgeRoute): ReactNode {
-  if (edge.request_rate === undefined) return null;
+  if (edge.request_rate === undefined && edge.meanSeconds === undefined) return null;
   return (
     <span className="map-label" style={{ left: label.x, top: label.y }} aria-hidden>
-      {RATE.format(edge.request_rate)}
+      {edge.request_rate !== undefined && RATE.format(edge.request_rate)}
       {edge.meanSeconds !== undefined && <span>{formatSeconds(edge.meanSeconds)}</span>}
       {hasNotableErrors(edge) && (
         <span className="text-error">{formatPercent(edge.error_ratio ?? 0)} errors</span>

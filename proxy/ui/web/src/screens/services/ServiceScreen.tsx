@@ -1,7 +1,7 @@
 // One service: its traffic, endpoints, exceptions, statements, versions, instances, calls and runtime metrics.
 
 import { Boxes } from "lucide-react";
-import type { ReactElement } from "react";
+import { type ReactElement, useState } from "react";
 import type { EntityList, MapNode, ServiceMap } from "../../api/generated";
 import { secondsParams } from "../../api/series";
 import { findService, formatScope, serviceKey } from "../../api/serviceId";
@@ -117,7 +117,28 @@ function ServiceDetails({ service, map, query, entities }: ServiceDetailsProps):
     <MetricCharts metrics={mergeMetrics([entity, ...filterKind(parts, "instance")])} />
   );
 
+  // A link to a deployment shows it without scrolling. Selecting a version later moves nothing.
+  const [startsAtVersion] = useState(useParam("version") !== "");
   const isTraced = hasSpans(service);
+  const columns = (
+    <div className="service-columns">
+      {service.signals && (
+        <div className="stack">
+          <VersionsPanel service={service} />
+          <InstancesPanel service={service} />
+        </div>
+      )}
+      {(isTraced || graph.edges.length > 0) && (
+        <div className="stack">
+          {CALL_DIRECTIONS.map((direction) => (
+            <Panel key={direction.title} title={direction.title} isFlush>
+              <CallsTable service={service} graph={graph} direction={direction} />
+            </Panel>
+          ))}
+        </div>
+      )}
+    </div>
+  );
   return (
     <Screen
       title={service.service}
@@ -133,6 +154,7 @@ function ServiceDetails({ service, map, query, entities }: ServiceDetailsProps):
                 <MeasureSummary stats={entity} />
               </Panel>
             )}
+            {startsAtVersion && columns}
             {!isTraced && metrics}
             {entities.isLoading && !entities.response && (
               <div className="skeleton" aria-busy style={{ height: 120 }} />
@@ -140,23 +162,7 @@ function ServiceDetails({ service, map, query, entities }: ServiceDetailsProps):
             {entity && <EndpointsPanel service={entity} endpoints={endpoints} />}
             <ExceptionsPanel exceptions={filterKind(parts, "exception")} />
             <StatementsPanel statements={filterKind(findTargets(all, "calls", endpoints), "statement")} />
-            <div className="service-columns">
-              {service.signals && (
-                <div className="stack">
-                  <VersionsPanel service={service} />
-                  <InstancesPanel service={service} />
-                </div>
-              )}
-              {(isTraced || graph.edges.length > 0) && (
-                <div className="stack">
-                  {CALL_DIRECTIONS.map((direction) => (
-                    <Panel key={direction.title} title={direction.title} isFlush>
-                      <CallsTable service={service} graph={graph} direction={direction} />
-                    </Panel>
-                  ))}
-                </div>
-              )}
-            </div>
+            {!startsAtVersion && columns}
             {isTraced && metrics}
           </div>
         )}

@@ -26,11 +26,10 @@ export function compareWorstFirst(a: RequestStats, b: RequestStats): number {
 }
 
 export interface ListedService extends Omit<ServiceSummary, "first_seen" | "last_seen"> {
-  /** The health metrics of a service without spans. */
   metrics?: EntityMetric[];
 }
 
-/** Adds the traffic and the health metrics of services without spans, and the services that only metrics name. */
+/** Adds the health metrics, the traffic of services without spans, and the services that only metrics name. */
 export function addEntities(
   services: readonly ServiceSummary[],
   entities: readonly Entity[],
@@ -40,8 +39,8 @@ export function addEntities(
     const { signals, metrics, request_rate, error_ratio, latency_seconds } = entity;
     const id = toServiceId(entity);
     const service = listed.get(serviceKey(id)) ?? { ...id, signals, instances: 0, versions: [] };
-    if (!hasSpans(service))
-      listed.set(serviceKey(id), { ...service, metrics, request_rate, error_ratio, latency_seconds });
+    const traffic = hasSpans(service) ? {} : { request_rate, error_ratio, latency_seconds };
+    listed.set(serviceKey(id), { ...service, ...traffic, metrics });
   }
   return [...listed.values()];
 }
