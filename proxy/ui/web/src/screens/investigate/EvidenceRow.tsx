@@ -6,16 +6,15 @@ import { MIN_TOTALS_STEP_MS, toTotalPoints, totalsRequest } from "../../api/prof
 import { type RangeQueryData, rangeQueryRequest, type SeriesPoint, toTimeSeries } from "../../api/series";
 import { useApi } from "../../api/useApi";
 import { Sparkline } from "../../charts/Sparkline";
-import { Link } from "../../components/Link";
+import { EvidenceLink } from "../../components/FindingList";
 import { QueryResult } from "../../components/Panel";
 import type { ColorToken } from "../../lib/colors";
 import { chooseStepMs, formatClock, type TimeRange } from "../../lib/time";
-import { baselineRangeParams, suggestedQueryHref } from "../../state/links";
+import { baselineRangeParams } from "../../state/links";
 import { useTimeRange, useTimeZone } from "../../state/timeRange";
 import { evidenceMetricQuery, sumSeries } from "./analysis";
 
 const SPARKLINE_HEIGHT = 32;
-const LINK_LABELS = { promql: "Metrics", logql: "Logs", traceql: "Traces", pyroscope: "Profile" };
 
 /** Adds the steps in which a search has no matches. */
 function fillWithZeros(
@@ -72,13 +71,7 @@ export function EvidenceRow({
           }}
         </QueryResult>
       </div>
-      <Link
-        className="numeric"
-        href={() => suggestedQueryHref(evidence, language === "pyroscope" ? diffParams : undefined)}
-        title={evidence.query}
-      >
-        {LINK_LABELS[language]}
-      </Link>
+      <EvidenceLink evidence={evidence} params={language === "pyroscope" ? diffParams : undefined} />
     </li>
   );
 }
