@@ -18,6 +18,8 @@ export interface ApiRequest {
   body?: string;
   /** A value to send as the body, with JSON's content type. */
   json?: object;
+  /** Makes a PUT fail with status 412 if its target exists. */
+  isCreateOnly?: boolean;
   /** The clusters to read instead of the selected ones. */
   clusters?: string;
 }
@@ -73,6 +75,7 @@ export async function sendRequest(request: ApiRequest, options: RequestOptions):
     "X-Tricord-UI": "1",
     Accept: "application/json",
     ...(request.json && { "Content-Type": "application/json" }),
+    ...(request.isCreateOnly && { "If-None-Match": "*" }),
     ...(credentials && { Authorization: credentials }),
     ...(options.tenant && { "X-Scope-OrgID": options.tenant }),
     ...(clusters && { "X-Tricord-Clusters": clusters }),

@@ -29,6 +29,7 @@ export function TimeChart(props: TimeChartProps): ReactElement {
     band,
     dots,
     onPointAction,
+    onRangeSelect = setTimeRange,
   } = props;
   const { startMs, endMs } = props.range;
   const [isolated, toggleIsolated] = useIsolatedSeries(label, props.series);
@@ -54,7 +55,7 @@ export function TimeChart(props: TimeChartProps): ReactElement {
   }
   function zoom(from: GridCell, to: GridCell): void {
     const range = columnRange(drawing.grid, from.column, to.column);
-    if (range.endMs > range.startMs) setTimeRange(range);
+    if (range.endMs > range.startMs) onRangeSelect(range);
   }
   return (
     <div className="chart" style={{ height }}>

@@ -49,4 +49,6 @@ export interface TimeChartProps {
   hasLegend?: boolean;
   /** Called for a click on a series, or for Enter at the keyboard cursor. */
   onPointAction?(seriesIndex: number, timeMs: number): void;
+  /** Called after a drag across the chart. The default selects the time range. */
+  onRangeSelect?(range: TimeRange): void;
 }

@@ -1,7 +1,7 @@
 // Text fields and controls that select one of several options.
 
 import { Check, ChevronDown, type LucideIcon, Search } from "lucide-react";
-import type { ReactElement, Ref } from "react";
+import { type ReactElement, type Ref, useId } from "react";
 import {
   Select as AriaSelect,
   TextField as AriaTextField,
@@ -111,16 +111,32 @@ interface LabeledFieldProps extends TextFieldProps {
   placeholder?: string;
   /** Makes the field a text area of this height, for code. */
   rows?: number;
+  /** Values that the browser offers while the user types. */
+  suggestions?: readonly string[];
 }
 
-export function TextField({ label, placeholder, rows, ...props }: LabeledFieldProps): ReactElement {
+export function TextField({
+  label,
+  placeholder,
+  rows,
+  suggestions,
+  ...props
+}: LabeledFieldProps): ReactElement {
+  const listId = useId();
   return (
     <AriaTextField {...props} className="text-field">
       <Label className="secondary">{label}</Label>
       {rows ? (
         <TextArea className="input mono" rows={rows} placeholder={placeholder} spellCheck={false} />
       ) : (
-        <Input className="input" placeholder={placeholder} spellCheck={false} />
+        <Input className="input" placeholder={placeholder} spellCheck={false} list={suggestions && listId} />
+      )}
+      {suggestions && (
+        <datalist id={listId}>
+          {[...new Set(suggestions)].map((value) => (
+            <option key={value} value={value} />
+          ))}
+        </datalist>
       )}
       <FieldError className="secondary text-error" />
     </AriaTextField>

@@ -38,8 +38,12 @@ export function createSloHref(id: ServiceId, endpoint?: string): string {
   return screenHref("slos", { create: 1, service: id.service, ...scopeParams(id), endpoint });
 }
 
-export function investigateAlertHref(labels: Labels): string {
-  return screenHref("investigate", { alert: JSON.stringify(labels) });
+export function investigateAlertHref(labels: Labels, params?: Params): string {
+  return screenHref("investigate", { alert: JSON.stringify(labels), ...params });
+}
+
+export function incidentHref(id: string): string {
+  return screenHref("incident", { id });
 }
 
 export function traceHref(traceId: string, spanId?: string): string {

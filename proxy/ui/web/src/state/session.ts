@@ -20,6 +20,11 @@ export function useIsClusterAdmin(): boolean {
   return all_tenants && rights.includes("admin");
 }
 
+/** Returns whether the user may change the configuration of the selected tenant. */
+export function useIsAdmin(): boolean {
+  return useIdentity().rights.includes("admin");
+}
+
 export function useTenant(): string {
   const defaultTenant = useIdentity().default_tenant;
   return useParam("tenant") || defaultTenant;

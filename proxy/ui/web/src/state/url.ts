@@ -6,6 +6,10 @@ import { navigate, useLocationProperty, usePathname, useSearch } from "wouter/us
 
 export type ScreenName =
   | "overview"
+  | "incidents"
+  | "incident"
+  | "slos"
+  | "slo"
   | "metrics"
   | "logs"
   | "traces"

@@ -6,7 +6,7 @@ import type { PolicyReport } from "../../api/generated";
 import { Button } from "../../components/Button";
 import { ChangeDialog } from "../../components/ChangeDialog";
 import { TextField } from "../../components/inputs";
-import { useIdentity } from "../../state/session";
+import { useIsAdmin } from "../../state/session";
 import { setParams } from "../../state/url";
 import { PolicyForm } from "./PolicyForm";
 import { policyPath, validatePercent } from "./policies";
@@ -19,14 +19,10 @@ interface PolicyDialogProps {
   onClose(): void;
 }
 
-function useCanChangePolicies(): boolean {
-  return useIdentity().rights.includes("admin");
-}
-
 /** @param policies Undefined until the policies are loaded. */
 export function NewPolicyButton({ policies }: { policies: readonly PolicyReport[] | undefined }): ReactNode {
   const [isOpen, setIsOpen] = useState(false);
-  if (!useCanChangePolicies()) return null;
+  if (!useIsAdmin()) return null;
   return (
     <>
       <Button icon={Plus} isDisabled={!policies} onPress={() => setIsOpen(true)}>
@@ -41,8 +37,7 @@ export function NewPolicyButton({ policies }: { policies: readonly PolicyReport[
 
 export function PolicyActions({ policy }: { policy: PolicyReport }): ReactElement {
   const [dialog, setDialog] = useState<"rollout" | "edit" | "rollback" | "delete">();
-  if (!useCanChangePolicies())
-    return <p className="secondary">Changing a policy requires the admin permission.</p>;
+  if (!useIsAdmin()) return <p className="secondary">Changing a policy requires the admin permission.</p>;
   const props = { policy, onClose: () => setDialog(undefined) };
   return (
     <div className="row wrap">

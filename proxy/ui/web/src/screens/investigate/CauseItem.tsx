@@ -1,15 +1,15 @@
 // One cause: the blamed entity, the summary, the next step, the affected endpoints and the evidence.
 
 import type { ReactElement } from "react";
-import type { AffectedEndpoint, Cause, SampledPeriod } from "../../api/generated";
+import type { AffectedEndpoint, Cause, Period } from "../../api/generated";
 import { serviceKey } from "../../api/serviceId";
 import { ExternalLink, Link } from "../../components/Link";
 import { Badge } from "../../components/status";
 import { serviceColor } from "../../lib/colors";
 import { capitalize, pluralize } from "../../lib/format";
-import { formatDateTime } from "../../lib/time";
+import { formatDateTime, type TimeRange } from "../../lib/time";
 import { serviceHref } from "../../state/links";
-import { useTimeZone } from "../../state/timeRange";
+import { useTimeRange, useTimeZone } from "../../state/timeRange";
 import { currentHref, useParam } from "../../state/url";
 import {
   describeCause,
@@ -17,6 +17,7 @@ import {
   describeEvidence,
   describeHarm,
   describeProblem,
+  type Explanation,
   observedEvidence,
 } from "./analysis";
 import { EvidenceRow } from "./EvidenceRow";
@@ -27,13 +28,14 @@ const MAX_ENDPOINTS = 3;
 interface CauseItemProps {
   cause: Cause;
   rank: number;
-  baseline: SampledPeriod;
+  baseline: Period;
   timeMs: number;
 }
 
 export function CauseItem({ cause, rank, baseline, timeMs }: CauseItemProps): ReactElement {
   const { owner, runbook } = useOwner(cause.service ? cause : undefined, timeMs);
   const timeZone = useTimeZone();
+  const range = useTimeRange();
   const showsEvidence = useParam("evidence") === "all" || rank === 1;
   const onsetMs = cause.onset === undefined ? undefined : cause.onset * 1000;
   const title = describeCause(cause);
@@ -65,50 +67,74 @@ export function CauseItem({ cause, rank, baseline, timeMs }: CauseItemProps): Re
           {runbook && <ExternalLink url={runbook}>Runbook</ExternalLink>}
         </span>
       </div>
-      <p className="investigate-problem">{describeProblem(cause)}</p>
-      <CauseDetails cause={cause} />
-      {showsEvidence && (
-        <ul aria-label="Evidence">
-          {observedEvidence(cause).map((evidence) => (
-            <EvidenceRow
-              key={`${evidence.kind} ${evidence.description} ${evidence.query}`}
-              evidence={evidence}
-              sentence={describeEvidence(evidence, cause)}
-              color={evidence.kind.startsWith("error") ? "--error" : serviceColor(cause.service)}
-              markerMs={onsetMs}
-              baseline={baseline}
-            />
-          ))}
-        </ul>
-      )}
+      <CauseDetails cause={cause} maxEndpoints={MAX_ENDPOINTS} />
+      {showsEvidence && <EvidenceList cause={cause} range={range} baseline={baseline} />}
     </li>
   );
 }
 
-function CauseDetails({ cause: { next_step, path, affected } }: { cause: Cause }): ReactElement {
+export function EvidenceList(props: {
+  cause: Explanation;
+  range: TimeRange;
+  baseline: Period;
+}): ReactElement {
+  const { cause, range, baseline } = props;
   return (
-    <dl className="investigate-details">
-      <dt className="secondary">Next step</dt>
-      <dd>
-        <strong>{capitalize(next_step)}</strong>
-      </dd>
-      {path.length > 1 && (
-        <>
-          <dt className="secondary">Path</dt>
-          <dd>{path.map(({ name }) => name).join(" → ")}</dd>
-        </>
-      )}
-      {affected.length > 0 && <AffectedEndpoints endpoints={affected} />}
-    </dl>
+    <ul aria-label="Evidence">
+      {observedEvidence(cause).map((evidence) => (
+        <EvidenceRow
+          key={`${evidence.kind} ${evidence.description} ${evidence.query}`}
+          evidence={evidence}
+          sentence={describeEvidence(evidence, cause)}
+          color={evidence.kind.startsWith("error") ? "--error" : serviceColor(cause.service)}
+          markerMs={cause.onset === undefined ? undefined : cause.onset * 1000}
+          baseline={baseline}
+          range={range}
+        />
+      ))}
+    </ul>
   );
 }
 
-function AffectedEndpoints({ endpoints }: { endpoints: readonly AffectedEndpoint[] }): ReactElement {
-  const omitted = endpoints.length - MAX_ENDPOINTS;
+export function CauseDetails({
+  cause,
+  maxEndpoints,
+}: {
+  cause: Explanation;
+  maxEndpoints: number;
+}): ReactElement {
+  const { next_step, path, affected } = cause;
+  return (
+    <>
+      <p className="investigate-problem">{describeProblem(cause)}</p>
+      <dl className="investigate-details">
+        {next_step && (
+          <>
+            <dt className="secondary">Next step</dt>
+            <dd>
+              <strong>{capitalize(next_step)}</strong>
+            </dd>
+          </>
+        )}
+        {path.length > 1 && (
+          <>
+            <dt className="secondary">Path</dt>
+            <dd>{path.map(({ name }) => name).join(" → ")}</dd>
+          </>
+        )}
+        {affected.length > 0 && <AffectedEndpoints endpoints={affected} limit={maxEndpoints} />}
+      </dl>
+    </>
+  );
+}
+
+function AffectedEndpoints(props: { endpoints: readonly AffectedEndpoint[]; limit: number }): ReactElement {
+  const { endpoints, limit } = props;
+  const omitted = endpoints.length - limit;
   return (
     <>
       <dt className="secondary">Affected</dt>
-      {endpoints.slice(0, MAX_ENDPOINTS).map((affected) => (
+      {endpoints.slice(0, limit).map((affected) => (
         <dd key={`${serviceKey(affected)} ${affected.endpoint}`}>
           <Link href={() => serviceHref(affected)}>{describeEndpoint(affected)}</Link>
           <span className="secondary"> · {describeHarm(affected)}</span>

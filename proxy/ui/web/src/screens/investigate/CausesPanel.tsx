@@ -27,6 +27,7 @@ const WINDOW_OPTIONS = WINDOWS.map((value) => ({ value, label: value.replace("m"
 export function CausesPanel({ analysis }: { analysis: Analysis }): ReactElement {
   const { service, causes, scope, period } = analysis;
   const timeZone = useTimeZone();
+  const range = useTimeRange();
   if (!causes.request) return <UnresolvedScope scope={scope} />;
 
   const report = causes.response?.data;
@@ -69,7 +70,7 @@ export function CausesPanel({ analysis }: { analysis: Analysis }): ReactElement 
                   />
                 ))}
               </ol>
-              <TimeAxis hasMarker={data.causes.some(({ onset }) => onset !== undefined)} />
+              <TimeAxis range={range} hasMarker={data.causes.some(({ onset }) => onset !== undefined)} />
             </>
           )}
         </>

@@ -30,7 +30,7 @@ export function ChangesPanel({ analysis: { changes, topCause } }: { analysis: An
   );
 }
 
-function ChangeItem({ change, isSuspected }: { change: Change; isSuspected: boolean }): ReactElement {
+export function ChangeItem({ change, isSuspected }: { change: Change; isSuspected: boolean }): ReactElement {
   const query = useVerdict(isDeployment(change) ? change : undefined);
   const { time, previous_version: previous, revision, description } = change;
   const details = [

@@ -1,7 +1,7 @@
-// One piece of evidence: a sentence, a sparkline on the time axis of the symptom chart, and a link to its query.
+// One piece of evidence: a sentence, a sparkline, and a link to its query.
 
 import type { ReactElement } from "react";
-import type { CauseEvidence, ProfileTotals, SampledPeriod } from "../../api/generated";
+import type { CauseEvidence, Period, ProfileTotals } from "../../api/generated";
 import { MIN_TOTALS_STEP_MS, toTotalPoints, totalsRequest } from "../../api/profiles";
 import { type RangeQueryData, rangeQueryRequest, type SeriesPoint, toTimeSeries } from "../../api/series";
 import { useApi } from "../../api/useApi";
@@ -11,7 +11,7 @@ import { QueryResult } from "../../components/Panel";
 import type { ColorToken } from "../../lib/colors";
 import { chooseStepMs, formatClock, type TimeRange } from "../../lib/time";
 import { baselineRangeParams } from "../../state/links";
-import { useTimeRange, useTimeZone } from "../../state/timeRange";
+import { useTimeZone } from "../../state/timeRange";
 import { evidenceMetricQuery, sumSeries } from "./analysis";
 
 const SPARKLINE_HEIGHT = 32;
@@ -37,7 +37,8 @@ interface EvidenceRowProps {
   /** The onset of the cause, if it is known. */
   markerMs?: number;
   /** The period with which a profile is compared. */
-  baseline: SampledPeriod;
+  baseline: Period;
+  range: TimeRange;
 }
 
 export function EvidenceRow({
@@ -46,9 +47,9 @@ export function EvidenceRow({
   color,
   markerMs,
   baseline,
+  range,
 }: EvidenceRowProps): ReactElement {
   const { language } = evidence;
-  const range = useTimeRange();
   const stepMs = chooseStepMs(range, 60, language === "pyroscope" ? MIN_TOTALS_STEP_MS : 15_000);
   const query = useApi<RangeQueryData | ProfileTotals>(
     language === "pyroscope"
@@ -77,14 +78,14 @@ export function EvidenceRow({
 }
 
 /** Labels the time axis that all sparklines share. */
-export function TimeAxis({ hasMarker }: { hasMarker: boolean }): ReactElement {
-  const [{ startMs, endMs }, timeZone] = [useTimeRange(), useTimeZone()];
+export function TimeAxis({ range, hasMarker }: { range: TimeRange; hasMarker: boolean }): ReactElement {
+  const timeZone = useTimeZone();
   return (
     <div className="investigate-evidence investigate-axis secondary">
       <p>{hasMarker && "The dashed line marks the onset."}</p>
       <div className="row">
-        <span className="fill">{formatClock(startMs, timeZone).slice(0, 5)}</span>
-        {formatClock(endMs, timeZone).slice(0, 5)}
+        <span className="fill">{formatClock(range.startMs, timeZone).slice(0, 5)}</span>
+        {formatClock(range.endMs, timeZone).slice(0, 5)}
       </div>
     </div>
   );

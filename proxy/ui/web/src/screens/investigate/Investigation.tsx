@@ -6,7 +6,7 @@ import { alertName, describeAlert } from "../../api/alerts";
 import type { ServiceId } from "../../api/generated";
 import { serviceLabels } from "../../api/serviceId";
 import { Button, CopyButton } from "../../components/Button";
-import { ExternalLink } from "../../components/Link";
+import { type Fact, FactList } from "../../components/FactList";
 import { Panel } from "../../components/Panel";
 import { PropertyList } from "../../components/PropertyList";
 import { Screen } from "../../components/Screen";
@@ -22,7 +22,7 @@ import { ServicesPanel } from "../services/ServicesPanel";
 import { CausesPanel } from "./CausesPanel";
 import { ChangesPanel } from "./ChangesPanel";
 import { ExamplesPanel } from "./ExamplesPanel";
-import { causeFact, type Fact, impactFact, onsetFact, ownerFact, symptomFact } from "./facts";
+import { causeFact, impactFact, onsetFact, ownerFact, symptomFact } from "./facts";
 import { SymptomPanels } from "./SymptomPanels";
 import { toMarkdown } from "./summary";
 import { type AlertDetails, useAlert } from "./useAlert";
@@ -151,24 +151,6 @@ function AlertStatus({ alert }: { alert: AlertDetails }): ReactElement {
         </span>
       )}
     </>
-  );
-}
-
-function FactList({ facts }: { facts: readonly Fact[] }): ReactElement {
-  return (
-    <dl className="investigate-facts panel">
-      {facts.map(({ label, value, detail, runbook }) => (
-        <div key={label}>
-          <dt className="secondary truncate">{label}</dt>
-          <dd className="investigate-fact-value truncate" title={value}>
-            {value}
-          </dd>
-          <dd className="secondary">
-            {runbook ? <ExternalLink url={runbook}>Runbook</ExternalLink> : detail}
-          </dd>
-        </div>
-      ))}
-    </dl>
   );
 }
 

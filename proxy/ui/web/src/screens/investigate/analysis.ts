@@ -12,7 +12,7 @@ const BASELINE_GAP_MS = 30 * MINUTE_MS;
 /** A fault can precede its alert by about this long. */
 const ONSET_MARGIN_MS = 10 * MINUTE_MS;
 
-const ENTITY_LABELS: Record<EntityKind, string> = {
+export const ENTITY_LABELS: Record<EntityKind, string> = {
   service: "Service",
   endpoint: "Endpoint",
   instance: "Instance",
@@ -24,7 +24,15 @@ const ENTITY_LABELS: Record<EntityKind, string> = {
   queue: "Queue",
   external: "External API",
   exception: "Exception",
+  slo: "SLO",
+  pipeline: "Pipeline",
 };
+
+/** The parts of a cause that a finding has too. */
+export type Explanation = Pick<
+  Cause,
+  "service" | "summary" | "next_step" | "onset" | "path" | "affected" | "evidence"
+>;
 
 /** The latest period in which an alert was pending or firing. */
 export interface AlertEpisode {
@@ -83,7 +91,7 @@ export function describeCause({ kind, entity, instance, change }: Cause): string
 }
 
 /** Returns the summary without the next step that ends it. */
-export function describeProblem({ summary, next_step }: Cause): string {
+export function describeProblem({ summary, next_step }: Explanation): string {
   const suffix = ` Next: ${next_step}.`;
   return summary.endsWith(suffix) ? summary.slice(0, -suffix.length) : summary;
 }
@@ -100,12 +108,12 @@ export function describeHarm({ failed_share, added_seconds }: AffectedEndpoint):
 }
 
 /** Returns the sentence of a piece of evidence. A name at its start keeps its case. */
-export function describeEvidence({ description }: CauseEvidence, { service, path }: Cause): string {
+export function describeEvidence({ description }: CauseEvidence, { service, path }: Explanation): string {
   const names = [service, ...path.map(({ name }) => name)];
   return names.some((name) => name && description.startsWith(name)) ? description : capitalize(description);
 }
 
 /** Returns the evidence except for the change, which `describeCause` already states. */
-export function observedEvidence({ evidence }: Cause): CauseEvidence[] {
+export function observedEvidence({ evidence }: Explanation): CauseEvidence[] {
   return evidence.filter(({ kind }) => kind !== "change");
 }

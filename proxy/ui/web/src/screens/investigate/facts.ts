@@ -1,5 +1,6 @@
 // The facts at the top of an investigation: the symptom, its onset, the cause, the impact and the owner.
 
+import type { Fact } from "../../components/FactList";
 import { formatOptional, NO_VALUE } from "../../lib/format";
 import { formatClock, formatDateTime, formatElapsed, type TimeRange } from "../../lib/time";
 import { describeCause, describeEndpoint, describeHarm } from "./analysis";
@@ -7,13 +8,6 @@ import type { AlertDetails } from "./useAlert";
 import type { Analysis } from "./useAnalysis";
 import type { Ownership } from "./useOwner";
 import type { SymptomChart } from "./useSymptoms";
-
-export interface Fact {
-  label: string;
-  value: string;
-  detail?: string;
-  runbook?: string;
-}
 
 export function formatPeriod({ startMs, endMs }: TimeRange, timeZone: string): string {
   return `${formatClock(startMs, timeZone).slice(0, 5)} to ${formatClock(endMs, timeZone).slice(0, 5)}`;

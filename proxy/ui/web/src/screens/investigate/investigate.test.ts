@@ -24,6 +24,7 @@ const CAUSE: Cause = {
   path: [],
   affected: [],
   score: 1,
+  symptom: "failures",
   summary: 'cards.example returns "a. Next: b". Next: check its quota.',
   next_step: "check its quota",
   evidence: [],

@@ -1,9 +1,9 @@
 // Writes an investigation as Markdown, for a chat message or a ticket.
 
 import type { CauseEvidence, CausesReport } from "../../api/generated";
+import type { Fact } from "../../components/FactList";
 import { toHttpUrl } from "../../lib/escape";
 import { describeCause, describeEvidence, observedEvidence } from "./analysis";
-import type { Fact } from "./facts";
 
 export interface InvestigationSummary {
   title: string;

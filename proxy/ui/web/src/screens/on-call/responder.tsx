@@ -28,12 +28,12 @@ export function useCanRespond(): boolean {
 }
 
 /** Explains why actions are unavailable, if they are. */
-export function PermissionNotice(): ReactNode {
+export function PermissionNotice(props: { actions?: string }): ReactNode {
+  const { actions = "Acknowledgements, silences, overrides, feedback and tests" } = props;
   if (useCanRespond()) return null;
   return (
     <Notice icon={Lock}>
-      You have read-only access. Acknowledgements, silences, overrides, feedback and tests need the admin
-      permission, or both read and write.
+      You have read-only access. {actions} need the admin permission, or both read and write.
     </Notice>
   );
 }
