@@ -9,6 +9,7 @@ import {
   Crosshair,
   Database,
   Flame,
+  Gauge,
   Layers,
   LayoutDashboard,
   Logs,
@@ -17,6 +18,7 @@ import {
   ScanSearch,
   Server,
   Siren,
+  TriangleAlert,
   Waypoints,
 } from "lucide-react";
 import { type LazyComponent, lazyComponent } from "../lib/lazyComponent";
@@ -45,7 +47,25 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
-    localData: "Alerts, changes and services",
+    localData: "Incidents, alerts, changes and services",
+  },
+  incidents: {
+    label: "Incidents",
+    icon: TriangleAlert,
+    component: lazyComponent(() => import("../screens/incidents/IncidentsScreen")),
+    isLive: true,
+    hasTimeRange: false,
+    hasEnvironment: true,
+    localData: "Incidents and findings",
+  },
+  incident: {
+    label: "Incident",
+    icon: TriangleAlert,
+    component: lazyComponent(() => import("../screens/incidents/IncidentScreen")),
+    parent: "incidents",
+    isLive: true,
+    hasTimeRange: false,
+    localData: "Incidents",
   },
   alerts: {
     label: "Alerts",
@@ -64,6 +84,24 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     hasTimeRange: true,
     hasEnvironment: true,
     localData: "Causes and changes",
+  },
+  slos: {
+    label: "SLOs",
+    icon: Gauge,
+    component: lazyComponent(() => import("../screens/slos/SlosScreen")),
+    // The figures cover weeks of data, so they reload only on request.
+    isLive: false,
+    hasTimeRange: false,
+    localData: "SLOs",
+  },
+  slo: {
+    label: "SLO",
+    icon: Gauge,
+    component: lazyComponent(() => import("../screens/slos/SloScreen")),
+    parent: "slos",
+    isLive: false,
+    hasTimeRange: false,
+    localData: "SLOs",
   },
   "on-call": {
     label: "On-call",

@@ -1,0 +1,89 @@
+// Describes incidents, and chooses the time range of their evidence.
+
+import type { Finding, FindingKind, Incident } from "../../api/generated";
+import type { Fact } from "../../components/FactList";
+import { formatDateTime, formatElapsed, MINUTE_MS, type TimeRange } from "../../lib/time";
+import {
+  describeChange,
+  describeEndpoint,
+  describeHarm,
+  ENTITY_LABELS,
+  type Explanation,
+} from "../investigate/analysis";
+
+/** The evidence shows this much time before the onset and after the recovery. */
+const EVIDENCE_MARGIN_MS = 30 * MINUTE_MS;
+
+const PREDICATES: Record<Exclude<FindingKind, "ingestion_outage">, string> = {
+  harm: "harms requests",
+  unavailable: "is unavailable",
+  restart_loop: "restarts repeatedly",
+  silence: "has stopped sending data",
+  saturation: "is at a limit",
+  forecast: "is approaching a limit",
+  anomaly: "behaves abnormally",
+  slo_burn: "burns its error budget",
+};
+
+export type IncidentState = "open" | "recovering" | "resolved" | "expected";
+
+export function incidentState({ status, recovered, expected_until }: Incident): IncidentState {
+  if (status === "open") return recovered === undefined ? "open" : "recovering";
+  return expected_until === undefined ? "resolved" : "expected";
+}
+
+/** Returns a title such as `Database orders is at a limit`. */
+export function describeFinding({ kind, entity, change }: Finding): string {
+  if (kind === "ingestion_outage") return "Ingestion outage";
+
+  const isChangeBlamed = change && kind === "harm";
+  const subject = isChangeBlamed ? describeChange(change) : `${ENTITY_LABELS[entity.kind]} ${entity.name}`;
+  return `${subject} ${PREDICATES[kind]}`;
+}
+
+export function toExplanation({ cause, affected, onset }: Incident): Explanation {
+  const { entity, summary, path = [], evidence } = cause;
+  const nextStep = /^.* Next: (.+)\.$/s.exec(summary)?.[1] ?? "";
+  return { service: entity.name, summary, next_step: nextStep, onset, path, affected, evidence };
+}
+
+export function incidentRange({ onset, recovered, resolved }: Incident, nowMs: number): TimeRange {
+  const endS = recovered ?? resolved ?? Number.POSITIVE_INFINITY;
+  return {
+    startMs: onset * 1000 - EVIDENCE_MARGIN_MS,
+    endMs: Math.min(nowMs, endS * 1000 + EVIDENCE_MARGIN_MS),
+  };
+}
+
+export function incidentFacts(incident: Incident, nowMs: number, timeZone: string): Fact[] {
+  const { onset, opened, cause, snapshot } = incident;
+  const format = (time: number): string => formatDateTime(time * 1000, timeZone);
+  const end = incident.recovered ?? incident.resolved;
+  const durationMs = (end === undefined ? nowMs : end * 1000) - onset * 1000;
+  const facts: Fact[] = [
+    { label: "Onset", value: format(onset), detail: `Opened ${format(opened)}` },
+    {
+      label: "Duration",
+      value: formatElapsed(durationMs),
+      detail: end === undefined ? "Ongoing" : `Until ${format(end)}`,
+    },
+  ];
+
+  if (cause.predicted_time !== undefined) {
+    const remainingMs = cause.predicted_time * 1000 - nowMs;
+    const detail = remainingMs > 0 ? `In ${formatElapsed(remainingMs)}` : undefined;
+    facts.push({ label: "Predicted time", value: format(cause.predicted_time), detail });
+  }
+
+  const worst = incident.affected[0];
+  if (worst) {
+    facts.push({
+      label: "Most affected requests",
+      value: describeHarm(worst),
+      detail: describeEndpoint(worst),
+    });
+  }
+
+  if (snapshot) facts.push({ label: "Snapshot", value: "Evidence preserved", detail: snapshot });
+  return facts;
+}
