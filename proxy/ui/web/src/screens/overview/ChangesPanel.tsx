@@ -23,7 +23,7 @@ export function ChangesPanel(): ReactElement {
         changes.length === 0 ? (
           <EmptyState icon={History} title="No changes in this time range" />
         ) : (
-          <div className="overview-changes">
+          <div className="link-list overview-changes">
             {changes.map((change) => (
               <ChangeLink key={changeKey(change)} change={change} isRated={rated.includes(change)} />
             ))}

@@ -1,19 +1,18 @@
-// A tour of the demo's incident, from the alert to the deployment.
+// A tour of the demo's incident, from its summary to the deployment.
 
 import { Check, X } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
-import { groupByIncident } from "../../api/alerts";
 import { isDeployment, useChanges } from "../../api/changes";
 import { correlateRequest, serviceOriginParams } from "../../api/correlate";
 import type { CorrelateReport } from "../../api/generated";
-import { useAlerts } from "../../api/useAlerts";
+import { useIncidents } from "../../api/incidents";
 import { useApiOnce } from "../../api/useApi";
 import { IconButton } from "../../components/Button";
 import { Link } from "../../components/Link";
 import { Panel } from "../../components/Panel";
 import { createPersistentStore, useStore } from "../../lib/store";
 import { addLogFilter } from "../../query/filters";
-import { investigateAlertHref, investigateServiceHref, serviceHref, traceHref } from "../../state/links";
+import { incidentHref, serviceHref, traceHref } from "../../state/links";
 import { useTimeRange } from "../../state/timeRange";
 import { screenHref } from "../../state/url";
 
@@ -29,11 +28,13 @@ interface TourStep {
 
 /** Returns steps that follow the current incident. Without one, they lead to the newest deployment. */
 function useTourSteps(): { steps: TourStep[]; isLoading: boolean } {
-  const alerts = useAlerts().response?.data.alerts;
+  const incidents = useIncidents({ status: "open" }).response?.data.incidents;
   const deployments = useChanges(useTimeRange()).response?.data.changes.filter(isDeployment);
-  const [incident] = groupByIncident(alerts ?? []);
-  const alert = incident?.alerts[0];
-  const suspect = alerts && (incident?.cause ?? alert?.service ?? deployments?.[0]);
+  const incident = incidents?.[0];
+  const blamed =
+    incident &&
+    [...(incident.cause.path ?? []), incident.cause.entity].findLast(({ kind }) => kind === "service");
+  const suspect = incidents && (blamed ? { ...blamed, service: blamed.name } : deployments?.[0]);
   const deployment = deployments?.find(({ service }) => service === suspect?.service) ?? deployments?.[0];
   const { response, isLoading } = useApiOnce<CorrelateReport>(
     suspect && correlateRequest({ ...serviceOriginParams(suspect), signals: "logs,traces", limit: 1 }),
@@ -47,14 +48,13 @@ function useTourSteps(): { steps: TourStep[]; isLoading: boolean } {
     isExcluded: false,
     source: "metadata",
   } as const;
-  const fallbackCause = (): string => (suspect ? investigateServiceHref(suspect) : screenHref("services"));
   const steps = [
-    { title: "See the alerts", hint: "What fires, and since when", href: () => screenHref("alerts") },
     {
-      title: "Find the cause",
-      hint: "Ranked, with evidence",
-      href: () => (alert ? investigateAlertHref(alert.labels) : fallbackCause()),
+      title: "Open the incident",
+      hint: "Found without a rule",
+      href: () => (incident ? incidentHref(incident.id) : screenHref("incidents")),
     },
+    { title: "Investigate", hint: "Ranked causes, with evidence", href: () => screenHref("investigate") },
     {
       title: "Open a trace",
       hint: "Where a request went wrong",

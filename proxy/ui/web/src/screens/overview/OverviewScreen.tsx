@@ -1,25 +1,28 @@
-// The first screen: what is firing, what changed and which services are unhealthy, or else how to send data.
+// The first screen: the open incidents, the health of each layer and the recent changes, or else how to send data.
 
 import { Plug } from "lucide-react";
 import { type ReactElement, useState } from "react";
 import { useServices } from "../../api/catalog";
 import { useIsDemo } from "../../api/demo";
+import { useInspection } from "../../api/incidents";
 import { Link } from "../../components/Link";
 import { Screen } from "../../components/Screen";
+import { MINUTE_MS, type TimeRange } from "../../lib/time";
 import { useTimeRange } from "../../state/timeRange";
 import { screenHref, setParams, useParam } from "../../state/url";
-import { IncidentsPanel } from "../alerts/IncidentsPanel";
-import { ServicesPanel } from "../services/ServicesPanel";
 import { hasSpans } from "../services/traffic";
+import { AlertsPanel } from "./AlertsPanel";
 import { ChangesPanel } from "./ChangesPanel";
 import { DemoChecklist } from "./DemoChecklist";
+import { HealthLayers } from "./HealthLayers";
+import { IncidentsPanel } from "./IncidentsPanel";
 import { Setup } from "./Setup";
 import { Sources } from "./Sources";
 import { isTenantEmpty, useStoredSignals } from "./storedSignals";
 import "./overview.css";
 
-/** The header and 15 rows. */
-const SERVICES_HEIGHT = 628;
+/** The entities, the SLOs and the inspection are expensive, so they reload less often than the screen refreshes. */
+const HEALTH_RELOAD_INTERVAL_MS = MINUTE_MS;
 
 export default function OverviewScreen(): ReactElement {
   const isSetupRequested = useParam("setup") !== "";
@@ -38,11 +41,8 @@ export default function OverviewScreen(): ReactElement {
   return (
     <Screen title="Overview">
       {isDemo && <DemoChecklist />}
-      <div className="columns">
-        <IncidentsPanel />
-        <ChangesPanel />
-      </div>
-      {services?.length !== 0 && <ServicesPanel maxHeight={SERVICES_HEIGHT} />}
+      <Health />
+      <ChangesPanel />
       {services && !services.some(hasSpans) && <Sources hasServices={services.length > 0} />}
       <div className="row">
         <Link className="button quiet" href={() => screenHref("overview", { setup: "true" })}>
@@ -51,5 +51,30 @@ export default function OverviewScreen(): ReactElement {
         </Link>
       </div>
     </Screen>
+  );
+}
+
+/** Returns the selected range, but follows the clock only once per reload interval. */
+function useThrottledRange(): TimeRange {
+  const range = useTimeRange();
+  const [held, setHeld] = useState(range);
+
+  const shiftMs = Math.max(Math.abs(range.startMs - held.startMs), Math.abs(range.endMs - held.endMs));
+  const isRecent = range.isRelative && held.isRelative && shiftMs < HEALTH_RELOAD_INTERVAL_MS;
+  if (shiftMs > 0 && !isRecent) setHeld(range);
+  return held;
+}
+
+function Health(): ReactElement {
+  const range = useThrottledRange();
+  const inspection = useInspection(range.endMs);
+  return (
+    <>
+      <div className="columns">
+        <IncidentsPanel inspection={inspection} />
+        <AlertsPanel />
+      </div>
+      <HealthLayers range={range} inspection={inspection} />
+    </>
   );
 }

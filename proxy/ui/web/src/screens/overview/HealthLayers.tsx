@@ -1,0 +1,166 @@
+// The health of the system in layers, from business endpoints and SLOs down to hosts.
+
+import type { ReactElement, ReactNode } from "react";
+import type { EntityList, InspectionReport, SloList } from "../../api/generated";
+import { secondsParams } from "../../api/series";
+import { formatScope } from "../../api/serviceId";
+import { type ApiQuery, useApiOnce } from "../../api/useApi";
+import { textColumn } from "../../components/columns";
+import { DataTable, type TableColumn, TEN_ROWS_HEIGHT } from "../../components/DataTable";
+import { EntityLink } from "../../components/EntityLink";
+import { SeverityBadge } from "../../components/FindingList";
+import { Link } from "../../components/Link";
+import { Panel, QueryPanel, QueryResult } from "../../components/Panel";
+import { Badge } from "../../components/status";
+import { formatCount } from "../../lib/format";
+import type { TimeRange } from "../../lib/time";
+import { entityHref } from "../../state/links";
+import { useEnvironment } from "../../state/session";
+import { openHref, type ScreenName, screenHref } from "../../state/url";
+import { entityKey } from "../entities/entities";
+import { MetricSummary } from "../entities/MetricSummary";
+import { ERRORS, measureColumns } from "../services/measures";
+import { SloTable } from "../slos/SloTable";
+import { SLOS_PATH } from "../slos/slos";
+import { isConclusive, type LayerRow, toLayers } from "./layers";
+
+interface HealthLayersProps {
+  range: TimeRange;
+  inspection: ApiQuery<InspectionReport>;
+}
+
+export function HealthLayers({ range, inspection }: HealthLayersProps): ReactElement {
+  const environment = useEnvironment();
+  const query = useApiOnce<EntityList>({
+    path: "/api/v1/entities",
+    params: { ...secondsParams(range), environment },
+  });
+  const layers = toLayers(query.response?.data.entities ?? [], inspection.response?.data.findings ?? []);
+  const isChecked = isConclusive(inspection.response);
+
+  return (
+    <>
+      <Layer title="Business endpoints" rows={layers.endpoints} isChecked={isChecked} />
+      <SloLayer timeMs={range.endMs} />
+      <QueryResult query={query}>{() => null}</QueryResult>
+      <Layer title="Services" rows={layers.services} isChecked={isChecked} screen="services" />
+      <Layer
+        title="Databases, caches and queues"
+        rows={layers.dependencies}
+        isChecked={isChecked}
+        screen="entities"
+      />
+      <Layer
+        title="Hosts and workloads"
+        rows={layers.infrastructure}
+        isChecked={isChecked}
+        screen="entities"
+      />
+    </>
+  );
+}
+
+function SloLayer({ timeMs }: { timeMs: number }): ReactNode {
+  const environment = useEnvironment();
+  const query = useApiOnce<SloList>({ path: SLOS_PATH, params: { time: timeMs / 1000 } });
+  const all = query.response?.data.slos ?? [];
+  const slos = all.filter(
+    ({ definition }) => !environment || (definition.environment ?? environment) === environment,
+  );
+  if (slos.length === 0 && !query.error) return null;
+
+  return (
+    <QueryPanel
+      title="SLOs"
+      actions={<Link href={() => screenHref("slos")}>Show all</Link>}
+      query={query}
+      isFlush
+    >
+      {() => <SloTable slos={slos} maxHeight={TEN_ROWS_HEIGHT} />}
+    </QueryPanel>
+  );
+}
+
+interface LayerProps {
+  title: string;
+  rows: readonly LayerRow[];
+  /** Whether a row without a problem is healthy. */
+  isChecked: boolean;
+  /** The screen that lists these entities. */
+  screen?: ScreenName;
+}
+
+function Layer({ title, rows, isChecked, screen }: LayerProps): ReactNode {
+  if (rows.length === 0) return null;
+
+  const unhealthy = rows.filter(({ problem }) => problem && problem.finding.severity !== "info").length;
+  const note = `${unhealthy > 0 ? `${formatCount(unhealthy)} unhealthy of ` : ""}${formatCount(rows.length)}`;
+  const link = screen && <Link href={() => screenHref(screen)}>Show all</Link>;
+  return (
+    <Panel title={title} note={note} actions={link} className="overview-layer" isFlush>
+      <DataTable
+        label={title}
+        columns={layerColumns(rows, isChecked)}
+        rows={rows}
+        rowKey={entityKey}
+        sortParam={`sort${title.split(/\W/)[0]}`}
+        maxHeight={TEN_ROWS_HEIGHT}
+        onRowAction={(row) => openHref(entityHref(row))}
+      />
+    </Panel>
+  );
+}
+
+/** Returns only the columns for which the layer has figures. */
+function layerColumns(rows: readonly LayerRow[], isChecked: boolean): TableColumn<LayerRow>[] {
+  const hasScopes = new Set(rows.map(formatScope)).size > 1;
+  const measures = measureColumns(rows).map((column) => ({
+    ...column,
+    isOptional: column.header !== ERRORS.header,
+  }));
+  return [
+    {
+      header: "Health",
+      width: "104px",
+      sortValue: ({ problem }) => problem?.rank,
+      render: (row) => <HealthBadge row={row} isChecked={isChecked} />,
+    },
+    {
+      header: "Name",
+      width: "minmax(80px, 280px)",
+      sortValue: ({ name }) => name,
+      render: (row) => <NameCell row={row} />,
+    },
+    ...(hasScopes ? [textColumn("Scope", "minmax(64px, 160px)", formatScope, { isOptional: true })] : []),
+    ...measures,
+    {
+      header: "Details",
+      width: "minmax(80px, 1fr)",
+      isOptional: measures.length > 0,
+      render: ({ metrics, signals }) =>
+        metrics.length > 0 ? (
+          <MetricSummary metrics={metrics} />
+        ) : (
+          <span className="secondary">Sends {signals.join(", ")}</span>
+        ),
+    },
+  ];
+}
+
+function HealthBadge({ row: { problem }, isChecked }: { row: LayerRow; isChecked: boolean }): ReactElement {
+  if (!problem) return isChecked ? <Badge tone="ok">OK</Badge> : <Badge>Unknown</Badge>;
+  return (
+    <span title={problem.finding.summary}>
+      <SeverityBadge severity={problem.finding.severity}>{problem.label}</SeverityBadge>
+    </span>
+  );
+}
+
+function NameCell({ row }: { row: LayerRow }): ReactElement {
+  const qualifier = row.parent ?? row.system ?? (row.kind === "service" ? "" : row.kind);
+  return (
+    <>
+      <EntityLink entity={row} /> <span className="secondary">{qualifier}</span>
+    </>
+  );
+}
