@@ -40,6 +40,10 @@ const rowsOf = (page: Page, name: string): Locator => page.getByRole("table", { 
 
 const VIEWS = {
   overview: { path: "overview" },
+  incidents: { path: "incidents?time=now" },
+  incident: { path: "incidents", clicks: (page) => [page.locator('a[href^="incident?"]')] },
+  slos: { path: "slos" },
+  slo: { path: "slos", clicks: (page) => [rowsOf(page, "SLOs")] },
   alerts: { path: "alerts" },
   investigate: { path: "overview", clicks: (page) => [alertLinks(page)] },
   "investigate-service": { path: "investigate", clicks: (page) => [rowsOf(page, "Services")] },

@@ -84,7 +84,7 @@ test("the healthy scenario names no cause", async (context) => {
   const demo = await startDemo("--scenario", "healthy");
   context.after(demo.stop);
   await walk(`${demo.url}/ui/overview`, async (page) => {
-    await page.getByText("No alerts are firing").waitFor();
+    await page.getByText("found no problems").waitFor();
     await page.goto(`${demo.url}/ui/investigate`);
     const causes = page.getByRole("region", { name: "Likely causes" });
     const checked = causes.getByRole("list", { name: "What was checked" }).getByText(/spans of \d+ service/i);

@@ -1,6 +1,7 @@
 // Runs the walks that need `tricord demo`. They share one demo, because starting it takes several seconds.
 
 import { after } from "node:test";
+import { incidentWalks } from "./demo/incidents";
 import { investigateWalks } from "./demo/investigate";
 import { metricWalks } from "./demo/metrics";
 import { serviceWalks } from "./demo/services";
@@ -14,6 +15,8 @@ const WALKS: readonly ((server: TestServer) => void)[] = [
   investigateWalks,
   traceSearchWalks,
   metricWalks,
+  // These walks resolve the incident, so they run last.
+  incidentWalks,
 ];
 
 const server = await startDemo();

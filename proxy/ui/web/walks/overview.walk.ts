@@ -1,11 +1,11 @@
-// The overview of a tenant that is empty, has only old data, or has no spans.
+// The overview of a tenant that is empty, has only old data, has no spans, or has stopped sending.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
 import { msToNanos } from "../src/lib/time";
-import { assertAccessible, closeBrowser, walk } from "./support/browser";
+import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
 import { sendProfile } from "./support/profiles";
 import { poll, startServer } from "./support/server";
 import { sendLogs, sendSamples } from "./support/telemetry";
@@ -56,5 +56,43 @@ test("a tenant with only old profiles is not empty", async () => {
     await page.getByText('tenant_id="profiled"').waitFor();
     await page.getByRole("link", { name: "View cart" }).click();
     await page.getByRole("row", { name: /main/ }).waitFor();
+  });
+});
+
+/** Sends two scrapes per minute of two hosts, from an hour ago until `silenceMs` ago. */
+function sendNodeMetrics(tenant: string, silenceMs: number): Promise<void> {
+  const lines: string[] = [];
+  for (let ageMs = 3_600_000; ageMs >= silenceMs; ageMs -= 30_000) {
+    for (const host of ["web-1", "web-2"]) {
+      const labels = `{job="node",instance="${host}:9100",mountpoint="/"}`;
+      const timeMs = Date.now() - ageMs;
+      lines.push(`node_filesystem_size_bytes${labels} 1000 ${timeMs}`);
+      lines.push(`node_filesystem_avail_bytes${labels} 600 ${timeMs}`);
+    }
+  }
+  return sendSamples({ url: server.url, headers: { "X-Scope-OrgID": tenant } }, lines);
+}
+
+test("a tenant with only node_exporter sees the figures of its hosts", async () => {
+  await sendNodeMetrics("hosts", 0);
+  await walk(`${server.url}/ui/overview?tenant=hosts`, async (page) => {
+    const hosts = page.getByRole("table", { name: "Hosts and workloads" });
+    await hosts.getByRole("row", { name: /OK.*web-1.*Disk utilization 40%/ }).waitFor();
+    await page.getByText("found no problems").waitFor();
+    assert.equal(await page.getByRole("region", { name: "Business endpoints" }).count(), 0);
+    await assertAccessible(page);
+  });
+});
+
+test("if data has stopped, the overview says so and calls nothing healthy", async () => {
+  await sendNodeMetrics("silent", 35 * 60_000);
+  await walk(`${server.url}/ui/overview?tenant=silent`, async (page) => {
+    await page
+      .getByRole("region", { name: "Open incidents" })
+      .getByText(/no data/)
+      .first()
+      .waitFor();
+    await settle(page);
+    assert.equal(await page.getByText(/^(No open incidents|No alerts are firing|OK)$/).count(), 0);
   });
 });

@@ -11,10 +11,12 @@ export function serviceWalks(server: TestServer): void {
     walk(`${server.url}/ui/overview`, async (page) => {
       await page.getByText("Simulated data").waitFor();
       // The first cause shown must be right, although `ads` has the most failed calls.
-      const causes = page.getByRole("region", { name: "Firing alerts" }).getByRole("heading", { level: 3 });
-      assert.match(await causes.first().innerText(), /Likely cause\s+payment/);
+      const causes = page.getByRole("region", { name: "Open incidents" }).getByRole("heading", { level: 3 });
+      assert.match(await causes.first().innerText(), /payment/);
+      const endpoints = page.getByRole("table", { name: "Business endpoints" });
+      await endpoints.getByRole("row").nth(1).getByText("Affected").waitFor();
       const firstRow = page.getByRole("table", { name: "Services" }).getByRole("row").nth(1);
-      await firstRow.filter({ hasText: "payment" }).getByText("Likely cause").waitFor();
+      await firstRow.filter({ hasText: "payment" }).getByText("Cause").waitFor();
       await assertAccessible(page);
 
       await page.setViewportSize({ width: 390, height: 844 });
