@@ -10,8 +10,12 @@ use crate::bundle::Bundle;
 use crate::redirect::redirect;
 
 /// The paths of the screens below `/ui/`. The router in `web/src` must have the same list.
-pub(crate) const SCREENS: [&str; 18] = [
+pub(crate) const SCREENS: [&str; 22] = [
     "overview",
+    "incidents",
+    "incident",
+    "slos",
+    "slo",
     "metrics",
     "logs",
     "traces",
