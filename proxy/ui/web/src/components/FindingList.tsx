@@ -50,7 +50,9 @@ export function FindingList({ findings }: { findings: readonly Finding[] }): Rea
             <p>{summary}</p>
             {evidence.map((item, position) => (
               <p key={position} className="secondary">
-                {item.description} {item.query && <EvidenceLink evidence={item} />}
+                {/* The summary of a simple finding is the description of its evidence. */}
+                {summary.includes(item.description.slice(1)) ? "Evidence:" : item.description}{" "}
+                {item.query && <EvidenceLink evidence={item} />}
               </p>
             ))}
           </div>

@@ -118,6 +118,13 @@ function layerColumns(rows: readonly LayerRow[], isChecked: boolean): TableColum
     ...column,
     isOptional: column.header !== ERRORS.header,
   }));
+  const details = {
+    header: "Details",
+    width: "minmax(80px, 1fr)",
+    isOptional: measures.length > 0,
+    render: renderDetails,
+  };
+
   return [
     {
       header: "Health",
@@ -133,17 +140,7 @@ function layerColumns(rows: readonly LayerRow[], isChecked: boolean): TableColum
     },
     ...(hasScopes ? [textColumn("Scope", "minmax(64px, 160px)", formatScope, { isOptional: true })] : []),
     ...measures,
-    {
-      header: "Details",
-      width: "minmax(80px, 1fr)",
-      isOptional: measures.length > 0,
-      render: ({ metrics, signals }) =>
-        metrics.length > 0 ? (
-          <MetricSummary metrics={metrics} />
-        ) : (
-          <span className="secondary">Sends {signals.join(", ")}</span>
-        ),
-    },
+    ...(rows.some(renderDetails) ? [details] : []),
   ];
 }
 
@@ -163,4 +160,10 @@ function NameCell({ row }: { row: LayerRow }): ReactElement {
       <EntityLink entity={row} /> <span className="secondary">{qualifier}</span>
     </>
   );
+}
+
+/** Shows the latest values of an entity's metrics. An entity without any figures shows its signals. */
+function renderDetails({ metrics, requests, signals }: LayerRow): ReactNode {
+  if (metrics.length > 0) return <MetricSummary metrics={metrics} />;
+  return requests === undefined && <span className="secondary">Found in {signals.join(", ")}</span>;
 }
