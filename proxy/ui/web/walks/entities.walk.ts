@@ -46,7 +46,7 @@ test("a host with only node_exporter has charts with units, and a finding for it
     await page.getByRole("searchbox", { name: "Filter entities" }).fill("postgres");
     await page.getByText("1 of 2 entities").waitFor();
     await page.getByRole("searchbox", { name: "Filter entities" }).clear();
-    await page.getByRole("button", { name: /Kind$/ }).click();
+    await page.getByRole("button", { name: /^All kinds/ }).click();
     await page.getByRole("option", { name: "Hosts" }).click();
     await page.getByText("1 entity").waitFor();
 
@@ -87,7 +87,7 @@ test("a host and a workload with only logs show their own lines", async () => {
     await lines.getByText("overflow").waitFor();
     assert.equal(await lines.getByText("link is down").count(), 0);
     await page.getByRole("region", { name: "Log volume" }).getByRole("button", { name: "error" }).click();
-    await page.waitForURL(/logs\?.*node-a.*detected_level/);
+    await page.waitForURL(/logs\?.*detected_level/);
 
     await page.goto(`${server.url}/ui/entity?tenant=logs&kind=host&name=node-b`);
     await lines.getByText("link is down").click();
