@@ -49,7 +49,9 @@ use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::definitions::EntityDefinitions;
 use crate::period::Period;
-use crate::reader::{EntityDirectory, MetricSeries, OperationOptions, SystemReader, Timeline, assign_exporters};
+use crate::reader::{
+    EntityDirectory, MetricSeries, OperationOptions, SystemReader, Timeline, assign_exporters,
+};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 use investigation::Investigation;

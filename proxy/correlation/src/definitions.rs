@@ -191,7 +191,8 @@ fn default_query() -> String {
 impl MetricDefinition {
     /// Returns whether a value can be a problem regardless of the earlier values.
     pub(crate) fn is_state(&self) -> bool {
-        self.limit.is_some() || matches!(self.role, MetricRole::Up | MetricRole::Restarts | MetricRole::Expiry)
+        self.limit.is_some()
+            || matches!(self.role, MetricRole::Up | MetricRole::Restarts | MetricRole::Expiry)
     }
 
     /// Returns the query for the metric `name`, grouped by `labels` and restricted by `matchers`.
@@ -210,7 +211,8 @@ impl MetricDefinition {
         if !(self.min_change > 0.0 && self.min_change.is_finite()) {
             return Err("min_change must be a positive number".to_owned());
         }
-        let is_valid_limit = |limit: f64| limit > 0.0 && limit.is_finite() && self.harmful == HarmfulDirection::Rise;
+        let is_valid_limit =
+            |limit: f64| limit > 0.0 && limit.is_finite() && self.harmful == HarmfulDirection::Rise;
         if !self.limit.is_none_or(is_valid_limit) {
             return Err("limit must be a positive number, and harmful must be rise".to_owned());
         }

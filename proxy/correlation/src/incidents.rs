@@ -122,7 +122,10 @@ fn frozen_baseline(incidents: &[Incident], time_s: i64) -> Option<Period> {
 /// # Errors
 /// The errors of [`inspect`], and of writing documents.
 #[tricord_runtime::boxed_future]
-pub async fn update(session: &CorrelationSession<'_>, request: &InspectionRequest) -> Result<Vec<Incident>, Error> {
+pub async fn update(
+    session: &CorrelationSession<'_>,
+    request: &InspectionRequest,
+) -> Result<Vec<Incident>, Error> {
     let known = store::load(session).await?;
     let baseline = frozen_baseline(&known, request.time_ms.min(request.now_ms) / 1000);
     let report = inspect(session, &InspectionRequest { baseline, ..request.clone() }).await?;
@@ -136,7 +139,8 @@ pub async fn update(session: &CorrelationSession<'_>, request: &InspectionReques
     let incidents = store::edit_if_changed(session, known, &track).await?;
 
     let contexts = context::load(session, &incidents, time_s).await?;
-    let add_contexts = |incidents: &mut Vec<Incident>| contexts.iter().for_each(|context| context.add_to(incidents));
+    let add_contexts =
+        |incidents: &mut Vec<Incident>| contexts.iter().for_each(|context| context.add_to(incidents));
     let mut incidents = store::edit_if_changed(session, incidents, &add_contexts).await?;
 
     incidents.retain(is_open);
@@ -144,7 +148,12 @@ pub async fn update(session: &CorrelationSession<'_>, request: &InspectionReques
     Ok(incidents)
 }
 
-fn apply_edit(incident: &mut Incident, edit: IncidentEdit, note: &IncidentNote, now_s: i64) -> Result<(), Error> {
+fn apply_edit(
+    incident: &mut Incident,
+    edit: IncidentEdit,
+    note: &IncidentNote,
+    now_s: i64,
+) -> Result<(), Error> {
     let is_manual = |kind| matches!(kind, IncidentEventKind::Note | IncidentEventKind::Expected);
     if incident.timeline.iter().filter(|event| is_manual(event.kind)).count() >= MAX_NOTES {
         return Err(Error::BadData(format!("the incident has reached the limit of {MAX_NOTES} notes")));
@@ -190,7 +199,8 @@ pub async fn edit(
     }
 
     let apply = |incidents: &mut Vec<Incident>| {
-        let incident = incidents.iter_mut().find(|incident| incident.id == id).ok_or_else(|| not_found(id))?;
+        let incident =
+            incidents.iter_mut().find(|incident| incident.id == id).ok_or_else(|| not_found(id))?;
         apply_edit(incident, edit, note, now_ms / 1000)
     };
     let incidents = store::edit(session, &apply).await?;

@@ -53,7 +53,11 @@ pub struct InspectionRequest {
 
 impl InspectionRequest {
     /// Analyzes the window that ends `offset_ms` before the inspected time.
-    async fn analyze(&self, session: &CorrelationSession<'_>, offset_ms: i64) -> Result<SystemAnalysis, Error> {
+    async fn analyze(
+        &self,
+        session: &CorrelationSession<'_>,
+        offset_ms: i64,
+    ) -> Result<SystemAnalysis, Error> {
         let end_ms = self.time_ms.min(self.now_ms - EXPORT_DELAY_MS).saturating_sub(offset_ms);
         let request = CausesRequest {
             service: ServiceId::default(),
@@ -67,7 +71,12 @@ impl InspectionRequest {
 }
 
 /// Returns a finding whose summary is the description of its evidence and the next step, which may be empty.
-pub(crate) fn new_finding(kind: FindingKind, entity: EntityId, evidence: CauseEvidence, next_step: &str) -> Finding {
+pub(crate) fn new_finding(
+    kind: FindingKind,
+    entity: EntityId,
+    evidence: CauseEvidence,
+    next_step: &str,
+) -> Finding {
     let mut summary = format!("{}.", evidence.description);
     let starts_with_word = ["the ", "since ", "no "].iter().any(|word| summary.starts_with(word));
     if starts_with_word {
@@ -94,7 +103,9 @@ pub async fn inspect(
     let mut checked = std::mem::take(&mut analysis.report.checked);
 
     let missing = missing_data::detect(session, request, &analysis).await?;
-    checked.extend((missing.sources > 0).then(|| format!("recent data of {}", count_of(missing.sources, "source"))));
+    checked.extend(
+        (missing.sources > 0).then(|| format!("recent data of {}", count_of(missing.sources, "source"))),
+    );
 
     let mut findings = harm::rate_causes(session, request, causes, window, missing.lacks_requests).await;
     findings.extend(missing.findings);
@@ -118,7 +129,8 @@ fn sort_and_deduplicate(findings: &mut Vec<Finding>) {
     findings.sort_by_key(|finding| (Reverse(finding.severity), finding.kind, finding.predicted_s));
 
     let mut problems = BTreeSet::new();
-    findings.retain(|finding| problems.insert((finding.entity.clone(), finding.kind, finding.symptom.clone())));
+    findings
+        .retain(|finding| problems.insert((finding.entity.clone(), finding.kind, finding.symptom.clone())));
 
     let mut entities = BTreeSet::new();
     findings.retain(|finding| {

@@ -22,7 +22,7 @@ use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::definitions::EntityDefinitions;
 use crate::session::CorrelationSession;
-pub(crate) use directory::{host_entity, EntityDirectory, host_name, service_entity, workload_name};
+pub(crate) use directory::{EntityDirectory, host_entity, host_name, service_entity, workload_name};
 pub(crate) use example::{FailureExample, load_log_example, load_span_example};
 pub(crate) use health_metrics::{MetricSeries, assign_exporters};
 pub(crate) use operation::{CallTarget, Operation, OperationSource, PeerSystem, StepCell};

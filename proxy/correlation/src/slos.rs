@@ -41,7 +41,11 @@ pub fn etag(definition: &SloDefinition) -> ETag {
 }
 
 /// Turns the failure of one SLO's queries into a warning, so that it does not hide the others.
-fn skip_failed<T>(session: &CorrelationSession<'_>, name: &str, result: Result<T, Error>) -> Result<Option<T>, Error> {
+fn skip_failed<T>(
+    session: &CorrelationSession<'_>,
+    name: &str,
+    result: Result<T, Error>,
+) -> Result<Option<T>, Error> {
     let result = result.map_err(|error| match error {
         Error::BadData(reason) => Error::Execution(reason),
         error => error,
@@ -119,7 +123,8 @@ async fn with_status(
 #[tricord_runtime::boxed_future]
 pub async fn list(session: &CorrelationSession<'_>, time_ms: i64) -> Result<Vec<Slo>, Error> {
     let definitions = load(session).await?.into_iter();
-    let slos: Vec<_> = definitions.map(|(name, definition)| with_status(session, name, definition, time_ms)).collect();
+    let slos: Vec<_> =
+        definitions.map(|(name, definition)| with_status(session, name, definition, time_ms)).collect();
     stream::iter(slos).buffered(CONCURRENCY).try_collect().await
 }
 
@@ -153,7 +158,9 @@ pub async fn put(
         let current = all.iter().find(|(other, _)| other == name).map(|(_, current)| etag(current));
         check_precondition(precondition, current)?;
         if current.is_none() && all.len() >= MAX_SLOS {
-            return Err(Error::BadData(format!("the tenant has reached the limit of {MAX_SLOS} SLOs; delete one")));
+            return Err(Error::BadData(format!(
+                "the tenant has reached the limit of {MAX_SLOS} SLOs; delete one"
+            )));
         }
         session.put_document(DOCUMENT_KIND, name, &definition).await
     };
@@ -161,7 +168,9 @@ pub async fn put(
 
     // The SLO is stored, so the request must succeed.
     let result = compute_status(session, &definition, time_ms).await;
-    let status = result.inspect_err(|error| session.warn(format!("cannot compute the figures of the SLO: {error}"))).ok();
+    let status = result
+        .inspect_err(|error| session.warn(format!("cannot compute the figures of the SLO: {error}")))
+        .ok();
     Ok(Slo { name: name.to_owned(), definition, status })
 }
 
@@ -170,7 +179,11 @@ pub async fn put(
 /// # Errors
 /// [`Error::NotFound`] if there is none, and [`Error::PreconditionFailed`].
 #[tricord_runtime::boxed_future]
-pub async fn delete(session: &CorrelationSession<'_>, name: &str, precondition: &Precondition) -> Result<Slo, Error> {
+pub async fn delete(
+    session: &CorrelationSession<'_>,
+    name: &str,
+    precondition: &Precondition,
+) -> Result<Slo, Error> {
     let mut current = None;
     let remove = async {
         current = load(session).await?.into_iter().find(|(other, _)| other == name);
@@ -185,7 +198,10 @@ pub async fn delete(session: &CorrelationSession<'_>, name: &str, precondition: 
 
 /// Returns the number of SLOs, and a finding for each that uses its budget too fast.
 #[tricord_runtime::boxed_future]
-pub(crate) async fn find_burning(session: &CorrelationSession<'_>, time_ms: i64) -> Result<(usize, Vec<Finding>), Error> {
+pub(crate) async fn find_burning(
+    session: &CorrelationSession<'_>,
+    time_ms: i64,
+) -> Result<(usize, Vec<Finding>), Error> {
     let slos = load(session).await?;
     let mut findings = Vec::new();
     for (name, definition) in &slos {

@@ -14,7 +14,6 @@ use super::loader::load_sample;
 use super::periods::AnalysisPeriods;
 use super::phrases::phrase_filter;
 use super::sample::{EventId, Observation, OperationKey, SampleComparison, SpanEvent};
-use crate::wording::format_percent;
 use crate::QueryLanguage;
 use crate::log_fields::level_filter;
 use crate::period::Period;
@@ -22,6 +21,7 @@ use crate::reader::service_entity;
 use crate::resource::{ServiceId, ServiceSelectors, any_of};
 use crate::session::CorrelationSession;
 use crate::significance::{Proportion, fisher_surprise};
+use crate::wording::format_percent;
 
 /// The surprise at which a change is significant.
 const MIN_BEHAVIOR_SURPRISE: f64 = 4.5;

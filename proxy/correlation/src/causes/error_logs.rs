@@ -8,12 +8,12 @@ use tricord_proxy_engine::Error;
 use super::deviation::{Deviation, DeviationCourse};
 use super::finding::Finding;
 use super::periods::AnalysisPeriods;
-use crate::wording::describe_example;
 use crate::QueryLanguage;
 use crate::log_fields::level_filter;
 use crate::reader::{SystemReader, load_log_example};
 use crate::resource::ServiceId;
 use crate::significance::{Proportion, g_test_surprise};
+use crate::wording::describe_example;
 
 /// Error rates fluctuate, so a rise by this factor is normal.
 const NORMAL_FACTOR: f64 = 3.0;

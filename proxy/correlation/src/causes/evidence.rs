@@ -8,12 +8,12 @@ use super::graph::CallGraph;
 use super::slowness::SlowThreshold;
 use super::suspect::BlameContext;
 use super::symptom::{CellTest, Symptom, SymptomKind};
-use crate::wording::format_seconds;
 use crate::QueryLanguage;
 use crate::period::Period;
 use crate::reader::{CallTarget, Operation, OperationSource};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
+use crate::wording::format_seconds;
 
 /// Evidence whose count is not known yet.
 pub(super) struct EvidenceDraft {

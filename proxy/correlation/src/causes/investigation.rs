@@ -16,16 +16,16 @@ use super::request_analysis::{RequestAnalysis, is_selected};
 use super::summary::describe_change;
 use super::suspect::{BlameContext, HarmfulSymptom, Suspect, target_entity};
 use super::symptom::{Symptom, SymptomKind};
-use crate::wording::{count_of, format_time_of_day};
 use super::{AnalysisDepth, behavior, cpu_profile, error_logs, metric_anomalies, restarts};
 use crate::changes::list_changes;
 use crate::log_fields::level_filter;
 use crate::period::MINUTE_MS;
 use crate::reader::{
-    CallTarget, FailureExample, MetricSeries, OperationSource, SystemReader, host_entity, host_name, load_log_example,
-    load_span_example, service_entity,
+    CallTarget, FailureExample, MetricSeries, OperationSource, SystemReader, host_entity, host_name,
+    load_log_example, load_span_example, service_entity,
 };
 use crate::resource::ServiceId;
+use crate::wording::{count_of, format_time_of_day};
 
 const MAX_CAUSES: usize = 3;
 const MAX_ROUTINE_CAUSES: usize = 10;

@@ -13,12 +13,12 @@ use tricord_model::Labels;
 use super::deviation::{Deviation, DeviationCourse};
 use super::finding::Finding;
 use super::periods::AnalysisPeriods;
-use crate::wording::{describe_entity, format_value};
 use crate::QueryLanguage;
 use crate::definitions::HarmfulDirection;
 use crate::period::MINUTE_MS;
 use crate::reader::MetricSeries;
 use crate::significance::{Proportion, RobustLevel, quantile};
+use crate::wording::{describe_entity, format_value};
 
 /// A value is abnormal if it is this many deviations from the median, and beyond this quantile of the baseline.
 const MIN_DEVIATIONS: f64 = 10.0;

@@ -15,9 +15,9 @@ use super::location::{DominantValue, FaultLocation};
 use super::summary::describe_change;
 use super::suspect::{BlameContext, Suspect};
 use super::symptom::SymptomKind;
-use crate::wording::{describe_entity, format_number, format_time_of_day};
 use crate::reader::{CallTarget, service_entity};
 use crate::session::CorrelationSession;
+use crate::wording::{describe_entity, format_number, format_time_of_day};
 
 /// The most symptoms and affected endpoints that a cause lists.
 const MAX_SYMPTOMS: usize = 3;

@@ -8,9 +8,9 @@ use tricord_model::text::truncate_chars;
 use super::harm::{EntryHarm, Harm};
 use super::suspect::{BlameContext, Suspect, target_entity};
 use super::symptom::{Symptom, SymptomKind};
-use crate::wording::{describe_entity, describe_example, format_number, format_percent, format_seconds};
 use crate::definitions::FailureClass;
 use crate::reader::{CallTarget, Operation};
+use crate::wording::{describe_entity, describe_example, format_number, format_percent, format_seconds};
 
 const MAX_STATEMENT_CHARS: usize = 160;
 /// Requests that rose by this factor are mentioned as a possible reason for a slowdown.

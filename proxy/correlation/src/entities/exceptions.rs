@@ -76,7 +76,11 @@ enum ExampleSource {
 /// A group without its frame and message.
 type CountedException = (ExceptionGroup, ExampleSource);
 
-fn count_in_spans(operations: &[Operation], steps: &[Period], request: &CatalogRequest) -> Vec<CountedException> {
+fn count_in_spans(
+    operations: &[Operation],
+    steps: &[Period],
+    request: &CatalogRequest,
+) -> Vec<CountedException> {
     let mut groups: BTreeMap<_, (ExceptionGroup, SpanExample)> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| request.accepts_service(operation.service())) {
         let OperationSource::Spans { key, example: Some(example) } = &operation.source else { continue };
@@ -86,7 +90,10 @@ fn count_in_spans(operations: &[Operation], steps: &[Period], request: &CatalogR
 
         let site = (operation.service(), &key.exception, &operation.endpoint);
         let (group, newest) = groups.entry((site, operation.role.is_inbound())).or_insert_with(|| {
-            (ExceptionGroup::new(operation.service().clone(), key.exception.to_string(), Signal::Traces), *example)
+            (
+                ExceptionGroup::new(operation.service().clone(), key.exception.to_string(), Signal::Traces),
+                *example,
+            )
         });
         for cell in &operation.cells {
             group.add(cell.count, steps[usize::from(cell.step)], &operation.process.version);
@@ -98,7 +105,8 @@ fn count_in_spans(operations: &[Operation], steps: &[Period], request: &CatalogR
     }
 
     // An exception that propagates from a call to its request is recorded twice.
-    let inbound: BTreeSet<_> = groups.keys().filter(|(_, is_inbound)| *is_inbound).map(|(site, _)| *site).collect();
+    let inbound: BTreeSet<_> =
+        groups.keys().filter(|(_, is_inbound)| *is_inbound).map(|(site, _)| *site).collect();
     groups.retain(|(site, is_inbound), _| *is_inbound || !inbound.contains(site));
     groups.into_values().map(|(group, example)| (group, ExampleSource::Span(example))).collect()
 }

@@ -7,15 +7,18 @@ use tricord_api::types::entities::{
     Entity, EntityExamples, EntityId, EntityKind, EntityMetric, EntityRelation, RelationKind, TimeSpent,
 };
 use tricord_fragment::operation_stats::OperationRole;
-use tricord_model::{Signal, TraceId};
 use tricord_model::duration_buckets::midpoint_ns;
+use tricord_model::{Signal, TraceId};
 use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::exceptions::{ExceptionGroup, span_both};
 use crate::QueryLanguage;
 use crate::definitions::HarmfulDirection;
 use crate::period::Period;
-use crate::reader::{CallTarget, MetricSeries, Operation, OperationSource, PeerSystem, host_entity, service_entity, workload_name};
+use crate::reader::{
+    CallTarget, MetricSeries, Operation, OperationSource, PeerSystem, host_entity, service_entity,
+    workload_name,
+};
 use crate::resource::{ResourceId, ServiceId};
 use crate::significance::{Proportion, bucket_quantile};
 

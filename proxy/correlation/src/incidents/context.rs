@@ -44,7 +44,13 @@ impl IncidentContext {
         for alert in &self.alerts {
             if incident.alerts.len() < MAX_ENTRIES && !incident.alerts.contains(alert) {
                 let name = alert.labels.get("alertname").map_or("", String::as_str);
-                add_event(incident, self.time_s, IncidentEventKind::Alert, &format!("Alert {name} is firing."), "");
+                add_event(
+                    incident,
+                    self.time_s,
+                    IncidentEventKind::Alert,
+                    &format!("Alert {name} is firing."),
+                    "",
+                );
                 incident.alerts.push(alert.clone());
             }
         }
@@ -52,7 +58,8 @@ impl IncidentContext {
         for change in &self.changes {
             // The time of a change moves if another source reports it.
             let is_same = |known: &Change| {
-                (&known.service, &known.kind, &known.version) == (&change.service, &change.kind, &change.version)
+                (&known.service, &known.kind, &known.version)
+                    == (&change.service, &change.kind, &change.version)
                     && (known.time_ms - change.time_ms).abs() <= MAX_REPORT_DISTANCE_MS
             };
             if incident.changes.len() < MAX_ENTRIES && !incident.changes.iter().any(is_same) {
@@ -66,14 +73,23 @@ impl IncidentContext {
 }
 
 /// Returns the labels of the alerts that fire at `time_ms`, and did not before `onset_ms`.
-async fn find_new_alerts(session: &CorrelationSession<'_>, onset_ms: i64, time_ms: i64) -> Result<Vec<Labels>, Error> {
-    let query = format!("{FIRING_ALERTS} unless {FIRING_ALERTS} offset {}ms", (time_ms - onset_ms).max(0) + ALERT_LEAD_MS);
+async fn find_new_alerts(
+    session: &CorrelationSession<'_>,
+    onset_ms: i64,
+    time_ms: i64,
+) -> Result<Vec<Labels>, Error> {
+    let query = format!(
+        "{FIRING_ALERTS} unless {FIRING_ALERTS} offset {}ms",
+        (time_ms - onset_ms).max(0) + ALERT_LEAD_MS
+    );
     let grid = EvalGrid { start_ms: time_ms, end_ms: time_ms, step_ms: ALERT_LOOKBACK_MS };
     let result = session.evaluate_promql(&query, grid).await;
 
     let columns = session.skip_over_limit("the alerts of incidents", result)?.unwrap_or_default();
     let alerts = columns.into_iter().take(MAX_MATCHED_ALERTS);
-    Ok(alerts.map(|column| column.labels.filtered(|name| name != METRIC_NAME && name != "alertstate")).collect())
+    Ok(alerts
+        .map(|column| column.labels.filtered(|name| name != METRIC_NAME && name != "alertstate"))
+        .collect())
 }
 
 /// Returns the context of each ongoing incident.
@@ -83,13 +99,18 @@ pub(super) async fn load(
     time_s: i64,
 ) -> Result<Vec<IncidentContext>, Error> {
     let time_ms = time_s * 1000;
-    let ongoing = incidents.iter().filter(|one| is_open(one) && one.recovered_s.is_none() && one.opened_s <= time_s);
+    let ongoing =
+        incidents.iter().filter(|one| is_open(one) && one.recovered_s.is_none() && one.opened_s <= time_s);
     // An incident that has lasted for days needs no further context.
-    let ongoing: Vec<&Incident> = ongoing.filter(|incident| time_ms - incident.onset_s * 1000 < DAY_MS).collect();
-    let Some(onset_s) = ongoing.iter().map(|incident| incident.onset_s.min(time_s)).min() else { return Ok(Vec::new()) };
+    let ongoing: Vec<&Incident> =
+        ongoing.filter(|incident| time_ms - incident.onset_s * 1000 < DAY_MS).collect();
+    let Some(onset_s) = ongoing.iter().map(|incident| incident.onset_s.min(time_s)).min() else {
+        return Ok(Vec::new());
+    };
 
     let period = Period { start_ms: onset_s * 1000, end_ms: time_ms }.widen(CHANGE_LEAD_MS, 0);
-    let changes = session.skip_over_limit("changes", list_changes(session, period).await)?.unwrap_or_default();
+    let changes =
+        session.skip_over_limit("changes", list_changes(session, period).await)?.unwrap_or_default();
 
     let mut catalog = None;
     let mut contexts = Vec::new();
@@ -101,18 +122,22 @@ pub(super) async fn load(
         }
 
         let services = involved_services(incident);
-        let is_involved = |service: &ServiceId| services.iter().any(|own| is_same_entity(own, &service_entity(service)));
+        let is_involved =
+            |service: &ServiceId| services.iter().any(|own| is_same_entity(own, &service_entity(service)));
         let is_related = |alert: &Labels| {
             let subject = catalog.as_ref().map(|catalog| catalog.identify(alert));
             names_host(alert, &incident.cause.entity)
-                || subject.is_some_and(|subject| subject.services.first().is_some_and(|found| is_involved(&found.service)))
+                || subject.is_some_and(|subject| {
+                    subject.services.first().is_some_and(|found| is_involved(&found.service))
+                })
         };
 
         let related = alerts.into_iter().filter(is_related).map(|labels| IncidentAlert {
             labels: labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         });
-        let own_changes =
-            changes.iter().filter(|change| change.time_ms >= onset_ms - CHANGE_LEAD_MS && is_involved(&change.service));
+        let own_changes = changes
+            .iter()
+            .filter(|change| change.time_ms >= onset_ms - CHANGE_LEAD_MS && is_involved(&change.service));
         contexts.push(IncidentContext {
             id: incident.id.clone(),
             time_s,

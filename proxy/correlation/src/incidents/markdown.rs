@@ -52,21 +52,28 @@ pub fn format_markdown(incident: &Incident) -> String {
     ];
 
     let mut text = format!("# Incident {}\n", incident.id);
-    let facts = facts.into_iter().filter_map(|(name, value)| Some(format!("- **{name}:** {}", escape(&value?))));
+    let facts =
+        facts.into_iter().filter_map(|(name, value)| Some(format!("- **{name}:** {}", escape(&value?))));
     push_section(&mut text, &format!("**Summary:** {}\n", escape(&incident.summary)), facts);
 
     let affected = incident.affected.iter().map(|one| {
         let [failed, added] = [format_percent(one.failed_share), format_seconds(one.added_seconds)];
         format!("| {} | {} | {failed} | {added} |", escape(&one.service.to_string()), escape(&one.endpoint))
     });
-    let heading = "## Affected endpoints\n\n| Service | Endpoint | Failed requests | Added time |\n|---|---|---|---|";
+    let heading =
+        "## Affected endpoints\n\n| Service | Endpoint | Failed requests | Added time |\n|---|---|---|---|";
     push_section(&mut text, heading, affected);
 
     let findings = [&incident.cause].into_iter().chain(&incident.related);
-    push_section(&mut text, "## Evidence\n", findings.flat_map(|finding| &finding.evidence).map(format_evidence));
+    push_section(
+        &mut text,
+        "## Evidence\n",
+        findings.flat_map(|finding| &finding.evidence).map(format_evidence),
+    );
 
     let events = incident.timeline.iter().map(|event| {
-        let author = if event.author.is_empty() { String::new() } else { format!(", {}", escape(&event.author)) };
+        let author =
+            if event.author.is_empty() { String::new() } else { format!(", {}", escape(&event.author)) };
         format!("- {}{author}: {}", format_time(event.time_s), escape(&event.text))
     });
     push_section(&mut text, "## Timeline\n", events);

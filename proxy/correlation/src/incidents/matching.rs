@@ -23,7 +23,8 @@ pub(super) fn is_same_problem(a: &Finding, b: &Finding) -> bool {
 }
 
 fn has_finding(incident: &Incident, finding: &Finding) -> bool {
-    is_same_problem(&incident.cause, finding) || incident.related.iter().any(|known| is_same_problem(known, finding))
+    is_same_problem(&incident.cause, finding)
+        || incident.related.iter().any(|known| is_same_problem(known, finding))
 }
 
 /// Returns whether two IDs may name one entity. Different signals often omit the environment or the namespace.
@@ -56,7 +57,9 @@ pub(super) fn is_expected(incident: &Incident, finding: &Finding, time_s: i64) -
         Some((harm, max_harm)) => harm <= max_harm,
         None => finding.severity <= incident.severity,
     };
-    incident.expected_until_s.is_some_and(|until_s| time_s < until_s) && has_finding(incident, finding) && is_no_worse
+    incident.expected_until_s.is_some_and(|until_s| time_s < until_s)
+        && has_finding(incident, finding)
+        && is_no_worse
 }
 
 /// Returns whether a finding means that the problem of an incident persists. A forecast or a burning error budget can
@@ -78,12 +81,15 @@ pub(super) fn is_repetition(incident: &Incident, finding: &Finding, time_s: i64)
 pub(super) fn is_related(incident: &Incident, finding: &Finding, has_cause: bool) -> bool {
     let cause = &incident.cause;
     let is_on_path = |of: &Finding, entity: &EntityId| entities_of(of).any(|own| is_same_entity(own, entity));
-    let starts_within = |spread_s: i64| finding.onset_s.is_some_and(|onset_s| (onset_s - incident.onset_s).abs() <= spread_s);
+    let starts_within =
+        |spread_s: i64| finding.onset_s.is_some_and(|onset_s| (onset_s - incident.onset_s).abs() <= spread_s);
 
     if finding.kind == FindingKind::SloBurn {
         let services = involved_services(incident);
-        let is_involved = finding.path.iter().any(|entity| services.iter().any(|own| is_same_entity(own, entity)));
-        let overlaps = incident.recovered_s.or(incident.resolved_s).is_none_or(|end_s| Some(end_s) >= finding.onset_s);
+        let is_involved =
+            finding.path.iter().any(|entity| services.iter().any(|own| is_same_entity(own, entity)));
+        let overlaps =
+            incident.recovered_s.or(incident.resolved_s).is_none_or(|end_s| Some(end_s) >= finding.onset_s);
         return cause.kind == FindingKind::Harm && is_involved && overlaps;
     }
     if !is_open(incident) {

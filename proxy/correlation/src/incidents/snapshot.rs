@@ -53,8 +53,14 @@ fn to_request(incident: &Incident, now_ms: i64) -> Result<SnapshotRequest, Error
 }
 
 /// Returns the snapshots of incidents that no longer fit, which are the oldest.
-fn select_expired(mut existing: Vec<Snapshot>, incidents: &[Incident], quota: SnapshotQuota) -> Vec<Snapshot> {
-    existing.retain(|snapshot| incidents.iter().any(|incident| incident.snapshot.as_ref() == Some(&snapshot.name)));
+fn select_expired(
+    mut existing: Vec<Snapshot>,
+    incidents: &[Incident],
+    quota: SnapshotQuota,
+) -> Vec<Snapshot> {
+    existing.retain(|snapshot| {
+        incidents.iter().any(|incident| incident.snapshot.as_ref() == Some(&snapshot.name))
+    });
     existing.sort_by_key(|snapshot| -snapshot.created_s);
 
     let mut bytes = 0;
@@ -122,8 +128,10 @@ pub async fn preserve_evidence(
     incident: &Incident,
     quota: SnapshotQuota,
 ) -> Result<(), Error> {
-    let quota =
-        SnapshotQuota { max_count: quota.max_count / QUOTA_DIVISOR as usize, max_bytes: quota.max_bytes / QUOTA_DIVISOR };
+    let quota = SnapshotQuota {
+        max_count: quota.max_count / QUOTA_DIVISOR as usize,
+        max_bytes: quota.max_bytes / QUOTA_DIVISOR,
+    };
     let request = to_request(incident, now_ms())?;
     let name = request.name.clone();
     let text = format!("Snapshot {name} preserves the data of {}.", request.services.join(" and "));
@@ -133,7 +141,9 @@ pub async fn preserve_evidence(
     match snapshots.create(request, quota).await {
         Ok(()) => snapshots.record(&is_own, Some(&name), &text).await,
         Err(Error::BadData(reason) | Error::Execution(reason)) => {
-            let text = format!("No snapshot was created within the half of the quota that incidents may use: {reason}.");
+            let text = format!(
+                "No snapshot was created within the half of the quota that incidents may use: {reason}."
+            );
             snapshots.record(&is_own, None, &text).await
         }
         Err(error) => Err(error),

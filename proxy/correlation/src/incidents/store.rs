@@ -21,13 +21,15 @@ pub(super) async fn load(session: &CorrelationSession<'_>) -> Result<Vec<Inciden
 }
 
 fn encode(incidents: &[Incident]) -> BTreeMap<String, Vec<u8>> {
-    let encode = |incident: &Incident| (incident.id.clone(), serde_json::to_vec(incident).unwrap_or_default());
+    let encode =
+        |incident: &Incident| (incident.id.clone(), serde_json::to_vec(incident).unwrap_or_default());
     incidents.iter().map(encode).collect()
 }
 
 /// Deletes the incidents beyond the limit. Those that prevent repetitions go last.
 async fn remove_oldest(session: &CorrelationSession<'_>, incidents: &[Incident]) -> Result<(), Error> {
-    let mut resolved: Vec<&Incident> = incidents.iter().filter(|incident| incident.resolved_s.is_some()).collect();
+    let mut resolved: Vec<&Incident> =
+        incidents.iter().filter(|incident| incident.resolved_s.is_some()).collect();
     resolved.sort_by_key(|incident| incident.expected_until_s.or(incident.resolved_s));
 
     for incident in resolved.into_iter().take(incidents.len().saturating_sub(MAX_INCIDENTS)) {
@@ -48,7 +50,9 @@ pub(super) async fn edit(
         change(&mut incidents)?;
 
         let after = encode(&incidents);
-        for incident in incidents.iter().filter(|incident| before.get(&incident.id) != after.get(&incident.id)) {
+        for incident in
+            incidents.iter().filter(|incident| before.get(&incident.id) != after.get(&incident.id))
+        {
             session.put_document(DOCUMENT_KIND, &incident.id, incident).await?;
         }
         remove_oldest(session, &incidents).await

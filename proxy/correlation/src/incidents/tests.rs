@@ -40,7 +40,12 @@ impl History {
         for minute in minutes {
             let end_ms = (START_S + minute * 60) * 1000;
             let window = Period { start_ms: end_ms - 120_000, end_ms };
-            let report = InspectionReport { window, baseline: window, findings: findings.to_vec(), checked: Vec::new() };
+            let report = InspectionReport {
+                window,
+                baseline: window,
+                findings: findings.to_vec(),
+                checked: Vec::new(),
+            };
             assert_eq!(tracker::track(&mut self.0, &report), None);
         }
     }
@@ -100,7 +105,10 @@ fn a_revised_cause_keeps_the_incident() {
     let mut history = History::default();
     history.inspect(1..=1, &[finding(FindingKind::Forecast, "pay", "memory", 0)]);
     history.inspect(20..=20, &[harm("web pay", "slowness", 19)]);
-    history.inspect(21..=21, &[harm("web pay", "errors", 20), finding(FindingKind::Unavailable, "pay", "down", 20)]);
+    history.inspect(
+        21..=21,
+        &[harm("web pay", "errors", 20), finding(FindingKind::Unavailable, "pay", "down", 20)],
+    );
     history.check(&["pay errors open"]);
     assert_eq!(history.0[0].related.len(), 3);
 
@@ -120,7 +128,10 @@ fn targets_on_one_host_share_an_incident() {
 
 #[test]
 fn a_burning_budget_neither_prolongs_nor_repeats_its_incident() {
-    let burn = |onset_minute| Finding { path: vec![service("web")], ..finding(FindingKind::SloBurn, "slo", "burn", onset_minute) };
+    let burn = |onset_minute| Finding {
+        path: vec![service("web")],
+        ..finding(FindingKind::SloBurn, "slo", "burn", onset_minute)
+    };
     let mut history = History::default();
     history.inspect(1..=5, &[burn(-30), harm("web pay", "errors", 0)]);
     history.inspect(6..=34, &[burn(4)]);
@@ -142,7 +153,9 @@ fn an_outage_of_ingestion_neither_opens_nor_resolves_other_incidents() {
 
 #[test]
 fn an_expected_problem_opens_an_incident_only_if_it_doubles_or_the_mark_ends() {
-    let edit = |history: &mut History, edit| apply_edit(&mut history.0[0], edit, &IncidentNote::default(), START_S + 60).unwrap();
+    let edit = |history: &mut History, edit| {
+        apply_edit(&mut history.0[0], edit, &IncidentNote::default(), START_S + 60).unwrap()
+    };
     let mut history = History::default();
     history.inspect(1..=1, &[harm("web pay", "slowness", 0)]);
     edit(&mut history, IncidentEdit::MarkExpected);

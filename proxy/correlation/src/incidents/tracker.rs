@@ -24,11 +24,20 @@ const MAX_AFFECTED: usize = 20;
 const MAX_EVENTS: usize = 200;
 
 /// Inserts an entry in the order of time. `author` is empty for Tricord's own entries.
-pub(super) fn add_event(incident: &mut Incident, time_s: i64, kind: IncidentEventKind, text: &str, author: &str) {
-    let is_required = matches!(kind, IncidentEventKind::Note | IncidentEventKind::Expected | IncidentEventKind::Snapshot);
+pub(super) fn add_event(
+    incident: &mut Incident,
+    time_s: i64,
+    kind: IncidentEventKind,
+    text: &str,
+    author: &str,
+) {
+    let is_required =
+        matches!(kind, IncidentEventKind::Note | IncidentEventKind::Expected | IncidentEventKind::Snapshot);
     if is_required || incident.timeline.len() < MAX_EVENTS {
         let index = incident.timeline.partition_point(|event| event.time_s <= time_s);
-        incident.timeline.insert(index, IncidentEvent { time_s, kind, text: text.to_owned(), author: author.to_owned() });
+        incident
+            .timeline
+            .insert(index, IncidentEvent { time_s, kind, text: text.to_owned(), author: author.to_owned() });
     }
 }
 
@@ -61,9 +70,13 @@ fn open_incident(finding: &Finding, report: &InspectionReport) -> Incident {
 fn supersedes(finding: &Finding, known: &Finding, time_s: i64) -> bool {
     let has_grown = finding.harm > known.harm.map(|harm| harm * MIN_HARM_GROWTH);
     let has_moved = finding.predicted_s.zip(known.predicted_s).is_some_and(|(new_s, old_s)| {
-        finding.kind == FindingKind::Forecast && (new_s - old_s).abs() as f64 > MIN_PREDICTION_SHIFT * (new_s - time_s) as f64
+        finding.kind == FindingKind::Forecast
+            && (new_s - old_s).abs() as f64 > MIN_PREDICTION_SHIFT * (new_s - time_s) as f64
     });
-    finding.severity > known.severity || has_grown || has_moved || (finding.change.is_some() && known.change.is_none())
+    finding.severity > known.severity
+        || has_grown
+        || has_moved
+        || (finding.change.is_some() && known.change.is_none())
 }
 
 fn set_cause(incident: &mut Incident, finding: &Finding) -> Finding {
@@ -88,7 +101,8 @@ fn set_cause(incident: &mut Incident, finding: &Finding) -> Finding {
 /// Records a finding in its incident. `has_cause` is whether the same inspection has found the incident's cause.
 fn add_finding(incident: &mut Incident, finding: &Finding, has_cause: bool, time_s: i64) {
     let known = incident.related.iter().position(|known| is_same_problem(known, finding));
-    let explains_more = finding.kind < incident.cause.kind || (finding.kind == incident.cause.kind && !has_cause);
+    let explains_more =
+        finding.kind < incident.cause.kind || (finding.kind == incident.cause.kind && !has_cause);
 
     if is_same_problem(&incident.cause, finding) {
         if supersedes(finding, &incident.cause, time_s) {
@@ -132,7 +146,8 @@ fn update_status(incident: &mut Incident, findings: &[&Finding], time_s: i64) {
 
     match incident.recovered_s {
         None => {
-            let recovered_s = findings.iter().filter_map(|finding| finding.recovered_s).max().unwrap_or(time_s);
+            let recovered_s =
+                findings.iter().filter_map(|finding| finding.recovered_s).max().unwrap_or(time_s);
             let text = match time_s - incident.onset_s {
                 ..MAX_BASELINE_AGE_S => "The problem is no longer found.",
                 _ => "The problem is no longer found. After a day, a changed level counts as normal.",
@@ -143,7 +158,13 @@ fn update_status(incident: &mut Incident, findings: &[&Finding], time_s: i64) {
         Some(recovered_s) if time_s - recovered_s >= RESOLVE_AFTER_S => {
             incident.status = IncidentStatus::Resolved;
             incident.resolved_s = Some(time_s);
-            add_event(incident, time_s, IncidentEventKind::Resolved, "The problem has been absent for 10 minutes.", "");
+            add_event(
+                incident,
+                time_s,
+                IncidentEventKind::Resolved,
+                "The problem has been absent for 10 minutes.",
+                "",
+            );
         }
         Some(_) => {}
     }
@@ -161,7 +182,8 @@ pub(super) fn track(incidents: &mut Vec<Incident>, report: &InspectionReport) ->
     let mut findings: Vec<&Finding> = report.findings.iter().filter(is_relevant).collect();
     findings.sort_by_key(|finding| finding.kind);
 
-    let is_found = |incident: &Incident| findings.iter().any(|finding| is_same_problem(&incident.cause, finding));
+    let is_found =
+        |incident: &Incident| findings.iter().any(|finding| is_same_problem(&incident.cause, finding));
     let mut assigned: Vec<Vec<&Finding>> = vec![Vec::new(); incidents.len()];
     let mut skipped = BTreeSet::new();
 
@@ -169,7 +191,8 @@ pub(super) fn track(incidents: &mut Vec<Incident>, report: &InspectionReport) ->
         // An inspection of an earlier time does not change later incidents.
         let mut candidates = incidents.iter().enumerate().filter(|(_, incident)| incident.opened_s <= time_s);
         let repeated = candidates.clone().find(|(_, incident)| is_repetition(incident, finding, time_s));
-        let found = repeated.or_else(|| candidates.find(|(_, incident)| is_related(incident, finding, is_found(incident))));
+        let found = repeated
+            .or_else(|| candidates.find(|(_, incident)| is_related(incident, finding, is_found(incident))));
 
         if let Some((index, incident)) = found {
             let has_cause = is_found(incident);
@@ -192,5 +215,7 @@ pub(super) fn track(incidents: &mut Vec<Incident>, report: &InspectionReport) ->
     }
 
     let count = skipped.len();
-    (count > 0).then(|| format!("{MAX_OPEN_INCIDENTS} incidents are open, so the findings of {count} more entities got none"))
+    (count > 0).then(|| {
+        format!("{MAX_OPEN_INCIDENTS} incidents are open, so the findings of {count} more entities got none")
+    })
 }

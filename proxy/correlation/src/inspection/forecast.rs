@@ -59,7 +59,8 @@ impl UsageTrend {
     }
 
     fn severity(self) -> Severity {
-        let is_within = |(horizon_ms, share): (i64, f64)| self.remaining_ms() <= horizon_ms && self.share >= share;
+        let is_within =
+            |(horizon_ms, share): (i64, f64)| self.remaining_ms() <= horizon_ms && self.share >= share;
         if is_within(CRITICAL) {
             Severity::Critical
         } else if is_within(WARNING) {
@@ -80,7 +81,8 @@ fn median_slope(points: &[UsagePoint]) -> Option<f64> {
 
 /// Returns the points since the last cleanup, unless a cleanup usually comes later than this.
 fn since_cleanup(points: &[UsagePoint]) -> Option<&[UsagePoint]> {
-    let drops = (1..points.len()).filter(|index| points[index - 1].share - points[*index].share >= CLEANUP_SHARE);
+    let drops =
+        (1..points.len()).filter(|index| points[index - 1].share - points[*index].share >= CLEANUP_SHARE);
     let Some(start) = drops.clone().next_back() else { return Some(points) };
 
     // A drop from the limit itself was a crash.
@@ -106,7 +108,8 @@ fn fit_trend(points: &[UsagePoint], start_ms: i64) -> Option<UsageTrend> {
     let share_per_ms = median_slope(&points).filter(|slope| *slope > 0.0)?;
     let final_slope = median_slope(&points[points.len() * 3 / 4 - 1..])?;
 
-    let levels = points.iter().map(|point| point.share + share_per_ms * (period.end_ms - point.time_ms) as f64);
+    let levels =
+        points.iter().map(|point| point.share + share_per_ms * (period.end_ms - point.time_ms) as f64);
     let share = quantile(levels.clone(), 0.5)?;
     let noise = quantile(levels.map(|level| (level - share).abs()), 0.5)?;
     let trend = UsageTrend { share, share_per_ms, period };
@@ -145,7 +148,8 @@ pub(super) async fn detect(
 ) -> Result<Vec<Finding>, Error> {
     // Only a series that has risen recently needs its longer history.
     let rising = analysis.states.iter().filter_map(|series| {
-        let limit = series.definition.limit.filter(|_| series.values.last().is_some_and(|value| !value.is_nan()))?;
+        let limit =
+            series.definition.limit.filter(|_| series.values.last().is_some_and(|value| !value.is_nan()))?;
         let points = usage_points(series, &analysis.timeline, limit);
         let lowest = points.iter().map(|point| point.share).fold(f64::MAX, f64::min);
         (points.last()?.share > lowest).then_some((series, limit, points))
@@ -157,7 +161,12 @@ pub(super) async fn detect(
 
     let end_ms = analysis.report.window.period.end_ms;
     let mut timeline = Timeline::default();
-    timeline.push(Period { start_ms: end_ms, end_ms }.widen(LONG_HISTORY_MS, 0), LONG_STEP_MS, MAX_POINTS as i64, 0);
+    timeline.push(
+        Period { start_ms: end_ms, end_ms }.widen(LONG_HISTORY_MS, 0),
+        LONG_STEP_MS,
+        MAX_POINTS as i64,
+        0,
+    );
     let reader = SystemReader::new(session, &request.definitions, &analysis.directory, &timeline).await?;
     let histories = reader.read_selected_metrics(|definition| definition.limit.is_some()).await?;
     let histories: HashMap<_, _> =
@@ -175,7 +184,8 @@ pub(super) async fn detect(
         let short = fit_trend(&points, start_ms);
 
         // The long fit is more precise, unless the usage has accelerated.
-        let is_faster = |short: &UsageTrend| long.is_none_or(|long| short.share_per_ms > 2.0 * long.share_per_ms);
+        let is_faster =
+            |short: &UsageTrend| long.is_none_or(|long| short.share_per_ms > 2.0 * long.share_per_ms);
         Some(describe(series, short.filter(is_faster).or(long)?, limit))
     });
     Ok(findings.collect())

@@ -63,7 +63,11 @@ fn may_be_seasonal(finding: &Finding) -> bool {
 }
 
 /// Lowers the severity of the findings that also had at least half of their harm a day or a week earlier.
-async fn discount_seasonal(session: &CorrelationSession<'_>, request: &InspectionRequest, findings: &mut [Finding]) {
+async fn discount_seasonal(
+    session: &CorrelationSession<'_>,
+    request: &InspectionRequest,
+    findings: &mut [Finding],
+) {
     for (offset_ms, name) in SEASONS {
         if !findings.iter().any(may_be_seasonal) {
             return;
@@ -78,7 +82,8 @@ async fn discount_seasonal(session: &CorrelationSession<'_>, request: &Inspectio
                     && cause.harm.map(|harm| 2.0 * harm) >= finding.harm
             };
             if earlier.report.causes.iter().any(is_alike) {
-                finding.severity = if finding.symptom == SILENCE_SYMPTOM { Severity::Info } else { Severity::Warning };
+                finding.severity =
+                    if finding.symptom == SILENCE_SYMPTOM { Severity::Info } else { Severity::Warning };
                 finding.summary.push_str(&format!(" The same happened at this time {name}."));
             }
         }

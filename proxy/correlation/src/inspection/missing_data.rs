@@ -61,7 +61,13 @@ struct MissingDataCheck<'a> {
 
 impl MissingDataCheck<'_> {
     /// Returns a finding whose text continues `since 14:02 UTC, `.
-    fn describe(&self, entity: EntityId, source: &SourceActivity<'_>, text: &str, next_step: &str) -> Finding {
+    fn describe(
+        &self,
+        entity: EntityId,
+        source: &SourceActivity<'_>,
+        text: &str,
+        next_step: &str,
+    ) -> Finding {
         let since_ms = source.last_seen_ms();
         let evidence = CauseEvidence {
             kind: EvidenceKind::MissingData,
@@ -72,7 +78,11 @@ impl MissingDataCheck<'_> {
             count: None,
         };
 
-        let kind = if entity.kind == EntityKind::Pipeline { FindingKind::IngestionOutage } else { FindingKind::Silence };
+        let kind = if entity.kind == EntityKind::Pipeline {
+            FindingKind::IngestionOutage
+        } else {
+            FindingKind::Silence
+        };
         let finding = new_finding(kind, entity, evidence, next_step);
         Finding { symptom: "missing data".to_owned(), onset_s: Some(since_ms / 1000), ..finding }
     }
@@ -93,12 +103,21 @@ impl MissingDataCheck<'_> {
     }
 
     async fn check_all_signals(&mut self, sources: &[SourceActivity<'_>]) -> Result<Option<Finding>, Error> {
-        let Some(stopped @ [.., last]) = self.find_outage(sources, &Signal::ALL).await? else { return Ok(None) };
+        let Some(stopped @ [.., last]) = self.find_outage(sources, &Signal::ALL).await? else {
+            return Ok(None);
+        };
 
         let finding = if stopped.len() == 1 {
             let name = describe_entity(&last.entity);
-            let text = format!("{name} has sent no data; it was the only source, so ingestion may have failed instead");
-            self.describe(last.entity.clone(), last, &text, &format!("check that {name} and its collector are running"))
+            let text = format!(
+                "{name} has sent no data; it was the only source, so ingestion may have failed instead"
+            );
+            self.describe(
+                last.entity.clone(),
+                last,
+                &text,
+                &format!("check that {name} and its collector are running"),
+            )
         } else {
             let text = format!(
                 "no data has arrived from {} that stopped together, so ingestion has probably failed and their health is unknown",
@@ -113,18 +132,32 @@ impl MissingDataCheck<'_> {
     /// Returns the number of requests that some services served in the window that ends at `end_ms`.
     async fn count_requests(&self, services: &BTreeSet<&EntityId>, end_ms: i64) -> Result<f64, Error> {
         let mut timeline = Timeline::default();
-        timeline.push(Period { start_ms: end_ms, end_ms }.widen(WINDOW_MS, 0), WINDOW_MS, 1, MAX_COUNTED_SPANS);
-        let reader = SystemReader::new(self.session, &self.request.definitions, self.directory, &timeline).await?;
+        timeline.push(
+            Period { start_ms: end_ms, end_ms }.widen(WINDOW_MS, 0),
+            WINDOW_MS,
+            1,
+            MAX_COUNTED_SPANS,
+        );
+        let reader =
+            SystemReader::new(self.session, &self.request.definitions, self.directory, &timeline).await?;
 
         let operations = reader.read_operations(OperationOptions::default()).await?.operations;
-        let served = operations.iter().filter(|one| one.role.is_inbound() && services.contains(&service_entity(one.service())));
+        let served = operations
+            .iter()
+            .filter(|one| one.role.is_inbound() && services.contains(&service_entity(one.service())));
         Ok(served.flat_map(|operation| &operation.cells).map(|cell| cell.count).sum())
     }
 
     /// Checks the pipeline of one signal. `alive` are the sources that still send some signal.
-    async fn check_signal(&mut self, signal: Signal, alive: &BTreeSet<&EntityId>) -> Result<Option<Finding>, Error> {
+    async fn check_signal(
+        &mut self,
+        signal: Signal,
+        alive: &BTreeSet<&EntityId>,
+    ) -> Result<Option<Finding>, Error> {
         let sources = list_sources(self.directory.entries(), Some(signal));
-        let Some(stopped @ [_, .., last]) = self.find_outage(&sources, &[signal]).await? else { return Ok(None) };
+        let Some(stopped @ [_, .., last]) = self.find_outage(&sources, &[signal]).await? else {
+            return Ok(None);
+        };
 
         let services: BTreeSet<&EntityId> = stopped.iter().map(|source| &source.entity).collect();
         if signal != Signal::Metrics && !services.is_disjoint(alive) {
@@ -136,7 +169,10 @@ impl MissingDataCheck<'_> {
         }
 
         let name = signal.as_str();
-        let text = format!("no {name} have arrived from {}, although other data has", count_of(stopped.len(), "source"));
+        let text = format!(
+            "no {name} have arrived from {}, although other data has",
+            count_of(stopped.len(), "source")
+        );
         let next_step = format!("check the pipeline for {name} in the collectors, and the rejected data");
         let finding = self.describe(pipeline_entity(name), last, &text, &next_step);
 
@@ -145,7 +181,11 @@ impl MissingDataCheck<'_> {
     }
 
     /// Checks the sources that are silent while `alive_count` others are not.
-    async fn check_sources(&mut self, silent: Vec<&SourceActivity<'_>>, alive_count: usize) -> Result<Vec<Finding>, Error> {
+    async fn check_sources(
+        &mut self,
+        silent: Vec<&SourceActivity<'_>>,
+        alive_count: usize,
+    ) -> Result<Vec<Finding>, Error> {
         let mut overdue = Vec::new();
         for source in silent {
             if self.pauses.is_overdue(source, &Signal::ALL, 2).await? {
@@ -163,14 +203,22 @@ impl MissingDataCheck<'_> {
         let oldest_ms = known.iter().map(|source| source.first_seen_ms).min().unwrap_or(0);
 
         let findings = overdue.into_iter().map(|source| {
-            let started_ms = (oldest_ms + MAX_START_SPREAD_MS).max(source.last_seen_ms() - MIN_SERVICE_LIFETIME_MS);
-            let is_long_running = known.iter().any(|own| own.entity == source.entity && own.first_seen_ms <= started_ms);
+            let started_ms =
+                (oldest_ms + MAX_START_SPREAD_MS).max(source.last_seen_ms() - MIN_SERVICE_LIFETIME_MS);
+            let is_long_running =
+                known.iter().any(|own| own.entity == source.entity && own.first_seen_ms <= started_ms);
             // Hosts come and go with autoscaling.
             let is_service = is_long_running && source.entity.kind == EntityKind::Service;
 
             let name = describe_entity(&source.entity);
-            let text = format!("{name} has sent no data, while {} did", count_of(alive_count, "other source"));
-            let finding = self.describe(source.entity.clone(), source, &text, &format!("check whether {name} is running"));
+            let text =
+                format!("{name} has sent no data, while {} did", count_of(alive_count, "other source"));
+            let finding = self.describe(
+                source.entity.clone(),
+                source,
+                &text,
+                &format!("check whether {name} is running"),
+            );
             Finding { severity: if is_service { Severity::Warning } else { Severity::Info }, ..finding }
         });
         Ok(findings.collect())
@@ -187,7 +235,8 @@ impl MissingDataCheck<'_> {
         let stopped = find_common_stop(&sources, recent_ms).and_then(<[_]>::last);
         missing.lacks_requests = stopped.is_some_and(|source| source.last_seen_ms() > earlier_ms);
 
-        let (silent, alive) = sources.split_at(sources.partition_point(|one| one.last_seen_ms() < self.time_ms - MIN_SILENCE_MS));
+        let (silent, alive) = sources
+            .split_at(sources.partition_point(|one| one.last_seen_ms() < self.time_ms - MIN_SILENCE_MS));
         let alive: BTreeSet<&EntityId> = alive.iter().map(|source| &source.entity).collect();
         if alive.is_empty() || missing.lacks_requests {
             return Ok(missing);
@@ -201,7 +250,8 @@ impl MissingDataCheck<'_> {
             missing.findings.push(finding);
         }
 
-        let recent = silent.iter().filter(|source| source.last_seen_ms() >= self.time_ms - MAX_SOURCE_SILENCE_MS);
+        let recent =
+            silent.iter().filter(|source| source.last_seen_ms() >= self.time_ms - MAX_SOURCE_SILENCE_MS);
         let unexplained = recent.filter(|source| !explained.contains(&source.entity)).collect();
         missing.findings.extend(self.check_sources(unexplained, alive.len()).await?);
         Ok(missing)
@@ -230,5 +280,7 @@ pub(super) async fn detect(
     }
 
     let time_ms = window.end_ms;
-    MissingDataCheck { session, request, directory, time_ms, pauses: PauseSampler::new(session, time_ms) }.run().await
+    MissingDataCheck { session, request, directory, time_ms, pauses: PauseSampler::new(session, time_ms) }
+        .run()
+        .await
 }

@@ -44,7 +44,9 @@ impl SourceActivity<'_> {
 /// Returns the sources that sent `signal`, or any signal, sorted by their last data.
 pub(super) fn list_sources(entries: &[CatalogEntry], signal: Option<Signal>) -> Vec<SourceActivity<'_>> {
     let mut sources: BTreeMap<EntityId, SourceActivity<'_>> = BTreeMap::new();
-    let sent = entries.iter().filter(|entry| !entry.is_span_metrics() && signal.is_none_or(|own| own == entry.signal));
+    let sent = entries
+        .iter()
+        .filter(|entry| !entry.is_span_metrics() && signal.is_none_or(|own| own == entry.signal));
     for entry in sent {
         let resource = &entry.resource;
         let entity = match resource.service.as_str() {
@@ -52,7 +54,8 @@ pub(super) fn list_sources(entries: &[CatalogEntry], signal: Option<Signal>) -> 
             _ => service_entity(&ServiceId::from(resource)),
         };
 
-        let new = || SourceActivity { entity: entity.clone(), first_seen_ms: entry.first_seen_ms, latest: entry };
+        let new =
+            || SourceActivity { entity: entity.clone(), first_seen_ms: entry.first_seen_ms, latest: entry };
         let source = sources.entry(entity.clone()).or_insert_with(new);
         source.first_seen_ms = source.first_seen_ms.min(entry.first_seen_ms);
         if entry.last_seen_ms > source.last_seen_ms() {
@@ -76,7 +79,8 @@ pub(super) fn find_common_stop<'a, 'b>(
         sources.partition_point(|source| source.last_seen_ms() < earliest_ms)..last + 1
     });
 
-    let outages = groups.filter(|group| group.len() as f64 >= MIN_OUTAGE_SHARE * (sources.len() - group.start) as f64);
+    let outages =
+        groups.filter(|group| group.len() as f64 >= MIN_OUTAGE_SHARE * (sources.len() - group.start) as f64);
     outages.max_by_key(ExactSizeIterator::len).map(|group| &sources[group])
 }
 
@@ -136,7 +140,9 @@ impl<'a> PauseSampler<'a> {
             let factor = if *signal == Signal::Metrics { METRIC_PAUSE_FACTOR } else { EVENT_PAUSE_FACTOR };
             (first..last).all(|index| {
                 let [before, after] = [index, index + 1].map(|index| self.buckets[&index].get(&key));
-                before.zip(after).is_some_and(|(before, after)| factor * (after.start_ms - before.end_ms) <= silence_ms)
+                before
+                    .zip(after)
+                    .is_some_and(|(before, after)| factor * (after.start_ms - before.end_ms) <= silence_ms)
             })
         };
         Ok(signals.iter().any(is_overdue))

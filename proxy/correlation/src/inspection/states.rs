@@ -26,7 +26,12 @@ const EXPIRY_WARNING_MS: i64 = 14 * DAY_MS;
 const EXPIRY_CRITICAL_MS: i64 = 3 * DAY_MS;
 
 /// Returns a finding that has a series as its evidence.
-pub(super) fn series_finding(kind: FindingKind, series: &MetricSeries, description: String, period: Period) -> Finding {
+pub(super) fn series_finding(
+    kind: FindingKind,
+    series: &MetricSeries,
+    description: String,
+    period: Period,
+) -> Finding {
     let evidence = CauseEvidence {
         kind: EvidenceKind::ResourceUsage,
         description,
@@ -83,12 +88,14 @@ impl StateChecker<'_> {
             series.metric,
             if has_replicas { "; other instances are up" } else { "" }
         );
-        let finding = series_finding(FindingKind::Unavailable, series, description, self.period_since(since_ms));
+        let finding =
+            series_finding(FindingKind::Unavailable, series, description, self.period_since(since_ms));
 
         // The targets on one host fail together.
         let address = series.process.instance.rsplit_once(':').map(|(host, _)| host);
         let host = Some(series.process.node.as_str()).filter(|node| !node.is_empty()).or(address);
-        let path = host.map(|host| vec![host_entity(&series.entity.environment, host), series.entity.clone()]);
+        let path =
+            host.map(|host| vec![host_entity(&series.entity.environment, host), series.entity.clone()]);
 
         let severity = if was_available && !has_replicas { Severity::Critical } else { Severity::Warning };
         Some(Finding { severity, onset_s: Some(since_ms / 1000), path: path.unwrap_or_default(), ..finding })
@@ -96,7 +103,8 @@ impl StateChecker<'_> {
 
     fn check_restarts(&self, series: &MetricSeries) -> Option<Finding> {
         let values = self.steps.iter().zip(&series.values);
-        let recent = values.filter(|(step, value)| step.start_ms >= self.end_ms - RESTART_PERIOD_MS && **value > 0.0);
+        let recent =
+            values.filter(|(step, value)| step.start_ms >= self.end_ms - RESTART_PERIOD_MS && **value > 0.0);
         let restarting: Vec<&Period> = recent.map(|(step, _)| step).collect();
 
         let duration_ms: i64 = restarting.iter().map(|step| step.duration_ms()).sum();
@@ -112,7 +120,8 @@ impl StateChecker<'_> {
             duration_ms / MINUTE_MS,
             RESTART_PERIOD_MS / MINUTE_MS
         );
-        let finding = series_finding(FindingKind::RestartLoop, series, description, self.period_since(since_ms));
+        let finding =
+            series_finding(FindingKind::RestartLoop, series, description, self.period_since(since_ms));
         Some(Finding { severity: Severity::Critical, onset_s: Some(since_ms / 1000), ..finding })
     }
 
@@ -125,8 +134,10 @@ impl StateChecker<'_> {
 
         let value_text = format_value(value, series.definition.unit);
         let description = format!("{}{} is {value_text}", series.describe(), describe_instance(series));
-        let finding = series_finding(FindingKind::Saturation, series, description, self.period_since(since_ms));
-        let severity = if is_exhausted(&value) && has_filled { Severity::Critical } else { Severity::Warning };
+        let finding =
+            series_finding(FindingKind::Saturation, series, description, self.period_since(since_ms));
+        let severity =
+            if is_exhausted(&value) && has_filled { Severity::Critical } else { Severity::Warning };
         Some(Finding { severity, onset_s: Some(since_ms / 1000), ..finding })
     }
 
@@ -144,7 +155,8 @@ impl StateChecker<'_> {
             _ => (FindingKind::Forecast, "will reach"),
         };
         let instance = describe_instance(series);
-        let description = format!("{}{instance} {verb} zero at {}", series.describe(), format_date_and_time(expiry_ms));
+        let description =
+            format!("{}{instance} {verb} zero at {}", series.describe(), format_date_and_time(expiry_ms));
         let finding = series_finding(kind, series, description, self.period_since(self.end_ms));
 
         Some(Finding {

@@ -27,7 +27,12 @@ pub(crate) fn service_entity(service: &ServiceId) -> EntityId {
 
 /// Returns the entity of a host.
 pub(crate) fn host_entity(environment: &str, name: &str) -> EntityId {
-    EntityId { kind: EntityKind::Host, environment: environment.to_owned(), name: name.to_owned(), ..EntityId::default() }
+    EntityId {
+        kind: EntityKind::Host,
+        environment: environment.to_owned(),
+        name: name.to_owned(),
+        ..EntityId::default()
+    }
 }
 
 /// Splits an address, or a URL without a path, into its host and its port.

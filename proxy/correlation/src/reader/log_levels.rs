@@ -75,7 +75,9 @@ impl SystemReader<'_> {
         is_wanted: impl Fn(&ServiceId) -> bool,
     ) -> Result<Vec<LoggedException>, Error> {
         let mut counts = Vec::new();
-        let Some(&TimelineSegment { period, step_ms, .. }) = self.timeline.segments.last() else { return Ok(counts) };
+        let Some(&TimelineSegment { period, step_ms, .. }) = self.timeline.segments.last() else {
+            return Ok(counts);
+        };
         for selector in self.log_selectors(is_wanted) {
             let query = format!(
                 "sum by ({SERVICE_LABELS}, {EXCEPTION_TYPE}, {VERSION_LABEL}) \

@@ -11,7 +11,10 @@ use super::CorrelationSession;
 impl CorrelationSession<'_> {
     /// Returns the names and contents of the documents of a kind, sorted by name. A document that this version cannot
     /// parse is skipped with a warning. A snapshot has no documents.
-    pub(crate) async fn list_documents<T: DeserializeOwned>(&self, kind: &str) -> Result<Vec<(String, T)>, Error> {
+    pub(crate) async fn list_documents<T: DeserializeOwned>(
+        &self,
+        kind: &str,
+    ) -> Result<Vec<(String, T)>, Error> {
         let mut parsed = Vec::new();
         if self.context.single_tenant()?.archive_owner().is_some() {
             return Ok(parsed);
@@ -28,7 +31,12 @@ impl CorrelationSession<'_> {
     }
 
     /// Creates or replaces a document. It is durable on return.
-    pub(crate) async fn put_document(&self, kind: &str, name: &str, content: &impl Serialize) -> Result<(), Error> {
+    pub(crate) async fn put_document(
+        &self,
+        kind: &str,
+        name: &str,
+        content: &impl Serialize,
+    ) -> Result<(), Error> {
         let body = serde_json::to_vec(content).map_err(|error| Error::Internal(error.to_string()))?;
         documents::put(self.engine, &self.context, kind, name, body.into()).await
     }

@@ -32,9 +32,19 @@ struct BurnWindows {
 /// For 30 days, the thresholds are 14.4, 6, 3 and 1.
 const WINDOWS: [BurnWindows; 4] = [
     BurnWindows { long_ms: HOUR_MS, short_ms: STEP_MS, budget_share: 0.02, severity: Severity::Critical },
-    BurnWindows { long_ms: 6 * HOUR_MS, short_ms: 30 * MINUTE_MS, budget_share: 0.05, severity: Severity::Critical },
+    BurnWindows {
+        long_ms: 6 * HOUR_MS,
+        short_ms: 30 * MINUTE_MS,
+        budget_share: 0.05,
+        severity: Severity::Critical,
+    },
     BurnWindows { long_ms: DAY_MS, short_ms: 2 * HOUR_MS, budget_share: 0.1, severity: Severity::Warning },
-    BurnWindows { long_ms: 3 * DAY_MS, short_ms: 6 * HOUR_MS, budget_share: 0.1, severity: Severity::Warning },
+    BurnWindows {
+        long_ms: 3 * DAY_MS,
+        short_ms: 6 * HOUR_MS,
+        budget_share: 0.1,
+        severity: Severity::Warning,
+    },
 ];
 
 /// Returns the burn rates that end at `end_ms`. Unless `is_complete` is set, it omits those whose short window is below
@@ -46,12 +56,17 @@ pub(super) async fn measure(
     is_complete: bool,
 ) -> Result<Vec<SloBurnRate>, Error> {
     let steps = counter.count(end_ms, STEP_MS, STEPPED_MS / STEP_MS).await?;
-    let recent = |window_ms: i64| steps.iter().rev().take((window_ms / STEP_MS) as usize).copied().sum::<EventCounts>();
-    let rate = |counts: EventCounts| if counts.bad > 0.0 { counts.bad / counts.total / allowed_share(definition) } else { 0.0 };
+    let recent = |window_ms: i64| {
+        steps.iter().rev().take((window_ms / STEP_MS) as usize).copied().sum::<EventCounts>()
+    };
+    let rate = |counts: EventCounts| {
+        if counts.bad > 0.0 { counts.bad / counts.total / allowed_share(definition) } else { 0.0 }
+    };
 
     let mut rates = Vec::new();
     for windows in WINDOWS.iter().filter(|windows| windows.long_ms <= period_ms(definition)) {
-        let threshold = (windows.budget_share * period_ms(definition) as f64 / windows.long_ms as f64).max(1.0);
+        let threshold =
+            (windows.budget_share * period_ms(definition) as f64 / windows.long_ms as f64).max(1.0);
         let short_rate = rate(recent(windows.short_ms));
         if !is_complete && short_rate <= threshold {
             continue;

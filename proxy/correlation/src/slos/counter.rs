@@ -25,7 +25,10 @@ pub(super) struct EventCounts {
 
 impl std::iter::Sum for EventCounts {
     fn sum<I: Iterator<Item = Self>>(steps: I) -> Self {
-        steps.fold(Self::default(), |sum, step| Self { total: sum.total + step.total, bad: sum.bad + step.bad })
+        steps.fold(Self::default(), |sum, step| Self {
+            total: sum.total + step.total,
+            bad: sum.bad + step.bad,
+        })
     }
 }
 
@@ -44,7 +47,8 @@ fn derived_name_condition(endpoint: &str) -> String {
     alternatives.extend(endpoint.contains("{id}").then(|| format!("name =~ {}", quote(&pattern))));
 
     let with_route = endpoint.split_once(" /").map(|(name, path)| (quote(name), quote(&format!("/{path}"))));
-    alternatives.extend(with_route.map(|(name, route)| format!("(name = {name} && span.http.route = {route})")));
+    alternatives
+        .extend(with_route.map(|(name, route)| format!("(name = {name} && span.http.route = {route})")));
     format!("({})", alternatives.join(" || "))
 }
 
@@ -57,7 +61,8 @@ impl<'a> EventCounter<'a> {
         period: Period,
     ) -> Result<Self, Error> {
         if !definition.total_query.is_empty() {
-            let [bad_query, total_query] = [&definition.bad_query, &definition.total_query].map(String::clone);
+            let [bad_query, total_query] =
+                [&definition.bad_query, &definition.total_query].map(String::clone);
             return Ok(Self { session, language: QueryLanguage::Promql, bad_query, total_query });
         }
 
@@ -65,8 +70,9 @@ impl<'a> EventCounter<'a> {
         let by_name = ServiceId { name: service.name.clone(), ..ServiceId::default() };
         if service != by_name {
             let entries = session.list_resources(period).await?;
-            let mut namesakes =
-                entries.iter().filter(|entry| entry.signal == Signal::Traces && entry.resource.service == service.name);
+            let mut namesakes = entries
+                .iter()
+                .filter(|entry| entry.signal == Signal::Traces && entry.resource.service == service.name);
             if namesakes.all(|entry| service.matches(&ServiceId::from(&entry.resource))) {
                 service = by_name;
             }
@@ -79,7 +85,12 @@ impl<'a> EventCounter<'a> {
                 None => "status = error".to_owned(),
             };
             let bad_query = format!("{{ {condition} && {bad} }}");
-            Self { session, language: QueryLanguage::Traceql, bad_query, total_query: format!("{{ {condition} }}") }
+            Self {
+                session,
+                language: QueryLanguage::Traceql,
+                bad_query,
+                total_query: format!("{{ {condition} }}"),
+            }
         };
         if definition.endpoint.is_empty() {
             return Ok(with_condition(&requests));
@@ -106,13 +117,21 @@ impl<'a> EventCounter<'a> {
             columns.into_iter().map(|column| column.floats).collect()
         };
 
-        let value = |points: &Vec<f64>, step: usize| points.get(step).copied().filter(|value| value.is_finite());
-        let sum = |step: usize| series.iter().filter_map(|points| value(points, step)).fold(0.0, |sum, value| sum + value);
+        let value =
+            |points: &Vec<f64>, step: usize| points.get(step).copied().filter(|value| value.is_finite());
+        let sum = |step: usize| {
+            series.iter().filter_map(|points| value(points, step)).fold(0.0, |sum, value| sum + value)
+        };
         Ok((0..steps as usize).map(sum).collect())
     }
 
     /// Returns the events in each of `steps` steps, of which the last ends at `end_ms`.
-    pub(super) async fn count(&self, end_ms: i64, step_ms: i64, steps: i64) -> Result<Vec<EventCounts>, Error> {
+    pub(super) async fn count(
+        &self,
+        end_ms: i64,
+        step_ms: i64,
+        steps: i64,
+    ) -> Result<Vec<EventCounts>, Error> {
         let (totals, bad) = try_join(
             self.evaluate(&self.total_query, end_ms, step_ms, steps),
             self.evaluate(&self.bad_query, end_ms, step_ms, steps),
@@ -120,7 +139,8 @@ impl<'a> EventCounter<'a> {
         .await?;
 
         // Extrapolation can give a new series of bad events more than the total.
-        let counts = totals.into_iter().zip(bad).map(|(total, bad)| EventCounts { total, bad: bad.min(total) });
+        let counts =
+            totals.into_iter().zip(bad).map(|(total, bad)| EventCounts { total, bad: bad.min(total) });
         Ok(counts.collect())
     }
 }

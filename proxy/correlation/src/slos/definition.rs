@@ -47,7 +47,9 @@ pub(super) fn service_of(definition: &SloDefinition) -> ServiceId {
 
 fn check_query(field: &str, query: &str) -> Result<(), String> {
     if !query.contains(WINDOW_PLACEHOLDER) {
-        return Err(format!("{field} must count the events in $window, as in sum(increase(requests_total[$window]))"));
+        return Err(format!(
+            "{field} must count the events in $window, as in sum(increase(requests_total[$window]))"
+        ));
     }
     let parsed = parse(&query.replace(WINDOW_PLACEHOLDER, "5m"), &ParserOptions::default());
     parsed.map(drop).map_err(|error| format!("{field} is not valid PromQL: {error}"))
@@ -55,7 +57,10 @@ fn check_query(field: &str, query: &str) -> Result<(), String> {
 
 fn find_problem(name: &str, definition: &SloDefinition) -> Result<(), String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    if !name.starts_with(|c: char| c.is_ascii_alphanumeric()) || name.len() > MAX_NAME_BYTES || !name.chars().all(is_allowed) {
+    if !name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        || name.len() > MAX_NAME_BYTES
+        || !name.chars().all(is_allowed)
+    {
         return Err(format!(
             "the name must have 1 to {MAX_NAME_BYTES} letters, digits or any of -_. and start with a letter or digit"
         ));
@@ -70,8 +75,12 @@ fn find_problem(name: &str, definition: &SloDefinition) -> Result<(), String> {
 
     if definition.bad_query.is_empty() && definition.total_query.is_empty() {
         return match definition.latency_threshold {
-            _ if definition.service.is_empty() => Err("set service, or set bad_query and total_query".to_owned()),
-            Some(threshold) if threshold.is_zero() => Err("latency_threshold must be greater than 0".to_owned()),
+            _ if definition.service.is_empty() => {
+                Err("set service, or set bad_query and total_query".to_owned())
+            }
+            Some(threshold) if threshold.is_zero() => {
+                Err("latency_threshold must be greater than 0".to_owned())
+            }
             _ => Ok(()),
         };
     }
@@ -92,7 +101,8 @@ mod tests {
 
     #[test]
     fn invalid_definitions_name_the_field() {
-        let check = |text: &str| parse_definition(text.as_bytes()).and_then(|definition| validate("a", &definition));
+        let check =
+            |text: &str| parse_definition(text.as_bytes()).and_then(|definition| validate("a", &definition));
         check("\u{feff}objective: 99.9\r\nservice: web\r\nlatency_threshold: 300ms\r\n").unwrap();
         check(r#"{"objective": 99, "bad_query": "increase(a[$window])", "total_query": "increase(b[$window])"}"#).unwrap();
 
@@ -103,7 +113,10 @@ mod tests {
             ("{objective: 99, servce: web}", "unknown field `servce`"),
             ("{objective: 99}", "set service"),
             ("{objective: 99, bad_query: 'increase(a[$window])'}", "total_query must count"),
-            ("{objective: 99, bad_query: 'increase(a[$window]', total_query: b}", "bad_query is not valid PromQL"),
+            (
+                "{objective: 99, bad_query: 'increase(a[$window]', total_query: b}",
+                "bad_query is not valid PromQL",
+            ),
         ] {
             let error = check(text).unwrap_err().to_string();
             assert!(error.contains(expected), "{text}: {error}");

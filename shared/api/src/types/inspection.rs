@@ -19,9 +19,7 @@ parameters! {
 }
 
 /// How urgent a finding is.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     /// An anomaly without known harm. It opens no incident.
@@ -46,9 +44,7 @@ impl Severity {
 }
 
 /// The check that produced a finding. If several findings describe one problem, the earliest kind names it.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingKind {
     /// No source sends data anymore, or no source sends one of the signals. The entity is the tenant's `pipeline`.
