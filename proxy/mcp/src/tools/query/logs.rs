@@ -23,7 +23,8 @@ const MAX_EXAMPLE_QUERIES: usize = 3;
 /// The labels that examples show. OTLP records have too many labels to repeat them all.
 const EXAMPLE_LABELS: [&str; 5] =
     ["service_name", "detected_level", "trace_id", "exception_type", "exception_message"];
-const ERROR_LEVELS: [&str; 3] = ["error", "critical", "fatal"];
+/// `SEVERE` is the name in `java.util.logging`.
+const ERROR_LEVELS: [&str; 4] = ["error", "critical", "fatal", "SEVERE"];
 const WILDCARD: &str = "<_>";
 
 /// A line of a query response.
@@ -197,6 +198,15 @@ mod tests {
             other_lines,
             [json!({"time": "1970-01-01T00:00:01Z", "line": "starting", "detected_level": "info"})]
         );
+    }
+
+    #[test]
+    fn the_java_level_severe_is_an_error() {
+        let patterns: Vec<LinePattern> = decode_fixture(&json!([
+            {"pattern": "paid", "level": "info", "samples": [[0, 40]]},
+            {"pattern": "declined", "level": "SEVERE", "samples": [[0, 2]]},
+        ]));
+        assert_eq!(group_lines(&patterns, &[]).0[0].level, "SEVERE");
     }
 
     #[test]
