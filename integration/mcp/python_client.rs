@@ -17,7 +17,7 @@ async fn solves_the_demo_incident_in_five_calls() -> Result<()> {
         for arguments in [vec![mode, url.as_str()], vec![mode, BINARY, "mcp", "--url", address.as_str()]] {
             let report =
                 run_script("mcp_incident.py", &arguments).with_context(|| format!("{arguments:?}"))?;
-            ensure!(report["protocol"] == protocol && report["read_only_tools"] == 9, "{report}");
+            ensure!(report["protocol"] == protocol && report["read_only_tools"] == 10, "{report}");
             let sizes = report["result_bytes"].as_array().context("no result sizes")?;
             ensure!(sizes.len() <= 5 && sizes.iter().all(|size| size.as_u64() <= Some(8192)), "{report}");
             ensure!(report["firing_alerts"].as_u64() > Some(0), "{report}");

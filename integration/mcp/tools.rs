@@ -50,6 +50,8 @@ fn cases() -> Vec<(&'static str, Value, &'static str, Value)> {
     let comparison = json!({"language": "traceql", "selection": "{ status = error }"});
     vec![
         ("overview", json!({}), "/other_services/0/service", json!("shop")),
+        ("overview", json!({}), "/active_incidents", json!([])),
+        ("incidents", json!({}), "/slos", json!([])),
         ("discover", json!({"signal": "metrics", "search": "QUEUE_"}), "/metrics", json!(["queue_length"])),
         ("discover", json!({"signal": "logs", "search": "service"}), "/labels", json!(["service_name"])),
         ("discover", json!({"signal": "traces", "search": "card"}), "/attributes", json!(["span.card.type"])),

@@ -5,6 +5,10 @@ use tricord_api::client::seconds_to_ms;
 use tricord_api::client::tempo::{KeyValue, split_any_value};
 use tricord_model::format_timestamp;
 
+/// The fields whose numbers are Unix seconds.
+const TIME_FIELDS: [&str; 9] =
+    ["time", "start", "end", "onset", "opened", "recovered", "resolved", "expected_until", "predicted_time"];
+
 /// Returns the elements of a JSON array, which may be absent.
 pub(crate) fn items(array: &Value) -> &[Value] {
     array.as_array().map_or(&[][..], Vec::as_slice)
@@ -66,7 +70,7 @@ pub(crate) fn humanize(value: Value) -> Value {
 
 fn humanize_field((name, value): (String, Value)) -> (String, Value) {
     if let Some(seconds) = value.as_f64()
-        && matches!(name.as_str(), "time" | "start" | "end")
+        && TIME_FIELDS.contains(&name.as_str())
     {
         return (name, Value::from(format_timestamp(seconds_to_ms(seconds))));
     }

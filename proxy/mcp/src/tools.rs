@@ -7,6 +7,7 @@ mod explain;
 mod find_root_cause;
 mod get_profile;
 mod get_trace;
+mod incidents;
 mod overview;
 mod query;
 mod sql;
@@ -28,8 +29,9 @@ use crate::output::{DEFAULT_RESULT_BYTES, MAX_RESULT_BYTES, MIN_RESULT_BYTES, To
 use crate::shrink::clip;
 use crate::time::now_ms;
 
-pub(crate) static TOOLS: [&ToolDefinition; 9] = [
+pub(crate) static TOOLS: [&ToolDefinition; 10] = [
     &overview::TOOL,
+    &incidents::TOOL,
     &discover::TOOL,
     &query::TOOL,
     &get_trace::TOOL,

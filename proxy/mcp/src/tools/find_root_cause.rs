@@ -1,12 +1,11 @@
 //! The `find_root_cause` tool: the likely causes of a problem in a service or the whole system, with evidence.
 
 use serde_json::{Value, json};
-use tricord_api::client::{RequestTarget, seconds_to_ms};
+use tricord_api::client::RequestTarget;
 use tricord_api::routes::correlation;
 use tricord_api::time::DurationParam;
 use tricord_api::types::causes::CausesParams;
 use tricord_api::types::correlation::ServiceParams;
-use tricord_model::format_timestamp;
 
 use super::{BASELINE_END, BASELINE_START, END, ENVIRONMENT, ToolDefinition, summarize_change};
 use crate::api::ApiSession;
@@ -75,17 +74,14 @@ async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Erro
     Ok(ToolOutput::new(TimeRange::from_response(&report["window"]), humanize(data), screen, hint))
 }
 
-/// Shortens the entities and endpoints of a cause to their names, and formats its onset.
-fn summarize_cause(cause: &Value) -> Value {
+/// Shortens the entities and endpoints of a cause or finding to their names.
+pub(super) fn summarize_cause(cause: &Value) -> Value {
     let mut cause = cause.clone();
     if let Some(change) = cause.get_mut("change") {
         *change = summarize_change(change);
     }
     if let Some(entity) = cause.get_mut("entity") {
         *entity = pick(entity, &["kind", "name", "parent"]);
-    }
-    if let Some(seconds) = cause["onset"].as_f64() {
-        cause["onset"] = Value::from(format_timestamp(seconds_to_ms(seconds)));
     }
 
     if let Some(Value::Array(path)) = cause.get_mut("path") {
@@ -120,6 +116,6 @@ mod tests {
             "service": "pay", "peer": "orders", "entity": {"kind": "database", "name": "orders"},
             "onset": "2023-11-14T22:13:20Z", "path": ["web", "orders"], "affected": vec![endpoint; 3],
         });
-        assert_eq!(summarize_cause(&cause), expected);
+        assert_eq!(humanize(summarize_cause(&cause)), expected);
     }
 }

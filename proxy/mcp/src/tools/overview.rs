@@ -1,15 +1,17 @@
-//! The `overview` tool: alerts, unhealthy services and recent changes.
+//! The `overview` tool: open incidents, alerts, unhealthy services and recent changes.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tricord_api::client::RequestTarget;
 use tricord_api::client::prometheus::{RuleAlert, RuleAlertList};
-use tricord_api::routes::{correlation, rules};
+use tricord_api::routes::{correlation, incidents, rules};
 use tricord_api::types::catalog::{CatalogParams, ServiceSummary};
 use tricord_api::types::changes::ChangesParams;
 use tricord_api::types::correlation::ServiceParams;
+use tricord_api::types::incidents::{Incident, IncidentsParams};
 
+use super::incidents::summarize_incident;
 use super::{END, ENVIRONMENT, ToolDefinition, summarize_change};
 use crate::api::ApiSession;
 use crate::arguments::{Arguments, Parameter};
@@ -20,8 +22,8 @@ use crate::time::{HOUR_MS, MINUTE_MS, TimeRange};
 
 pub(super) static TOOL: ToolDefinition = ToolDefinition {
     name: "overview",
-    description: "Start here. Lists the active alerts, the services with more errors or latency than in the \
-                  previous hour, the other services, and recent deployments and other changes.",
+    description: "Start here. Lists open incidents, active alerts, the services with more errors or latency than \
+                  in the previous hour, the other services, and recent deployments and other changes.",
     parameters: &[Parameter::text("start", "now-15m (default), RFC 3339 or Unix time"), END, ENVIRONMENT],
     examples: &[r#"{"start": "now-30m"}"#],
     run: |arguments, api| Box::pin(run(arguments, api)),
@@ -69,20 +71,47 @@ async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Erro
             Vec::new()
         }
     };
-    let hint = if unhealthy.is_empty() && alerts.is_empty() {
+    let open_incidents = list_open_incidents(api, environment).await;
+
+    let hint = if !open_incidents.is_empty() {
+        "Call incidents with the id of an incident for its evidence and timeline. Incidents and alerts are the \
+         current ones, regardless of the time range."
+    } else if unhealthy.is_empty() && alerts.is_empty() {
         "No alert is active and no service is unhealthy. To look further, call find_root_cause without a service, \
          or use discover and query."
     } else {
         "Call find_root_cause for an unhealthy service, or correlate with the labels of an alert. A change alone \
          is not evidence of a cause. Alerts are the current ones, regardless of the time range."
     };
-    let data = json!({"alerts": alerts, "unhealthy_services": unhealthy, "other_services": others, "changes": changes});
+
+    // Fields are serialized in alphabetical order, so the name `active_incidents` puts the incidents first.
+    let data = json!({
+        "active_incidents": open_incidents, "alerts": alerts, "unhealthy_services": unhealthy,
+        "other_services": others, "changes": changes,
+    });
     Ok(ToolOutput::new(
         range,
         humanize(data),
         RequestTarget::new("/ui/overview").param("env", environment),
         hint,
     ))
+}
+
+/// Returns the open incidents, except those of other environments. A failure becomes a warning.
+async fn list_open_incidents(api: &ApiSession, environment: &str) -> Vec<Value> {
+    let is_selected = |incident: &&Incident| {
+        let own = &incident.cause.entity.environment;
+        environment.is_empty() || own.is_empty() || own == environment
+    };
+
+    let params = IncidentsParams { status: "open".to_owned(), ..IncidentsParams::default() };
+    match api.get(incidents::LIST.request(&params)).await {
+        Ok(list) => list.incidents.iter().filter(is_selected).map(summarize_incident).collect(),
+        Err(error) => {
+            api.warn(format!("cannot list the incidents: {error}"));
+            Vec::new()
+        }
+    }
 }
 
 /// Returns the alerts, with the firing ones first.
