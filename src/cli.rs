@@ -16,6 +16,8 @@ mod flags;
 mod generate;
 mod help;
 mod import;
+mod incidents;
+mod inspect;
 mod investigate;
 mod local_cluster;
 mod logs;
@@ -30,6 +32,7 @@ mod retry;
 mod rules;
 mod server_checks;
 mod services;
+mod slo;
 mod sql;
 mod stderr;
 mod table;
@@ -61,6 +64,7 @@ Examples:
   tricord sql 'SELECT count(*) FROM spans'  query it with SQL
   tricord logs --follow                     tail the logs that the server receives
   tricord services                          list the services that send data
+  tricord incidents                         list the problems that were found without rules
   tricord investigate                       find the likely causes of a current problem
   tricord changes                           list the deployments and other changes of the last day
   tricord on-call pages                     list the pages that need a response
@@ -108,6 +112,9 @@ pub(crate) enum CliCommand {
     Sql(sql::SqlArguments),
     Logs(logs::LogsArguments),
     Services(services::ServicesArguments),
+    Inspect(inspect::InspectArguments),
+    Incidents(Box<incidents::IncidentsArguments>),
+    Slo(Box<slo::SloArguments>),
     Investigate(investigate::InvestigateArguments),
     Changes(Box<changes::ChangesArguments>),
     Agents(Box<agents::AgentsArguments>),
@@ -215,6 +222,18 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         CliCommand::Relabel(arguments) => {
             init_command_logging()?;
             relabel::run(&arguments, overrides).await?;
+        }
+        CliCommand::Inspect(arguments) => {
+            init_command_logging()?;
+            inspect::run(&arguments, overrides).await?;
+        }
+        CliCommand::Incidents(arguments) => {
+            init_command_logging()?;
+            incidents::run(&arguments, overrides).await?;
+        }
+        CliCommand::Slo(arguments) => {
+            init_command_logging()?;
+            slo::run(&arguments, overrides).await?;
         }
         CliCommand::Investigate(arguments) => {
             init_command_logging()?;

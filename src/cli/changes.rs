@@ -11,7 +11,7 @@ use tricord_api::types::correlation::ServiceParams;
 use tricord_api::types::verdict::{ComparisonMethod, DeploymentVerdict, VerdictParams, VerdictReport};
 use tricord_model::format_timestamp;
 
-use crate::cli::client::{ClientOptions, HttpResponse};
+use crate::cli::client::ReportOptions;
 use crate::cli::investigate::report::{format_command, format_period, format_service};
 use crate::cli::table::{self, escape_control_chars, variant_name};
 use crate::config::CliOverrides;
@@ -56,13 +56,7 @@ struct SharedOptions {
     #[arg(long)]
     environment: Option<String>,
     #[command(flatten)]
-    client: ClientOptions,
-    /// Print the JSON response
-    #[arg(long)]
-    json: bool,
-    /// Succeed even if shards are missing from the result or may be missing their newest writes
-    #[arg(long)]
-    allow_partial: bool,
+    report: ReportOptions,
 }
 
 #[derive(Debug, Args)]
@@ -134,12 +128,6 @@ impl SharedOptions {
             environment: self.environment.clone().unwrap_or_default(),
         }
     }
-
-    /// Prints a response or its `text`, and logs its warnings.
-    fn print(&self, response: &HttpResponse, text: String) -> Result<()> {
-        response.print(self.json, text)?;
-        response.ensure_complete(self.allow_partial)
-    }
 }
 
 /// Runs the subcommand. The default is `list`.
@@ -163,9 +151,9 @@ async fn list(arguments: &ListArguments, overrides: &CliOverrides) -> Result<()>
         limit: parse_parameter("limit", limit.as_deref())?,
     };
 
-    let server = options.client.api_client(overrides)?;
+    let server = options.report.client.api_client(overrides)?;
     let (report, response) = server.call(correlation::LIST_CHANGES.request(&params)).await?;
-    options.print(&response, render_changes(&report.changes))
+    options.report.print(&response, render_changes(&report.changes))
 }
 
 async fn record(arguments: &RecordArguments, overrides: &CliOverrides) -> Result<()> {
@@ -179,9 +167,9 @@ async fn record(arguments: &RecordArguments, overrides: &CliOverrides) -> Result
         time: parse_parameter("time", time.as_deref())?,
     };
 
-    let server = options.client.api_client(overrides)?;
+    let server = options.report.client.api_client(overrides)?;
     let (change, response) = server.call(correlation::RECORD_CHANGE.request(&params).into_form()).await?;
-    options.print(&response, render_changes(&[change]))
+    options.report.print(&response, render_changes(&[change]))
 }
 
 async fn verdict(arguments: &VerdictArguments, overrides: &CliOverrides) -> Result<ExitCode> {
@@ -193,9 +181,9 @@ async fn verdict(arguments: &VerdictArguments, overrides: &CliOverrides) -> Resu
         window: parse_parameter("window", window.as_deref())?,
     };
 
-    let server = options.client.api_client(overrides)?;
+    let server = options.report.client.api_client(overrides)?;
     let (report, response) = server.call(correlation::VERDICT.request(&params)).await?;
-    options.print(&response, render_verdict(&report, &options.client.to_flags(&server)))?;
+    options.report.print(&response, render_verdict(&report, &options.report.client.to_flags(&server)))?;
 
     match report.verdict {
         DeploymentVerdict::Good => Ok(ExitCode::SUCCESS),

@@ -96,6 +96,27 @@ impl ClientOptions {
     }
 }
 
+// Not a doc comment: that would become the help of the commands.
+#[derive(Debug, Args)]
+pub(crate) struct ReportOptions {
+    #[command(flatten)]
+    pub(crate) client: ClientOptions,
+    /// Print the JSON response
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Succeed even if shards are missing from the result or may be missing their newest writes
+    #[arg(long)]
+    allow_partial: bool,
+}
+
+impl ReportOptions {
+    /// Prints a response or its `text`, and logs its warnings. Then fails if it is partial, unless that is allowed.
+    pub(crate) fn print(&self, response: &HttpResponse, text: String) -> Result<()> {
+        response.print(self.json, text)?;
+        response.ensure_complete(self.allow_partial)
+    }
+}
+
 /// Reads a bearer token from the file that `flag` names.
 pub(crate) fn read_token(flag: &str, path: Option<&Path>) -> Result<Option<String>> {
     let Some(path) = path else { return Ok(None) };

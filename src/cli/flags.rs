@@ -58,10 +58,10 @@ pub(super) fn add_flags(root: Command) -> Command {
     root = root.mut_subcommand("demo", with_demo_flags);
     let config_flag =
         config_file_flag().help("Settings file of the server, used to find its address if --url is not set");
-    for name in ["query", "sql", "logs", "services", "investigate", "mcp"] {
+    for name in ["query", "sql", "logs", "services", "inspect", "investigate", "mcp"] {
         root = root.mut_subcommand(name, |command| command.arg(config_flag.clone()));
     }
-    for name in ["changes", "agents"] {
+    for name in ["incidents", "slo", "changes", "agents"] {
         let add_flag = |command: Command| command.arg(config_flag.clone());
         root = root.mut_subcommand(name, |group| add_flag(group.mut_subcommands(add_flag)));
     }

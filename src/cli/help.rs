@@ -16,7 +16,7 @@ Without a command, runs all roles in one process. To explore, run: tricord demo
 Commands:
   Run:       all, demo, local-cluster, ingester, querier, proxy, metadata
   Query:     query, sql, logs, services, investigate, changes, mcp
-  Alert:     rules, on-call
+  Alert:     inspect, incidents, slo, rules, on-call
   Manage:    config, cluster, tenant, import, relabel, agents
   Validate:  check, check-log-rules, check-scrape-config, check-web-config
 

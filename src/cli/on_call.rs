@@ -4,7 +4,7 @@ mod check_config;
 mod history;
 mod overrides;
 mod pages;
-mod request;
+pub(super) mod request;
 mod schedules;
 mod silences;
 mod test_notification;

@@ -7,7 +7,7 @@ use tricord_api::types::causes::{
     AffectedEndpoint, Cause, CauseEvidence, CausesReport, CausesVerdict, SampledPeriod,
 };
 use tricord_api::types::correlation::{QueryLanguage, ServiceId};
-use tricord_api::types::entities::EntityKind;
+use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_api::types::impact::{EndpointImpact, ImpactReport};
 use tricord_model::format_timestamp;
 use tricord_model::period::Period;
@@ -31,19 +31,13 @@ pub(super) fn render(
     out.push_str(&format!("Window:   {}\n", format_sampled_period(causes.window)));
     out.push_str(&format!("Baseline: {}\n", format_sampled_period(causes.baseline)));
 
-    if causes.verdict == CausesVerdict::Inconclusive && !causes.checked.is_empty() {
-        out.push_str("\nChecked:\n");
-        for phrase in &causes.checked {
-            out.push_str(&format!("  {}\n", escape_control_chars(phrase)));
-        }
+    if causes.verdict == CausesVerdict::Inconclusive {
+        out.push_str(&render_checked(&causes.checked));
     }
 
-    let format_query = |evidence: &CauseEvidence| match evidence.language {
-        QueryLanguage::Pyroscope => format_diff_link(evidence, causes.baseline.period, profiles_url),
-        language => format_command(language, &evidence.query, evidence.period, client_flags),
-    };
     for (index, cause) in causes.causes.iter().enumerate() {
-        out.push_str(&render_cause(index + 1, cause, format_query));
+        out.push_str(&render_cause(index + 1, cause));
+        out.push_str(&render_evidence(&cause.evidence, causes.baseline.period, client_flags, profiles_url));
     }
     out.extend(impact.map(render_endpoints));
     out
@@ -56,7 +50,7 @@ fn format_sampled_period(SampledPeriod { period, traces }: SampledPeriod) -> Str
     }
 }
 
-fn render_cause(rank: usize, cause: &Cause, format_query: impl Fn(&CauseEvidence) -> String) -> String {
+fn render_cause(rank: usize, cause: &Cause) -> String {
     let suffix = format!(" Next: {}.", cause.next_step);
     let problem = cause.summary.strip_suffix(&suffix).unwrap_or(&cause.summary);
     let mut out = format!("\n{rank}. {}\n   {}\n", format_suspect(cause), escape_control_chars(problem));
@@ -76,15 +70,41 @@ fn render_cause(rank: usize, cause: &Cause, format_query: impl Fn(&CauseEvidence
     for (label, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
         out.push_str(&format!("   {label:9} {}\n", escape_control_chars(value)));
     }
+    out
+}
 
-    if !cause.evidence.is_empty() {
-        out.push_str("   Evidence:\n");
-    }
-    for evidence in &cause.evidence {
-        out.push_str(&format!("     {}\n", escape_control_chars(&evidence.description)));
-        out.push_str(&format!("       {}\n", format_query(evidence)));
+/// Renders the list of the data that was checked, or nothing if it is empty.
+pub(crate) fn render_checked(checked: &[String]) -> String {
+    let mut out = String::from(if checked.is_empty() { "" } else { "\nChecked:\n" });
+    for phrase in checked {
+        out.push_str(&format!("  {}\n", escape_control_chars(phrase)));
     }
     out
+}
+
+/// Renders each piece of evidence with the command or link that shows its data.
+pub(crate) fn render_evidence(
+    pieces: &[CauseEvidence],
+    baseline: Period,
+    client_flags: &[String],
+    profiles_url: &Url,
+) -> String {
+    let mut out = String::from(if pieces.is_empty() { "" } else { "   Evidence:\n" });
+    for evidence in pieces {
+        let query = match evidence.language {
+            QueryLanguage::Pyroscope => format_diff_link(evidence, baseline, profiles_url),
+            language => format_command(language, &evidence.query, evidence.period, client_flags),
+        };
+        out.push_str(&format!("     {}\n       {query}\n", escape_control_chars(&evidence.description)));
+    }
+    out
+}
+
+/// Formats the kind and the name of an entity, followed by its namespace, environment and parent, if they are set.
+pub(crate) fn format_entity(entity: &EntityId) -> String {
+    let EntityId { kind, environment, namespace, parent, name } = entity.clone();
+    let name = format_service(&ServiceId { environment, namespace, name }, &[("of", Some(&parent))]);
+    format!("{} {name}", variant_name(&kind))
 }
 
 /// Formats the kind and the name of the blamed entity.

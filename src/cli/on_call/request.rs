@@ -22,7 +22,7 @@ pub(super) struct RequestOptions {
 
 // Not a doc comment: that would become the help of the commands.
 #[derive(Debug, Args)]
-pub(super) struct ActorOption {
+pub(crate) struct ActorOption {
     /// Your name in the history, unless the server authenticates you [default: the operating system's user name]
     #[arg(long, value_name = "NAME")]
     by: Option<String>,
@@ -41,7 +41,7 @@ impl RequestOptions {
 }
 
 impl ActorOption {
-    pub(super) fn name(&self) -> Option<String> {
+    pub(crate) fn name(&self) -> Option<String> {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         self.by.clone().or_else(|| variable("USER")).or_else(|| variable("LOGNAME")).or_else(passwd_user_name)
     }
@@ -96,7 +96,7 @@ pub(super) fn parse_id(id: &str) -> Result<String, String> {
 }
 
 /// Renders a table with `-` in empty cells, or a line that reports that there are no `noun`.
-pub(super) fn render_table(noun: &str, headers: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+pub(crate) fn render_table(noun: &str, headers: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let fill = |cell: String| if cell.is_empty() { "-".to_owned() } else { cell };
     let rows: Vec<Vec<String>> = rows.map(|row| row.into_iter().map(fill).collect()).collect();
     if rows.is_empty() { format!("No {noun}.\n") } else { table::render(headers, &rows) }
