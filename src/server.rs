@@ -444,6 +444,7 @@ fn start_proxy(role: ProcessRole, process: &ProcessContext, cluster: &ClusterHan
             limits.for_tenant(tenant).to_overrides()
         }),
         entity_definitions: Arc::new(process.settings.entity_definitions()?),
+        is_inspection_enabled: !process.settings.rules.inspection_interval.is_zero(),
     };
 
     let proxy = Proxy::new(config, deps).context("query proxy")?;

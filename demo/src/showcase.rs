@@ -108,6 +108,12 @@ impl Showcase {
         self.scenario.incident_start_ms + DETAIL_START_MS
     }
 
+    /// Returns the start of the incident, in Unix milliseconds.
+    #[must_use]
+    pub fn incident_start_ms(&self) -> i64 {
+        self.scenario.incident_start_ms
+    }
+
     /// Returns the names of all services.
     #[must_use]
     pub fn services(&self) -> Vec<&'static str> {

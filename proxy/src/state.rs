@@ -42,6 +42,8 @@ pub struct ProxyDeps {
     pub ingestion_limits: IngestionLimitsFn,
     /// The knowledge of span attributes and exporters.
     pub entity_definitions: Arc<EntityDefinitions>,
+    /// Whether the ruler inspects continuously.
+    pub is_inspection_enabled: bool,
 }
 
 /// The query proxy. Clones share their state.
@@ -68,6 +70,7 @@ struct ProxyState {
     shutdown: tricord_runtime::Shutdown,
     ingestion_limits: IngestionLimitsFn,
     entity_definitions: Arc<EntityDefinitions>,
+    is_inspection_enabled: bool,
 }
 
 impl Proxy {
@@ -98,6 +101,7 @@ impl Proxy {
             shutdown: deps.shutdown,
             ingestion_limits: deps.ingestion_limits,
             entity_definitions: deps.entity_definitions,
+            is_inspection_enabled: deps.is_inspection_enabled,
             engine,
             config,
             metrics: ProxyMetrics::new(&deps.metrics),
@@ -141,6 +145,10 @@ impl Proxy {
     #[must_use]
     pub fn entity_definitions(&self) -> Arc<EntityDefinitions> {
         Arc::clone(&self.0.entity_definitions)
+    }
+
+    pub(crate) fn is_inspection_enabled(&self) -> bool {
+        self.0.is_inspection_enabled
     }
 
     pub(crate) fn metrics(&self) -> &ProxyMetrics {

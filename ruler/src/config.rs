@@ -2,9 +2,12 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tricord_api::types::inspection::Severity;
 use tricord_model::HumanDuration;
 
 const MAX_LOG_LINES: u32 = 20;
+/// The length of the inspected window. A longer interval would skip requests.
+const MAX_INSPECTION_INTERVAL_MS: u64 = 120_000;
 
 /// An invalid ruler setting or rule file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,6 +48,33 @@ pub struct Config {
     /// https://…, urgency: high}].
     #[schemars(extend("x-value" = "[{service: NAME, owner: TEXT, runbook_url: URL, urgency: TEXT},…]"))]
     pub services: Vec<ServiceAnnotations>,
+    /// Interval at which each tenant that sends data is inspected for incidents, at most 2m. 0 disables continuous
+    /// inspection and the alerts of SLOs.
+    pub inspection_interval: HumanDuration,
+    /// The lowest severity of the incidents that are sent as the alert `TricordIncident`: none, critical or warning.
+    pub incident_notifications: IncidentNotifications,
+}
+
+/// The incidents that are sent as alerts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum IncidentNotifications {
+    /// No incidents.
+    None,
+    /// Critical incidents.
+    Critical,
+    /// All incidents.
+    Warning,
+}
+
+impl IncidentNotifications {
+    pub(crate) fn min_severity(self) -> Option<Severity> {
+        match self {
+            Self::None => None,
+            Self::Critical => Some(Severity::Critical),
+            Self::Warning => Some(Severity::Warning),
+        }
+    }
 }
 
 /// Annotations for the alerts of one service. Empty fields fall back to the service's resource attributes.
@@ -77,6 +107,8 @@ impl Default for Config {
             hints: true,
             log_lines: 0,
             services: Vec::new(),
+            inspection_interval: HumanDuration::from_secs(60),
+            incident_notifications: IncidentNotifications::None,
         }
     }
 }
@@ -97,6 +129,9 @@ impl Config {
             return Err(ConfigError(
                 "setting rules.max_concurrent_evaluations must be at least 1".to_owned(),
             ));
+        }
+        if self.inspection_interval.as_millis() > MAX_INSPECTION_INTERVAL_MS {
+            return Err(ConfigError("setting rules.inspection_interval must be at most 2m".to_owned()));
         }
         if self.log_lines > MAX_LOG_LINES {
             return Err(ConfigError(format!("setting rules.log_lines must be at most {MAX_LOG_LINES}")));

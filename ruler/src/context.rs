@@ -10,7 +10,7 @@ use tricord_rules::EvaluationSettings;
 use tricord_runtime::TenantSemaphore;
 
 use crate::backend::{CorrelationBackend, QueryBackend, SampleWriter, ScheduledBackend};
-use crate::config::Config;
+use crate::config::{Config, IncidentNotifications};
 use crate::group_status::{GroupStatus, GroupStatusCell};
 use crate::groups::{GroupKey, GroupStore};
 use crate::metrics::RulerMetrics;
@@ -46,6 +46,8 @@ pub(crate) struct RulerContext {
     /// Replaces `settings` for the tenants that have their own external labels.
     pub(crate) tenant_settings: RwLock<BTreeMap<Tenant, Arc<EvaluationSettings>>>,
     pub(crate) catch_up_ms: i64,
+    pub(crate) inspection_interval_ms: i64,
+    pub(crate) incident_notifications: IncidentNotifications,
     /// Limits concurrent rule evaluations.
     pub(crate) evaluation_permits: TenantSemaphore,
     /// Limits the groups that catch up on missed evaluations, so that groups on schedule have priority.
@@ -76,6 +78,8 @@ impl RulerContext {
             settings: RwLock::new(Arc::new(settings)),
             tenant_settings: RwLock::default(),
             catch_up_ms: to_millis(config.catch_up),
+            inspection_interval_ms: to_millis(config.inspection_interval),
+            incident_notifications: config.incident_notifications,
             evaluation_permits: TenantSemaphore::new(config.max_concurrent_evaluations),
             catch_up_permits: TenantSemaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
             scheduled_permits: TenantSemaphore::new(config.max_concurrent_evaluations.div_ceil(2)),

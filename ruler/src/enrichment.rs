@@ -33,7 +33,8 @@ use crate::incidents::{AlertIdentity, Incident, ResolvedService, ServiceChange, 
 pub(crate) use alert_scope::{ActiveAlert, AlertScope};
 use enriched_alert::EnrichedAlert;
 pub(crate) use enricher::AlertEnricher;
-use hints::{HintAnnotations, append_tenants, join_lines};
+use hints::{HintAnnotations, join_lines};
+pub(crate) use hints::{append_params, append_tenants};
 pub(crate) use incident_labels::IncidentAssignments;
 pub use incident_lookup::IncidentLookup;
 

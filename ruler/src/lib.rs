@@ -24,6 +24,7 @@ mod evaluation;
 mod group_status;
 mod group_store;
 mod groups;
+mod incident_alerts;
 mod incidents;
 mod metrics;
 mod outage_backoff;
@@ -50,11 +51,12 @@ pub use backend::{
     BackendError, CorrelationBackend, ErrorLogs, PeriodOutput, QueryBackend, SampleWriter, ScheduledBackend,
     ServiceHints, Temporality,
 };
-pub use config::{Config, ConfigError, ServiceAnnotations};
+pub use config::{Config, ConfigError, IncidentNotifications, ServiceAnnotations};
 pub use context::RulerDeps;
 pub use enrichment::IncidentLookup;
 pub use group_store::ClusterGroupStore;
 pub use groups::{GroupKey, GroupMap, GroupSet, GroupStore, GroupStoreError};
+pub use incident_alerts::IncidentAlerts;
 pub use incidents::{
     AlertIdentity, CallEdge, RankedCause, ResolvedService, ServiceCandidate, ServiceCatalog, ServiceChange,
     ServiceId,

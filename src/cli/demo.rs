@@ -98,10 +98,12 @@ async fn simulate(target: &Target, arguments: &DemoArguments) -> Result<()> {
     setup::record_changes(target, &showcase).await;
     setup::upload_owners(target, &showcase).await?;
     let has_rules = setup::install_rules(target, showcase.detail_start_ms()).await?;
+    let incident_start_ms = showcase.incident_start_ms();
     let announce = async {
         if has_rules {
             setup::wait_for_rules(target, start_ms, incident != Incident::Healthy).await;
         }
+        setup::inspect_history(target, incident_start_ms, start_ms).await;
         table::print(&format!("{}\n", target.api.screen_url("overview")?))?;
         // A flush affects all tenants, so an existing server keeps its own schedule.
         if arguments.client.url().is_none() {

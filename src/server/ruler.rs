@@ -5,6 +5,7 @@ mod alerting;
 mod backend;
 mod correlation;
 mod files;
+mod inspection;
 mod notification_backend;
 mod notification_store;
 mod rollup;
@@ -20,6 +21,7 @@ use axum::Router;
 use tricord_alertmanager::{AlertSender, QueueOptions};
 use tricord_correlation::snapshots::SnapshotQuota;
 use tricord_metadata_client::{ClusterHandle, NodeAddress};
+use tricord_model::Tenant;
 use tricord_notifications::{Notifier, NotifierDeps};
 use tricord_proxy::{Proxy, RuleRoutes};
 use tricord_ruler::{ClusterGroupStore, GroupStore, Ruler, RulerDeps};
@@ -33,6 +35,7 @@ use alerting::AlertingSources;
 use backend::{IngesterResultWriter, ProxyQueryBackend};
 use correlation::ProxyCorrelationBackend;
 use files::RuleSources;
+use inspection::Inspector;
 use notification_backend::ProxyNotificationBackend;
 use notification_store::ClusterStateStore;
 use scheduled::ProxyScheduledBackend;
@@ -99,6 +102,8 @@ pub(crate) fn start(
     let has_alertmanagers = alerting.is_configured();
     alerting.watch(process, ruler.clone(), sender, external_url);
 
+    start_inspection(process, &proxy, &ruler, &notifier, address);
+
     let routes = proxy.router(RuleRoutes { router: ruler.routes(), is_editable: groups.is_writable() });
     let routes = routes.merge(tricord_notifications::routes(notifier, &process.memory, &process.metrics));
 
@@ -110,6 +115,42 @@ pub(crate) fn start(
     Ok(routes)
 }
 
+fn snapshot_quota(settings: &Settings) -> SnapshotQuota {
+    SnapshotQuota {
+        max_count: settings.proxy.max_snapshots,
+        max_bytes: settings.proxy.max_snapshot_bytes.as_u64(),
+    }
+}
+
+/// Starts continuous inspection, unless it is disabled.
+fn start_inspection(
+    process: &mut ProcessContext,
+    proxy: &Proxy,
+    ruler: &Ruler,
+    notifier: &Notifier,
+    address: &NodeAddress,
+) {
+    let interval = Duration::from_millis(process.settings.rules.inspection_interval.as_millis());
+    if interval.is_zero() {
+        return;
+    }
+
+    let quota = snapshot_quota(&process.settings);
+    let inspector =
+        Inspector::new(proxy.clone(), ruler.clone(), address.http.clone(), quota, &process.metrics);
+    let mut initial = notifier.tenants();
+    initial.push(Tenant::default());
+
+    let shutdown = process.frontend_shutdown.clone();
+    process.spawn_frontend(async move {
+        tokio::select! {
+            () = inspector.run(interval, initial) => {}
+            () = shutdown.cancelled() => {}
+        }
+        Ok(())
+    });
+}
+
 /// Creates the notifier, and applies its files now and after each change. Without files, it has no tenants.
 fn create_notifier(
     files: Option<NotificationFiles>,
@@ -119,14 +160,10 @@ fn create_notifier(
     ruler: &Ruler,
     external_url: &str,
 ) -> Notifier {
-    let config = &process.settings.proxy;
     let backend = ProxyNotificationBackend {
         proxy: proxy.clone(),
         incidents: ruler.incident_lookup(external_url),
-        snapshot_quota: SnapshotQuota {
-            max_count: config.max_snapshots,
-            max_bytes: config.max_snapshot_bytes.as_u64(),
-        },
+        snapshot_quota: snapshot_quota(&process.settings),
     };
 
     let notifier = Notifier::new(NotifierDeps {

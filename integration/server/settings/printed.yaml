@@ -212,6 +212,8 @@ rules:
   services:
   - service: shop
     owner: Shop, and bank
+  inspection_interval: 30s
+  incident_notifications: critical
 metadata_service:
   node_lease: 3s
   rule_lease: 8s

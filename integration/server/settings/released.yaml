@@ -170,6 +170,8 @@ rules:
   hints: false
   log_lines: 7
   services: [{ service: shop, owner: 'Shop, and bank' }]
+  inspection_interval: 30s
+  incident_notifications: critical
 metadata_service:
   node_lease_ms: 3000
   rule_lease: 8s

@@ -22,6 +22,8 @@ use tricord_proxy_engine::Error;
 
 use crate::inspection::{InspectionRequest, inspect};
 use crate::period::Period;
+use crate::reader::service_entity;
+use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 pub use markdown::format_markdown;
 pub use snapshot::{needs_snapshot, preserve_evidence};
@@ -102,6 +104,28 @@ pub async fn list(session: &CorrelationSession<'_>, filter: &IncidentFilter) -> 
 #[tricord_runtime::boxed_future]
 pub async fn find(session: &CorrelationSession<'_>, id: &str) -> Result<Incident, Error> {
     store::load(session).await?.into_iter().find(|incident| incident.id == id).ok_or_else(|| not_found(id))
+}
+
+/// Returns the most urgent incident that harmed the requests of a service at `time_ms`.
+///
+/// # Errors
+/// Fails if the shard with the tenant's incidents is missing.
+#[tricord_runtime::boxed_future]
+pub async fn find_harming(
+    session: &CorrelationSession<'_>,
+    service: &ServiceId,
+    time_ms: i64,
+) -> Result<Option<Incident>, Error> {
+    let mut incidents = store::load(session).await?;
+    sort(&mut incidents);
+
+    let service = service_entity(service);
+    Ok(incidents.into_iter().find(|incident| {
+        let end_s = incident.recovered_s.or(incident.resolved_s).unwrap_or(i64::MAX);
+        incident.cause.kind == FindingKind::Harm
+            && (incident.onset_s..end_s).contains(&(time_ms / 1000))
+            && matching::involved_services(incident).iter().any(|own| matching::is_same_entity(own, &service))
+    }))
 }
 
 /// Returns the baseline of the oldest problem that would otherwise become the normal state.

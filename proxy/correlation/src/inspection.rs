@@ -113,7 +113,7 @@ pub async fn inspect(
     findings.extend(forecast::detect(session, request, &analysis).await?);
 
     let (slo_count, burning) = slos::find_burning(session, window.end_ms).await?;
-    checked.extend((slo_count > 0).then(|| count_of(slo_count, "SLO")));
+    checked.extend((slo_count > 0 && !checked.is_empty()).then(|| count_of(slo_count, "SLO")));
     findings.extend(burning);
 
     sort_and_deduplicate(&mut findings);

@@ -6,7 +6,9 @@ mod changes;
 mod compare;
 mod correlate;
 mod impact;
+mod incidents;
 mod request;
+mod slos;
 mod snapshots;
 mod source_links;
 mod tags;
@@ -39,4 +41,15 @@ pub(super) fn routes() -> Router<Proxy> {
         .bind_typed(&routes::correlation::GET_TAG_TABLE, tags::get_table)
         .bind_upload(&routes::correlation::PUT_TAG_TABLE, tags::put_table)
         .bind_typed(&routes::correlation::DELETE_TAG_TABLE, tags::delete_table)
+        .bind_typed(&routes::incidents::INSPECT, incidents::inspect)
+        .bind_typed(&routes::incidents::LIST, incidents::list)
+        .bind_typed(&routes::incidents::UPDATE, incidents::update)
+        .bind_typed(&routes::incidents::GET_INCIDENT, incidents::find)
+        .bind_upload(&routes::incidents::ADD_NOTE, incidents::add_note)
+        .bind_upload(&routes::incidents::MARK_EXPECTED, incidents::mark_expected)
+        .bind_typed(&routes::incidents::UNMARK_EXPECTED, incidents::unmark_expected)
+        .bind_typed(&routes::incidents::LIST_SLOS, slos::list)
+        .bind_typed(&routes::incidents::GET_SLO, slos::find)
+        .bind_upload(&routes::incidents::PUT_SLO, slos::put)
+        .bind_typed(&routes::incidents::DELETE_SLO, slos::delete)
 }

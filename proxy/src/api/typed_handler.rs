@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 use tricord_api::parameters::{InvalidParameter, Parameters};
 use tricord_api::{BindEndpoint, Endpoint};
+use tricord_auth::ClientName;
 use tricord_proxy_engine::Error;
 
 use super::context::RequestContext;
@@ -27,6 +28,8 @@ pub(super) struct ApiCall {
     /// The route's path parameter, or an empty string if it has none.
     pub(super) name: String,
     pub(super) headers: HeaderMap,
+    /// The authenticated user or token, if the route is audited.
+    pub(super) client_name: Option<String>,
 }
 
 /// A successful response whose `data` has the type `R`.
@@ -185,6 +188,7 @@ fn adapt(
             let segments = segments.map_err(|error| error_response(&Error::BadData(error.body_text())))?;
             let name = segments.0.concat();
             let headers = parts.headers.clone();
+            let client_name = parts.extensions.get::<ClientName>().map(|name| name.0.clone());
 
             let context = match kind {
                 RequestKind::Form => {
@@ -202,7 +206,7 @@ fn adapt(
                 }
             };
 
-            handler(ApiCall { proxy, context, name, headers }, body)
+            handler(ApiCall { proxy, context, name, headers, client_name }, body)
                 .await
                 .map_err(|error| error_response(&error))
         })

@@ -387,6 +387,7 @@ impl FakeCluster {
         let (metrics, memory) = (tricord_runtime::Metrics::new(), MemoryBudget::new(memory_limit));
         let deps = ProxyDeps {
             entity_definitions: Arc::default(),
+            is_inspection_enabled: false,
             cluster: cluster.clone(),
             metrics,
             memory: memory.clone(),

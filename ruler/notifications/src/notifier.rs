@@ -55,6 +55,12 @@ impl Notifier {
         !self.0.tenants.read().is_empty()
     }
 
+    /// Returns the tenants that have a configuration.
+    #[must_use]
+    pub fn tenants(&self) -> Vec<Tenant> {
+        self.0.tenants.read().keys().cloned().collect()
+    }
+
     /// Returns whether `tenant` has a configuration.
     #[must_use]
     pub fn has_tenant(&self, tenant: &Tenant) -> bool {

@@ -43,14 +43,14 @@ pub(super) fn to_annotations(
 }
 
 /// Appends the `tenant` parameter, which selects the tenants in the web UI, unless they are only `default`.
-pub(super) fn append_tenants(url: &mut String, tenants: &[Tenant]) {
+pub(crate) fn append_tenants(url: &mut String, tenants: &[Tenant]) {
     let names = tenants.iter().map(Tenant::as_str).collect::<Vec<_>>().join("|");
     if names != Tenant::DEFAULT {
         append_params(url, &[("tenant", names.as_str())]);
     }
 }
 
-pub(super) fn append_params(url: &mut String, params: &[(&str, &str)]) {
+pub(crate) fn append_params(url: &mut String, params: &[(&str, &str)]) {
     let encoded = Url::parse_with_params("http://here", params).ok();
     if let Some(query) = encoded.as_ref().and_then(Url::query).filter(|query| !query.is_empty()) {
         let separator = if url.contains('?') { '&' } else { '?' };

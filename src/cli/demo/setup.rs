@@ -5,10 +5,11 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::json;
 use tricord_api::client::prometheus::RuleAlertList;
-use tricord_api::routes::{admin, correlation, rules};
+use tricord_api::routes::{admin, correlation, incidents, rules};
 use tricord_api::time::TimeParam;
 use tricord_api::types::changes::NewChangeParams;
 use tricord_api::types::correlation::ServiceParams;
+use tricord_api::types::inspection::InspectParams;
 use tricord_api::types::tags::TagUploadParams;
 use tricord_demo::{NAMESPACE, SHOWCASE_ENVIRONMENT, Showcase};
 use tricord_model::{Labels, METRIC_NAME, Sample};
@@ -25,6 +26,7 @@ const RULE_INTERVAL_MS: i64 = 15_000;
 /// The series from which the ruler reads the time of a group's last evaluation.
 const COMPLETED_METRIC: &str = "tricord_rule_group_completed";
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+const INSPECTION_STEP_MS: usize = 120_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the notice that is printed before the demo writes to an existing server.
@@ -33,7 +35,7 @@ pub(super) fn describe_writes(tenant: Option<&str>) -> String {
     format!(
         "Writing a simulated shop to {tenant}, with the environment {SHOWCASE_ENVIRONMENT}:
   - a week of metrics, an hour of traces, logs, profiles and changes, and live data until you press Ctrl-C
-  - the tag table {TAG_TABLE}
+  - the tag table {TAG_TABLE}, and the incident that inspection finds
   - the rule namespace {RULE_NAMESPACE}, whose alerts go to the server's Alertmanagers
 All of it stays on the server after the demo stops.
 "
@@ -59,6 +61,17 @@ pub(super) async fn record_changes(target: &Target, showcase: &Showcase) {
         let request = correlation::RECORD_CHANGE.request(&params).into_form();
         if let Err(rejection) = target.call_api(request.returning()).await {
             tracing::warn!(reason = rejection.reason, "cannot record a change; continuing without it");
+        }
+    }
+}
+
+/// Inspects the history of the incident up to `until_ms`, as the server would have if the data had arrived live.
+pub(super) async fn inspect_history(target: &Target, incident_start_ms: i64, until_ms: i64) {
+    for time_ms in (incident_start_ms..=until_ms).step_by(INSPECTION_STEP_MS).skip(1) {
+        let request = incidents::UPDATE.request(&InspectParams { time: Some(TimeParam(time_ms)) });
+        if let Err(rejection) = target.call_api(request.returning()).await {
+            tracing::warn!(reason = rejection.reason, "cannot inspect the history; the incident opens later");
+            return;
         }
     }
 }

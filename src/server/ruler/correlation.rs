@@ -5,10 +5,12 @@
 
 use std::ops::Range;
 
+use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_correlation::alerts::{
     self, AlertCatalog, AlertSubject, CallCounts, ErrorLines, HintRequest, ServiceMatch,
 };
 use tricord_correlation::causes::{CausesRequest, find_causes};
+use tricord_correlation::incidents::{self, Incident};
 use tricord_correlation::{CorrelationSession, Period, changes};
 use tricord_model::{Labels, Tenant};
 use tricord_proxy::Proxy;
@@ -91,6 +93,15 @@ impl CorrelationBackend for ProxyCorrelationBackend {
         service: &ServiceId,
         now_ms: i64,
     ) -> Result<Option<RankedCause>, BackendError> {
+        // An alert must name the same cause as its incident. Only an alert that has no incident needs an analysis.
+        for tenant in tenants {
+            let found =
+                incidents::find_harming(&self.session(tenant), &to_correlation_id(service), now_ms).await;
+            if let Some(cause) = found.ok().flatten().and_then(to_ranked_cause) {
+                return Ok(Some(cause));
+            }
+        }
+
         let window = Period::new("window", now_ms.saturating_sub(WINDOW_MS), now_ms)
             .map_err(|error| classify_error(error.into()))?;
         let definitions = self.0.entity_definitions();
@@ -149,6 +160,15 @@ impl CorrelationBackend for ProxyCorrelationBackend {
         }
         hints
     }
+}
+
+fn to_ranked_cause(incident: Incident) -> Option<RankedCause> {
+    let EntityId { environment, namespace, name, .. } = incident.cause.nearest_service()?.clone();
+    Some(RankedCause {
+        service: ServiceId { environment, namespace, name },
+        blames_peer: !matches!(incident.cause.entity.kind, EntityKind::Service | EntityKind::Host),
+        summary: incident.summary,
+    })
 }
 
 fn to_ruler_id(service: tricord_correlation::ServiceId) -> ServiceId {

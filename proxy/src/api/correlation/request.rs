@@ -1,5 +1,6 @@
 //! The parameters and the session handling that all correlation routes share.
 
+use axum::body::{Body, Bytes, to_bytes};
 use futures::future::BoxFuture;
 use serde::Serialize;
 use tricord_api::time::{DurationParam, TimeParam};
@@ -14,6 +15,16 @@ use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 use crate::state::Proxy;
 
 const DEFAULT_WINDOW_MS: i64 = 5 * 60_000;
+const MAX_SMALL_BODY_BYTES: usize = 32 << 10;
+
+/// Reads the body of a note or a definition.
+pub(super) async fn read_small_body(body: Body) -> Result<Bytes, Error> {
+    to_bytes(body, MAX_SMALL_BODY_BYTES).await.map_err(|error| {
+        Error::BadData(format!(
+            "cannot read the body, which may have up to {MAX_SMALL_BODY_BYTES} bytes: {error}"
+        ))
+    })
+}
 
 /// Returns the service of a route that requires one.
 pub(super) fn require_service(service: ServiceParams) -> Result<ServiceId, Error> {

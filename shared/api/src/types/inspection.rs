@@ -6,7 +6,7 @@ use tricord_model::period::Period;
 
 use super::causes::{AffectedEndpoint, CauseEvidence};
 use super::changes::Change;
-use super::entities::EntityId;
+use super::entities::{EntityId, EntityKind};
 use crate::parameters::parameters;
 use crate::time::TimeParam;
 
@@ -100,6 +100,14 @@ pub struct Finding {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<Change>,
     pub evidence: Vec<CauseEvidence>,
+}
+
+impl Finding {
+    /// Returns the entity if it is a service, or else the last service on the path to it.
+    #[must_use]
+    pub fn nearest_service(&self) -> Option<&EntityId> {
+        self.path.iter().chain([&self.entity]).rfind(|entity| entity.kind == EntityKind::Service)
+    }
 }
 
 /// The result of an inspection.

@@ -1,0 +1,128 @@
+//! `/api/v1/inspect` and `/api/v1/incidents`: finds problems, and lists and edits their incidents.
+
+use axum::body::Body;
+use axum::response::IntoResponse;
+use tricord_api::types::incidents::{
+    Incident, IncidentList, IncidentNote, IncidentParams, IncidentStatus, IncidentsParams,
+};
+use tricord_api::types::inspection::{InspectParams, InspectionReport};
+use tricord_correlation::incidents::{self, IncidentEdit, IncidentFilter};
+use tricord_correlation::inspection::{self, InspectionRequest};
+use tricord_correlation::{CorrelationSession, Period};
+use tricord_proxy_engine::Error;
+
+use super::request::{read_small_body, reply, resolve_limit, run_in_session, start_session};
+use crate::api::response::ApiResponse;
+use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
+use crate::response_body::bytes_writer;
+
+const DEFAULT_LIMIT: usize = 100;
+const MAX_LIMIT: u64 = 1_000;
+
+fn inspection_request(call: &ApiCall, params: &InspectParams) -> InspectionRequest {
+    let now_ms = call.context.now_ms;
+    InspectionRequest {
+        time_ms: params.time.map_or(now_ms, |time| time.0),
+        now_ms,
+        baseline: None,
+        definitions: call.proxy.entity_definitions(),
+    }
+}
+
+pub(super) async fn inspect(call: ApiCall, params: InspectParams) -> ApiResult<InspectionReport> {
+    let request = Ok(inspection_request(&call, &params));
+    run_in_session(&call, request, |session, request| Box::pin(inspection::inspect(session, request))).await
+}
+
+fn parse_filter(params: &IncidentsParams, now_ms: i64) -> Result<IncidentFilter, Error> {
+    let status = match params.status.as_str() {
+        "" => None,
+        "open" => Some(IncidentStatus::Open),
+        "resolved" => Some(IncidentStatus::Resolved),
+        _ => return Err(Error::invalid_parameter("status", "expected open or resolved")),
+    };
+
+    let start_ms = params.start.map_or(0, |start| start.0);
+    let end_ms = params.end.map_or(now_ms.max(start_ms), |end| end.0);
+    if end_ms < start_ms {
+        return Err(Error::invalid_parameter("end", "it must not be before start"));
+    }
+
+    let limit = resolve_limit(params.limit, DEFAULT_LIMIT, MAX_LIMIT)?;
+    Ok(IncidentFilter { status, period: Period { start_ms, end_ms }, limit })
+}
+
+pub(super) async fn list(call: ApiCall, params: IncidentsParams) -> ApiResult<IncidentList> {
+    let query = async {
+        let filter = parse_filter(&params, call.context.now_ms)?;
+        let session = start_session(&call.proxy, &call.context)?;
+        let incidents = incidents::list(&session, &filter).await?;
+
+        let list = IncidentList { incidents, inspection_enabled: call.proxy.is_inspection_enabled() };
+        reply(&list, session, &call.context)
+    };
+    call.proxy.observe("correlation", query).await.map(TypedReply::from_rendered)
+}
+
+pub(super) async fn update(call: ApiCall, params: InspectParams) -> ApiResult<IncidentList> {
+    let query = async {
+        // Incidents describe the local cluster, and a partial result must not open or resolve them.
+        let engine = call.proxy.engine();
+        let tenant = call.context.tenants.single()?.clone();
+        let session = CorrelationSession::new(engine, engine.context(tenant.into(), call.context.now_ms));
+        let incidents = incidents::update(&session, &inspection_request(&call, &params)).await?;
+
+        let list = IncidentList { incidents, inspection_enabled: call.proxy.is_inspection_enabled() };
+        reply(&list, session, &call.context)
+    };
+    call.proxy.observe("correlation", query).await.map(TypedReply::from_rendered)
+}
+
+pub(super) async fn find(call: ApiCall, params: IncidentParams) -> ApiResult<Incident> {
+    match params.format.as_str() {
+        "" | "json" => {
+            let id = Ok(call.name.clone());
+            run_in_session(&call, id, |session, id| Box::pin(incidents::find(session, id))).await
+        }
+        "markdown" => call.proxy.observe("correlation", export_markdown(&call)).await,
+        _ => Err(Error::invalid_parameter("format", "expected json or markdown")),
+    }
+}
+
+async fn export_markdown(call: &ApiCall) -> ApiResult<Incident> {
+    let session = start_session(&call.proxy, &call.context)?;
+    let text = incidents::format_markdown(&incidents::find(&session, &call.name).await?);
+
+    let response = ApiResponse::streamed("text/markdown; charset=utf-8", bytes_writer(text.into()));
+    Ok(TypedReply::from_response(response.into_response()))
+}
+
+async fn edit(call: ApiCall, edit: IncidentEdit, body: Body) -> ApiResult<Incident> {
+    let change = async {
+        let body = read_small_body(body).await?;
+        let mut note = match body.trim_ascii() {
+            [] => IncidentNote::default(),
+            json => serde_json::from_slice(json).map_err(|error| {
+                Error::BadData(format!(r#"invalid note: {error}; expected JSON such as {{"text": "..."}}"#))
+            })?,
+        };
+        note.by = call.client_name.clone().unwrap_or(note.by);
+
+        let session = start_session(&call.proxy, &call.context)?;
+        let incident = incidents::edit(&session, &call.name, edit, &note, call.context.now_ms).await?;
+        reply(&incident, session, &call.context)
+    };
+    call.proxy.observe("correlation", change).await.map(TypedReply::from_rendered)
+}
+
+pub(super) async fn add_note(call: ApiCall, (): (), body: Body) -> ApiResult<Incident> {
+    edit(call, IncidentEdit::AddNote, body).await
+}
+
+pub(super) async fn mark_expected(call: ApiCall, (): (), body: Body) -> ApiResult<Incident> {
+    edit(call, IncidentEdit::MarkExpected, body).await
+}
+
+pub(super) async fn unmark_expected(call: ApiCall, (): ()) -> ApiResult<Incident> {
+    edit(call, IncidentEdit::UnmarkExpected, Body::empty()).await
+}

@@ -1,0 +1,88 @@
+//! Sends the incidents that inspection finds as ordinary alerts, so that routing, silences and on-call apply to them.
+
+use std::collections::BTreeMap;
+
+use tricord_alertmanager::Notification;
+use tricord_api::types::incidents::Incident;
+use tricord_model::Tenant;
+
+use crate::Ruler;
+use crate::enrichment::{append_params, append_tenants};
+
+const ALERT_NAME: &str = "TricordIncident";
+/// An alert expires after this many inspection intervals, which leaves time for a failover.
+const VALID_INTERVALS: i64 = 4;
+const MIN_VALIDITY_MS: i64 = 60_000;
+
+/// The alerts that were last sent for one tenant's incidents.
+#[derive(Debug, Default)]
+pub struct IncidentAlerts(Vec<Notification>);
+
+fn to_map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    let set = pairs.iter().filter(|(_, value)| !value.is_empty());
+    set.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+}
+
+fn to_notification(incident: &Incident, tenant: &Tenant, external_url: &str) -> Notification {
+    let mut url = format!("{}/ui/incident", external_url.trim_end_matches('/'));
+    append_params(&mut url, &[("id", &incident.id)]);
+    append_tenants(&mut url, std::slice::from_ref(tenant));
+
+    let cause = &incident.cause;
+    let service = cause.nearest_service();
+    let labels = to_map(&[
+        ("alertname", ALERT_NAME),
+        ("incident_id", &incident.id),
+        ("severity", incident.severity.as_str()),
+        ("entity", &cause.entity.name),
+        ("service", service.map_or("", |service| &service.name)),
+        ("env", &service.unwrap_or(&cause.entity).environment),
+    ]);
+
+    Notification {
+        tenant: tenant.clone(),
+        labels,
+        annotations: to_map(&[("summary", &incident.summary), ("investigate_url", &url)]),
+        starts_at_ms: incident.opened_s * 1000,
+        ends_at_ms: 0,
+        generator_url: url,
+    }
+}
+
+impl Ruler {
+    /// Sends an alert for each open incident that `rules.incident_notifications` selects, and resolves the other alerts in
+    /// `sent`. If the incidents are unknown, `open` is `None`, and the alerts in `sent` keep firing.
+    pub fn send_incident_alerts(
+        &self,
+        tenant: &Tenant,
+        open: Option<&[Incident]>,
+        sent: &mut IncidentAlerts,
+        now_ms: i64,
+    ) {
+        let Some(min_severity) = self.context.incident_notifications.min_severity() else { return };
+        let external_url = &self.context.settings().external_url;
+
+        let mut due = Vec::new();
+        if let Some(open) = open {
+            let selected = open.iter().filter(|incident| incident.severity >= min_severity);
+            let firing = selected.map(|incident| to_notification(incident, tenant, external_url)).collect();
+            due = std::mem::replace(&mut sent.0, firing);
+            due.retain(|previous| sent.0.iter().all(|alert| alert.labels != previous.labels));
+            due.iter_mut().for_each(|resolved| resolved.ends_at_ms = now_ms);
+        }
+
+        let ends_at_ms =
+            now_ms + (VALID_INTERVALS * self.context.inspection_interval_ms).max(MIN_VALIDITY_MS);
+        due.extend(sent.0.iter().map(|alert| Notification { ends_at_ms, ..alert.clone() }));
+        if due.is_empty() {
+            return;
+        }
+
+        let sender = &self.context.sender;
+        if let Some(notifier) = &self.notifier {
+            notifier
+                .enqueue_alerts(tenant, self.enricher.to_incoming_alerts(due.clone(), sender, external_url));
+        }
+        sender.send(due);
+    }
+}

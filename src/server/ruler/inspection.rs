@@ -1,0 +1,210 @@
+//! Inspects the tenants that send data, and notifies about their incidents.
+//!
+//! Each tenant is inspected by one of the live query proxies, chosen by rendezvous hashing. No lease is needed. Incidents
+//! change under the edit lock, so two proxies that briefly disagree only repeat work.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures::{StreamExt, stream};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::histogram::Histogram;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval_at};
+use tricord_cluster_status::ClusterView;
+use tricord_correlation::CorrelationSession;
+use tricord_correlation::incidents::{self, Incident};
+use tricord_correlation::inspection::InspectionRequest;
+use tricord_correlation::snapshots::SnapshotQuota;
+use tricord_model::Tenant;
+use tricord_proxy::Proxy;
+use tricord_proxy_engine::Error;
+use tricord_ruler::{IncidentAlerts, Ruler};
+use tricord_runtime::{Metrics, now_ms};
+use xxhash_rust::xxh3::xxh3_64;
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_CONCURRENT_INSPECTIONS: usize = 2;
+/// A tenant is inspected for this long after its last data, so that the silence is found.
+const IDLE_GRACE_PERIOD: Duration = Duration::from_secs(15 * 60);
+/// Other proxies remember an idle tenant for as long as its outage is reported, because they may have to take it over.
+const IDLE_TENANT_TTL: Duration = Duration::from_secs(25 * 3600);
+const MAX_SNAPSHOT_ATTEMPTS: u8 = 3;
+
+/// The state of a tenant that has sent data or may have open incidents.
+#[derive(Default)]
+struct InspectedTenant {
+    last_active: Option<Instant>,
+    /// Whether the tenant is idle and has no open incidents, so that it is no longer inspected.
+    is_dormant: bool,
+    open: Vec<Incident>,
+    alerts: IncidentAlerts,
+    /// The number of copies that were started for each open incident.
+    snapshot_attempts: BTreeMap<String, u8>,
+    has_failed: bool,
+}
+
+impl InspectedTenant {
+    fn was_active_within(&self, period: Duration) -> bool {
+        self.last_active.is_some_and(|last_active| last_active.elapsed() < period)
+    }
+
+    /// Returns an incident whose evidence must be copied, and counts the attempt.
+    fn take_snapshot_turn(&mut self) -> Option<Incident> {
+        self.snapshot_attempts.retain(|id, _| self.open.iter().any(|incident| incident.id == *id));
+
+        let mut due = self.open.iter().filter(|incident| incidents::needs_snapshot(incident, now_ms()));
+        let next = due.find(|incident| {
+            let attempts = self.snapshot_attempts.entry(incident.id.clone()).or_default();
+            *attempts = attempts.saturating_add(1);
+            *attempts <= MAX_SNAPSHOT_ATTEMPTS
+        });
+        next.cloned()
+    }
+}
+
+/// Returns the addresses of the live processes that run a ruler.
+fn list_inspectors(view: &ClusterView) -> Vec<&str> {
+    let nodes = view.nodes.iter().filter(|node| node.alive && node.role == "all").map(|node| &node.http);
+    let proxies =
+        view.processes.iter().filter(|process| process.role == "proxy").map(|process| &process.http);
+    nodes.chain(proxies).map(String::as_str).collect()
+}
+
+/// The continuous inspection of one process.
+pub(super) struct Inspector {
+    proxy: Proxy,
+    ruler: Ruler,
+    /// The HTTP address of this process.
+    address: String,
+    snapshot_quota: SnapshotQuota,
+    duration_seconds: Histogram,
+    failures: Counter,
+}
+
+impl Inspector {
+    pub(super) fn new(
+        proxy: Proxy,
+        ruler: Ruler,
+        address: String,
+        snapshot_quota: SnapshotQuota,
+        metrics: &Metrics,
+    ) -> Self {
+        let duration_seconds = metrics.register(
+            "tricord_inspection_duration_seconds",
+            "Duration of the inspection of one tenant",
+            tricord_runtime::latency_histogram,
+        );
+        let failures =
+            metrics.counter("tricord_inspection_failures_total", "Inspections of a tenant that failed");
+        Self { proxy, ruler, address, snapshot_quota, duration_seconds, failures }
+    }
+
+    /// Inspects at every interval, and never returns. The `initial` tenants are inspected once even if they are idle,
+    /// because their data may have stopped before this process started.
+    pub(super) async fn run(self, interval: Duration, initial: Vec<Tenant>) {
+        let mut tenants: BTreeMap<Tenant, InspectedTenant> =
+            initial.into_iter().map(|tenant| (tenant, InspectedTenant::default())).collect();
+        let mut inspectors = Vec::new();
+        let mut snapshot = JoinSet::new();
+
+        let mut ticks = interval_at((Instant::now() + interval).into(), interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        loop {
+            ticks.tick().await;
+
+            // Without a metadata quorum, the previous tenants and proxies still apply.
+            if let Ok(status) = self.proxy.scatter().cluster().status(STATUS_TIMEOUT).await {
+                let view = ClusterView::new(&status);
+                inspectors = list_inspectors(&view).into_iter().map(str::to_owned).collect();
+                track_active_tenants(&mut tenants, &view);
+            }
+
+            let mut inspections = Vec::new();
+            for (tenant, state) in &mut tenants {
+                if !self.is_responsible(tenant, &inspectors) {
+                    *state = InspectedTenant { last_active: state.last_active, ..InspectedTenant::default() };
+                } else if !state.is_dormant {
+                    inspections.push(self.inspect(tenant, state));
+                }
+            }
+            stream::iter(inspections).buffer_unordered(MAX_CONCURRENT_INSPECTIONS).count().await;
+
+            while snapshot.try_join_next().is_some() {}
+            if snapshot.is_empty() {
+                self.start_snapshot(&mut tenants, &mut snapshot);
+            }
+        }
+    }
+
+    fn is_responsible(&self, tenant: &Tenant, inspectors: &[String]) -> bool {
+        let weight = |address: &String| xxh3_64(format!("{address} {tenant}").as_bytes());
+        let own_weight = weight(&self.address);
+        inspectors.iter().all(|address| weight(address) <= own_weight)
+    }
+
+    async fn update_incidents(&self, tenant: &Tenant) -> Result<Vec<Incident>, Error> {
+        let now_ms = now_ms();
+        let engine = self.proxy.engine();
+        let session = CorrelationSession::new(engine, engine.context(tenant.clone().into(), now_ms));
+
+        let definitions = self.proxy.entity_definitions();
+        incidents::update(
+            &session,
+            &InspectionRequest { time_ms: now_ms, now_ms, baseline: None, definitions },
+        )
+        .await
+    }
+
+    #[tricord_runtime::boxed_future]
+    async fn inspect(&self, tenant: &Tenant, state: &mut InspectedTenant) {
+        let started = Instant::now();
+        let result = self.update_incidents(tenant).await;
+        self.duration_seconds.observe(started.elapsed().as_secs_f64());
+        self.ruler.send_incident_alerts(tenant, result.as_deref().ok(), &mut state.alerts, now_ms());
+
+        let had_failed = std::mem::replace(&mut state.has_failed, result.is_err());
+        match result {
+            Ok(open) => {
+                state.is_dormant = open.is_empty() && !state.was_active_within(IDLE_GRACE_PERIOD);
+                state.open = open;
+            }
+            Err(error) => {
+                self.failures.inc();
+                if !had_failed {
+                    tracing::warn!(%tenant, %error, "inspection failed; incidents are not updated until it succeeds");
+                }
+            }
+        }
+    }
+
+    /// Starts copying the evidence of one incident, if any is due. Inspections do not wait for the copy.
+    fn start_snapshot(&self, tenants: &mut BTreeMap<Tenant, InspectedTenant>, tasks: &mut JoinSet<()>) {
+        let due = tenants
+            .iter_mut()
+            .find_map(|(tenant, state)| Some((state.take_snapshot_turn()?, tenant.clone())));
+        let Some((incident, tenant)) = due else { return };
+
+        let proxy = self.proxy.clone();
+        let quota = self.snapshot_quota;
+        tasks.spawn(async move {
+            if let Err(error) = incidents::preserve_evidence(proxy.engine(), &tenant, &incident, quota).await {
+                tracing::warn!(%tenant, incident = incident.id, %error, "cannot create the snapshot of an incident");
+            }
+        });
+    }
+}
+
+/// Marks the tenants that send data as active, and forgets those that have long been idle.
+fn track_active_tenants(tenants: &mut BTreeMap<Tenant, InspectedTenant>, view: &ClusterView) {
+    tenants.retain(|_, state| {
+        state.last_active.is_none() || state.was_active_within(IDLE_TENANT_TTL) || !state.open.is_empty()
+    });
+
+    let active = view.tenants.iter().filter(|usage| usage.items_per_s > 0.0);
+    for tenant in active.filter_map(|usage| Tenant::new(&usage.tenant).ok()) {
+        let state = tenants.entry(tenant).or_default();
+        state.last_active = Some(Instant::now());
+        state.is_dormant = false;
+    }
+}
