@@ -163,7 +163,13 @@ impl Scenario {
     pub(crate) fn pod_name(&self, pod: Pod) -> String {
         let mut random = Random::new(self.seed, pod.service.name, &[i64::from(pod.is_updated)]);
         let (replica_set, suffix) = (random.below(1 << 30), random.below(1 << 19) + pod.index * 7_919);
-        format!("{}-{replica_set:08x}-{suffix:05x}", pod.service.name)
+
+        // Kubernetes generates names without vowels and without the digits that resemble them.
+        let encode = |digit: char| {
+            digit.to_digit(16).map_or(digit, |value| b"bcdfghjkmn456789"[value as usize].into())
+        };
+        let generated: String = format!("{replica_set:08x}-{suffix:05x}").chars().map(encode).collect();
+        format!("{}-{generated}", pod.service.name)
     }
 
     pub(crate) fn condition(&self, pod: Pod, time_ms: f64) -> PodCondition {

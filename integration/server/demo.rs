@@ -70,6 +70,13 @@ async fn check_alert(client: &TestClient) -> Result<()> {
     Ok(())
 }
 
+async fn check_incident(client: &TestClient) -> Result<()> {
+    let incident = &get(client, "/api/v1/incidents", &[]).await?["incidents"][0];
+    ensure!(incident["status"] == "open" && incident["cause"]["change"]["version"] == "2.4.0", "{incident}");
+    ensure!(incident["alerts"][0]["labels"]["alertname"].is_string(), "{incident}");
+    Ok(())
+}
+
 async fn check_cause(client: &TestClient) -> Result<()> {
     let causes = get(client, "/api/v1/causes", &[("service", "frontend")]).await?;
     let first = &causes["causes"][0];
@@ -108,6 +115,7 @@ async fn default_scenario_leads_from_an_alert_to_the_deployment() -> Result<()> 
     let mut demo = LocalDemo::start(&[]).await?;
     let client = TestClient::new(&demo.address);
     check_alert(&client).await?;
+    check_incident(&client).await?;
     check_cause(&client).await?;
     check_span_profile(&client).await?;
     assert_eq!(client.value(r#"tricord_demo_info{scenario="bad-deployment"}"#, None).await?, 1.0);
@@ -180,6 +188,7 @@ async fn healthy_scenario_on_an_existing_server_has_steady_rates_and_no_cause() 
     let client = server.client().with_tenant("demo");
 
     assert_eq!(get(&client, "/api/v1/alerts", &[]).await?["alerts"], json!([]));
+    assert_eq!(get(&client, "/api/v1/incidents", &[]).await?["incidents"], json!([]));
     assert_eq!(client.value("count(service:requests:rate5m offset 30m)", None).await?, 11.0);
     let causes = get(&client, "/api/v1/causes", &[("service", "frontend")]).await?;
     ensure!(causes["verdict"] == "inconclusive", "{causes}");

@@ -224,6 +224,7 @@ metrics:
     unit: ratio
     min_change: 0.5
     limit: 1
+    includes_garbage: true
     next_step: take a heap profile of $name, or raise its memory limit
   - <<: *memory_limit
     names: [kube_pod_container_resource_limits]
@@ -319,6 +320,7 @@ metrics:
     names: [jvm_memory_used_after_last_gc_bytes]
     query: $metric{jvm_memory_pool_name=~".*(Old|Tenured).*", $filter} / (jvm_memory_limit_bytes{$filter} > 0)
     name_labels: []
+    includes_garbage: false
   - <<: *memory
     title: usage of the old generation
     names: [jvm_memory_used_bytes]

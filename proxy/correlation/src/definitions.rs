@@ -179,6 +179,9 @@ pub(crate) struct MetricDefinition {
     pub(crate) min_change: f64,
     /// The value at which the resource is exhausted. It enables forecasts.
     pub(crate) limit: Option<f64>,
+    /// Whether the value also rises between two garbage collections, so that a short rise predicts little.
+    #[serde(default)]
+    pub(crate) includes_garbage: bool,
     /// `$name` is the name of the entity.
     #[serde(default)]
     pub(crate) next_step: String,

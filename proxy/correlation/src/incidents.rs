@@ -17,9 +17,10 @@ use std::cmp::Reverse;
 
 pub use tricord_api::types::incidents::{Incident, IncidentStatus};
 use tricord_api::types::incidents::{IncidentEventKind, IncidentNote};
-use tricord_api::types::inspection::FindingKind;
+use tricord_api::types::inspection::{FindingKind, Severity};
 use tricord_proxy_engine::Error;
 
+use crate::causes::SILENCE_SYMPTOM;
 use crate::inspection::{InspectionRequest, inspect};
 use crate::period::Period;
 use crate::reader::service_entity;
@@ -34,7 +35,6 @@ const MIN_FROZEN_AGE_S: i64 = 20 * 60;
 const EXPECTED_DURATION_S: i64 = 30 * 86_400;
 const MAX_NOTE_BYTES: usize = 4_096;
 const MAX_AUTHOR_BYTES: usize = 256;
-/// The most entries that users can add to one timeline.
 const MAX_NOTES: usize = 100;
 
 /// Selects incidents.
@@ -131,9 +131,12 @@ pub async fn find_harming(
 /// Returns the baseline of the oldest problem that would otherwise become the normal state.
 fn frozen_baseline(incidents: &[Incident], time_s: i64) -> Option<Period> {
     let lasting = incidents.iter().filter(|incident| {
+        // An unconfirmed drop of the traffic is more likely the end of a peak.
+        let cause = &incident.cause;
+        let is_drop = cause.symptom == SILENCE_SYMPTOM && incident.severity < Severity::Critical;
         is_open(incident)
-            && incident.cause.kind != FindingKind::Forecast
-            && incident.cause.kind != FindingKind::SloBurn
+            && matches!(cause.kind, FindingKind::IngestionOutage | FindingKind::Harm | FindingKind::Anomaly)
+            && !is_drop
             && incident.opened_s <= time_s
             && (MIN_FROZEN_AGE_S..MAX_BASELINE_AGE_S).contains(&(time_s - incident.onset_s))
     });
@@ -178,8 +181,8 @@ fn apply_edit(
     note: &IncidentNote,
     now_s: i64,
 ) -> Result<(), Error> {
-    let is_manual = |kind| matches!(kind, IncidentEventKind::Note | IncidentEventKind::Expected);
-    if incident.timeline.iter().filter(|event| is_manual(event.kind)).count() >= MAX_NOTES {
+    let notes = incident.timeline.iter().filter(|event| event.kind == IncidentEventKind::Note).count();
+    if edit == IncidentEdit::AddNote && notes >= MAX_NOTES {
         return Err(Error::BadData(format!("the incident has reached the limit of {MAX_NOTES} notes")));
     }
 

@@ -15,6 +15,7 @@ mod harm;
 mod missing_data;
 mod sources;
 mod states;
+mod traffic;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -107,7 +108,7 @@ pub async fn inspect(
         (missing.sources > 0).then(|| format!("recent data of {}", count_of(missing.sources, "source"))),
     );
 
-    let mut findings = harm::rate_causes(session, request, causes, window, missing.lacks_requests).await;
+    let mut findings = harm::rate_causes(session, request, &analysis, causes, missing.lacks_requests).await;
     findings.extend(missing.findings);
     findings.extend(states::detect(&analysis));
     findings.extend(forecast::detect(session, request, &analysis).await?);

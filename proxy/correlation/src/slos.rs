@@ -62,7 +62,8 @@ async fn load_history(counter: &EventCounter<'_>, period: Period) -> Result<Vec<
         let empty = counts.iter().take_while(|counts| counts.total == 0.0).count() as i64;
         let used_ms = (steps - empty) * step_ms;
 
-        let finer_step_ms = (used_ms / HISTORY_STEPS / MINUTE_MS + 1) * MINUTE_MS;
+        let finer_step_ms =
+            ((used_ms / HISTORY_STEPS / MINUTE_MS + 1) * MINUTE_MS).max(counter.min_step_ms());
         if used_ms == 0 || 4 * finer_step_ms > step_ms {
             let ends = (0..steps).map(|step| period.end_ms - (steps - 1 - step) * step_ms);
             return Ok(ends.zip(counts).skip(empty as usize).collect());

@@ -1,8 +1,9 @@
 //! Decides whether a finding describes the problem of an incident. Happening at the same time is not enough.
 
+use tricord_api::types::causes::EvidenceKind;
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_api::types::incidents::Incident;
-use tricord_api::types::inspection::{Finding, FindingKind};
+use tricord_api::types::inspection::{Finding, FindingKind, Severity};
 use tricord_model::is_compatible;
 
 use super::is_open;
@@ -22,7 +23,7 @@ pub(super) fn is_same_problem(a: &Finding, b: &Finding) -> bool {
     a.entity == b.entity && a.kind == b.kind && a.symptom == b.symptom
 }
 
-fn has_finding(incident: &Incident, finding: &Finding) -> bool {
+pub(super) fn has_finding(incident: &Incident, finding: &Finding) -> bool {
     is_same_problem(&incident.cause, finding)
         || incident.related.iter().any(|known| is_same_problem(known, finding))
 }
@@ -76,6 +77,34 @@ pub(super) fn is_repetition(incident: &Incident, finding: &Finding, time_s: i64)
     (is_open(incident) || may_reopen) && has_finding(incident, finding)
 }
 
+/// Returns whether a finding is error logs or a missing signal that started during the harm of an open incident. Nearly
+/// every fault changes what other services log, so these get their own incident only if they outlast it.
+pub(super) fn may_be_side_effect(incident: &Incident, finding: &Finding) -> bool {
+    let is_weak = match finding.kind {
+        FindingKind::Anomaly => {
+            finding.evidence.first().is_some_and(|first| first.kind == EvidenceKind::ErrorLogs)
+        }
+        FindingKind::IngestionOutage => finding.severity < Severity::Critical,
+        _ => false,
+    };
+    let harmful_s = incident.onset_s - MAX_ANALYSIS_SPREAD_S..incident.recovered_s.unwrap_or(i64::MAX);
+    let starts_during_harm = finding.onset_s.is_some_and(|onset_s| harmful_s.contains(&onset_s));
+    is_weak && is_open(incident) && incident.cause.kind == FindingKind::Harm && starts_during_harm
+}
+
+/// Returns whether the evidence of a finding names an entity, as an exception or the label of a connection pool does.
+fn mentions(finding: &Finding, entity: &EntityId) -> bool {
+    let is_in_name = |character: char| character.is_alphanumeric() || "-_/".contains(character);
+    let has_name = |text: &str| {
+        let mut matches = text.match_indices(&entity.name);
+        matches.any(|(at, name)| {
+            !text[..at].ends_with(is_in_name) && !text[at + name.len()..].starts_with(is_in_name)
+        })
+    };
+    is_compatible(&finding.entity.environment, &entity.environment)
+        && finding.evidence.iter().any(|evidence| has_name(&evidence.description))
+}
+
 /// Returns whether a finding is another view of an incident's problem. `has_cause` is whether the same inspection has found
 /// the incident's cause.
 pub(super) fn is_related(incident: &Incident, finding: &Finding, has_cause: bool) -> bool {
@@ -107,6 +136,12 @@ pub(super) fn is_related(incident: &Incident, finding: &Finding, has_cause: bool
     if finding.kind == FindingKind::IngestionOutage {
         let is_missing = cause.symptom == SILENCE_SYMPTOM || cause.kind <= FindingKind::IngestionOutage;
         return is_missing && starts_within(MAX_ONSET_SPREAD_S);
+    }
+
+    if starts_within(MAX_ANALYSIS_SPREAD_S)
+        && (mentions(cause, &finding.entity) || mentions(finding, &cause.entity))
+    {
+        return true;
     }
 
     let shares_entity = entities_of(finding).any(|entity| is_on_path(cause, entity));

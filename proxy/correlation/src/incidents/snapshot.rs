@@ -42,13 +42,13 @@ pub fn needs_snapshot(incident: &Incident, now_ms: i64) -> bool {
 
 fn to_request(incident: &Incident, now_ms: i64) -> Result<SnapshotRequest, Error> {
     let services = nearest_services(incident);
-    let start_ms = (incident.onset_s * 1000 - LEAD_MS).max(0);
+    let start_ms = (incident.onset_s * 1000 - LEAD_MS).max(now_ms - MAX_DURATION_MS);
     Ok(SnapshotRequest {
         name: format!("incident-{}", incident.id),
         services: services.iter().map(|service| service.name.clone()).collect(),
         namespace: String::new(),
         environment: services.first().map(|service| service.environment.clone()).unwrap_or_default(),
-        period: Period::new("time range", start_ms, now_ms.min(start_ms + MAX_DURATION_MS))?,
+        period: Period::new("time range", start_ms, now_ms)?,
     })
 }
 

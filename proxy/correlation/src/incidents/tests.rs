@@ -1,5 +1,6 @@
 //! Tests of how findings open, join and resolve incidents.
 
+use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_api::types::inspection::{Finding, InspectionReport, Severity};
 
@@ -116,6 +117,33 @@ fn a_revised_cause_keeps_the_incident() {
     history.inspect(1..=1, &[harm("web pay", "errors", 0)]);
     history.inspect(2..=2, &[harm("web pay db", "errors", 0)]);
     history.check(&["db errors open"]);
+}
+
+#[test]
+fn a_finding_joins_the_incident_whose_evidence_names_its_entity() {
+    let mut cause = harm("web pay", "errors", 0);
+    cause.evidence.push(CauseEvidence {
+        kind: EvidenceKind::Errors,
+        description: "cannot connect to broker:5672 from pay-cache".to_owned(),
+        language: crate::QueryLanguage::Traceql,
+        query: String::new(),
+        period: Period { start_ms: 0, end_ms: 1 },
+        count: None,
+    });
+    let down = |name: &str| finding(FindingKind::Unavailable, name, "down", 0);
+
+    let mut history = History::default();
+    history.inspect(3..=3, &[cause, down("broker"), down("cache")]);
+    history.check(&["pay errors open", "cache down open"]);
+}
+
+#[test]
+fn an_inspection_of_an_earlier_time_changes_nothing() {
+    let mut history = History::default();
+    history.inspect(3..=5, &[harm("web pay", "errors", 0)]);
+    history.inspect(2..=2, &[harm("web pay", "errors", 0)]);
+    history.inspect(1..=1, &[]);
+    history.check(&["pay errors open"]);
 }
 
 #[test]

@@ -6,7 +6,9 @@ use tricord_api::types::incidents::{Incident, IncidentEvent, IncidentEventKind, 
 use tricord_api::types::inspection::{Finding, FindingKind, InspectionReport, Severity};
 
 use super::is_open;
-use super::matching::{is_expected, is_related, is_repetition, is_same_problem, is_sustaining};
+use super::matching::{
+    has_finding, is_expected, is_related, is_repetition, is_same_problem, is_sustaining, may_be_side_effect,
+};
 use crate::inspection::is_total_outage;
 
 /// An incident is resolved after its problem has been absent for this long.
@@ -17,6 +19,9 @@ pub(super) const MAX_BASELINE_AGE_S: i64 = 86_400;
 /// part of the remaining time. Smaller changes are not worth a write.
 const MIN_HARM_GROWTH: f64 = 1.25;
 const MIN_PREDICTION_SHIFT: f64 = 0.2;
+/// Another finding becomes the cause only if its harm is at most this factor smaller.
+const MAX_HARM_DECLINE: f64 = 4.0;
+/// The most open incidents of each severity.
 const MAX_OPEN_INCIDENTS: usize = 50;
 const MAX_RELATED_FINDINGS: usize = 20;
 const MAX_AFFECTED: usize = 20;
@@ -31,8 +36,7 @@ pub(super) fn add_event(
     text: &str,
     author: &str,
 ) {
-    let is_required =
-        matches!(kind, IncidentEventKind::Note | IncidentEventKind::Expected | IncidentEventKind::Snapshot);
+    let is_required = matches!(kind, IncidentEventKind::Note | IncidentEventKind::Snapshot);
     if is_required || incident.timeline.len() < MAX_EVENTS {
         let index = incident.timeline.partition_point(|event| event.time_s <= time_s);
         incident
@@ -101,8 +105,10 @@ fn set_cause(incident: &mut Incident, finding: &Finding) -> Finding {
 /// Records a finding in its incident. `has_cause` is whether the same inspection has found the incident's cause.
 fn add_finding(incident: &mut Incident, finding: &Finding, has_cause: bool, time_s: i64) {
     let known = incident.related.iter().position(|known| is_same_problem(known, finding));
-    let explains_more =
-        finding.kind < incident.cause.kind || (finding.kind == incident.cause.kind && !has_cause);
+    // The weak aftermath of a problem must not replace its cause.
+    let is_comparable = finding.harm.map(|harm| harm * MAX_HARM_DECLINE) >= incident.cause.harm;
+    let explains_more = finding.kind < incident.cause.kind
+        || (finding.kind == incident.cause.kind && !has_cause && is_comparable);
 
     if is_same_problem(&incident.cause, finding) {
         if supersedes(finding, &incident.cause, time_s) {
@@ -149,6 +155,9 @@ fn update_status(incident: &mut Incident, findings: &[&Finding], time_s: i64) {
             let recovered_s =
                 findings.iter().filter_map(|finding| finding.recovered_s).max().unwrap_or(time_s);
             let text = match time_s - incident.onset_s {
+                _ if incident.cause.kind == FindingKind::Silence => {
+                    "The source sends data again, or counts as removed after an hour of silence."
+                }
                 ..MAX_BASELINE_AGE_S => "The problem is no longer found.",
                 _ => "The problem is no longer found. After a day, a changed level counts as normal.",
             };
@@ -170,16 +179,33 @@ fn update_status(incident: &mut Incident, findings: &[&Finding], time_s: i64) {
     }
 }
 
+/// Returns whether an inspection after `time_s` has changed the status of an incident.
+fn is_newer(incident: &Incident, time_s: i64) -> bool {
+    use IncidentEventKind::{Opened, Recovered, Reopened, Resolved};
+    let mut later = incident.timeline.iter().filter(|event| event.time_s > time_s);
+    later.any(|event| matches!(event.kind, Opened | Recovered | Reopened | Resolved))
+}
+
+/// Returns whether a finding that belongs to no incident gets a new one.
+fn deserves_incident(finding: &Finding, incidents: &[Incident], time_s: i64) -> bool {
+    let is_past_blip = finding.recovered_s.is_some() && finding.severity < Severity::Critical;
+    let is_recorded = |incident: &Incident| {
+        is_newer(incident, time_s) && incident.onset_s <= time_s && has_finding(incident, finding)
+    };
+    !is_past_blip
+        && !incidents.iter().any(|incident| is_recorded(incident) || may_be_side_effect(incident, finding))
+}
+
 /// Applies the findings of an inspection. Returns a warning if some of them got no incident.
 pub(super) fn track(incidents: &mut Vec<Incident>, report: &InspectionReport) -> Option<String> {
     let time_s = report.window.end_ms / 1000;
-    let lacks_data = report.findings.iter().any(is_total_outage);
     let is_relevant = |finding: &&Finding| {
         finding.severity > Severity::Info
-            && (!lacks_data || is_total_outage(finding))
             && !incidents.iter().any(|incident| is_expected(incident, finding, time_s))
     };
     let mut findings: Vec<&Finding> = report.findings.iter().filter(is_relevant).collect();
+    let lacks_data = findings.iter().copied().any(is_total_outage);
+    findings.retain(|finding| !lacks_data || is_total_outage(finding));
     findings.sort_by_key(|finding| finding.kind);
 
     let is_found =
@@ -188,8 +214,8 @@ pub(super) fn track(incidents: &mut Vec<Incident>, report: &InspectionReport) ->
     let mut skipped = BTreeSet::new();
 
     for finding in &findings {
-        // An inspection of an earlier time does not change later incidents.
-        let mut candidates = incidents.iter().enumerate().filter(|(_, incident)| incident.opened_s <= time_s);
+        // An inspection of an earlier time does not change what later ones have found.
+        let mut candidates = incidents.iter().enumerate().filter(|(_, incident)| !is_newer(incident, time_s));
         let repeated = candidates.clone().find(|(_, incident)| is_repetition(incident, finding, time_s));
         let found = repeated
             .or_else(|| candidates.find(|(_, incident)| is_related(incident, finding, is_found(incident))));
@@ -198,24 +224,30 @@ pub(super) fn track(incidents: &mut Vec<Incident>, report: &InspectionReport) ->
             let has_cause = is_found(incident);
             add_finding(&mut incidents[index], finding, has_cause, time_s);
             assigned[index].push(finding);
-        } else if incidents.iter().filter(|incident| is_open(incident)).count() < MAX_OPEN_INCIDENTS {
-            incidents.push(open_incident(finding, report));
-            assigned.push(vec![finding]);
-        } else {
-            skipped.insert(&finding.entity);
+        } else if deserves_incident(finding, incidents, time_s) {
+            let open = incidents
+                .iter()
+                .filter(|incident| is_open(incident) && incident.severity == finding.severity);
+            if open.count() < MAX_OPEN_INCIDENTS {
+                incidents.push(open_incident(finding, report));
+                assigned.push(vec![finding]);
+            } else {
+                skipped.insert(&finding.entity);
+            }
         }
     }
 
     for (incident, mut findings) in incidents.iter_mut().zip(assigned) {
         findings.retain(|finding| is_sustaining(incident, finding));
         // Without data, nothing is known about the other problems.
-        if incident.opened_s <= time_s && !(lacks_data && findings.is_empty()) {
+        let is_unknown = lacks_data && findings.is_empty();
+        if !is_unknown && !is_newer(incident, time_s) {
             update_status(incident, &findings, time_s);
         }
     }
 
     let count = skipped.len();
     (count > 0).then(|| {
-        format!("{MAX_OPEN_INCIDENTS} incidents are open, so the findings of {count} more entities got none")
+        format!("{MAX_OPEN_INCIDENTS} incidents of one severity are open, so the findings of {count} more entities got none")
     })
 }

@@ -18,6 +18,8 @@ use crate::significance::quantile;
 use crate::wording::{format_date_and_time, format_value};
 
 const LONG_HISTORY_MS: i64 = 6 * HOUR_MS;
+/// Before a forecast opens an incident, this much history is searched for a daily cleanup.
+const CLEANUP_HISTORY_MS: i64 = 26 * HOUR_MS;
 const LONG_STEP_MS: i64 = 5 * MINUTE_MS;
 const SHORT_HISTORY_MS: i64 = 30 * MINUTE_MS;
 /// A fit needs this much history, and at most this many points are used.
@@ -36,6 +38,10 @@ const MIN_FINAL_SLOPE: f64 = 0.5;
 /// traffic rises steadily every morning, so a steep line is not enough.
 const WARNING: (i64, f64) = (DAY_MS, 0.5);
 const CRITICAL: (i64, f64) = (4 * HOUR_MS, 0.7);
+/// A shorter rise may end with the next cleanup or garbage collection, so its forecast has stricter conditions.
+const MIN_LASTING_RISE_MS: i64 = 4 * HOUR_MS;
+const SHORT_RISE_WARNING: (i64, f64) = CRITICAL;
+const SHORT_RISE_CRITICAL: (i64, f64) = (4 * HOUR_MS, 0.9);
 
 /// A share of the limit at a time.
 #[derive(Clone, Copy)]
@@ -58,12 +64,15 @@ impl UsageTrend {
         ((1.0 - self.share).max(0.0) / self.share_per_ms) as i64
     }
 
-    fn severity(self) -> Severity {
+    fn severity(self, includes_garbage: bool) -> Severity {
         let is_within =
             |(horizon_ms, share): (i64, f64)| self.remaining_ms() <= horizon_ms && self.share >= share;
-        if is_within(CRITICAL) {
+        let is_lasting = self.period.duration_ms() >= MIN_LASTING_RISE_MS;
+        let [warning, critical] =
+            if is_lasting { [WARNING, CRITICAL] } else { [SHORT_RISE_WARNING, SHORT_RISE_CRITICAL] };
+        if is_within(critical) {
             Severity::Critical
-        } else if is_within(WARNING) {
+        } else if is_within(warning) && (is_lasting || !includes_garbage) {
             Severity::Warning
         } else {
             Severity::Info
@@ -137,7 +146,35 @@ fn describe(series: &MetricSeries, trend: UsageTrend, limit: f64) -> Finding {
     );
 
     let finding = series_finding(FindingKind::Forecast, series, description, trend.period);
-    Finding { severity: trend.severity(), predicted_s: Some(predicted_ms / 1000), ..finding }
+    Finding {
+        severity: trend.severity(series.definition.includes_garbage),
+        predicted_s: Some(predicted_ms / 1000),
+        ..finding
+    }
+}
+
+/// A series that has risen recently, with its limit and its points in the steps of the analysis.
+struct RisingSeries<'a> {
+    series: &'a MetricSeries,
+    limit: f64,
+    recent: Vec<UsagePoint>,
+}
+
+impl RisingSeries<'_> {
+    fn forecast(&self, mut points: Vec<UsagePoint>, end_ms: i64) -> Option<Finding> {
+        let long = fit_trend(&points, end_ms - LONG_HISTORY_MS);
+
+        // The older points show the levels at which cleanups happen.
+        let start_ms = end_ms - SHORT_HISTORY_MS;
+        points.retain(|point| point.time_ms < start_ms);
+        points.extend(self.recent.iter().filter(|point| point.time_ms >= start_ms));
+        let short = fit_trend(&points, start_ms);
+
+        // The long fit is more precise, unless the usage has accelerated.
+        let is_faster =
+            |short: &UsageTrend| long.is_none_or(|long| short.share_per_ms > 2.0 * long.share_per_ms);
+        Some(describe(self.series, short.filter(is_faster).or(long)?, self.limit))
+    }
 }
 
 /// Returns a finding for each current series that will reach its limit.
@@ -150,45 +187,35 @@ pub(super) async fn detect(
     let rising = analysis.states.iter().filter_map(|series| {
         let limit =
             series.definition.limit.filter(|_| series.values.last().is_some_and(|value| !value.is_nan()))?;
-        let points = usage_points(series, &analysis.timeline, limit);
-        let lowest = points.iter().map(|point| point.share).fold(f64::MAX, f64::min);
-        (points.last()?.share > lowest).then_some((series, limit, points))
+        let recent = usage_points(series, &analysis.timeline, limit);
+        let lowest = recent.iter().map(|point| point.share).fold(f64::MAX, f64::min);
+        (recent.last()?.share > lowest).then_some(RisingSeries { series, limit, recent })
     });
-    let rising: Vec<_> = rising.collect();
-    if rising.is_empty() {
-        return Ok(Vec::new());
-    }
-
+    let rising: Vec<RisingSeries<'_>> = rising.collect();
     let end_ms = analysis.report.window.period.end_ms;
-    let mut timeline = Timeline::default();
-    timeline.push(
-        Period { start_ms: end_ms, end_ms }.widen(LONG_HISTORY_MS, 0),
-        LONG_STEP_MS,
-        MAX_POINTS as i64,
-        0,
-    );
-    let reader = SystemReader::new(session, &request.definitions, &analysis.directory, &timeline).await?;
-    let histories = reader.read_selected_metrics(|definition| definition.limit.is_some()).await?;
-    let histories: HashMap<_, _> =
-        histories.iter().map(|series| ((&series.definition.title, &series.labels), series)).collect();
 
-    let findings = rising.into_iter().filter_map(|(series, limit, recent)| {
-        let history = histories.get(&(&series.definition.title, &series.labels))?;
-        let mut points = usage_points(history, &timeline, limit);
-        let long = fit_trend(&points, 0);
+    let mut findings = Vec::new();
+    let mut needs_history = !rising.is_empty();
+    for history_ms in [LONG_HISTORY_MS, CLEANUP_HISTORY_MS] {
+        if !needs_history {
+            break;
+        }
 
-        // The older points show the levels at which cleanups happen.
-        let start_ms = end_ms - SHORT_HISTORY_MS;
-        points.retain(|point| point.time_ms < start_ms);
-        points.extend(recent.into_iter().filter(|point| point.time_ms >= start_ms));
-        let short = fit_trend(&points, start_ms);
+        let mut timeline = Timeline::default();
+        timeline.push(Period { start_ms: end_ms, end_ms }.widen(history_ms, 0), LONG_STEP_MS, i64::MAX, 0);
+        let reader = SystemReader::new(session, &request.definitions, &analysis.directory, &timeline).await?;
+        let histories = reader.read_selected_metrics(|definition| definition.limit.is_some()).await?;
+        let histories: HashMap<_, _> =
+            histories.iter().map(|series| ((&series.definition.title, &series.labels), series)).collect();
 
-        // The long fit is more precise, unless the usage has accelerated.
-        let is_faster =
-            |short: &UsageTrend| long.is_none_or(|long| short.share_per_ms > 2.0 * long.share_per_ms);
-        Some(describe(series, short.filter(is_faster).or(long)?, limit))
-    });
-    Ok(findings.collect())
+        let forecasts = rising.iter().filter_map(|one| {
+            let history = histories.get(&(&one.series.definition.title, &one.series.labels))?;
+            one.forecast(usage_points(history, &timeline, one.limit), end_ms)
+        });
+        findings = forecasts.collect();
+        needs_history = findings.iter().any(|finding| finding.severity > Severity::Info);
+    }
+    Ok(findings)
 }
 
 #[cfg(test)]

@@ -4,8 +4,10 @@ use tricord_api::types::causes::{Cause, EvidenceKind};
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
 
 use super::InspectionRequest;
-use crate::causes::SILENCE_SYMPTOM;
-use crate::period::{DAY_MS, Period};
+use super::sources::list_sources;
+use super::traffic::read_request_rates;
+use crate::causes::{SILENCE_SYMPTOM, SystemAnalysis};
+use crate::period::{DAY_MS, HOUR_MS, Period};
 use crate::session::CorrelationSession;
 
 /// Failures with this harm are critical after [`CRITICAL_DURATION_S`].
@@ -16,21 +18,30 @@ const SEVERE_HARM: f64 = 0.05;
 const SEVERE_DURATION_S: i64 = 60;
 /// The earlier times at which a slowdown or a lack of traffic is usual.
 const SEASONS: [(i64, &str); 2] = [(DAY_MS, "yesterday"), (7 * DAY_MS, "a week ago")];
+/// Traffic is compared with this many steps of the two hours around an earlier time, because jobs vary in length.
+const SEASON_STEPS: i64 = 12;
+/// A drop of the traffic is usual if an earlier step had less than this part of the baseline's rate.
+const USUAL_DROP_RATIO: f64 = 0.25;
+/// A service that has sent nothing for this long is down rather than idle.
+const MIN_DEAD_MS: i64 = 90_000;
 
 fn has_failures(cause: &Cause) -> bool {
     cause.affected.iter().any(|endpoint| endpoint.failed_share > 0.0)
 }
 
 fn rate(cause: &Cause, window: Period) -> Severity {
-    let Some(harm) = cause.harm else {
-        // Failures that callers handle, and errors that only logs show, may still harm users.
-        let kind = cause.evidence.first().map(|evidence| evidence.kind);
-        let is_failing = matches!(kind, Some(EvidenceKind::Errors | EvidenceKind::ErrorLogs));
-        return if is_failing { Severity::Warning } else { Severity::Info };
-    };
-
     let start_s = cause.onset.map_or(window.start_ms / 1000, |onset| onset as i64);
     let duration_s = cause.recovered.map_or(window.end_ms / 1000, |end| end as i64) - start_s;
+
+    let Some(harm) = cause.harm else {
+        // Failures that callers handle, and lasting errors that only logs show, may still harm users.
+        return match cause.evidence.first().map(|evidence| evidence.kind) {
+            Some(EvidenceKind::Errors) => Severity::Warning,
+            Some(EvidenceKind::ErrorLogs) if duration_s >= CRITICAL_DURATION_S => Severity::Warning,
+            _ => Severity::Info,
+        };
+    };
+
     let is_severe = harm >= SEVERE_HARM && duration_s >= SEVERE_DURATION_S;
     let is_lasting = harm >= CRITICAL_HARM && has_failures(cause) && duration_s >= CRITICAL_DURATION_S;
     if is_severe || is_lasting { Severity::Critical } else { Severity::Warning }
@@ -54,39 +65,76 @@ fn to_finding(cause: Cause, window: Period) -> Finding {
     }
 }
 
-/// Returns whether a finding may be the effect of a scheduled job or of the daily course of the traffic.
-fn may_be_seasonal(finding: &Finding) -> bool {
-    let is_slowdown = finding.affected.iter().all(|endpoint| endpoint.failed_share == 0.0);
-    let is_critical_slowdown = is_slowdown && finding.severity == Severity::Critical;
-    let is_silence = finding.symptom == SILENCE_SYMPTOM && finding.severity > Severity::Info;
-    finding.change.is_none() && (is_critical_slowdown || is_silence)
+/// Returns whether a finding is a slowdown that a scheduled job may cause.
+fn may_be_scheduled(finding: &Finding) -> bool {
+    finding.severity == Severity::Critical
+        && finding.change.is_none()
+        && finding.symptom != SILENCE_SYMPTOM
+        && finding.affected.iter().all(|endpoint| endpoint.failed_share == 0.0)
 }
 
-/// Lowers the severity of the findings that also had at least half of their harm a day or a week earlier.
-async fn discount_seasonal(
+/// Lowers the severity of the slowdowns that also had at least half of their harm a day or a week earlier.
+async fn discount_slowdowns(
     session: &CorrelationSession<'_>,
     request: &InspectionRequest,
     findings: &mut [Finding],
 ) {
     for (offset_ms, name) in SEASONS {
-        if !findings.iter().any(may_be_seasonal) {
+        if !findings.iter().any(may_be_scheduled) {
             return;
         }
         // Old data that cannot be read must not hide a current problem.
         let Ok(earlier) = request.analyze(session, offset_ms).await else { continue };
 
-        for finding in findings.iter_mut().filter(|finding| may_be_seasonal(finding)) {
+        for finding in findings.iter_mut().filter(|finding| may_be_scheduled(finding)) {
             let is_alike = |cause: &Cause| {
                 cause.entity == finding.entity
                     && cause.symptom == finding.symptom
                     && cause.harm.map(|harm| 2.0 * harm) >= finding.harm
             };
             if earlier.report.causes.iter().any(is_alike) {
-                finding.severity =
-                    if finding.symptom == SILENCE_SYMPTOM { Severity::Info } else { Severity::Warning };
+                finding.severity = Severity::Warning;
                 finding.summary.push_str(&format!(" The same happened at this time {name}."));
             }
         }
+    }
+}
+
+/// Lowers the severity of missing requests if the traffic was as low at about this time a day or a week earlier. Without
+/// that history, they are critical only if the service has stopped sending data too.
+async fn discount_silence(
+    session: &CorrelationSession<'_>,
+    request: &InspectionRequest,
+    analysis: &SystemAnalysis,
+    finding: &mut Finding,
+) {
+    let Some(service) = finding.nearest_service().cloned() else { return };
+    let services = [&service];
+    let read_rates = |period, steps| read_request_rates(session, request, &services, period, steps);
+    let Ok(normal) = read_rates(analysis.report.baseline.period, 1).await else { return };
+
+    let end_ms = analysis.report.window.period.end_ms;
+    let mut has_history = false;
+    for (offset_ms, name) in SEASONS.into_iter().filter(|(offset_ms, _)| *offset_ms < end_ms) {
+        let period =
+            Period { start_ms: end_ms - offset_ms, end_ms: end_ms - offset_ms }.widen(HOUR_MS, HOUR_MS);
+        let rates = read_rates(period, SEASON_STEPS).await.unwrap_or_default();
+
+        // The steps before the first request may precede the service.
+        let rates: Vec<f64> = rates.into_iter().skip_while(|rate| *rate == 0.0).collect();
+        has_history |= !rates.is_empty();
+        if rates.iter().any(|rate| *rate < USUAL_DROP_RATIO * normal[0]) {
+            finding.severity = Severity::Info;
+            finding.summary.push_str(&format!(" The traffic was also low at about this time {name}."));
+            return;
+        }
+    }
+
+    let sources = list_sources(analysis.directory.entries(), None);
+    let is_alive =
+        sources.iter().any(|one| one.entity == service && one.last_seen_ms() > end_ms - MIN_DEAD_MS);
+    if is_alive && !has_history {
+        finding.severity = Severity::Warning;
     }
 }
 
@@ -94,12 +142,20 @@ async fn discount_seasonal(
 pub(super) async fn rate_causes(
     session: &CorrelationSession<'_>,
     request: &InspectionRequest,
+    analysis: &SystemAnalysis,
     causes: Vec<Cause>,
-    window: Period,
     lacks_requests: bool,
 ) -> Vec<Finding> {
     let real = causes.into_iter().filter(|cause| !(lacks_requests && cause.symptom == SILENCE_SYMPTOM));
-    let mut findings: Vec<Finding> = real.map(|cause| to_finding(cause, window)).collect();
-    discount_seasonal(session, request, &mut findings).await;
+    let mut findings: Vec<Finding> =
+        real.map(|cause| to_finding(cause, analysis.report.window.period)).collect();
+
+    discount_slowdowns(session, request, &mut findings).await;
+    for finding in &mut findings {
+        if finding.symptom == SILENCE_SYMPTOM && finding.severity > Severity::Info && finding.change.is_none()
+        {
+            discount_silence(session, request, analysis, finding).await;
+        }
+    }
     findings
 }

@@ -12,11 +12,12 @@ use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 
 use super::sources::{PauseSampler, SourceActivity, find_common_stop, list_sources};
+use super::traffic::read_request_rates;
 use super::{InspectionRequest, WINDOW_MS, new_finding};
 use crate::causes::SystemAnalysis;
 use crate::changes::entry_query;
 use crate::period::{DAY_MS, HOUR_MS, MINUTE_MS, Period};
-use crate::reader::{EntityDirectory, OperationOptions, SystemReader, Timeline, service_entity};
+use crate::reader::EntityDirectory;
 use crate::session::CorrelationSession;
 use crate::wording::{count_of, describe_entity, format_time_of_day};
 
@@ -34,7 +35,6 @@ const MAX_START_SPREAD_MS: i64 = 5 * MINUTE_MS;
 const MAX_OUTAGE_MS: i64 = DAY_MS;
 /// The traffic continues if it has this part of its earlier rate. Health checks alone do not reach it.
 const MIN_CONTINUING_TRAFFIC: f64 = 0.5;
-const MAX_COUNTED_SPANS: u64 = 50_000;
 
 /// The result of the check.
 #[derive(Default)]
@@ -129,23 +129,11 @@ impl MissingDataCheck<'_> {
         Ok(Some(Finding { severity: Severity::Critical, ..finding }))
     }
 
-    /// Returns the number of requests that some services served in the window that ends at `end_ms`.
-    async fn count_requests(&self, services: &BTreeSet<&EntityId>, end_ms: i64) -> Result<f64, Error> {
-        let mut timeline = Timeline::default();
-        timeline.push(
-            Period { start_ms: end_ms, end_ms }.widen(WINDOW_MS, 0),
-            WINDOW_MS,
-            1,
-            MAX_COUNTED_SPANS,
-        );
-        let reader =
-            SystemReader::new(self.session, &self.request.definitions, self.directory, &timeline).await?;
-
-        let operations = reader.read_operations(OperationOptions::default()).await?.operations;
-        let served = operations
-            .iter()
-            .filter(|one| one.role.is_inbound() && services.contains(&service_entity(one.service())));
-        Ok(served.flat_map(|operation| &operation.cells).map(|cell| cell.count).sum())
+    /// Returns the request rate of some services in the window that ends at `end_ms`.
+    async fn request_rate(&self, services: &BTreeSet<&EntityId>, end_ms: i64) -> Result<f64, Error> {
+        let services: Vec<&EntityId> = services.iter().copied().collect();
+        let window = Period { start_ms: end_ms, end_ms }.widen(WINDOW_MS, 0);
+        Ok(read_request_rates(self.session, self.request, &services, window, 1).await?[0])
     }
 
     /// Checks the pipeline of one signal. `alive` are the sources that still send some signal.
@@ -161,8 +149,8 @@ impl MissingDataCheck<'_> {
 
         let services: BTreeSet<&EntityId> = stopped.iter().map(|source| &source.entity).collect();
         if signal != Signal::Metrics && !services.is_disjoint(alive) {
-            let before = self.count_requests(&services, last.last_seen_ms()).await?;
-            let after = self.count_requests(&services, self.time_ms).await?;
+            let before = self.request_rate(&services, last.last_seen_ms()).await?;
+            let after = self.request_rate(&services, self.time_ms).await?;
             if after == 0.0 || after < MIN_CONTINUING_TRAFFIC * before {
                 return Ok(None);
             }

@@ -110,6 +110,7 @@ fn infer_definition(name: &str, names: &BTreeSet<String>) -> MetricDefinition {
         harmful: HarmfulDirection::Rise,
         min_change: 0.0,
         limit: None,
+        includes_garbage: false,
         next_step: String::new(),
     }
 }

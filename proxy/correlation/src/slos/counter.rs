@@ -103,6 +103,11 @@ impl<'a> EventCounter<'a> {
         Ok(with_condition(&format!("{requests} && {}", derived_name_condition(&definition.endpoint))))
     }
 
+    /// Returns the shortest step that can be counted. A range of PromQL must contain several samples.
+    pub(super) fn min_step_ms(&self) -> i64 {
+        if self.language == QueryLanguage::Promql { LOOKBACK_MS } else { MINUTE_MS }
+    }
+
     /// Returns the sum of a query's series in each step.
     async fn evaluate(&self, query: &str, end_ms: i64, step_ms: i64, steps: i64) -> Result<Vec<f64>, Error> {
         let period = Period::new("period", end_ms - steps * step_ms, end_ms)?;

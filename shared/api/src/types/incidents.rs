@@ -46,7 +46,7 @@ pub enum IncidentStatus {
 /// One problem. Its JSON is both the stored document and the API's response. Times are in Unix seconds.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Incident {
-    /// The date and time at which the incident was opened, and a random suffix, such as `20260304-1402-9f3c`.
+    /// The date and time at which the incident was opened, and a random suffix, such as `20260304-1402-9f3c07`.
     pub id: String,
     pub status: IncidentStatus,
     /// The highest severity so far.

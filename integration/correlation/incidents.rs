@@ -1,0 +1,201 @@
+//! Tests the life of incidents: their notes and marks, their notifications, and their survival of kills.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually};
+
+use super::causes::items;
+use super::library_app::{LibraryApp, LibraryFault, WINDOW_S};
+use crate::BINARY;
+use crate::faults::oracle::now_ms;
+use crate::faults::run_tricord;
+use crate::mcp::McpClient;
+use crate::rules::mock_alertmanager::MockAlertmanager;
+
+/// It includes the 20 seconds for which a killed proxy counts as live.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Inspects each minute of the fault, and returns the open incidents.
+async fn replay(client: &TestClient, app: &LibraryApp) -> Result<Vec<Value>> {
+    let mut open = Value::Null;
+    for time_s in (app.start_s + 60..=app.start_s + WINDOW_S).step_by(60) {
+        let response = client.post_form("/api/v1/incidents", &[("time", &time_s.to_string())]).await?;
+        open = response.success()?.json()?;
+    }
+    Ok(items(&open["data"]["incidents"]).to_vec())
+}
+
+async fn list(client: &TestClient) -> Result<Vec<Value>> {
+    let response = client.get("/api/v1/incidents", &[]).await?.success()?.json()?;
+    Ok(items(&response["data"]["incidents"]).to_vec())
+}
+
+async fn only_incident(client: &TestClient) -> Result<Value> {
+    let incidents = list(client).await?;
+    ensure!(incidents.len() == 1, "expected one incident: {incidents:?}");
+    Ok(incidents[0].clone())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_fault_opens_one_incident_and_a_harmless_deployment_none() -> Result<()> {
+    let server = SingleProcess::builder(BINARY).flags(["--rules-inspection-interval=0s"]).start().await?;
+    for (fault, culprit) in [
+        (LibraryFault::None, None),
+        (LibraryFault::RateLimit, Some("isbn.example")),
+        (LibraryFault::LockedTable, Some("db")),
+        (LibraryFault::Exception, Some("loans")),
+        (LibraryFault::StuckConsumer, Some("mailer")),
+    ] {
+        let client = server.client().with_tenant(&format!("{fault:?}"));
+        let app = LibraryApp::new(fault);
+        app.write(&client).await?;
+
+        // A second replay must find its incidents again.
+        replay(&client, &app).await?;
+        let open = replay(&client, &app).await?;
+        let causes: Vec<_> = open.iter().filter_map(|one| one["cause"]["entity"]["name"].as_str()).collect();
+        ensure!(causes == Vec::from_iter(culprit), "{fault:?}: {open:?}");
+        ensure!(open.iter().all(|incident| incident["severity"] == "critical"), "{fault:?}: {open:?}");
+    }
+    ensure!(list(&server.client()).await?.is_empty(), "another tenant has incidents");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn notes_and_marks_survive_a_kill() -> Result<()> {
+    let mut server = SingleProcess::builder(BINARY).flags(["--rules-inspection-interval=0s"]).start().await?;
+    let client = server.client();
+    let url = server.http().to_owned();
+    let run = async |args: &[&str]| run_tricord(&[args, &["--url", &url]].concat()).await;
+
+    let app = LibraryApp::new(LibraryFault::Exception);
+    app.write(&client).await?;
+    replay(&client, &app).await?;
+    let incident = only_incident(&client).await?;
+    let id = incident["id"].as_str().context("no ID")?;
+    ensure!(
+        incident["changes"][0]["version"] == "2" && incident["affected"][0]["service"] == "web",
+        "{incident}"
+    );
+
+    let overview = McpClient::new(server.client(), &[]).call("overview", json!({})).await?;
+    ensure!(overview.to_string().contains(id), "{overview}");
+    ensure!(run(&["incidents"]).await?.contains(id));
+
+    let notes = format!("/api/v1/incidents/{id}/notes");
+    assert_eq!(client.request("POST", &notes, r#"{"text": " "}"#).await?.status, 400);
+    assert_eq!(
+        client.request("POST", "/api/v1/incidents/other/notes", r#"{"text": "a"}"#).await?.status,
+        404
+    );
+    run(&["incidents", "note", id, "Rolling back <now>", "--by", "on-call"]).await?;
+    run(&["incidents", "expect", id, "A planned test"]).await?;
+
+    server.kill().await?;
+    server.restart().await?;
+    let markdown = eventually(START_TIMEOUT, || run(&["incidents", "show", id])).await?;
+    for phrase in ["KeyError", "**Status:** resolved", r"on-call: Rolling back \<now\>", "A planned test"] {
+        ensure!(markdown.contains(phrase), "expected {phrase:?}: {markdown}");
+    }
+    ensure!(replay(&client, &app).await?.is_empty(), "an expected problem has opened an incident");
+
+    run(&["incidents", "expect", id, "--undo"]).await?;
+    assert_eq!(replay(&client, &app).await?.len(), 1);
+    Ok(())
+}
+
+/// Writes half an hour of a target that has been down for the last five minutes, and of one that is up.
+async fn write_outage(client: &TestClient) -> Result<()> {
+    let now_s = now_ms() / 1000;
+    let lines = (-1800..=300).step_by(15).map(|offset_s| {
+        let time_ms = (now_s + offset_s) * 1000;
+        let up = u8::from(offset_s < -300);
+        format!("up{{job=\"bank\",instance=\"a:80\"}} {up} {time_ms}\nup{{job=\"web\",instance=\"b:80\"}} 1 {time_ms}\n")
+    });
+    let text: String = lines.collect();
+    eventually(START_TIMEOUT, || client.import(&text)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_incident_opens_and_keeps_a_snapshot_without_rules_and_notifies_only_on_request() -> Result<()> {
+    let mut alertmanager = MockAlertmanager::start().await?;
+    let flags = [
+        "--rules-inspection-interval=1s".to_owned(),
+        format!("--alertmanager=http://{}", alertmanager.address),
+    ];
+    let mut server = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let client = server.client();
+    write_outage(&client).await?;
+
+    let incident = eventually(START_TIMEOUT, || only_incident(&client)).await?;
+    ensure!(incident["cause"]["kind"] == "unavailable" && incident["severity"] == "critical", "{incident}");
+    ensure!(alertmanager.next_alert(Duration::from_secs(3)).await.is_err(), "notifications are opt-in");
+
+    server.terminate().await?;
+    server.restart_with(&["--rules-incident-notifications=critical"]).await?;
+    let alert = alertmanager.next_alert(START_TIMEOUT).await?;
+    ensure!(
+        alert["labels"]["incident_id"] == incident["id"] && alert["labels"]["service"] == "bank",
+        "{alert}"
+    );
+
+    // This tenant's incident has been open for long enough to be preserved.
+    let other = server.client().with_tenant("other");
+    let app = LibraryApp::new(LibraryFault::Exception);
+    server.terminate().await?;
+    server.restart_with(&["--rules-inspection-interval=0s"]).await?;
+    app.write(&other).await?;
+    let id = replay(&other, &app).await?.first().context("no incident")?["id"].clone();
+    server.terminate().await?;
+    server.restart_with(&["--rules-inspection-interval=1s"]).await?;
+    app.write(&other).await?;
+
+    let name = eventually(START_TIMEOUT, || async {
+        let incident =
+            list(&other).await?.into_iter().find(|incident| incident["id"] == id).context("no incident")?;
+        incident["snapshot"].as_str().map(str::to_owned).with_context(|| format!("no snapshot: {incident}"))
+    });
+    let snapshot = other.get(&format!("/api/v1/snapshots/{}", name.await?), &[]).await?.success()?.json()?;
+    ensure!(snapshot["data"]["size"]["spans"].as_u64() > Some(0), "{snapshot}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_proxy_continues_the_incident_of_a_killed_proxy() -> Result<()> {
+    let mut alertmanager = MockAlertmanager::start().await?;
+    let mut topology = ClusterTopology { proxies: 2, auto_restart: false, ..ClusterTopology::default() };
+    topology.flags.extend([
+        "--rules-inspection-interval=1s".to_owned(),
+        "--rules-incident-notifications=critical".to_owned(),
+        format!("--alertmanager=http://{}", alertmanager.address),
+    ]);
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
+    write_outage(&cluster.ingester()?).await?;
+    let first = alertmanager.next_alert(START_TIMEOUT).await?;
+
+    // The responsible proxy has done more inspections.
+    let mut proxies = Vec::new();
+    for name in ["proxy-1", "proxy-2"] {
+        let client = TestClient::new(&cluster.member(name)?.http);
+        let metrics = client.get("/metrics", &[]).await?.text();
+        let count =
+            metrics.lines().find_map(|line| line.strip_prefix("tricord_inspection_duration_seconds_count "));
+        proxies.push((count.context("no inspection metric")?.parse::<u64>()?, name, client));
+    }
+    proxies.sort_by_key(|(count, ..)| *count);
+    cluster.kill(proxies[1].1).await?;
+
+    // Only an alert that was sent after the kill expires this late.
+    let expiry = jiff::Timestamp::now() + Duration::from_secs(61);
+    loop {
+        let alert = alertmanager.next_alert(FAILOVER_TIMEOUT).await?;
+        ensure!(alert["labels"] == first["labels"], "{alert} differs from {first}");
+        if alert["endsAt"].as_str().context("no end")?.parse::<jiff::Timestamp>()? > expiry {
+            break;
+        }
+    }
+    assert_eq!(only_incident(&proxies[0].2).await?["id"], first["labels"]["incident_id"]);
+    Ok(())
+}
