@@ -35,7 +35,13 @@ import { MeasureSummary } from "./measures";
 import { ServiceToolbar } from "./ServiceToolbar";
 import { useServiceQueries } from "./serviceQueries";
 import { TrafficCharts } from "./TrafficCharts";
-import { excludeCaptures, findSharedNames, hasSpans, serviceCondition } from "./traffic";
+import {
+  excludeCapturedExamples,
+  excludeCaptures,
+  findSharedNames,
+  hasSpans,
+  serviceCondition,
+} from "./traffic";
 import { VersionsPanel } from "./VersionsPanel";
 
 export default function ServiceScreen(): ReactElement {
@@ -111,7 +117,7 @@ function ServiceDetails({ service, map, query, entities }: ServiceDetailsProps):
   const id = toServiceEntityId(service);
   const entity = all.find((other) => entityKey(other) === entityKey(id));
   const parts = findSources(all, "part_of", [id]);
-  const endpoints = filterKind(parts, "endpoint");
+  const endpoints = filterKind(parts, "endpoint").map((part) => excludeCapturedExamples(part, service));
   const graph = joinEntities(map, all);
   const metrics = entity && (
     <MetricCharts metrics={mergeMetrics([entity, ...filterKind(parts, "instance")])} />

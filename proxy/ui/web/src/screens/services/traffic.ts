@@ -3,7 +3,7 @@
 // The queries select the same spans as /api/v1/services, and use the spans' own times. Rates are served from
 // roll-ups unless they need a service's namespace or environment. Precise latencies always read the spans.
 
-import type { ServiceId, ServiceSummary } from "../../api/generated";
+import type { Entity, ServiceId, ServiceSummary } from "../../api/generated";
 import type { SeriesPoint, TimeSeries } from "../../api/series";
 import { escapeRegex, quote } from "../../lib/escape";
 import type { Labels } from "../../lib/format";
@@ -55,6 +55,15 @@ export function serviceCondition(id: ServiceId, isNameShared: boolean): string {
 export function excludeCaptures(condition: string, services: readonly Partial<ServiceSummary>[]): string {
   const hasCaptures = services.some(({ has_captures }) => has_captures);
   return hasCaptures ? `${condition} && !(resource.df.capture_info.signal_source != "OTel")` : condition;
+}
+
+/** Excludes the captures of `service` from an entity's search for example traces, which is a single conjunction. */
+export function excludeCapturedExamples(entity: Entity, service: Partial<ServiceSummary>): Entity {
+  const { examples } = entity;
+  const condition = examples?.language === "traceql" && /^\{ (.+) \}$/s.exec(examples.query)?.[1];
+  if (!condition) return entity;
+
+  return { ...entity, examples: { ...examples, query: `{ ${excludeCaptures(condition, [service])} }` } };
 }
 
 /** Returns the query for the spans through which requests enter a service. */
