@@ -14,7 +14,7 @@ import { Link } from "../../components/Link";
 import { Panel, QueryResult } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
 import { Notice } from "../../components/status";
-import { capitalize, labelsKey } from "../../lib/format";
+import { capitalize, type Labels, labelsKey } from "../../lib/format";
 import { formatDateTime, type TimeRange } from "../../lib/time";
 import { investigateAlertHref } from "../../state/links";
 import { rangeParams, useRefreshTimeMs, useTimeZone } from "../../state/timeRange";
@@ -76,7 +76,7 @@ function IncidentDetails({ incident }: { incident: Incident }): ReactElement {
         </Notice>
       )}
       <FactList facts={incidentFacts(incident, nowMs, timeZone)} />
-      <div className="investigate-layout">
+      <div className="investigate-layout incident-layout">
         <div className="stack">
           <CausePanel incident={incident} range={range} />
           {related.length > 0 && (
@@ -84,6 +84,7 @@ function IncidentDetails({ incident }: { incident: Incident }): ReactElement {
               <FindingList findings={related} />
             </Panel>
           )}
+          <TimelinePanel incident={incident} />
         </div>
         <div className="stack">
           {changes.length > 0 && (
@@ -100,7 +101,6 @@ function IncidentDetails({ incident }: { incident: Incident }): ReactElement {
             </Panel>
           )}
           {alerts.length > 0 && <AlertsPanel incident={incident} range={range} />}
-          <TimelinePanel incident={incident} />
         </div>
       </div>
     </div>
@@ -126,6 +126,12 @@ function CausePanel({ incident, range }: { incident: Incident; range: TimeRange 
   );
 }
 
+/** Omits the namespace and the environment, which would hide the labels that distinguish the alerts. */
+function describeLabels(labels: Labels): string {
+  const { service_namespace: _namespace, deployment_environment_name: _environment, ...others } = labels;
+  return describeAlert({ labels: others, annotations: {} });
+}
+
 function AlertsPanel({ incident, range }: { incident: Incident; range: TimeRange }): ReactElement {
   return (
     <Panel title="Alerts" isFlush>
@@ -138,7 +144,7 @@ function AlertsPanel({ incident, range }: { incident: Incident; range: TimeRange
           >
             <BellRing />
             <span className="truncate">{alertName(labels)}</span>
-            <span className="fill truncate secondary">{describeAlert({ labels, annotations: {} })}</span>
+            <span className="fill truncate secondary">{describeLabels(labels)}</span>
           </Link>
         ))}
       </div>
