@@ -35,12 +35,15 @@ export default function CommandPalette({ onClose }: { onClose(): void }): ReactE
               <Input className="fill" placeholder="Screen, service, metric, trace ID, name=value or query" />
             </TextField>
             {error && <Notice tone="warning">Some results are missing: {error.message}</Notice>}
-            {/* The key moves the selection to a better match that loads later. */}
-            <Menu key={groups[0]?.title} autoFocus="first" className="option-list" aria-label="Results">
-              {groups.map((group) => (
-                <CommandSection key={group.title} {...group} onOpen={open} />
-              ))}
-            </Menu>
+            {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must reach a region that scrolls */}
+            <div className="palette-results" tabIndex={0}>
+              {/* The key moves the selection to a better match that loads later. */}
+              <Menu key={groups[0]?.title} autoFocus="first" className="option-list" aria-label="Results">
+                {groups.map((group) => (
+                  <CommandSection key={group.title} {...group} onOpen={open} />
+                ))}
+              </Menu>
+            </div>
           </Autocomplete>
           <div className="palette-footer row secondary">
             <span>
