@@ -95,7 +95,8 @@ async fn notes_and_marks_survive_a_kill() -> Result<()> {
 
     server.kill().await?;
     server.restart().await?;
-    let markdown = eventually(START_TIMEOUT, || run(&["incidents", "show", id])).await?;
+    let show = ["incidents", "show", id];
+    let markdown = eventually(START_TIMEOUT, || run(&show)).await?;
     for phrase in ["KeyError", "**Status:** resolved", r"on-call: Rolling back \<now\>", "A planned test"] {
         ensure!(markdown.contains(phrase), "expected {phrase:?}: {markdown}");
     }
