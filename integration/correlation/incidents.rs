@@ -151,7 +151,8 @@ async fn an_incident_opens_and_keeps_a_snapshot_without_rules_and_notifies_only_
     let id = replay(&other, &app).await?.first().context("no incident")?["id"].clone();
     server.terminate().await?;
     server.restart_with(&["--rules-inspection-interval=1s"]).await?;
-    app.write(&other).await?;
+    // Only a tenant that sends new data is inspected.
+    eventually(START_TIMEOUT, || other.import("queue_length 1\n")).await?;
 
     let name = eventually(START_TIMEOUT, || async {
         let incident =
