@@ -81,10 +81,10 @@ fn reports_member(group: &str, route: &str, response: &HttpResponse) -> bool {
             header(response, "x-tricord-warning") == LOCAL_ONLY_WARNING
         }
         // An error, such as that for a service without deployments, has no field for warnings.
-        ("correlation", _) if response.status != 200 => {
+        ("correlation" | "incidents", _) if response.status != 200 => {
             header(response, "x-tricord-warning") == LOCAL_ONLY_WARNING
         }
-        ("profiles" | "correlation" | "sql", _) => response.text().contains(LOCAL_ONLY_WARNING),
+        ("profiles" | "correlation" | "incidents" | "sql", _) => response.text().contains(LOCAL_ONLY_WARNING),
         _ => response.text().contains(MISSING_WARNING),
     }
 }

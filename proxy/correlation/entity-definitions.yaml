@@ -450,7 +450,7 @@ metrics:
     title: number of exclusive table locks
     names: [pg_locks_count]
     query: sum by ($resource, server) ($metric{mode="accessexclusivelock", $filter})
-  - {<<: *postgres, title: number of deadlocks in 3 minutes, names: [pg_stat_database_deadlocks], query: 'increase($metric{$filter}[3m])', role: errors, min_change: 2}
+  - {<<: *postgres, title: number of deadlocks in 3 minutes, names: [pg_stat_database_deadlocks], query: 'sum by ($resource, server) (increase($metric{$filter}[3m]))', role: errors, min_change: 2}
   - <<: *postgres
     title: age of the oldest transaction
     names: [pg_stat_activity_max_tx_duration]

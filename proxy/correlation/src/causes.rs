@@ -19,6 +19,7 @@ mod deviation;
 mod earlier_incidents;
 mod error_logs;
 mod evidence;
+mod failure_text;
 mod finding;
 mod graph;
 mod harm;

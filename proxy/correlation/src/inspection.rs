@@ -21,8 +21,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tricord_api::types::causes::CauseEvidence;
-use tricord_api::types::entities::EntityId;
 use tricord_api::types::inspection::{Finding, FindingKind, InspectionReport, Severity};
 use tricord_proxy_engine::Error;
 
@@ -69,24 +67,6 @@ impl InspectionRequest {
         };
         analyze_system(session, &request, AnalysisDepth::Routine).await
     }
-}
-
-/// Returns a finding whose summary is the description of its evidence and the next step, which may be empty.
-pub(crate) fn new_finding(
-    kind: FindingKind,
-    entity: EntityId,
-    evidence: CauseEvidence,
-    next_step: &str,
-) -> Finding {
-    let mut summary = format!("{}.", evidence.description);
-    let starts_with_word = ["the ", "since ", "no "].iter().any(|word| summary.starts_with(word));
-    if starts_with_word {
-        summary[..1].make_ascii_uppercase();
-    }
-    if !next_step.is_empty() {
-        summary.push_str(&format!(" Next: {next_step}."));
-    }
-    Finding { kind, entity, summary, evidence: vec![evidence], ..Finding::default() }
 }
 
 /// Runs all checks.

@@ -1,13 +1,12 @@
-//! Formats figures, entities and failures for summaries and evidence.
+//! Formats figures, entities and findings for summaries and evidence.
 
+use tricord_api::types::causes::CauseEvidence;
 use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_api::types::inspection::{Finding, FindingKind};
 
 use crate::definitions::MetricUnit;
-use crate::reader::FailureExample;
 
 const MAX_DECIMALS: isize = 6;
-/// A longer message is shown with its start and its end, where libraries put the underlying error.
-const MAX_MESSAGE_CHARS: usize = 140;
 
 /// Formats a number with two or three significant digits.
 pub(crate) fn format_number(value: f64) -> String {
@@ -79,35 +78,22 @@ pub(crate) fn describe_entity(entity: &EntityId) -> String {
     if entity.name.contains(kind) { entity.name.clone() } else { format!("{kind} {}", entity.name) }
 }
 
-/// Removes the middle of a long message, between words.
-fn shorten(message: &str) -> String {
-    let chars: Vec<char> = message.chars().collect();
-    if chars.len() <= MAX_MESSAGE_CHARS {
-        return message.to_owned();
+/// Returns a finding whose summary is the description of its evidence and the next step, which may be empty.
+pub(crate) fn new_finding(
+    kind: FindingKind,
+    entity: EntityId,
+    evidence: CauseEvidence,
+    next_step: &str,
+) -> Finding {
+    let mut summary = format!("{}.", evidence.description);
+    let starts_with_word = ["the ", "since ", "no "].iter().any(|word| summary.starts_with(word));
+    if starts_with_word {
+        summary[..1].make_ascii_uppercase();
     }
-
-    let start = String::from_iter(&chars[..MAX_MESSAGE_CHARS / 2]);
-    let end = String::from_iter(&chars[chars.len() - MAX_MESSAGE_CHARS / 2..]);
-    let start = start.rsplit_once(' ').map_or(start.as_str(), |(words, _)| words);
-    let end = end.split_once(' ').map_or(end.as_str(), |(_, words)| words);
-    format!("{start} … {end}")
-}
-
-/// Describes a failure, as in `KeyError: 'coupon' at checkout (orders.py:42)`. `failure` is its type or status.
-pub(crate) fn describe_example(failure: &str, example: &FailureExample) -> String {
-    let kind = if failure.is_empty() { &example.exception } else { failure };
-    let short_kind = if kind.contains(' ') { kind } else { kind.rsplit('.').next().unwrap_or_default() };
-
-    let message = shorten(&example.message);
-    let mut text = match message.as_str() {
-        "" => short_kind.to_owned(),
-        _ if message.contains(short_kind) => format!("\"{message}\""),
-        _ => format!("{short_kind} \"{message}\""),
-    };
-    if !example.frame.is_empty() && !text.is_empty() {
-        text.push_str(&format!(" at {}", example.frame));
+    if !next_step.is_empty() {
+        summary.push_str(&format!(" Next: {next_step}."));
     }
-    text
+    Finding { kind, entity, summary, evidence: vec![evidence], ..Finding::default() }
 }
 
 #[cfg(test)]

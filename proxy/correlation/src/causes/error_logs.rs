@@ -6,6 +6,7 @@ use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_proxy_engine::Error;
 
 use super::deviation::{Deviation, DeviationCourse};
+use super::failure_text::describe_example;
 use super::finding::Finding;
 use super::periods::AnalysisPeriods;
 use crate::QueryLanguage;
@@ -13,7 +14,6 @@ use crate::log_fields::level_filter;
 use crate::reader::{SystemReader, load_log_example};
 use crate::resource::ServiceId;
 use crate::significance::{Proportion, g_test_surprise};
-use crate::wording::describe_example;
 
 /// Error rates fluctuate, so a rise by this factor is normal.
 const NORMAL_FACTOR: f64 = 3.0;

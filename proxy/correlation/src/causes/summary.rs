@@ -5,12 +5,13 @@ use tricord_api::types::entities::{EntityKind, MetricRole};
 use tricord_fragment::operation_stats::OperationRole;
 use tricord_model::text::truncate_chars;
 
+use super::failure_text::describe_example;
 use super::harm::{EntryHarm, Harm};
 use super::suspect::{BlameContext, Suspect, target_entity};
 use super::symptom::{Symptom, SymptomKind};
 use crate::definitions::FailureClass;
 use crate::reader::{CallTarget, Operation};
-use crate::wording::{describe_entity, describe_example, format_number, format_percent, format_seconds};
+use crate::wording::{describe_entity, format_number, format_percent, format_seconds};
 
 const MAX_STATEMENT_CHARS: usize = 160;
 /// Requests that rose by this factor are mentioned as a possible reason for a slowdown.

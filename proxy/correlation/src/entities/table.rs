@@ -243,7 +243,8 @@ impl EntityTable {
                         name: text.to_owned(),
                         ..peer.id.clone()
                     };
-                    let is_detailed = caller.name == self.detailed_service;
+                    let is_detailed =
+                        self.detailed_service.is_empty() || caller.name == self.detailed_service;
                     let row = self.row(&statement, signal);
                     row.count(operation);
                     if is_detailed {

@@ -13,13 +13,13 @@ use tricord_proxy_engine::Error;
 
 use super::sources::{PauseSampler, SourceActivity, find_common_stop, list_sources};
 use super::traffic::read_request_rates;
-use super::{InspectionRequest, WINDOW_MS, new_finding};
+use super::{InspectionRequest, WINDOW_MS};
 use crate::causes::SystemAnalysis;
 use crate::changes::entry_query;
 use crate::period::{DAY_MS, HOUR_MS, MINUTE_MS, Period};
 use crate::reader::EntityDirectory;
 use crate::session::CorrelationSession;
-use crate::wording::{count_of, describe_entity, format_time_of_day};
+use crate::wording::{count_of, describe_entity, format_time_of_day, new_finding};
 
 /// The name of the pipeline of all signals.
 const ALL_SIGNALS: &str = "all signals";

@@ -6,12 +6,11 @@ use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_api::types::entities::{EntityId, EntityKind, MetricRole};
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
 
-use super::new_finding;
 use crate::QueryLanguage;
 use crate::causes::SystemAnalysis;
 use crate::period::{DAY_MS, MINUTE_MS, Period};
 use crate::reader::{MetricSeries, host_entity};
-use crate::wording::{describe_entity, format_date_and_time, format_time_of_day, format_value};
+use crate::wording::{describe_entity, format_date_and_time, format_time_of_day, format_value, new_finding};
 
 /// A state must last this long, which is longer than a restart or a deployment.
 const MIN_DURATION_MS: i64 = 2 * MINUTE_MS;

@@ -9,11 +9,10 @@ use tricord_proxy_engine::Error;
 
 use super::counter::{EventCounter, EventCounts};
 use super::definition::{WINDOW_PLACEHOLDER, allowed_share, period_ms, period_until, service_of};
-use crate::inspection::new_finding;
 use crate::period::{DAY_MS, HOUR_MS, MINUTE_MS, Period};
 use crate::reader::service_entity;
 use crate::session::CorrelationSession;
-use crate::wording::format_number;
+use crate::wording::{format_number, new_finding};
 
 const STEP_MS: i64 = 5 * MINUTE_MS;
 /// Windows up to this length are sums of steps, and longer ones are queried separately.

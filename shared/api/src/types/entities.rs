@@ -159,7 +159,7 @@ pub struct Entity {
     /// The versions of the service in which an exception occurred.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub versions: BTreeSet<String>,
-    /// The traces or log lines of an endpoint, statement or exception. It is set only if the request names a service.
+    /// The traces or log lines of an endpoint, statement or exception. Except for statements, it needs a `service`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub examples: Option<EntityExamples>,
 }
