@@ -9,7 +9,7 @@
 //! later one wins, so edits by users run under an [edit lock](crate::edit_lock).
 
 use std::any::{Any, TypeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -40,9 +40,10 @@ pub const MAX_DOCUMENT_BYTES: usize = 4 << 20;
 /// Maximum number of documents of one kind per tenant.
 const MAX_DOCUMENTS: usize = 1000;
 const MAX_NAME_BYTES: usize = 256;
-/// A write first deletes the old versions of a document that has this many. A shard holds a limited number of
-/// tombstones, so versions are not deleted one at a time.
+/// If a document has this many versions, a write first deletes the old versions of all documents of its kind. A shard
+/// holds a limited number of tombstones, so versions are not deleted one at a time.
 const MAX_VERSIONS: usize = 8;
+const MAX_VERSIONS_PER_DELETE: usize = 128;
 /// The name of the archive, and the `job` label of its streams.
 const ARCHIVE: &str = "documents";
 /// The timestamp of every record. With a fixed timestamp, reads and deletes touch only one window.
@@ -103,7 +104,8 @@ pub async fn put(
     }
 
     if versions.len() >= MAX_VERSIONS {
-        collection.delete_versions(name, &versions[..versions.len() - 1].join("|")).await?;
+        let superseded = list_superseded(&documents).join("|");
+        collection.delete(format!("{{instance={kind:?}, version=~{superseded:?}}}")).await?;
     }
 
     // The new version must be the highest even if another proxy's clock is ahead.
@@ -133,7 +135,7 @@ pub async fn remove(engine: &Engine, context: &QueryContext, kind: &str, name: &
     let Some(versions) = collection.list_versions().await?.remove(name) else { return Ok(false) };
 
     // Name the versions, so that a delayed delete cannot remove the result of a later edit.
-    collection.delete_versions(name, &versions.join("|")).await?;
+    collection.delete(collection.format_selector(name, &versions.join("|"))).await?;
     Ok(true)
 }
 
@@ -187,6 +189,16 @@ fn format_version(updated_ms: i64, body: &[u8]) -> String {
 
 fn updated_ms(version: &str) -> i64 {
     version.split_once('-').and_then(|(time, _)| time.parse().ok()).unwrap_or(0)
+}
+
+/// Returns versions that are current for no document, starting with the documents that have the most.
+fn list_superseded(documents: &BTreeMap<String, Vec<String>>) -> Vec<&str> {
+    let current: BTreeSet<&String> = documents.values().filter_map(|versions| versions.last()).collect();
+    let mut histories: Vec<&Vec<String>> = documents.values().collect();
+    histories.sort_by_key(|versions| std::cmp::Reverse(versions.len()));
+
+    let superseded = histories.into_iter().flatten().filter(|version| !current.contains(version));
+    superseded.take(MAX_VERSIONS_PER_DELETE).map(String::as_str).collect()
 }
 
 /// A tenant's documents of one kind.
@@ -281,9 +293,8 @@ impl<'a> DocumentCollection<'a> {
         Ok(Some(parsed))
     }
 
-    /// Deletes the versions of a document that match the regular expression `versions`.
-    async fn delete_versions(&self, name: &str, versions: &str) -> Result<(), Error> {
-        let selector = self.format_selector(name, versions);
+    /// Deletes the versions that match a LogQL selector.
+    async fn delete(&self, selector: String) -> Result<(), Error> {
         let Expr::Log(log) = tricord_logql::parse(&selector)? else {
             return Err(Error::Internal("expected a log query".to_owned()));
         };
@@ -314,5 +325,12 @@ mod tests {
         assert!(format_version(999, b"b") < format_version(1000, b"a"));
         assert_ne!(format_version(5, b"a"), format_version(5, b"b"));
         assert_eq!(updated_ms(&format_version(1_800_000_000_000, b"")), 1_800_000_000_000);
+    }
+
+    #[test]
+    fn a_version_that_is_current_for_any_document_is_kept() {
+        let documents = [("a", &["1", "5"][..]), ("b", &["2", "3", "4", "6"]), ("c", &["3"])]
+            .map(|(name, versions)| (name.to_owned(), versions.iter().map(ToString::to_string).collect()));
+        assert_eq!(list_superseded(&documents.into()), ["2", "4", "1"]);
     }
 }
