@@ -9,6 +9,7 @@ use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProces
 use super::causes::items;
 use super::library_app::{LibraryApp, LibraryFault, WINDOW_S};
 use crate::BINARY;
+use crate::backup::{backup, restore};
 use crate::faults::oracle::now_ms;
 use crate::faults::run_tricord;
 use crate::mcp::McpClient;
@@ -64,7 +65,7 @@ async fn each_fault_opens_one_incident_and_a_harmless_deployment_none() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn notes_and_marks_survive_a_kill() -> Result<()> {
+async fn notes_and_marks_survive_a_kill_and_a_restore() -> Result<()> {
     let mut server = SingleProcess::builder(BINARY).flags(["--rules-inspection-interval=0s"]).start().await?;
     let client = server.client();
     let url = server.http().to_owned();
@@ -101,6 +102,13 @@ async fn notes_and_marks_survive_a_kill() -> Result<()> {
         ensure!(markdown.contains(phrase), "expected {phrase:?}: {markdown}");
     }
     ensure!(replay(&client, &app).await?.is_empty(), "an expected problem has opened an incident");
+
+    let location = server.dir().join("backup");
+    backup(server.rpc(), &location, &[]).await?;
+    let target = SingleProcess::builder(BINARY).start().await?;
+    restore(target.rpc(), &location).await?;
+    let restored = target.client();
+    assert_eq!(eventually(START_TIMEOUT, || only_incident(&restored)).await?, only_incident(&client).await?);
 
     run(&["incidents", "expect", id, "--undo"]).await?;
     assert_eq!(replay(&client, &app).await?.len(), 1);

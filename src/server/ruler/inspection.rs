@@ -42,6 +42,7 @@ struct InspectedTenant {
     /// The number of copies that were started for each open incident.
     snapshot_attempts: BTreeMap<String, u8>,
     has_failed: bool,
+    has_warnings: bool,
 }
 
 impl InspectedTenant {
@@ -143,23 +144,32 @@ impl Inspector {
         inspectors.iter().all(|address| weight(address) <= own_weight)
     }
 
-    async fn update_incidents(&self, tenant: &Tenant) -> Result<Vec<Incident>, Error> {
+    /// Returns the open incidents. The warnings of the first in a series of inspections with warnings are logged.
+    async fn update_incidents(
+        &self,
+        tenant: &Tenant,
+        has_warnings: &mut bool,
+    ) -> Result<Vec<Incident>, Error> {
         let now_ms = now_ms();
         let engine = self.proxy.engine();
         let session = CorrelationSession::new(engine, engine.context(tenant.clone().into(), now_ms));
 
         let definitions = self.proxy.entity_definitions();
-        incidents::update(
-            &session,
-            &InspectionRequest { time_ms: now_ms, now_ms, baseline: None, definitions },
-        )
-        .await
+        let request = InspectionRequest { time_ms: now_ms, now_ms, baseline: None, definitions };
+        let open = incidents::update(&session, &request).await?;
+
+        let warnings = session.finish().warnings;
+        let had_warnings = std::mem::replace(has_warnings, !warnings.is_empty());
+        if *has_warnings && !had_warnings {
+            tracing::warn!(%tenant, ?warnings, "inspection is incomplete");
+        }
+        Ok(open)
     }
 
     #[tricord_runtime::boxed_future]
     async fn inspect(&self, tenant: &Tenant, state: &mut InspectedTenant) {
         let started = Instant::now();
-        let result = self.update_incidents(tenant).await;
+        let result = self.update_incidents(tenant, &mut state.has_warnings).await;
         self.duration_seconds.observe(started.elapsed().as_secs_f64());
         self.ruler.send_incident_alerts(tenant, result.as_deref().ok(), &mut state.alerts, now_ms());
 

@@ -43,11 +43,16 @@ pub fn needs_snapshot(incident: &Incident, now_ms: i64) -> bool {
 fn to_request(incident: &Incident, now_ms: i64) -> Result<SnapshotRequest, Error> {
     let services = nearest_services(incident);
     let start_ms = (incident.onset_s * 1000 - LEAD_MS).max(now_ms - MAX_DURATION_MS);
+    let shared = |field: fn(&EntityId) -> &String| {
+        let values = services.iter().map(|service| field(service).as_str());
+        values.reduce(|a, b| if a == b { a } else { "" }).unwrap_or_default().to_owned()
+    };
+
     Ok(SnapshotRequest {
         name: format!("incident-{}", incident.id),
         services: services.iter().map(|service| service.name.clone()).collect(),
-        namespace: String::new(),
-        environment: services.first().map(|service| service.environment.clone()).unwrap_or_default(),
+        namespace: shared(|service| &service.namespace),
+        environment: shared(|service| &service.environment),
         period: Period::new("time range", start_ms, now_ms)?,
     })
 }

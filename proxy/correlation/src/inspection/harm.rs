@@ -67,36 +67,41 @@ fn to_finding(cause: Cause, window: Period) -> Finding {
 
 /// Returns whether a finding is a slowdown that a scheduled job may cause.
 fn may_be_scheduled(finding: &Finding) -> bool {
-    finding.severity == Severity::Critical
+    finding.kind == FindingKind::Harm
         && finding.change.is_none()
         && finding.symptom != SILENCE_SYMPTOM
         && finding.affected.iter().all(|endpoint| endpoint.failed_share == 0.0)
 }
 
-/// Lowers the severity of the slowdowns that also had at least half of their harm a day or a week earlier.
+/// Lowers by one level the severity of the slowdowns that also had half of their harm a day or a week earlier.
 async fn discount_slowdowns(
     session: &CorrelationSession<'_>,
     request: &InspectionRequest,
     findings: &mut [Finding],
 ) {
+    let mut pending: Vec<&mut Finding> =
+        findings.iter_mut().filter(|finding| may_be_scheduled(finding)).collect();
     for (offset_ms, name) in SEASONS {
-        if !findings.iter().any(may_be_scheduled) {
+        if pending.is_empty() {
             return;
         }
         // Old data that cannot be read must not hide a current problem.
         let Ok(earlier) = request.analyze(session, offset_ms).await else { continue };
 
-        for finding in findings.iter_mut().filter(|finding| may_be_scheduled(finding)) {
+        pending.retain_mut(|finding| {
             let is_alike = |cause: &Cause| {
                 cause.entity == finding.entity
                     && cause.symptom == finding.symptom
                     && cause.harm.map(|harm| 2.0 * harm) >= finding.harm
             };
-            if earlier.report.causes.iter().any(is_alike) {
-                finding.severity = Severity::Warning;
+            let is_usual = earlier.report.causes.iter().any(is_alike);
+            if is_usual {
+                let is_critical = finding.severity == Severity::Critical;
+                finding.severity = if is_critical { Severity::Warning } else { Severity::Info };
                 finding.summary.push_str(&format!(" The same happened at this time {name}."));
             }
-        }
+            !is_usual
+        });
     }
 }
 
