@@ -1,5 +1,6 @@
 //! The types that all correlation APIs share.
 
+use std::cmp::Ordering;
 use std::fmt;
 
 use schemars::JsonSchema;
@@ -53,7 +54,8 @@ impl From<Signal> for QueryLanguage {
 
 /// Identifies a service. Services with equal names in different namespaces or environments are unrelated.
 /// An empty field means that the telemetry or the request does not specify it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[allow(clippy::derived_hash_with_manual_eq, reason = "equality compares all fields")]
 pub struct ServiceId {
     /// `deployment.environment.name`
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -64,6 +66,32 @@ pub struct ServiceId {
     /// `service.name`
     #[serde(rename = "service")]
     pub name: String,
+}
+
+/// Compares like `Ord`, for fields that are often empty. An empty `String` has a dangling pointer, for which the vectorized
+/// `memcmp` of some processors is many times slower.
+pub(super) fn compare_optional(a: &str, b: &str) -> Ordering {
+    if a.is_empty() || b.is_empty() { a.len().cmp(&b.len()) } else { a.cmp(b) }
+}
+
+impl Ord for ServiceId {
+    fn cmp(&self, other: &Self) -> Ordering {
+        compare_optional(&self.environment, &other.environment)
+            .then_with(|| compare_optional(&self.namespace, &other.namespace))
+            .then_with(|| self.name.cmp(&other.name))
+    }
+}
+
+impl PartialOrd for ServiceId {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for ServiceId {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name && self.cmp(other).is_eq()
+    }
 }
 
 impl From<&ResourceIdentity> for ServiceId {

@@ -1,5 +1,6 @@
 //! The entities of a system, their relations and their current figures.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
@@ -8,7 +9,7 @@ use tricord_model::Signal;
 use tricord_model::period::Period;
 
 use super::catalog::ServiceTraffic;
-use super::correlation::{QueryLanguage, ServiceParams};
+use super::correlation::{QueryLanguage, ServiceParams, compare_optional};
 use crate::parameters::parameters;
 use crate::time::{DurationParam, TimeParam};
 
@@ -63,7 +64,8 @@ pub enum EntityKind {
 }
 
 /// Identifies an entity.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[allow(clippy::derived_hash_with_manual_eq, reason = "equality compares all fields")]
 pub struct EntityId {
     pub kind: EntityKind,
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -74,6 +76,29 @@ pub struct EntityId {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub parent: String,
     pub name: String,
+}
+
+impl Ord for EntityId {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.kind
+            .cmp(&other.kind)
+            .then_with(|| compare_optional(&self.environment, &other.environment))
+            .then_with(|| compare_optional(&self.namespace, &other.namespace))
+            .then_with(|| compare_optional(&self.parent, &other.parent))
+            .then_with(|| self.name.cmp(&other.name))
+    }
+}
+
+impl PartialOrd for EntityId {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for EntityId {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name && self.cmp(other).is_eq()
+    }
 }
 
 /// The way in which one entity relates to another.
