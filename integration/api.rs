@@ -1,6 +1,7 @@
 //! Tests of the HTTP and gRPC behavior that all signals share.
 
 mod compression;
+mod dashboards;
 mod grafana;
 mod grafana_provisioning;
 mod malformed_requests;

@@ -3,6 +3,7 @@
 //! This module reads and validates. The `server` module applies the results to a running process and reloads
 //! files that change.
 
+mod dashboards;
 mod federation;
 pub(crate) mod file;
 pub(crate) mod glob;
@@ -14,6 +15,7 @@ pub(crate) mod settings;
 mod trace_rules;
 pub(crate) mod web_config;
 
+pub(crate) use self::dashboards::DashboardDirectory;
 pub use self::federation::FederationFile;
 pub use self::file::{FileContent, WatchedFile};
 pub use self::log_rules::LogRulesFile;

@@ -301,6 +301,17 @@ async fn start_roles(
         let proxy = start_proxy(role, process, &cluster)?;
         stored_retention::sync_cluster(process, cluster.clone(), proxy.clone());
 
+        if let Some(directory) = files.dashboards {
+            let proxy = proxy.clone();
+            directory.watch(
+                process,
+                "tricord_proxy_dashboards_last_reload_successful",
+                move |(tenant, dashboards)| {
+                    proxy.dashboards().provision(&tenant, dashboards);
+                },
+            );
+        }
+
         // Apply the members before the ruler starts, so that no rule is evaluated on local data only.
         if let Some(file) = files.federation {
             let proxy = proxy.clone();

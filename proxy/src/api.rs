@@ -11,6 +11,7 @@ mod explain;
 mod fallback;
 mod federation;
 mod form;
+mod grafana;
 mod grpc;
 mod jaeger;
 mod loki;
@@ -32,6 +33,7 @@ mod targets;
 mod tempo;
 mod traces;
 mod typed_handler;
+mod views;
 
 use axum::Router;
 use tricord_api::routes;
@@ -72,6 +74,8 @@ impl Proxy {
             .bind_typed(&routes::signals::PIN_TRACES, pin::pin_traces)
             .merge(prometheus::routes(rules.is_editable))
             .merge(agents::routes())
+            .merge(grafana::routes())
+            .merge(views::routes())
             .merge(federation::routes())
             .merge(federation::local_only(self, local_routes))
             .merge(tempo::routes())

@@ -6,12 +6,13 @@
 //!
 //! Large results are rendered while they are sent, so the complete response text is never in memory.
 //! [`render`] writes Prometheus' JSON format and `explain` output. The crate also serves Prometheus remote
-//! read, the cluster status and the APIs of `tricord_correlation`.
+//! read, the cluster status, dashboards and the APIs of `tricord_correlation`.
 //!
 //! `api::pyroscope` has both Pyroscope's and Tricord's profile APIs.
 
 pub mod api;
 mod config;
+mod dashboards;
 mod http_status;
 mod metrics;
 mod panics;
@@ -25,6 +26,7 @@ mod target_collector;
 
 pub use api::{RuleRoutes, not_found, not_found_response, target_routes};
 pub use config::Config;
+pub use dashboards::{DashboardDocument, DashboardStore, ProvisionedDashboard};
 #[doc(hidden)]
 pub use remote_read::is_read_request;
 pub use state::{Proxy, ProxyDeps};

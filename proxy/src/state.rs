@@ -13,6 +13,7 @@ use tricord_proxy_engine::{Engine, EngineSettings, Error};
 use tricord_runtime::{TenantPermit, TenantSemaphore};
 
 use crate::config::Config;
+use crate::dashboards::DashboardStore;
 use crate::metrics::{ProxyMetrics, QueryLabels};
 use crate::status::ClusterStatusCache;
 
@@ -57,6 +58,7 @@ struct ProxyState {
     config: Config,
     metrics: ProxyMetrics,
     status: ClusterStatusCache,
+    dashboards: DashboardStore,
     started_ms: i64,
     /// One permit per client that tails logs.
     tails: TenantSemaphore,
@@ -105,6 +107,7 @@ impl Proxy {
             engine,
             config,
             metrics: ProxyMetrics::new(&deps.metrics),
+            dashboards: DashboardStore::new(deps.cluster.clone()),
             status: ClusterStatusCache::new(deps.cluster),
             started_ms: tricord_runtime::now_ms(),
             tails: TenantSemaphore::new(MAX_TAILS),
@@ -145,6 +148,12 @@ impl Proxy {
     #[must_use]
     pub fn entity_definitions(&self) -> Arc<EntityDefinitions> {
         Arc::clone(&self.0.entity_definitions)
+    }
+
+    /// Returns the dashboards of all tenants.
+    #[must_use]
+    pub fn dashboards(&self) -> &DashboardStore {
+        &self.0.dashboards
     }
 
     pub(crate) fn is_inspection_enabled(&self) -> bool {

@@ -83,6 +83,10 @@ pub struct Settings {
     /// that queries and rules also read. Reloaded on change.
     #[schemars(extend("x-value" = "FILE"))]
     pub(crate) federation: PathBuf,
+    /// Directory whose JSON files the web UI shows as read-only dashboards, in Grafana's format. Reloaded on change.
+    /// Prefix the path with TENANT@ to assign it to a tenant.
+    #[schemars(extend("x-value" = "DIR"))]
+    pub(crate) dashboards: PathBuf,
     /// YAML file with rules that drop, mask and relabel log records before they are stored. Reloaded on
     /// change.
     #[schemars(extend("x-value" = "FILE"))]
@@ -222,6 +226,7 @@ impl Default for Settings {
             web_config: PathBuf::new(),
             access: PathBuf::new(),
             federation: PathBuf::new(),
+            dashboards: PathBuf::new(),
             log_rules: PathBuf::new(),
             trace_rules: PathBuf::new(),
             traces_full_retention: HumanDuration::from_days(1),

@@ -2,23 +2,26 @@
 
 use anyhow::Result;
 
-use crate::config::{FederationFile, LogRulesFile, ScrapeConfigFile, Settings, TraceRulesFile};
+use crate::config::{
+    DashboardDirectory, FederationFile, LogRulesFile, ScrapeConfigFile, Settings, TraceRulesFile,
+};
 use crate::server::role::ProcessRole;
 use crate::server::ruler::{self, RulerFiles};
 
 /// The validated files of a process. A field is `None` if the role does not use it or its setting is empty.
+#[derive(Default)]
 pub(super) struct RoleFiles {
     pub(super) log_rules: Option<LogRulesFile>,
     pub(super) trace_rules: Option<TraceRulesFile>,
     pub(super) scrape_config: Option<ScrapeConfigFile>,
     pub(super) federation: Option<FederationFile>,
+    pub(super) dashboards: Option<DashboardDirectory>,
     pub(super) ruler: Option<RulerFiles>,
 }
 
 impl RoleFiles {
     pub(super) fn load(role: ProcessRole, settings: &Settings) -> Result<Self> {
-        let mut files =
-            Self { log_rules: None, trace_rules: None, scrape_config: None, federation: None, ruler: None };
+        let mut files = Self::default();
         if role.has_ingester() {
             files.log_rules = LogRulesFile::open(&settings.log_rules)?;
             files.scrape_config = ScrapeConfigFile::open(&settings.scrape_config)?;
@@ -28,6 +31,7 @@ impl RoleFiles {
         }
         if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
             files.federation = FederationFile::open(&settings.federation)?;
+            files.dashboards = DashboardDirectory::open(&settings.dashboards)?;
             files.ruler = Some(ruler::load_files(settings)?);
         }
         Ok(files)

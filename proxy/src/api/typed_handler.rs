@@ -13,9 +13,10 @@ use serde::Serialize;
 use tricord_api::parameters::{InvalidParameter, Parameters};
 use tricord_api::{BindEndpoint, Endpoint};
 use tricord_auth::ClientName;
+use tricord_metadata_client::Precondition;
 use tricord_proxy_engine::Error;
 
-use super::context::RequestContext;
+use super::context::{RequestContext, header_text};
 use super::params::decode_pairs;
 use super::reply::{JsonReply, error_response, set_warning_headers, to_json};
 use super::session::MaybePartial;
@@ -30,6 +31,17 @@ pub(super) struct ApiCall {
     pub(super) headers: HeaderMap,
     /// The authenticated user or token, if the route is audited.
     pub(super) client_name: Option<String>,
+}
+
+impl ApiCall {
+    /// Returns the condition of a request that creates or replaces an object.
+    pub(super) fn creation_precondition(&self) -> Result<Precondition, Error> {
+        match header_text(&self.headers, "if-none-match").trim() {
+            "" => Ok(self.context.precondition.clone()),
+            "*" => Ok(Precondition::Absent),
+            _ => Err(Error::BadData("the If-None-Match header must be *".to_owned())),
+        }
+    }
 }
 
 /// A successful response whose `data` has the type `R`.

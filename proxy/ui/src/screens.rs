@@ -10,12 +10,14 @@ use crate::bundle::Bundle;
 use crate::redirect::redirect;
 
 /// The paths of the screens below `/ui/`. The router in `web/src` must have the same list.
-pub(crate) const SCREENS: [&str; 22] = [
+pub(crate) const SCREENS: [&str; 24] = [
     "overview",
     "incidents",
     "incident",
     "slos",
     "slo",
+    "dashboards",
+    "dashboard",
     "metrics",
     "logs",
     "traces",

@@ -13,6 +13,7 @@ pub mod admin;
 pub mod agents;
 pub mod alertmanager;
 pub mod correlation;
+pub mod dashboards;
 pub mod federation;
 pub mod incidents;
 pub mod ingestion;
@@ -48,6 +49,7 @@ pub static GROUPS: &[&RouteGroup] = &[
     &profiles::GROUP,
     &correlation::GROUP,
     &incidents::GROUP,
+    &dashboards::GROUP,
     &signals::GROUP,
     &sql::GROUP,
     &agents::GROUP,

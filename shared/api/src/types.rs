@@ -27,4 +27,5 @@ pub mod sql;
 pub mod tags;
 pub mod trace_analysis;
 pub mod verdict;
+pub mod views;
 pub mod whoami;

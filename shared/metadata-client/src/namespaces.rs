@@ -24,7 +24,7 @@ pub struct Namespace {
 }
 
 /// All namespaces.
-pub const ALL: &[&Namespace] = &[&NOTIFICATIONS, &RULE_GROUPS, &EDIT_LOCKS, &RETENTION];
+pub const ALL: &[&Namespace] = &[&NOTIFICATIONS, &RULE_GROUPS, &EDIT_LOCKS, &RETENTION, &DASHBOARDS, &VIEWS];
 
 /// Alerts, silences, pages, on-call overrides and the outbox.
 pub const NOTIFICATIONS: Namespace = Namespace {
@@ -65,6 +65,26 @@ pub const RETENTION: Namespace = Namespace {
     max_tenant_bytes: 1 << 20,
     max_total_bytes: 4 << 20,
     quota_advice: "retry later",
+    backup_prefixes: None,
+};
+
+/// Dashboards with their previous versions.
+pub const DASHBOARDS: Namespace = Namespace {
+    prefix: "dashboards/",
+    description: "dashboards",
+    max_tenant_bytes: 16 << 20,
+    max_total_bytes: 64 << 20,
+    quota_advice: "delete some dashboards with permanent=true",
+    backup_prefixes: None,
+};
+
+/// The saved views of the web UI.
+pub const VIEWS: Namespace = Namespace {
+    prefix: "views/",
+    description: "saved views",
+    max_tenant_bytes: 1 << 20,
+    max_total_bytes: 16 << 20,
+    quota_advice: "delete some views first",
     backup_prefixes: None,
 };
 

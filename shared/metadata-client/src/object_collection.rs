@@ -51,6 +51,11 @@ impl<T: StoredObject> ObjectCollection<T> {
         self.copy.records.keys().map(String::as_str)
     }
 
+    /// Returns the objects and their tags in the order of their names. An item fails like [`Self::get`].
+    pub fn objects(&self) -> impl Iterator<Item = Result<(T, ETag), Error>> {
+        self.names().filter_map(|name| self.get(name).transpose())
+    }
+
     /// Returns an object and its tag.
     ///
     /// # Errors

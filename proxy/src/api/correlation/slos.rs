@@ -4,11 +4,8 @@ use axum::body::Body;
 use axum::http::header;
 use tricord_api::types::slos::{Slo, SloList, SloParams};
 use tricord_correlation::{CorrelationSession, slos};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::edit_lock::Precondition;
 
 use super::request::{read_small_body, reply, run_in_session, start_session};
-use crate::api::context::header_text;
 use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 
 fn reply_with_etag(slo: &Slo, session: CorrelationSession<'_>, call: &ApiCall) -> ApiResult<Slo> {
@@ -35,12 +32,7 @@ pub(super) async fn find(call: ApiCall, params: SloParams) -> ApiResult<Slo> {
 }
 
 pub(super) async fn put(call: ApiCall, (): (), body: Body) -> ApiResult<Slo> {
-    let precondition = match header_text(&call.headers, "if-none-match").trim() {
-        "" => call.context.precondition.clone(),
-        "*" => Precondition::Absent,
-        _ => return Err(Error::BadData("the If-None-Match header must be *".to_owned())),
-    };
-
+    let precondition = call.creation_precondition()?;
     let change = async {
         let definition = slos::parse_definition(&read_small_body(body).await?)?;
         let session = start_session(&call.proxy, &call.context)?;

@@ -1,0 +1,135 @@
+//! A dashboard in Grafana's JSON format. Only the top level is parsed, so everything else is returned as it was submitted.
+
+use indexmap::IndexMap;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::{RawValue, to_raw_value};
+use tricord_model::Labels;
+use tricord_proxy_engine::Error;
+
+const MAX_UID_BYTES: usize = 128;
+const MAX_TITLE_BYTES: usize = 1_024;
+const MAX_TAGS: usize = 50;
+/// The fields in which Grafana's APIs wrap a dashboard.
+const ENVELOPE_FIELDS: [&str; 2] = ["dashboard", "spec"];
+
+/// The top-level fields of a dashboard, in their original order.
+#[derive(Clone, Debug, Serialize)]
+#[serde(transparent)]
+pub struct DashboardDocument(IndexMap<String, Box<RawValue>>);
+
+impl DashboardDocument {
+    /// Parses a dashboard, which may be in an envelope. `default_uid` applies if it has no UID.
+    ///
+    /// # Errors
+    /// [`Error::BadData`] if the text is not a dashboard of the classic schema, or has an invalid title or UID.
+    pub fn parse(json: &str, default_uid: &str) -> Result<Self, Error> {
+        let parse_object = |json: &str| {
+            let invalid = |error| Error::BadData(format!("the dashboard is not a JSON object: {error}"));
+            serde_json::from_str(json).map(Self).map_err(invalid)
+        };
+
+        let mut document = parse_object(json)?;
+        let wrapped = ENVELOPE_FIELDS.iter().find_map(|name| document.0.get(*name));
+        if let Some(wrapped) = wrapped.filter(|_| document.title().is_empty()) {
+            document = parse_object(wrapped.get())?;
+        }
+
+        if document.uid().is_empty() {
+            document.set("uid", &default_uid)?;
+        }
+        document.set("id", &numeric_id(&document.uid()))?;
+        document.check().map(|()| document).map_err(Error::BadData)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        if self.0.contains_key("elements") && self.0.contains_key("layout") {
+            return Err(
+                "the dashboard has schema v2; export it from Grafana with the model Classic".to_owned()
+            );
+        }
+
+        let title = self.title();
+        if title.trim().is_empty() || title.len() > MAX_TITLE_BYTES {
+            return Err(format!("the dashboard needs a title of up to {MAX_TITLE_BYTES} bytes"));
+        }
+
+        let uid = self.uid();
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+        if uid.len() > MAX_UID_BYTES || !uid.bytes().all(is_allowed) {
+            return Err(format!(
+                "the uid may have up to {MAX_UID_BYTES} letters, digits, hyphens and underscores"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns a field, or the default if it is missing or has another type.
+    fn get<T: DeserializeOwned + Default>(&self, name: &str) -> T {
+        self.0.get(name).and_then(|value| serde_json::from_str(value.get()).ok()).unwrap_or_default()
+    }
+
+    fn set(&mut self, name: &str, value: &impl Serialize) -> Result<(), Error> {
+        let value = to_raw_value(value).map_err(|error| Error::Internal(error.to_string()))?;
+        self.0.insert(name.to_owned(), value);
+        Ok(())
+    }
+
+    /// Returns the unique identifier.
+    #[must_use]
+    pub fn uid(&self) -> String {
+        self.get("uid")
+    }
+
+    pub(crate) fn title(&self) -> String {
+        self.get("title")
+    }
+
+    pub(super) fn tags(&self) -> Vec<String> {
+        let tags: Vec<String> = self.get("tags");
+        tags.into_iter().filter(|tag| tag.len() <= MAX_TITLE_BYTES).take(MAX_TAGS).collect()
+    }
+
+    pub(crate) fn version(&self) -> u64 {
+        self.get("version")
+    }
+
+    pub(super) fn set_version(&mut self, version: u64) -> Result<(), Error> {
+        self.set("version", &version)
+    }
+}
+
+/// Returns the numeric ID that Grafana's clients expect. JavaScript can represent it exactly.
+pub(crate) fn numeric_id(uid: &str) -> u64 {
+    (Labels::fingerprint_encoded(uid.as_bytes()) >> 80) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_identifiers_change() {
+        let json = r#"{"z": {"b": 1.50, "a": 1e400}, "id": null, "title": "T"}"#;
+        let expected =
+            format!(r#"{{"z":{{"b": 1.50, "a": 1e400}},"id":{},"title":"T","uid":"u"}}"#, numeric_id("u"));
+
+        for json in [json.to_owned(), format!(r#"{{"meta": {{}}, "dashboard": {json}}}"#)] {
+            let document = DashboardDocument::parse(&json, "u").unwrap();
+            assert_eq!(serde_json::to_string(&document).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn invalid_dashboards_are_rejected_with_the_reason() {
+        for (json, expected) in [
+            ("[]", "not a JSON object"),
+            (r#"{"title": 1}"#, "needs a title"),
+            (r#"{"title": "T", "uid": "../a"}"#, "the uid may have"),
+            (r#"{"spec": {"title": "T", "elements": {}, "layout": {}}}"#, "Classic"),
+        ] {
+            let error = DashboardDocument::parse(json, "u").unwrap_err().to_string();
+            assert!(error.contains(expected), "{json}: {error}");
+        }
+    }
+}
