@@ -26,6 +26,7 @@ export function TimeChart(props: TimeChartProps): ReactElement {
     height = 160,
     formatValue = formatNumber,
     threshold,
+    bounds,
     band,
     dots,
     onPointAction,
@@ -44,10 +45,11 @@ export function TimeChart(props: TimeChartProps): ReactElement {
         height,
         formatValue,
         threshold,
+        bounds,
         band,
         dots,
       }),
-    [series, startMs, endMs, stepMs, kind, height, formatValue, threshold, band, dots],
+    [series, startMs, endMs, stepMs, kind, height, formatValue, threshold, bounds, band, dots],
   );
   function act({ column, row }: GridCell): void {
     const target = series[row];
@@ -133,7 +135,7 @@ interface CursorProps {
 /** Marks the point at the cursor, and traces its line so that it stands out among lines of the same color. */
 function LineHighlight({ drawing, series, cell }: CursorProps): ReactNode {
   const { grid, axis } = drawing;
-  const [values = [], color] = [drawing.values[cell.row], series[cell.row]?.color];
+  const [values = [], color] = [drawing.tops[cell.row], series[cell.row]?.color];
   const point = values[cell.column];
   if (typeof point !== "number" || !color) return null;
   const locate = (column: number, value: number): [x: number, y: number] => [

@@ -9,6 +9,13 @@ export interface ChartSeries {
   name: string;
   color: ColorToken;
   points: readonly SeriesPoint[];
+  /** Lines with the same stack are drawn on top of each other. */
+  stack?: string;
+  /** The opacity of the area below a line, from 0 to 1. */
+  fillOpacity?: number;
+  isDashed?: boolean;
+  /** Draws a line below the axis, such as sent bytes opposite received bytes. */
+  isMirrored?: boolean;
 }
 
 /** A labeled vertical line, such as a change or the onset of an incident. */
@@ -42,6 +49,8 @@ export interface TimeChartProps {
   formatValue?: ValueFormatter;
   markers?: readonly ChartMarker[];
   threshold?: number;
+  /** Values that the axis covers in addition to the data. */
+  bounds?: readonly number[];
   /** A shaded area between two series, such as the usual range. */
   band?: { lower: readonly SeriesPoint[]; upper: readonly SeriesPoint[] };
   dots?: readonly ChartDot[];

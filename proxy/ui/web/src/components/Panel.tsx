@@ -1,12 +1,13 @@
 // Panels, and the loading, error and warning states of the requests that they display.
 
-import { Ellipsis, ListTree, Terminal } from "lucide-react";
+import { Ellipsis, LayoutGrid, ListTree, Terminal } from "lucide-react";
 import { type ReactElement, type ReactNode, useId, useState } from "react";
 import { type ApiRequest, toCurl } from "../api/client";
 import { type ApiQuery, useApi } from "../api/useApi";
 import { deduplicateWarnings } from "../api/warnings";
 import { copyText } from "../lib/browser";
 import { capitalize, formatSeconds } from "../lib/format";
+import { lazyComponent } from "../lib/lazyComponent";
 import { useQueryScope } from "../state/session";
 import { Button, IconButton } from "./Button";
 import { ActionMenu, ModalDialog } from "./Overlay";
@@ -19,6 +20,11 @@ const EXPLAIN_PATHS: readonly [RegExp, string][] = [
   [/^\/loki\/api\/v1\/query(_range)?$|^\/api\/v1\/logs\/export$/, "/loki/api/v1/explain"],
   [/^\/tempo\/api\/(search|metrics\/query_range)$/, "/tempo/api/explain"],
 ];
+
+/** The query routes whose results a dashboard can show. */
+const DASHBOARD_PATHS = /\/(query(_range)?|sql|logs\/export)$/;
+
+const AddToDashboard = lazyComponent(() => import("../screens/dashboards/edit/AddToDashboard"));
 
 interface PanelProps {
   title: string;
@@ -92,7 +98,7 @@ export function QueryPanel<T>(props: Omit<PanelProps, "children"> & QueryResultP
   const actions = (
     <>
       {props.actions}
-      <RequestMenu query={props.query} />
+      <RequestMenu query={props.query} title={props.title} />
     </>
   );
   return (
@@ -105,11 +111,15 @@ export function QueryPanel<T>(props: Omit<PanelProps, "children"> & QueryResultP
 /** The duration of a request, and a menu with Explain and "Copy as curl". */
 export function RequestMenu({
   query: { request, response },
+  title,
 }: {
+  /** The title that "Add to dashboard" suggests. */
+  title?: string;
   query: Pick<ApiQuery<unknown>, "request" | "response">;
 }): ReactNode {
   const scope = useQueryScope();
   const [isExplaining, setIsExplaining] = useState(false);
+  const [isAdding, setIsAdding] = useState(false);
   if (!request) return null;
   const explainPath = EXPLAIN_PATHS.find(([pattern]) => pattern.test(request.path))?.[1];
   return (
@@ -123,9 +133,15 @@ export function RequestMenu({
         trigger={<IconButton icon={Ellipsis} label="Request options" />}
         actions={[
           explainPath !== undefined && { label: "Explain", icon: ListTree, run: () => setIsExplaining(true) },
+          DASHBOARD_PATHS.test(request.path) && {
+            label: "Add to dashboard",
+            icon: LayoutGrid,
+            run: () => setIsAdding(true),
+          },
           { label: "Copy as curl", icon: Terminal, run: () => copyText(toCurl(request, scope)) },
         ]}
       />
+      {isAdding && <AddToDashboard request={request} title={title} onClose={() => setIsAdding(false)} />}
       {isExplaining && explainPath && (
         <ModalDialog title="Query plan" isWide onClose={() => setIsExplaining(false)}>
           <QueryPlan

@@ -1,6 +1,7 @@
-// Assigns the colors of the theme to data. A color is the name of a CSS custom property.
+// Assigns the colors of the theme to data. A color is the name of a CSS custom property, or `#rrggbb` if a
+// dashboard chooses it.
 
-export type ColorToken = `--${string}`;
+export type ColorToken = `--${string}` | `#${string}`;
 
 const SERIES_COLORS = 8;
 
@@ -18,10 +19,11 @@ export function serviceColor(name: string): ColorToken {
 
 /** Returns the color for use in a style property or in SVG. */
 export function cssColor(token: ColorToken): string {
-  return `var(${token})`;
+  return token.startsWith("#") ? token : `var(${token})`;
 }
 
 /** Returns the color's value in the current theme, for use on a canvas. */
 export function resolveColor(token: ColorToken): string {
+  if (token.startsWith("#")) return token;
   return getComputedStyle(document.documentElement).getPropertyValue(token).trim();
 }

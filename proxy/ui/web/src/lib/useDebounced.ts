@@ -2,8 +2,8 @@
 
 import { useEffect, useState } from "react";
 
-/** Returns the last value that stayed unchanged for `delayMs`. */
-export function useDebounced<T extends string | number>(value: T, delayMs: number): T {
+/** Returns the last value that stayed unchanged for `delayMs`. An object must keep its identity. */
+export function useDebounced<T extends string | number | object>(value: T, delayMs: number): T {
   const [settled, setSettled] = useState(value);
   useEffect(() => {
     const timer = setTimeout(setSettled, delayMs, value);

@@ -10,6 +10,8 @@ export type ScreenName =
   | "incident"
   | "slos"
   | "slo"
+  | "dashboards"
+  | "dashboard"
   | "metrics"
   | "logs"
   | "traces"

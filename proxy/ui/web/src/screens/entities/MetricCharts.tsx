@@ -9,7 +9,7 @@ import type { ChartSeries } from "../../charts/chartTypes";
 import { TimeChart } from "../../charts/TimeChart";
 import { EntityMetricValue, metricFormatter } from "../../components/EntityMetricValue";
 import { Link } from "../../components/Link";
-import { Panel, QueryResult } from "../../components/Panel";
+import { Panel, QueryResult, RequestMenu } from "../../components/Panel";
 import { seriesColor } from "../../lib/colors";
 import { capitalize } from "../../lib/format";
 import { chooseStepMs } from "../../lib/time";
@@ -65,6 +65,7 @@ function MetricChart({ metric }: { metric: EntityMetric }): ReactElement {
       >
         <ChartLine />
       </Link>
+      <RequestMenu query={{ request: query.request, response: undefined }} title={title} />
     </>
   );
   return (

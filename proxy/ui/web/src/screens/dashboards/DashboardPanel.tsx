@@ -1,0 +1,179 @@
+// One panel of a dashboard. It sends its queries only while it is visible.
+
+import { Ellipsis, Info, Search } from "lucide-react";
+import {
+  Component,
+  type ReactElement,
+  type ReactNode,
+  type RefCallback,
+  useCallback,
+  useMemo,
+  useState,
+} from "react";
+import { LANGUAGE_SCREENS } from "../../api/series";
+import { IconButton } from "../../components/Button";
+import { ActionMenu } from "../../components/Overlay";
+import { Panel, QueryResult } from "../../components/Panel";
+import { Notice } from "../../components/status";
+import { capitalize, clip } from "../../lib/format";
+import { useElementSize } from "../../lib/useElementSize";
+import { useTimeZone } from "../../state/timeRange";
+import { openHref, screenHref } from "../../state/url";
+import { prepareFrames } from "./data/display";
+import { type PanelData, usePanelData } from "./data/load";
+import { interpolate, type Variables } from "./model/interpolate";
+import { upgradePanel } from "./model/legacy";
+import { type PanelJson, requireFeature, UnsupportedError } from "./model/schema";
+import type { PanelQuery } from "./model/targets";
+import { planPanel, VIEWS } from "./panels/registry";
+import { TextView } from "./panels/TextView";
+import type { DashboardContext } from "./useDashboardContext";
+
+/** The step follows the panel's width in multiples of this, so that resizing rarely repeats the queries. */
+const WIDTH_STEP = 100;
+const MAX_DESCRIPTION_LENGTH = 600;
+
+interface DashboardPanelProps {
+  id: string;
+  json: PanelJson;
+  /** The dashboard's variables, with the values of this repetition. */
+  variables: Variables;
+  context: DashboardContext;
+  /** Replaces the menu. */
+  actions?: ReactNode;
+}
+
+function useIsVisible(): [RefCallback<HTMLElement>, boolean] {
+  const [isVisible, setIsVisible] = useState(false);
+  const ref = useCallback((element: HTMLElement | null) => {
+    const observer = new IntersectionObserver((entries) => setIsVisible(!!entries.at(-1)?.isIntersecting));
+    if (element) observer.observe(element);
+    return () => observer.disconnect();
+  }, []);
+  return [ref, isVisible];
+}
+
+function attempt<T>(compute: () => T): T | Error {
+  try {
+    return compute();
+  } catch (error) {
+    return error as Error;
+  }
+}
+
+export function DashboardPanel({ id, json, variables, context, actions }: DashboardPanelProps): ReactElement {
+  const [visibilityRef, isVisible] = useIsVisible();
+  const [sizeRef, size] = useElementSize();
+  const width = Math.ceil(size.width / WIDTH_STEP) * WIDTH_STEP;
+  const panel = useMemo(() => attempt(() => upgradePanel(json)), [json]);
+  const plan =
+    panel instanceof Error ? panel : attempt(() => planPanel(panel, { ...context, variables }, width));
+  const queries = plan instanceof Error ? [] : plan;
+  const query = usePanelData(isVisible && width > 0 ? queries : []);
+
+  const title = interpolate(json.title, variables);
+  const note = [json.timeFrom && `Last ${json.timeFrom}`, json.timeShift && `${json.timeShift} earlier`];
+  const description = clip(interpolate(json.description, variables), MAX_DESCRIPTION_LENGTH);
+  const menu = (
+    <span className="dashboard-panel-menu">
+      {description && <IconButton isSmall icon={Info} label={description} />}
+      {queries.length > 0 && <QueryMenu queries={queries} />}
+    </span>
+  );
+
+  function renderContent(): ReactNode {
+    if (panel instanceof Error || plan instanceof Error) return <PanelError error={plan as Error} />;
+    if (panel.type === "text") return <TextView options={panel.options} variables={variables} />;
+    if (queries.length === 0) return <p className="dashboard-empty">No queries</p>;
+    return (
+      <QueryResult query={query} skeletonHeight={size.height - 40}>
+        {(data) => <PanelContent {...{ id, title, panel, data, variables, context }} />}
+      </QueryResult>
+    );
+  }
+
+  return (
+    <div ref={visibilityRef} className="dashboard-panel">
+      <div ref={sizeRef} className={title || actions ? "" : "untitled"}>
+        <Panel
+          title={title}
+          note={interpolate(note.filter(Boolean).join(", "), variables)}
+          actions={actions ?? menu}
+        >
+          <PanelBoundary resetKeys={[json, query.response]}>{renderContent()}</PanelBoundary>
+        </Panel>
+      </div>
+    </div>
+  );
+}
+
+function QueryMenu({ queries }: { queries: PanelQuery[] }): ReactElement {
+  const actions = queries.map(({ refId, language, text }) => ({
+    label: `Explore query ${refId}`,
+    icon: Search,
+    run: () => openHref(screenHref(LANGUAGE_SCREENS[language], { q: text })),
+  }));
+  return (
+    <ActionMenu trigger={<IconButton isSmall icon={Ellipsis} label="Panel options" />} actions={actions} />
+  );
+}
+
+function PanelContent(
+  props: Omit<DashboardPanelProps, "json"> & { title: string; panel: PanelJson; data: PanelData },
+): ReactElement {
+  const { id, title, panel, data, variables, context } = props;
+  const { records, queries } = data;
+  const [ref, size] = useElementSize();
+  const timeZone = useTimeZone();
+  const frames = useMemo(
+    () => attempt(() => prepareFrames(data.frames, panel, variables)),
+    [data, panel, variables],
+  );
+  if (frames instanceof Error) return <PanelError error={frames} />;
+
+  const View = requireFeature(VIEWS, "panel type", String(panel.type));
+  const range = queries[0]?.range ?? context.range;
+  const stepMs = Math.max(...queries.map((query) => query.stepMs));
+  return (
+    <div ref={ref} className="dashboard-view">
+      {size.width > 0 && (
+        <View
+          {...{ id, title, panel, frames, records, queries, range, stepMs, size, timeZone }}
+          markers={context.markers}
+        />
+      )}
+    </div>
+  );
+}
+
+function PanelError({ error }: { error: Error }): ReactElement {
+  return (
+    <Notice tone={error instanceof UnsupportedError ? "warning" : "error"}>
+      {capitalize(error.message)}
+    </Notice>
+  );
+}
+
+interface BoundaryProps {
+  /** The content is rendered again when one of these changes. */
+  resetKeys: unknown[];
+  children: ReactNode;
+}
+
+/** Keeps a panel with malformed options from taking down the dashboard. */
+class PanelBoundary extends Component<BoundaryProps, { error?: Error }> {
+  override state: { error?: Error } = {};
+
+  static getDerivedStateFromError(error: Error): { error: Error } {
+    return { error };
+  }
+
+  override componentDidUpdate({ resetKeys }: BoundaryProps): void {
+    const hasChanged = resetKeys.some((key, index) => key !== this.props.resetKeys[index]);
+    if (this.state.error && hasChanged) this.setState({ error: undefined });
+  }
+
+  override render(): ReactNode {
+    return this.state.error ? <PanelError error={this.state.error} /> : this.props.children;
+  }
+}

@@ -1,0 +1,65 @@
+// Reduces frames to the values that stat, gauge, bar gauge and pie chart panels show.
+
+import type { SeriesPoint } from "../../../api/series";
+import { type PanelJson, toRegExp } from "../model/schema";
+import { createDisplay, type DisplayValue } from "./display";
+import { type Cell, createField, type Field, type Frame, rowIndexes, toPoints } from "./frames";
+import { getReducer } from "./reducers";
+
+const DEFAULT_ROW_LIMIT = 25;
+
+interface ReducedField {
+  name: string;
+  field: Field;
+  cell: Cell;
+  points: SeriesPoint[];
+}
+
+export type PanelValue = ReducedField & DisplayValue;
+
+function reduceFrame(frame: Frame, { options }: PanelJson): ReducedField[] {
+  const { calcs = [], fields: pattern, values: showsAllRows } = options?.reduceOptions ?? {};
+  const isSelected = ({ name, sourceName, type }: Field): boolean =>
+    pattern
+      ? [name, sourceName].some((text) => text === pattern || toRegExp(pattern).test(text))
+      : type === "number";
+  const fields = frame.fields.filter(isSelected);
+
+  if (!showsAllRows) {
+    const { reduce } = getReducer(calcs[0] ?? "lastNotNull");
+    const isCount = /count/i.test(calcs[0] ?? "");
+    return fields.map((field) => ({
+      name: field.name,
+      field: isCount ? { ...field, type: "number" } : field,
+      cell: reduce(field.values),
+      points: toPoints(frame, field),
+    }));
+  }
+
+  const texts = frame.fields.filter((field) => field.type === "string" && !fields.includes(field));
+  return fields.flatMap((field) =>
+    rowIndexes(frame).map((row) => {
+      const parts = [...texts.map(({ values }) => values[row]), fields.length > 1 && field.name];
+      return {
+        name: parts.filter(Boolean).join(" ") || field.name,
+        field,
+        cell: field.values[row] ?? null,
+        points: [],
+      };
+    }),
+  );
+}
+
+export function toPanelValues(frames: Frame[], panel: PanelJson, timeZone: string): PanelValue[] {
+  const { values: showsAllRows, limit } = panel.options?.reduceOptions ?? {};
+  const all = frames.flatMap((frame) => reduceFrame(frame, panel));
+  const reduced = showsAllRows && panel.type !== "piechart" ? all.slice(0, limit || DEFAULT_ROW_LIMIT) : all;
+  const peak = reduced.reduce((max, { cell }) => Math.max(max, Number(cell) || 0), 0);
+  return reduced.map((item) => ({ ...item, ...createDisplay(item.field, timeZone, peak)(item.cell) }));
+}
+
+/** Returns the text for an empty result, which a mapping of null or the option `noValue` can replace. */
+export function noDataText({ fieldConfig }: PanelJson): string {
+  const config = { ...fieldConfig?.defaults, noValue: fieldConfig?.defaults?.noValue || "No data" };
+  return createDisplay({ ...createField("", "number", []), config }, "UTC")(null).text;
+}

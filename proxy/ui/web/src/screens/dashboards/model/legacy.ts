@@ -1,0 +1,219 @@
+// Converts the `graph`, `singlestat` and old `table` panels to their successors. Unknown fields stay.
+
+import {
+  type FieldConfig,
+  type FieldOverride,
+  lookup,
+  type PanelJson,
+  type ThresholdStep,
+  type ValueMapping,
+} from "./schema";
+
+const REDUCER_NAMES = { avg: "mean", current: "lastNotNull", total: "sum", first: "firstNotNull" };
+const LEGEND_VALUES = ["min", "max", "avg", "current", "total"];
+const TABLE_TRANSFORMS = { timeseries_to_columns: "joinByField", table: "merge" };
+
+interface LegacyMapping {
+  value?: string;
+  from?: string;
+  to?: string;
+  text?: string;
+}
+
+interface LegacyStyle {
+  decimals?: number | null;
+  thresholds?: string | string[];
+  colors?: string[];
+  mappingType?: number;
+  valueMaps?: LegacyMapping[];
+  rangeMaps?: LegacyMapping[];
+}
+
+interface LegacyAxis {
+  format?: string;
+  min?: string | number | null;
+  max?: string | number | null;
+}
+
+interface LegacyPanel extends PanelJson, LegacyStyle {
+  yaxes?: LegacyAxis[];
+  y_formats?: string[];
+  aliasColors?: Record<string, string>;
+  seriesOverrides?: { alias?: string; color?: string; yaxis?: number; transform?: string; stack?: boolean }[];
+  legend?: Record<string, boolean>;
+  xaxis?: { mode?: string };
+  stack?: boolean;
+  percentage?: boolean;
+  bars?: boolean;
+  fill?: number;
+  format?: string;
+  prefix?: string;
+  postfix?: string;
+  valueName?: string;
+  tableColumn?: string;
+  colorValue?: boolean;
+  colorBackground?: boolean;
+  gauge?: { show?: boolean; minValue?: number; maxValue?: number };
+  sparkline?: { show?: boolean };
+  styles?: (LegacyStyle & { pattern?: string; alias?: string; type?: string; unit?: string })[];
+  transform?: string;
+  columns?: { value: string }[];
+  content?: string;
+  mode?: string;
+  dataFormat?: string;
+  yAxis?: { format?: string };
+}
+
+function toReducer(name: string): string {
+  return lookup(REDUCER_NAMES, name) ?? name;
+}
+
+function toNumber(value: string | number | null | undefined): number | undefined {
+  const number = Number.parseFloat(String(value));
+  return Number.isNaN(number) ? undefined : number;
+}
+
+function toOverride(pattern = "", properties: Record<string, unknown>): FieldOverride {
+  const defined = Object.entries(properties).filter(([, value]) => value !== undefined);
+  return {
+    matcher: { id: /^\/.*\/\w*$/.test(pattern) ? "byRegexp" : "byName", options: pattern },
+    properties: defined.map(([id, value]) => ({ id, value })),
+  };
+}
+
+function toMapping({ value, from, to, text }: LegacyMapping): ValueMapping {
+  const result = { text };
+  if (value === "null" || from === "null") return { type: "special", options: { match: "null", result } };
+  if (value) return { type: "value", options: { [value]: result } };
+  return { type: "range", options: { from: toNumber(from), to: toNumber(to), result } };
+}
+
+function toStyleConfig(style: LegacyStyle): FieldConfig {
+  const bounds = String(style.thresholds ?? "").split(",");
+  const values = [null, ...bounds.flatMap((bound) => toNumber(bound) ?? [])];
+  const steps = values.map(
+    (value, index): ThresholdStep => ({ value, color: style.colors?.[index] ?? "text" }),
+  );
+  const mappings = style.mappingType === 2 ? style.rangeMaps : style.valueMaps;
+  return { decimals: style.decimals, thresholds: { steps }, mappings: mappings?.map(toMapping) };
+}
+
+function upgradeGraph(panel: LegacyPanel): PanelJson {
+  const { legend = {}, xaxis } = panel;
+  if (xaxis?.mode && xaxis.mode !== "time") return { ...panel, type: `graph in ${xaxis.mode} mode` };
+
+  const axes: LegacyAxis[] = panel.yaxes ?? panel.y_formats?.map((format) => ({ format })) ?? [];
+  const [left, right] = axes.map(({ format, min, max }) => ({
+    unit: format,
+    min: toNumber(min),
+    max: toNumber(max),
+  }));
+  const stackMode = panel.percentage ? "percent" : "normal";
+  const custom = {
+    drawStyle: panel.bars ? "bars" : "line",
+    fillOpacity: (panel.fill ?? 1) * 10,
+    stacking: { mode: panel.stack ? stackMode : "none" },
+  };
+
+  const fixed = (color?: string): unknown => color && { mode: "fixed", fixedColor: color };
+  const colors = Object.entries(panel.aliasColors ?? {});
+  const overrides = [
+    ...colors.map(([name, color]) => toOverride(name, { color: fixed(color) })),
+    ...(panel.seriesOverrides ?? []).map((series) =>
+      toOverride(series.alias, {
+        ...(series.yaxis === 2 && right),
+        color: fixed(series.color),
+        "custom.transform": series.transform,
+        "custom.stacking": series.stack === false ? { mode: "none" } : undefined,
+      }),
+    ),
+    ...(panel.fieldConfig?.overrides ?? []),
+  ];
+
+  const calcs = LEGEND_VALUES.filter((name) => legend.values && legend[name]).map(toReducer);
+  const placement = legend.rightSide ? "right" : "bottom";
+  return {
+    ...panel,
+    type: "timeseries",
+    fieldConfig: { defaults: { ...left, decimals: panel.decimals, custom }, overrides },
+    options: { legend: { showLegend: legend.show, placement, calcs } },
+  };
+}
+
+function upgradeSinglestat(panel: LegacyPanel): PanelJson {
+  const { gauge, valueName = "avg", tableColumn } = panel;
+  const isPlain = !panel.format || panel.format === "none";
+  const unit = isPlain && panel.postfix ? `suffix:${panel.postfix}` : panel.format;
+  const bounds = gauge?.show && { min: gauge.minValue, max: gauge.maxValue };
+  const isTable = panel.targets?.some(({ format }) => format === "table");
+  const isName = valueName === "name";
+  const timeField = valueName === "last_time" ? "Time" : undefined;
+  const calcs = [isName || timeField ? "lastNotNull" : toReducer(valueName)];
+  return {
+    ...panel,
+    type: gauge?.show ? "gauge" : "stat",
+    fieldConfig: { defaults: { ...toStyleConfig(panel), ...bounds, unit } },
+    options: {
+      reduceOptions: { calcs, fields: isTable ? tableColumn : timeField },
+      textMode: isName ? "name" : "auto",
+      colorMode: panel.colorValue || panel.colorBackground ? "value" : "none",
+      graphMode: panel.sparkline?.show ? "area" : "none",
+    },
+  };
+}
+
+function upgradeTable(panel: LegacyPanel): PanelJson {
+  const { transform = "table", styles = [], columns = [] } = panel;
+  const transformation =
+    transform === "timeseries_aggregations"
+      ? { id: "reduce", options: { reducers: columns.map(({ value }) => toReducer(value)) } }
+      : { id: lookup(TABLE_TRANSFORMS, transform) ?? transform };
+
+  // Only the first matching style applies, so each override sets every property, and the first one comes last.
+  const overrides = styles.toReversed().map((style) =>
+    toOverride(style.pattern, {
+      decimals: style.decimals ?? null,
+      mappings: toStyleConfig(style).mappings ?? [],
+      unit: style.type === "date" ? "dateTimeAsIso" : (style.unit ?? ""),
+      displayName: style.alias ?? "",
+      "custom.hidden": style.type === "hidden",
+    }),
+  );
+  const transformations = [...(panel.transformations ?? []), transformation];
+  const { styles: _styles, ...rest } = panel;
+  return { ...rest, type: "table", fieldConfig: { overrides }, transformations };
+}
+
+/** Before Grafana 8, a value mapping had a numeric type and no options. */
+function upgradeMappings(panel: PanelJson): PanelJson {
+  const defaults = panel.fieldConfig?.defaults;
+  if (!defaults?.mappings?.some(({ options }) => !options)) return panel;
+  const mappings = defaults.mappings.map((mapping) =>
+    mapping.options ? mapping : toMapping(mapping as object),
+  );
+  return { ...panel, fieldConfig: { ...panel.fieldConfig, defaults: { ...defaults, mappings } } };
+}
+
+export function upgradePanel(json: PanelJson): PanelJson {
+  const panel: LegacyPanel = json;
+  const { type, options } = panel;
+  if (type === "graph") return upgradeGraph(panel);
+  if (type === "singlestat") return upgradeSinglestat(panel);
+  if (type === "table-old" || (type === "table" && panel.styles && !options)) return upgradeTable(panel);
+  if (type === "text" && options?.content === undefined)
+    return { ...json, options: { content: panel.content, mode: panel.mode } };
+  if (type === "heatmap" && options?.calculate === undefined && panel.dataFormat) {
+    const calculate = panel.dataFormat === "timeseries";
+    return { ...json, options: { ...options, calculate, yAxis: { unit: panel.yAxis?.format } } };
+  }
+  if (type === "grafana-piechart-panel") {
+    const reduceOptions = { calcs: [toReducer(panel.valueName ?? "current")] };
+    return {
+      ...json,
+      type: "piechart",
+      fieldConfig: { defaults: { unit: panel.format } },
+      options: { reduceOptions },
+    };
+  }
+  return upgradeMappings(json);
+}

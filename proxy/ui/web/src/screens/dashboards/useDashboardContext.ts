@@ -1,0 +1,102 @@
+// Loads what all panels of a dashboard share: the variables, the scrape interval and the markers.
+
+import { useMemo } from "react";
+import { useSearch } from "wouter/use-browser-location";
+import { type ApiRequest, fetchApi } from "../../api/client";
+import { useIncidents } from "../../api/incidents";
+import { secondsParams, type VectorData } from "../../api/series";
+import { useApi } from "../../api/useApi";
+import { useChangeMarkers } from "../../charts/changeMarkers";
+import type { ChartMarker } from "../../charts/chartTypes";
+import { parseDuration, type TimeRange } from "../../lib/time";
+import { useTimeRange } from "../../state/timeRange";
+import { useParam } from "../../state/url";
+import type { Variables } from "./model/interpolate";
+import { toSections } from "./model/layout";
+import type { DashboardJson } from "./model/schema";
+import type { QueryContext } from "./model/targets";
+import { resolveVariables } from "./model/variables";
+
+const RATE_METRIC = /([a-zA-Z_:][\w:]*)\s*(?:\{(?:[^}"]|"(?:[^"\\]|\\.)*")*\})?\s*\[\$\{?__rate_interval/g;
+const MAX_PROBED_METRICS = 5;
+const DEFAULT_SCRAPE_MS = 15_000;
+const PROBE_WINDOW_MS = 300_000;
+
+export interface DashboardContext extends QueryContext {
+  markers: readonly ChartMarker[];
+  /** Whether the variables are being loaded again, so that their values may be outdated. */
+  isLoading: boolean;
+  warnings: string[];
+}
+
+/**
+ * Measures the interval between the samples of a few metrics that the dashboard takes rates of. A fixed default
+ * would either empty the rates of OpenTelemetry's 60-second exports, or smooth those of 15-second scrapes.
+ */
+function useScrapeMs(dashboard: DashboardJson, { endMs }: TimeRange): number | undefined {
+  const configuredMs = parseDuration(useParam("scrape") || String(dashboard.scrapeInterval));
+  const query = useMemo(() => {
+    const targets = toSections(dashboard).flatMap(({ panels }) =>
+      panels.flatMap((panel) => panel.targets ?? []),
+    );
+    const names = targets.flatMap(({ expr }) =>
+      [...String(expr).matchAll(RATE_METRIC)].map((match) => match[1]),
+    );
+    const probed = [...new Set(names)].slice(0, MAX_PROBED_METRICS);
+    return probed.map((name) => `max(count_over_time(${name}[${PROBE_WINDOW_MS}ms]))`).join(" or ");
+  }, [dashboard]);
+
+  const isProbed = !configuredMs && query !== "";
+  const probe = useApi<VectorData>(
+    isProbed ? { path: "/api/v1/query", params: { query, time: endMs / 1000 } } : undefined,
+  );
+  if (!isProbed) return configuredMs || DEFAULT_SCRAPE_MS;
+  if (!probe.response && !probe.error) return undefined;
+
+  const measuredMs = PROBE_WINDOW_MS / Number(probe.response?.data.result[0]?.value[1]);
+  return [DEFAULT_SCRAPE_MS, 30_000].find((ms) => measuredMs < 1.4 * ms) ?? 60_000;
+}
+
+function useMarkers(range: TimeRange): ChartMarker[] {
+  const changes = useChangeMarkers(range);
+  const incidents = useIncidents(secondsParams(range)).response?.data.incidents ?? [];
+  // The list has a new identity on every render, which would render all panels again.
+  const json = JSON.stringify(
+    incidents.map(({ onset, summary }) => ({ timeMs: onset * 1000, label: summary, color: "--error" })),
+  );
+  return useMemo(() => [...changes, ...JSON.parse(json)], [changes, json]);
+}
+
+/** Returns undefined until the first values are known. */
+export function useDashboardContext(dashboard: DashboardJson): DashboardContext | undefined {
+  const range = useTimeRange();
+  const scrapeMs = useScrapeMs(dashboard, range);
+  const markers = useMarkers(range);
+  const search = new URLSearchParams(useSearch());
+
+  // The variables take many requests, so this one is only the cache key.
+  const selection = [...search].filter(([name]) => name.startsWith("var-"));
+  const key = { path: "variables", json: [dashboard.templating, dashboard.__inputs, selection, range] };
+  const { response, isLoading } = useApi<Variables>(key, async (_, options) => {
+    const warnings: string[] = [];
+    async function fetch<T>(request: ApiRequest): Promise<T> {
+      const response = await fetchApi<T>(request, options);
+      warnings.push(...response.warnings);
+      return response.data;
+    }
+    return { data: await resolveVariables({ dashboard, range, search, fetch }), warnings, durationMs: 0 };
+  });
+
+  return useMemo(() => {
+    if (!response || !scrapeMs) return undefined;
+    return {
+      dashboard,
+      range,
+      scrapeMs,
+      markers,
+      isLoading,
+      variables: response.data,
+      warnings: response.warnings,
+    };
+  }, [dashboard, range, scrapeMs, markers, isLoading, response]);
+}
