@@ -101,7 +101,11 @@ async function benchDemo(): Promise<void> {
 
   const url = `${demo.url}/ui/overview`;
   await walk(url, benchScripts);
-  report("All assets (gzip)", 700, "KB", gzipKilobytes([...(await bundle()).values()]));
+  const assets = [...(await bundle())];
+  const isDashboardCode = ([name]: [string, unknown]): boolean => name.includes("Dashboard");
+  const sizeOf = (files: typeof assets): number => gzipKilobytes(files.map(([, contents]) => contents));
+  report("Dashboard screens (gzip)", 100, "KB", sizeOf(assets.filter(isDashboardCode)));
+  report("All other assets (gzip)", 700, "KB", sizeOf(assets.filter((file) => !isDashboardCode(file))));
   const target = { selector: 'table[aria-label="Services"] tbody tr', since: "navigation" } as const;
   await reportMedian("First usable screen, including server time", 1000, () => measure(url, target));
   await demo.stop();

@@ -71,7 +71,8 @@ export function valueAxis(low: number, high: number, intervals: number, format: 
   const unit =
     [...IRREGULAR_UNITS, ...NANOSECOND_UNITS].find((size) => Math.abs(printedUnit / size - 1) < 0.006) ?? 1;
   const build = (step: number): ValueAxis => {
-    const [first, last] = [Math.floor(from / step), Math.ceil(to / step)];
+    // The rounding error of a sum, such as shares that add up to 100%, must not add a tick.
+    const [first, last] = [Math.floor(from / step), Math.ceil(to / step - 1e-9)];
     const values = Array.from({ length: last - first + 1 }, (_, index) => (first + index) * step);
     const ticks = values.map((value) => ({ value, label: format(value) }));
     return { min: first * step, max: last * step, ticks };

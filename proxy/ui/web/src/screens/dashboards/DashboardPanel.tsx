@@ -132,8 +132,17 @@ function PanelContent(
   if (frames instanceof Error) return <PanelError error={frames} />;
 
   const View = requireFeature(VIEWS, "panel type", String(panel.type));
+  const isAmbiguous =
+    queries.some(({ language }) => language === "sql") && data.frames.some((frame) => !frame.stepMs);
+  if (panel.type === "timeseries" && isAmbiguous)
+    return (
+      <Notice tone="warning">
+        A SQL chart needs the format "Time series", a timestamp column, and one row per time and series.
+      </Notice>
+    );
+
   const range = queries[0]?.range ?? context.range;
-  const stepMs = Math.max(...queries.map((query) => query.stepMs));
+  const stepMs = data.frames[0]?.stepMs ?? Math.max(...queries.map((query) => query.stepMs));
   return (
     <div ref={ref} className="dashboard-view">
       {size.width > 0 && (

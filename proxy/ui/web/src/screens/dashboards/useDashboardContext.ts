@@ -62,7 +62,11 @@ function useMarkers(range: TimeRange): ChartMarker[] {
   const incidents = useIncidents(secondsParams(range)).response?.data.incidents ?? [];
   // The list has a new identity on every render, which would render all panels again.
   const json = JSON.stringify(
-    incidents.map(({ onset, summary }) => ({ timeMs: onset * 1000, label: summary, color: "--error" })),
+    incidents.map(({ onset, cause }) => ({
+      timeMs: onset * 1000,
+      label: `Incident: ${cause.entity.name}`,
+      color: "--error",
+    })),
   );
   return useMemo(() => [...changes, ...JSON.parse(json)], [changes, json]);
 }

@@ -22,6 +22,8 @@ export interface Field {
 export interface Frame {
   refId: string;
   fields: Field[];
+  /** The interval between the rows of a SQL time series, which its query chooses. */
+  stepMs?: number;
 }
 
 export function createField(name: string, type: Field["type"], values: Cell[]): Field {

@@ -87,8 +87,10 @@ function toMetricFrames(data: RangeQueryData, query: PanelQuery, tableCount: num
 
 function toSqlFrames(result: SqlResult, query: PanelQuery): Frame[] {
   const chart = query.format === "time_series" ? toResultChart(result) : undefined;
-  if (chart)
-    return chart.series.map(({ name, points }) => toSeriesFrame({ labels: {}, points }, query, name));
+  if (chart) {
+    const frames = chart.series.map(({ name, points }) => toSeriesFrame({ labels: {}, points }, query, name));
+    return frames.map((frame) => ({ ...frame, stepMs: chart.stepMs }));
+  }
 
   const fields = result.columns.map((column, index) => {
     const cells = result.rows.map((row) => (row[index] === null ? null : valueText(row[index])));

@@ -60,6 +60,10 @@ const REDUCERS: Record<string, Reducer> = {
   median: numeric("Median", median),
   min: numeric("Min", min),
   max: numeric("Max", max),
+  logmin: {
+    label: "Min (above zero)",
+    reduce: (values) => numeric("", min).reduce(values.filter((value) => Number(value) > 0)),
+  },
   range: numeric("Range", (numbers) => max(numbers) - min(numbers)),
   diff: numeric("Difference", difference),
   delta: numeric("Delta", increase),

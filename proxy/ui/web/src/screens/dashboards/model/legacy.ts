@@ -5,6 +5,7 @@ import {
   type FieldOverride,
   lookup,
   type PanelJson,
+  type PanelOptions,
   type ThresholdStep,
   type ValueMapping,
 } from "./schema";
@@ -35,7 +36,16 @@ interface LegacyAxis {
   max?: string | number | null;
 }
 
+interface LegacyFieldOptions {
+  calcs?: string[];
+  defaults?: FieldConfig;
+  overrides?: FieldOverride[];
+  mappings?: ValueMapping[];
+  thresholds?: ThresholdStep[];
+}
+
 interface LegacyPanel extends PanelJson, LegacyStyle {
+  options?: PanelOptions & { fieldOptions?: LegacyFieldOptions };
   yaxes?: LegacyAxis[];
   y_formats?: string[];
   aliasColors?: Record<string, string>;
@@ -194,9 +204,21 @@ function upgradeMappings(panel: PanelJson): PanelJson {
   return { ...panel, fieldConfig: { ...panel.fieldConfig, defaults: { ...defaults, mappings } } };
 }
 
+/** The stat and gauge panels of Grafana 6 had their field options among the panel's options. */
+function upgradeFieldOptions(
+  panel: PanelJson,
+  { defaults, overrides, ...reduceOptions }: LegacyFieldOptions,
+): PanelJson {
+  const steps = [defaults?.thresholds, reduceOptions.thresholds].find(Array.isArray);
+  const config = { mappings: reduceOptions.mappings, ...defaults, ...(steps && { thresholds: { steps } }) };
+  const fieldConfig = panel.fieldConfig ?? { defaults: config, overrides };
+  return upgradeMappings({ ...panel, fieldConfig, options: { reduceOptions, ...panel.options } });
+}
+
 export function upgradePanel(json: PanelJson): PanelJson {
   const panel: LegacyPanel = json;
   const { type, options } = panel;
+  if (options?.fieldOptions) return upgradeFieldOptions(json, options.fieldOptions);
   if (type === "graph") return upgradeGraph(panel);
   if (type === "singlestat") return upgradeSinglestat(panel);
   if (type === "table-old" || (type === "table" && panel.styles && !options)) return upgradeTable(panel);

@@ -10,7 +10,7 @@ import { setTimeRange } from "../../../state/timeRange";
 import { setParams, useParam } from "../../../state/url";
 import { getReducer } from "../data/reducers";
 import { dashboardFormatter } from "../data/units";
-import { type PanelSeries, toCharts, toPanelSeries } from "./chartSeries";
+import { fillGaps, type PanelSeries, toCharts, toPanelSeries } from "./chartSeries";
 import { type Spike, SpikeLinks } from "./SpikeLinks";
 import { NoData } from "./ValueViews";
 import type { ViewProps } from "./viewProps";
@@ -28,8 +28,10 @@ export function SeriesView(props: ViewProps): ReactElement {
   const all = useMemo(() => toPanelSeries(frames, timeZone), [frames, timeZone]);
   const charts = useMemo(() => {
     const isolated = all.filter(({ name }) => name === isolatedName);
-    return toCharts(isolated.length > 0 ? isolated : all, timeZone);
-  }, [all, isolatedName, timeZone]);
+    const shown = isolated.length > 0 ? isolated : all;
+    const isFilled = panel.nullPointMode === "null as zero";
+    return toCharts(isFilled ? shown.map((line) => fillGaps(line, stepMs)) : shown, timeZone);
+  }, [all, isolatedName, panel, stepMs, timeZone]);
   if (all.length === 0) return <NoData panel={panel} />;
 
   const { showLegend = true, displayMode, placement, calcs = [] } = panel.options?.legend ?? {};

@@ -36,12 +36,22 @@ export function toPanelSeries(frames: Frame[], timeZone: string): PanelSeries[] 
       color: (isFixed && toColor(color.fixedColor)) || seriesColor(key),
       points: toPoints(frame, field),
       format: dashboardFormatter(unit, decimals, timeZone),
-      stack: isStacked ? String(custom.stacking?.group || "A") : undefined,
+      stack: isStacked ? String(custom.stacking?.group ?? "A") : undefined,
       fillOpacity: Math.min(MAX_FILL_OPACITY, (custom.fillOpacity ?? 0) / 100),
       isDashed: (custom.lineStyle?.fill ?? "solid") !== "solid",
       isMirrored: custom.transform === "negative-Y",
     };
   });
+}
+
+/** Draws the gaps within a series as zeros. The legend still describes the stored values. */
+export function fillGaps(line: PanelSeries, stepMs: number): PanelSeries {
+  const points = line.points.flatMap(([timeMs, value], index): SeriesPoint[] => {
+    const nextMs = line.points[index + 1]?.[0] ?? timeMs;
+    const length = Math.max(1, Math.round((nextMs - timeMs) / stepMs));
+    return Array.from({ length }, (_, step) => [timeMs + step * stepMs, step === 0 ? value || 0 : 0]);
+  });
+  return { ...line, points };
 }
 
 /** Replaces each value with its share of the total at that time. */

@@ -1,0 +1,117 @@
+// Units, reducers, transformations, overrides and value mappings.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { PanelJson, Transformation } from "../model/schema";
+import { prepareFrames } from "./display";
+import { type Frame, rowIndexes, toTableFrame } from "./frames";
+import { getReducer } from "./reducers";
+import { dashboardFormatter } from "./units";
+import { noDataText, toPanelValues } from "./values";
+
+function table(refId: string, valuesByPod: Record<string, number>): Frame {
+  const series = Object.entries(valuesByPod).map(([pod, value]) => ({
+    labels: { app: "shop", pod },
+    points: [[1, value] as const],
+  }));
+  return toTableFrame(series, refId, `Value #${refId}`);
+}
+
+const FRAMES = [table("A", { a: 1, b: 4 }), table("B", { b: 8, c: 2 })];
+
+/** Returns the first frame of the result as lines of comma-separated values. */
+function transform(...transformations: Transformation[]): string[] {
+  const [frame = { refId: "", fields: [] }] = prepareFrames(FRAMES, { transformations }, new Map());
+  const rows = rowIndexes(frame).map((row) => frame.fields.map(({ values }) => values[row]).join());
+  return [frame.fields.map(({ name }) => name).join(), ...rows];
+}
+
+test("units scale as in Grafana", () => {
+  const cases: [string, number, string][] = [
+    ["bytes", 1536, "1.50 KiB"],
+    ["decbytes", 1536, "1.54 kB"],
+    ["kbytes", 2048, "2 MiB"],
+    ["Bps", 2e6, "2 MB/s"],
+    ["percentunit", 0.07, "7%"],
+    ["short", 1_234_567, "1.23 Mil"],
+    ["reqps", 1500, "1.50K req/s"],
+    ["s", 0.25, "250 ms"],
+    ["ms", 90_000, "1.50 min"],
+    ["dtdurations", 7300, "2 hours"],
+    ["dateTimeAsIso", 86_400_000, "1970-01-02 00:00:00"],
+    ["widgets", 3, "3 widgets"],
+    ["constructor", 3, "3 constructor"],
+  ];
+  for (const [unit, value, text] of cases) assert.equal(dashboardFormatter(unit, null, "UTC")(value), text);
+});
+
+test("reducers skip missing values, except for `last` and `count`", () => {
+  const reduce = (name: string): unknown => getReducer(name).reduce([2, Number.NaN, 6, 1, null]);
+  assert.deepEqual(["mean", "lastNotNull", "last", "count", "delta"].map(reduce), [3, 1, null, 5, 5]);
+});
+
+test("merge combines the rows with equal labels", () => {
+  const expected = ["Time,app,pod,Value #A,Value #B", "1,shop,a,1,", "1,shop,b,4,8", "1,shop,c,,2"];
+  assert.deepEqual(transform({ id: "merge" }), expected);
+});
+
+test("a join numbers repeated names, to which later transformations refer", () => {
+  const rows = transform(
+    { id: "joinByField", options: { byField: "pod" } },
+    {
+      id: "calculateField",
+      options: {
+        mode: "binary",
+        alias: "Share",
+        binary: { left: "Value #A", operator: "/", right: "Value #B" },
+      },
+    },
+    {
+      id: "organize",
+      options: {
+        excludeByName: { Time: true, "app 2": true },
+        renameByName: { "app 1": "App" },
+        indexByName: { Share: 0 },
+      },
+    },
+    { id: "sortBy", options: { sort: [{ field: "Value #A", desc: true }] } },
+  );
+  assert.deepEqual(rows, ["Share,pod,App,Value #A,Value #B", "0.5,b,shop,4,8", ",a,shop,1,", ",c,,,2"]);
+});
+
+test("groupBy aggregates each group", () => {
+  const fields = {
+    app: { operation: "groupby" },
+    "Value #A": { operation: "aggregate", aggregations: ["sum"] },
+  };
+  assert.deepEqual(transform({ id: "groupBy", options: { fields } }), ["app,Value #A (sum)", "shop,5"]);
+});
+
+test("unsupported features are named instead of skipped", () => {
+  assert.throws(() => transform({ id: "regression" }), /Not supported: transformation "regression"/);
+  assert.throws(() => getReducer("variance"), /reducer "variance"/);
+  const fieldConfig = { overrides: [{ matcher: { id: "byMagic" } }] };
+  assert.throws(() => prepareFrames([], { fieldConfig }, new Map()), /matcher "byMagic"/);
+});
+
+test("overrides, thresholds and mappings decide the text and the color", () => {
+  const steps = [{ color: "green" }, { value: 4, color: "dark-red" }];
+  const panel: PanelJson = {
+    fieldConfig: {
+      defaults: {
+        unit: "s",
+        thresholds: { steps },
+        mappings: [{ type: "special", options: { match: "null", result: { text: "Off" } } }],
+      },
+      overrides: [
+        { matcher: { id: "byRegexp", options: "/#B/" }, properties: [{ id: "unit", value: "bytes" }] },
+      ],
+    },
+  };
+  const values = toPanelValues(prepareFrames(FRAMES, panel, new Map()), panel, "UTC");
+  assert.deepEqual(
+    values.map(({ text, color }) => `${text} ${color}`),
+    ["4 s --error", "2 B --ok"],
+  );
+  assert.equal(noDataText(panel), "Off");
+});

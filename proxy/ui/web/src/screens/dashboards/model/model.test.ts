@@ -1,0 +1,133 @@
+// Variables, steps, data sources, layout and legacy formats.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { ApiRequest } from "../../../api/client";
+import { HOUR_MS } from "../../../lib/time";
+import { interpolate, type Variables } from "./interpolate";
+import { appendPanel, flattenPanels, placePanels, toSections, withPanels } from "./layout";
+import { upgradePanel } from "./legacy";
+import { type DashboardJson, type PanelJson, parseDashboard, type VariableJson } from "./schema";
+import { type PanelQuery, planQueries } from "./targets";
+import { extractOptions, resolveVariables } from "./variables";
+
+const range = { startMs: 0, endMs: HOUR_MS };
+
+function resolve(
+  list: VariableJson[],
+  search = "",
+  respond = (_: ApiRequest): unknown => [],
+): Promise<Variables> {
+  const fetch = async <T>(request: ApiRequest): Promise<T> => respond(request) as T;
+  return resolveVariables({
+    dashboard: { title: "", templating: { list } },
+    range,
+    search: new URLSearchParams(search),
+    fetch,
+  });
+}
+
+function plan(panel: PanelJson, dashboard?: Partial<DashboardJson>): PanelQuery[] {
+  const context = { dashboard: { title: "", ...dashboard }, variables: new Map(), range, scrapeMs: 15_000 };
+  return planQueries(panel, context, 600);
+}
+
+test("variables are escaped for the query language", async () => {
+  const host = { name: "host", type: "custom", query: "a.b,c", multi: true, includeAll: true };
+  const all = await resolve([host]);
+  assert.equal(interpolate("$host [[host]] $1 $other", all, "promql"), "(a\\\\.b|c) (a\\\\.b|c) $1 $other");
+  assert.equal(interpolate("$host", all, "logql"), "a\\\\.b|c");
+  assert.equal(interpolate("$host", all, "sql"), "'a.b','c'");
+  assert.equal(interpolate("$host", all), "All");
+  assert.equal(interpolate("$host", await resolve([host], "var-host=a.b"), "promql"), "a\\\\.b");
+  assert.equal(interpolate("$host", await resolve([{ ...host, allValue: ".+" }]), "promql"), ".+");
+});
+
+test("a chained variable follows its parent, and drops a selection that no longer exists", async () => {
+  const list = [
+    { name: "pod", type: "query", query: 'label_values(up{job="$job",a=~"x,y"}, pod)' },
+    { name: "job", type: "query", query: { query: "label_values(job)" } },
+  ];
+  const variables = await resolve(list, "var-job=web&var-pod=db-1", ({ path, params }) =>
+    path.includes("/job/") ? ["db", "web"] : params?.["match[]"] === 'up{job="web",a=~"x,y"}' && ["web-1"],
+  );
+  assert.equal(interpolate("$job $pod", variables), "web web-1");
+});
+
+test("a failed variable fails the queries that use it, and a cycle ends", async () => {
+  const list = [
+    { name: "a", type: "custom", query: "$b" },
+    { name: "b", type: "custom", query: "$a" },
+    { name: "c", type: "query", datasource: { type: "mysql" } },
+  ];
+  const variables = await resolve(list);
+  assert.throws(
+    () => interpolate("$c", variables, "promql"),
+    /Variable c: Not supported: data source "mysql"/,
+  );
+});
+
+test("a variable's regular expression filters and extracts", () => {
+  const values = (regex: string, sort?: number): string[] =>
+    extractOptions(["n10:80", "n9:80", "xn1"], regex, sort).map(({ value }) => value);
+  assert.deepEqual(values("n.*"), ["n10:80", "n9:80"]);
+  assert.deepEqual(values("/(n\\d+)/g", 3), ["n1", "n9", "n10"]);
+  assert.deepEqual(values("/(?<text>.*):(?<value>.*)/"), ["80"]);
+});
+
+test("the step and the rate interval follow the minimum intervals", () => {
+  const expr = "$__interval $__rate_interval $__range";
+  assert.equal(plan({ targets: [{ expr }] })[0]?.text, "15s 1m 3600s");
+  assert.equal(plan({ targets: [{ expr, interval: "1m" }] })[0]?.text, "1m 4m 3600s");
+  assert.equal(plan({ interval: ">2m", targets: [{ expr }] })[0]?.text, "2m 135s 3600s");
+  assert.equal(plan({ maxDataPoints: 60, targets: [{ expr, intervalFactor: 2 }] })[0]?.text, "2m 75s 3600s");
+});
+
+test("data sources are resolved by type, and unknown ones are named", () => {
+  const __inputs = [{ name: "LOGS", pluginId: "loki" }];
+  assert.equal(plan({ datasource: "$LOGS", targets: [{ expr: '{a="b"}' }] }, { __inputs })[0]?.kind, "logs");
+  assert.throws(() => plan({ targets: [{ datasource: { type: "graphite" } }] }), /data source "graphite"/);
+  assert.throws(() => plan({ targets: [{ datasource: { uid: "__expr__" } }] }), /server-side expressions/);
+});
+
+test("repeated panels share the width and move later panels down", async () => {
+  const variables = await resolve([{ name: "n", type: "custom", query: "a,b,c", includeAll: true }]);
+  const panels = [{ repeat: "n", maxPerRow: 2, gridPos: { x: 0, y: 0, w: 6, h: 4 } }, {}];
+  const positions = placePanels(panels, { key: "", variables }).map(({ position }) =>
+    Object.values(position).join(),
+  );
+  assert.deepEqual(positions, ["0,0,12,4", "12,0,12,4", "0,4,12,4", "0,8,12,8"]);
+});
+
+test("editing preserves unknown fields and collapsed rows", () => {
+  const inner = { id: 7, extra: 1, gridPos: { x: 0, y: 1, w: 6, h: 4 } };
+  const row = {
+    type: "row",
+    collapsed: true,
+    extra: 2,
+    gridPos: { x: 0, y: 0, w: 24, h: 1 },
+    panels: [inner],
+  };
+  const dashboard = { title: "", schemaVersion: 39, extra: 3, panels: [row] };
+  assert.deepEqual(withPanels(dashboard, flattenPanels(dashboard)), dashboard);
+  assert.equal(appendPanel(flattenPanels(dashboard), {}).at(-1)?.id, 8);
+});
+
+test("legacy rows and panels are converted", () => {
+  const [section] = toSections({
+    title: "",
+    rows: [{ height: "150px", panels: [{ span: 8 }, { span: 6 }] }],
+  });
+  assert.deepEqual(section?.panels[1]?.gridPos, { x: 0, y: 4, w: 12, h: 4 });
+
+  const stat = upgradePanel({ type: "singlestat", format: "s", valueName: "avg" } as PanelJson);
+  assert.deepEqual(
+    [stat.type, stat.fieldConfig?.defaults?.unit, stat.options?.reduceOptions?.calcs],
+    ["stat", "s", ["mean"]],
+  );
+});
+
+test("envelopes are removed, and schema v2 is rejected", () => {
+  assert.deepEqual(parseDashboard('{"dashboard":{"title":"A"}}'), { title: "A" });
+  assert.throws(() => parseDashboard('{"spec":{"title":"A","elements":{}}}'), /Classic/);
+});

@@ -1,0 +1,228 @@
+// Dashboards: import, variables, untrusted text, editing, conflicts, versions, deletion and "Add to dashboard".
+
+import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
+import { after, test } from "node:test";
+import type { Locator, Page } from "playwright-core";
+import { msToNanos } from "../src/lib/time";
+import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
+import { poll, startServer } from "./support/server";
+import { post, sendLogs, sendSamples } from "./support/telemetry";
+
+const server = await startServer();
+after(async () => {
+  await closeBrowser();
+  await server.stop();
+});
+
+// One sample per minute, as OpenTelemetry SDKs export them.
+const target = { url: server.url, headers: { "X-Scope-OrgID": "shop" } };
+const nowMs = Date.now();
+const samples = Array.from({ length: 20 }, (_, minute) => {
+  const timeMs = nowMs - (19 - minute) * 60_000;
+  return [
+    `queue_bytes{service_name="cart"} 2048 ${timeMs}`,
+    `queue_bytes{service_name="mail"} 3145728 ${timeMs}`,
+    `orders_total{service_name="cart"} ${minute * 120} ${timeMs}`,
+  ];
+});
+await sendSamples(target, samples.flat());
+await sendLogs(target, { service_name: "cart" }, [[msToNanos(nowMs - 60_000), "card declined"]]);
+
+const QUEUE = { expr: 'queue_bytes{service_name=~"$service"}', legendFormat: "{{service_name}}" };
+const MARKDOWN = "**Runbook** [bad](javascript:alert(1)) ![logo](https://example.com/a.png) <img src=x>";
+const PANELS = [
+  {
+    type: "stat",
+    title: "Queue",
+    targets: [QUEUE],
+    fieldConfig: { defaults: { unit: "bytes" } },
+    vendorField: 1,
+  },
+  {
+    type: "graph",
+    title: "Orders",
+    targets: [{ expr: "rate(orders_total[$__rate_interval])" }],
+    yaxes: [{ format: "ops" }],
+    legend: { values: true, max: true },
+  },
+  { type: "text", title: "Notes", options: { content: MARKDOWN } },
+  { type: "stat", title: "Forecast", targets: [QUEUE], transformations: [{ id: "regression" }] },
+  {
+    type: "logs",
+    title: "Lines",
+    datasource: { type: "loki" },
+    targets: [{ expr: '{service_name="cart"}' }],
+  },
+  { type: "table", title: "Sizes", targets: [{ ...QUEUE, format: "table", instant: true }] },
+].map((panel, index) => ({
+  ...panel,
+  gridPos: { x: (index % 2) * 12, y: Math.floor(index / 2) * 6, w: 12, h: 6 },
+}));
+const DISTANT_PANELS = [
+  { type: "text", title: "Spacer", gridPos: { x: 0, y: 18, w: 24, h: 30 } },
+  {
+    type: "stat",
+    title: "Distant",
+    targets: [{ expr: "vector(4711)" }],
+    gridPos: { x: 0, y: 48, w: 6, h: 4 },
+  },
+];
+const VARIABLE = {
+  name: "service",
+  type: "query",
+  query: "label_values(queue_bytes, service_name)",
+  includeAll: true,
+};
+
+function createDashboard(uid: string) {
+  const panels = [...PANELS, ...DISTANT_PANELS];
+  return {
+    uid,
+    title: `Shop ${uid}`,
+    time: { from: "now-15m", to: "now" },
+    templating: { list: [VARIABLE] },
+    panels,
+  };
+}
+
+function store(dashboard: object): Promise<unknown> {
+  return post(
+    target,
+    "/grafana/api/dashboards/db",
+    "application/json",
+    JSON.stringify({ dashboard, overwrite: true }),
+  );
+}
+
+function panel(page: Page, name: string): Locator {
+  return page.getByRole("region", { name, exact: true });
+}
+
+function press(scope: Page | Locator, name: string): Promise<void> {
+  return scope.getByRole("button", { name, exact: true }).click();
+}
+
+async function exportJson(page: Page): Promise<ReturnType<typeof createDashboard>> {
+  const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Export")]);
+  return JSON.parse(await readFile(await download.path(), "utf8"));
+}
+
+async function drag(page: Page, handle: Locator, x: number, y: number): Promise<void> {
+  await handle.hover();
+  const box = await poll("the handle's position", () => handle.boundingBox());
+  await page.mouse.down();
+  await page.mouse.move(box.x + box.width / 2 + x, box.y + box.height / 2 + y, { steps: 5 });
+  await page.mouse.up();
+}
+
+test("an uploaded dashboard shows its values, queries only visible panels, and leads to logs", () =>
+  walk(`${server.url}/ui/dashboards?tenant=shop`, async (page) => {
+    const dashboard = createDashboard("upload");
+    await press(page, "Import");
+    const file = {
+      name: "shop.json",
+      mimeType: "application/json",
+      buffer: Buffer.from(JSON.stringify(dashboard)),
+    };
+    await page.locator("input[type=file]").setInputFiles(file);
+    await press(page.getByRole("dialog"), "Import");
+
+    await panel(page, "Queue").getByText("2 KiB").waitFor();
+    await panel(page, "Orders")
+      .getByText(/^2(\.00)? ops\/s$/)
+      .waitFor();
+    await panel(page, "Forecast").getByText('Not supported: transformation "regression"').waitFor();
+    await panel(page, "Lines").getByText("card declined").waitFor();
+    await panel(page, "Sizes").getByText("3145728").waitFor();
+    assert.equal(await panel(page, "Notes").locator("strong").innerText(), "Runbook");
+    assert.equal(await panel(page, "Notes").locator("a, img").count(), 0);
+    assert.deepEqual((await exportJson(page)).panels, dashboard.panels);
+    await assertAccessible(page);
+
+    await press(page, "service: All");
+    await page.getByRole("option", { name: "mail" }).click();
+    await poll("only the selected service", async () =>
+      /^Queue\s+3 MiB$/.test(await panel(page, "Queue").innerText()),
+    );
+    assert.match(page.url(), /var-service=mail/);
+
+    assert(!(await page.requests()).some((request) => request.url().includes("4711")));
+    await panel(page, "Distant").scrollIntoViewIfNeeded();
+    await panel(page, "Distant").getByText("4711").waitFor();
+
+    await panel(page, "Orders").scrollIntoViewIfNeeded();
+    await panel(page, "Orders").getByRole("application").click();
+    await page.getByRole("navigation", { name: "Selection" }).getByRole("link", { name: "Logs" }).click();
+    await poll(
+      "the service's logs",
+      () => new URL(page.url()).searchParams.get("q") === '{service_name="cart"}',
+    );
+  }));
+
+test("editing preserves unknown fields, detects a conflict, and can be undone", async () => {
+  await store(createDashboard("edit"));
+  const steps = async (page: Page): Promise<void> => {
+    await press(page, "Edit");
+    await press(page, "Edit Queue");
+    await page.getByRole("dialog").getByLabel("Unit").fill("decbytes");
+    await press(page, "Apply");
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+    await drag(page, page.locator(".react-resizable-handle").first(), 0, 76);
+    await drag(page, panel(page, "Orders").getByRole("heading"), -680, 0);
+    await press(page, "Remove Forecast");
+
+    await store({ ...createDashboard("edit"), title: "Changed elsewhere" });
+    await press(page, "Save");
+    await press(page.getByRole("dialog"), "Save");
+    await press(page, "Overwrite");
+    await page.getByRole("button", { name: "Export" }).waitFor();
+    await panel(page, "Queue").getByText("2.05 kB").waitFor();
+    const { panels } = await exportJson(page);
+    const find = (name: string) => panels.find(({ title }) => title === name);
+    assert.deepEqual(
+      [find("Queue")?.gridPos.h, find("Orders")?.gridPos.x, find("Forecast")],
+      [8, 0, undefined],
+    );
+    assert.match(JSON.stringify(find("Queue")), /"vendorField":1/);
+
+    await press(page, "Versions");
+    await page.getByRole("link", { name: "Version 1" }).click();
+    await press(page, "Restore this version");
+    await press(page, "Restore");
+    await page.getByRole("button", { name: "Edit", exact: true }).waitFor();
+    await panel(page, "Queue").getByText("2 KiB").waitFor();
+
+    await page.goto(`${server.url}/ui/dashboards?tenant=shop`);
+    await press(page, "Delete Shop edit");
+    await press(page, "Delete");
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+    await page.getByRole("radio", { name: "Recently deleted" }).click();
+    await press(page, "Restore Shop edit");
+    await press(page, "Restore");
+    await panel(page, "Queue").getByText("2 KiB").waitFor();
+  };
+  await walk(`${server.url}/ui/dashboard?tenant=shop&uid=edit`, steps, { expectsFailedRequests: true });
+});
+
+test("a chart and a SQL result are added to a dashboard", () =>
+  walk(`${server.url}/ui/metrics?tenant=shop&q=queue_bytes`, async (page) => {
+    async function startAdding(title: string): Promise<void> {
+      await settle(page);
+      await page.getByRole("button", { name: "Request options" }).last().click();
+      await page.getByRole("menuitem", { name: "Add to dashboard" }).click();
+      await page.getByLabel("Panel title").fill(title);
+    }
+    await startAdding("Queues");
+    await page.getByLabel("Dashboard title").fill("Collected");
+    await press(page, "Add");
+    await panel(page, "Queues").getByRole("application").waitFor();
+
+    await page.goto(`${server.url}/ui/sql?tenant=shop&q=SELECT 6 * 7 AS answer`);
+    await startAdding("Answer");
+    await page.getByRole("dialog").getByText("New dashboard").first().click();
+    await page.getByRole("option", { name: "Collected" }).click();
+    await press(page, "Add");
+    await panel(page, "Answer").getByText("42").waitFor();
+    await panel(page, "Queues").getByRole("application").waitFor();
+  }));
