@@ -43,6 +43,8 @@ export interface HeatmapProps {
   height?: number;
   /** Formats the bounds of the rows. */
   formatValue?: ValueFormatter;
+  /** Names the values if they are not counts per step. */
+  scaleLabel?: string;
   markers?: readonly ChartMarker[];
   selection?: HeatmapSelection;
   /** Called with a dragged box, widened to whole cells. Without it, dragging selects a time range. */
@@ -151,7 +153,10 @@ export function Heatmap(props: HeatmapProps): ReactElement {
       >
         {selection && <SelectionBox drawing={drawing} rows={rows} selection={selection} />}
       </Plot>
-      <ColorScale maxCount={drawing.maxCount} stepMs={stepMs} />
+      <ColorScale
+        maxCount={drawing.maxCount}
+        label={props.scaleLabel ?? `Count per ${toDurationLiteral(stepMs)}`}
+      />
     </div>
   );
 }
@@ -173,13 +178,16 @@ function SelectionBox(props: {
   );
 }
 
-function ColorScale({ maxCount, stepMs }: { maxCount: number; stepMs: number }): ReactElement {
-  const counts = new Set(SCALE_LEVELS.map((level) => Math.round(level * maxCount)));
+function ColorScale({ maxCount, label }: { maxCount: number; label: string }): ReactElement {
+  // Rates can be less than 1.
+  const counts = new Set(
+    SCALE_LEVELS.map((level) => (maxCount < 1 ? level * maxCount : Math.round(level * maxCount))),
+  );
   return (
     <div className="chart-scale">
       {maxCount > 0 && (
         <>
-          <span className="truncate">Count per {toDurationLiteral(stepMs)}</span>
+          <span className="truncate">{label}</span>
           {[...counts].map((count) => (
             <span key={count} className="chart-scale-step numeric">
               <span className="swatch" style={{ opacity: countOpacity(count, maxCount) }} />

@@ -36,7 +36,7 @@ test("units scale as in Grafana", () => {
     ["short", 1_234_567, "1.23 Mil"],
     ["reqps", 1500, "1.50K req/s"],
     ["s", 0.25, "250 ms"],
-    ["ms", 90_000, "1.50 min"],
+    ["ms", 90_000, "1.50 mins"],
     ["dtdurations", 7300, "2 hours"],
     ["dateTimeAsIso", 86_400_000, "1970-01-02 00:00:00"],
     ["widgets", 3, "3 widgets"],

@@ -29,6 +29,8 @@ const NAMED_COLORS: Record<string, ColorToken> = {
   purple: "--series-3",
   text: "--text",
 };
+const MIN_BRIGHTNESS = 80;
+const MAX_BRIGHTNESS = 180;
 const COMPARISONS = {
   eq: "equal",
   neq: "notEqual",
@@ -52,13 +54,22 @@ const MATCHERS: Record<string, (field: Field, options: never, frame: Frame) => b
   },
 };
 
+/** Limits the brightness of a literal color, so that it is visible in both themes. */
+function toVisibleColor(channels: number[]): ColorToken {
+  const [red = 0, green = 0, blue = 0] = channels;
+  const brightness = 0.3 * red + 0.6 * green + 0.1 * blue;
+  const shift = clamp(brightness, MIN_BRIGHTNESS, MAX_BRIGHTNESS) - brightness;
+  const shifted = channels.map((channel) => Math.round(clamp(channel + shift, 0, 255)));
+  return `#${shifted.map((channel) => channel.toString(16).padStart(2, "0")).join("")}`;
+}
+
 export function toColor(name: unknown): ColorToken | undefined {
   const text = String(name);
-  if (/^#[\da-f]{6}/i.test(text)) return `#${text.slice(1, 7)}`;
+  const digits = /^#([\da-f]{2})([\da-f]{2})([\da-f]{2})/i.exec(text)?.slice(1);
+  if (digits) return toVisibleColor(digits.map((pair) => Number.parseInt(pair, 16)));
+
   const channels = /^rgba?\((\d+),\s*(\d+),\s*(\d+)(?!\d|,\s*0\))/.exec(text)?.slice(1);
-  if (channels)
-    return `#${channels.map((channel) => Number(channel).toString(16).padStart(2, "0")).join("")}`;
-  return lookup(NAMED_COLORS, text.replace(/.*-/, ""));
+  return channels ? toVisibleColor(channels.map(Number)) : lookup(NAMED_COLORS, text.replace(/.*-/, ""));
 }
 
 function configureField(field: Field, frame: Frame, panel: PanelJson, variables: Variables): Field {

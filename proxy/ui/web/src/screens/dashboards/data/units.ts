@@ -44,13 +44,15 @@ function scaled(scale: Scale, size = 1): UnitFormat {
   return (value, decimals) => {
     const magnitude = Math.abs(value || 1) * size;
     const [divisor = 1, suffix = ""] = scale.findLast(([step]) => step <= magnitude) ?? scale[0] ?? [];
-    return `${toFixed(Number(((value * size) / divisor).toPrecision(15)), decimals)}${suffix}`;
+    const text = toFixed(Number(((value * size) / divisor).toPrecision(15)), decimals);
+    const isPlural = scale === TIME_SCALE && divisor >= 60 && text !== "1";
+    return `${text}${suffix}${isPlural ? "s" : ""}`;
   };
 }
 
-function si(unit: string, power = 0, hasFractions = false): UnitFormat {
+function si(unit: string, power = 0): UnitFormat {
   const scale: Scale = SI_PREFIXES.map((prefix, index) => [1000 ** (index - 3), ` ${prefix}${unit}`]);
-  return scaled(hasFractions ? scale : scale.slice(3), 1000 ** power);
+  return scaled(scale, 1000 ** power);
 }
 
 function binary(unit: string, power = 0): UnitFormat {
@@ -127,9 +129,9 @@ const UNITS: Record<string, UnitFormat> = {
   ...family("binBps KiBs MiBs GiBs TiBs", (power) => binary("B/s", power)),
   ...family("Bps KBs MBs GBs TBs", (power) => si("B/s", power)),
   ...family("bps Kbits Mbits Gbits Tbits", (power) => si("b/s", power)),
-  ...family("watt kwatt megwatt", (power) => si("W", power, true)),
-  ...family("watth kwatth", (power) => si("Wh", power, true)),
-  ...each({ hertz: "Hz", volt: "V", amp: "A", joule: "J", voltamp: "VA" }, (unit) => si(unit, 0, true)),
+  ...family("watt kwatt megwatt", (power) => si("W", power)),
+  ...family("watth kwatth", (power) => si("Wh", power)),
+  ...each({ hertz: "Hz", volt: "V", amp: "A", joule: "J", voltamp: "VA" }, (unit) => si(unit)),
   ...each(
     { ops: " ops/s", reqps: " req/s", rps: " rd/s", wps: " wr/s", iops: " io/s", cps: " c/s" },
     counted,
@@ -137,7 +139,7 @@ const UNITS: Record<string, UnitFormat> = {
   ...each({ eps: " evt/s", mps: " msg/s", recps: " rec/s", rowsps: " rows/s" }, counted),
   ...each({ opm: " ops/m", reqpm: " req/m", rpm: " rd/m", wpm: " wr/m", cpm: " c/m" }, counted),
   ...each(
-    { percent: "%", humidity: "%H", celsius: " °C", fahrenheit: " °F", kelvin: " K", rotrpm: " rpm" },
+    { percent: "%", humidity: " %H", celsius: " °C", fahrenheit: " °F", kelvin: " K", rotrpm: " rpm" },
     suffixed,
   ),
   ...each({ currencyUSD: "$", currencyEUR: "€", currencyGBP: "£" }, (sign) => prefixed(sign, counted(""))),
@@ -146,8 +148,8 @@ const UNITS: Record<string, UnitFormat> = {
   dtdurations: formatDuration,
   dtdurationms: (ms, decimals) => formatDuration(ms / 1000, decimals),
   dthms: formatClockDuration,
-  clocks: formatClockDuration,
-  clockms: (ms) => formatClockDuration(ms / 1000),
+  clocks: scaled(TIME_SCALE),
+  clockms: scaled(TIME_SCALE, 1e-3),
   dtdhms: (seconds) => `${Math.trunc(seconds / 86_400)} d ${formatClockDuration(seconds % 86_400)}`,
   dateTimeFromNow: (ms) => `${ms > Date.now() ? "in " : ""}${formatDuration((ms - Date.now()) / 1000, 0)}`,
 };
@@ -160,7 +162,7 @@ const CUSTOM_UNITS: Record<string, (text: string) => UnitFormat> = {
   time: () => formatDate,
   si(text) {
     const index = text.length > 1 ? SI_PREFIXES.indexOf(text.charAt(0)) : -1;
-    return index < 0 ? si(text, 0, true) : si(text.slice(1), index - 3, true);
+    return index < 0 ? si(text) : si(text.slice(1), index - 3);
   },
 };
 

@@ -215,6 +215,7 @@ export function HeatmapView({
         label={title || "Heatmap"}
         {...{ rows, range, stepMs, formatValue, markers }}
         height={size.height}
+        scaleLabel={calculate ? undefined : "Value"}
         onSelect={select}
       />
       {spike && <SpikeLinks spike={spike} queries={queries} onClose={() => setSpike(undefined)} />}
