@@ -26,10 +26,10 @@ const englishOnly = {
 
 /**
  * Returns the files of the UI by their path below /ui/.
- * @param {{ isDevelopment?: boolean }} [options]
+ * @param {{ isDevelopment?: boolean, external?: string[] }} [options] `external` omits modules, to measure their size.
  * @returns {Promise<Map<string, Uint8Array | string>>}
  */
-export async function bundle({ isDevelopment = false } = {}) {
+export async function bundle({ isDevelopment = false, external = [] } = {}) {
   const { outputFiles, metafile } = await build({
     absWorkingDir: ROOT,
     entryPoints: ["src/main.tsx"],
@@ -41,6 +41,7 @@ export async function bundle({ isDevelopment = false } = {}) {
     define: { "process.env.NODE_ENV": isDevelopment ? '"development"' : '"production"' },
     target: ["chrome117", "firefox124", "safari17.4"],
     plugins: [englishOnly],
+    external,
     format: "esm",
     bundle: true,
     splitting: true,

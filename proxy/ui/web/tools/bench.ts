@@ -101,11 +101,12 @@ async function benchDemo(): Promise<void> {
 
   const url = `${demo.url}/ui/overview`;
   await walk(url, benchScripts);
-  const assets = [...(await bundle())];
-  const isDashboardCode = ([name]: [string, unknown]): boolean => name.includes("Dashboard");
-  const sizeOf = (files: typeof assets): number => gzipKilobytes(files.map(([, contents]) => contents));
-  report("Dashboard screens (gzip)", 100, "KB", sizeOf(assets.filter(isDashboardCode)));
-  report("All other assets (gzip)", 700, "KB", sizeOf(assets.filter((file) => !isDashboardCode(file))));
+  const allKilobytes = gzipKilobytes([...(await bundle()).values()]);
+  const otherKilobytes = gzipKilobytes([
+    ...(await bundle({ external: ["../screens/dashboards/*"] })).values(),
+  ]);
+  report("All assets without dashboards (gzip)", 700, "KB", otherKilobytes);
+  report("Dashboard assets (gzip)", 120, "KB", allKilobytes - otherKilobytes);
   const target = { selector: 'table[aria-label="Services"] tbody tr', since: "navigation" } as const;
   await reportMedian("First usable screen, including server time", 1000, () => measure(url, target));
   await demo.stop();

@@ -205,7 +205,35 @@ test("editing preserves unknown fields, detects a conflict, and can be undone", 
   await walk(`${server.url}/ui/dashboard?tenant=shop&uid=edit`, steps, { expectsFailedRequests: true });
 });
 
-test("a chart and a SQL result are added to a dashboard", () =>
+test("a new dashboard gets a variable and a panel with a threshold", () =>
+  walk(`${server.url}/ui/dashboards?tenant=shop`, async (page) => {
+    const dialog = page.getByRole("dialog");
+    await press(page, "New dashboard");
+    await dialog.getByLabel("Title").fill("Fresh");
+    await press(page, "Create");
+
+    await press(page, "Settings and variables");
+    await press(page, "Add variable");
+    await dialog.getByLabel("Variable name").fill("service");
+    await dialog.getByLabel("Variable query").fill(VARIABLE.query);
+    await press(page, "Apply");
+
+    await press(page, "Add panel");
+    await dialog.getByRole("textbox", { name: "Title" }).fill("Backlog");
+    await dialog.getByRole("textbox", { name: "Query A" }).fill(QUEUE.expr);
+    await dialog.getByLabel("Unit").fill("bytes");
+    await press(page, "Add threshold");
+    await dialog.getByRole("textbox", { name: "Threshold 1" }).fill("4096");
+    await press(page, "Apply");
+
+    await press(page, "Save");
+    await press(dialog, "Save");
+    await page.getByRole("button", { name: "Export" }).waitFor();
+    await page.getByRole("button", { name: "service: cart" }).waitFor();
+    await panel(page, "Backlog").getByText("Threshold 4 KiB").waitFor();
+  }));
+
+test("a chart, a log search and a SQL result are added to a dashboard", () =>
   walk(`${server.url}/ui/metrics?tenant=shop&q=queue_bytes`, async (page) => {
     async function startAdding(title: string): Promise<void> {
       await settle(page);
@@ -218,11 +246,16 @@ test("a chart and a SQL result are added to a dashboard", () =>
     await press(page, "Add");
     await panel(page, "Queues").getByRole("application").waitFor();
 
-    await page.goto(`${server.url}/ui/sql?tenant=shop&q=SELECT 6 * 7 AS answer`);
-    await startAdding("Answer");
-    await page.getByRole("dialog").getByText("New dashboard").first().click();
-    await page.getByRole("option", { name: "Collected" }).click();
-    await press(page, "Add");
-    await panel(page, "Answer").getByText("42").waitFor();
+    for (const [screen, query, text] of [
+      ["logs", '{service_name="cart"}', "card declined"],
+      ["sql", "SELECT 6 * 7 AS answer", "42"],
+    ] as const) {
+      await page.goto(`${server.url}/ui/${screen}?tenant=shop&q=${encodeURIComponent(query)}`);
+      await startAdding(screen);
+      await page.getByRole("dialog").getByText("New dashboard").first().click();
+      await page.getByRole("option", { name: "Collected" }).click();
+      await press(page, "Add");
+      await panel(page, screen).getByText(text).waitFor();
+    }
     await panel(page, "Queues").getByRole("application").waitFor();
   }));

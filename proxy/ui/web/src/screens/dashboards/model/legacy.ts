@@ -145,8 +145,11 @@ function upgradeGraph(panel: LegacyPanel): PanelJson {
   return {
     ...panel,
     type: "timeseries",
-    fieldConfig: { defaults: { ...left, decimals: panel.decimals, custom }, overrides },
-    options: { legend: { showLegend: legend.show, placement, calcs } },
+    fieldConfig: {
+      defaults: { ...panel.fieldConfig?.defaults, ...left, decimals: panel.decimals, custom },
+      overrides,
+    },
+    options: { ...panel.options, legend: { showLegend: legend.show, placement, calcs } },
   };
 }
 
@@ -162,7 +165,7 @@ function upgradeSinglestat(panel: LegacyPanel): PanelJson {
   return {
     ...panel,
     type: gauge?.show ? "gauge" : "stat",
-    fieldConfig: { defaults: { ...toStyleConfig(panel), ...bounds, unit } },
+    fieldConfig: { defaults: { ...panel.fieldConfig?.defaults, ...toStyleConfig(panel), ...bounds, unit } },
     options: {
       reduceOptions: { calcs, fields: isTable ? tableColumn : timeField },
       textMode: isName ? "name" : "auto",
