@@ -112,3 +112,12 @@ test("opens a line by keyboard, and its permalink shows the surrounding lines", 
       Array.from({ length: 21 }, (_, index) => 2360 - index),
     );
   }));
+
+test("plain words search all streams, from a link and from the editor", () =>
+  walk(logsUrl("AMEX"), async (page) => {
+    await page.getByText("25 lines", { exact: true }).waitFor();
+    await page.getByLabel("LogQL query", { exact: true }).fill('amex "order 2450"');
+    await page.getByRole("button", { name: "Run" }).click();
+    await page.getByText("1 line", { exact: true }).waitFor();
+    assert.match(new URL(page.url()).searchParams.get("q") ?? "", /^\{.*\(\?i\)order 2450"$/);
+  }));

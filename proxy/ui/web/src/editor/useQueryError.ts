@@ -8,6 +8,7 @@ import { sqlRequest } from "../api/sql";
 import { useApiOnce } from "../api/useApi";
 import type { TimeRange } from "../lib/time";
 import { useDebounced } from "../lib/useDebounced";
+import { isPlainSearch } from "../query/logSearch";
 import { useTimeRange } from "../state/timeRange";
 import { locateError, type QueryError } from "./queryError";
 
@@ -25,7 +26,8 @@ function validationRequest(language: EditorLanguage, query: string, range: TimeR
 export function useQueryError(language: EditorLanguage, draft: string): QueryError | undefined {
   const query = useDebounced(draft, VALIDATION_DELAY_MS);
   const range = useTimeRange();
-  const { error } = useApiOnce(query.trim() ? validationRequest(language, query, range) : undefined);
+  const isQuery = language === "logql" ? !isPlainSearch(query) : query.trim() !== "";
+  const { error } = useApiOnce(isQuery ? validationRequest(language, query, range) : undefined);
   const message = query === draft && error instanceof ApiError && error.status === 400 ? error.message : "";
   return useMemo(
     () => (message ? locateError(language, query, message) : undefined),

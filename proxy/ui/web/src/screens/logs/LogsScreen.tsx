@@ -11,7 +11,7 @@ import { Screen } from "../../components/Screen";
 import { EmptyState } from "../../components/status";
 import { QueryEditor } from "../../editor/QueryEditor";
 import { isMetricQuery } from "../../query/filters";
-import { ALL_STREAMS } from "../../query/logFilters";
+import { toLogQuery } from "../../query/logSearch";
 import { useQueryScope } from "../../state/session";
 import { refresh, useRefreshTimeMs } from "../../state/timeRange";
 import { setParams, useChoiceParam, useParam } from "../../state/url";
@@ -38,12 +38,18 @@ function setLive(isLive: boolean): void {
 }
 
 export default function LogsScreen(): ReactElement {
-  const query = useParam("q").trim() || ALL_STREAMS;
+  const query = toLogQuery(useParam("q").trim());
   const isLive = useParam("live") !== "";
   const isMetric = isMetricQuery("logql", query);
   return (
     <Screen title="Logs">
-      <QueryEditor language="logql" label="LogQL query" value={query} onRun={(text) => showQuery(text)}>
+      <QueryEditor
+        language="logql"
+        label="LogQL query"
+        value={query}
+        placeholder="Enter words to search for, or a LogQL query"
+        onRun={(text) => showQuery(toLogQuery(text))}
+      >
         {!isMetric && (
           <>
             <Button icon={Scale} onPress={() => setParams({ compare: "errors", line: undefined })}>
