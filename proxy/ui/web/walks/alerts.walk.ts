@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
+import type { Page, Route } from "playwright-core";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
 import { poll, startDemo, startServer } from "./support/server";
 import { post, sendSamples } from "./support/telemetry";
@@ -59,6 +60,28 @@ test("alerts and failing rules are listed, and Related keeps the scroll position
     },
     { expectsFailedRequests: true },
   ));
+
+test("auto-refresh waits for a request that outlasts its interval", () => {
+  const held: Route[] = [];
+  async function prepare(page: Page): Promise<void> {
+    await page.clock.install();
+    await page.route("**/api/v1/rules?*", (route) => void held.push(route));
+  }
+
+  async function steps(page: Page): Promise<void> {
+    const first = await poll("the request", () => held[0]);
+    await page.clock.fastForward(20_000);
+    await page.clock.fastForward(20_000);
+    await first.continue();
+    await page.getByText("No rules yet").waitFor();
+
+    await poll("the next refresh", async () => {
+      await page.clock.fastForward(20_000);
+      return held.length > 1;
+    });
+  }
+  return walk(`${server.url}/ui/alerts?tenant=slow`, steps, { prepare });
+});
 
 test("a resolved alert shows when it was active, also on a phone", async () => {
   const target = { url: server.url, headers: { "X-Scope-OrgID": "history" } };

@@ -1,5 +1,6 @@
 // The selected time range and time zone.
 
+import { useQueryClient } from "@tanstack/react-query";
 import { useEffect, useMemo } from "react";
 import { createStore, useStore } from "../lib/store";
 import { HOUR_MS, isTimeZone, MINUTE_MS, parseTime, type TimeRange, toDurationLiteral } from "../lib/time";
@@ -30,18 +31,22 @@ for (const type of ["pushState", "popstate"]) {
   });
 }
 
-/** Refreshes periodically while the tab is visible. */
-export function useAutoRefresh(isEnabled: boolean): void {
+/** Refreshes periodically while the tab is visible. A refresh is skipped if it would cancel a running request. */
+export function useAutoRefresh(isEnabled: boolean, intervalMs = REFRESH_INTERVAL_MS): void {
+  const client = useQueryClient();
   useEffect(() => {
     if (!isEnabled) return;
-    const refreshIfVisible = (): void => (document.hidden ? undefined : refresh());
-    const timer = setInterval(refreshIfVisible, REFRESH_INTERVAL_MS);
-    document.addEventListener("visibilitychange", refreshIfVisible);
+    function refreshIfIdle(): void {
+      if (!document.hidden && client.isFetching({ type: "active" }) === 0) refresh();
+    }
+
+    const timer = setInterval(refreshIfIdle, intervalMs);
+    document.addEventListener("visibilitychange", refreshIfIdle);
     return () => {
       clearInterval(timer);
-      document.removeEventListener("visibilitychange", refreshIfVisible);
+      document.removeEventListener("visibilitychange", refreshIfIdle);
     };
-  }, [isEnabled]);
+  }, [client, isEnabled, intervalMs]);
 }
 
 export function useRefreshTimeMs(): number {

@@ -1,7 +1,7 @@
 // Instructions for sending data, with an indicator for each signal.
 
 import { ArrowRight, CircleCheck, CircleDashed } from "lucide-react";
-import { type ReactElement, useEffect } from "react";
+import type { ReactElement } from "react";
 import { requestUrl } from "../../api/client";
 import { authorization } from "../../api/credentials";
 import type { Whoami } from "../../api/generated";
@@ -14,7 +14,7 @@ import { Screen } from "../../components/Screen";
 import { Notice } from "../../components/status";
 import { quote } from "../../lib/escape";
 import { useIdentity, useTenant } from "../../state/session";
-import { refresh } from "../../state/timeRange";
+import { useAutoRefresh } from "../../state/timeRange";
 import { screenHref, setParams, useChoiceParam } from "../../state/url";
 import { metricHref, streamHref } from "./Sources";
 import { SNIPPETS } from "./snippets";
@@ -73,13 +73,8 @@ export function Setup({ signals, onClose }: { signals: StoredSignals; onClose():
 }
 
 function SignalIndicators({ signals }: { signals: StoredSignals }): ReactElement {
-  const all = Object.values(signals);
-  const isWaiting =
-    all.some(({ example }) => example === undefined) && all.every(({ query }) => !query.isLoading);
-  useEffect(() => {
-    const timer = isWaiting ? setInterval(() => document.hidden || refresh(), POLL_INTERVAL_MS) : undefined;
-    return () => clearInterval(timer);
-  }, [isWaiting]);
+  const isWaiting = Object.values(signals).some(({ example }) => example === undefined);
+  useAutoRefresh(isWaiting, POLL_INTERVAL_MS);
   return (
     <div className="overview-signals" aria-live="polite">
       {SIGNALS.map(({ signal, label, action, href }) => {
