@@ -160,3 +160,21 @@ test("the palette opens screens, services, metrics, IDs and queries", () =>
     await page.keyboard.press("?");
     await page.getByRole("dialog", { name: "Keyboard shortcuts" }).getByText("Focus the editor").waitFor();
   }));
+
+test("the navigation labels and groups the screens, remembers being collapsed, and fits a phone", () =>
+  walk(`${server.url}/ui/metrics`, async (page) => {
+    const navigation = page.getByRole("navigation", { name: "Screens" });
+    const logs = navigation.getByRole("group", { name: "Explore" }).getByText("Logs");
+    await logs.click();
+    await page.waitForURL("**/ui/logs");
+
+    await navigation.getByRole("button", { name: "Hide the navigation labels" }).click();
+    await page.reload();
+    await navigation.getByRole("link", { name: "Logs" }).waitFor();
+    assert.ok(await logs.isHidden());
+
+    await page.setViewportSize({ width: 390, height: 800 });
+    await navigation.getByText("Status").click();
+    await page.waitForURL("**/ui/status");
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 390);
+  }));

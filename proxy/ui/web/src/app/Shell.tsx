@@ -1,21 +1,18 @@
 // The frame around all screens: the navigation rail, the top bar and the Related panel.
 
 import type { ReactElement } from "react";
-import { Focusable } from "react-aria-components";
-import { Link } from "../components/Link";
 import { LocalDataNotice } from "../components/LocalDataNotice";
-import { WithTooltip } from "../components/Overlay";
 import { WORKSPACE_ID } from "../components/SidePanel";
 import { lazyComponent } from "../lib/lazyComponent";
 import { GlobalDialogs } from "../palette/dialogs";
 import { useTenant } from "../state/session";
 import { useAutoRefresh, useTimeRange } from "../state/timeRange";
-import { type ScreenName, screenHref, useParam, useScreenName } from "../state/url";
+import { useParam, useScreenName } from "../state/url";
 import { ClusterGuard } from "./ClusterSelector";
 import { ErrorBoundary } from "./ErrorBoundary";
-import { NAVIGATION, SCREENS, toScreenName } from "./screens";
+import { NavigationRail } from "./NavigationRail";
+import { SCREENS, toScreenName } from "./screens";
 import { TopBar } from "./TopBar";
-import { UserMenu } from "./UserMenu";
 import "./Shell.css";
 
 const RelatedPanel = lazyComponent(() => import("../related/RelatedPanel"));
@@ -51,31 +48,5 @@ export function Shell(): ReactElement {
         </main>
       </div>
     </div>
-  );
-}
-
-function NavigationRail({ active }: { active: ScreenName }): ReactElement {
-  return (
-    <nav className="rail" aria-label="Screens">
-      <span className="logo" />
-      {NAVIGATION.map((name) => {
-        const { label, icon: Icon } = SCREENS[name];
-        return (
-          <WithTooltip key={name} text={label} placement="right">
-            <Focusable>
-              <Link
-                href={() => screenHref(name)}
-                aria-label={label}
-                aria-current={name === active ? "page" : undefined}
-              >
-                <Icon />
-              </Link>
-            </Focusable>
-          </WithTooltip>
-        );
-      })}
-      <span className="fill" />
-      <UserMenu />
-    </nav>
   );
 }

@@ -24,10 +24,14 @@ import {
 import { type LazyComponent, lazyComponent } from "../lib/lazyComponent";
 import type { ScreenName } from "../state/url";
 
+export const NAVIGATION_GROUPS = ["Monitor", "Catalog", "Explore", "Manage"] as const;
+
 export interface ScreenDefinition {
   label: string;
   icon: LucideIcon;
   component: LazyComponent<object>;
+  /** The section of the navigation. Every screen without a parent needs one. */
+  group?: (typeof NAVIGATION_GROUPS)[number];
   /** The screen that leads to this one. Only screens without a parent are in the navigation. */
   parent?: ScreenName;
   /** Whether the screen refreshes itself while it shows the present. */
@@ -43,6 +47,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   overview: {
     label: "Overview",
     icon: LayoutDashboard,
+    group: "Monitor",
     component: lazyComponent(() => import("../screens/overview/OverviewScreen")),
     isLive: true,
     hasTimeRange: true,
@@ -52,6 +57,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   incidents: {
     label: "Incidents",
     icon: TriangleAlert,
+    group: "Monitor",
     component: lazyComponent(() => import("../screens/incidents/IncidentsScreen")),
     isLive: true,
     hasTimeRange: false,
@@ -70,6 +76,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   alerts: {
     label: "Alerts",
     icon: Bell,
+    group: "Monitor",
     component: lazyComponent(() => import("../screens/alerts/AlertsScreen")),
     isLive: true,
     hasTimeRange: false,
@@ -88,6 +95,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   slos: {
     label: "SLOs",
     icon: Gauge,
+    group: "Monitor",
     component: lazyComponent(() => import("../screens/slos/SlosScreen")),
     // The figures cover weeks of data, so they reload only on request.
     isLive: false,
@@ -106,6 +114,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   "on-call": {
     label: "On-call",
     icon: Siren,
+    group: "Monitor",
     component: lazyComponent(() => import("../screens/on-call/OnCallScreen")),
     isLive: true,
     hasTimeRange: false,
@@ -114,6 +123,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   services: {
     label: "Services",
     icon: Boxes,
+    group: "Catalog",
     component: lazyComponent(() => import("../screens/services/ServicesScreen")),
     isLive: true,
     hasTimeRange: true,
@@ -133,6 +143,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   map: {
     label: "Service map",
     icon: Waypoints,
+    group: "Catalog",
     component: lazyComponent(() => import("../screens/map/MapScreen")),
     isLive: true,
     hasTimeRange: true,
@@ -142,6 +153,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   entities: {
     label: "Entities",
     icon: Layers,
+    group: "Catalog",
     component: lazyComponent(() => import("../screens/entities/EntitiesScreen")),
     isLive: true,
     hasTimeRange: true,
@@ -161,6 +173,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   metrics: {
     label: "Metrics",
     icon: ChartLine,
+    group: "Explore",
     component: lazyComponent(() => import("../screens/metrics/MetricsScreen")),
     isLive: false,
     hasTimeRange: true,
@@ -168,6 +181,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   logs: {
     label: "Logs",
     icon: Logs,
+    group: "Explore",
     component: lazyComponent(() => import("../screens/logs/LogsScreen")),
     isLive: false,
     hasTimeRange: true,
@@ -175,6 +189,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   traces: {
     label: "Traces",
     icon: ChartNoAxesGantt,
+    group: "Explore",
     component: lazyComponent(() => import("../screens/traces/TracesScreen")),
     isLive: false,
     hasTimeRange: true,
@@ -190,6 +205,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   profiles: {
     label: "Profiles",
     icon: Flame,
+    group: "Explore",
     component: lazyComponent(() => import("../screens/profiles/ProfilesScreen")),
     isLive: false,
     hasTimeRange: true,
@@ -198,6 +214,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   sql: {
     label: "SQL",
     icon: Database,
+    group: "Explore",
     component: lazyComponent(() => import("../screens/sql/SqlScreen")),
     isLive: false,
     hasTimeRange: true,
@@ -206,6 +223,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   targets: {
     label: "Targets",
     icon: Crosshair,
+    group: "Manage",
     component: lazyComponent(() => import("../screens/targets/TargetsScreen")),
     isLive: true,
     hasTimeRange: false,
@@ -214,6 +232,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   agents: {
     label: "Agents",
     icon: RadioTower,
+    group: "Manage",
     component: lazyComponent(() => import("../screens/agents/AgentsScreen")),
     isLive: true,
     hasTimeRange: false,
@@ -223,6 +242,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   status: {
     label: "Status",
     icon: Server,
+    group: "Manage",
     component: lazyComponent(() => import("../screens/status/StatusScreen")),
     // Each tab has its own refresh interval.
     isLive: false,
