@@ -192,6 +192,21 @@ async function reviewRule(page: Page): Promise<void> {
   assert.equal(await page.getByRole("row", { name: "DiskFull" }).count(), 0);
 }
 
+async function findSilencedAlert(page: Page): Promise<void> {
+  await page.getByRole("link", { name: "Alerts", exact: true }).click();
+  const row = page.getByRole("table", { name: "Active alerts" }).getByRole("row", { name: "QueueFull" });
+  await row.getByText("Firing").waitFor();
+  await press(page, "Silence QueueFull");
+  await submit(page, { Comment: "Draining the queue" });
+  await refreshUntil(page, row.getByText("Silenced"));
+
+  await row.getByRole("link").click();
+  await page.getByRole("heading", { name: "QueueFull", level: 1 }).waitFor();
+  await page.getByText("Silenced", { exact: true }).waitFor();
+  await page.getByRole("link", { name: "Overview" }).click();
+  await page.getByRole("region", { name: "Firing alerts" }).getByText("Silenced").waitFor();
+}
+
 test("a responder handles a page, a silence, an override and a noisy rule on a phone", async () => {
   const alert = {
     labels: { alertname: "DiskFull", mount: "/var/lib" },
@@ -209,6 +224,7 @@ test("a responder handles a page, a silence, an override and a noisy rule on a p
       await manageOverride(page);
       await sendTest(page);
       await reviewRule(page);
+      await findSilencedAlert(page);
     },
     { viewport: { width: 390, height: 800 }, colorScheme: "dark", expectsFailedRequests: true },
   );

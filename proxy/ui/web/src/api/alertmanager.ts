@@ -37,3 +37,18 @@ export interface Silence {
   comment: string;
   status: { state: "active" | "pending" | "expired" };
 }
+
+/**
+ * Returns whether the alert with these labels is silenced. The ruler adds external labels and incident labels to the
+ * alerts that it sends, so the closest superset of the labels identifies the routed alert.
+ */
+export function isSilenced(
+  routed: readonly Pick<RoutedAlert, "labels" | "status">[],
+  labels: Labels,
+): boolean {
+  const pairs = Object.entries(labels);
+  const [closest] = routed
+    .filter((alert) => pairs.every(([name, value]) => alert.labels[name] === value))
+    .sort((a, b) => Object.keys(a.labels).length - Object.keys(b.labels).length);
+  return closest !== undefined && closest.status.silencedBy.length > 0;
+}

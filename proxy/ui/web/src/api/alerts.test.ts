@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { isSilenced } from "./alertmanager";
 import { type Alert, findAlert, groupByIncident } from "./alerts";
 
 function alert(alertname: string, severity: string, fields: Partial<Alert> = {}): Alert {
@@ -48,4 +49,14 @@ test("an alert is found by the labels of its notification", () => {
   assert.equal(findAlert(alerts, { alertname: "Down", pod: "a", tricord_tenant: "shop" }), alerts[1]);
   assert.equal(findAlert(alerts, { alertname: "Down" }), alerts[0]);
   assert.equal(findAlert(alerts.slice(1), { alertname: "Down", pod: "b" }), undefined);
+});
+
+test("an alert is silenced if the routed alert with the closest labels is", () => {
+  const routed: Parameters<typeof isSilenced>[0] = [
+    { labels: { alertname: "A", disk: "1", cluster: "eu" }, status: { silencedBy: ["id"], inhibitedBy: [] } },
+    { labels: { alertname: "A", cluster: "eu" }, status: { silencedBy: [], inhibitedBy: [] } },
+  ];
+  assert.ok(isSilenced(routed, { alertname: "A", disk: "1" }));
+  assert.ok(!isSilenced(routed, { alertname: "A" }));
+  assert.ok(!isSilenced(routed, { alertname: "A", disk: "2" }));
 });

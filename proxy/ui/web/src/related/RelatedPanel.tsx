@@ -25,6 +25,7 @@ import { SidePanel } from "../components/SidePanel";
 import { EmptyState } from "../components/status";
 import { labelsKey, pluralize } from "../lib/format";
 import { formatClock, formatDateTime } from "../lib/time";
+import { SilencedBadge } from "../screens/alerts/AlertBadge";
 import { investigateAlertHref, investigateServiceHref, serviceHref } from "../state/links";
 import { useTimeZone } from "../state/timeRange";
 import { type Params, setParams, toSearchParams, useParam } from "../state/url";
@@ -94,6 +95,7 @@ function Report({ report }: { report: CorrelateReport }): ReactElement {
               <Link className="truncate" href={() => investigateAlertHref(labels)}>
                 {alertName(labels)}
               </Link>
+              <SilencedBadge labels={labels} />
               <span className="fill truncate secondary">{target}</span>
             </div>
           ))}

@@ -16,7 +16,7 @@ import { investigateAlertHref } from "../../state/links";
 import { openHref } from "../../state/url";
 import { showDialog, silenceLabels } from "../on-call/dialogs";
 import { FeedbackDialog } from "../on-call/FeedbackDialog";
-import { AlertBadge } from "./AlertBadge";
+import { AlertBadge, SilencedBadge } from "./AlertBadge";
 import type { AlertRow } from "./filter";
 
 const MAX_HEIGHT = 13 * 28;
@@ -32,8 +32,12 @@ function serviceColumn(header: string, name: (alert: AlertRow) => string | undef
 const COLUMNS: readonly TableColumn<AlertRow>[] = [
   {
     header: "State",
-    width: "84px",
-    render: ({ state }) => <AlertBadge state={state} />,
+    width: "88px",
+    render: ({ state, labels }) => (
+      <SilencedBadge labels={labels}>
+        <AlertBadge state={state} />
+      </SilencedBadge>
+    ),
     sortValue: ({ state }) => state,
   },
   {

@@ -19,6 +19,7 @@ import { formatDateTime, type TimeRange } from "../../lib/time";
 import { investigateAlertHref } from "../../state/links";
 import { rangeParams, useRefreshTimeMs, useTimeZone } from "../../state/timeRange";
 import { useParam } from "../../state/url";
+import { SilencedBadge } from "../alerts/AlertBadge";
 import { ENTITY_LABELS } from "../investigate/analysis";
 import { CauseDetails, EvidenceList } from "../investigate/CauseItem";
 import { ChangeItem } from "../investigate/ChangesPanel";
@@ -144,6 +145,7 @@ function AlertsPanel({ incident, range }: { incident: Incident; range: TimeRange
           >
             <BellRing />
             <span className="truncate">{alertName(labels)}</span>
+            <SilencedBadge labels={labels} />
             <span className="fill truncate secondary">{describeLabels(labels)}</span>
           </Link>
         ))}

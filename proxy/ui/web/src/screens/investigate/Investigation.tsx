@@ -17,7 +17,7 @@ import { investigateServiceHref, suggestedQueryHref } from "../../state/links";
 import { useTenant } from "../../state/session";
 import { rangeParams, useTimeRange, useTimeZone } from "../../state/timeRange";
 import { currentHref } from "../../state/url";
-import { AlertBadge } from "../alerts/AlertBadge";
+import { AlertBadge, SilencedBadge } from "../alerts/AlertBadge";
 import { ServicesPanel } from "../services/ServicesPanel";
 import { CausesPanel } from "./CausesPanel";
 import { ChangesPanel } from "./ChangesPanel";
@@ -144,6 +144,7 @@ function AlertStatus({ alert }: { alert: AlertDetails }): ReactElement {
   return (
     <>
       {isStateKnown && <AlertBadge state={active?.state ?? "resolved"} />}
+      <SilencedBadge labels={labels} />
       {labels.severity && <Badge>{labels.severity}</Badge>}
       {active && (
         <span className="investigate-summary truncate" title={describeAlert(active)}>

@@ -119,9 +119,7 @@ function StatusBadges({ alert, names }: { alert: RoutedAlert; names: AlertNames 
     <>
       {silencedBy.map((id) => (
         <Link key={id} href={() => tabHref("silences", { filter: id })} title="Show the silence">
-          <Badge tone="accent" icon={BellOff}>
-            Silenced
-          </Badge>
+          <AlertBadge state="silenced" />
         </Link>
       ))}
       {inhibitedBy.length > 0 && (

@@ -12,7 +12,7 @@ import { clip, formatCount, labelsKey } from "../../lib/format";
 import { DAY_MS, formatDateTime, MINUTE_MS } from "../../lib/time";
 import { useTimeZone } from "../../state/timeRange";
 import { setParams } from "../../state/url";
-import { AlertBadge } from "../alerts/AlertBadge";
+import { AlertBadge, SilencedBadge } from "../alerts/AlertBadge";
 import { AlertItem } from "./AlertItem";
 import { ItemList } from "./display";
 import { describeEvent, eventLabel, eventTone } from "./events";
@@ -61,7 +61,12 @@ function PageContent({ page }: { page: OnCallPage }): ReactElement {
             {(alert) => (
               <AlertItem
                 alert={{ ...alert, startsAt: alert.starts_at, generatorURL: alert.generator_url }}
-                badges={<AlertBadge state={alert.status} />}
+                badges={
+                  <>
+                    <AlertBadge state={alert.status} />
+                    {alert.status === "firing" && <SilencedBadge labels={alert.labels} />}
+                  </>
+                }
                 canSilence={page.source === "group"}
                 startsExpanded={alerts.length === 1}
               />

@@ -12,6 +12,7 @@ import { investigateAlertHref } from "../../state/links";
 import { useEnvironment } from "../../state/session";
 import { useRefreshTimeMs } from "../../state/timeRange";
 import { screenHref } from "../../state/url";
+import { SilencedBadge } from "../alerts/AlertBadge";
 
 const MAX_ALERTS = 6;
 
@@ -41,6 +42,7 @@ export function AlertsPanel(): ReactNode {
             >
               <BellRing className="text-error" />
               <span className="truncate">{alertName(alert.labels)}</span>
+              <SilencedBadge labels={alert.labels} />
               <span className="fill truncate secondary">{describeAlert(alert)}</span>
               <span className="secondary numeric">{formatElapsed(nowMs - Date.parse(alert.activeAt))}</span>
             </Link>
