@@ -25,6 +25,11 @@ await sendSamples(server, [
       `send_seconds_bucket{job="mail",le="+Inf"} ${120 * minute} ${timeMs}`,
     ];
   }),
+  // The outliers are the last series in label order.
+  ...Array.from(
+    { length: 130 },
+    (_, id) => `lag{id="${id}"} ${{ 98: 0, 99: 700 }[id] ?? 5} ${nowMs - 600_000}`,
+  ),
   ...Array.from({ length: 130 }, (_, worker) => `worker_up{worker="${worker}"} 1 ${nowMs - 60_000}`),
 ]);
 
@@ -104,3 +109,14 @@ test("a copied link shows identical data in another time zone", async () => {
   assert.match(original[0] ?? "", /inbound"\s+4\d KiB/);
   assert.deepEqual(await walk(link, readData, { timezoneId: "Asia/Kolkata" }), original);
 });
+
+test("the series limit keeps the highest or the lowest series", () =>
+  walk(`${server.url}/ui/metrics?q=lag&series_sort=-Max`, async (page) => {
+    await page.getByText("100 of 130 series", { exact: true }).waitFor();
+    await page.getByRole("row", { name: 'id="99" 700' }).waitFor();
+
+    await page.getByRole("button", { name: "Series to show" }).click();
+    await page.getByRole("option", { name: "lowest" }).click();
+    await page.getByRole("button", { name: "Max", exact: true }).click();
+    await page.getByRole("row", { name: 'id="98" 0' }).waitFor();
+  }));

@@ -86,15 +86,32 @@ export function bucketQuery({ text, windowMs = DEFAULT_WINDOW_MS }: MetricSelect
   return `sum by (le) (rate(${text}[${toDurationLiteral(Math.max(windowMs, stepMs))}])) * ${stepMs / 1000}`;
 }
 
-function parenthesize(query: string): string {
+export function parenthesize(query: string): string {
   // A trailing comment would swallow the closing parenthesis.
   return query.includes("#") ? `(${query}\n)` : `(${query})`;
 }
 
+function toSubquery(query: string, lengthMs: number, stepMs: number): string {
+  return `${parenthesize(query)}[${toDurationLiteral(lengthMs + stepMs)}:${toDurationLiteral(stepMs)}]`;
+}
+
 /** Returns an instant query for the number of series that a range query returns. */
 export function seriesCountQuery(query: string, lengthMs: number, stepMs: number): string {
-  const window = `${toDurationLiteral(lengthMs + stepMs)}:${toDurationLiteral(stepMs)}`;
-  return `count(last_over_time(${parenthesize(query)}[${window}]))`;
+  return `count(last_over_time(${toSubquery(query, lengthMs, stepMs)}))`;
+}
+
+/** Returns the `limit` series that reach the highest or lowest values in the whole range, at every step. */
+export function extremeSeriesQuery(
+  query: string,
+  lengthMs: number,
+  stepMs: number,
+  rank: "highest" | "lowest",
+  limit: number,
+): string {
+  const values = `${toSubquery(query, lengthMs, stepMs)} @ end()`;
+  return rank === "highest"
+    ? `topk(${limit}, max_over_time(${values}))`
+    : `bottomk(${limit}, min_over_time(${values}))`;
 }
 
 /** Returns a statistic of the hour around each time on the previous seven days. */

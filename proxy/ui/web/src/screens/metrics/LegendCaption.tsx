@@ -2,11 +2,14 @@
 
 import type { ReactElement, ReactNode } from "react";
 import { Button } from "../../components/Button";
+import { Select } from "../../components/inputs";
 import { formatCount } from "../../lib/format";
 import { describeLabels, type LegendRow } from "./legend";
 import { setOption } from "./panelParams";
 import type { GraphOverlays } from "./useOverlays";
-import { type LoadedSeries, SERIES_LIMITS } from "./useSeries";
+import { type LoadedSeries, SERIES_LIMITS, SERIES_RANKS } from "./useSeries";
+
+const RANK_OPTIONS = SERIES_RANKS.map((value) => ({ value, label: `Series with the ${value} values` }));
 
 interface LegendCaptionProps {
   series: LoadedSeries;
@@ -51,6 +54,18 @@ export function LegendCaption(props: LegendCaptionProps): ReactElement {
           Show all series
         </Button>
       )}
+      {series.rank && (
+        <Select
+          label="Series to show"
+          options={RANK_OPTIONS}
+          value={series.rank}
+          onChange={(rank) => setOption("series_rank", index, rank)}
+        />
+      )}
+      {series.isTruncated &&
+        !series.rank &&
+        !series.result.isLoading &&
+        "These series could not be ranked, so outliers may be missing."}
       {series.isTruncated && !nextLimit && "Narrow or aggregate the query to see the other series."}
       {series.isTruncated && nextLimit && (
         <Button variant="quiet" onPress={() => setOption("series_limit", index, nextLimit)}>

@@ -20,7 +20,7 @@ import { LegendTable } from "./LegendTable";
 import { findService, type LegendRow } from "./legend";
 import { panelParam, setOption } from "./panelParams";
 import { type GraphOverlays, isObservationQuery, useOverlays } from "./useOverlays";
-import { type LoadedSeries, SERIES_LIMITS, type SeriesSource, useSeries } from "./useSeries";
+import { type LoadedSeries, SERIES_LIMITS, SERIES_RANKS, type SeriesSource, useSeries } from "./useSeries";
 import "./metrics.css";
 
 const VIEWS = [
@@ -56,7 +56,8 @@ export function SeriesPanel({
   actions,
 }: SeriesPanelProps): ReactElement {
   const limit = Number(useChoiceParam(panelParam("series_limit", index), SERIES_LIMITS));
-  const series = useSeries(language, query, limit);
+  const rank = useChoiceParam(panelParam("series_rank", index), SERIES_RANKS);
+  const series = useSeries(language, query, limit, rank);
   const isNative = hasOnlyHistograms(series.result.response?.data);
   const histogram =
     language === "promql" ? (isNative ? findSelectors(query)[0] : findHistogram(query)) : undefined;

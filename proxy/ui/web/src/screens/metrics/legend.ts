@@ -87,3 +87,20 @@ export function buildLegend(series: readonly TimeSeries[], fallbackName: string)
 export function describeLabels(labels: Labels): string {
   return formatLabels(labels).replace(/^\{(.+)\}$/s, "$1");
 }
+
+/** Returns the `limit` series that reach the highest or lowest values, in their original order. */
+export function selectExtremes(
+  series: readonly TimeSeries[],
+  rank: "highest" | "lowest",
+  limit: number,
+): readonly TimeSeries[] {
+  if (series.length <= limit) return series;
+
+  const scored = series.map((item) => {
+    const { min = Number.POSITIVE_INFINITY, max = Number.NEGATIVE_INFINITY } = summarize(item.points);
+    return { item, score: rank === "highest" ? max : -min };
+  });
+  const ranked = scored.sort((a, b) => b.score - a.score);
+  const selected = new Set(ranked.slice(0, limit).map(({ item }) => item));
+  return series.filter((item) => selected.has(item));
+}

@@ -2,7 +2,15 @@
 
 import { type Params, setParams } from "../../state/url";
 
-const PANEL_OPTIONS = ["chart", "series", "series_limit", "series_sort", "usual", "exemplars"] as const;
+const PANEL_OPTIONS = [
+  "chart",
+  "series",
+  "series_limit",
+  "series_rank",
+  "series_sort",
+  "usual",
+  "exemplars",
+] as const;
 
 export type PanelOption = (typeof PANEL_OPTIONS)[number];
 

@@ -5,7 +5,7 @@ import { test } from "node:test";
 import type { TimeSeries } from "../../api/series";
 import { serviceColor } from "../../lib/colors";
 import { type HistogramSeries, toHeatmapRows } from "./buckets";
-import { buildLegend } from "./legend";
+import { buildLegend, selectExtremes } from "./legend";
 import { type ExemplarSeries, selectExemplars, usualRange } from "./overlays";
 
 function series(labels: Record<string, string>, ...values: number[]): TimeSeries {
@@ -84,4 +84,14 @@ test("the usual range belongs to the same labels and stays above zero", () => {
     upper: [[0, 22]],
   });
   assert.equal(usualRange(series({ job: "c" }, 1), medians, deviations), undefined);
+});
+
+test("series are ranked by their extremes before they are limited", () => {
+  const values = [[Number.NaN], [1, 1], [1, 9], [0, 1], [2, 2]];
+  const all = values.map((row, id) => ({
+    labels: { id: String(id) },
+    points: row.map((value, timeMs) => [timeMs, value] as const),
+  }));
+  assert.deepEqual(selectExtremes(all, "highest", 2), [all[2], all[4]]);
+  assert.deepEqual(selectExtremes(all, "lowest", 1), [all[3]]);
 });

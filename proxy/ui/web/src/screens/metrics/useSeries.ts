@@ -1,8 +1,10 @@
-// Loads a bounded number of series for a metric query, and counts the series that were left out.
+// Loads a bounded number of series for a metric query. If there are more, it selects those with the most extreme
+// values, and counts the others.
 
 import { useMemo } from "react";
 import type { ApiRequest } from "../../api/client";
 import {
+  type MatrixData,
   type RangeQueryData,
   type RangeQueryLanguage,
   rangeQueryRequest,
@@ -12,12 +14,14 @@ import {
 import { type ApiQuery, filterWarnings, useApi } from "../../api/useApi";
 import { formatCount } from "../../lib/format";
 import { chooseStepMs, type TimeRange } from "../../lib/time";
-import { seriesCountQuery } from "../../query/promql";
+import { extremeSeriesQuery, parenthesize, seriesCountQuery } from "../../query/promql";
 import { useTimeRange } from "../../state/timeRange";
-import { buildLegend, type Legend } from "./legend";
+import { buildLegend, type Legend, selectExtremes } from "./legend";
 
 /** The numbers of series that the user can choose to load. */
 export const SERIES_LIMITS = ["100", "500", "1000"] as const;
+export const SERIES_RANKS = ["highest", "lowest"] as const;
+export type SeriesRank = (typeof SERIES_RANKS)[number];
 /** The warning with which the Prometheus API reports that `limit` has cut the result. */
 const TRUNCATION_WARNING = "results truncated due to limit";
 /** A LogQL or TraceQL point usually counts the events of its step, so it needs longer steps. */
@@ -30,6 +34,8 @@ export interface SeriesSource {
   stepMs: number;
   /** The maximum number of series. */
   limit: number;
+  /** A PromQL query for the series to keep, if there are more than the limit. */
+  selection?: string;
 }
 
 export interface LoadedSeries {
@@ -37,13 +43,26 @@ export interface LoadedSeries {
   result: ApiQuery<RangeQueryData>;
   legend: Legend;
   isTruncated: boolean;
+  /** How the series were selected. It is undefined if none was omitted, or if the server could not rank them. */
+  rank: SeriesRank | undefined;
   /** The number of series in words, such as `100 of 1,340 series`. */
   summary: string;
 }
 
-export function seriesRequest({ language, query, range, stepMs, limit }: SeriesSource): ApiRequest {
+export function seriesRequest({
+  language,
+  query,
+  range,
+  stepMs,
+  limit,
+  selection,
+}: SeriesSource): ApiRequest {
   const { path, params } = rangeQueryRequest(language, query, range, stepMs);
   if (language !== "promql") return { path, params };
+  // These steps are multiples of their length, like those of the subquery that ranks the series.
+  if (selection)
+    return { path, params: { ...params, query: `${parenthesize(query)} and ${selection}`, limit } };
+
   // The last step is at the end of the range, so that the newest sample is always visible.
   const startMs = range.endMs - Math.ceil((range.endMs - range.startMs) / stepMs) * stepMs;
   return { path, params: { ...params, start: startMs / 1000, limit } };
@@ -56,29 +75,65 @@ export function useLimitedApi<T>(request: ApiRequest | undefined): ApiQuery<T> &
   return { ...filterWarnings(query, (text) => text !== TRUNCATION_WARNING), isTruncated };
 }
 
-export function useSeries(language: RangeQueryLanguage, query: string, limit: number): LoadedSeries {
+interface RankedResult extends Pick<LoadedSeries, "source" | "result"> {
+  /** Whether the server has omitted series. */
+  isLimited: boolean;
+  /** Like `isLimited`, but false while the response belongs to a previous request. */
+  needsRanking: boolean;
+}
+
+/** Loads the first series in label order and, only if that omits some, repeats the query with a ranking. */
+function useRankedResult(unranked: SeriesSource, rank: SeriesRank): RankedResult {
+  const { query, range, stepMs, limit } = unranked;
+  const first = useLimitedApi<RangeQueryData>(seriesRequest(unranked));
+  const needsRanking = first.isTruncated && !first.isLoading;
+  const selection = extremeSeriesQuery(query, range.endMs - range.startMs, stepMs, rank, limit);
+  const source = { ...unranked, selection };
+  const ranked = useLimitedApi<MatrixData>(needsRanking ? seriesRequest(source) : undefined);
+
+  // Ranking fails if series differ only in their names or exceed a query limit, and it ignores native histograms.
+  const isRanked = Boolean(ranked.response?.data.result.length);
+  const result: ApiQuery<RangeQueryData> = isRanked
+    ? ranked
+    : { ...first, isLoading: first.isLoading || ranked.isLoading };
+  return { source: isRanked ? source : unranked, result, isLimited: first.isTruncated, needsRanking };
+}
+
+export function useSeries(
+  language: RangeQueryLanguage,
+  query: string,
+  limit: number,
+  rank: SeriesRank,
+): LoadedSeries {
   const range = useTimeRange();
   const stepMs = chooseStepMs(range, MAX_POINTS[language]);
-  const source = { language, query, range, stepMs, limit };
-  const result = useLimitedApi<RangeQueryData>(seriesRequest(source));
+  const { source, result, isLimited, needsRanking } = useRankedResult(
+    { language, query, range, stepMs, limit },
+    rank,
+  );
   const data = result.response?.data;
   const series = useMemo(() => (data ? toTimeSeries(data) : []), [data]);
-  const legend = useMemo(() => buildLegend(series.slice(0, limit), query), [series, limit, query]);
+  // LogQL and TraceQL have no limit parameter, so their series are ranked here.
+  const legend = useMemo(
+    () => buildLegend(selectExtremes(series, rank, limit), query),
+    [series, rank, limit, query],
+  );
 
   const countQuery = seriesCountQuery(query, range.endMs - range.startMs, stepMs);
   const counted = useApi<VectorData>(
-    result.isTruncated && !result.isLoading
+    needsRanking
       ? { path: "/api/v1/query", params: { query: countQuery, time: range.endMs / 1000 } }
       : undefined,
   );
   const shown = legend.rows.length;
-  const total = result.isTruncated
+  const total = isLimited
     ? Number(!counted.isLoading && counted.response?.data.result[0]?.value[1])
     : series.length;
-  const isTruncated = result.isTruncated || total > shown;
-  const summary =
-    total > shown
-      ? `${formatCount(shown)} of ${formatCount(total)} series`
-      : `${isTruncated ? "First " : ""}${formatCount(shown)} series`;
-  return { source, result, legend, isTruncated, summary };
+  const isTruncated = isLimited || total > shown;
+  const isRanked = source.selection !== undefined || series.length > limit;
+
+  const prefix = isTruncated && !isRanked ? "First " : "";
+  const suffix = total > shown ? ` of ${formatCount(total)}` : "";
+  const summary = `${prefix}${formatCount(shown)}${suffix} series`;
+  return { source, result, legend, isTruncated, rank: isRanked ? rank : undefined, summary };
 }
