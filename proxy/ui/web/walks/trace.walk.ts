@@ -123,3 +123,20 @@ test("a missing, invalid or unknown ID asks for another one", () =>
     },
     { expectsFailedRequests: true },
   ));
+
+test("sorting by duration finds the slowest trace beyond the newest page", async () => {
+  const traces = Array.from({ length: 300 }, (_, index) =>
+    span(1, 0, `request ${index}`, index * 100, {
+      traceId: spanId(index + 1).repeat(2),
+      durationMs: index === 0 ? 900 : 10 + (index % 7),
+    }),
+  );
+  await sendSpans({ url: server.url, headers: { "X-Scope-OrgID": "ranking" } }, traces);
+  await walk(`${server.url}/ui/traces?tenant=ranking`, async (page) => {
+    const table = page.getByRole("table", { name: "Traces" });
+    await page.getByText("The newest 100").waitFor();
+    await table.getByRole("button", { name: "Duration" }).click();
+    await table.locator('[aria-rowindex="2"]').getByText("request 0", { exact: true }).waitFor();
+    await page.getByText("The slowest 100").waitFor();
+  });
+});

@@ -20,6 +20,8 @@ export interface ApiRequest {
   json?: object;
   /** Makes a PUT fail with status 412 if its target exists. */
   isCreateOnly?: boolean;
+  /** Separates the cached responses of a custom loader from those of the plain request. It is not sent. */
+  variant?: string;
   /** The clusters to read instead of the selected ones. */
   clusters?: string;
 }

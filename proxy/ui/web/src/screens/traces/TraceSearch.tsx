@@ -2,6 +2,7 @@
 
 import { Scale, X } from "lucide-react";
 import type { ReactElement } from "react";
+import { type ApiRequest, fetchApi } from "../../api/client";
 import { secondsParams } from "../../api/series";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import type { HeatmapSelection } from "../../charts/Heatmap";
@@ -11,12 +12,14 @@ import { QueryPanel } from "../../components/Panel";
 import { SidePanel } from "../../components/SidePanel";
 import { NoResults } from "../../components/status";
 import { formatCount, formatSeconds, pluralize } from "../../lib/format";
+import type { TimeRange } from "../../lib/time";
 import { formatClock } from "../../lib/time";
 import { addSpanCondition, addSpanFilter } from "../../query/filters";
 import { useTimeRange, useTimeZone } from "../../state/timeRange";
 import { setParams, useChoiceParam, useParam } from "../../state/url";
 import { QuickFilters } from "./QuickFilters";
 import { SpanCharts } from "./SpanCharts";
+import { findSlowestTraces } from "./slowestTraces";
 import { appendStage, comparisonQueries, ERROR_CONDITION, selectSpans, setQuickFilter } from "./spanQuery";
 import { durationCondition, formatBox, parseBox } from "./spanSeries";
 import { SORT_PARAM, TraceTable } from "./TraceTable";
@@ -24,10 +27,36 @@ import { SELECT_STAGE, type SearchData } from "./traceRows";
 
 const LIMITS = ["100", "500", "2000"] as const;
 const SPANS_PER_TRACE = 8;
+const SLOWEST_FIRST = "-Duration";
 
 interface TraceSearchProps {
   query: string;
   onChange(query: string): void;
+}
+
+/** Loads the newest traces, or the slowest of the whole range if the table is sorted that way. */
+function useSearch(query: string, range: TimeRange, limit: number): ApiQuery<SearchData> {
+  const isSlowestFirst = useParam(SORT_PARAM) === SLOWEST_FIRST;
+  const toRequest = (spans: string, pageSize: number): ApiRequest => ({
+    path: "/tempo/api/search",
+    params: {
+      q: appendStage(spans, SELECT_STAGE),
+      ...secondsParams(range),
+      limit: pageSize,
+      spss: SPANS_PER_TRACE,
+    },
+  });
+  const loadSlowest: typeof fetchApi<SearchData> = (_request, options) =>
+    findSlowestTraces((minMs, pageSize) => {
+      const spans = minMs > 0 ? selectSpans(query, `trace:duration >= ${minMs}ms`) : query;
+      return fetchApi(toRequest(spans, pageSize), options);
+    }, limit);
+
+  const request = toRequest(query, limit);
+  return useApi<SearchData>(
+    isSlowestFirst ? { ...request, variant: "slowest" } : request,
+    isSlowestFirst ? loadSlowest : fetchApi,
+  );
 }
 
 /** The parameter `box` selects a box on the heatmap. `compare` compares that box, or else the failed spans. */
@@ -37,16 +66,9 @@ export function TraceSearch({ query, onChange }: TraceSearchProps): ReactElement
   const isComparing = useParam("compare") !== "";
   const limit = useChoiceParam("limit", LIMITS);
   const condition = box ? durationCondition(box) : isComparing ? ERROR_CONDITION : "";
-  const search = useApi<SearchData>({
-    path: "/tempo/api/search",
-    params: {
-      q: appendStage(condition ? selectSpans(query, condition) : query, SELECT_STAGE),
-      // A search includes the whole second in which it ends, which is outside a box.
-      ...secondsParams(box ? { ...box, endMs: box.endMs - 1 } : range),
-      limit,
-      spss: SPANS_PER_TRACE,
-    },
-  });
+  // A search includes the whole second in which it ends, which is outside a box.
+  const searchedRange = box ? { ...box, endMs: box.endMs - 1 } : range;
+  const search = useSearch(condition ? selectSpans(query, condition) : query, searchedRange, Number(limit));
   // The charts would only repeat the error or the empty result of the search.
   const hasCharts = !search.error && (condition !== "" || search.response?.data.traces.length !== 0);
   return (
@@ -100,7 +122,8 @@ interface ResultsProps {
 }
 
 function Results({ search, limit, box, isComparing }: ResultsProps): ReactElement {
-  const isSorted = useParam(SORT_PARAM) !== "";
+  const sort = useParam(SORT_PARAM);
+  const isSlowestFirst = sort === SLOWEST_FIRST;
   const count = search.response?.data.traces.length ?? 0;
   // While more traces are loading, the response still has the previous limit.
   const isTruncated = search.isLoading
@@ -109,9 +132,12 @@ function Results({ search, limit, box, isComparing }: ResultsProps): ReactElemen
   const nextLimit = LIMITS[LIMITS.indexOf(limit) + 1];
   const timeZone = useTimeZone();
   const notes = [
-    count > 0 && (isTruncated ? `The newest ${formatCount(count)}` : pluralize(count, "trace")),
+    count > 0 &&
+      (isTruncated
+        ? `The ${isSlowestFirst ? "slowest" : "newest"} ${formatCount(count)}`
+        : pluralize(count, "trace")),
     box && describeBox(box, timeZone),
-    isTruncated && isSorted && "Sorting orders only the loaded traces",
+    isTruncated && sort && !isSlowestFirst && "This sorting orders only the loaded traces",
   ];
   const actions = (
     <>
