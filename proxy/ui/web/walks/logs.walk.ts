@@ -4,9 +4,11 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
+import { msToNanos } from "../src/lib/time";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
 import { ORDER_TRACE_ID, sendMegabyteLine, sendOrderLines } from "./support/largeData";
 import { poll, startServer, type TestServer } from "./support/server";
+import { sendLogs } from "./support/telemetry";
 
 let server: TestServer;
 
@@ -121,3 +123,16 @@ test("plain words search all streams, from a link and from the editor", () =>
     await page.getByText("1 line", { exact: true }).waitFor();
     assert.match(new URL(page.url()).searchParams.get("q") ?? "", /^\{.*\(\?i\)order 2450"$/);
   }));
+
+test("the patterns include a line that occurs only once", async () => {
+  const texts = ["kernel <panic> at 17", "user ann logged in", "user bob logged in", "user eve logged in"];
+  const lines = texts.map((text, index) => [msToNanos(Date.now() - 60_000 + index), text] as const);
+  await sendLogs({ url: server.url, headers: { "X-Scope-OrgID": "rare" } }, { service_name: "host" }, lines);
+  await walk(`${server.url}/ui/logs?tenant=rare&view=patterns`, async (page) => {
+    await page.getByText("2 patterns in 4 lines · 1 rare").waitFor();
+    await page.getByRole("button", { name: "Rarest first" }).click();
+    await page.locator('[aria-rowindex="2"]').getByText("kernel <panic>").click();
+    await rows(page).getByText("kernel <panic> at 17").waitFor();
+    await page.getByText("1 line", { exact: true }).waitFor();
+  });
+});

@@ -1,26 +1,29 @@
-// The matching lines, grouped by the server into patterns.
+// The matching lines, grouped by the server into patterns, followed by the rare lines that the server omits.
 
 import { type ReactElement, type ReactNode, useMemo } from "react";
 import { nanosParams } from "../../api/logExport";
 import { toLogLevel } from "../../api/logs";
-import type { SeriesPoint } from "../../api/series";
-import { useApi } from "../../api/useApi";
+import type { SeriesPoint, VectorData } from "../../api/series";
+import { type ApiQuery, useApi } from "../../api/useApi";
 import { Sparkline } from "../../charts/Sparkline";
+import { Toggle } from "../../components/Button";
 import { DataTable, type TableColumn } from "../../components/DataTable";
 import { LEVEL_COLORS, LogLevelLabel } from "../../components/LogLevel";
 import { QueryPanel } from "../../components/Panel";
 import { FilterButtons } from "../../components/PropertyList";
 import { NoResults } from "../../components/status";
-import { quote } from "../../lib/escape";
+import { escapeRegex, quote } from "../../lib/escape";
 import { clip, formatCount, formatPercent, pluralize } from "../../lib/format";
-import { chooseStepMs, type TimeRange } from "../../lib/time";
+import { chooseStepMs, msToNanos, type TimeRange } from "../../lib/time";
 import { useTimeRange } from "../../state/timeRange";
-import { appendStage } from "./logQueries";
+import { setParams, useParam } from "../../state/url";
+import { appendStage, LEVEL_FIELD, PATTERN_FIELD, rareLinesQuery } from "./logQueries";
 import { showQuery } from "./viewState";
 
 const MAX_STEPS = 60;
-/** The server's limit. */
-const MAX_PATTERNS = 300;
+const MAX_RARE_PATTERNS = 200;
+const SORT_PARAM = "pattern_sort";
+const RAREST_FIRST = "Lines";
 const MAX_PATTERN_LENGTH = 500;
 
 interface LogPattern {
@@ -28,6 +31,8 @@ interface LogPattern {
   level: string;
   /** The steps with lines, as their start in Unix seconds and their count. */
   samples: [number, number][];
+  /** Whether the patterns API omits these lines. Their only sample is then the total. */
+  isRare?: boolean;
 }
 
 function countLines({ samples }: LogPattern): number {
@@ -57,9 +62,14 @@ function PatternText({ pattern }: { pattern: string }): ReactElement {
   );
 }
 
-function filterByPattern(query: string, { pattern }: LogPattern, isExcluded: boolean): void {
+function filterByPattern(query: string, { pattern, isRare }: LogPattern, isExcluded: boolean): void {
+  // A rare pattern can contain text such as `<div>`, which a pattern filter rejects.
+  const filter = isRare
+    ? `~ ${quote(pattern.split("<_>").map(escapeRegex).join(".*"))}`
+    : `> ${quote(pattern)}`;
+  const stage = `${isExcluded ? "!" : "|"}${filter}`;
+
   // Excluding stays in this view, so that noisy patterns can be removed one after another.
-  const stage = `${isExcluded ? "!>" : "|>"} ${quote(pattern)}`;
   showQuery(appendStage(query, stage), isExcluded ? {} : { view: undefined });
 }
 
@@ -88,14 +98,15 @@ function createColumns(
       header: "Trend",
       width: "120px",
       isOptional: true,
-      render: (row) => (
-        <Sparkline
-          points={toPoints(row, range, stepMs)}
-          range={range}
-          stepMs={stepMs}
-          color={LEVEL_COLORS[toLogLevel(row.level)]}
-        />
-      ),
+      render: (row) =>
+        !row.isRare && (
+          <Sparkline
+            points={toPoints(row, range, stepMs)}
+            range={range}
+            stepMs={stepMs}
+            color={LEVEL_COLORS[toLogLevel(row.level)]}
+          />
+        ),
     },
     {
       header: "Level",
@@ -123,6 +134,23 @@ function createColumns(
   ];
 }
 
+/** Counts the lines that match no pattern: those that occur once, and those beyond the server's 300 patterns. */
+function useRareLines(
+  query: string,
+  range: TimeRange,
+  patterns: ApiQuery<LogPattern[]>,
+): ApiQuery<VectorData> {
+  const known = patterns.isLoading ? undefined : patterns.response?.data.map(({ pattern }) => pattern);
+  const rareQuery = known && rareLinesQuery(query, known, range.endMs - range.startMs, MAX_RARE_PATTERNS);
+  const params = { query: rareQuery, time: msToNanos(range.endMs) };
+  return useApi(known && { path: "/loki/api/v1/query", params, isForm: true });
+}
+
+function toRarePattern({ metric, value: [seconds, count] }: VectorData["result"][number]): LogPattern {
+  const { [PATTERN_FIELD]: pattern = "", [LEVEL_FIELD]: level = "unknown" } = metric;
+  return { pattern, level, samples: [[seconds, Number(count)]], isRare: true };
+}
+
 export function PatternsPanel({ query, viewSwitch }: { query: string; viewSwitch: ReactNode }): ReactElement {
   const range = useTimeRange();
   const stepMs = chooseStepMs(range, MAX_STEPS);
@@ -130,29 +158,50 @@ export function PatternsPanel({ query, viewSwitch }: { query: string; viewSwitch
     path: "/loki/api/v1/patterns",
     params: { query, ...nanosParams(range), step: `${stepMs / 1000}s` },
   });
-  const rows = patterns.response?.data;
-  const total = rows?.reduce((sum, row) => sum + countLines(row), 0) ?? 0;
+  const rare = useRareLines(query, range, patterns);
+  const rareRows = (!rare.isLoading && rare.response?.data.result.map(toRarePattern).toReversed()) || [];
+  const rows = [...(patterns.response?.data ?? []), ...rareRows];
+  const total = rows.reduce((sum, row) => sum + countLines(row), 0);
   const columns = useMemo(() => createColumns(query, total, range, stepMs), [query, total, range, stepMs]);
-  const prefix = rows?.length === MAX_PATTERNS ? "The most frequent " : "";
+
+  const notes = [
+    `${pluralize(rows.length, "pattern")} in ${pluralize(total, "line")}`,
+    rareRows.length > 0 && `${formatCount(rareRows.length)} rare`,
+    rareRows.length === MAX_RARE_PATTERNS && "Other rare patterns are omitted",
+  ];
+  const rarestFirst = (
+    <Toggle
+      isSelected={useParam(SORT_PARAM) === RAREST_FIRST}
+      onChange={(isOn) => setParams({ [SORT_PARAM]: isOn ? RAREST_FIRST : undefined }, { replace: true })}
+    >
+      Rarest first
+    </Toggle>
+  );
   return (
     <QueryPanel
       title="Patterns"
       className="fill"
       isFlush
-      note={rows && `${prefix}${pluralize(rows.length, "pattern")} in ${pluralize(total, "line")}`}
-      actions={viewSwitch}
-      query={patterns}
+      note={rows.length > 0 && notes.filter(Boolean).join(" · ")}
+      actions={
+        <>
+          {rarestFirst}
+          {viewSwitch}
+        </>
+      }
+      query={{ ...patterns, isLoading: patterns.isLoading || rare.isLoading }}
+      supportingQueries={[rare]}
     >
-      {(data) =>
-        data.length === 0 ? (
-          <NoResults title="No patterns">A pattern needs at least two similar lines.</NoResults>
+      {() =>
+        rows.length === 0 ? (
+          <NoResults title="No patterns">No line matches the query in this time range.</NoResults>
         ) : (
           <DataTable
             label="Log patterns"
             columns={columns}
-            rows={data}
-            rowKey={({ level, pattern }) => `${level} ${pattern}`}
-            sortParam="pattern_sort"
+            rows={rows}
+            rowKey={({ level, pattern, isRare }) => `${isRare} ${level} ${pattern}`}
+            sortParam={SORT_PARAM}
             onRowAction={(row) => filterByPattern(query, row, false)}
           />
         )

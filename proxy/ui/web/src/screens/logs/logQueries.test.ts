@@ -2,7 +2,14 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { appendStage, countByQuery, recordStreamQuery, streamSelector, topValuesQuery } from "./logQueries";
+import {
+  appendStage,
+  countByQuery,
+  rareLinesQuery,
+  recordStreamQuery,
+  streamSelector,
+  topValuesQuery,
+} from "./logQueries";
 
 test("a trailing comment does not swallow appended text", () => {
   assert.equal(appendStage('{a="#"} # note', "| json"), '{a="#"} | json');
@@ -33,4 +40,11 @@ test("escapes the labels of a stream", () => {
 test("a field's name cannot change the query that counts its values", () => {
   const query = topValuesQuery('{a="b"}', { name: "c) (d", source: "metadata", parsers: [] }, 60_000, 5);
   assert.match(query, /^topk\(5, sum by \(c___d\) /);
+});
+
+test("rare lines exclude each known pattern once", () => {
+  assert.equal(
+    rareLinesQuery('{a="b"} # note', ['say "<_>"', 'say "<_>"'], 60_000, 5),
+    String.raw`bottomk(5, sum by (__pattern__, detected_level) (count_over_time({a="b"} !> "say \"<_>\"" [1m])))`,
+  );
 });

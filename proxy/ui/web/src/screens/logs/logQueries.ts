@@ -1,6 +1,7 @@
 // Derives the LogQL queries of the panels from the visible query.
 
 import type { LineParser, LogField, LogRecord } from "../../api/logs";
+import { quote } from "../../lib/escape";
 import { toDurationLiteral } from "../../lib/time";
 import { addLogFilter } from "../../query/filters";
 import { filteredLabel } from "../../query/logFilters";
@@ -8,6 +9,8 @@ import { tokenize } from "../../query/tokens";
 
 export const LEVEL_FIELD = "detected_level";
 export const SERVICE_FIELD = "service_name";
+/** A virtual field: the line with its variable tokens, such as numbers, replaced by `<_>`. */
+export const PATTERN_FIELD = "__pattern__";
 
 /** A field of the lines that match a query. */
 export interface QueryField {
@@ -69,4 +72,16 @@ export function topValuesQuery(query: string, field: QueryField, windowMs: numbe
   const lines = addFieldFilter(query, field, "", true);
 
   return `topk(${limit}, ${countByQuery(lines, filteredLabel(field.name), windowMs)})`;
+}
+
+/** Returns a metric query for the `limit` rarest kinds of lines that match none of `patterns`. */
+export function rareLinesQuery(
+  query: string,
+  patterns: readonly string[],
+  windowMs: number,
+  limit: number,
+): string {
+  const stages = [...new Set(patterns)].map((pattern) => `!> ${quote(pattern)}`);
+  const lines = appendStage(query, stages.join(" "));
+  return `bottomk(${limit}, ${countByQuery(lines, `${PATTERN_FIELD}, ${LEVEL_FIELD}`, windowMs)})`;
 }
