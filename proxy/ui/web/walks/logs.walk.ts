@@ -136,3 +136,45 @@ test("the patterns include a line that occurs only once", async () => {
     await page.getByText("1 line", { exact: true }).waitFor();
   });
 });
+
+test("a view is saved, replaced, restored, shared and found in the command palette", async () => {
+  const name = "<b>amex</b> 50%/day?";
+  const press = (page: Page, label: string): Promise<void> =>
+    page.getByRole("button", { name: label, exact: true }).click();
+  async function save(page: Page): Promise<void> {
+    await press(page, "Views");
+    await page.getByLabel("Name of the current view").fill(name);
+    await press(page, "Save view");
+  }
+
+  async function manageView(page: Page): Promise<string> {
+    const link = page.getByRole("dialog", { name: "Views" }).getByRole("link", { name });
+    await save(page);
+    await link.waitFor();
+    await assertAccessible(page);
+
+    await page.goto(`${logsUrl("amex")}&from=now-6h`);
+    await save(page);
+    await press(page, "Replace view");
+    await poll("the replacement", async () => (await link.getAttribute("href"))?.includes("now-6h"));
+
+    await press(page, `Delete ${name}`);
+    await page.getByText("This tenant has no saved views").waitFor();
+    await press(page, "Undo");
+    await press(page, `Copy link to ${name}`);
+    return poll("the link", () =>
+      page.evaluate(() =>
+        navigator.clipboard.readText().then((text) => (text.includes("now-6h") ? text : "")),
+      ),
+    );
+  }
+  const shared = await walk(logsUrl("visa"), manageView, { expectsFailedRequests: true });
+
+  await walk(`${server.url}/ui/sql`, async (page) => {
+    await settle(page);
+    await page.keyboard.press("Control+k");
+    await page.getByRole("dialog").getByText(name).click();
+    await page.getByText("25 lines", { exact: true }).waitFor();
+    assert.equal(page.url(), shared);
+  });
+});

@@ -1,6 +1,15 @@
 // The top bar: the screen's name, and the tenant, clusters, environment and time range that all screens share.
 
-import { Building2, ChevronDown, ChevronRight, FlaskConical, Layers, Link2, RefreshCw } from "lucide-react";
+import {
+  Bookmark,
+  Building2,
+  ChevronDown,
+  ChevronRight,
+  FlaskConical,
+  Layers,
+  Link2,
+  RefreshCw,
+} from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import { Form } from "react-aria-components";
 import { useEnvironmentNames } from "../api/catalog";
@@ -10,6 +19,7 @@ import { Select, TextField } from "../components/inputs";
 import { Link } from "../components/Link";
 import { PopoverDialog } from "../components/Overlay";
 import { Badge } from "../components/status";
+import { lazyComponent } from "../lib/lazyComponent";
 import { PaletteButton } from "../palette/dialogs";
 import { useEnvironment, useIdentity, useTenant } from "../state/session";
 import { rangeParams, refresh, useTimeRange, useTimeZone } from "../state/timeRange";
@@ -17,6 +27,8 @@ import { currentHref, screenHref, setParams } from "../state/url";
 import { ClusterSelector } from "./ClusterSelector";
 import { SCREENS, type ScreenDefinition } from "./screens";
 import { TimePicker } from "./TimePicker";
+
+const SavedViews = lazyComponent(() => import("./SavedViews"));
 
 export function TopBar({ screen }: { screen: ScreenDefinition }): ReactElement {
   const [tenant, range, tz] = [useTenant(), useTimeRange(), useTimeZone()];
@@ -47,6 +59,9 @@ export function TopBar({ screen }: { screen: ScreenDefinition }): ReactElement {
       {screen.hasTimeRange && <TimePicker />}
       <div className="top-bar-icons">
         <IconButton icon={RefreshCw} label="Refresh" onPress={refresh} />
+        <PopoverDialog label="Views" trigger={<IconButton icon={Bookmark} label="Views" />}>
+          {(close) => <SavedViews onOpen={close} />}
+        </PopoverDialog>
         <CopyButton icon={Link2} label="Copy link" getText={permalink} isIconOnly />
       </div>
     </header>

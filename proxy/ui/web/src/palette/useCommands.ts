@@ -1,6 +1,6 @@
 // The commands that the palette offers for a text.
 
-import { type LucideIcon, Waypoints } from "lucide-react";
+import { Bookmark, type LucideIcon, Waypoints } from "lucide-react";
 import { useServices } from "../api/catalog";
 import {
   LANGUAGE_NAMES,
@@ -12,7 +12,8 @@ import {
 } from "../api/series";
 import { formatScope } from "../api/serviceId";
 import { type ApiQuery, useApi } from "../api/useApi";
-import { NAVIGATION, SCREENS } from "../app/screens";
+import { type SavedViewList, viewHref, viewListRequest } from "../api/views";
+import { NAVIGATION, SCREENS, toScreenName } from "../app/screens";
 import { escapeRegex, quote, quoteMetricName } from "../lib/escape";
 import { parseTraceId } from "../lib/traceId";
 import { useDebounced } from "../lib/useDebounced";
@@ -20,6 +21,7 @@ import { ALL_STREAMS } from "../query/logFilters";
 import { relatedHref } from "../related/relatedLink";
 import { TAB_LABELS, TAB_NAMES, tabHref } from "../screens/on-call/tabs";
 import { serviceHref, traceHref } from "../state/links";
+import { useTenant } from "../state/session";
 import { useTimeRange } from "../state/timeRange";
 import { screenHref } from "../state/url";
 import { detectLanguages, findMatches, parseId } from "./search";
@@ -73,6 +75,17 @@ function useMetricNames(text: string): ApiQuery<string[]> {
   return needsSearch ? found : all;
 }
 
+function useViewCommands(text: string): Command[] {
+  const tenant = useTenant();
+  const views = useApi<SavedViewList>(viewListRequest(tenant)).response?.data.views ?? [];
+  return findMatches(views, ({ name }) => name, text, MAX_MATCHES).map((view) => ({
+    label: view.name,
+    detail: SCREENS[toScreenName(view.screen)].label,
+    icon: Bookmark,
+    href: viewHref(view, tenant),
+  }));
+}
+
 export function useCommands(text: string): {
   groups: CommandGroup[];
   error: Error | undefined;
@@ -80,6 +93,7 @@ export function useCommands(text: string): {
 } {
   const catalog = useServices(useTimeRange());
   const metrics = useMetricNames(text);
+  const views = useViewCommands(text);
   const screens = findMatches(NAVIGATION, (name) => SCREENS[name].label, text, NAVIGATION.length);
   const services = findMatches(
     catalog.response?.data.services ?? [],
@@ -94,6 +108,7 @@ export function useCommands(text: string): {
       icon: SCREENS[name].icon,
       href: screenHref(name),
     })),
+    "Saved views": views,
     Services: services.map((id) => ({
       label: id.service,
       detail: formatScope(id),
