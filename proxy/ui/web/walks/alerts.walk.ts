@@ -3,9 +3,11 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import type { Page, Route } from "playwright-core";
+import { parse } from "yaml";
+import { msToNanos } from "../src/lib/time";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
 import { poll, startDemo, startServer } from "./support/server";
-import { post, sendSamples } from "./support/telemetry";
+import { post, sendLogs, sendSamples } from "./support/telemetry";
 
 const RULE_GROUP = `name: queues
 interval: 1s
@@ -81,6 +83,78 @@ test("auto-refresh waits for a request that outlasts its interval", () => {
     });
   }
   return walk(`${server.url}/ui/alerts?tenant=slow`, steps, { prepare });
+});
+
+async function submitForm(page: Page, button: string): Promise<void> {
+  await page.getByRole("dialog").getByRole("button", { name: button, exact: true }).click();
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+}
+
+test("an alert is created from a chart with a preview, and edited and deleted without changing its group", async () => {
+  const target = { url: server.url, headers: { "X-Scope-OrgID": "editing" } };
+  const groupUrl = `${server.url}/prometheus/config/v1/rules/ui/alerts`;
+  const readGroup = async () => parse(await (await fetch(groupUrl, { headers: target.headers })).text());
+  const other = { alert: "Other", expr: "a > 1 or b", keep_firing_for: "1h", labels: { on: "1" } };
+  const group = { name: "alerts", interval: "30s", limit: 7, rules: [other] };
+  await post(target, "/prometheus/config/v1/rules/ui", "application/yaml", JSON.stringify(group));
+
+  // The value is high for 2 minutes, and later for 20 minutes.
+  const startMs = Math.floor(Date.now() / 60_000 - 50) * 60_000;
+  const isHigh = (minute: number): boolean => minute < 2 || (minute >= 10 && minute < 30);
+  const samples = Array.from(
+    { length: 40 },
+    (_, minute) => `depth ${isHigh(minute) ? 9 : 1} ${startMs + minute * 60_000}`,
+  );
+  await sendSamples(target, samples);
+
+  await walk(`${server.url}/ui/metrics?tenant=editing&q=depth`, async (page) => {
+    await page.getByRole("button", { name: "New alert" }).click();
+    await page.getByLabel("Threshold").fill("5");
+    await page.getByText("Would have fired 1 time in").waitFor();
+    await page.getByRole("table", { name: "Firing periods" }).getByText("15 min").waitFor();
+    await page.getByLabel("For at least").fill("1m");
+    await page.getByText("Would have fired 2 times in").waitFor();
+    await page.getByLabel("Name", { exact: true }).fill("Deep: #1");
+    await assertAccessible(page);
+    await submitForm(page, "Create");
+
+    await page.getByRole("table", { name: "Rules" }).getByText("Deep: #1").click();
+    await page.getByRole("button", { name: "Edit", exact: true }).click();
+    await page.getByLabel("Threshold").fill("10");
+    await page.getByText("Would not have fired").waitFor();
+    await submitForm(page, "Save");
+    const edited = { alert: "Deep: #1", expr: "depth > 10", for: "1m", labels: { severity: "warning" } };
+    assert.deepEqual(await readGroup(), { ...group, rules: [other, edited] });
+
+    await page.getByRole("button", { name: "Delete" }).click();
+    await submitForm(page, "Delete");
+    await page.getByText("No rules match").waitFor();
+    assert.deepEqual(await readGroup(), group);
+  });
+});
+
+test("a log search becomes a tenant's first alert, and deleting it removes its group", async () => {
+  const target = { url: server.url, headers: { "X-Scope-OrgID": "searching" } };
+  await sendLogs(target, { service_name: "mail" }, [[msToNanos(Date.now() - 1_800_000), "Timeout"]]);
+  await walk(
+    `${server.url}/ui/logs?tenant=searching&q=timeout`,
+    async (page) => {
+      await page.getByRole("button", { name: "New alert" }).click();
+      await page.getByRole("row", { name: '5 min service_name="mail"' }).waitFor();
+      await page.getByLabel("Name", { exact: true }).fill("Timeouts");
+      await submitForm(page, "Create");
+
+      await page.getByRole("table", { name: "Rules" }).getByText("Timeouts").click();
+      assert.match(
+        String(await page.getByRole("link", { name: "Open query" }).getAttribute("href")),
+        /^logs/,
+      );
+      await page.getByRole("button", { name: "Delete" }).click();
+      await submitForm(page, "Delete");
+      await page.getByText("No rules yet").waitFor();
+    },
+    { expectsFailedRequests: true },
+  );
 });
 
 test("a resolved alert shows when it was active, also on a phone", async () => {

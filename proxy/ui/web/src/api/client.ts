@@ -20,6 +20,8 @@ export interface ApiRequest {
   json?: object;
   /** Makes a PUT fail with status 412 if its target exists. */
   isCreateOnly?: boolean;
+  /** Makes a change fail with status 412 unless its target still has this ETag. */
+  ifMatch?: string;
   /** Separates the cached responses of a custom loader from those of the plain request. It is not sent. */
   variant?: string;
   /** The clusters to read instead of the selected ones. */
@@ -78,6 +80,7 @@ export async function sendRequest(request: ApiRequest, options: RequestOptions):
     Accept: "application/json",
     ...(request.json && { "Content-Type": "application/json" }),
     ...(request.isCreateOnly && { "If-None-Match": "*" }),
+    ...(request.ifMatch && { "If-Match": request.ifMatch }),
     ...(credentials && { Authorization: credentials }),
     ...(options.tenant && { "X-Scope-OrgID": options.tenant }),
     ...(clusters && { "X-Tricord-Clusters": clusters }),

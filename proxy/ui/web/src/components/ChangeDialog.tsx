@@ -11,11 +11,14 @@ import { Button } from "./Button";
 import { ModalDialog } from "./Overlay";
 import { Notice } from "./status";
 
+/** A request, or a function that builds one from the current state of the server. */
+type Change = ApiRequest | (() => Promise<ApiRequest>);
+
 export interface ChangeDialogProps<T> {
   title: string;
   submitLabel: string;
   /** It is sent only if all fields are valid. */
-  request: ApiRequest;
+  request: Change;
   isWide?: boolean;
   /** A class for the form. */
   className?: string;
@@ -27,10 +30,13 @@ export interface ChangeDialogProps<T> {
 }
 
 /** Sends the request that is passed to `mutate`, and reloads the screen if it succeeds. */
-export function useChange<T>(onSuccess: (data: T) => void): UseMutationResult<T, Error, ApiRequest> {
+export function useChange<T>(onSuccess: (data: T) => void): UseMutationResult<T, Error, Change> {
   const tenant = useTenant();
   return useMutation({
-    mutationFn: async (request) => (await fetchApi<T>(request, { tenant })).data,
+    mutationFn: async (change) => {
+      const request = typeof change === "function" ? await change() : change;
+      return (await fetchApi<T>(request, { tenant })).data;
+    },
     networkMode: "always",
     onSuccess: (data) => {
       onSuccess(data);

@@ -127,8 +127,8 @@ function NoRules(): ReactElement {
         </div>
       }
     >
-      Load Prometheus rule files with <code>--rule-files</code>, or add a rule group through the API, which
-      needs the admin permission.
+      Select <strong>New alert</strong> next to a query in Metrics or Logs, load Prometheus rule files with{" "}
+      <code>--rule-files</code>, or add a rule group through the API, which needs the admin permission.
     </EmptyState>
   );
 }

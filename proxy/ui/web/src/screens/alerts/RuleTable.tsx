@@ -11,10 +11,14 @@ import { Section } from "../../components/Section";
 import { SidePanel } from "../../components/SidePanel";
 import { Badge, Notice } from "../../components/status";
 import { clip, formatOptional, formatSeconds } from "../../lib/format";
+import { lazyComponent } from "../../lib/lazyComponent";
 import { formatElapsed } from "../../lib/time";
+import { useIsAdmin } from "../../state/session";
 import { screenHref, setParams, useParam } from "../../state/url";
 import { AlertBadge } from "./AlertBadge";
 import type { RuleRow } from "./filter";
+
+const RuleActions = lazyComponent(() => import("./RuleActions"));
 
 const MAX_CELL_LENGTH = 300;
 const SORT_PARAM = "ruleSort";
@@ -99,6 +103,7 @@ export function RuleTable({ rules }: { rules: readonly RuleRow[] }): ReactElemen
 
 export function RuleDetails({ rule }: { rule: RuleRow }): ReactElement {
   const { type, rollup, file, group, duration, labels, annotations = {} } = rule;
+  const isEditable = useIsAdmin() && type === "alerting";
   const sections = {
     Definition: {
       type: rollup ? `${rollup} roll-up` : type,
@@ -116,6 +121,7 @@ export function RuleDetails({ rule }: { rule: RuleRow }): ReactElement {
       actions={<RuleState rule={rule} />}
       onClose={() => setParams({ rule: undefined })}
     >
+      {isEditable && <RuleActions key={rule.key} row={rule} />}
       {rule.lastError && <Notice tone="error">{rule.lastError}</Notice>}
       {rule.warnings?.[0] && <Notice tone="warning">{rule.warnings.join("\n")}</Notice>}
       <Section title="Expression" actions={<Link href={() => expressionHref(rule)}>Open query</Link>}>

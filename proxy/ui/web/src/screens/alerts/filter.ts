@@ -15,7 +15,13 @@ interface FilterableRow {
 }
 
 export type AlertRow = Alert & FilterableRow;
-export type RuleRow = Rule & FilterableRow & { group: string; file: string };
+export type RuleRow = Rule &
+  FilterableRow & {
+    group: string;
+    file: string;
+    /** The position in the group. */
+    index: number;
+  };
 
 function toSearchText(labels: Labels, texts: readonly (string | undefined)[]): string {
   const pairs = Object.entries(labels).map(([name, value]) => `${name}=${value}`);
@@ -48,6 +54,7 @@ export function toRuleRows(groups: RulesData["groups"]): RuleRow[] {
       labels: rule.labels ?? {},
       group,
       file,
+      index,
       key: JSON.stringify([file, group, index]),
       searchText: toSearchText(rule.labels ?? {}, [rule.name, group, file, rule.query, rule.lastError]),
     })),

@@ -10,22 +10,26 @@ import { SegmentedControl } from "../../components/inputs";
 import { Screen } from "../../components/Screen";
 import { EmptyState } from "../../components/status";
 import { QueryEditor } from "../../editor/QueryEditor";
+import { MINUTE_MS } from "../../lib/time";
 import { isMetricQuery } from "../../query/filters";
 import { toLogQuery } from "../../query/logSearch";
 import { useQueryScope } from "../../state/session";
 import { refresh, useRefreshTimeMs } from "../../state/timeRange";
 import { setParams, useChoiceParam, useParam } from "../../state/url";
+import { CreateAlertButton } from "../alerts/CreateAlertButton";
 import { SeriesPanel } from "../metrics/SeriesPanel";
 import { FieldSidebar } from "./FieldSidebar";
 import { LinePanel } from "./LinePanel";
 import { LinesPanel } from "./LinesPanel";
 import { LogComparison } from "./LogComparison";
+import { countByQuery, SERVICE_FIELD } from "./logQueries";
 import { PatternsPanel } from "./PatternsPanel";
 import { TailPanel } from "./TailPanel";
 import { VolumePanel } from "./VolumePanel";
 import { showQuery } from "./viewState";
 import "./LogsScreen.css";
 
+const ALERT_WINDOW_MS = 5 * MINUTE_MS;
 const VIEWS = [
   { value: "lines", label: "Lines" },
   { value: "patterns", label: "Patterns" },
@@ -41,6 +45,7 @@ export default function LogsScreen(): ReactElement {
   const query = toLogQuery(useParam("q").trim());
   const isLive = useParam("live") !== "";
   const isMetric = isMetricQuery("logql", query);
+  const alertQuery = isMetric ? query : `${countByQuery(query, SERVICE_FIELD, ALERT_WINDOW_MS)} > 0`;
   return (
     <Screen title="Logs">
       <QueryEditor
@@ -60,6 +65,7 @@ export default function LogsScreen(): ReactElement {
             </Toggle>
           </>
         )}
+        <CreateAlertButton language="logql" query={alertQuery} />
       </QueryEditor>
       {isMetric ? (
         <SeriesPanel language="logql" query={query} />

@@ -7,6 +7,7 @@ import { Screen } from "../../components/Screen";
 import { Notice } from "../../components/status";
 import { QueryEditor } from "../../editor/QueryEditor";
 import { setParams, useParam, useParamList } from "../../state/url";
+import { CreateAlertButton } from "../alerts/CreateAlertButton";
 import { GroupByMenu } from "./GroupByMenu";
 import { MetricBrowser } from "./MetricBrowser";
 import { panelParam, removeQueryParams } from "./panelParams";
@@ -61,6 +62,7 @@ function QuerySection({ queries, index }: { queries: readonly string[]; index: n
             Browse metrics
           </Toggle>
         )}
+        {!isEmpty && <CreateAlertButton language="promql" query={query} duration="5m" />}
         {(hasOthers || !isEmpty) && (
           <IconButton
             icon={Plus}

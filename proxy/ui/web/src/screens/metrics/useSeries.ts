@@ -23,7 +23,7 @@ export const SERIES_LIMITS = ["100", "500", "1000"] as const;
 export const SERIES_RANKS = ["highest", "lowest"] as const;
 export type SeriesRank = (typeof SERIES_RANKS)[number];
 /** The warning with which the Prometheus API reports that `limit` has cut the result. */
-const TRUNCATION_WARNING = "results truncated due to limit";
+export const TRUNCATION_WARNING = "results truncated due to limit";
 /** A LogQL or TraceQL point usually counts the events of its step, so it needs longer steps. */
 const MAX_POINTS = { promql: 360, logql: 120, traceql: 120 };
 
