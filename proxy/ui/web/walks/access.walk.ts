@@ -6,9 +6,10 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import type { Page } from "playwright-core";
+import { msToNanos } from "../src/lib/time";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
 import { poll, startServer, temporaryDirectory } from "./support/server";
-import { sendSamples } from "./support/telemetry";
+import { sendLogs, sendSamples } from "./support/telemetry";
 
 /** The bcrypt hash of the password `secret`. */
 const PASSWORD_HASH = "$2b$04$J3x4u.LTFnDuvPQ8dLNhS.DB5ktliRcfoovAeupe0T5dKhIr2PzTW";
@@ -122,6 +123,41 @@ test("a reader sees only permitted tenants, and their usage, rejected data and c
     },
     EXPECTS_401,
   ));
+
+test("an administrator sees what storage is spent on, and drops the largest metric", async () => {
+  const target = {
+    url: server.url,
+    headers: { Authorization: `Basic ${btoa("operator:secret")}`, "X-Scope-OrgID": "costs" },
+  };
+  const timeMs = Date.now() - 60_000;
+  const series = ['noise{job="a"}', 'noise{job="b"}', 'noise{job="c"}', 'sales{job="a"}'];
+  await sendSamples(
+    target,
+    series.map((name) => `${name} 1 ${timeMs}`),
+  );
+  await sendLogs(target, { service_name: "chatty" }, [[msToNanos(timeMs), "0123456789"]]);
+
+  async function steps(page: Page): Promise<void> {
+    await signInWithPassword(page, "operator", "secret");
+    await page.getByText("Samples: 4, at 1.14 bytes each").waitFor();
+    await page.getByRole("table", { name: "Metrics by job" }).getByRole("row", { name: "a 50% 2" }).waitFor();
+    await assertAccessible(page);
+
+    await page.getByRole("row", { name: "chatty 100% 1 10 B" }).getByRole("button").click();
+    await page.getByText('tenants: ["costs"]').waitFor();
+    await page.getByRole("button", { name: "Close" }).click();
+
+    await page.getByRole("row", { name: "noise 75% 3" }).getByRole("button").click();
+    await page.getByText("3 recent series would become 0.").waitFor();
+    await page.getByRole("button", { name: "Add rule" }).click();
+    await page.getByRole("button", { name: "Confirm" }).click();
+    await page.getByText("The rule was added").waitFor();
+  }
+  await walk(`${server.url}/ui/status?tenant=costs&tab=storage`, steps, EXPECTS_401);
+
+  const stored = await fetch(`${server.url}/api/v1/write_relabel_configs`, { headers: target.headers });
+  assert.match((await stored.json()).data.rules, /regex: "noise", action: drop/);
+});
 
 test("an administrator previews and adds the rule that drops a label", () =>
   walk(

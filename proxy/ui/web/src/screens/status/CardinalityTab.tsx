@@ -26,7 +26,7 @@ import {
   type TsdbData,
 } from "./cardinality";
 import { numberColumn, RatioCell } from "./columns";
-import { DropLabelButton } from "./DropLabelDialog";
+import { DropLabelButton } from "./DropRuleDialog";
 
 const MAX_ROWS = 500;
 /** The server ranks ten times as many pairs on each shard. */

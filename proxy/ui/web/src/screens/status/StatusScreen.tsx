@@ -1,4 +1,4 @@
-// The state of the cluster, and the usage, cardinality and rejected data of tenants.
+// The state of the cluster, and the usage, storage, cardinality and rejected data of tenants.
 
 import type { ReactElement } from "react";
 import { SegmentedControl } from "../../components/inputs";
@@ -8,12 +8,14 @@ import { openHref, screenHref, useChoiceParam } from "../../state/url";
 import { CardinalityTab, GrowthPeriodSelect } from "./CardinalityTab";
 import { ClusterTab } from "./ClusterTab";
 import { RejectedTab } from "./RejectedTab";
+import { StoragePeriodSelect, StorageTab } from "./StorageTab";
 import { TenantsTab } from "./TenantsTab";
 import "./status.css";
 
 const TABS = {
   cluster: { label: "Cluster", component: ClusterTab },
   tenants: { label: "Tenants", component: TenantsTab },
+  storage: { label: "Storage", component: StorageTab },
   cardinality: { label: "Cardinality", component: CardinalityTab },
   rejected: { label: "Rejected data", component: RejectedTab },
 };
@@ -32,6 +34,7 @@ export default function StatusScreen(): ReactElement {
           value={name}
           onChange={(tab) => openHref(screenHref("status", { tab }))}
         />
+        {name === "storage" && <StoragePeriodSelect />}
         {name === "cardinality" && <GrowthPeriodSelect />}
       </div>
       <tab.component />

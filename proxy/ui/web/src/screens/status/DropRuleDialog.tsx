@@ -1,4 +1,4 @@
-// Offers the write relabeling rule that drops a label, shows its dry run, and adds it after confirmation.
+// Offers a write relabeling rule that drops a label or series, shows its dry run, and adds it after confirmation.
 
 import { useMutation } from "@tanstack/react-query";
 import { Scissors } from "lucide-react";
@@ -26,6 +26,8 @@ interface DropLabelProps {
 export function DropLabelButton({ label, metric }: DropLabelProps): ReactElement | null {
   const [isOpen, setIsOpen] = useState(false);
   if (PROTECTED_LABELS.includes(label)) return null;
+
+  const selector = metric ? `{__name__=${quote(metric)}}` : `{${quoteLabelName(label)}!=""}`;
   return (
     <>
       <Button variant="quiet" icon={Scissors} onPress={() => setIsOpen(true)}>
@@ -37,17 +39,27 @@ export function DropLabelButton({ label, metric }: DropLabelProps): ReactElement
           onClose={() => setIsOpen(false)}
           isWide
         >
-          <RulePreview label={label} metric={metric} />
+          <RulePreview
+            rule={dropLabelRule(label, metric)}
+            selector={selector}
+            effect="removes the label from new samples"
+          />
         </ModalDialog>
       )}
     </>
   );
 }
 
-function RulePreview({ label, metric }: DropLabelProps): ReactElement {
-  const rule = dropLabelRule(label, metric);
+interface RulePreviewProps {
+  rule: string;
+  /** The series to try the rule on. */
+  selector: string;
+  /** A verb phrase that describes the rule. */
+  effect: string;
+}
+
+export function RulePreview({ rule, selector, effect }: RulePreviewProps): ReactElement {
   const rules = appendRule("", rule);
-  const selector = metric ? `{__name__=${quote(metric)}}` : `{${quoteLabelName(label)}!=""}`;
   const dryRun = useApi<RelabelReport>({
     path: `${RULES_PATH}/dry_run`,
     params: { rules, "match[]": selector },
@@ -55,7 +67,7 @@ function RulePreview({ label, metric }: DropLabelProps): ReactElement {
   });
   return (
     <div className="stack">
-      <p>This write relabeling rule removes the label from new samples. Stored series do not change.</p>
+      <p>This write relabeling rule {effect}. Stored series do not change.</p>
       <pre className="code-block">{rules}</pre>
       <div className="row">
         <CopyButton label="Copy rule" getText={() => rules} />
@@ -100,9 +112,7 @@ function AddRule({ rule, isDisabled }: { rule: string; isDisabled: boolean }): R
   return (
     <>
       {addition.error && <Notice tone="error">{addition.error.message}</Notice>}
-      {isConfirming && (
-        <p>{`Add the rule for tenant ${tenant}? Dropped label values cannot be recovered.`}</p>
-      )}
+      {isConfirming && <p>{`Add the rule for tenant ${tenant}? Dropped data cannot be recovered.`}</p>}
       <div className="row">
         {isConfirming && <Button onPress={() => setIsConfirming(false)}>Cancel</Button>}
         <Button
