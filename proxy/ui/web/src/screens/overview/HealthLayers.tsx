@@ -156,9 +156,10 @@ function HealthBadge({ row: { problem }, isChecked }: { row: LayerRow; isChecked
 function NameCell({ row }: { row: LayerRow }): ReactElement {
   const qualifier = row.parent ?? row.system ?? (row.kind === "service" ? "" : row.kind);
   return (
-    <>
-      <EntityLink entity={row} /> <span className="secondary">{qualifier}</span>
-    </>
+    <span className="row">
+      <EntityLink entity={row} />
+      <span className="fill truncate secondary">{qualifier}</span>
+    </span>
   );
 }
 
