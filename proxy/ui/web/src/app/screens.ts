@@ -174,6 +174,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   dashboards: {
     label: "Dashboards",
     icon: LayoutGrid,
+    group: "Monitor",
     component: lazyComponent(() => import("../screens/dashboards/DashboardsScreen")),
     isLive: false,
     hasTimeRange: false,
