@@ -101,7 +101,12 @@ async function benchDemo(): Promise<void> {
 
   const url = `${demo.url}/ui/overview`;
   await walk(url, benchScripts);
-  report("All assets (gzip)", 700, "KB", gzipKilobytes([...(await bundle()).values()]));
+  const allKilobytes = gzipKilobytes([...(await bundle()).values()]);
+  const otherKilobytes = gzipKilobytes([
+    ...(await bundle({ external: ["../screens/dashboards/*"] })).values(),
+  ]);
+  report("All assets without dashboards (gzip)", 700, "KB", otherKilobytes);
+  report("Dashboard assets (gzip)", 120, "KB", allKilobytes - otherKilobytes);
   const target = { selector: 'table[aria-label="Services"] tbody tr', since: "navigation" } as const;
   await reportMedian("First usable screen, including server time", 1000, () => measure(url, target));
   await demo.stop();

@@ -4,9 +4,11 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
+import { msToNanos } from "../src/lib/time";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
 import { ORDER_TRACE_ID, sendMegabyteLine, sendOrderLines } from "./support/largeData";
 import { poll, startServer, type TestServer } from "./support/server";
+import { sendLogs } from "./support/telemetry";
 
 let server: TestServer;
 
@@ -112,3 +114,67 @@ test("opens a line by keyboard, and its permalink shows the surrounding lines", 
       Array.from({ length: 21 }, (_, index) => 2360 - index),
     );
   }));
+
+test("plain words search all streams, from a link and from the editor", () =>
+  walk(logsUrl("AMEX"), async (page) => {
+    await page.getByText("25 lines", { exact: true }).waitFor();
+    await page.getByLabel("LogQL query", { exact: true }).fill('amex "order 2450"');
+    await page.getByRole("button", { name: "Run" }).click();
+    await page.getByText("1 line", { exact: true }).waitFor();
+    assert.match(new URL(page.url()).searchParams.get("q") ?? "", /^\{.*\(\?i\)order 2450"$/);
+  }));
+
+test("the patterns include a line that occurs only once", async () => {
+  const texts = ["kernel <panic> at 17", "user ann logged in", "user bob logged in", "user eve logged in"];
+  const lines = texts.map((text, index) => [msToNanos(Date.now() - 60_000 + index), text] as const);
+  await sendLogs({ url: server.url, headers: { "X-Scope-OrgID": "rare" } }, { service_name: "host" }, lines);
+  await walk(`${server.url}/ui/logs?tenant=rare&view=patterns`, async (page) => {
+    await page.getByText("2 patterns in 4 lines · 1 rare").waitFor();
+    await page.getByRole("button", { name: "Rarest first" }).click();
+    await page.locator('[aria-rowindex="2"]').getByText("kernel <panic>").click();
+    await rows(page).getByText("kernel <panic> at 17").waitFor();
+    await page.getByText("1 line", { exact: true }).waitFor();
+  });
+});
+
+test("a view is saved, replaced, restored, shared and found in the command palette", async () => {
+  const name = "<b>amex</b> 50%/day?";
+  const press = (page: Page, label: string): Promise<void> =>
+    page.getByRole("button", { name: label, exact: true }).click();
+  async function save(page: Page): Promise<void> {
+    await press(page, "Views");
+    await page.getByLabel("Name of the current view").fill(name);
+    await press(page, "Save view");
+  }
+
+  async function manageView(page: Page): Promise<string> {
+    const link = page.getByRole("dialog", { name: "Views" }).getByRole("link", { name });
+    await save(page);
+    await link.waitFor();
+    await assertAccessible(page);
+
+    await page.goto(`${logsUrl("amex")}&from=now-6h`);
+    await save(page);
+    await press(page, "Replace view");
+    await poll("the replacement", async () => (await link.getAttribute("href"))?.includes("now-6h"));
+
+    await press(page, `Delete ${name}`);
+    await page.getByText("This tenant has no saved views").waitFor();
+    await press(page, "Undo");
+    await press(page, `Copy link to ${name}`);
+    return poll("the link", () =>
+      page.evaluate(() =>
+        navigator.clipboard.readText().then((text) => (text.includes("now-6h") ? text : "")),
+      ),
+    );
+  }
+  const shared = await walk(logsUrl("visa"), manageView, { expectsFailedRequests: true });
+
+  await walk(`${server.url}/ui/sql`, async (page) => {
+    await settle(page);
+    await page.keyboard.press("Control+k");
+    await page.getByRole("dialog").getByText(name).click();
+    await page.getByText("25 lines", { exact: true }).waitFor();
+    assert.equal(page.url(), shared);
+  });
+});
