@@ -1,23 +1,7 @@
 // The API of saved views. A view is a screen and its URL parameters, shared by all users of a tenant.
 
 import type { ApiRequest } from "./client";
-
-export interface ViewDefinition {
-  screen: string;
-  /** The URL's search string, without `?`. */
-  query: string;
-}
-
-export interface SavedView extends ViewDefinition {
-  name: string;
-  author: string;
-  /** In Unix seconds. */
-  updated: number;
-}
-
-export interface SavedViewList {
-  views: SavedView[];
-}
+import type { ViewDefinition } from "./generated";
 
 const VIEWS_PATH = "/api/v1/views";
 

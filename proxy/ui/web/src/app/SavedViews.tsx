@@ -4,15 +4,9 @@ import { Link2, Trash2 } from "lucide-react";
 import { type ReactElement, useState } from "react";
 import { Form } from "react-aria-components";
 import { ApiError } from "../api/client";
+import type { SavedView, SavedViewList } from "../api/generated";
 import { useLiveApi } from "../api/useApi";
-import {
-  type SavedView,
-  type SavedViewList,
-  toViewDefinition,
-  viewHref,
-  viewListRequest,
-  viewPath,
-} from "../api/views";
+import { toViewDefinition, viewHref, viewListRequest, viewPath } from "../api/views";
 import { Button, CopyButton, IconButton } from "../components/Button";
 import { useChange } from "../components/ChangeDialog";
 import { TextField } from "../components/inputs";

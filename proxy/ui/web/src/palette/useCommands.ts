@@ -2,6 +2,7 @@
 
 import { Bookmark, type LucideIcon, Waypoints } from "lucide-react";
 import { useServices } from "../api/catalog";
+import type { SavedViewList } from "../api/generated";
 import {
   LANGUAGE_NAMES,
   LANGUAGE_SCREENS,
@@ -12,7 +13,7 @@ import {
 } from "../api/series";
 import { formatScope } from "../api/serviceId";
 import { type ApiQuery, useApi } from "../api/useApi";
-import { type SavedViewList, viewHref, viewListRequest } from "../api/views";
+import { viewHref, viewListRequest } from "../api/views";
 import { NAVIGATION, SCREENS, toScreenName } from "../app/screens";
 import { escapeRegex, quote, quoteMetricName } from "../lib/escape";
 import { parseTraceId } from "../lib/traceId";
