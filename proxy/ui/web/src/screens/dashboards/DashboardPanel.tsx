@@ -23,7 +23,7 @@ import { prepareFrames } from "./data/display";
 import { type PanelData, usePanelData } from "./data/load";
 import { interpolate, type Variables } from "./model/interpolate";
 import { upgradePanel } from "./model/legacy";
-import { type PanelJson, requireFeature, UnsupportedError } from "./model/schema";
+import { type PanelJson, requireFeature, UnsupportedError, withoutNulls } from "./model/schema";
 import type { PanelQuery } from "./model/targets";
 import { planPanel, VIEWS } from "./panels/registry";
 import { TextView } from "./panels/TextView";
@@ -65,7 +65,7 @@ export function DashboardPanel({ id, json, variables, context, actions }: Dashbo
   const [visibilityRef, isVisible] = useIsVisible();
   const [sizeRef, size] = useElementSize();
   const width = Math.ceil(size.width / WIDTH_STEP) * WIDTH_STEP;
-  const panel = useMemo(() => attempt(() => upgradePanel(json)), [json]);
+  const panel = useMemo(() => attempt(() => upgradePanel(withoutNulls(json))), [json]);
   const plan =
     panel instanceof Error ? panel : attempt(() => planPanel(panel, { ...context, variables }, width));
   const queries = plan instanceof Error ? [] : plan;

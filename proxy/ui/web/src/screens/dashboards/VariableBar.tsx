@@ -12,7 +12,7 @@ import { toHttpUrl } from "../../lib/escape";
 import { capitalize, formatCount } from "../../lib/format";
 import { toDurationLiteral } from "../../lib/time";
 import { setParams, useParam } from "../../state/url";
-import { interpolate, type Variable } from "./model/interpolate";
+import { interpolateValues, type Variable } from "./model/interpolate";
 import { ALL_VALUE } from "./model/variables";
 import type { DashboardContext } from "./useDashboardContext";
 
@@ -50,7 +50,7 @@ export function VariableBar({ context }: { context: DashboardContext }): ReactEl
         ))}
         <span className="fill" />
         {links.map(({ url, title }) => (
-          <ExternalLink key={`${title} ${url}`} url={interpolate(url, variables)}>
+          <ExternalLink key={`${title} ${url}`} url={interpolateValues(url, variables)}>
             {String(title || url)}
           </ExternalLink>
         ))}

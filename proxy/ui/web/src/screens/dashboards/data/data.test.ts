@@ -2,8 +2,10 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { PanelJson, Transformation } from "../model/schema";
-import { prepareFrames } from "./display";
+import type { Variable } from "../model/interpolate";
+import { upgradePanel } from "../model/legacy";
+import { type PanelJson, type Transformation, withoutNulls } from "../model/schema";
+import { createDisplay, prepareFrames } from "./display";
 import { type Frame, rowIndexes, toTableFrame } from "./frames";
 import { getReducer } from "./reducers";
 import { dashboardFormatter } from "./units";
@@ -18,6 +20,12 @@ function table(refId: string, valuesByPod: Record<string, number>): Frame {
 }
 
 const FRAMES = [table("A", { a: 1, b: 4 }), table("B", { b: 8, c: 2 })];
+
+/** Returns the texts of the values that a panel shows. */
+function show(json: object, frames = FRAMES, variables = new Map<string, Variable>()): string[] {
+  const panel = upgradePanel(withoutNulls(json));
+  return toPanelValues(prepareFrames(frames, panel, variables), panel, "UTC").map(({ text }) => text);
+}
 
 /** Returns the first frame of the result as lines of comma-separated values. */
 function transform(...transformations: Transformation[]): string[] {
@@ -114,4 +122,67 @@ test("overrides, thresholds and mappings decide the text and the color", () => {
     ["4 s --error", "2 B --ok"],
   );
   assert.equal(noDataText(panel), "Off");
+});
+
+test("a legacy mapping replaces only its own values", () => {
+  const valueMaps = [
+    { value: 0, text: "Down" },
+    { value: "", text: "Empty" },
+    { value: 4, text: "Four" },
+  ];
+  assert.deepEqual(show({ type: "singlestat", valueName: "current", valueMaps }), ["Four", "2"]);
+
+  const mappings = [{ type: 2, value: "4", from: "1", to: "3", text: "Low" }];
+  assert.deepEqual(show({ fieldConfig: { defaults: { mappings } } }), ["4", "Low"]);
+});
+
+test("a legacy table with empty options applies its styles, and does not format text as numbers", () => {
+  const styles = [
+    { pattern: "Value #A", type: "number", unit: "bytes" },
+    { pattern: "/.*/", type: "string", unit: "short", decimals: 2 },
+  ];
+  const panel = upgradePanel({ type: "table", options: {}, styles } as PanelJson);
+  const [frame] = prepareFrames([table("A", { 8080: 2048 })], panel, new Map());
+  const texts = frame?.fields.map((field) => createDisplay(field, "UTC")(field.values[0] ?? null).text);
+  assert.deepEqual(texts?.slice(2), ["8080", "2 KiB"]);
+});
+
+test("a special mapping matches the text of a boolean", () => {
+  const mappings = [{ type: "special", options: { match: "true", result: { text: "Ready" } } }];
+  const panel = { fieldConfig: { defaults: { mappings } }, options: { reduceOptions: { fields: "pod" } } };
+  assert.deepEqual(show(panel, [table("A", { true: 1 })]), ["Ready"]);
+});
+
+test("options that are null have their defaults", () => {
+  const fieldConfig = { defaults: null, overrides: null };
+  const transformations = [{ id: "limit", options: null }];
+  assert.deepEqual(show({ fieldConfig, transformations, options: { reduceOptions: { calcs: null } } }), [
+    "4",
+    "2",
+  ]);
+});
+
+test("a transformation gets the value of a variable", () => {
+  const selected = [{ text: "High", value: "3" }];
+  const level = { json: { name: "level", type: "custom" }, options: selected, selected, isAll: false };
+  const filters = [{ fieldName: "Value #A", config: { id: "lower", options: { value: "$level" } } }];
+  const transformations = [{ id: "filterByValue", options: { filters } }];
+  assert.deepEqual(show({ transformations }, FRAMES, new Map([["level", level]])), ["1", "2"]);
+});
+
+test("a negative limit keeps the last rows", () => {
+  assert.deepEqual(transform({ id: "limit", options: { limitField: -1 } }).slice(1), ["1,shop,b,4"]);
+});
+
+test("a join whose repeated keys multiply the rows is rejected", () => {
+  const pods = Object.fromEntries(Array.from({ length: 100 }, (_, index) => [index, index]));
+  const frames = [..."ABCDE"].map((refId) => table(refId, pods));
+  const transformations = [{ id: "joinByField", options: { mode: "inner" } }];
+  assert.throws(() => show({ transformations }, frames), /joins with more than/);
+});
+
+test("a pie chart omits hidden series", () => {
+  const properties = [{ id: "custom.hideFrom", value: { viz: true } }];
+  const overrides = [{ matcher: { id: "byFrameRefID", options: "A" }, properties }];
+  assert.deepEqual(show({ type: "piechart", fieldConfig: { overrides } }), ["2"]);
 });

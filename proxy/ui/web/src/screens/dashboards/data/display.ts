@@ -3,7 +3,7 @@
 import type { ColorToken } from "../../../lib/colors";
 import { NO_VALUE } from "../../../lib/format";
 import { clamp } from "../../../lib/numbers";
-import { interpolate, type Variables, withConstants } from "../model/interpolate";
+import { interpolate, interpolateValues, type Variables, withConstants } from "../model/interpolate";
 import {
   type FieldConfig,
   lookup,
@@ -80,7 +80,7 @@ function configureField(field: Field, frame: Frame, panel: PanelJson, variables:
 
   for (const { matcher, properties = [] } of overrides) {
     const options =
-      typeof matcher.options === "string" ? interpolate(matcher.options, variables) : matcher.options;
+      typeof matcher.options === "string" ? interpolateValues(matcher.options, variables) : matcher.options;
     const matches = requireFeature(MATCHERS, "matcher", matcher.id);
     // A name that an earlier override has set also matches.
     const renamed = { ...field, name: config.displayName || field.name };
@@ -107,7 +107,7 @@ export function prepareFrames(frames: Frame[], panel: PanelJson, variables: Vari
   for (const { matcher } of panel.fieldConfig?.overrides ?? [])
     requireFeature(MATCHERS, "matcher", matcher.id);
   const transformations = JSON.parse(JSON.stringify(panel.transformations ?? []), (_, value) =>
-    typeof value === "string" ? interpolate(value, variables) : value,
+    typeof value === "string" ? interpolateValues(value, variables) : value,
   );
   return transformFrames(frames, transformations).map((frame) => ({
     ...frame,
@@ -134,6 +134,8 @@ function applyMapping(mapping: ValueMapping, cell: Cell): MappingResult | undefi
     nan: isInvalid,
     "null+nan": cell === null || isInvalid,
     empty: cell === "",
+    true: cell === "true",
+    false: cell === "false",
   };
   return lookup(specials, mapping.options?.match) ? result : undefined;
 }

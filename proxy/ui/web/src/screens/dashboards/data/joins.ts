@@ -13,6 +13,9 @@ import {
 } from "./frames";
 import { getReducer } from "./reducers";
 
+/** Repeated keys multiply the rows of a join. */
+const MAX_JOINED_ROWS = 200_000;
+
 /** Returns the indexes of the rows that have the same values in the key fields. */
 function groupRows(frame: Frame, keys: readonly (Field | undefined)[]): Map<string, number[]> {
   const groups = new Map<string, number[]>();
@@ -73,13 +76,17 @@ export function joinByField(frames: Frame[], options: { byField?: string; mode?:
 
   // Each output row holds the row of every input, or -1. The default mode keeps the last row of a repeated key.
   const keepsRepeats = options.mode === "inner" || options.mode === "outerTabular";
+  let rowCount = 0;
   const rows = allKeys.flatMap((key) => {
     let combinations: number[][] = [[]];
     for (const { groups } of inputs) {
       const found = groups.get(JSON.stringify([key])) ?? (options.mode === "inner" ? [] : [-1]);
       const kept = keepsRepeats ? found : found.slice(-1);
+      if (rowCount + combinations.length * kept.length > MAX_JOINED_ROWS)
+        throw new UnsupportedError(`joins with more than ${MAX_JOINED_ROWS} rows`);
       combinations = combinations.flatMap((sources) => kept.map((row) => [...sources, row]));
     }
+    rowCount += combinations.length;
     return combinations.map((sources) => ({ key, sources }));
   });
 

@@ -166,7 +166,10 @@ function convertFieldType(
 }
 
 function limit(frames: Frame[], { limitField = 10 }): Frame[] {
-  return frames.map((frame) => selectRows(frame, rowIndexes(frame).slice(0, Number(limitField))));
+  const count = Number(limitField);
+  // A negative limit keeps the last rows.
+  const [start, end] = count < 0 ? [count, undefined] : [0, count];
+  return frames.map((frame) => selectRows(frame, rowIndexes(frame).slice(start, end)));
 }
 
 function filterByRefId(frames: Frame[], { include = "" }): Frame[] {

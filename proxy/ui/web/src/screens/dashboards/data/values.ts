@@ -17,13 +17,16 @@ interface ReducedField {
 
 export type PanelValue = ReducedField & DisplayValue;
 
-function reduceFrame(frame: Frame, { options }: PanelJson): ReducedField[] {
+function reduceFrame(frame: Frame, { type: panelType, options }: PanelJson): ReducedField[] {
   const { calcs = [], fields: pattern, values: showsAllRows } = options?.reduceOptions ?? {};
   const isSelected = ({ name, sourceName, type }: Field): boolean =>
     pattern
       ? [name, sourceName].some((text) => text === pattern || toRegExp(pattern).test(text))
       : type === "number";
-  const fields = frame.fields.filter(isSelected);
+  // A hidden slice must not count toward the shares of the others.
+  const isHidden = ({ config }: Field): boolean =>
+    panelType === "piechart" && !!config?.custom?.hideFrom?.viz;
+  const fields = frame.fields.filter((field) => isSelected(field) && !isHidden(field));
 
   if (!showsAllRows) {
     const { reduce } = getReducer(calcs[0] ?? "lastNotNull");

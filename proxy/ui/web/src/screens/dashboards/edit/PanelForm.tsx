@@ -108,7 +108,7 @@ function QueryFields({
   context: DashboardContext;
   onChange(targets: Target[]): void;
 }): ReactElement {
-  const { targets = [] } = panel;
+  const targets = panel.targets ?? [];
   const freeRefId = [..."ABCDEFGHIJKLMNOPQRSTUVWXYZ"].find(
     (id) => !targets.some(({ refId }) => refId === id),
   );

@@ -65,7 +65,7 @@ interface VariableFieldsProps {
 }
 
 function VariableFields({ variable, onChange, onRemove }: VariableFieldsProps): ReactElement {
-  const { name, type, multi = false, includeAll = false, regex = "" } = variable;
+  const { name, type, multi = false, includeAll = false, regex } = variable;
   const isQuery = type === "query";
   return (
     <div className="section">
@@ -99,7 +99,11 @@ function VariableFields({ variable, onChange, onRemove }: VariableFieldsProps): 
           onChange={(query) => onChange({ query })}
         />
         {isQuery && (
-          <TextField label="Regular expression" value={regex} onChange={(regex) => onChange({ regex })} />
+          <TextField
+            label="Regular expression"
+            value={regex ?? ""}
+            onChange={(regex) => onChange({ regex })}
+          />
         )}
       </div>
     </div>

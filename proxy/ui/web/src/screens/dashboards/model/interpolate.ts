@@ -73,11 +73,24 @@ function formatVariable(variable: Variable, format: string | undefined, language
 
 /** Replaces the variables in a query, or in display text if there is no `language`. Unknown names stay. */
 export function interpolate(text: unknown, variables: Variables, language?: EditorLanguage): string {
+  return replaceReferences(text, variables, { language });
+}
+
+/** Replaces the variables in a setting or a link with their values, which may differ from their display texts. */
+export function interpolateValues(text: unknown, variables: Variables, defaultFormat = "glob"): string {
+  return replaceReferences(text, variables, { defaultFormat });
+}
+
+function replaceReferences(
+  text: unknown,
+  variables: Variables,
+  { language, defaultFormat }: { language?: EditorLanguage; defaultFormat?: string },
+): string {
   return String(text ?? "").replace(REFERENCE, (reference, plain, old, oldFormat, braced, format) => {
     const variable = variables.get(plain ?? old ?? braced);
     if (!variable) return reference;
     try {
-      return formatVariable(variable, oldFormat ?? format, language);
+      return formatVariable(variable, oldFormat ?? format ?? defaultFormat, language);
     } catch (error) {
       if (language) throw error;
       return reference;

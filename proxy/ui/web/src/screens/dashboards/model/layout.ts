@@ -1,13 +1,14 @@
 // Arranges the panels of a dashboard in rows on a grid of 24 columns, and expands repeats.
 
 import { clamp } from "../../../lib/numbers";
-import type { Variables } from "./interpolate";
+import type { Variable, Variables } from "./interpolate";
 import type { DashboardJson, GridPosition, LegacyRow, PanelJson } from "./schema";
 
 export const GRID_COLUMNS = 24;
 export const ROW_HEIGHT = 30;
 export const GRID_GAP = 8;
 export const DEFAULT_POSITION: GridPosition = { x: 0, y: 0, w: 12, h: 8 };
+const MAX_REPETITIONS = 100;
 
 /** A row and its panels. The panels above the first row form a section without a row. */
 export interface Section {
@@ -33,8 +34,8 @@ export function positionOf({ gridPos }: PanelJson): GridPosition {
   return { x: left, y: Number(y) || 0, w: width, h: clamp(Math.round(h) || 1, 1, 200) };
 }
 
-function sortPanels(panels: readonly PanelJson[] = []): PanelJson[] {
-  return panels
+function sortPanels(panels: readonly PanelJson[] | undefined): PanelJson[] {
+  return (panels ?? [])
     .filter((panel) => panel && !panel.repeatPanelId)
     .sort((a, b) => positionOf(a).y - positionOf(b).y || positionOf(a).x - positionOf(b).x);
 }
@@ -42,8 +43,8 @@ function sortPanels(panels: readonly PanelJson[] = []): PanelJson[] {
 function fromLegacyRow(row: LegacyRow, hasHeadings: boolean): Section {
   const next = { x: 0, y: 0 };
   const panels = sortPanels(row.panels).map((json) => {
-    const { span = 4, height, ...panel } = json as NonNullable<LegacyRow["panels"]>[number];
-    const w = Math.floor(span * 2);
+    const { span, height, ...panel } = json as NonNullable<LegacyRow["panels"]>[number];
+    const w = Math.floor((span || 4) * 2);
     const pixels = Number.parseInt(String(height || row.height), 10) || 250;
     const h = Math.max(3, Math.ceil(pixels / (ROW_HEIGHT + GRID_GAP)));
     if (next.x + w > GRID_COLUMNS) Object.assign(next, { x: 0, y: next.y + h });
@@ -56,8 +57,8 @@ function fromLegacyRow(row: LegacyRow, hasHeadings: boolean): Section {
   return { row: hasHeadings ? heading : undefined, panels };
 }
 
-export function toSections({ panels, rows = [] }: DashboardJson): Section[] {
-  if (!panels?.length && rows.length > 0) {
+export function toSections({ panels, rows }: DashboardJson): Section[] {
+  if (!panels?.length && rows?.length) {
     const hasHeadings = rows.some((row) => row.showTitle || row.collapse || row.repeat);
     return rows.filter((row) => !row.repeatRowId).map((row) => fromLegacyRow(row, hasHeadings));
   }
@@ -70,14 +71,27 @@ export function toSections({ panels, rows = [] }: DashboardJson): Section[] {
   return sections.filter(({ row, panels }) => row || panels.length > 0);
 }
 
-/** Returns one repetition for each selected value of the variable that a panel or a row repeats. */
+/**
+ * Returns one repetition for each selected value of the variable that a panel or a row repeats. One last repetition
+ * stands for the values beyond `MAX_REPETITIONS`, and its queries fail with the reason.
+ */
 export function repeat(panel: PanelJson | undefined, { key, variables }: Repetition): Repetition[] {
   const name = panel?.repeat ?? "";
   const variable = variables.get(name);
   if (!variable?.selected.length) return [{ key, variables }];
-  return variable.selected.map((option) => ({
-    key: `${key}/${option.value}`,
-    variables: new Map(variables).set(name, { ...variable, selected: [option], isAll: false }),
+
+  const copies: Variable[] = variable.selected
+    .slice(0, MAX_REPETITIONS)
+    .map((option) => ({ ...variable, selected: [option], isAll: false }));
+  const omitted = variable.selected.length - copies.length;
+  if (omitted > 0) {
+    const text = `${omitted} more`;
+    const error = `only the first ${MAX_REPETITIONS} values are repeated; select fewer values`;
+    copies.push({ ...variable, selected: [{ text, value: text }], isAll: false, error });
+  }
+  return copies.map((copy) => ({
+    key: `${key}/${copy.selected[0]?.value}`,
+    variables: new Map(variables).set(name, copy),
   }));
 }
 

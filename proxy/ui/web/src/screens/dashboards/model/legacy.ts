@@ -15,7 +15,9 @@ const LEGEND_VALUES = ["min", "max", "avg", "current", "total"];
 const TABLE_TRANSFORMS = { timeseries_to_columns: "joinByField", table: "merge" };
 
 interface LegacyMapping {
-  value?: string;
+  /** 1 maps a value and 2 maps a range. The fields of the other type may remain. */
+  type?: number;
+  value?: string | number;
   from?: string;
   to?: string;
   text?: string;
@@ -91,11 +93,17 @@ function toOverride(pattern = "", properties: Record<string, unknown>): FieldOve
   };
 }
 
-function toMapping({ value, from, to, text }: LegacyMapping): ValueMapping {
+function toMapping({ type, value, from, to, text }: LegacyMapping): ValueMapping {
   const result = { text };
-  if (value === "null" || from === "null") return { type: "special", options: { match: "null", result } };
-  if (value) return { type: "value", options: { [value]: result } };
-  return { type: "range", options: { from: toNumber(from), to: toNumber(to), result } };
+  const key = String(value ?? "");
+  const isRange = type ? type === 2 : key === "";
+  if ((isRange ? from : key) === "null") return { type: "special", options: { match: "null", result } };
+
+  const bounds = { from: toNumber(from), to: toNumber(to) };
+  // A range without bounds would replace every value.
+  const hasBounds = bounds.from !== undefined || bounds.to !== undefined;
+  if (isRange && hasBounds) return { type: "range", options: { ...bounds, result } };
+  return { type: "value", options: isRange || key === "" ? {} : { [key]: result } };
 }
 
 function toStyleConfig(style: LegacyStyle): FieldConfig {
@@ -183,15 +191,17 @@ function upgradeTable(panel: LegacyPanel): PanelJson {
       : { id: lookup(TABLE_TRANSFORMS, transform) ?? transform };
 
   // Only the first matching style applies, so each override sets every property, and the first one comes last.
-  const overrides = styles.toReversed().map((style) =>
-    toOverride(style.pattern, {
-      decimals: style.decimals ?? null,
+  const overrides = styles.toReversed().map((style) => {
+    // A text column keeps the unit and the decimals of a number column, but does not use them.
+    const { unit = "", decimals = null } = style.type === "string" ? {} : style;
+    return toOverride(style.pattern, {
+      decimals,
       mappings: toStyleConfig(style).mappings ?? [],
-      unit: style.type === "date" ? "dateTimeAsIso" : (style.unit ?? ""),
+      unit: style.type === "date" ? "dateTimeAsIso" : unit,
       displayName: style.alias ?? "",
       "custom.hidden": style.type === "hidden",
-    }),
-  );
+    });
+  });
   const transformations = [...(panel.transformations ?? []), transformation];
   const { styles: _styles, ...rest } = panel;
   return { ...rest, type: "table", fieldConfig: { overrides }, transformations };
@@ -224,7 +234,9 @@ export function upgradePanel(json: PanelJson): PanelJson {
   if (options?.fieldOptions) return upgradeFieldOptions(json, options.fieldOptions);
   if (type === "graph") return upgradeGraph(panel);
   if (type === "singlestat") return upgradeSinglestat(panel);
-  if (type === "table-old" || (type === "table" && panel.styles && !options)) return upgradeTable(panel);
+  // Grafana 6 saved empty options with every panel.
+  const hasOptions = Object.keys(options ?? {}).length > 0;
+  if (type === "table-old" || (type === "table" && panel.styles && !hasOptions)) return upgradeTable(panel);
   if (type === "text" && options?.content === undefined)
     return { ...json, options: { content: panel.content, mode: panel.mode } };
   if (type === "heatmap" && options?.calculate === undefined && panel.dataFormat) {

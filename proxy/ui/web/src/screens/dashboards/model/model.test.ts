@@ -5,10 +5,10 @@ import { test } from "node:test";
 import type { ApiRequest } from "../../../api/client";
 import { HOUR_MS } from "../../../lib/time";
 import { interpolate, type Variables } from "./interpolate";
-import { appendPanel, flattenPanels, placePanels, toSections, withPanels } from "./layout";
+import { appendPanel, flattenPanels, placePanels, repeat, toSections, withPanels } from "./layout";
 import { upgradePanel } from "./legacy";
 import { type DashboardJson, type PanelJson, parseDashboard, type VariableJson } from "./schema";
-import { type PanelQuery, planQueries } from "./targets";
+import { dataSourceType, type PanelQuery, planQueries } from "./targets";
 import { extractOptions, resolveVariables } from "./variables";
 
 const range = { startMs: 0, endMs: HOUR_MS };
@@ -130,4 +130,45 @@ test("legacy rows and panels are converted", () => {
 test("envelopes are removed, and schema v2 is rejected", () => {
   assert.deepEqual(parseDashboard('{"dashboard":{"title":"A"}}'), { title: "A" });
   assert.throws(() => parseDashboard('{"spec":{"title":"A","elements":{}}}'), /Classic/);
+});
+
+test("other variables get the values of a variable, and not its display text", async () => {
+  const list = [
+    { name: "zone", type: "custom", query: "East : e.1,West : w.1", includeAll: true },
+    { name: "host", type: "query", query: "label_values(host)", regex: "/^[[zone]]-/" },
+    { name: "copy", type: "custom", query: "$zone", includeAll: true },
+  ];
+  const variables = await resolve(list, "", () => ["ex1-a", "w.1-a"]);
+  assert.equal(interpolate("$host [[copy:csv]]", variables), "w.1 e.1,w.1");
+});
+
+test("a log query may start with a variable", async () => {
+  const variables = await resolve([{ name: "stream", type: "constant", query: '{app="shop"}' }]);
+  const panel = { datasource: { type: "loki" }, targets: [{ expr: '$stream |= "x"' }] };
+  const context = { dashboard: { title: "" }, variables, range, scrapeMs: 15_000 };
+  assert.equal(planQueries(panel, context, 600)[0]?.kind, "logs");
+});
+
+test("a data source named after Temporal is not Tempo", () => {
+  assert.equal(dataSourceType("temporal-metrics", { title: "" }), undefined);
+});
+
+test("repetitions are limited, and the last one gives the reason", async () => {
+  const query = Array.from({ length: 500 }, (_, index) => index).join();
+  const variables = await resolve([{ name: "n", type: "custom", query, includeAll: true }]);
+  const copies = repeat({ repeat: "n" }, { key: "", variables });
+  const last = copies.at(-1)?.variables ?? variables;
+  assert.deepEqual([copies.length, interpolate("$n", last)], [101, "400 more"]);
+  assert.throws(() => interpolate("$n", last, "promql"), /only the first 100 values/);
+});
+
+test("null stands for an absent list or identifier", () => {
+  const sections = (json: string): unknown[] => toSections(JSON.parse(json));
+  assert.equal(sections('{"panels":null,"rows":null}').length, 0);
+  assert.equal(sections('{"panels":[{"type":"row","panels":null}]}').length, 1);
+  assert.equal(dataSourceType(JSON.parse('{"type":"loki","uid":null}'), { title: "" }), "loki");
+});
+
+test("an imported file does not claim to be based on a stored version", () => {
+  assert.equal(parseDashboard('{"title":"A","version":1}').version, 0);
 });

@@ -191,11 +191,19 @@ export function toRegExp(text: string): RegExp {
   return pattern === undefined ? new RegExp(`^${text}$`) : new RegExp(pattern, flags.replace(/[gy]/g, ""));
 }
 
+/** Returns a copy without the fields that are null, which dashboard generators write for absent lists and objects. */
+export function withoutNulls<T extends object>(json: T): T {
+  return JSON.parse(JSON.stringify(json), function (this: unknown, _, value) {
+    return value === null && !Array.isArray(this) ? undefined : value;
+  });
+}
+
 /** Parses an exported file, and removes the envelope of Grafana's APIs. */
 export function parseDashboard(text: string): DashboardJson {
   const json = JSON.parse(text);
   const dashboard = json?.dashboard ?? json?.spec ?? json;
   if (dashboard?.elements) throw new Error("Schema v2 is not supported. Export the dashboard as Classic.");
   if (typeof dashboard?.title !== "string") throw new Error("The JSON is not a dashboard: it has no title.");
-  return dashboard;
+  // A file's version may equal that of an unrelated stored dashboard, which would be replaced without a conflict.
+  return dashboard.version ? { ...dashboard, version: 0 } : dashboard;
 }

@@ -2,7 +2,7 @@
 
 import type { EditorLanguage } from "../../../api/series";
 import { parseDuration, type TimeRange } from "../../../lib/time";
-import { interpolate, referencedNames, type Variables, withMacros } from "./interpolate";
+import { interpolate, interpolateValues, referencedNames, type Variables, withMacros } from "./interpolate";
 import {
   type DashboardJson,
   type DataSourceRef,
@@ -61,7 +61,8 @@ export interface PanelQuery {
 
 /** Returns the plugin type of a data source. Identifiers are ignored, because Tricord is every data source. */
 export function dataSourceType(ref: DataSourceRef | undefined, dashboard: DashboardJson): string | undefined {
-  const { type, uid = "" } = typeof ref === "string" ? { type: undefined, uid: ref } : (ref ?? {});
+  const type = typeof ref === "string" ? undefined : ref?.type;
+  const uid = typeof ref === "string" ? ref : (ref?.uid ?? "");
   if (uid === "-- Mixed --") return undefined;
   if (uid === "__expr__" || uid.startsWith("-- ")) return uid;
   if (type && type !== "datasource" && !type.startsWith("$")) return type;
@@ -71,7 +72,7 @@ export function dataSourceType(ref: DataSourceRef | undefined, dashboard: Dashbo
     (item) => item.name === name && item.type === "datasource",
   );
   const input = dashboard.__inputs?.find((item) => item.name === name);
-  const guess = /loki|tempo/i.exec(uid)?.[0].toLowerCase();
+  const guess = /loki|tempo(?!ral)/i.exec(uid)?.[0].toLowerCase();
   return typeof variable?.query === "string" ? variable.query : (input?.pluginId ?? guess);
 }
 
@@ -103,7 +104,7 @@ function parseInterval(text: string | undefined, variables: Variables): number |
 /** Applies the panel's relative time and time shift. */
 export function panelRange(panel: PanelJson, { range, variables }: QueryContext): TimeRange {
   const [lengthMs, shiftMs = 0] = [panel.timeFrom, panel.timeShift].map((setting) => {
-    const text = interpolate(setting, variables);
+    const text = interpolateValues(setting, variables);
     const ms = parseDuration(text.replace(/^now-/, ""));
     if (text && ms === undefined) throw new UnsupportedError(`panel time "${text}"`);
     return ms;
@@ -149,9 +150,9 @@ export function planQueries(panel: PanelJson, context: QueryContext, width: numb
     );
     const stepMs = Math.max(wantedMs, Math.ceil(lengthMs / MAX_POINTS / 1000) * 1000);
 
-    const kind = queryKind(target, language, source);
-    const isWholeRange = language === "logql" && kind === "instant";
     const macros = withMacros(variables, range, stepMs, rateMs);
+    const kind = queryKind(target, language, interpolate(source, macros, language));
+    const isWholeRange = language === "logql" && kind === "instant";
     const text = interpolate(
       isWholeRange ? source.replaceAll("$__auto]", "$__range]") : source,
       macros,

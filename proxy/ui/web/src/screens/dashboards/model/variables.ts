@@ -6,6 +6,7 @@ import { formatLabels, type Labels } from "../../../lib/format";
 import { msToNanos, parseDuration, type TimeRange, toDurationLiteral } from "../../../lib/time";
 import {
   interpolate,
+  interpolateValues,
   referencedNames,
   type Variable,
   type VariableOption,
@@ -105,12 +106,12 @@ async function loadOptions(
   const query = variableQuery(json);
   switch (json.type) {
     case "query": {
-      const regex = interpolate(json.regex?.replace(/\$(\w+)/g, "$${$1:regex}"), variables);
+      const regex = interpolateValues(json.regex, variables, "regex");
       return extractOptions(await queryValues(json, variables, source), regex, json.sort);
     }
     case "custom":
     case "interval": {
-      const items = interpolate(query, variables).match(/(\\,|[^,])+/g) ?? [];
+      const items = interpolateValues(query, variables, "csv").match(/(\\,|[^,])+/g) ?? [];
       const options = items.map((item) => {
         const [text = "", value = text] = item.replaceAll("\\,", ",").trim().split(" : ");
         return { text, value };
@@ -119,7 +120,7 @@ async function loadOptions(
     }
     case "constant":
     case "textbox":
-      return [toOption(interpolate(query, variables))];
+      return [toOption(interpolateValues(query, variables))];
     case "datasource":
     case "adhoc":
       return [toOption("Tricord")];
