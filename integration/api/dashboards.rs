@@ -54,6 +54,7 @@ async fn changes_are_versioned_and_survive_a_kill_and_a_restore() -> Result<()> 
     server.restart().await?;
     eventually(START_TIMEOUT, || read(&client, SHOP)).await?;
 
+    eventually(START_TIMEOUT, || client.import("orders 1\n")).await?;
     let location = server.dir().join("backup");
     backup(server.rpc(), &location, &[]).await?;
     let target = SingleProcess::builder(BINARY).start().await?;
@@ -72,6 +73,7 @@ async fn changes_are_versioned_and_survive_a_kill_and_a_restore() -> Result<()> 
     let first = read(&client, &format!("{SHOP}/versions/1")).await?["data"].take();
     assert_eq!(save(&client, json!({"dashboard": first})).await?, 200);
     assert_eq!(list_titles(&client, &[]).await?, ["First"]);
+    ensure!(list_titles(&client, &[("limit", "1"), ("page", "2")]).await?.is_empty());
     assert_eq!(read(&client, &format!("{SHOP}/versions")).await?["versions"][0]["version"], 4);
     Ok(())
 }

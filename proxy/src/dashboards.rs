@@ -184,7 +184,7 @@ impl DashboardStore {
             };
             let exists = record.deleted_ms.is_none() && !record.versions.is_empty();
             if exists && !overwrites && document.version() != record.latest_number() {
-                break;
+                return Err(Error::PreconditionFailed);
             }
 
             let number = record.latest_number() + 1;
@@ -200,7 +200,7 @@ impl DashboardStore {
                 return Ok(number);
             }
         }
-        Err(Error::PreconditionFailed)
+        Err(Error::Unavailable("too many concurrent changes of the dashboard; retry".to_owned()))
     }
 
     /// Marks a dashboard as deleted, or removes it with its versions if `is_permanent` is set.

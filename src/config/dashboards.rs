@@ -37,7 +37,11 @@ impl DashboardFiles {
                 continue;
             }
             if path.is_dir() && relative.iter().count() < MAX_DEPTH {
-                self.add_directory(root, &relative)?;
+                // An unreadable subdirectory, such as `lost+found`, is reported like an unreadable file.
+                match std::fs::read_dir(&path) {
+                    Ok(_) => self.add_directory(root, &relative)?,
+                    Err(error) => drop(self.files.insert(relative, Err(error.to_string()))),
+                }
             } else if path.is_file()
                 && path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"))
             {

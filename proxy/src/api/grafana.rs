@@ -75,6 +75,11 @@ struct SearchParams {
     query: String,
     tag: Option<String>,
     deleted: bool,
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    limit: Option<usize>,
+    /// The first page is 1.
+    page: usize,
 }
 
 async fn search(
@@ -86,11 +91,14 @@ async fn search(
 
     let query = params.query.to_lowercase();
     summaries.retain(|summary| {
-        summary.title.to_lowercase().contains(&query)
+        params.kind.as_deref().is_none_or(|kind| kind == "dash-db")
+            && summary.title.to_lowercase().contains(&query)
             && params.tag.as_ref().is_none_or(|tag| summary.tags.contains(tag))
     });
 
-    let hits = summaries.into_iter().map(|summary| {
+    let limit = params.limit.filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+    let page = summaries.into_iter().skip(params.page.saturating_sub(1).saturating_mul(limit)).take(limit);
+    let hits = page.map(|summary| {
         json!({
             "id": numeric_id(&summary.uid), "uid": summary.uid, "title": summary.title, "url": dashboard_url(&summary.uid),
             "type": "dash-db", "tags": summary.tags, "folderUid": summary.folder, "folderTitle": summary.folder,

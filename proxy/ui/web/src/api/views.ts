@@ -1,7 +1,9 @@
 // The API of saved views. A view is a screen and its URL parameters, shared by all users of a tenant.
 
 import type { ApiRequest } from "./client";
-import type { ViewDefinition } from "./generated";
+import type { SavedView } from "./generated";
+
+type ViewDefinition = Pick<SavedView, "screen" | "query">;
 
 const VIEWS_PATH = "/api/v1/views";
 

@@ -81,6 +81,7 @@ test("the step and the rate interval follow the minimum intervals", () => {
   assert.equal(plan({ targets: [{ expr, interval: "1m" }] })[0]?.text, "1m 4m 3600s");
   assert.equal(plan({ interval: ">2m", targets: [{ expr }] })[0]?.text, "2m 135s 3600s");
   assert.equal(plan({ maxDataPoints: 60, targets: [{ expr, intervalFactor: 2 }] })[0]?.text, "2m 75s 3600s");
+  assert.equal(plan({ targets: [{ expr, intervalFactor: 2 }] })[0]?.text, "30s 1m 3600s");
 });
 
 test("data sources are resolved by type, and unknown ones are named", () => {

@@ -144,10 +144,8 @@ export function planQueries(panel: PanelJson, context: QueryContext, width: numb
     const intervalMs = Math.max(naturalMs, panelMinMs ?? scrapeMs);
     const sampleMs = targetMinMs ?? scrapeMs;
     const rateMs = Math.max(intervalMs + sampleMs, 4 * sampleMs);
-    const wantedMs = Math.max(
-      naturalMs * (target.intervalFactor || 1),
-      targetMinMs ?? panelMinMs ?? scrapeMs,
-    );
+    const wantedMs =
+      Math.max(naturalMs, targetMinMs ?? panelMinMs ?? scrapeMs) * (target.intervalFactor || 1);
     const stepMs = Math.max(wantedMs, Math.ceil(lengthMs / MAX_POINTS / 1000) * 1000);
 
     const macros = withMacros(variables, range, stepMs, rateMs);
