@@ -18,8 +18,17 @@ const RULES: &str = "groups: [{name: g, interval: 1s, rules: [\
 const TRACE_ID: &str = "000000000000000000000000000000a1";
 
 /// The route groups that query no telemetry.
-const SKIPPED_GROUPS: [&str; 8] =
-    ["server", "ingestion", "admin", "federation", "agents", "rules", "alertmanager", "on_call"];
+const SKIPPED_GROUPS: [&str; 9] = [
+    "server",
+    "ingestion",
+    "admin",
+    "federation",
+    "agents",
+    "rules",
+    "alertmanager",
+    "on_call",
+    "dashboards",
+];
 /// The routes that query no telemetry, and the live tails, whose responses do not end.
 const SKIPPED_ROUTES: &str = "FORMAT_QUERY PARSE_QUERY WAL_REPLAY BUILD_INFO RUNTIME_INFO CONFIG FEATURES TARGETS \
     SCRAPE_POOLS TARGETS_METADATA INDEX_SHARDS DRILLDOWN_LIMITS LIST_DELETES READY ECHO LIST_SNAPSHOTS \

@@ -11,6 +11,7 @@ postgres_listen: 127.0.0.1:6
 web_config: /etc/tricord/web.yaml
 access: /etc/tricord/access.yaml
 federation: /etc/tricord/federation.yaml
+dashboards: shop@/etc/tricord/dashboards
 log_rules: /etc/tricord/log-rules.yaml
 trace_rules: /etc/tricord/trace-rules.yaml
 traces_full_retention: 36h
