@@ -15,7 +15,7 @@ use crate::json_comparison::check_fields;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WHOAMI_PATH: &str = "/api/v1/whoami";
 
-fn basic_auth(name: &str) -> String {
+pub(super) fn basic_auth(name: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{name}:secret")))
 }
 
@@ -107,4 +107,29 @@ async fn proxy_reports_no_ingestion_and_responds_without_metadata() -> Result<()
         check_fields(&body["data"], &json!({"tenants": ["default"], "default_tenant": "default"}))
     })
     .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_a_tenant_with_only_logs_after_restarts() -> Result<()> {
+    let flags = ["--proxy-enable-admin-api", "--own-telemetry=false"];
+    let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+
+    let time_ns = (tricord_runtime::now_ms() * 1_000_000).to_string();
+    let lines = json!({"streams": [{"stream": {"app": "audit"}, "values": [[time_ns, "signed in"]]}]});
+    let request = tricord_testkit::http_client_builder()
+        .build()?
+        .post(format!("http://{}/loki/api/v1/push", tricord.http()));
+    request.header("X-Scope-OrgID", "archive").json(&lines).send().await?.error_for_status()?;
+
+    // The ingester forgets the tenant at a restart. The record is first in the WAL, and then flushed.
+    for _ in 0..2 {
+        tricord.kill().await?;
+        tricord.restart().await?;
+
+        let client = tricord.client();
+        let expected = json!({"tenants": ["archive", "default"]});
+        eventually(TIMEOUT, || async { check_fields(&fetch_identity(&client).await?, &expected) }).await?;
+        client.request("POST", "/api/v1/admin/flush", "").await?.success()?;
+    }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! Counts the active series of each tenant on this node, for heartbeats.
+//! Counts the active series of each tenant with data on this node, for heartbeats.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ impl TenantSeriesCache {
                 let tenants = count_series(replicas);
                 let gauges = &replicas.metrics.tenant_series;
                 gauges.clear();
-                for usage in &tenants {
+                for usage in tenants.iter().filter(|usage| usage.series > 0) {
                     let label = vec![("tenant".to_owned(), usage.tenant.clone())];
                     gauges.get_or_create(&label).set(i64::try_from(usage.series).unwrap_or(i64::MAX));
                 }

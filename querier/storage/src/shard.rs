@@ -10,6 +10,7 @@ mod apply;
 mod changes;
 pub(crate) mod checkpoint;
 mod delete;
+pub(crate) mod flushed_tenants;
 pub(crate) mod handle;
 mod idempotent_batches;
 pub(crate) mod memtable;

@@ -307,15 +307,21 @@ impl Store {
         self.core.shards.find(shard).map_or(0, |handle| handle.state.read().registry.len() as u64)
     }
 
-    /// Adds each tenant's active series count in a shard to `totals`.
+    /// Adds the active series count of each tenant with data in a shard to `totals`. A tenant may have no series.
     pub fn add_series_by_tenant(&self, shard: ShardId, totals: &mut BTreeMap<Tenant, u64>) {
         let Some(handle) = self.core.shards.find(shard) else { return };
-        for (tenant, series) in handle.state.read().registry.series_by_tenant() {
-            match totals.get_mut(tenant) {
-                Some(sum) => *sum += series,
-                None => drop(totals.insert(tenant.clone(), series)),
-            }
-        }
+        let mut add = |tenant: &Tenant, series: u64| match totals.get_mut(tenant) {
+            Some(sum) => *sum += series,
+            None => drop(totals.insert(tenant.clone(), series)),
+        };
+        handle.flushed_tenants.lock().names().for_each(|tenant| add(tenant, 0));
+
+        let state = handle.state.read();
+        state.registry.series_by_tenant().for_each(|(tenant, series)| add(tenant, series));
+
+        let memtables = state.windows.values().flat_map(|window| window.memtables());
+        let event_tenant_ids = memtables.flat_map(|memtable| memtable.tables.event_tenant_ids());
+        event_tenant_ids.filter_map(|id| state.registry.tenant_name(id)).for_each(|tenant| add(tenant, 0));
     }
 
     /// Returns the store's statistics for metrics.

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, RwLock};
 use tricord_model::{Seq, ShardId};
 
 use super::Shard;
+use super::flushed_tenants::FlushedTenants;
 use super::scan_throttle::ScanThrottle;
 use crate::Error;
 use crate::generation::LiveGenerations;
@@ -150,6 +151,7 @@ pub(crate) struct ShardHandle {
     /// The shard's base as recorded in the ledger.
     ledger_base: AtomicU64,
     pub(super) scan_throttle: Mutex<ScanThrottle>,
+    pub(crate) flushed_tenants: Mutex<FlushedTenants>,
 }
 
 impl ShardHandle {
@@ -182,6 +184,7 @@ impl ShardHandle {
             retain_wal_after,
             ledger_base,
             scan_throttle: Mutex::default(),
+            flushed_tenants: Mutex::default(),
         };
         handle.update_memory_usage();
         Arc::new(handle)

@@ -12,6 +12,7 @@ use crate::generation::ThrottleFn;
 use crate::metrics::idle::IdleThresholds;
 use crate::parallel::parallel_map;
 use crate::segments::MaintenanceMode;
+use crate::shard::flushed_tenants::FlushedTenants;
 use crate::store::Store;
 use crate::store_core::{StoreCore, checkpoint};
 
@@ -40,6 +41,7 @@ impl Store {
         retire_tombstones(core, now_ms)?;
         retire_tiering_entries(core)?;
         find_idle_series(core, now_ms);
+        core.handles().iter().for_each(|handle| FlushedTenants::refresh(core, handle));
         self.ledger.refresh()?;
         self.recovery.repair_if_lossless();
         checkpoint::remove_expired(core)?;

@@ -164,14 +164,14 @@ function AllTenants({ query }: { query: ApiQuery<TenantUsageList> }): ReactEleme
   return (
     <QueryPanel
       title="All tenants"
-      note="With recent activity or their own limits"
+      note="With data, recent activity or their own limits"
       query={query}
       className="fill"
       isFlush
     >
       {({ tenants }) =>
         tenants.length === 0 ? (
-          <EmptyState title="No tenant has sent data recently" />
+          <EmptyState title="No tenant has data" />
         ) : (
           <DataTable
             label="Tenants"
