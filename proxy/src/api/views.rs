@@ -32,9 +32,12 @@ pub(super) fn routes() -> Router<Proxy> {
         .bind_typed(&routes::DELETE_VIEW, delete)
 }
 
+fn open(call: &ApiCall) -> Result<ObjectCollection<ViewRecord>, Error> {
+    Ok(ObjectCollection::new(call.proxy.scatter().cluster().clone(), call.context.tenants.single()?))
+}
+
 async fn load(call: &ApiCall) -> Result<ObjectCollection<ViewRecord>, Error> {
-    let mut views =
-        ObjectCollection::new(call.proxy.scatter().cluster().clone(), call.context.tenants.single()?);
+    let mut views = open(call)?;
     views.refresh().await?;
     Ok(views)
 }
@@ -77,7 +80,7 @@ async fn put(call: ApiCall, (): (), body: Body) -> ApiResult<SavedView> {
         author,
         updated_s: call.context.now_ms / 1000,
     });
-    if !load(&call).await?.write(&call.name, Some(&record), &precondition).await? {
+    if !open(&call)?.write(&call.name, Some(&record), &precondition).await? {
         return Err(Error::PreconditionFailed);
     }
     TypedReply::new(&record.0)

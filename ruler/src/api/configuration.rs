@@ -90,7 +90,10 @@ impl ConfigApi {
         group: Option<RuleGroup>,
         headers: &HeaderMap,
     ) -> Result<Response, PlainTextError> {
-        let precondition = Precondition::from_if_match(headers.get_all(header::IF_MATCH));
+        let precondition = match headers.get(header::IF_NONE_MATCH) {
+            Some(tag) if tag == "*" => Precondition::Absent,
+            _ => Precondition::from_if_match(headers.get_all(header::IF_MATCH)),
+        };
         self.context.groups.put(key, group, &precondition).await.map_err(store_error_response)?;
         let body = json!({ "status": "success", "data": null, "errorType": "", "error": "" });
         Ok((StatusCode::ACCEPTED, Json(body)).into_response())

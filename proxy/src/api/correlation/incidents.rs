@@ -99,7 +99,7 @@ async fn export_markdown(call: &ApiCall) -> ApiResult<Incident> {
 
 async fn edit(call: ApiCall, edit: IncidentEdit, body: Body) -> ApiResult<Incident> {
     let change = async {
-        let body = read_small_body(body).await?;
+        let body = read_small_body(&call.headers, body).await?;
         let mut note = match body.trim_ascii() {
             [] => IncidentNote::default(),
             json => serde_json::from_slice(json).map_err(|error| {

@@ -1,6 +1,7 @@
 //! The parameters and the session handling that all correlation routes share.
 
-use axum::body::{Body, Bytes, to_bytes};
+use axum::body::{Body, Bytes};
+use axum::http::HeaderMap;
 use futures::future::BoxFuture;
 use serde::Serialize;
 use tricord_api::time::{DurationParam, TimeParam};
@@ -11,6 +12,7 @@ use tricord_proxy_engine::Error;
 
 use crate::api::context::RequestContext;
 use crate::api::reply::{JsonReply, to_json};
+use crate::api::request_body::read_request_body;
 use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 use crate::state::Proxy;
 
@@ -18,12 +20,9 @@ const DEFAULT_WINDOW_MS: i64 = 5 * 60_000;
 const MAX_SMALL_BODY_BYTES: usize = 32 << 10;
 
 /// Reads the body of a note or a definition.
-pub(super) async fn read_small_body(body: Body) -> Result<Bytes, Error> {
-    to_bytes(body, MAX_SMALL_BODY_BYTES).await.map_err(|error| {
-        Error::BadData(format!(
-            "cannot read the body, which may have up to {MAX_SMALL_BODY_BYTES} bytes: {error}"
-        ))
-    })
+pub(super) async fn read_small_body(headers: &HeaderMap, body: Body) -> Result<Bytes, Error> {
+    let body = read_request_body(headers, body, MAX_SMALL_BODY_BYTES).await;
+    body.map_err(|reason| Error::BadData(format!("cannot read the body: {reason}")))
 }
 
 /// Returns the service of a route that requires one.

@@ -201,6 +201,15 @@ test("editing preserves unknown fields, detects a conflict, and can be undone", 
     await press(page, "Restore Shop edit");
     await press(page, "Restore");
     await panel(page, "Queue").getByText("2 KiB").waitFor();
+
+    await page.goto(`${server.url}/ui/dashboards?tenant=shop`);
+    for (const view of ["Current", "Recently deleted"]) {
+      await page.getByRole("radio", { name: view }).click();
+      await press(page, "Delete Shop edit");
+      await press(page, "Delete");
+      await page.getByRole("button", { name: "Delete Shop edit" }).waitFor({ state: "detached" });
+    }
+    await page.getByText("Deleted dashboards stay here").waitFor();
   };
   await walk(`${server.url}/ui/dashboard?tenant=shop&uid=edit`, steps, { expectsFailedRequests: true });
 });

@@ -49,5 +49,11 @@ export async function ruleChangeRequest(
   if (rules.length === 0) return { path: groupPath(id), method: "DELETE", ifMatch: etag };
 
   const body = stringify({ ...definition, rules });
-  return { path: namespacePath(id), method: "POST", body, ifMatch: etag };
+  return {
+    path: namespacePath(id),
+    method: "POST",
+    body,
+    ifMatch: etag,
+    isCreateOnly: !etag && definition.rules.length === 0,
+  };
 }

@@ -73,7 +73,7 @@ function DashboardList({ isDeleted, filter }: { isDeleted: boolean; filter: stri
   const query = useApi<DashboardSummary[]>(searchRequest(isDeleted));
   const canEdit = useCanEditDashboards();
   const [chosen, setChosen] = useState<DashboardSummary>();
-  const close = (): void => setChosen(undefined);
+  const [restored, setRestored] = useState<DashboardSummary>();
 
   const rows = (query.response?.data ?? []).filter(({ title, folderTitle, tags }) =>
     [title, folderTitle, tags].join(" ").toLowerCase().includes(filter.trim().toLowerCase()),
@@ -97,13 +97,24 @@ function DashboardList({ isDeleted, filter }: { isDeleted: boolean; filter: stri
       header: "Actions",
       width: "72px",
       render: (row) => (
-        <IconButton
-          isSmall
-          icon={isDeleted ? Undo2 : Trash2}
-          label={`${isDeleted ? "Restore" : "Delete"} ${row.title}`}
-          isDisabled={!canEdit}
-          onPress={() => setChosen(row)}
-        />
+        <div className="row">
+          {isDeleted && (
+            <IconButton
+              isSmall
+              icon={Undo2}
+              label={`Restore ${row.title}`}
+              isDisabled={!canEdit}
+              onPress={() => setRestored(row)}
+            />
+          )}
+          <IconButton
+            isSmall
+            icon={Trash2}
+            label={`Delete ${row.title}`}
+            isDisabled={!canEdit}
+            onPress={() => setChosen(row)}
+          />
+        </div>
       ),
     },
   ];
@@ -135,18 +146,32 @@ function DashboardList({ isDeleted, filter }: { isDeleted: boolean; filter: stri
           )
         }
       </QueryPanel>
-      {chosen && isDeleted && (
-        <RestoreDialog uid={chosen.uid} title={chosen.title} folderUid={chosen.folderUid} onClose={close} />
+      {restored && (
+        <RestoreDialog
+          uid={restored.uid}
+          title={restored.title}
+          folderUid={restored.folderUid}
+          onClose={() => setRestored(undefined)}
+        />
       )}
-      {chosen && !isDeleted && (
+      {chosen && (
         <ChangeDialog
           title="Delete dashboard"
           submitLabel="Delete"
-          request={{ ...dashboardRequest(chosen.uid), method: "DELETE" }}
+          request={{
+            ...dashboardRequest(chosen.uid),
+            method: "DELETE",
+            params: { permanent: String(isDeleted) },
+          }}
           onSuccess={reloadDashboards}
-          onClose={close}
+          onClose={() => setChosen(undefined)}
         >
-          <p>Delete {chosen.title}? You can restore it from "Recently deleted" for 30 days.</p>
+          <p>
+            Delete {chosen.title}?{" "}
+            {isDeleted
+              ? "It cannot be restored afterwards."
+              : 'You can restore it from "Recently deleted" for 30 days.'}
+          </p>
         </ChangeDialog>
       )}
     </>
