@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod browsers;
 mod route_table;
 mod rpc_tls;
+mod sessions;
 mod tokens;
 pub(crate) mod web_config;
 mod whoami;

@@ -8,5 +8,6 @@
 mod cli;
 pub mod config;
 mod server;
+mod tokens;
 
 pub use cli::run;

@@ -11,6 +11,7 @@ mod class_assignments;
 mod credentials;
 pub(crate) mod data_dir;
 mod heartbeat;
+mod identity_provider;
 mod json_file;
 mod mcp;
 mod normalize_path;
@@ -23,8 +24,10 @@ mod rpc_authorization;
 mod ruler;
 mod scrape;
 mod self_monitoring;
+mod sign_in;
 mod stored_retention;
 mod targets;
+mod token_api;
 mod trace_sampling;
 mod watched_file;
 mod whoami;
@@ -49,6 +52,7 @@ use self::browser_policy::WebUiPolicy;
 use self::process::ProcessContext;
 pub(crate) use self::role::ProcessRole;
 use self::role_files::RoleFiles;
+use self::sign_in::SessionStore;
 use crate::config::{AccessFile, LogRulesFile, Settings, WebConfigFile, web_config};
 
 /// The listeners of a process. They are bound first, so that a port conflict is reported before the WAL
@@ -297,7 +301,16 @@ async fn start_roles(
     let scrape_targets = scrape::start(files.scrape_config, process, &ingester, address);
     routes = routes.merge(targets::routes(role, process, &cluster, address, scrape_targets));
 
+    // A proxy forwards the user's session when it lists the scrape targets of an ingester.
+    if role == ProcessRole::Ingester {
+        SessionStore::start(process, &cluster);
+    }
+
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
+        let sessions = SessionStore::start(process, &cluster);
+        routes = routes.merge(sign_in::routes(process.client_auth.clone(), sessions));
+        routes = routes.merge(token_api::routes(cluster.clone(), process.client_auth.clone()));
+
         let proxy = start_proxy(role, process, &cluster)?;
         stored_retention::sync_cluster(process, cluster.clone(), proxy.clone());
 

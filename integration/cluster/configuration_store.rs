@@ -94,10 +94,15 @@ async fn check_objects(proxy: &TestClient, names: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Returns a tenant's records in each namespace.
+/// Returns the namespaces that backups contain.
+fn backed_up_namespaces() -> impl Iterator<Item = &'static namespaces::Namespace> {
+    namespaces::ALL.iter().copied().filter(|namespace| namespace.backup_prefixes != Some(&[]))
+}
+
+/// Returns a tenant's records in each namespace that backups contain.
 async fn read_namespaces(store: &ClusterHandle, tenant: &Tenant) -> Result<Vec<Vec<RecordChange>>> {
     let mut contents = Vec::new();
-    for namespace in namespaces::ALL {
+    for namespace in backed_up_namespaces() {
         let records = store.read_records(&namespace.collection(tenant), 0, true).await?.records;
         ensure!(!records.is_empty(), "no {}", namespace.description);
         contents.push(records);
@@ -174,7 +179,7 @@ async fn every_namespace_survives_a_restore_and_the_loss_of_all_metadata_disks()
 
     // No proxy reads this tenant, so its records need not be valid. An import takes several batches.
     let tenant = Tenant::new("unused")?;
-    for namespace in namespaces::ALL.iter().filter(|namespace| ***namespace != namespaces::RULE_GROUPS) {
+    for namespace in backed_up_namespaces().filter(|namespace| **namespace != namespaces::RULE_GROUPS) {
         let prefix = namespace.backup_prefixes.map_or("", |prefixes| prefixes[0]);
         let records =
             (0..300).map(|n| RecordChange { key: format!("{prefix}{n}"), value: Some("{}".into()) });
@@ -236,6 +241,12 @@ async fn concurrent_edits_through_two_proxies_do_not_overwrite_each_other() -> R
     check_one_edit_wins(&proxies, &format!("{RULES}/edited"), |n| rule_group("edited", n)).await?;
     check_one_edit_wins(&proxies, &format!("{TAGS}/edited"), |n| tag_table("edited", n)).await?;
     check_one_edit_wins(&proxies, &policy_path, policy).await?;
+
+    for expected in [202, 412] {
+        let request = http_client_builder().build()?.post(proxies[0].url(RULES)).header("if-none-match", "*");
+        let status = request.body(rule_group("created", expected)).send().await?.status();
+        ensure!(usize::from(status.as_u16()) == expected, "{status}");
+    }
 
     // Without If-Match, each edit of a policy builds on the previous one.
     try_join_all((0..WRITERS).map(|n| proxies[n % 2].request("PUT", &policy_path, policy(n)))).await?;

@@ -8,9 +8,10 @@ use axum::extract::{Query, State};
 use axum::{Extension, Router};
 use tokio::time::timeout;
 use tricord_api::parameters::{ParameterPair, Parameters};
+use tricord_api::types::access::SignInMethod;
 use tricord_api::types::whoami::{OtlpPorts, ServerFeatures, Whoami};
 use tricord_api::{ApiError, BindEndpoint, Endpoint, Envelope, routes};
-use tricord_auth::ClientIdentity;
+use tricord_auth::{ClientIdentity, SessionCredential};
 use tricord_ingester::IngesterListeners;
 use tricord_model::Tenant;
 use tricord_proxy::Proxy;
@@ -47,6 +48,7 @@ pub(super) fn routes(settings: &Settings, proxy: Proxy, otlp: Option<OtlpPorts>)
 async fn whoami(
     State(state): State<WhoamiState>,
     Extension(client): Extension<ClientIdentity>,
+    session: Option<Extension<SessionCredential>>,
     Query(pairs): Query<Vec<ParameterPair>>,
 ) -> Result<Envelope<Whoami>, ApiError> {
     let ((), warning) = <()>::from_pairs(&pairs)?;
@@ -79,6 +81,11 @@ async fn whoami(
     let data = Whoami {
         name: client.name,
         authenticated: client.is_authenticated,
+        session: session.map(|Extension(credential)| match credential {
+            SessionCredential::Password { .. } => SignInMethod::Password,
+            SessionCredential::Token { .. } => SignInMethod::Token,
+            SessionCredential::Oidc(_) => SignInMethod::Oidc,
+        }),
         tenants: tenants.iter().take(MAX_TENANTS).cloned().collect(),
         all_tenants: client.has_all_tenants,
         default_tenant: default_tenant.map_or(Tenant::DEFAULT, String::as_str).to_owned(),

@@ -10,7 +10,7 @@ use crate::bundle::Bundle;
 use crate::redirect::redirect;
 
 /// The paths of the screens below `/ui/`. The router in `web/src` must have the same list.
-pub(crate) const SCREENS: [&str; 24] = [
+pub(crate) const SCREENS: [&str; 25] = [
     "overview",
     "incidents",
     "incident",
@@ -35,6 +35,7 @@ pub(crate) const SCREENS: [&str; 24] = [
     "targets",
     "agents",
     "status",
+    "sign-in",
 ];
 
 const NONCE_PLACEHOLDER: &str = "__CSP_NONCE__";

@@ -9,6 +9,7 @@
 //! compatibility APIs omit all types. After a change, regenerate the derived files with
 //! `UPDATE_DOCS=1 scripts/test.sh is_up_to_date`.
 
+pub mod access;
 pub mod admin;
 pub mod agents;
 pub mod alertmanager;
@@ -39,6 +40,7 @@ use crate::endpoint::{RouteEntry, RouteGroup};
 /// All groups of routes.
 pub static GROUPS: &[&RouteGroup] = &[
     &server::GROUP,
+    &access::GROUP,
     &ingestion::GROUP,
     &prometheus::GROUP,
     &admin::GROUP,

@@ -3,6 +3,7 @@
 
 #![allow(missing_docs, reason = "a comment that only repeats the name of a JSON field is omitted")]
 
+pub mod access;
 pub mod admin;
 pub mod agents;
 pub mod alertmanager;

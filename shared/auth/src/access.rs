@@ -112,9 +112,9 @@ impl AccessPolicy {
         self.users.keys().cloned().collect()
     }
 
-    /// Returns the principal that a bearer token identifies.
-    pub(crate) fn token(&self, token: &str) -> Option<&Arc<Principal>> {
-        self.tokens.get(token)
+    /// Returns the principal of the token with the given SHA-256 hash.
+    pub(crate) fn token(&self, digest: &[u8; 32]) -> Option<&Arc<Principal>> {
+        self.tokens.get(digest)
     }
 
     pub(crate) fn browser_origins(&self) -> &OriginSet {
@@ -205,7 +205,10 @@ mod tests {
             "tokens: {{ci: {{sha256: [{hash}], tenants: [shop], rights: [write]}}}}"
         ));
         let access = access.unwrap();
-        assert_eq!(["abc", "abd"].map(|token| access.token(token).is_some()), [true, false]);
+        assert_eq!(
+            ["abc", "abd"].map(|token| access.token(&Sha256::digest(token).into()).is_some()),
+            [true, false]
+        );
         for (text, expected) in [
             ("tokens: {ci: {sha256: [abc], tenants: [shop], rights: [write]}}", "sha256sum"),
             ("users: {ann: {tenants: ['a b'], rights: [read]}}", "a b"),

@@ -1,5 +1,7 @@
 //! Authenticates and authorizes each request against a listener's current configuration.
 
+mod sessions;
+
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -8,6 +10,8 @@ use axum::extract::{OriginalUri, Request};
 use axum::http::{HeaderValue, Method, Uri, header};
 use axum::response::Response;
 use parking_lot::RwLock;
+use sha2::{Digest, Sha256};
+use tokio::time::Instant;
 use tricord_model::{Tenant, TokenCredentials};
 use tricord_runtime::Metrics;
 
@@ -24,21 +28,24 @@ use crate::refresh::{RefreshCoalescer, RefreshFuture};
 use crate::rejection::{AuthRejection, RejectionMetrics};
 use crate::route::{Route, RouteAccess, RouteLookup, required_access};
 use crate::rules::WebRules;
+use crate::session::{self, SESSION_LIFETIME, Session, SessionCredential, SessionTable};
 use crate::tls::{PeerRoles, ServerTls};
 use crate::users::AuthResult;
 
 /// The user name under which protocols other than HTTP send a token as the password.
 const TOKEN_USER: &str = "token";
 
-/// Fetches the latest tokens and passes them to [`Authenticator::set_tokens`]. Returns whether it succeeded.
-pub type RefreshTokensFn = Box<dyn Fn() -> RefreshFuture<bool> + Send + Sync>;
+/// Fetches the latest tokens or sessions and passes them to the [`Authenticator`]. Returns whether it succeeded.
+pub type RefreshFn = Box<dyn Fn() -> RefreshFuture<bool> + Send + Sync>;
 
 /// The remote sources that are consulted before an unknown credential is rejected.
 #[derive(Default)]
 struct CredentialSources {
     fetch_keys: OnceLock<FetchKeysFn>,
-    refresh_tokens: OnceLock<RefreshTokensFn>,
-    refresher: RefreshCoalescer,
+    refresh_tokens: OnceLock<RefreshFn>,
+    token_refresher: RefreshCoalescer,
+    refresh_sessions: OnceLock<RefreshFn>,
+    session_refresher: RefreshCoalescer,
 }
 
 impl fmt::Debug for CredentialSources {
@@ -75,6 +82,9 @@ struct ActiveConfig {
     tokens: Arc<TokenTable>,
     /// The version of the shard map that contained `tokens`.
     map_version: u64,
+    sessions: Arc<SessionTable>,
+    /// The revision of the stored sessions.
+    session_revision: u64,
 }
 
 impl ActiveConfig {
@@ -84,6 +94,34 @@ impl ActiveConfig {
         let is_allowed = browser_token::accepts_browser_token(request)
             && (access.browser_origins().allows(origin) || self.tokens.browser_origins().allows(origin));
         is_allowed.then(|| origin.clone())
+    }
+
+    /// Authorizes the request of a user whose password was correct. `name` is `None` if no users are configured.
+    fn authorize_user(&self, name: Option<String>, mut request: Request) -> Result<Request, AuthRejection> {
+        ClientName::attach(&mut request, name.as_deref());
+        let Some(access) = &self.access else {
+            if needs_identity(&request) {
+                request.extensions_mut().insert(ClientIdentity::unrestricted(name));
+            }
+            return Ok(request);
+        };
+
+        let name = name.ok_or(AuthRejection::Unauthenticated)?;
+        match access.user(&name) {
+            Some(principal) => principal.authorize(request),
+            None if needs_identity(&request) => {
+                request.extensions_mut().insert(ClientIdentity::from_grants(Some(name.as_str()), []));
+                Ok(request)
+            }
+            None => Err(AuthRejection::Forbidden(
+                "the user has no tenants or permissions in the access file".to_owned(),
+            )),
+        }
+    }
+
+    /// Returns the principal of the token with the given SHA-256 hash. Tokens require an access file.
+    fn token(&self, digest: &[u8; 32]) -> Option<&Arc<Principal>> {
+        self.access.as_ref()?.token(digest).or_else(|| self.tokens.get(digest))
     }
 }
 
@@ -188,7 +226,7 @@ impl Authenticator {
 
     /// Sets the callbacks that refresh tokens before an unknown token is rejected and that fetch OIDC keys.
     /// Only the first call has an effect.
-    pub fn set_credential_sources(&self, refresh_tokens: RefreshTokensFn, fetch_keys: FetchKeysFn) {
+    pub fn set_credential_sources(&self, refresh_tokens: RefreshFn, fetch_keys: FetchKeysFn) {
         let _ = (self.sources.refresh_tokens.set(refresh_tokens), self.sources.fetch_keys.set(fetch_keys));
     }
 
@@ -336,25 +374,36 @@ impl Authenticator {
         if let Some(listener) = &self.agent_listener {
             listener.prepare(&mut request)?;
         }
+        if let Some(policy) = self.browser_policy.as_deref() {
+            browser::check_origin(&request, policy)?;
+        }
         if required == RouteAccess::Public {
             return Ok(request);
         }
-        if let Some(policy) = self.browser_policy.as_deref() {
-            browser::check_origin(&request, policy)?;
+        if config.access.is_none() && config.rules.users.is_empty() {
+            return config.authorize_user(None, request);
+        }
+
+        let secrets = session::session_secrets(&request);
+        if !secrets.is_empty() {
+            // This future and the next two are boxed, because otherwise every request would copy their state.
+            return Box::pin(self.authorize_session(config, &secrets, request)).await;
         }
 
         let authorization = request.headers().get(header::AUTHORIZATION).cloned();
         let access = config.access.as_deref();
         if let Some((access, token)) = access.zip(authorization.as_ref().and_then(bearer_token)) {
-            if let Some(principal) = access.token(token).or_else(|| config.tokens.get(token)) {
-                return principal.authorize(request);
-            }
-            if let Some(oidc) = access.oidc().filter(|_| oidc::is_jwt(token)) {
-                // This future and the next are boxed, because otherwise every request would copy their state.
-                Box::pin(oidc.authorize(token, self.sources.fetch_keys.get(), &mut request)).await?;
-                return Ok(request);
-            }
-            return Box::pin(self.refresh_and_find_token(token)).await?.authorize(request);
+            let digest = Sha256::digest(token).into();
+            let principal = match (config.token(&digest), access.oidc()) {
+                (Some(principal), _) => Arc::clone(principal),
+                (None, Some(oidc)) if oidc::is_jwt(token) => {
+                    Box::pin(oidc.authorize(token, self.sources.fetch_keys.get(), &mut request)).await?;
+                    return Ok(request);
+                }
+                (None, _) => Box::pin(self.find_token(&digest)).await?,
+            };
+            offer_session(&mut request, || Some(SessionCredential::Token { sha256: hex::encode(digest) }));
+            return principal.authorize(request);
         }
 
         let name = match config.rules.users.authenticate(authorization.as_ref()).await {
@@ -362,37 +411,35 @@ impl Authenticator {
             AuthResult::Unauthenticated => return Err(AuthRejection::Unauthenticated),
             AuthResult::Busy => return Err(AuthRejection::Busy),
         };
-        ClientName::attach(&mut request, name.as_deref());
-
-        let Some(access) = access else {
-            if needs_identity(&request) {
-                request.extensions_mut().insert(ClientIdentity::unrestricted(name));
-            }
-            return Ok(request);
-        };
-        let name = name.ok_or(AuthRejection::Unauthenticated)?;
-        match access.user(&name) {
-            Some(principal) => principal.authorize(request),
-            None if needs_identity(&request) => {
-                request.extensions_mut().insert(ClientIdentity::from_grants(Some(name.as_str()), []));
-                Ok(request)
-            }
-            None => Err(AuthRejection::Forbidden(
-                "the user has no tenants or permissions in the access file".to_owned(),
-            )),
-        }
+        offer_session(&mut request, || {
+            let user = name.clone()?;
+            Some(SessionCredential::Password { fingerprint: config.rules.users.fingerprint(&user)?, user })
+        });
+        config.authorize_user(name, request)
     }
 
-    /// Looks up an unknown token again after a refresh, because it may have just been created.
-    async fn refresh_and_find_token(&self, token: &str) -> Result<Arc<Principal>, AuthRejection> {
-        let lookup = || self.snapshot().tokens.get(token).map(Arc::clone);
-        if let Some(refresh_tokens) = self.sources.refresh_tokens.get() {
-            let (refresher, now) = (&self.sources.refresher, tokio::time::Instant::now());
-            if !refresher.ensure_fresh(now, || lookup().is_some(), async || refresh_tokens().await).await {
+    /// Looks up a token. Refreshes the tokens first if it is unknown, because it may have just been created.
+    async fn find_token(&self, digest: &[u8; 32]) -> Result<Arc<Principal>, AuthRejection> {
+        let lookup = || self.snapshot().token(digest).map(Arc::clone);
+        if lookup().is_none()
+            && let Some(refresh) = self.sources.refresh_tokens.get()
+        {
+            let refresher = &self.sources.token_refresher;
+            if !refresher.ensure_fresh(Instant::now(), || lookup().is_some(), async || refresh().await).await
+            {
                 return Err(AuthRejection::Unverifiable);
             }
         }
         lookup().ok_or(AuthRejection::Unauthenticated)
+    }
+}
+
+/// Attaches the session that the request's credential may start, if the route can start one.
+fn offer_session(request: &mut Request, credential: impl FnOnce() -> Option<SessionCredential>) {
+    if needs_identity(request)
+        && let Some(credential) = credential()
+    {
+        request.extensions_mut().insert(Session::new(credential, SESSION_LIFETIME));
     }
 }
 

@@ -54,7 +54,7 @@ pub(crate) fn check_origin(request: &Request, policy: &dyn BrowserPolicy) -> Res
 }
 
 /// Returns whether a browser sent the request for a page from another origin.
-fn is_cross_origin(request: &Request) -> bool {
+pub(crate) fn is_cross_origin(request: &Request) -> bool {
     let headers = request.headers();
     if let Some(site) = headers.get(FETCH_SITE_HEADER) {
         // `none` means that the user started the request, for example from a bookmark.

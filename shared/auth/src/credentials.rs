@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use axum::extract::Request;
-use sha2::{Digest, Sha256};
 use tricord_model::{Permission, TokenCredential, TokenCredentials};
 use tricord_runtime::now_ms;
 
@@ -50,11 +49,12 @@ impl Principal {
         if let Some(origins) = &self.origins {
             origins.authorize(&request).map_err(AuthRejection::Forbidden)?;
         }
+
+        ClientName::attach(&mut request, Some(&self.name));
         if needs_identity(&request) {
             let identity = ClientIdentity::from_grants(Some(self.name.as_str()), [&self.permissions]);
             request.extensions_mut().insert(identity);
         } else {
-            ClientName::attach(&mut request, Some(&self.name));
             self.permissions.authorize(&mut request).map_err(AuthRejection::Forbidden)?;
         }
         Ok(request)
@@ -133,8 +133,9 @@ impl TokenTable {
         &self.browser_origins
     }
 
-    pub(crate) fn get(&self, token: &str) -> Option<&Arc<Principal>> {
-        self.principals.get(&<[u8; 32]>::from(Sha256::digest(token)))
+    /// Returns the principal of the token with the given SHA-256 hash.
+    pub(crate) fn get(&self, digest: &[u8; 32]) -> Option<&Arc<Principal>> {
+        self.principals.get(digest)
     }
 
     pub(crate) fn principals(&self) -> impl Iterator<Item = &Arc<Principal>> {

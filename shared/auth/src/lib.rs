@@ -22,19 +22,23 @@ mod refresh;
 mod rejection;
 mod route;
 mod rules;
+mod session;
 mod tls;
 mod users;
 
 pub use access::AccessPolicy;
 pub use audit::audit_detail;
-pub use authenticator::{Authenticator, RefreshTokensFn};
+pub use authenticator::{Authenticator, RefreshFn};
 pub use browser::BrowserPolicy;
 pub use config::WebConfig;
 pub use credentials::CredentialLastUse;
 pub use error::WebConfigError;
 pub use identity::{ClientIdentity, ClientName};
 pub use login::{Login, LoginError};
-pub use oidc::{FetchKeysFn, KeySource};
+pub use oidc::{FetchKeysFn, KeySource, OidcSignInConfig, OidcSignInResponse, OidcUser};
 pub use route::{Route, RouteAccess, RouteLookup, RouteOption};
 pub use rules::WebRules;
+pub use session::{
+    SESSION_COOKIE_PREFIX, Session, SessionCredential, SessionTable, cookies, generate_secret, hash_secret,
+};
 pub use tls::{PeerRoles, PeerStream, PeerTls, ServerTls, crypto_provider};

@@ -1,6 +1,8 @@
 //! Validates OpenID Connect tokens against the identity provider's keys, and maps their claims to the grants
 //! in the access file.
 
+mod sign_in;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +13,20 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use parking_lot::RwLock;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
 use tricord_model::Permission;
 use tricord_runtime::{LogLimiter, redact_url};
 
+use self::sign_in::SignInSection;
+pub use self::sign_in::{OidcSignInConfig, OidcSignInResponse};
 use crate::error::{WebConfigError, invalid_config};
 use crate::identity::{ClientIdentity, ClientName, needs_identity};
 use crate::permissions::Permissions;
 use crate::refresh::{RefreshCoalescer, RefreshFuture, spawn_background};
 use crate::rejection::AuthRejection;
+use crate::session::{SESSION_LIFETIME, Session, SessionCredential};
 
 /// The age after which cached keys are refreshed.
 const JWKS_TTL: Duration = Duration::from_secs(300);
@@ -57,7 +62,20 @@ pub(crate) struct OidcConfig {
     /// The JWKS URL, if it should not be discovered from the issuer.
     #[serde(default)]
     keys_url: Option<String>,
+    /// The client with which users sign in to the web UI.
+    #[serde(default)]
+    sign_in: Option<SignInSection>,
     grants: Vec<OidcGrant>,
+}
+
+/// A user whose token was valid. Its JSON form is a storage format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OidcUser {
+    issuer: String,
+    /// The first of the claims `preferred_username`, `email` and `sub` that the token has.
+    pub name: Option<String>,
+    /// The name and value of each claim that matched a grant.
+    claims: BTreeSet<(String, String)>,
 }
 
 /// The permissions for tokens that have a given claim value.
@@ -130,6 +148,10 @@ impl OidcValidator {
                 "oidc: audience and grants must not be empty, otherwise no token can be accepted",
             );
         }
+        if let Some(sign_in) = &config.sign_in {
+            sign_in.validate()?;
+        }
+
         let to_permissions =
             |grant: &OidcGrant| Permissions::new(grant.tenants.clone(), grant.rights.clone());
         let permissions = config.grants.iter().map(to_permissions).collect();
@@ -156,21 +178,45 @@ impl OidcValidator {
         fetch: Option<&FetchKeysFn>,
         request: &mut Request,
     ) -> Result<(), AuthRejection> {
-        let claims = self.validate_token(token, fetch).await?;
-        let grants = self
-            .config
-            .grants
-            .iter()
-            .zip(&self.permissions)
-            .filter(|(grant, _)| grant.matches_claims(&claims));
-        let name = NAME_CLAIMS.iter().find_map(|claim| claims.get(*claim)?.as_str());
+        let claims = self.validate_token(token, &self.config.audience, fetch).await?;
+        let user = self.user_from_claims(&claims);
+        self.authorize_user(&user, request)?;
+
         if needs_identity(request) {
-            let identity = ClientIdentity::from_grants(name, grants.map(|(_, permissions)| permissions));
-            request.extensions_mut().insert(identity);
+            let mut session = Session::new(SessionCredential::Oidc(user), SESSION_LIFETIME);
+            session.expires_s = session.expires_s.min(claims["exp"].as_f64().unwrap_or_default() as i64);
+            request.extensions_mut().insert(session);
+        }
+        Ok(())
+    }
+
+    fn user_from_claims(&self, claims: &Value) -> OidcUser {
+        let grants = self.config.grants.iter().filter(|grant| grant.matches_claims(claims));
+        OidcUser {
+            issuer: self.config.issuer.clone(),
+            name: NAME_CLAIMS.iter().find_map(|claim| claims.get(*claim)?.as_str()).map(str::to_owned),
+            claims: grants.map(|grant| (grant.claim.clone(), grant.value.clone())).collect(),
+        }
+    }
+
+    /// Checks that one of the current grants for the user's claims permits the request.
+    pub(crate) fn authorize_user(&self, user: &OidcUser, request: &mut Request) -> Result<(), AuthRejection> {
+        if user.issuer != self.config.issuer {
+            return Err(AuthRejection::Unauthenticated);
+        }
+
+        let has_claim = |grant: &OidcGrant| {
+            user.claims.iter().any(|(claim, value)| *claim == grant.claim && *value == grant.value)
+        };
+        let grants = self.config.grants.iter().zip(&self.permissions).filter(|(grant, _)| has_claim(grant));
+
+        ClientName::attach(request, user.name.as_deref());
+        if needs_identity(request) {
+            let permissions = grants.map(|(_, permissions)| permissions);
+            request.extensions_mut().insert(ClientIdentity::from_grants(user.name.as_deref(), permissions));
             return Ok(());
         }
 
-        ClientName::attach(request, name);
         let mut denial = None;
         // Each grant is checked separately, so that the rights of one never apply to the tenants of another.
         for (_, permissions) in grants {
@@ -193,7 +239,12 @@ impl OidcValidator {
     }
 
     /// Validates a token and returns its claims.
-    async fn validate_token(&self, token: &str, fetch: Option<&FetchKeysFn>) -> Result<Value, AuthRejection> {
+    async fn validate_token(
+        &self,
+        token: &str,
+        audience: &str,
+        fetch: Option<&FetchKeysFn>,
+    ) -> Result<Value, AuthRejection> {
         let reject = |reason: &str| {
             self.log_rejection(reason);
             AuthRejection::Unauthenticated
@@ -207,7 +258,7 @@ impl OidcValidator {
         let key = DecodingKey::from_jwk(key).map_err(|_| reject("the issuer's key is invalid"))?;
         let mut validation = Validation::new(header.alg);
         validation.set_issuer(&[&self.config.issuer]);
-        validation.set_audience(&[&self.config.audience]);
+        validation.set_audience(&[audience]);
         validation.set_required_spec_claims(&["exp", "iss", "aud"]);
         validation.leeway = LEEWAY_S;
         validation.validate_nbf = true;
@@ -373,7 +424,7 @@ mod tests {
     }
 
     fn oidc() -> OidcValidator {
-        let config = "issuer: https://id.example\naudience: tricord\ngrants:\n  \
+        let config = "issuer: https://id.example\naudience: tricord\nsign_in: {client_id: ui}\ngrants:\n  \
             - {claim: groups, value: shop, tenants: [shop], rights: [read, write]}\n  \
             - {claim: realm_access.roles, value: sre, tenants: ['*'], rights: [read]}";
         OidcValidator::new(serde_yaml_ng::from_str(config).unwrap()).unwrap()
@@ -495,6 +546,35 @@ mod tests {
         let without_grant = issuer.token(|claims| claims["groups"] = json!([]));
         let result = authorize(&oidc, &without_grant, &fetch, RouteAccess::Write, "shop").await;
         assert!(matches!(result, Err(AuthRejection::Forbidden(_))), "{result:?}");
+    }
+
+    #[tokio::test]
+    async fn sign_in_checks_the_client_the_nonce_and_the_subject() {
+        let issuer = FakeIssuer::new("one");
+        let keys = issuer.keys();
+        let fetch: FetchKeysFn = Arc::new(move |_| Box::pin(std::future::ready(Ok(keys.clone()))));
+
+        // Returns the number of claims that matched a grant.
+        let sign_in = async |claim: &str, value: &str, userinfo: Value| {
+            let id_token = issuer.token(|claims| {
+                *claims = json!({"iss": claims["iss"], "exp": claims["exp"], "aud": "ui", "sub": "1", "nonce": "n"});
+                claims[claim] = value.into();
+            });
+            let response = OidcSignInResponse { id_token, nonce: "n".to_owned(), userinfo };
+            match oidc().verify_sign_in(&response, Some(&fetch)).await.ok()?.credential {
+                SessionCredential::Oidc(user) => Some(user.claims.len()),
+                _ => None,
+            }
+        };
+
+        let groups = |subject: &str| json!({"sub": subject, "groups": ["shop"]});
+        assert_eq!(sign_in("groups", "shop", Value::Null).await, Some(1));
+        assert_eq!(sign_in("azp", "ui", groups("1")).await, Some(1));
+        assert_eq!(sign_in("azp", "ui", groups("2")).await, None);
+        assert_eq!(sign_in("groups", "guests", Value::Null).await, None);
+        for claim in ["aud", "azp", "nonce", "iss"] {
+            assert_eq!(sign_in(claim, "tricord", groups("1")).await, None, "{claim}");
+        }
     }
 
     #[tokio::test]

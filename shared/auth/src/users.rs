@@ -16,6 +16,7 @@ use tokio::sync::{Mutex as AsyncMutex, OnceCell};
 use tricord_runtime::blocking;
 
 use crate::error::{WebConfigError, invalid_config};
+use crate::session::hash_secret;
 
 /// The maximum number of pending comparisons. A longer queue would exceed the timeouts of clients.
 const MAX_PENDING_COMPARISONS: usize = 100;
@@ -76,6 +77,11 @@ impl BasicAuthUsers {
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
         self.hashes.keys()
+    }
+
+    /// Returns a value that changes with the user's password, or `None` if the user does not exist.
+    pub(crate) fn fingerprint(&self, name: &str) -> Option<String> {
+        self.hashes.get(name).map(|hash| hash_secret(hash))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -24,7 +24,8 @@ pub struct Namespace {
 }
 
 /// All namespaces.
-pub const ALL: &[&Namespace] = &[&NOTIFICATIONS, &RULE_GROUPS, &EDIT_LOCKS, &RETENTION, &DASHBOARDS, &VIEWS];
+pub const ALL: &[&Namespace] =
+    &[&NOTIFICATIONS, &RULE_GROUPS, &EDIT_LOCKS, &RETENTION, &DASHBOARDS, &VIEWS, &SESSIONS];
 
 /// Alerts, silences, pages, on-call overrides and the outbox.
 pub const NOTIFICATIONS: Namespace = Namespace {
@@ -86,6 +87,17 @@ pub const VIEWS: Namespace = Namespace {
     max_total_bytes: 16 << 20,
     quota_advice: "delete some views first",
     backup_prefixes: None,
+};
+
+/// The sessions of the web UI, in the collection of the default tenant.
+pub const SESSIONS: Namespace = Namespace {
+    prefix: "sessions/",
+    description: "sessions",
+    max_tenant_bytes: 8 << 20,
+    max_total_bytes: 8 << 20,
+    quota_advice: "retry after other sessions have expired",
+    // A restore would revive the sessions of users who have signed out.
+    backup_prefixes: Some(&[]),
 };
 
 impl Namespace {

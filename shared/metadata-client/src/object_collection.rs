@@ -46,6 +46,12 @@ impl<T: StoredObject> ObjectCollection<T> {
         self.copy.refresh().await
     }
 
+    /// Returns the revision of the copy, which is 0 before the first refresh.
+    #[must_use]
+    pub fn revision(&self) -> u64 {
+        self.copy.revision
+    }
+
     /// Returns the names of the objects in ascending order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.copy.records.keys().map(String::as_str)

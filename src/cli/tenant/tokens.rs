@@ -1,22 +1,17 @@
 //! Manages the API tokens in the metadata group. A token is printed once; only its hash is stored.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Args;
-use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
+use serde_json::json;
 use tricord_metadata_client::{ClusterHandle, convert};
-use tricord_model::{Permission, TokenCredential};
+use tricord_model::Permission;
 use tricord_wire::proto::metadata as pb;
 
 use crate::cli::TimeoutArguments;
 use crate::cli::{stderr, table};
-
-/// The prefix of all tokens, which lets secret scanners recognize them.
-const TOKEN_PREFIX: &str = "tricord_";
+use crate::tokens::{generate_token, list_tokens};
 
 const HELP: &str = "\
 The token is printed once and cannot be retrieved later. To rotate it, run the command again with the same name: both \
@@ -80,13 +75,13 @@ fn parse_permission(name: &str) -> Result<Permission, String> {
 
 /// Creates a token or adds a secret to it, and prints the secret.
 pub(super) async fn create(cluster: &ClusterHandle, arguments: &CreateTokenArguments) -> Result<()> {
-    let token = format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
+    let token = generate_token();
     let request = pb::SetCredentialRequest {
         name: arguments.name.clone(),
         tenants: arguments.tenants.clone(),
         rights: arguments.rights.iter().map(|right| right.as_str().to_owned()).collect(),
         origins: arguments.origins.clone(),
-        add_sha256: hex::encode(Sha256::digest(&token)),
+        add_sha256: tricord_auth::hash_secret(&token),
         ..Default::default()
     };
     let stored =
@@ -109,8 +104,8 @@ pub(super) async fn create(cluster: &ClusterHandle, arguments: &CreateTokenArgum
     };
     stderr::print(&format!(
         "token {name} grants {} on tenants {}{secrets_hint}:\n",
-        join_permissions(&credential),
-        join_tenants(&credential)
+        join_permissions(&credential.rights, &credential.origins),
+        join_names(&credential.tenants)
     ));
     table::print(&format!("{token}\n"))
 }
@@ -139,62 +134,38 @@ pub(super) async fn revoke(cluster: &ClusterHandle, arguments: &RevokeArguments)
 
 /// Lists all tokens and their secrets.
 pub(super) async fn list(cluster: &ClusterHandle, arguments: &ListArguments) -> Result<()> {
-    let status = cluster.status(arguments.timeout_arguments.timeout).await?;
-    let credentials = status.map.unwrap_or_default().credentials;
-    let last_used_by_secret: BTreeMap<(String, String), i64> =
-        status.credentials.into_iter().map(|used| ((used.name, used.secret), used.last_used_s)).collect();
-    let named_credentials: Vec<(String, TokenCredential)> =
-        credentials.into_iter().map(convert::credential_from_proto).collect();
-    let last_used =
-        |name: &str, secret: &str| last_used_by_secret.get(&(name.to_owned(), secret.to_owned())).copied();
+    let list = list_tokens(cluster.status(arguments.timeout_arguments.timeout).await?);
     if arguments.json {
-        let to_json = |(name, credential): &(String, TokenCredential)| {
-            let secret = |(hash, created_s): (&String, &i64)| {
-                let id = secret_id(hash);
-                json!({"id": id, "made": format_time(*created_s), "last_used": last_used(name, id).map(format_time)})
-            };
-            let secrets: Vec<Value> = credential.secrets.iter().map(secret).collect();
-            json!({"name": name, "tenants": credential.tenants, "rights": credential.rights, "secrets": secrets, "origins": credential.origins})
-        };
-        let tokens: Vec<Value> = named_credentials.iter().map(to_json).collect();
-        return table::print(&format!("{:#}\n", json!({ "tokens": tokens })));
+        return table::print(&format!("{:#}\n", serde_json::to_value(&list)?));
     }
-    if named_credentials.is_empty() {
+    if list.tokens.is_empty() {
         return table::print("no tokens exist; create one with `tricord tenant token NAME`\n");
     }
+
     let mut rows = Vec::new();
-    for (name, credential) in &named_credentials {
-        for (hash, created_s) in &credential.secrets {
-            let last_used_text =
-                last_used(name, secret_id(hash)).map_or_else(|| "unknown".to_owned(), format_time);
+    for token in list.tokens {
+        for secret in token.secrets {
             rows.push(vec![
-                name.clone(),
-                join_tenants(credential),
-                join_permissions(credential),
-                secret_id(hash).to_owned(),
-                format_time(*created_s),
-                last_used_text,
+                token.name.clone(),
+                join_names(&token.tenants),
+                join_permissions(&token.rights, &token.origins),
+                secret.id,
+                secret.created,
+                secret.last_used.unwrap_or_else(|| "unknown".to_owned()),
             ]);
         }
     }
     table::print(&table::render(&["token", "tenants", "rights", "secret", "created", "last used"], &rows))
 }
 
-fn secret_id(hash: &str) -> &str {
-    hash.get(..TokenCredential::SECRET_ID_DIGITS).unwrap_or(hash)
+fn join_names(names: &BTreeSet<String>) -> String {
+    names.iter().cloned().collect::<Vec<_>>().join(",")
 }
 
-fn join_tenants(credential: &TokenCredential) -> String {
-    credential.tenants.iter().cloned().collect::<Vec<_>>().join(",")
-}
-
-fn join_permissions(credential: &TokenCredential) -> String {
-    if credential.is_browser_token() {
-        return format!("browser({})", credential.origins.iter().cloned().collect::<Vec<_>>().join(","));
+/// Describes a token's permissions. A browser token has none, and is described by its origins.
+fn join_permissions(rights: &BTreeSet<Permission>, origins: &BTreeSet<String>) -> String {
+    if rights.is_empty() {
+        return format!("browser({})", join_names(origins));
     }
-    credential.rights.iter().map(|right| right.as_str()).collect::<Vec<_>>().join(",")
-}
-
-fn format_time(seconds: i64) -> String {
-    jiff::Timestamp::from_second(seconds).map_or_else(|_| seconds.to_string(), |time| time.to_string())
+    rights.iter().map(|right| right.as_str()).collect::<Vec<_>>().join(",")
 }

@@ -55,6 +55,7 @@ await writeAs("shop", ["up 1", ...["a", "b", "c"].map((user) => `orders{user="${
 await assert.rejects(writeAs("shop", ['wide{a="1",b="1",c="1",d="1"} 1']));
 
 async function signInWithToken(page: Page, token: string): Promise<void> {
+  await page.getByRole("radio", { name: "Token" }).click();
   await page.getByLabel("API token").fill(token);
   await page.keyboard.press("Enter");
 }
@@ -214,6 +215,35 @@ test("a user without permissions gets an explanation, and an administrator sees 
       await page.reload();
       await page.getByRole("heading", { name: "Usage of internal" }).waitFor();
       await assertAccessible(page);
+    },
+    EXPECTS_401,
+  ));
+
+test("a password stays valid in a new tab, and is stored nowhere", () =>
+  walk(
+    `${server.url}/ui/overview`,
+    async (page) => {
+      await signInWithPassword(page, "operator", "secret");
+      await page.getByRole("button", { name: "Settings" }).waitFor();
+      const stored = await page.evaluate(() =>
+        JSON.stringify([sessionStorage, localStorage, document.cookie]),
+      );
+      assert.doesNotMatch(stored, /Basic|tricord_session/);
+
+      const tab = await page.context().newPage();
+      await tab.goto(`${server.url}/ui/metrics?tenant=shop&q=orders`);
+      await tab.getByText("3 series").waitFor();
+    },
+    EXPECTS_401,
+  ));
+
+test("a password still works if the server cannot store sessions", () =>
+  walk(
+    `${server.url}/ui/metrics?tenant=shop&q=orders`,
+    async (page) => {
+      await page.route("**/api/v1/session", (route) => route.fulfill({ status: 503 }));
+      await signInWithPassword(page, "operator", "secret");
+      await page.getByText("3 series").waitFor();
     },
     EXPECTS_401,
   ));

@@ -4,12 +4,17 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_model::Permission;
 
+use super::access::SignInMethod;
+
 /// The client's tenants and permissions, and the server's features.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Whoami {
     /// The name of the user or token.
     pub name: Option<String>,
     pub authenticated: bool,
+    /// How the client signed in, if the request used a session cookie.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<SignInMethod>,
     pub tenants: Vec<String>,
     /// Whether the client may access every tenant.
     pub all_tenants: bool,

@@ -3,7 +3,7 @@
 
 import { quoteShell } from "../lib/escape";
 import { type Params, toSearchParams } from "../state/url";
-import { authorization, signOut } from "./credentials";
+import { authorization, credentialScheme, requireSignIn } from "./credentials";
 import { collectWarnings } from "./warnings";
 
 export interface ApiRequest {
@@ -18,7 +18,7 @@ export interface ApiRequest {
   body?: string;
   /** A value to send as the body, with JSON's content type. */
   json?: object;
-  /** Makes a PUT fail with status 412 if its target exists. */
+  /** Makes a change fail with status 412 if its target exists. */
   isCreateOnly?: boolean;
   /** Makes a change fail with status 412 unless its target still has this ETag. */
   ifMatch?: string;
@@ -75,7 +75,8 @@ export async function sendRequest(request: ApiRequest, options: RequestOptions):
   const credentials = options.authorization ?? authorization.get();
   const clusters = request.clusters ?? options.clusters;
   const headers = {
-    // This header keeps a 401 response from opening the browser's password dialog.
+    // The server accepts the session cookie only with this header. It also keeps a 401 response from opening the
+    // browser's password dialog.
     "X-Tricord-UI": "1",
     Accept: "application/json",
     ...(request.json && { "Content-Type": "application/json" }),
@@ -98,7 +99,7 @@ export async function sendRequest(request: ApiRequest, options: RequestOptions):
     throw options.signal?.aborted ? error : new ApiError("Cannot reach the Tricord server.", 0);
   });
   if (response.ok) return response;
-  if (response.status === 401 && credentials === authorization.get()) signOut();
+  if (response.status === 401 && credentials === authorization.get()) requireSignIn();
   throw new ApiError(await readErrorMessage(response), response.status);
 }
 
@@ -147,7 +148,7 @@ export function toCurl(request: ApiRequest, scope: QueryScope): string {
 /** Returns the curl flags for the tenant and for the kind of credentials in use. */
 export function curlSessionFlags(tenant: string): string[] {
   const flags = [`-H ${quoteShell(`X-Scope-OrgID: ${tenant}`)}`];
-  if (authorization.get().startsWith("Bearer")) flags.push('-H "Authorization: Bearer $TRICORD_TOKEN"');
-  if (authorization.get().startsWith("Basic")) flags.push('-u "$TRICORD_USER:$TRICORD_PASSWORD"');
+  if (credentialScheme() === "Bearer") flags.push('-H "Authorization: Bearer $TRICORD_TOKEN"');
+  if (credentialScheme() === "Basic") flags.push('-u "$TRICORD_USER:$TRICORD_PASSWORD"');
   return flags;
 }

@@ -1,9 +1,13 @@
-// The user's credentials. They stay in this tab's session storage and never enter a URL.
+// The user's credentials. They normally are a session cookie, which scripts cannot read.
 
 import { createPersistentStore, createStore } from "../lib/store";
+import type { SignInMethod } from "./generated";
 
-/** The value of the Authorization header, or an empty string. */
+/** The value of the Authorization header. It is set only if the server could not start a session. */
 export const authorization = createPersistentStore("sessionStorage", "tricord.authorization");
+
+/** How the user started the current session. */
+export const sessionMethod = createStore<SignInMethod | undefined>(undefined);
 
 /** Whether the server has responded with 401 to the current credentials. */
 export const isSignInRequired = createStore(false);
@@ -16,7 +20,15 @@ export function basicAuthorization(user: string, password: string): string {
   return `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)))}`;
 }
 
-export function signOut(): void {
+/** Returns the scheme with which other clients would send the user's credentials, if the user has signed in. */
+export function credentialScheme(): "Basic" | "Bearer" | undefined {
+  if (sessionMethod.get() === "password" || authorization.get().startsWith("Basic")) return "Basic";
+  return sessionMethod.get() || authorization.get() ? "Bearer" : undefined;
+}
+
+/** Shows the sign-in form. */
+export function requireSignIn(): void {
   authorization.set("");
+  sessionMethod.set(undefined);
   isSignInRequired.set(true);
 }

@@ -3,9 +3,10 @@
 import { useQuery } from "@tanstack/react-query";
 import { Lock } from "lucide-react";
 import { type ReactElement, type ReactNode, useEffect } from "react";
-import { fetchApi } from "../api/client";
-import { isSignInRequired, signOut } from "../api/credentials";
+import { type ApiResponse, fetchApi } from "../api/client";
+import { isSignInRequired, sessionMethod } from "../api/credentials";
 import type { Whoami } from "../api/generated";
+import { CALLBACK_SCREEN, finishOidcSignIn, signOut } from "../api/signIn";
 import { queryClient } from "../api/useApi";
 import { Button } from "../components/Button";
 import { EmptyState } from "../components/status";
@@ -18,18 +19,30 @@ import { SCREENS, toScreenName } from "./screens";
 
 export function App(): ReactNode {
   const isSignedOut = useStore(isSignInRequired);
+  const screen = useScreenName();
+  const isCallback = screen === CALLBACK_SCREEN;
+  useEffect(() => void (isCallback && finishOidcSignIn()), [isCallback]);
+  if (isCallback) return undefined;
+
   // The screen's code loads while the server identifies the user.
-  SCREENS[toScreenName(useScreenName())].component.preload();
-  // The next user must not see the previous user's results.
-  useEffect(() => (isSignedOut ? queryClient.clear() : undefined), [isSignedOut]);
+  SCREENS[toScreenName(screen)].component.preload();
   return isSignedOut ? <SignIn /> : <SignedInApp />;
+}
+
+async function identify(signal: AbortSignal): Promise<ApiResponse<Whoami>> {
+  const response = await fetchApi<Whoami>({ path: "/api/v1/whoami" }, { signal });
+  sessionMethod.set(response.data.session ?? undefined);
+  return response;
 }
 
 function SignedInApp(): ReactNode {
   const { data, error, refetch } = useQuery({
     queryKey: ["whoami"],
-    queryFn: ({ signal }) => fetchApi<Whoami>({ path: "/api/v1/whoami" }, { signal }),
+    queryFn: ({ signal }) => identify(signal),
   });
+  // The next user must not see the previous user's results.
+  useEffect(() => () => queryClient.clear(), []);
+
   if (data && !data.data.rights.includes("read")) return <NoAccess name={data.data.name} />;
   if (data) {
     return (

@@ -1,37 +1,59 @@
-// The sign-in form, for a token or a password.
+// The sign-in form, for single sign-on, a password or a token.
 
+import { useMutation, useQuery } from "@tanstack/react-query";
 import { type ReactElement, useState } from "react";
 import { Form } from "react-aria-components";
-import { ApiError, sendRequest } from "../api/client";
-import { authorization, basicAuthorization, bearerAuthorization, isSignInRequired } from "../api/credentials";
+import { ApiError, fetchApi } from "../api/client";
+import { basicAuthorization, bearerAuthorization } from "../api/credentials";
+import type { SignInMethod, SignInMethods } from "../api/generated";
+import { signIn, signInFailure, startOidcSignIn } from "../api/signIn";
 import { Button } from "../components/Button";
 import { SegmentedControl, TextField } from "../components/inputs";
 import { Notice } from "../components/status";
+import { capitalize } from "../lib/format";
+import { useStore } from "../lib/store";
 
-const METHODS = [
-  { value: "token", label: "Token" },
-  { value: "password", label: "Password" },
-] as const;
+const METHODS = {
+  oidc: { label: "Single sign-on", rejection: "The provider rejected the sign-in." },
+  password: { label: "Password", rejection: "The user name or password is incorrect." },
+  token: { label: "Token", rejection: "The token is invalid, expired or revoked." },
+};
+/** An authenticating reverse proxy can accept credentials that Tricord does not know. */
+const DEFAULT_METHODS: SignInMethod[] = ["password", "token"];
 
-export function SignIn(): ReactElement {
-  const [method, setMethod] = useState<"token" | "password">("token");
-  const [failure, setFailure] = useState("");
+async function loadMethods(): Promise<SignInMethod[]> {
+  const response = await fetchApi<SignInMethods>({ path: "/api/v1/session/methods" }, {}).catch(
+    () => undefined,
+  );
+  return response?.data.methods?.length ? response.data.methods : DEFAULT_METHODS;
+}
 
-  async function signIn(form: FormData): Promise<void> {
-    const [user, secret] = [String(form.get("user")), String(form.get("secret"))];
-    const credentials = method === "token" ? bearerAuthorization(secret) : basicAuthorization(user, secret);
-    try {
-      await sendRequest({ path: "/api/v1/whoami" }, { authorization: credentials });
-      authorization.set(credentials);
-      isSignInRequired.set(false);
-    } catch (error) {
-      const rejection =
-        method === "token"
-          ? "The token is invalid, expired or revoked."
-          : "The user name or password is incorrect.";
-      setFailure(error instanceof ApiError && error.status !== 401 ? error.message : rejection);
-    }
-  }
+function submit(method: SignInMethod, form: FormData): Promise<void> {
+  if (method === "oidc") return startOidcSignIn();
+
+  const secret = String(form.get("secret"));
+  const user = String(form.get("user"));
+  return signIn(method === "token" ? bearerAuthorization(secret) : basicAuthorization(user, secret));
+}
+
+export function SignIn(): ReactElement | undefined {
+  const { data: methods = [] } = useQuery({ queryKey: ["sign-in methods"], queryFn: loadMethods });
+  const [selected, setSelected] = useState<SignInMethod>();
+  const failure = useStore(signInFailure);
+  const method = selected ?? methods[0];
+
+  const attempt = useMutation({
+    mutationFn: ({ method, form }: { method: SignInMethod; form: FormData }) => submit(method, form),
+    networkMode: "always",
+    // The variables contain the password.
+    gcTime: 0,
+    onMutate: () => signInFailure.set(""),
+    onError: (error, { method }) => {
+      const isRejected = error instanceof ApiError && error.status === 401;
+      signInFailure.set(isRejected ? METHODS[method].rejection : error.message);
+    },
+  });
+  if (!method) return undefined;
 
   return (
     <main className="centered-page">
@@ -39,31 +61,39 @@ export function SignIn(): ReactElement {
         className="sign-in panel stack"
         onSubmit={(event) => {
           event.preventDefault();
-          signIn(new FormData(event.currentTarget));
+          attempt.mutate({ method, form: new FormData(event.currentTarget) });
         }}
       >
         <div className="row">
           <span className="logo" />
           <h1>Sign in to Tricord</h1>
         </div>
-        <SegmentedControl label="Sign-in method" options={METHODS} value={method} onChange={setMethod} />
-        {method === "password" && (
-          <TextField label="User name" name="user" autoComplete="username" isRequired />
+        {methods.length > 1 && (
+          <SegmentedControl
+            label="Sign-in method"
+            options={methods.map((value) => ({ value, label: METHODS[value].label }))}
+            value={method}
+            onChange={setSelected}
+          />
         )}
-        <TextField
-          key={method}
-          label={method === "token" ? "API token" : "Password"}
-          name="secret"
-          type="password"
-          autoComplete={method === "token" ? "off" : "current-password"}
-          autoFocus={method === "token"}
-          isRequired
-        />
-        {failure && <Notice tone="error">{failure}</Notice>}
-        <Button type="submit" variant="primary">
-          Sign in
+        {method === "password" && (
+          <TextField label="User name" name="user" autoComplete="username" autoFocus isRequired />
+        )}
+        {method !== "oidc" && (
+          <TextField
+            key={method}
+            label={method === "token" ? "API token" : "Password"}
+            name="secret"
+            type="password"
+            autoComplete={method === "token" ? "off" : "current-password"}
+            autoFocus={method === "token"}
+            isRequired
+          />
+        )}
+        {failure && <Notice tone="error">{capitalize(failure)}</Notice>}
+        <Button type="submit" variant="primary" isPending={attempt.isPending}>
+          {method === "oidc" ? "Continue to your identity provider" : "Sign in"}
         </Button>
-        <p className="secondary">Your credentials stay in this browser tab.</p>
       </Form>
     </main>
   );

@@ -2,7 +2,8 @@
 
 import { Keyboard, LogOut, Settings } from "lucide-react";
 import type { ReactElement } from "react";
-import { authorization, signOut } from "../api/credentials";
+import { credentialScheme } from "../api/credentials";
+import { signOut } from "../api/signIn";
 import { Button, IconButton } from "../components/Button";
 import { SegmentedControl } from "../components/inputs";
 import { PopoverDialog } from "../components/Overlay";
@@ -45,7 +46,7 @@ export function UserMenu(): ReactElement {
           >
             Keyboard shortcuts
           </Button>
-          {authorization.get() && (
+          {credentialScheme() && (
             <Button icon={LogOut} onPress={signOut}>
               Sign out
             </Button>

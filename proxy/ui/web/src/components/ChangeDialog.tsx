@@ -19,6 +19,8 @@ export interface ChangeDialogProps<T> {
   submitLabel: string;
   /** It is sent only if all fields are valid. */
   request: Change;
+  /** What the change applies to, if that is not the selected tenant. */
+  scope?: string;
   isWide?: boolean;
   /** A class for the form. */
   className?: string;
@@ -64,7 +66,7 @@ export function ChangeDialog<T>(props: ChangeDialogProps<T>): ReactElement {
         {children}
         {change.error && <Notice tone="error">{capitalize(change.error.message)}</Notice>}
         <div className="row">
-          <span className="fill secondary truncate">Tenant: {tenant}</span>
+          <span className="fill secondary truncate">{props.scope ?? `Tenant: ${tenant}`}</span>
           <Button onPress={onClose}>Cancel</Button>
           {/* Leaving a corrected field removes its error, which would move the button during the click. */}
           <Button

@@ -28,6 +28,8 @@ export async function closeBrowser(): Promise<void> {
 export interface WalkOptions extends BrowserContextOptions {
   /** Whether the walk expects failed API requests, which Chromium logs as console errors. */
   expectsFailedRequests?: boolean;
+  /** Another origin to which the page may send requests. */
+  allowedOrigin?: string;
   /** Runs before the page opens its URL. */
   prepare?(page: Page): Promise<unknown>;
 }
@@ -58,7 +60,7 @@ export async function walk<T>(
       problems.push(`${message.text()} (${message.location().url})`);
   });
   context.on("request", (request) => {
-    if (new URL(request.url()).origin !== new URL(url).origin)
+    if (![new URL(url).origin, options.allowedOrigin].includes(new URL(request.url()).origin))
       problems.push(`external request: ${request.url()}`);
   });
   try {

@@ -3,7 +3,7 @@
 import { ArrowRight, CircleCheck, CircleDashed } from "lucide-react";
 import type { ReactElement } from "react";
 import { requestUrl } from "../../api/client";
-import { authorization } from "../../api/credentials";
+import { credentialScheme } from "../../api/credentials";
 import type { Whoami } from "../../api/generated";
 import { Button, CopyButton } from "../../components/Button";
 import { SegmentedControl } from "../../components/inputs";
@@ -118,7 +118,7 @@ function SnippetPanel(): ReactElement {
   const url = features.ingestion
     ? requestUrl({ path: "/" }).slice(0, -1)
     : `${location.protocol}//INGESTER:7300`;
-  const scheme = authorization.get().startsWith("Basic") ? "Basic" : "Bearer";
+  const scheme = credentialScheme() ?? "Bearer";
   const { description, render } = SNIPPETS[sender];
   const text = render({ url, tenant, scheme: authenticated ? scheme : undefined });
   return (

@@ -1,4 +1,4 @@
-// The state of the cluster, and the usage, storage, cardinality and rejected data of tenants.
+// The state of the cluster, its tokens, and the usage, storage, cardinality and rejected data of tenants.
 
 import type { ReactElement } from "react";
 import { SegmentedControl } from "../../components/inputs";
@@ -10,6 +10,7 @@ import { ClusterTab } from "./ClusterTab";
 import { RejectedTab } from "./RejectedTab";
 import { StoragePeriodSelect, StorageTab } from "./StorageTab";
 import { TenantsTab } from "./TenantsTab";
+import { TokensTab } from "./TokensTab";
 import "./status.css";
 
 const TABS = {
@@ -18,6 +19,7 @@ const TABS = {
   storage: { label: "Storage", component: StorageTab },
   cardinality: { label: "Cardinality", component: CardinalityTab },
   rejected: { label: "Rejected data", component: RejectedTab },
+  tokens: { label: "Tokens", component: TokensTab },
 };
 const TAB_NAMES = Object.keys(TABS) as (keyof typeof TABS)[];
 const TAB_OPTIONS = TAB_NAMES.map((value) => ({ value, label: TABS[value].label }));

@@ -1,0 +1,119 @@
+//! Sessions of the web UI. A browser exchanges a password, a token or an OIDC sign-in for a cookie with a random
+//! secret.
+//!
+//! A session names its credential and holds no permissions, so revoking the credential or editing the access file
+//! takes effect on the next request. Only the hash of the secret is stored.
+
+use std::collections::HashMap;
+
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, header};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use tricord_model::HumanDuration;
+use tricord_runtime::now_ms;
+
+use crate::browser::{self, UI_HEADER};
+use crate::oidc::OidcUser;
+
+/// The start of the cookie's name. Browsers share cookies between the ports of a host, so each cluster adds a suffix.
+pub const SESSION_COOKIE_PREFIX: &str = "tricord_session_";
+/// The `Authorization` scheme with which a process passes a session on to a peer.
+const SESSION_SCHEME: &str = "Session ";
+/// The lifetime of a session for a password or an API token.
+pub(crate) const SESSION_LIFETIME: HumanDuration = HumanDuration::from_days(7);
+
+/// A signed-in browser. Its JSON form is a storage format.
+///
+/// A request for a route with [`crate::RouteAccess::Identity`] has the session that its password or token may start
+/// as an extension. A request that uses a session has none, so a session cannot extend itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Session {
+    /// The credential that started the session.
+    pub credential: SessionCredential,
+    /// The end of the session, in seconds since the Unix epoch.
+    pub expires_s: i64,
+}
+
+/// The credential that started a session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SessionCredential {
+    /// The password of a user in the web configuration.
+    Password {
+        /// The user's name.
+        user: String,
+        /// The SHA-256 of the user's bcrypt hash, which changes with the password.
+        fingerprint: String,
+    },
+    /// An API token.
+    Token {
+        /// The SHA-256 of the token's secret.
+        sha256: String,
+    },
+    /// A token from the OIDC provider.
+    Oidc(OidcUser),
+}
+
+/// The sessions by the hashes of their secrets.
+pub type SessionTable = HashMap<String, Session>;
+
+impl Session {
+    pub(crate) fn new(credential: SessionCredential, lifetime: HumanDuration) -> Self {
+        Self { credential, expires_s: now_ms().saturating_add_unsigned(lifetime.as_millis()) / 1000 }
+    }
+
+    /// Returns the number of seconds until the session ends, or 0 if it has ended.
+    #[must_use]
+    pub fn remaining_s(&self) -> i64 {
+        self.expires_s.saturating_sub(now_ms() / 1000).max(0)
+    }
+}
+
+/// Returns 256 random bits as text that is valid in URLs and cookies.
+#[must_use]
+pub fn generate_secret() -> String {
+    URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>())
+}
+
+/// Returns the hexadecimal SHA-256 of a token or of a session's secret.
+#[must_use]
+pub fn hash_secret(secret: &str) -> String {
+    hex::encode(Sha256::digest(secret))
+}
+
+/// Returns the names and values of a request's cookies.
+pub fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
+    // Other applications on the same host may have set cookies that are not ASCII.
+    let pairs =
+        headers.get_all(header::COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    pairs.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='))
+}
+
+/// Returns the session secrets in a request.
+///
+/// Cookies count only if the web UI sent the request from the server's own origin. This prevents cross-site request
+/// forgery (CSRF), also from the other ports and subdomains that `SameSite` treats as the same site.
+pub(crate) fn session_secrets(request: &Request) -> Vec<String> {
+    let headers = request.headers();
+    if let Some(authorization) = headers.get(header::AUTHORIZATION) {
+        let secret = authorization.to_str().ok().and_then(|text| text.strip_prefix(SESSION_SCHEME));
+        return secret.map(str::to_owned).into_iter().collect();
+    }
+    if !headers.contains_key(UI_HEADER) || browser::is_cross_origin(request) {
+        return Vec::new();
+    }
+
+    let session_cookies = cookies(headers).filter(|(name, _)| name.starts_with(SESSION_COOKIE_PREFIX));
+    session_cookies.map(|(_, secret)| secret.to_owned()).collect()
+}
+
+/// Copies a session's secret into the `Authorization` header, which handlers forward to peers.
+pub(crate) fn set_authorization(request: &mut Request, secret: &str) {
+    if let Ok(mut value) = HeaderValue::from_str(&format!("{SESSION_SCHEME}{secret}")) {
+        value.set_sensitive(true);
+        request.headers_mut().insert(header::AUTHORIZATION, value);
+    }
+}

@@ -1,0 +1,111 @@
+//! The HTTP client for an OpenID Connect provider.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use oauth2::{HttpRequest, HttpResponse};
+use reqwest::redirect::{Action, Attempt, Policy};
+use reqwest::{Client, Response};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tricord_auth::KeySource;
+use tricord_runtime::redact_url;
+
+/// Timeout for one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+const MAX_REDIRECTS: usize = 5;
+
+/// A failed request to the provider.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:#}")]
+pub(super) struct ProviderError(#[from] anyhow::Error);
+
+/// A client that connects only over HTTPS, or to a loopback address.
+#[derive(Clone)]
+pub(super) struct ProviderClient(Client);
+
+impl ProviderClient {
+    pub(super) fn new() -> Result<Self, ProviderError> {
+        let builder = Client::builder().timeout(REQUEST_TIMEOUT).redirect(Policy::custom(redirect_policy));
+        Ok(Self(builder.build().context("cannot create an HTTP client")?))
+    }
+
+    /// Fetches the discovery document of `issuer`.
+    pub(super) async fn discover<T: DeserializeOwned>(&self, issuer: &str) -> Result<T, ProviderError> {
+        let issuer = issuer.trim_end_matches('/');
+        self.fetch_json(&format!("{issuer}/.well-known/openid-configuration"), None).await
+    }
+
+    pub(super) async fn fetch_json<T: DeserializeOwned>(
+        &self,
+        url: &str,
+        access_token: Option<&str>,
+    ) -> Result<T, ProviderError> {
+        let body = self.fetch(url, access_token).await?;
+        Ok(serde_json::from_slice(&body)
+            .with_context(|| format!("invalid response from {}", redact_url(url)))?)
+    }
+
+    /// Sends a request of the OAuth library.
+    pub(super) async fn send_oauth(self, request: HttpRequest) -> Result<HttpResponse, ProviderError> {
+        let response = self.send(request.try_into().context("invalid request")?).await?;
+        let status = response.status();
+        let headers = response.headers().clone();
+
+        let mut converted = HttpResponse::new(read_body(response).await?);
+        *converted.status_mut() = status;
+        *converted.headers_mut() = headers;
+        Ok(converted)
+    }
+
+    async fn fetch(&self, url: &str, access_token: Option<&str>) -> Result<Vec<u8>> {
+        let mut request = self.0.get(url);
+        if let Some(token) = access_token {
+            request = request.bearer_auth(token);
+        }
+        read_body(self.send(request.build()?).await?.error_for_status()?).await
+    }
+
+    async fn send(&self, request: reqwest::Request) -> Result<Response> {
+        KeySource::check_url(request.url().as_str())?;
+        Ok(self.0.execute(request).await?)
+    }
+}
+
+/// Fetches a provider's signing keys (JWKS). Uses OIDC discovery if no keys URL is configured.
+pub(super) async fn fetch_keys(source: KeySource) -> Result<String, ProviderError> {
+    #[derive(Deserialize)]
+    struct KeyLocation {
+        jwks_uri: String,
+    }
+
+    let client = ProviderClient::new()?;
+    let url = match source.keys_url {
+        Some(url) => url,
+        None => client.discover::<KeyLocation>(&source.issuer).await?.jwks_uri,
+    };
+    Ok(String::from_utf8_lossy(&client.fetch(&url, None).await?).into_owned())
+}
+
+/// Follows a redirect only to a URL that is allowed as a key source.
+fn redirect_policy(attempt: Attempt<'_>) -> Action {
+    match KeySource::check_url(attempt.url().as_str()) {
+        Ok(()) if attempt.previous().len() <= MAX_REDIRECTS => attempt.follow(),
+        Ok(()) => attempt.error("too many redirects"),
+        Err(reason) => attempt.error(reason),
+    }
+}
+
+async fn read_body(mut response: Response) -> Result<Vec<u8>> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await? {
+        body.extend_from_slice(&chunk);
+        ensure!(
+            body.len() <= MAX_RESPONSE_BYTES,
+            "the response from {} exceeds the limit of {MAX_RESPONSE_BYTES} bytes",
+            redact_url(response.url().as_str())
+        );
+    }
+    Ok(body)
+}

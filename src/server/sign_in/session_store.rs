@@ -1,0 +1,179 @@
+//! Keeps the sessions of the web UI in the configuration store, and a copy of them in the authenticator.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+use tricord_auth::{
+    Authenticator, SESSION_COOKIE_PREFIX, Session, SessionTable, generate_secret, hash_secret,
+};
+use tricord_metadata_client::namespaces::{Namespace, SESSIONS};
+use tricord_metadata_client::{ClusterHandle, ObjectCollection, Precondition, StoredObject};
+use tricord_model::Tenant;
+use tricord_wire::{Error, ErrorKind};
+
+use crate::server::process::ProcessContext;
+
+/// Timeout for an operation, including the wait for the operations before it.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// A further sign-in with the same credential ends its oldest session.
+const MAX_SESSIONS_PER_CREDENTIAL: usize = 100;
+/// Each sign-in deletes up to this number of ended sessions.
+const MAX_DELETES_PER_SIGN_IN: usize = 4;
+
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+struct SessionRecord(Session);
+
+impl StoredObject for SessionRecord {
+    const NAMESPACE: &'static Namespace = &SESSIONS;
+}
+
+/// The sessions of all users, by the hashes of their secrets.
+pub(crate) struct SessionStore {
+    cluster: ClusterHandle,
+    authenticator: Authenticator,
+    records: Mutex<ObjectCollection<SessionRecord>>,
+}
+
+impl SessionStore {
+    /// Keeps the sessions of the client ports up to date until shutdown.
+    pub(crate) fn start(process: &mut ProcessContext, cluster: &ClusterHandle) -> Arc<Self> {
+        let store = Arc::new(Self {
+            cluster: cluster.clone(),
+            authenticator: process.client_auth.clone(),
+            records: Mutex::new(ObjectCollection::new(cluster.clone(), &Tenant::default())),
+        });
+
+        let shared = Arc::clone(&store);
+        process.client_auth.set_session_source(Box::new(move || {
+            let store = Arc::clone(&shared);
+            Box::pin(async move { with_timeout(store.refresh()).await.is_ok() })
+        }));
+
+        let watcher = Arc::clone(&store);
+        let shutdown = process.frontend_shutdown.clone();
+        process.spawn_frontend(async move {
+            tokio::select! {
+                () = shutdown.cancelled() => {}
+                () = watcher.watch() => shutdown.cancelled().await,
+            }
+            Ok(())
+        });
+        store
+    }
+
+    pub(super) fn cookie_name(&self) -> String {
+        let suffix = hash_secret(&self.cluster.map().cluster_id);
+        format!("{SESSION_COOKIE_PREFIX}{suffix:.8}")
+    }
+
+    /// Durably stores a session, and returns its secret.
+    pub(super) async fn create(&self, session: Session) -> Result<String, Error> {
+        let secret = generate_secret();
+
+        with_timeout(async {
+            let mut records = self.records.lock().await;
+            self.refresh_locked(&mut records).await?;
+            for hash in ended_sessions(&parse_sessions(&records), &session) {
+                records.write(&hash, None, &Precondition::Unconditional).await?;
+            }
+
+            records
+                .write(&hash_secret(&secret), Some(&SessionRecord(session)), &Precondition::Unconditional)
+                .await?;
+            self.refresh_locked(&mut records).await
+        })
+        .await?;
+        Ok(secret)
+    }
+
+    /// Ends a session. Other processes reject it within about a second.
+    pub(super) async fn delete(&self, secret: &str) -> Result<(), Error> {
+        // Anyone can send this request, so an unknown secret must not cause a write.
+        if self.authenticator.find_session(&[secret.to_owned()]).await.is_none() {
+            return Ok(());
+        }
+
+        with_timeout(async {
+            let mut records = self.records.lock().await;
+            records.write(&hash_secret(secret), None, &Precondition::Unconditional).await?;
+            self.refresh_locked(&mut records).await
+        })
+        .await
+    }
+
+    /// Refreshes the sessions after each change to the store. The last copy stays valid while the metadata group is
+    /// unavailable.
+    async fn watch(&self) {
+        let mut changes = self.cluster.subscribe_store();
+        loop {
+            let is_enabled = self.authenticator.has_basic_auth() || self.authenticator.has_access_policy();
+            if is_enabled && let Err(error) = self.refresh().await {
+                tracing::debug!(%error, "cannot read the sessions; will retry");
+                sleep(RETRY_INTERVAL).await;
+            } else if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn refresh(&self) -> Result<(), Error> {
+        self.refresh_locked(&mut *self.records.lock().await).await
+    }
+
+    async fn refresh_locked(&self, records: &mut ObjectCollection<SessionRecord>) -> Result<(), Error> {
+        records.refresh().await?;
+        self.authenticator.set_sessions(records.revision(), || parse_sessions(records));
+        Ok(())
+    }
+}
+
+/// Returns the sessions in the store. The user of a corrupt record has to sign in again.
+fn parse_sessions(records: &ObjectCollection<SessionRecord>) -> SessionTable {
+    let parse = |hash: &str| records.get(hash).ok()?.map(|(record, _)| (hash.to_owned(), record.0));
+    records.names().filter_map(parse).collect()
+}
+
+/// Returns the hashes of the sessions to delete before `new` is added.
+fn ended_sessions(sessions: &SessionTable, new: &Session) -> Vec<String> {
+    let mut siblings: Vec<_> =
+        sessions.iter().filter(|(_, session)| session.credential == new.credential).collect();
+    siblings.sort_by_key(|(_, session)| Reverse(session.expires_s));
+
+    let evicted = siblings.into_iter().skip(MAX_SESSIONS_PER_CREDENTIAL - 1);
+    let expired = sessions.iter().filter(|(_, session)| session.remaining_s() == 0);
+    evicted.chain(expired).take(MAX_DELETES_PER_SIGN_IN).map(|(hash, _)| hash.clone()).collect()
+}
+
+async fn with_timeout(operation: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+    let timed_out = |_| Error::new(ErrorKind::Unavailable, "timeout waiting for the metadata group");
+    timeout(OPERATION_TIMEOUT, Box::pin(operation)).await.map_err(timed_out)?
+}
+
+#[cfg(test)]
+mod tests {
+    use tricord_auth::SessionCredential;
+
+    use super::*;
+
+    fn session(token: &str, expires_s: i64) -> Session {
+        Session { credential: SessionCredential::Token { sha256: token.to_owned() }, expires_s }
+    }
+
+    #[test]
+    fn sign_in_ends_expired_sessions_and_only_the_oldest_of_its_own() {
+        let future_s = i64::from(u32::MAX);
+        let mut sessions: SessionTable =
+            (0..100).map(|n| (n.to_string(), session("a", future_s + n))).collect();
+        sessions.insert("expired".to_owned(), session("b", 1));
+        sessions.insert("valid".to_owned(), session("b", future_s - 1));
+
+        assert_eq!(ended_sessions(&sessions, &session("a", future_s)), ["0", "expired"]);
+        assert_eq!(ended_sessions(&sessions, &session("b", future_s)), ["expired"]);
+    }
+}
