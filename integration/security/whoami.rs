@@ -121,7 +121,7 @@ async fn lists_a_tenant_with_only_logs_after_restarts() -> Result<()> {
         .post(format!("http://{}/loki/api/v1/push", tricord.http()));
     request.header("X-Scope-OrgID", "archive").json(&lines).send().await?.error_for_status()?;
 
-    // The ingester forgets the tenant at a restart. The record is first in the WAL, and then flushed.
+    // A restart resets the ingester's usage. The record is first in the WAL, and then flushed.
     for _ in 0..2 {
         tricord.kill().await?;
         tricord.restart().await?;

@@ -106,7 +106,7 @@ async fn end_session(State(api): State<SignInApi>, headers: HeaderMap) -> Respon
         None => Ok(()),
     };
 
-    // The browser forgets the secret even if the metadata group is unavailable.
+    // The browser deletes the cookie even if the metadata group is unavailable.
     let cookie = api.set_cookie(&headers, &name, "", 0);
     ([cookie], result.map(|()| StatusCode::NO_CONTENT)).into_response()
 }

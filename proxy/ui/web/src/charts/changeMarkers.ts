@@ -7,7 +7,7 @@ import type { TimeRange } from "../lib/time";
 import type { ChartMarker } from "./chartTypes";
 
 export function toChangeMarker({ time, service, version, kind }: Change): ChartMarker {
-  return { timeMs: time * 1000, label: `${service} ${version ?? kind.replace("_", " ")}` };
+  return { timeMs: time * 1000, label: `${service} ${version ?? kind.replace("_", " ")}`, subject: service };
 }
 
 /** Loads the markers for the changes of the selected environment, or of one service. */

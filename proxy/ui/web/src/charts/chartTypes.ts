@@ -22,6 +22,8 @@ export interface ChartSeries {
 export interface ChartMarker {
   timeMs: number;
   label: string;
+  /** The name of the service or entity. */
+  subject?: string;
   /** The default is the secondary text color. */
   color?: ColorToken;
 }

@@ -21,6 +21,7 @@ import { useTimeZone } from "../../state/timeRange";
 import { openHref, screenHref } from "../../state/url";
 import { prepareFrames } from "./data/display";
 import { type PanelData, usePanelData } from "./data/load";
+import { selectMarkers } from "./data/markers";
 import { interpolate, type Variables } from "./model/interpolate";
 import { upgradePanel } from "./model/legacy";
 import { type PanelJson, requireFeature, UnsupportedError, withoutNulls } from "./model/schema";
@@ -72,7 +73,10 @@ export function DashboardPanel({ id, json, variables, context, actions }: Dashbo
   const query = usePanelData(isVisible && width > 0 ? queries : []);
 
   const title = interpolate(json.title, variables);
-  const note = [json.timeFrom && `Last ${json.timeFrom}`, json.timeShift && `${json.timeShift} earlier`];
+  const note = [
+    json.timeFrom && `Last ${String(json.timeFrom).replace(/^now-/, "")}`,
+    json.timeShift && `${json.timeShift} earlier`,
+  ];
   const description = clip(interpolate(json.description, variables), MAX_DESCRIPTION_LENGTH);
   const menu = (
     <span className="dashboard-panel-menu">
@@ -129,6 +133,15 @@ function PanelContent(
     () => attempt(() => prepareFrames(data.frames, panel, variables)),
     [data, panel, variables],
   );
+  const markers = useMemo(
+    () =>
+      selectMarkers(
+        context.markers,
+        queries.map(({ text }) => text),
+        data.frames,
+      ),
+    [context.markers, queries, data],
+  );
   if (frames instanceof Error) return <PanelError error={frames} />;
 
   const View = requireFeature(VIEWS, "panel type", String(panel.type));
@@ -146,10 +159,7 @@ function PanelContent(
   return (
     <div ref={ref} className="dashboard-view">
       {size.width > 0 && (
-        <View
-          {...{ id, title, panel, frames, records, queries, range, stepMs, size, timeZone }}
-          markers={context.markers}
-        />
+        <View {...{ id, title, panel, frames, records, queries, range, stepMs, size, timeZone, markers }} />
       )}
     </div>
   );

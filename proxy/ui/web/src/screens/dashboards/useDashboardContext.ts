@@ -65,6 +65,7 @@ function useMarkers(range: TimeRange): ChartMarker[] {
     incidents.map(({ onset, cause }) => ({
       timeMs: onset * 1000,
       label: `Incident: ${cause.entity.name}`,
+      subject: cause.entity.name,
       color: "--error",
     })),
   );

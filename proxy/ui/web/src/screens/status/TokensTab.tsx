@@ -119,7 +119,7 @@ function TokenPanel(): ReactElement {
         <ChangeDialog
           title={`Revoke ${revoked}`}
           submitLabel="Revoke"
-          scope="All processes"
+          scope="Cluster-wide change"
           request={{ path: `${TOKENS_PATH}/${encodeURIComponent(revoked)}`, method: "DELETE" }}
           onClose={() => setRevoked("")}
         >
@@ -142,7 +142,7 @@ function CreateDialog(props: { onCreate(secret: string): void; onClose(): void }
     <ChangeDialog<CreatedToken>
       title="New token"
       submitLabel="Create"
-      scope="All processes"
+      scope="Cluster-wide change"
       request={{ path: TOKENS_PATH, method: "POST", json }}
       isDisabled={rights.length === 0}
       onSuccess={({ token }) => props.onCreate(token)}
