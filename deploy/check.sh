@@ -7,7 +7,7 @@ cd "$(dirname "$0")"
 cache=${TRICORD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tricord}
 PATH="$cache/venv/bin:$PATH:$cache/kube/bin"
 folder=$(mktemp -d)
-trap 'rm -r "$folder"' EXIT
+trap 'rm -r "$folder"; wait' EXIT
 
 # validate NAME KUSTOMIZATION
 validate() {
@@ -20,6 +20,27 @@ validate() {
   fi
   echo "$1: $(grep -c '^kind:' "$folder/built") resources are valid"
 }
+
+export TRICORD_BINARY="${TRICORD_BINARY:-${CARGO_TARGET_DIR:-$cache/target}/release/tricord}"
+
+run_processes() {
+  if ! [ -x "$TRICORD_BINARY" ]; then
+    echo "SKIPPED: running the pods as processes, as there is no build at $TRICORD_BINARY (make build)" >&2
+  elif ! unshare --mount --net --pid --fork ip netns list > /dev/null 2>&1; then
+    echo "SKIPPED: running the pods as processes, which needs root, namespaces and ip" >&2
+  else
+    tests/workloads.py base overlays/single
+    tests/workloads.py --without-update --component cert-manager overlays/zones
+  fi
+  if [ -x "$TRICORD_BINARY" ]; then
+    tests/monitoring.py
+    tests/packages.sh
+  fi
+}
+
+# These checks mostly wait for timers, so they run beside the others.
+run_processes &
+process_checks=$!
 
 kubernetes/components/prometheus-rule/make.sh "$folder/rule.yaml"
 cmp "$folder/rule.yaml" kubernetes/components/prometheus-rule/rule.yaml ||
@@ -41,26 +62,14 @@ echo "{resources: [$here/overlays/single], components: [$here/components/scrapin
 validate "kubernetes/overlays/single with scraping" "$folder"
 grep -q TRICORD_SCRAPE_CONFIG "$folder/built" || { echo "the scraping component does not patch overlays/single" >&2; exit 1; }
 
-export TRICORD_BINARY="${TRICORD_BINARY:-${CARGO_TARGET_DIR:-$cache/target}/release/tricord}"
-if ! [ -x "$TRICORD_BINARY" ]; then
-  echo "SKIPPED: running the pods as processes, as there is no build at $TRICORD_BINARY (make build)" >&2
-elif ! unshare --mount --net --pid --fork ip netns list > /dev/null 2>&1; then
-  echo "SKIPPED: running the pods as processes, which needs root, namespaces and ip" >&2
-else
-  tests/workloads.py base overlays/single
-  tests/workloads.py --without-update --component cert-manager overlays/zones
-fi
-if [ -x "$TRICORD_BINARY" ]; then
-  tests/monitoring.py
-  tests/packages.sh
-fi
-
 for program in helm etcd kube-apiserver openssl; do
   if ! command -v "$program" > /dev/null; then
     echo "SKIPPED: the Helm chart and applying to a real API server, as $program is missing (scripts/install-deps.sh kube)" >&2
-    exit 0
+    wait "$process_checks"
+    exit
   fi
 done
 helm lint --quiet helm/tricord
 tests/chart.py
 tests/apply.py
+wait "$process_checks"
