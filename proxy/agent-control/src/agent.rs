@@ -6,18 +6,20 @@ use tricord_api::types::agents::{AgentIdentity, ConfigStatus};
 use tricord_model::HumanDuration;
 
 use crate::opamp::{AgentMessage, ConfigOffer};
-use crate::policy::{HASH_PREFIX, PolicySet};
+use crate::policy::PolicySet;
 
 /// The configuration that an agent should run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ConfigAssignment {
-    /// Empty if Tricord has never configured the agent.
+    /// Empty if no policy selects the agent.
     pub(crate) hash: String,
     pub(crate) policy: Option<String>,
     pub(crate) revision: Option<u64>,
     /// `None` if the agent already had the configuration.
     pub(crate) offered_ms: Option<i64>,
+    /// How often the agent has become unhealthy since the assignment.
+    pub(crate) unhealthy_count: u32,
     /// The time of the policy snapshot that made the assignment.
     snapshot_ms: i64,
 }
@@ -57,7 +59,10 @@ impl AgentState {
         match &message.health {
             Some(Ok(())) => self.unhealthy_since_ms = None,
             Some(Err(error)) => {
-                self.unhealthy_since_ms = self.unhealthy_since_ms.or(Some(now_ms));
+                if self.unhealthy_since_ms.is_none() {
+                    self.unhealthy_since_ms = Some(now_ms);
+                    self.assignment.unhealthy_count = self.assignment.unhealthy_count.saturating_add(1);
+                }
                 self.error.clone_from(error);
             }
             None => {}
@@ -74,18 +79,15 @@ impl AgentState {
     }
 
     /// Updates the assignment, and returns the configuration unless the agent has it or has rejected it.
+    ///
+    /// An agent that no policy selects keeps its configuration. OpAMP can withdraw one only by offering an
+    /// empty configuration, which stops a Collector.
     pub(crate) fn assign(&mut self, policies: &PolicySet, now_ms: i64) -> Option<ConfigOffer> {
         if !self.accepts_config || self.is_disconnected {
             return None;
         }
         let selected = policies.resolve(&self.identity, |spec| spec.config.is_some());
-        let hash = match selected {
-            Some((_, revision)) => revision.hash.clone(),
-            None if self.assignment.hash.is_empty() && !self.reported_hash.starts_with(HASH_PREFIX) => {
-                return None;
-            }
-            None => format!("{HASH_PREFIX}empty"),
-        };
+        let hash = selected.map(|(_, revision)| revision.hash.clone()).unwrap_or_default();
         if hash != self.assignment.hash {
             // A proxy with an older cache must not undo the assignment of another proxy.
             if policies.loaded_ms < self.assignment.snapshot_ms {
@@ -100,14 +102,14 @@ impl AgentState {
                 policy: selected.map(|(policy, _)| policy.name.clone()),
                 revision: selected.map(|(_, revision)| revision.number),
                 offered_ms: (hash != self.reported_hash).then_some(now_ms),
+                unhealthy_count: 0,
                 snapshot_ms: policies.loaded_ms,
             };
         }
+
+        let file = selected.and_then(|(_, revision)| revision.spec.config.as_ref())?;
         let is_needed = hash != self.reported_hash && hash != self.failed_hash;
-        is_needed.then(|| ConfigOffer {
-            hash,
-            file: selected.and_then(|(_, revision)| revision.spec.config.clone()),
-        })
+        is_needed.then(|| ConfigOffer { hash, file: file.clone() })
     }
 
     pub(crate) fn has_rejected(&self, hash: &str) -> bool {

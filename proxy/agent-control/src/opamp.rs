@@ -15,6 +15,8 @@ const ACCEPTS_REMOTE_CONFIG: u64 = 2;
 /// `AcceptsStatus` and `OffersRemoteConfig`.
 const SERVER_CAPABILITIES: u64 = 3;
 const REPORT_FULL_STATE: u64 = 1;
+/// The last health report of the Collector's supervisor, which sends no `agent_disconnect` over HTTP.
+const SUPERVISOR_SHUTDOWN_ERROR: &str = "Supervisor is shutdown";
 
 #[derive(Clone, Debug)]
 pub(crate) struct ConfigReport {
@@ -110,6 +112,7 @@ impl AgentMessage {
                         0 => Err(truncate(protobuf::bytes(health, 3))),
                         _ => Ok(()),
                     });
+                    message.is_disconnecting |= protobuf::text(health, 3) == SUPERVISOR_SHUTDOWN_ERROR;
                 }
                 7 => message.config = Some(decode_config_report(value.try_bytes(number)?)),
                 9 => message.is_disconnecting = true,
@@ -129,21 +132,23 @@ impl AgentMessage {
 #[derive(Debug)]
 pub(crate) struct ConfigOffer {
     pub(crate) hash: String,
-    /// `None` withdraws the agent's remote configuration.
-    pub(crate) file: Option<AgentConfigFile>,
+    pub(crate) file: AgentConfigFile,
 }
 
 impl ConfigOffer {
     fn encode(&self) -> Vec<u8> {
-        let (mut map, mut out) = (Vec::new(), Vec::new());
-        if let Some(file) = &self.file {
-            let (mut value, mut entry) = (Vec::new(), Vec::new());
-            put::bytes(1, file.body.as_bytes(), &mut value);
-            put::bytes(2, file.content_type.as_bytes(), &mut value);
-            put::bytes(1, file.name.as_bytes(), &mut entry);
-            put::bytes(2, &value, &mut entry);
-            put::bytes(1, &entry, &mut map);
-        }
+        let mut file = Vec::new();
+        put::bytes(1, self.file.body.as_bytes(), &mut file);
+        put::bytes(2, self.file.content_type.as_bytes(), &mut file);
+
+        let mut entry = Vec::new();
+        put::bytes(1, self.file.name.as_bytes(), &mut entry);
+        put::bytes(2, &file, &mut entry);
+
+        let mut map = Vec::new();
+        put::bytes(1, &entry, &mut map);
+
+        let mut out = Vec::new();
         put::bytes(1, &map, &mut out);
         put::bytes(2, self.hash.as_bytes(), &mut out);
         out

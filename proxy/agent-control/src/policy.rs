@@ -12,7 +12,7 @@ use tricord_proxy_engine::resources::QueryResources;
 use crate::spec::{has_same_content, is_selected};
 
 /// Distinguishes Tricord's configuration hashes from those of an agent's previous OpAMP server.
-pub(crate) const HASH_PREFIX: &str = "tricord:";
+const HASH_PREFIX: &str = "tricord:";
 const MAX_POLICIES: usize = 200;
 const MAX_NAME_BYTES: usize = 64;
 /// The second fallback is needed if a revision is halted while an update makes it the first.

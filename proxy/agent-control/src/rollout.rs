@@ -1,4 +1,7 @@
 //! Decides whether a rollout must halt.
+//!
+//! Many agents stop without a disconnect message: they may report bad health once, and then fall silent. Neither
+//! shows that the revision is at fault, so bad health must last or recur, and silence must affect most agents.
 
 use std::time::Duration;
 
@@ -6,6 +9,11 @@ use tricord_api::types::agents::ConfigStatus;
 
 use crate::agent::AgentRecord;
 use crate::policy::PolicyRevision;
+
+/// Bad health is a failure if the agent still sends messages after this time, which exceeds a normal shutdown.
+const MIN_UNHEALTHY_MS: i64 = 15_000;
+/// Bad health is also a failure if it begins this often. A restart to apply the revision and a shutdown explain two.
+const MIN_UNHEALTHY_COUNT: u32 = 3;
 
 /// Returns the reason to halt a revision, if too many agents fail with it.
 ///
@@ -16,7 +24,28 @@ pub(crate) fn halt_reason(
     agents: &[AgentRecord],
     uptime: Duration,
 ) -> Option<String> {
-    let mut failures = agents.iter().filter_map(|agent| describe_failure(revision, agent, uptime));
+    let targeted: Vec<&AgentRecord> =
+        agents.iter().filter(|agent| agent.state.assignment.hash == revision.hash).collect();
+    let timeout = revision.spec.rollout.silence_timeout;
+    let is_silent = |agent: &AgentRecord| {
+        uptime > Duration::from(timeout)
+            && agent.is_silent(timeout)
+            && observation_end_ms(revision, agent).is_some_and(|end_ms| agent.last_seen_ms <= end_ms)
+    };
+
+    let silent_count = targeted.iter().filter(|agent| is_silent(agent)).count();
+    let counts_silence = match targeted.as_slice() {
+        [only] => only.state.config_status() != ConfigStatus::Applied,
+        _ => 2 * silent_count > targeted.len(),
+    };
+
+    let mut failures = targeted.iter().filter_map(|agent| {
+        let instance = &agent.state.identity.instance;
+        describe_reported_failure(revision, agent).or_else(|| {
+            (counts_silence && is_silent(agent))
+                .then(|| format!("agent {instance} has been silent for {timeout}"))
+        })
+    });
     let first = failures.next()?;
     let count = 1 + failures.count();
     (count > revision.spec.rollout.max_failures).then(|| match count {
@@ -25,24 +54,26 @@ pub(crate) fn halt_reason(
     })
 }
 
-fn describe_failure(revision: &PolicyRevision, agent: &AgentRecord, uptime: Duration) -> Option<String> {
-    let (state, rollout) = (&agent.state, &revision.spec.rollout);
+/// Returns the end of an agent's observation period, or `None` if the agent already had the revision.
+fn observation_end_ms(revision: &PolicyRevision, agent: &AgentRecord) -> Option<i64> {
+    let period_ms = revision.spec.rollout.observation_period.as_millis();
+    Some(agent.state.assignment.offered_ms?.saturating_add_unsigned(period_ms))
+}
+
+/// Describes an agent's rejection of the revision, or its bad health after applying it.
+fn describe_reported_failure(revision: &PolicyRevision, agent: &AgentRecord) -> Option<String> {
+    let state = &agent.state;
     let (instance, error) = (&state.identity.instance, &state.error);
-    if state.assignment.hash != revision.hash {
-        return None;
-    }
     if state.has_rejected(&revision.hash) {
         return Some(format!("agent {instance} rejected the configuration: {error}"));
     }
-    let offered_ms = state.assignment.offered_ms?;
-    let end_ms = offered_ms.saturating_add_unsigned(rollout.observation_period.as_millis());
-    let became_unhealthy =
-        state.unhealthy_since_ms.is_some_and(|since_ms| since_ms > offered_ms && since_ms <= end_ms);
-    // Agents may be unhealthy while they restart to apply a configuration, and while they shut down.
-    if became_unhealthy && state.config_status() == ConfigStatus::Applied && !state.is_disconnected {
-        return Some(format!("agent {instance} became unhealthy: {error}"));
-    }
-    let timeout = rollout.silence_timeout;
-    (agent.is_silent(timeout) && agent.last_seen_ms <= end_ms && uptime > Duration::from(timeout))
-        .then(|| format!("agent {instance} has been silent for {timeout}"))
+
+    let since_ms = state.unhealthy_since_ms?;
+    let is_observed =
+        since_ms > state.assignment.offered_ms? && since_ms <= observation_end_ms(revision, agent)?;
+    let is_persistent = agent.last_seen_ms - since_ms >= MIN_UNHEALTHY_MS
+        || state.assignment.unhealthy_count >= MIN_UNHEALTHY_COUNT;
+    let is_running = state.config_status() == ConfigStatus::Applied && !state.is_disconnected;
+    (is_observed && is_persistent && is_running)
+        .then(|| format!("agent {instance} became unhealthy: {error}"))
 }

@@ -28,6 +28,9 @@ pub(crate) fn validate_policy(spec: &PolicySpec) -> Result<(), Error> {
     if spec.config.is_none() && spec.sampling.is_none() {
         return Err(invalid_policy("set config, sampling or both"));
     }
+    if spec.config.as_ref().is_some_and(|file| file.body.trim().is_empty()) {
+        return Err(invalid_policy("config.body is empty, which would stop a Collector"));
+    }
     let mut rates = spec.sampling.iter().flat_map(|rates| rates.operations.values().chain([&rates.rate]));
     if let Some(rate) = rates.find(|rate| !(0.0..=1.0).contains(*rate)) {
         return Err(invalid_policy(format!("sampling rate {rate} is not between 0 and 1")));

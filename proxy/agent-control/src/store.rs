@@ -55,7 +55,7 @@ impl PolicyStore<'_> {
     }
 
     pub(crate) async fn load(&self) -> Result<PolicySet, Error> {
-        // Without a shard map, documents read as empty, which would withdraw every configuration.
+        // Without a shard map, documents read as empty, as if every policy had been deleted.
         self.engine.scatter().cluster().map_with_shards(Instant::now() + LOAD_TIMEOUT).await?;
         let context = self.context().with_timeout(LOAD_TIMEOUT);
         let documents = documents::list(self.engine, &context, DOCUMENT_KIND).await?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tricord_api::types::agents::{AgentIdentity, ConfigStatus, PolicySpec, RolloutHalt, RolloutState};
+use tricord_model::protobuf::put;
 use tricord_model::time_units::MINUTE_MS;
 
 use crate::agent::{AgentRecord, AgentState};
@@ -44,7 +45,7 @@ fn report(state: &mut AgentState, hash: &str, status: ConfigStatus) {
 }
 
 fn offered_body(set: &PolicySet, instance: u32) -> String {
-    new_agent(instance).assign(set, 0).unwrap().file.unwrap().body
+    new_agent(instance).assign(set, 0).unwrap().file.body
 }
 
 #[test]
@@ -64,6 +65,7 @@ fn invalid_definitions_are_rejected() {
         ("{}", "set config"),
         ("\u{feff}{}", "set config"),
         (r#"{"sampling": {"rate": 1}, "selector": {"service": ""}}"#, "empty selector field"),
+        (r#"{"config": {"body": " "}}"#, "config.body is empty"),
         (r#"{"selector": {"servce": "a"}}"#, "unknown field"),
         (r#"{"sampling": {"rate": 1, "operations": {"a": 2}}}"#, "rate 2"),
         (r#"{"sampling": {"rate": 1}, "rollout": {"percent": 101}}"#, "exceeds 100"),
@@ -134,37 +136,117 @@ fn rollback_reaches_an_agent_that_rejected_the_previous_revision() {
     let offer = agent.assign(&set, 0).unwrap();
     report(&mut agent, &offer.hash, ConfigStatus::Applied);
     halt(&mut set, 2);
-    assert_eq!(agent.assign(&set, 0).unwrap().file.unwrap().body, "old");
+    assert_eq!(agent.assign(&set, 0).unwrap().file.body, "old");
 }
 
 #[test]
-fn only_own_configurations_are_withdrawn_and_not_by_a_stale_cache() {
-    let (mut agent, deleted) = (new_agent(0), PolicySet { loaded_ms: 9, ..Default::default() });
-    report(&mut agent, "another server", ConfigStatus::Applied);
-    assert!(agent.assign(&deleted, 0).is_none());
-    assert!(agent.assign(&policies(&[("a", 100)]), 0).is_some());
-    assert!(agent.assign(&PolicySet::default(), 0).is_none());
-    assert!(agent.assign(&deleted, 0).unwrap().file.is_none());
+fn agent_keeps_its_configuration_if_no_revision_is_left() {
+    let mut halted = policies(&[("a", 100)]);
+    halt(&mut halted, 1);
+    let deleted = PolicySet { loaded_ms: 9, ..Default::default() };
+
+    for withdrawn in [halted, deleted] {
+        let mut agent = new_agent(0);
+        let offer = agent.assign(&policies(&[("a", 100)]), 0).unwrap();
+        report(&mut agent, &offer.hash, ConfigStatus::Applied);
+
+        // A stale cache does not undo the assignment.
+        assert!(agent.assign(&PolicySet::default(), 0).is_none());
+        assert_eq!(agent.config_status(), ConfigStatus::Applied);
+
+        assert!(agent.assign(&withdrawn, 0).is_none());
+        assert_eq!(agent.config_status(), ConfigStatus::None);
+    }
+}
+
+/// Reports an error at `time_ms`, or good health if `error` is empty.
+fn report_health(agent: &mut AgentRecord, time_ms: i64, error: &str) {
+    let mut health = Vec::new();
+    put::varint(1, u64::from(error.is_empty()), &mut health);
+    put::bytes(3, error.as_bytes(), &mut health);
+
+    let mut message = Vec::new();
+    put::bytes(1, &[7; 16], &mut message);
+    put::bytes(5, &health, &mut message);
+
+    agent.state.apply(&AgentMessage::decode(&message).unwrap(), time_ms);
+    agent.last_seen_ms = time_ms;
+}
+
+/// Reports bad health for a minute.
+fn stay_unhealthy(agent: &mut AgentRecord, since_ms: i64) {
+    report_health(agent, since_ms, "no memory");
+    report_health(agent, since_ms + MINUTE_MS, "no memory");
+}
+
+fn fall_silent(agent: &mut AgentRecord) {
+    agent.idle_ms = 180_000;
+}
+
+/// A first revision that all of its agents have applied.
+#[derive(Clone, Copy)]
+struct Fleet {
+    size: u32,
+    max_failures: usize,
+    uptime_s: u64,
+}
+
+impl Fleet {
+    const THREE: Self = Self { size: 3, max_failures: 0, uptime_s: 600 };
+
+    /// Returns whether the rollout halts after `change` has affected `count` agents.
+    fn halts(self, count: usize, change: fn(&mut AgentRecord)) -> bool {
+        let set = policies(&[("a", 100)]);
+        let mut revision = set.policies[0].current.clone();
+        revision.spec.rollout.max_failures = self.max_failures;
+
+        let mut agents = Vec::new();
+        for instance in 0..self.size {
+            let mut state = new_agent(instance);
+            state.assign(&set, 0);
+            report(&mut state, &revision.hash, ConfigStatus::Applied);
+            agents.push(AgentRecord { state, ..Default::default() });
+        }
+
+        agents.iter_mut().take(count).for_each(change);
+        halt_reason(&revision, &agents, Duration::from_secs(self.uptime_s)).is_some()
+    }
 }
 
 #[test]
 fn only_failures_that_follow_an_offer_halt_the_rollout() {
-    let set = policies(&[("a", 100)]);
-    let halts = |max_failures: usize, uptime_s: u64, change: fn(&mut AgentRecord)| {
-        let mut revision = set.policies[0].current.clone();
-        revision.spec.rollout.max_failures = max_failures;
-        let mut agent = AgentRecord { state: new_agent(0), ..Default::default() };
-        agent.state.assign(&set, 0);
-        report(&mut agent.state, &revision.hash, ConfigStatus::Applied);
-        change(&mut agent);
-        halt_reason(&revision, &[agent], Duration::from_secs(uptime_s)).is_some()
-    };
-    assert!(halts(0, 0, |agent| agent.state.unhealthy_since_ms = Some(MINUTE_MS)));
-    assert!(!halts(1, 0, |agent| agent.state.unhealthy_since_ms = Some(MINUTE_MS)));
-    assert!(!halts(0, 0, |agent| agent.state.unhealthy_since_ms = Some(0)));
-    assert!(!halts(0, 0, |agent| agent.state.unhealthy_since_ms = Some(11 * MINUTE_MS)));
-    assert!(halts(0, 600, |agent| agent.idle_ms = 180_000));
-    assert!(!halts(0, 60, |agent| agent.idle_ms = 180_000));
-    assert!(!halts(0, 600, |agent| (agent.idle_ms, agent.state.is_disconnected) = (180_000, true)));
-    assert!(!halts(0, 600, |agent| (agent.idle_ms, agent.last_seen_ms) = (180_000, 11 * MINUTE_MS)));
+    let fleet = Fleet::THREE;
+    assert!(fleet.halts(1, |agent| stay_unhealthy(agent, MINUTE_MS)));
+    assert!(!Fleet { max_failures: 1, ..fleet }.halts(1, |agent| stay_unhealthy(agent, MINUTE_MS)));
+    assert!(!fleet.halts(1, |agent| stay_unhealthy(agent, 0)));
+    assert!(!fleet.halts(1, |agent| stay_unhealthy(agent, 11 * MINUTE_MS)));
+
+    assert!(fleet.halts(2, fall_silent));
+    assert!(!Fleet { uptime_s: 60, ..fleet }.halts(2, fall_silent));
+    assert!(!fleet.halts(2, |agent| (agent.idle_ms, agent.state.is_disconnected) = (180_000, true)));
+    assert!(!fleet.halts(2, |agent| (agent.idle_ms, agent.last_seen_ms) = (180_000, 11 * MINUTE_MS)));
+}
+
+#[test]
+fn crash_loop_halts_the_rollout() {
+    assert!(Fleet::THREE.halts(1, |agent| {
+        for (second, error) in (1..).zip(["crashed", "", "crashed", "", "crashed"]) {
+            report_health(agent, second * 1000, error);
+        }
+    }));
+}
+
+#[test]
+fn stopping_an_agent_does_not_halt_the_rollout() {
+    for size in 1..=3 {
+        let fleet = Fleet { size, ..Fleet::THREE };
+        assert!(!fleet.halts(1, fall_silent), "{size}");
+        assert!(!fleet.halts(1, |agent| report_health(agent, MINUTE_MS, "stopping")), "{size}");
+    }
+
+    // Supervisors announce their shutdown, so all of them may stop.
+    assert!(!Fleet::THREE.halts(3, |agent| {
+        report_health(agent, MINUTE_MS, "Supervisor is shutdown");
+        fall_silent(agent);
+    }));
 }

@@ -104,7 +104,7 @@ function RollbackDialog({
     >
       <p>
         {previous_revision === null
-          ? "The policy has no earlier revision, so its agents get the next matching policy or an empty configuration."
+          ? "The policy has no earlier revision, so its agents get the next matching policy or keep their configuration."
           : `Agents with revision ${revision} return to revision ${previous_revision}.`}
       </p>
     </ChangeDialog>
@@ -120,7 +120,7 @@ function DeleteDialog({ policy: { name }, onClose }: PolicyDialogProps): ReactEl
       onSuccess={() => setParams({ details: "", policy: "" }, { replace: true })}
       onClose={onClose}
     >
-      <p>Its agents get the next matching policy or an empty configuration. You cannot undo this.</p>
+      <p>Its agents get the next matching policy or keep their configuration. You cannot undo this.</p>
     </ChangeDialog>
   );
 }
