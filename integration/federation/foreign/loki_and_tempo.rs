@@ -147,11 +147,19 @@ async fn a_tempo_member_gives_the_results_of_a_tricord_member() -> Result<()> {
         "{} | rate()",
         "{ span.code > 200 } | count_over_time() by (status, kind, span.code, span.missing)",
         "{} | rate() by (resource.__cluster__)",
+        "{} | histogram_over_time(duration) by (status)",
+        "{} | quantile_over_time(duration, 0.9)",
     ] {
         let query = format!("{query} with(exemplars=false)");
         servers.check(QUERY_RANGE, &[("q", query.as_str()), ("step", "60")], "samples").await?;
         servers.check("/tempo/api/metrics/query", &[("q", query.as_str())], "value").await?;
     }
-    let quantile = "{} | quantile_over_time(duration, 0.9)";
-    servers.check_rejected(QUERY_RANGE, &[("q", quantile)], "quantile_over_time").await
+    servers.check_rejected(QUERY_RANGE, &[("q", "{} | avg_over_time(duration)")], "avg_over_time").await?;
+
+    // This range reaches into Tempo's end cutoff.
+    let [start, end] = [servers.base_s, servers.base_s + 3600].map(|time_s| time_s.to_string());
+    let params = [("q", "{} | rate()"), ("start", start.as_str()), ("end", end.as_str()), ("step", "60")];
+    let recent = servers.foreign.client().get(QUERY_RANGE, &params).await?;
+    ensure!(recent.headers.contains_key("x-tricord-missing-clusters"), "{}", recent.text());
+    Ok(())
 }

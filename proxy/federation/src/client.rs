@@ -34,6 +34,7 @@ pub(crate) struct RemoteSettings {
     pub(crate) http: HttpClient,
     pub(crate) timeout: Duration,
     pub(crate) pushdown: bool,
+    pub(crate) query_end_cutoff: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -65,7 +66,7 @@ impl RemoteMember {
     pub(crate) fn start(
         name: ClusterName,
         kind: MemberKind,
-        RemoteSettings { urls, http, timeout, pushdown }: RemoteSettings,
+        RemoteSettings { urls, http, timeout, pushdown, query_end_cutoff }: RemoteSettings,
         probe_tenant: &str,
         metrics: &Metrics,
     ) -> Self {
@@ -85,7 +86,7 @@ impl RemoteMember {
         let latency = latencies.get_or_create(&MemberLabels { member: name.to_string() }).clone();
         Self {
             name,
-            backend: backend_kind.map(|kind| BackendOptions { kind, pushdown }),
+            backend: backend_kind.map(|kind| BackendOptions { kind, pushdown, query_end_cutoff }),
             transport: MemberTransport::start(urls, probe),
             timeout,
             requests: metrics.family(

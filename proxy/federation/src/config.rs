@@ -18,6 +18,8 @@ use crate::client::{RemoteMember, RemoteSettings};
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of addresses of one member.
 const MAX_URLS: usize = 16;
+/// The default of the setting with this name in Tempo 3.
+const DEFAULT_QUERY_END_CUTOFF: Duration = Duration::from_secs(30);
 
 /// An invalid federation file. The message contains no credentials.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +43,7 @@ with_http_client_fields! {
         tenants: BTreeMap<String, String>,
         timeout: Option<HumanDuration>,
         pushdown: Option<bool>,
+        query_end_cutoff: Option<HumanDuration>,
     }
 }
 
@@ -109,6 +112,9 @@ impl MemberEntry {
         if kind == MemberKind::Tricord && self.pushdown.is_some() {
             return Err("pushdown applies only to the kinds prometheus, loki and tempo".to_owned());
         }
+        if kind != MemberKind::Tempo && self.query_end_cutoff.is_some() {
+            return Err("query_end_cutoff applies only to the kind tempo".to_owned());
+        }
         if self.local {
             if kind != MemberKind::Tricord
                 || !self.urls.is_empty()
@@ -137,7 +143,9 @@ impl MemberEntry {
         }
         let http = HttpClient::new(http.into_settings(dir)?);
         http.check_files(urls.iter().any(|url| url.scheme() == "https"))?;
-        let remote = RemoteSettings { urls, http, timeout, pushdown: self.pushdown.unwrap_or(true) };
+        let pushdown = self.pushdown.unwrap_or(true);
+        let query_end_cutoff = self.query_end_cutoff.map_or(DEFAULT_QUERY_END_CUTOFF, Duration::from);
+        let remote = RemoteSettings { urls, http, timeout, pushdown, query_end_cutoff };
         Ok(MemberConfig { name, kind, tenants, remote: Some(remote) })
     }
 }
@@ -217,6 +225,7 @@ mod tests {
             (remote("until: 5"), "until"),
             (remote("timeout: 0s"), "must not be 0"),
             (remote("pushdown: false"), "pushdown applies only"),
+            (remote("kind: loki, query_end_cutoff: 0s"), "query_end_cutoff applies only"),
             (remote("basic_auth: hunter2"), "expected"),
             (remote("bearer_token_file: no-such-file"), "no-such-file"),
             (remote("http_headers: {X-Scope-OrgID: {values: [a]}}"), "must not set"),

@@ -8,6 +8,7 @@
 //! and timeouts. Responses are untrusted: a malformed response makes the member unavailable. The backend
 //! applies its own retention, so the fragment's retention horizon is ignored.
 
+mod backend_limits;
 mod envelope;
 mod error;
 mod loki;
@@ -19,7 +20,7 @@ mod tempo;
 mod tests;
 mod transport;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tricord_fragment::{Fragment, FragmentBody, Partial};
 
@@ -46,12 +47,14 @@ pub struct BackendOptions {
     /// Whether a Prometheus backend evaluates PromQL. If not, it only supplies raw samples. Loki and Tempo
     /// backends ignore this setting.
     pub pushdown: bool,
+    /// The most recent period, whose spans a Tempo backend omits from searches and metrics.
+    pub query_end_cutoff: Duration,
 }
 
 /// A backend's result for one fragment.
 #[derive(Debug, Default)]
 pub struct BackendResult {
-    /// The partials. Empty if the backend does not store the fragment's signal.
+    /// The partials. Empty if the backend does not store the fragment's signal, or the result exceeds its limits.
     pub partials: Vec<Partial>,
     /// The backend's warnings, including the reasons for `is_incomplete`.
     pub warnings: Vec<String>,
@@ -77,14 +80,23 @@ pub async fn execute(
     }
     let started = Instant::now();
     let mut session = BackendSession::new(transport, fragment);
-    let mut partial = match options.kind {
-        BackendKind::Prometheus => prometheus::execute(&mut session, body, tags, options.pushdown).await?,
+    let result = match options.kind {
+        BackendKind::Prometheus => prometheus::execute(&mut session, body, tags, options.pushdown).await,
         _ if tags.is_some() => {
             return Err(Error::Unsupported("Loki and Tempo members cannot use tag tables".to_owned()));
         }
-        BackendKind::Loki => loki::execute(&mut session, body).await?,
-        BackendKind::Tempo => tempo::execute(&mut session, body).await?,
+        BackendKind::Loki => loki::execute(&mut session, body).await,
+        BackendKind::Tempo => tempo::execute(&mut session, body, options.query_end_cutoff).await,
     };
+    let mut partial = match result {
+        // The query is valid, so the other members can still return their results.
+        Err(Error::Rejected(reason)) if backend_limits::is_limit_message(&reason) => {
+            session.mark_incomplete(&reason);
+            None
+        }
+        result => result?,
+    };
+
     if let Some(partial) = &mut partial {
         partial.stats.bytes = session.received_bytes;
         partial.stats.micros = started.elapsed().as_micros() as u64;

@@ -12,6 +12,7 @@ use crate::transport::BackendRequest;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 /// Builder for a [`BackendRequest`].
+#[derive(Clone)]
 pub(crate) struct ApiRequest {
     method: Method,
     path: String,

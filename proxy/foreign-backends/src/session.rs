@@ -150,7 +150,7 @@ fn malformed_json(error: &serde_json::Error) -> Error {
 }
 
 /// Returns the message of an error response, which is either plain text or JSON as in Prometheus.
-fn error_message(response: &BackendResponse) -> String {
+pub(crate) fn error_message(response: &BackendResponse) -> String {
     #[derive(Deserialize)]
     struct ErrorBody {
         error: String,

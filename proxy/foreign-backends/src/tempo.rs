@@ -7,9 +7,16 @@ mod search;
 mod tags;
 mod trace;
 
+use std::ops::Range;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
 use tricord_fragment::trace::TraceqlValues;
 use tricord_fragment::{FragmentBody, Partial};
+use tricord_model::HumanDuration;
+use tricord_model::time_units::NANOS_PER_MS;
 
+use crate::backend_limits::RangeSplitter;
 use crate::error::Error;
 use crate::request::ApiRequest;
 use crate::session::BackendSession;
@@ -19,12 +26,14 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 pub(crate) async fn execute(
     session: &mut BackendSession<'_>,
     body: &FragmentBody,
+    query_end_cutoff: Duration,
 ) -> Result<Option<Partial>, Error> {
+    let cutoff = EndCutoff(HumanDuration::from_millis(query_end_cutoff.as_millis() as u64));
     let partial = match body {
         FragmentBody::TraceById(query) => trace::execute(session, query).await?,
-        FragmentBody::Traceql(query) => search::search_traceql(session, query).await?,
-        FragmentBody::TraceSearch(query) => search::search_conditions(session, query).await?,
-        FragmentBody::TraceqlSeries(query) => metrics::execute(session, query).await?,
+        FragmentBody::Traceql(query) => search::search_traceql(session, query, cutoff).await?,
+        FragmentBody::TraceSearch(query) => search::search_conditions(session, query, cutoff).await?,
+        FragmentBody::TraceqlSeries(query) => metrics::execute(session, query, cutoff).await?,
         FragmentBody::TraceqlValues(query) => tags::list_tags(session, query).await?,
         FragmentBody::Operations { service, start_ns, end_ns } => {
             tags::list_operations(session, service, (*start_ns, *end_ns)).await?
@@ -49,19 +58,67 @@ pub(crate) async fn execute(
     Ok(Some(partial))
 }
 
-/// Adds `start` and `end` in whole seconds. Tempo needs both or neither, and searches only recent spans
-/// without them. An end of 0 or `u64::MAX` is unbounded.
-fn with_range(request: ApiRequest, (start_ns, end_ns): (u64, u64), now_ms: i64) -> ApiRequest {
-    let is_open_ended = end_ns == 0 || end_ns == u64::MAX;
-    if start_ns == 0 && is_open_ended {
-        return request;
+/// Tempo's `query_end_cutoff`: the most recent period, which it removes from a request without reporting so.
+#[derive(Clone, Copy)]
+struct EndCutoff(HumanDuration);
+
+impl EndCutoff {
+    /// Returns how far Tempo reads a range that ends at `end_ns`. If that is less, marks the result as incomplete.
+    fn clamp_end_ns(self, session: &mut BackendSession<'_>, end_ns: i64) -> i64 {
+        let Self(cutoff) = self;
+        let cutoff_ns =
+            session.now_ms.saturating_sub_unsigned(cutoff.as_millis()).saturating_mul(NANOS_PER_MS);
+        if cutoff.is_zero() || end_ns <= cutoff_ns {
+            return end_ns;
+        }
+
+        session.mark_incomplete(&format!("Tempo omits the spans of the last {cutoff} (query_end_cutoff)"));
+        cutoff_ns
     }
-    let start = start_ns / NANOS_PER_SECOND;
-    let end = match end_ns % NANOS_PER_SECOND {
-        _ if is_open_ended => now_ms.max(0) as u64 / 1000 + 1,
-        // The client sent this second to the Tempo API, which includes all of it.
-        999_999_999 => end_ns / NANOS_PER_SECOND,
-        _ => end_ns.div_ceil(NANOS_PER_SECOND),
-    };
-    request.param("start", start).param("end", end.max(start + 1).min(u32::MAX.into()))
+}
+
+/// The requests of a search or a lookup, from the end of its time range to the start.
+struct SearchRequests {
+    request: ApiRequest,
+    /// The range in whole seconds. It has one arbitrary second if the request has no range.
+    splitter: RangeSplitter,
+    has_range: bool,
+}
+
+impl SearchRequests {
+    /// An end of 0 or `u64::MAX` is unbounded. Tempo needs both bounds or neither, and searches only recent spans
+    /// without them.
+    fn new(request: ApiRequest, (start_ns, end_ns): (u64, u64), now_ms: i64) -> Self {
+        let is_open_ended = end_ns == 0 || end_ns == u64::MAX;
+        let has_range = start_ns > 0 || !is_open_ended;
+
+        let start = start_ns / NANOS_PER_SECOND;
+        let end = match end_ns % NANOS_PER_SECOND {
+            _ if !has_range => 1,
+            _ if is_open_ended => now_ms.max(0) as u64 / 1000 + 1,
+            // The client sent this second to the Tempo API, which includes all of it.
+            999_999_999 => end_ns / NANOS_PER_SECOND,
+            _ => end_ns.div_ceil(NANOS_PER_SECOND),
+        };
+        let end = end.max(start + 1).min(u32::MAX.into());
+        Self { request, splitter: RangeSplitter::newest_first(start as i64..end as i64), has_range }
+    }
+
+    /// Returns the start of the next slice in nanoseconds and its response, or `None` after the last slice.
+    async fn fetch_next<T: DeserializeOwned + Send + 'static>(
+        &mut self,
+        session: &mut BackendSession<'_>,
+    ) -> Result<Option<(u64, T)>, Error> {
+        let (request, has_range) = (&self.request, self.has_range);
+        let request = move |slice: Range<i64>| match has_range {
+            true => request.clone().param("start", slice.start).param("end", slice.end),
+            false => request.clone(),
+        };
+
+        let Some((slice, response)) = self.splitter.send_next(session, request).await? else {
+            return Ok(None);
+        };
+        let parsed: T = session.parse_json(response).await?;
+        Ok(Some((slice.start as u64 * NANOS_PER_SECOND, parsed)))
+    }
 }

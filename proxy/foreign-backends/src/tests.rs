@@ -40,6 +40,11 @@ impl SeenRequest {
     fn param(&self, name: &str) -> &str {
         self.params.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.as_str())
     }
+
+    /// Returns an integer parameter without the unit `ms`, or 0 if it is not set.
+    fn number(&self, name: &str) -> i64 {
+        self.param(name).trim_end_matches("ms").parse().unwrap_or(0)
+    }
 }
 
 /// A status and a body.
@@ -58,8 +63,26 @@ impl FakeBackend {
         kind: BackendKind,
         respond: impl Fn(&SeenRequest) -> FakeResponse + Send + Sync + 'static,
     ) -> Self {
-        let (options, limits) = (BackendOptions { kind, pushdown: true }, QueryLimits::default());
-        Self { options, limits, respond: Box::new(respond), requests: Mutex::default() }
+        let options = BackendOptions { kind, pushdown: true, query_end_cutoff: Duration::ZERO };
+        Self {
+            options,
+            limits: QueryLimits::default(),
+            respond: Box::new(respond),
+            requests: Mutex::default(),
+        }
+    }
+
+    /// Makes the backend reject the requests whose `end` is more than `limit` after their `start`.
+    fn with_range_limit(self, limit: i64, message: &'static str) -> Self {
+        let respond = self.respond;
+        let limited = move |request: &SeenRequest| -> FakeResponse {
+            if request.number("end") - request.number("start") > limit {
+                (400, message.into())
+            } else {
+                respond(request)
+            }
+        };
+        Self { respond: Box::new(limited), ..self }
     }
 
     /// Creates a backend that has the same response to every request.
@@ -162,6 +185,17 @@ async fn query_errors_keep_the_message_of_the_backend() {
         for (status, text) in [(422, r#"{"status":"error","error":"too much"}"#), (400, "too much\n")] {
             let result = FakeBackend::new(kind, move |_| (status, text.into())).run(body.clone()).await;
             assert_eq!(result.unwrap_err(), Error::Rejected("too much".to_owned()));
+        }
+    }
+}
+
+#[tokio::test]
+async fn limits_that_splitting_cannot_meet_make_the_result_incomplete() {
+    for (kind, body) in fragments() {
+        for text in ["maximum number of series (500) reached", "the query time range exceeds the limit"] {
+            let result = FakeBackend::new(kind, move |_| (400, text.into())).run(body.clone()).await.unwrap();
+            assert!(result.is_incomplete && result.partials.is_empty(), "{kind:?}: {result:?}");
+            assert_eq!(result.warnings, [text]);
         }
     }
 }

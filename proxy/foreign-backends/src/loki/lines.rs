@@ -5,13 +5,15 @@
 //! at that timestamp. This also gives each line the same ordinal in every request, which cursors rely on.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use serde::Deserialize;
 use tricord_fragment::log::{LineLabels, LogCursor, LogLine, LogLines, LogLinesQuery};
 use tricord_fragment::{Partial, PartialBody};
 
 use super::format_time;
-use crate::envelope::{LabelMap, fetch_result, to_labels};
+use crate::backend_limits::RangeSplitter;
+use crate::envelope::{LabelMap, parse_result, to_labels};
 use crate::error::Error;
 use crate::request::ApiRequest;
 use crate::session::{BackendSession, check_bytes};
@@ -52,28 +54,27 @@ pub(super) async fn execute(
     let (mut collected, mut bytes) = (LogLines::default(), 0);
     // One extra line usually shows that the last needed timestamp is complete.
     let mut page_size = limit.saturating_add(1).min(MAX_PAGE_LINES);
-    while collected.lines.len() < limit && start_ns < end_ns {
-        let request = build_request(query, (start_ns, end_ns), page_size);
-        let streams: Vec<JsonStream> = fetch_result(session, request).await?;
+    let mut splitter = RangeSplitter::new(start_ns..end_ns, forward);
+    while collected.lines.len() < limit {
+        let request = move |slice: Range<i64>| build_request(query, slice, page_size);
+        let Some((slice, response)) = splitter.send_next(session, request).await? else { break };
+        let streams: Vec<JsonStream> = parse_result(session, response).await?;
         let mut page = session.compute(move || convert_page(streams, forward)).await?;
-        if page.lines.iter().any(|line| !(start_ns..end_ns).contains(&line.time_ns)) {
+        if page.lines.iter().any(|line| !slice.contains(&line.time_ns)) {
             return Err(Error::malformed("a log line is outside the time range"));
         }
         let last_ns = page.lines.last().map(|line| line.time_ns).filter(|_| page.lines.len() >= page_size);
-        match last_ns {
-            None => end_ns = start_ns,
-            Some(last_ns) => {
-                let is_stuck =
-                    page_size == MAX_PAGE_LINES && page.lines.iter().all(|line| line.time_ns == last_ns);
-                if is_stuck {
-                    session.mark_incomplete("too many log lines have the same timestamp; some were skipped");
-                } else {
-                    page.lines.retain(|line| line.time_ns != last_ns);
-                }
-                match forward {
-                    true => start_ns = last_ns + i64::from(is_stuck),
-                    false => end_ns = last_ns + i64::from(!is_stuck),
-                }
+        if let Some(last_ns) = last_ns {
+            let is_stuck =
+                page_size == MAX_PAGE_LINES && page.lines.iter().all(|line| line.time_ns == last_ns);
+            if is_stuck {
+                session.mark_incomplete("too many log lines have the same timestamp; some were skipped");
+            } else {
+                page.lines.retain(|line| line.time_ns != last_ns);
+            }
+            match forward {
+                true => splitter.remaining.start = last_ns + i64::from(is_stuck),
+                false => splitter.remaining.end = last_ns + i64::from(!is_stuck),
             }
         }
         apply_cursor(&mut page.lines, cursor, forward);
@@ -89,12 +90,12 @@ pub(super) async fn execute(
     Ok(partial)
 }
 
-fn build_request(query: &LogLinesQuery, (start_ns, end_ns): (i64, i64), limit: usize) -> ApiRequest {
+fn build_request(query: &LogLinesQuery, range_ns: Range<i64>, limit: usize) -> ApiRequest {
     ApiRequest::post_form("/loki/api/v1/query_range")
         .header("x-loki-response-encoding-flags", "categorize-labels")
         .param("query", &query.query)
-        .param("start", format_time(start_ns))
-        .param("end", format_time(end_ns))
+        .param("start", format_time(range_ns.start))
+        .param("end", format_time(range_ns.end))
         .param("limit", limit)
         .param("direction", if query.forward { "forward" } else { "backward" })
 }

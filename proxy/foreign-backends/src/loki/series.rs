@@ -3,6 +3,8 @@
 //! The engine merges states by bucket, where a bucket is a time interval between two window boundaries.
 //! Overlapping windows cannot be split into buckets afterwards, so Loki is queried for the buckets.
 
+use std::ops::Range;
+
 use tricord_fragment::log::LogSeriesQuery;
 use tricord_fragment::{Partial, PartialBody};
 use tricord_logql::ast::{Expr, Grouping, MetricExpr, RangeAggregation, RangeOp};
@@ -12,7 +14,8 @@ use tricord_model::time_units::NANOS_PER_MS;
 use tricord_series::StepGrid;
 
 use super::format_time;
-use crate::envelope::{MAX_STEPS_PER_REQUEST, ResultSeries, fetch_result};
+use crate::backend_limits::RangeSplitter;
+use crate::envelope::{MAX_STEPS_PER_REQUEST, ResultSeries, parse_result};
 use crate::error::Error;
 use crate::request::ApiRequest;
 use crate::session::{BackendSession, check_bytes, check_series};
@@ -23,6 +26,22 @@ struct BucketRun {
     /// The end time of each bucket, which is inclusive.
     ends: StepGrid,
     width_ns: i64,
+}
+
+impl BucketRun {
+    /// Returns the buckets with the indexes `slice`.
+    fn slice(self, slice: Range<i64>) -> Self {
+        let first_end_ns = self.ends.time(slice.start as usize);
+        let count = (slice.end - slice.start) as usize;
+        Self { ends: StepGrid::with_points(first_end_ns, self.ends.step_ns, count), ..self }
+    }
+
+    /// Returns how much later than the bucket ends the timestamps of the request are. Loki evaluates range
+    /// queries only at multiples of the step, so `offset` moves the windows back to the buckets.
+    fn shift_ns(self) -> i64 {
+        let ends = self.ends;
+        if ends.points == 1 { 0 } else { ends.start_ns.saturating_neg().rem_euclid(ends.step_ns) }
+    }
 }
 
 pub(super) async fn execute(
@@ -46,11 +65,15 @@ pub(super) async fn execute(
     let bucket_op = bucket_op(&aggregation.range)?;
     let mut aggregator = RangeAggregator::new(&aggregation, steps);
     for run in bucket_runs(&aggregation.range, steps) {
-        let (request, shift_ns) = build_request(&aggregation, bucket_op, run);
-        let response: Vec<ResultSeries> = fetch_result(session, request).await?;
-        check_series(&session.limits, response.len())?;
-        aggregator = session.compute(move || add_buckets(aggregator, &response, run, shift_ns)).await?;
-        check_bytes(&session.limits, aggregator.memory_bytes() as u64)?;
+        let request = |slice: Range<i64>| build_request(&aggregation, bucket_op, run.slice(slice));
+        let mut splitter = RangeSplitter::newest_first(0..run.ends.points as i64);
+        while let Some((slice, response)) = splitter.send_next(session, request).await? {
+            let response: Vec<ResultSeries> = parse_result(session, response).await?;
+            check_series(&session.limits, response.len())?;
+            aggregator =
+                session.compute(move || add_buckets(aggregator, &response, run.slice(slice))).await?;
+            check_bytes(&session.limits, aggregator.memory_bytes() as u64)?;
+        }
     }
     Ok(session.compute(move || Partial::new(PartialBody::LogSeries(aggregator.finish()))).await)
 }
@@ -112,11 +135,8 @@ fn bucket_runs(range: &RangeAggregation, steps: StepGrid) -> Vec<BucketRun> {
     requests
 }
 
-/// Returns the request for a run, and how much later than the bucket ends its timestamps are. Loki evaluates
-/// range queries only at multiples of the step, so `offset` moves the windows back to the buckets.
-fn build_request(aggregation: &PushedAggregation, op: RangeOp, run: BucketRun) -> (ApiRequest, i64) {
-    let ends = run.ends;
-    let shift_ns = if ends.points == 1 { 0 } else { ends.start_ns.saturating_neg().rem_euclid(ends.step_ns) };
+fn build_request(aggregation: &PushedAggregation, op: RangeOp, run: BucketRun) -> ApiRequest {
+    let (ends, shift_ns) = (run.ends, run.shift_ns());
     let range =
         RangeAggregation { op, range_ns: run.width_ns, offset_ns: shift_ns, ..aggregation.range.clone() };
     let outer_op = match op {
@@ -138,15 +158,15 @@ fn build_request(aggregation: &PushedAggregation, op: RangeOp, run: BucketRun) -
             .param("end", format_time(ends.end_ns.saturating_add(shift_ns)))
             .param("step", format!("{}ms", ends.step_ns / NANOS_PER_MS))
     };
-    (request.param("query", query), shift_ns)
+    request.param("query", query)
 }
 
 fn add_buckets(
     mut aggregator: RangeAggregator,
     response: &[ResultSeries],
-    BucketRun { ends, .. }: BucketRun,
-    shift_ns: i64,
+    run: BucketRun,
 ) -> Result<RangeAggregator, Error> {
+    let (ends, shift_ns) = (run.ends, run.shift_ns());
     for series in response {
         let mut points = Vec::new();
         for (time_ms, value) in series.points() {

@@ -1,15 +1,18 @@
 //! Lists Loki's streams, their labels and their sizes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use tricord_fragment::log::{LogStreamSummary, LogStreamsQuery, LogTotals, StreamDetail};
 use tricord_fragment::{Partial, PartialBody};
 use tricord_logql::ast::LogExpr;
 use tricord_model::{Labels, Matcher};
 
 use super::format_time;
-use crate::envelope::{ResultSeries, fetch_list, fetch_result, to_labels};
+use crate::backend_limits::RangeSplitter;
+use crate::envelope::{ResultSeries, fetch_result, parse_data, to_labels};
 use crate::error::Error;
 use crate::request::{ApiRequest, is_legacy_label_name};
 use crate::session::{BackendSession, check_series};
@@ -64,8 +67,26 @@ fn check_label_name(name: &str) -> Result<(), Error> {
     }
 }
 
-fn with_range(request: ApiRequest, query: &LogStreamsQuery) -> ApiRequest {
-    request.param("start", format_time(query.start_ns)).param("end", format_time(query.end_ns))
+fn with_range(request: ApiRequest, range_ns: Range<i64>) -> ApiRequest {
+    request.param("start", format_time(range_ns.start)).param("end", format_time(range_ns.end))
+}
+
+/// Fetches a list for the query's time range. If the range has to be split, items can occur more than once.
+async fn fetch_list<T: DeserializeOwned + Send + 'static>(
+    session: &mut BackendSession<'_>,
+    query: &LogStreamsQuery,
+    request: ApiRequest,
+) -> Result<Vec<T>, Error> {
+    let start_ns = query.start_ns.max(0);
+    let mut splitter = RangeSplitter::newest_first(start_ns..query.end_ns.max(start_ns.saturating_add(1)));
+    let request = |slice: Range<i64>| with_range(request.clone(), slice);
+
+    let mut items = Vec::new();
+    while let Some((_, response)) = splitter.send_next(session, request).await? {
+        // Loki omits the data of an empty list.
+        items.extend(parse_data::<Vec<T>>(session, response).await?.unwrap_or_default());
+    }
+    Ok(items)
 }
 
 /// Returns the only selector, for the endpoints whose results cannot be added up without counting a stream
@@ -82,9 +103,8 @@ async fn fetch_streams(
     query: &LogStreamsQuery,
     selectors: &[String],
 ) -> Result<Vec<Labels>, Error> {
-    let request =
-        with_range(ApiRequest::post_form("/loki/api/v1/series"), query).params("match[]", selectors);
-    fetch_list(session, request).await
+    let request = ApiRequest::post_form("/loki/api/v1/series").params("match[]", selectors);
+    fetch_list(session, query, request).await
 }
 
 /// Lists label names or values. These endpoints accept one selector per request.
@@ -96,8 +116,8 @@ async fn list_strings(
 ) -> Result<Partial, Error> {
     let mut strings = Vec::new();
     for index in 0..selectors.len().max(1) {
-        let request = with_range(ApiRequest::get(path), query).params("query", selectors.get(index));
-        strings.extend(fetch_list::<String>(session, request).await?);
+        let request = ApiRequest::get(path).params("query", selectors.get(index));
+        strings.extend(fetch_list::<String>(session, query, request).await?);
     }
     session.list_partial(strings, 0, PartialBody::Names).await
 }
@@ -107,7 +127,7 @@ async fn fetch_totals(
     query: &LogStreamsQuery,
     selectors: &[String],
 ) -> Result<Partial, Error> {
-    let request = with_range(ApiRequest::get("/loki/api/v1/index/stats"), query)
+    let request = with_range(ApiRequest::get("/loki/api/v1/index/stats"), query.start_ns..query.end_ns)
         .params("query", single_selector(selectors)?);
     let stats: IndexStats = session.fetch_json(request).await?;
     // The engine counts streams by the hashes of their labels.
@@ -129,7 +149,7 @@ async fn fetch_volumes(
     // lack one of those labels.
     let has_matcher = |name: &String| query.matchers.iter().flatten().any(|matcher| matcher.name == *name);
     let target_labels = (!names.iter().all(has_matcher)).then(|| names.join(","));
-    let request = with_range(ApiRequest::get("/loki/api/v1/index/volume"), query)
+    let request = with_range(ApiRequest::get("/loki/api/v1/index/volume"), query.start_ns..query.end_ns)
         .param("query", single_selector(selectors)?.unwrap_or("{}"))
         .param("limit", MAX_VOLUMES)
         .params("targetLabels", target_labels);

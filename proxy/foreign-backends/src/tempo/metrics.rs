@@ -1,23 +1,29 @@
-//! Computes the states of TraceQL `rate()` and `count_over_time()` from Tempo's span counts.
+//! Computes the states of TraceQL rates, counts, histograms and quantiles from Tempo's span counts.
+
+use std::ops::Range;
 
 use opentelemetry_proto::tonic::common::v1::any_value::Value as OtlpValue;
 use serde::Deserialize;
 use tricord_fragment::trace::TraceqlSeries;
-use tricord_fragment::{Partial, PartialBody};
+use tricord_fragment::{Partial, PartialBody, QueryLimits};
 use tricord_model::time_units::NANOS_PER_MS;
-use tricord_series::StepGrid;
-use tricord_traceql::ast::{Attribute, Body, Intrinsic, MetricFunction, Series};
-use tricord_traceql::metric::PartialSeries;
+use tricord_series::{StepGrid, step_count};
+use tricord_traceql::ast::{Attribute, Body, Intrinsic, Metric, MetricFunction, Series};
+use tricord_traceql::metric::{Bucket, PartialSeries};
 use tricord_traceql::value::{Value, parse_duration_literal};
 
+use super::EndCutoff;
 use super::conditions::{is_duration, to_keyword};
 use super::json::{JobMetrics, JsonAttribute, mark_partial, parse_number};
+use crate::backend_limits::RangeSplitter;
 use crate::error::Error;
 use crate::request::ApiRequest;
 use crate::session::{BackendSession, check_bytes, check_series};
 
 /// Larger counts are malformed, because a float does not represent them exactly.
 const MAX_COUNT: f64 = 9e15;
+/// The label with the upper bound of a histogram bucket.
+const BUCKET_LABEL: &str = "__bucket";
 
 #[derive(Deserialize)]
 struct MetricsResponse {
@@ -47,13 +53,70 @@ struct JsonSample {
     value: f64,
 }
 
+/// The part of a query's grid that one request covers.
+#[derive(Clone, Copy)]
+struct GridSlice {
+    /// The points of the request. A single point may cover only a part of its step.
+    steps: StepGrid,
+    /// The index of the first point in the query's grid.
+    first: usize,
+}
+
+impl GridSlice {
+    /// `slice` has times in nanoseconds if `grid` has one point, and otherwise the indexes of points.
+    fn new(grid: StepGrid, slice: Range<i64>) -> Self {
+        let length = slice.end - slice.start;
+        if grid.points == 1 {
+            return Self { steps: StepGrid::with_points(slice.end, length, 1), first: 0 };
+        }
+
+        let first = slice.start as usize;
+        Self { steps: StepGrid::with_points(grid.time(first), grid.step_ns, length as usize), first }
+    }
+}
+
 pub(super) async fn execute(
     session: &mut BackendSession<'_>,
     query: &TraceqlSeries,
+    cutoff: EndCutoff,
 ) -> Result<Partial, Error> {
-    let (text, group_by) = build_count_query(&query.query)?;
+    let (text, metric) = build_count_query(&query.query)?;
     let grid = StepGrid::with_points(query.first_ns, query.step_ns.max(1), query.points as usize);
-    let response: MetricsResponse = session.fetch_json(build_request(&text, grid)?).await?;
+    if grid.points > 1 && (grid.step_ns % NANOS_PER_MS != 0 || grid.start_ns % grid.step_ns != 0) {
+        let reason = "Tempo members evaluate metrics only at multiples of a step in whole milliseconds";
+        return Err(Error::Unsupported(reason.to_owned()));
+    }
+
+    let end_ns = cutoff.clamp_end_ns(session, grid.end_ns);
+    let mut splitter = RangeSplitter::newest_first(match grid.points {
+        1 => grid.after_ns().max(0)..end_ns,
+        _ => 0..step_count(grid.start_ns, end_ns, grid.step_ns).min(grid.points) as i64,
+    });
+    let request = |slice: Range<i64>| build_request(&text, GridSlice::new(grid, slice).steps);
+
+    let mut states = PartialSeries::default();
+    while let Some((slice, response)) = splitter.send_next(session, request).await? {
+        let response: MetricsResponse = session.parse_json(response).await?;
+        let series = accept_series(session, response)?;
+        check_size(&session.limits, series.len(), grid)?;
+
+        let (slice, metric) = (GridSlice::new(grid, slice), metric.clone());
+        states = session.compute(move || add_series(states, &series, &metric, slice, grid.points)).await?;
+        check_size(&session.limits, states.keys().count(), grid)?;
+    }
+    Ok(Partial::new(PartialBody::SpanSeries(states)))
+}
+
+fn check_size(limits: &QueryLimits, series_count: usize, grid: StepGrid) -> Result<(), Error> {
+    check_series(limits, series_count)?;
+    check_bytes(limits, (series_count * grid.points * size_of::<u64>()) as u64)
+}
+
+/// Returns the series of a response, and records whether it is incomplete.
+fn accept_series(
+    session: &mut BackendSession<'_>,
+    response: MetricsResponse,
+) -> Result<Vec<JsonSeries>, Error> {
     if response.series.is_none() && response.metrics.is_none() {
         return Err(Error::malformed("expected a metrics result"));
     }
@@ -62,78 +125,101 @@ pub(super) async fn execute(
     } else if response.metrics.unwrap_or_default().has_unfinished_jobs() {
         session.mark_incomplete("the query ended before all blocks were read");
     }
-    let series = response.series.unwrap_or_default();
-    check_series(&session.limits, series.len())?;
-    check_bytes(&session.limits, (series.len() * grid.points * size_of::<u64>()) as u64)?;
-    let states = session.compute(move || to_states(&series, &group_by, grid)).await?;
-    Ok(Partial::new(PartialBody::SpanSeries(states)))
+    Ok(response.series.unwrap_or_default())
 }
 
-/// Returns the query for the span counts, which are also the state of `rate()`, and its `by` attributes.
-fn build_count_query(text: &str) -> Result<(String, Vec<Attribute>), Error> {
+/// Returns the text and the function of the query for the span counts that are the state of `text`.
+fn build_count_query(text: &str) -> Result<(String, Metric), Error> {
     let mut query = tricord_traceql::parse(text).map_err(Error::invalid_fragment)?;
     let Body::Series(Series::Of(metric)) = &mut query.body else {
         return Err(Error::invalid_fragment("expected one metrics function"));
     };
-    if !matches!(metric.function, MetricFunction::Rate | MetricFunction::CountOverTime) {
-        return Err(Error::Unsupported(format!(
-            "{} is not supported for Tempo members, because only the results of rate and count_over_time \
-             can be merged",
-            metric.function.name()
-        )));
-    }
-    metric.function = MetricFunction::CountOverTime;
-    let group_by = metric.by.clone();
+
+    metric.function = match &metric.function {
+        MetricFunction::Rate | MetricFunction::CountOverTime => MetricFunction::CountOverTime,
+        MetricFunction::HistogramOverTime(attribute) | MetricFunction::QuantileOverTime(attribute, _) => {
+            MetricFunction::HistogramOverTime(attribute.clone())
+        }
+        other => {
+            return Err(Error::Unsupported(format!(
+                "{} is not supported for Tempo members, because its results cannot be merged",
+                other.name()
+            )));
+        }
+    };
+    let metric = Metric::clone(metric);
+
+    // Tempo's buckets are powers of two.
+    query.hints.retain(|(name, _)| name != "precise");
     query.hints.push(("exemplars".to_owned(), Value::Bool(false)));
-    Ok((query.to_string(), group_by))
+    Ok((query.to_string(), metric))
 }
 
-fn build_request(query: &str, grid: StepGrid) -> Result<ApiRequest, Error> {
+fn build_request(query: &str, steps: StepGrid) -> ApiRequest {
     // Tempo reads up to ten digits as seconds.
     let format_time = |time_ns: i64| format!("{:011}", time_ns.max(0));
-    let request = if grid.points == 1 {
-        ApiRequest::get("/api/metrics/query").param("start", format_time(grid.after_ns()))
-    } else if grid.step_ns % NANOS_PER_MS == 0 && grid.start_ns % grid.step_ns == 0 {
-        ApiRequest::get("/api/metrics/query_range")
-            .param("start", format_time(grid.start_ns))
-            .param("step", format!("{}ms", grid.step_ns / NANOS_PER_MS))
+    let request = if steps.points == 1 {
+        // An instant query includes its start, which belongs to the preceding step or slice.
+        ApiRequest::get("/api/metrics/query").param("start", format_time(steps.after_ns() + 1))
     } else {
-        let reason = "Tempo members evaluate metrics only at multiples of a step in whole milliseconds";
-        return Err(Error::Unsupported(reason.to_owned()));
+        ApiRequest::get("/api/metrics/query_range")
+            .param("start", format_time(steps.start_ns))
+            .param("step", format!("{}ms", steps.step_ns / NANOS_PER_MS))
     };
-    Ok(request.param("end", format_time(grid.end_ns)).param("q", query))
+    request.param("end", format_time(steps.end_ns)).param("q", query)
 }
 
-fn to_states(
+/// Adds the response for a slice to the states of a query with `points` points.
+fn add_series(
+    mut states: PartialSeries,
     response: &[JsonSeries],
-    group_by: &[Attribute],
-    grid: StepGrid,
+    metric: &Metric,
+    GridSlice { steps, first }: GridSlice,
+    points: usize,
 ) -> Result<PartialSeries, Error> {
-    let mut states = PartialSeries::default();
     for series in response {
-        let mut counts = vec![0; grid.points];
-        if let [count] = counts.as_mut_slice() {
+        let mut counts = vec![0; points];
+        let slice_counts = &mut counts[first..first + steps.points];
+        if let [count] = slice_counts {
             *count = to_count(series.value)?;
         }
         for sample in &series.samples {
-            let offset_ns = sample.timestamp_ms.saturating_mul(NANOS_PER_MS).saturating_sub(grid.start_ns);
-            if offset_ns % grid.step_ns != 0 {
+            let offset_ns = sample.timestamp_ms.saturating_mul(NANOS_PER_MS).saturating_sub(steps.start_ns);
+            if offset_ns % steps.step_ns != 0 {
                 return Err(Error::malformed("a sample is not at a step of the query"));
             }
             // Tempo may add a step at either end.
-            let step = usize::try_from(offset_ns / grid.step_ns).ok();
-            if let Some(count) = step.and_then(|step| counts.get_mut(step)) {
+            let step = usize::try_from(offset_ns / steps.step_ns).ok();
+            if let Some(count) = step.and_then(|step| slice_counts.get_mut(step)) {
                 *count = to_count(sample.value)?;
             }
         }
+
         if counts.iter().any(|count| *count > 0) {
-            states.add_counts(
-                group_by.iter().map(|attribute| group_value(attribute, series)).collect(),
-                &counts,
-            );
+            states.add_counts(series_key(metric, series)?, &counts);
         }
     }
     Ok(states)
+}
+
+/// Returns the group values of a series and, for a histogram, its bucket.
+fn series_key(metric: &Metric, series: &JsonSeries) -> Result<Vec<Value<'static>>, Error> {
+    let mut key: Vec<_> = metric.by.iter().map(|attribute| group_value(attribute, series)).collect();
+    if let MetricFunction::HistogramOverTime(attribute) = &metric.function {
+        let bucket =
+            find_bucket(attribute, series).ok_or_else(|| Error::malformed("invalid histogram bucket"))?;
+        key.push(bucket.to_key());
+    }
+    Ok(key)
+}
+
+fn find_bucket(attribute: &Attribute, series: &JsonSeries) -> Option<Bucket> {
+    let label = series.labels.iter().find(|label| label.key == BUCKET_LABEL)?;
+    let OtlpValue::DoubleValue(bound) = label.value()? else { return None };
+
+    // The bounds of durations are in seconds.
+    let bound = if is_duration(attribute) { bound * 1e9 } else { bound };
+    Bucket::from_value(&Value::Int(bound.round() as i64), false)
 }
 
 fn to_count(value: f64) -> Result<u64, Error> {

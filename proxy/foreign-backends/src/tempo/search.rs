@@ -1,6 +1,6 @@
 //! Searches for traces.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use tricord_fragment::trace::{
@@ -13,7 +13,7 @@ use tricord_traceql::value::Value;
 
 use super::conditions::{to_attribute, to_filter};
 use super::json::{JobMetrics, JsonAttribute, mark_partial, parse_id, parse_number};
-use super::with_range;
+use super::{EndCutoff, SearchRequests};
 use crate::error::Error;
 use crate::request::ApiRequest;
 use crate::session::BackendSession;
@@ -76,13 +76,15 @@ struct JsonSpan {
 pub(super) async fn search_traceql(
     session: &mut BackendSession<'_>,
     query: &TraceqlSearch,
+    cutoff: EndCutoff,
 ) -> Result<Partial, Error> {
-    Ok(Partial::new(PartialBody::Traces(fetch_traces(session, query).await?)))
+    Ok(Partial::new(PartialBody::Traces(fetch_traces(session, query, cutoff).await?)))
 }
 
 pub(super) async fn search_conditions(
     session: &mut BackendSession<'_>,
     query: &SearchQuery,
+    cutoff: EndCutoff,
 ) -> Result<Partial, Error> {
     let search = TraceqlSearch {
         query: to_traceql(query),
@@ -91,7 +93,7 @@ pub(super) async fn search_conditions(
         limit: query.limit,
         spans_per_set: query.spans_per_trace,
     };
-    let mut traces = fetch_traces(session, &search).await?;
+    let mut traces = fetch_traces(session, &search, cutoff).await?;
     for trace in &mut traces {
         // A single span filter yields one span set.
         let set = std::mem::take(&mut trace.sets).into_iter().next().unwrap_or_default();
@@ -116,8 +118,16 @@ fn to_traceql(query: &SearchQuery) -> String {
 async fn fetch_traces(
     session: &mut BackendSession<'_>,
     query: &TraceqlSearch,
+    cutoff: EndCutoff,
 ) -> Result<Vec<TraceSummary>, Error> {
     let (limit, span_limit, end_ns) = (query.limit as usize, query.spans_per_set as usize, query.end_ns);
+    let requested_end_ns = i64::try_from(end_ns).ok().filter(|end_ns| *end_ns > 0).unwrap_or(i64::MAX);
+    let readable_end_ns = cutoff.clamp_end_ns(session, requested_end_ns);
+    // Tempo would replace a range that starts after the cutoff with an earlier one.
+    if readable_end_ns < i64::try_from(query.start_ns).unwrap_or(i64::MAX) {
+        return Ok(Vec::new());
+    }
+
     let mut parsed = tricord_traceql::parse(&query.query).map_err(Error::invalid_fragment)?;
     // Without the hint, Tempo returns the first traces that it finds.
     parsed.hints.push(("most_recent".to_owned(), Value::Bool(true)));
@@ -126,8 +136,40 @@ async fn fetch_traces(
         .param("q", parsed)
         .param("limit", limit.max(1))
         .param("spss", span_limit.max(1));
-    let request = with_range(request, (query.start_ns, end_ns), session.now_ms);
-    let response: SearchResponse = session.fetch_json(request).await?;
+    let mut requests = SearchRequests::new(request, (query.start_ns, end_ns), session.now_ms);
+
+    let mut summaries: Vec<TraceSummary> = Vec::new();
+    while let Some((slice_start_ns, response)) = requests.fetch_next::<SearchResponse>(session).await? {
+        let traces = accept_traces(session, response, limit)?;
+        let merge = move || -> Result<Vec<TraceSummary>, Error> {
+            for trace in traces {
+                summaries.push(to_summary(trace, span_limit)?);
+            }
+            // The end of the request was rounded up to a whole second.
+            summaries.retain(|trace| end_ns == 0 || trace.start_ns <= end_ns);
+            summaries.sort_by_key(|trace| (std::cmp::Reverse(trace.start_ns), trace.trace_id));
+            // A trace is in every slice that it overlaps.
+            let mut ids = BTreeSet::new();
+            summaries.retain(|trace| ids.insert(trace.trace_id));
+            summaries.truncate(limit);
+            Ok(summaries)
+        };
+        summaries = session.compute(merge).await?;
+
+        // Earlier slices have only older traces.
+        if summaries.len() == limit && summaries.iter().all(|trace| trace.start_ns >= slice_start_ns) {
+            break;
+        }
+    }
+    Ok(summaries)
+}
+
+/// Returns the traces of a response, and records whether it is incomplete.
+fn accept_traces(
+    session: &mut BackendSession<'_>,
+    response: SearchResponse,
+    limit: usize,
+) -> Result<Vec<JsonTrace>, Error> {
     if response.traces.is_none() && response.metrics.is_none() {
         return Err(Error::malformed("expected a search result"));
     }
@@ -137,16 +179,7 @@ async fn fetch_traces(
     } else if traces.len() < limit && response.metrics.unwrap_or_default().has_unfinished_jobs() {
         session.mark_incomplete("the search ended before all blocks were read");
     }
-    let convert = move || -> Result<Vec<TraceSummary>, Error> {
-        let summaries = traces.into_iter().map(|trace| to_summary(trace, span_limit));
-        let mut summaries = summaries.collect::<Result<Vec<_>, Error>>()?;
-        // The end of the request was rounded up to a whole second.
-        summaries.retain(|trace| end_ns == 0 || trace.start_ns <= end_ns);
-        summaries.sort_by_key(|trace| (std::cmp::Reverse(trace.start_ns), trace.trace_id));
-        summaries.truncate(limit);
-        Ok(summaries)
-    };
-    session.compute(convert).await
+    Ok(traces)
 }
 
 fn to_summary(trace: JsonTrace, span_limit: usize) -> Result<TraceSummary, Error> {

@@ -1,11 +1,13 @@
 //! Lists attribute names, attribute values and operations.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use tricord_fragment::trace::{ServiceOperation, TraceqlValues};
 use tricord_fragment::{Partial, PartialBody};
 use tricord_traceql::value::Value;
 
-use super::with_range;
+use super::SearchRequests;
 use crate::error::Error;
 use crate::request::{ApiRequest, path_segment};
 use crate::session::BackendSession;
@@ -35,7 +37,7 @@ struct ValuesResponse {
     tag_values: Vec<TagValue>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(default)]
 struct TagValue {
     #[serde(rename = "type")]
@@ -53,11 +55,12 @@ pub(super) async fn list_tags(
     let mut entries = Vec::new();
     if query.attribute.is_empty() {
         let request = with_filter(ApiRequest::get("/api/v2/search/tags"), &query.query);
-        let request = with_range(request, range, session.now_ms);
-        let response: TagsResponse = session.fetch_json(request).await?;
-        // The proxy adds the intrinsics itself.
-        for scope in response.scopes.iter().filter(|scope| scope.name != "intrinsic") {
-            entries.extend(scope.tags.iter().map(|tag| format!("{}\0{tag}", scope.name)));
+        let mut requests = SearchRequests::new(request, range, session.now_ms);
+        while let Some((_, response)) = requests.fetch_next::<TagsResponse>(session).await? {
+            // The proxy adds the intrinsics itself.
+            for scope in response.scopes.iter().filter(|scope| scope.name != "intrinsic") {
+                entries.extend(scope.tags.iter().map(|tag| format!("{}\0{tag}", scope.name)));
+            }
         }
     } else {
         let values = fetch_values(session, &query.attribute, &query.query, range, limit + 1).await?;
@@ -106,8 +109,14 @@ async fn fetch_values(
     filter: &str,
     range: (u64, u64),
     limit: u64,
-) -> Result<Vec<TagValue>, Error> {
+) -> Result<BTreeSet<TagValue>, Error> {
     let request = ApiRequest::get(format!("/api/v2/search/tag/{}/values", path_segment(attribute)?));
-    let request = with_range(with_filter(request, filter), range, session.now_ms).param("limit", limit);
-    Ok(session.fetch_json::<ValuesResponse>(request).await?.tag_values)
+    let request = with_filter(request, filter).param("limit", limit);
+    let mut requests = SearchRequests::new(request, range, session.now_ms);
+
+    let mut values = BTreeSet::new();
+    while let Some((_, response)) = requests.fetch_next::<ValuesResponse>(session).await? {
+        values.extend(response.tag_values);
+    }
+    Ok(values)
 }

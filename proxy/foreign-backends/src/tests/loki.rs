@@ -11,17 +11,17 @@ use super::*;
 
 const KIND: BackendKind = BackendKind::Loki;
 const SECOND: i64 = 1_000_000_000;
+const RANGE_ERROR: &str = "the query time range exceeds the limit (query length: 744h0m0s, limit: 30d1h)";
 
 /// Returns a backend that stores `(timestamp, app, text)` lines in ascending time order.
 fn line_backend(stored: Vec<(i64, &'static str, String)>) -> FakeBackend {
     FakeBackend::new(KIND, move |request| {
-        let number = |name: &str| request.param(name).parse::<i64>().unwrap();
-        let range = number("start")..number("end");
+        let range = request.number("start")..request.number("end");
         let mut lines: Vec<_> = stored.iter().filter(|(time, ..)| range.contains(time)).collect();
         if request.param("direction") == "backward" {
             lines.reverse();
         }
-        lines.truncate(number("limit") as usize);
+        lines.truncate(request.number("limit") as usize);
         let streams = lines.into_iter().map(
             |(time, app, text)| json!({ "stream": { "app": app }, "values": [[time.to_string(), text]] }),
         );
@@ -88,6 +88,35 @@ async fn more_lines_at_one_timestamp_than_a_page_holds_are_reported() {
     assert!(backend.run(lines_query(6000, true, None)).await.unwrap().is_incomplete);
 }
 
+#[tokio::test]
+async fn lines_of_a_long_range_are_fetched_in_slices() {
+    let stored = (0..100).map(|index| (index * 1000, "a", String::new()));
+    let backend = line_backend(stored.collect()).with_range_limit(30_000, RANGE_ERROR);
+    for (forward, expected) in [(true, (0..60).collect::<Vec<i64>>()), (false, (40..100).rev().collect())] {
+        let lines = fetch_lines(&backend, lines_query(60, forward, None)).await.lines;
+        assert_eq!(lines.iter().map(|line| line.time_ns / 1000).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[tokio::test]
+async fn labels_of_a_long_range_are_united_up_to_the_limit_of_requests() {
+    let respond = |request: &SeenRequest| {
+        let own_name = format!("from_{}", request.number("start"));
+        ok(&json!({ "status": "success", "data": ["app", own_name] }))
+    };
+    let backend = FakeBackend::new(KIND, respond).with_range_limit(50, RANGE_ERROR);
+    let lookup = |end_ns: i64| {
+        let detail = StreamDetail::Names;
+        FragmentBody::LogStreams(LogStreamsQuery { matchers: vec![], start_ns: 0, end_ns, detail })
+    };
+
+    let PartialBody::Names(names) = backend.body(lookup(100)).await else { panic!() };
+    assert_eq!(names, ["app", "from_0", "from_50"]);
+
+    assert!(backend.run(lookup(SECOND)).await.unwrap().is_incomplete);
+    assert!(backend.requests().len() < 400);
+}
+
 fn parse_metric(query: &str) -> MetricExpr {
     let Expr::Metric(expr) = parse_checked(query).unwrap() else { panic!("{query}") };
     expr
@@ -114,7 +143,7 @@ fn count_lines(times: &[i64], end_ns: i64, range_ns: i64) -> usize {
 fn counting_backend(times: Vec<i64>) -> FakeBackend {
     FakeBackend::new(KIND, move |request| {
         let MetricExpr::Range(range) = parse_metric(request.param("query")) else { panic!() };
-        let number = |name: &str| request.param(name).trim_end_matches("ms").parse::<i64>().unwrap();
+        let number = |name: &str| request.number(name);
         let steps = match request.param("time") {
             "" => StepGrid::covering(number("start"), number("end"), number("step") * 1_000_000),
             _ => StepGrid::instant(number("time")),
@@ -133,7 +162,8 @@ fn counting_backend(times: Vec<i64>) -> FakeBackend {
 async fn counts_merge_with_those_of_a_data_node_for_any_range_and_step() {
     let remote: Vec<i64> = (0..700).map(|index| 500 * SECOND + index * SECOND).collect();
     let local: Vec<i64> = (0..100).map(|index| 500 * SECOND + index * 7 * SECOND + 1).collect();
-    let backend = counting_backend(remote.clone());
+    // The longer grids are split into range queries and instant queries.
+    let backend = counting_backend(remote.clone()).with_range_limit(115 * SECOND, RANGE_ERROR);
     let grids = [
         StepGrid::instant(1000 * SECOND),
         StepGrid::with_points(1000 * SECOND, 10 * SECOND, 12),

@@ -184,8 +184,121 @@ async fn rates_are_computed_from_counts_with_typed_groups() {
 }
 
 #[tokio::test]
-async fn quantiles_are_unsupported() {
+async fn averages_are_unsupported() {
     let backend = FakeBackend::with_json(KIND, json!({}));
-    let result = backend.run(metrics("{ true } | quantile_over_time(duration, 0.9)")).await;
-    assert!(matches!(&result, Err(Error::Unsupported(reason)) if reason.starts_with("quantile_over_time")));
+    let result = backend.run(metrics("{ true } | avg_over_time(duration)")).await;
+    assert!(matches!(&result, Err(Error::Unsupported(reason)) if reason.starts_with("avg_over_time")));
+}
+
+/// Returns the points of the first series, and the warnings of an incomplete result.
+async fn evaluate(backend: &FakeBackend, query: &str, grid: StepGrid) -> (Vec<f64>, Vec<String>) {
+    let series = TraceqlSeries {
+        query: query.to_owned(),
+        first_ns: grid.start_ns,
+        step_ns: grid.step_ns,
+        points: grid.points as u32,
+        exemplars: 0,
+    };
+    let mut result = backend.run(FragmentBody::TraceqlSeries(series)).await.unwrap();
+    assert_eq!(result.is_incomplete, !result.warnings.is_empty());
+
+    let PartialBody::SpanSeries(states) = result.partials.remove(0).body else { panic!() };
+    let Body::Series(Series::Of(metric)) = tricord_traceql::parse(query).unwrap().body else { panic!() };
+    (finish(&metric, &grid, states, 0).remove(0).points, result.warnings)
+}
+
+/// Returns a grid that ends `age_s` before the current time.
+fn recent_grid(age_s: i64, step_s: i64, points: usize) -> StepGrid {
+    let first_s = NOW_MS / 1000 - age_s - step_s * (points as i64 - 1);
+    StepGrid::with_points(first_s * SECOND as i64, step_s * SECOND as i64, points)
+}
+
+/// Returns a backend with one span at every whole second. Like Tempo, it includes both ends of an instant query,
+/// and adds a step before a range query.
+fn counting_backend() -> FakeBackend {
+    FakeBackend::new(KIND, |request| {
+        let (start_ns, end_ns) = (request.number("start"), request.number("end"));
+        if request.path == "/api/metrics/query" {
+            let count = end_ns / SECOND as i64 - (start_ns - 1) / SECOND as i64;
+            return ok(&json!({ "series": [{ "value": count }] }));
+        }
+
+        let step_ms = request.number("step");
+        let times_ms = (start_ns / 1_000_000 - step_ms..=end_ns / 1_000_000).step_by(step_ms as usize);
+        let samples: Vec<Json> =
+            times_ms.map(|time_ms| json!({ "timestampMs": time_ms, "value": step_ms / 1000 })).collect();
+        ok(&json!({ "series": [{ "samples": samples }] }))
+    })
+}
+
+#[tokio::test]
+async fn metrics_of_a_long_range_equal_those_of_one_request() {
+    const QUERY: &str = "{ true } | count_over_time()";
+    let message = "metrics query time range exceeds the maximum allowed duration of 3h0m0s";
+    let limited = counting_backend().with_range_limit(3 * 3600 * SECOND as i64, message);
+
+    for grid in [recent_grid(0, 3600, 49), recent_grid(0, 60, 2881), recent_grid(0, 2 * 86_400, 1)] {
+        let (points, warnings) = evaluate(&limited, QUERY, grid).await;
+        assert_eq!(points, evaluate(&counting_backend(), QUERY, grid).await.0, "{grid:?}");
+        assert!(warnings.is_empty() && points.iter().all(|count| *count >= 60.0));
+    }
+}
+
+#[tokio::test]
+async fn results_that_reach_into_the_end_cutoff_are_incomplete() {
+    const QUERY: &str = "{ true } | count_over_time()";
+    let mut backend = counting_backend();
+    backend.options.query_end_cutoff = Duration::from_secs(30);
+    let warning = vec!["Tempo omits the spans of the last 30s (query_end_cutoff)".to_owned()];
+
+    // The whole range is within the cutoff, which Tempo would reject or replace.
+    assert_eq!(evaluate(&backend, QUERY, recent_grid(0, 15, 1)).await, (vec![0.0], warning.clone()));
+    let start_ns = (NOW_MS as u64 / 1000 - 10) * SECOND;
+    let search = TraceqlSearch { query: "{}".to_owned(), start_ns, end_ns: 0, limit: 1, spans_per_set: 1 };
+    assert!(backend.run(FragmentBody::Traceql(search)).await.unwrap().is_incomplete);
+    assert!(backend.requests().is_empty());
+
+    assert_eq!(evaluate(&backend, QUERY, recent_grid(0, 60, 1)).await.1, warning);
+    assert_eq!(evaluate(&backend, QUERY, recent_grid(0, 60, 3)).await, (vec![60.0, 60.0, 0.0], warning));
+    assert_eq!(evaluate(&backend, QUERY, recent_grid(30, 10, 2)).await, (vec![10.0, 10.0], vec![]));
+}
+
+#[tokio::test]
+async fn quantiles_are_computed_from_histogram_buckets() {
+    let bucket = |bound_s: f64, count: u64| {
+        let label = json!({ "key": "__bucket", "value": { "doubleValue": bound_s } });
+        json!({ "labels": [label], "value": count })
+    };
+    let series = [bucket(0.001_048_576, 9), bucket(1.073_741_824, 1)];
+    let backend = FakeBackend::with_json(KIND, json!({ "series": series }));
+
+    for (quantile, expected_s) in [(0.9, 0.001_048_576), (0.99, 1.073_741_824)] {
+        let query = format!("{{ true }} | quantile_over_time(duration, {quantile}) with(precise=true)");
+        assert_eq!(evaluate(&backend, &query, recent_grid(0, 60, 1)).await.0, [expected_s]);
+    }
+    assert_eq!(
+        backend.requests()[0].param("q"),
+        "{ true } | histogram_over_time(duration) with(exemplars=false)"
+    );
+}
+
+#[tokio::test]
+async fn a_long_search_returns_each_of_the_newest_traces_once() {
+    // Each trace starts at the second that is its ID, and lasts three seconds.
+    let respond = |request: &SeenRequest| {
+        let range = request.number("start") - 3..=request.number("end");
+        let starts = [19_i64, 17, 14, 11].into_iter().filter(|start| range.contains(start));
+        let traces: Vec<Json> = starts
+            .take(request.number("limit") as usize)
+            .map(|start| json!({ "traceID": format!("{start:x}"), "startTimeUnixNano": start * SECOND as i64 }))
+            .collect();
+        ok(&json!({ "traces": traces }))
+    };
+    let backend =
+        FakeBackend::new(KIND, respond).with_range_limit(3, "range specified by start and end exceeds 3s");
+
+    for (limit, expected) in [(1, &[19_u8][..]), (3, &[19, 17, 14][..]), (9, &[19, 17, 14, 11][..])] {
+        let PartialBody::Traces(traces) = backend.body(search(limit)).await else { panic!() };
+        assert_eq!(traces.iter().map(|trace| trace.trace_id[15]).collect::<Vec<_>>(), expected);
+    }
 }
