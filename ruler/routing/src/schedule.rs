@@ -16,10 +16,10 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use tricord_model::HumanDuration;
-use tricord_model::time_units::{DAY_MS, MINUTE_MS};
+use tricord_model::time_units::{DAY_MS, HOUR_MS, MINUTE_MS};
 
 use crate::error::ConfigError;
-use crate::time_interval::TimeInterval;
+use crate::time_interval::{ScheduleHours, TimeInterval};
 
 const MAX_ROTATION_DAYS: i64 = 366;
 const MAX_HOURS_INTERVALS: usize = 20;
@@ -33,7 +33,7 @@ pub struct ScheduleConfig {
     rotation: HumanDuration,
     people: Vec<String>,
     #[serde(default)]
-    hours: Vec<TimeInterval>,
+    hours: Vec<ScheduleHours>,
 }
 
 /// Puts a substitute on call for a period. If several overrides apply at one time, the newest wins.
@@ -79,7 +79,7 @@ pub struct Schedule {
     name: String,
     zone: TimeZone,
     first_handover: DateTime,
-    rotation_days: i64,
+    rotation_hours: i64,
     /// Never empty.
     people: Vec<String>,
     /// Empty if the schedule covers all hours.
@@ -103,11 +103,10 @@ impl Schedule {
             format!("invalid start {start:?}; use a local time without an offset, such as 2026-01-05 09:00")
         })?;
         let rotation_ms = rotation.as_millis().cast_signed();
-        let rotation_days = rotation_ms / DAY_MS;
-        if rotation_ms % DAY_MS != 0 || !(1..=MAX_ROTATION_DAYS).contains(&rotation_days) {
+        let rotation_hours = rotation_ms / HOUR_MS;
+        if rotation_ms % HOUR_MS != 0 || !(1..=MAX_ROTATION_DAYS * 24).contains(&rotation_hours) {
             return Err(ConfigError(format!(
-                "invalid rotation {rotation}; use whole days or weeks from 1d to {MAX_ROTATION_DAYS}d, \
-                 and `hours` for shorter shifts"
+                "invalid rotation {rotation}; use whole hours, days or weeks from 1h to {MAX_ROTATION_DAYS}d"
             )));
         }
         if people.is_empty() {
@@ -119,7 +118,9 @@ impl Schedule {
                 hours.len()
             )));
         }
-        Ok(Self { name: name.to_owned(), zone, first_handover, rotation_days, people, hours })
+
+        let hours = hours.into_iter().map(|hours| hours.0).collect();
+        Ok(Self { name: name.to_owned(), zone, first_handover, rotation_hours, people, hours })
     }
 
     /// Returns the IANA name of the time zone.
@@ -219,8 +220,8 @@ impl Schedule {
         if time_ms < first_ms {
             return None;
         }
-        // The estimate ignores changes of the UTC offset, so it is off by at most two turns.
-        let mut turn = (time_ms - first_ms) / (self.rotation_days * DAY_MS);
+        // The estimate ignores changes of the UTC offset, so it can be off by a few turns.
+        let mut turn = (time_ms - first_ms) / (self.rotation_hours * HOUR_MS);
         while self.handover_ms(turn) > time_ms {
             turn -= 1;
         }
@@ -233,8 +234,7 @@ impl Schedule {
     /// Returns the time of a handover, or `i64::MAX` if it is after the year 9999.
     fn handover_ms(&self, turn: i64) -> i64 {
         // Civil time has no zone, so all of its days have 24 hours.
-        let local =
-            self.first_handover.checked_add(SignedDuration::from_hours(turn * self.rotation_days * 24));
+        let local = self.first_handover.checked_add(SignedDuration::from_hours(turn * self.rotation_hours));
         local.and_then(|local| self.zone.to_timestamp(local)).map_or(i64::MAX, Timestamp::as_millisecond)
     }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
 use jiff::Timestamp;
+use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +21,7 @@ use crate::route::RouteOptions;
 #[serde(try_from = "TimeIntervalConfig", into = "TimeIntervalConfig")]
 pub struct TimeInterval {
     config: TimeIntervalConfig,
-    /// Minutes since midnight.
+    /// Minutes since midnight. Only in [`ScheduleHours`] can a range extend into the next day.
     times: Option<Vec<Range<i32>>>,
     /// Sunday is 0.
     weekdays: Option<Vec<RangeInclusive<i32>>>,
@@ -30,6 +31,12 @@ pub struct TimeInterval {
     years: Option<Vec<RangeInclusive<i32>>>,
     location: Option<TimeZone>,
 }
+
+/// A time interval of an on-call schedule. Unlike in Alertmanager, a range of `times` may cross midnight. The other
+/// fields then apply to the day on which it starts.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(try_from = "TimeIntervalConfig")]
+pub(crate) struct ScheduleHours(pub(crate) TimeInterval);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a time interval")]
@@ -56,21 +63,49 @@ struct TimeRangeConfig {
 }
 
 impl TimeInterval {
+    fn from_config(config: TimeIntervalConfig, allows_overnight: bool) -> Result<Self, String> {
+        let parse_field = |name: &str, field: &Option<Vec<String>>, parse: fn(&str) -> Result<_, String>| {
+            let parse =
+                |text: &String| parse(text).map_err(|reason| format!("invalid {name} {text:?}: {reason}"));
+            field.as_ref().map(|texts| texts.iter().map(parse).collect()).transpose()
+        };
+        let parse_times = |times: &TimeRangeConfig| {
+            ranges::parse_times(&times.start_time, &times.end_time, allows_overnight)
+        };
+        Ok(Self {
+            times: config.times.as_ref().map(|times| times.iter().map(parse_times).collect()).transpose()?,
+            weekdays: parse_field("weekdays", &config.weekdays, ranges::parse_weekdays)?,
+            days_of_month: parse_field("days_of_month", &config.days_of_month, ranges::parse_days_of_month)?,
+            months: parse_field("months", &config.months, ranges::parse_months)?,
+            years: parse_field("years", &config.years, ranges::parse_years)?,
+            location: config.location.as_deref().map(parse_location).transpose()?,
+            config,
+        })
+    }
+
     /// Returns whether the interval contains `time`. `default_zone` applies if there is no `location`.
     #[must_use]
     pub fn contains(&self, time: &Timestamp, default_zone: &TimeZone) -> bool {
         let local = self.location().unwrap_or(default_zone).to_datetime(*time);
         let minute = i32::from(local.hour()) * 60 + i32::from(local.minute());
-        let weekday = i32::from(local.weekday().to_sunday_zero_offset());
-        let resolve_day = |day: i32| if day < 0 { i32::from(local.days_in_month()) + 1 + day } else { day };
+        let has_minute = |minute: i32| self.times.iter().flatten().any(|minutes| minutes.contains(&minute));
+
+        let starts_today = (self.times.is_none() || has_minute(minute)) && self.contains_date(local.date());
+        let starts_yesterday = has_minute(minute + ranges::MINUTES_PER_DAY)
+            && local.date().yesterday().is_ok_and(|date| self.contains_date(date));
+        starts_today || starts_yesterday
+    }
+
+    fn contains_date(&self, date: Date) -> bool {
+        let weekday = i32::from(date.weekday().to_sunday_zero_offset());
+        let resolve_day = |day: i32| if day < 0 { i32::from(date.days_in_month()) + 1 + day } else { day };
         let has_day = |days: &RangeInclusive<i32>| {
-            (resolve_day(*days.start())..=resolve_day(*days.end())).contains(&i32::from(local.day()))
+            (resolve_day(*days.start())..=resolve_day(*days.end())).contains(&i32::from(date.day()))
         };
-        is_satisfied(self.times.as_deref(), |minutes| minutes.contains(&minute))
-            && is_satisfied(self.weekdays.as_deref(), |weekdays| weekdays.contains(&weekday))
+        is_satisfied(self.weekdays.as_deref(), |weekdays| weekdays.contains(&weekday))
             && is_satisfied(self.days_of_month.as_deref(), has_day)
-            && is_satisfied(self.months.as_deref(), |months| months.contains(&i32::from(local.month())))
-            && is_satisfied(self.years.as_deref(), |years| years.contains(&i32::from(local.year())))
+            && is_satisfied(self.months.as_deref(), |months| months.contains(&i32::from(date.month())))
+            && is_satisfied(self.years.as_deref(), |years| years.contains(&i32::from(date.year())))
     }
 
     /// Returns the local times of day at which [`TimeInterval::contains`] can change, in minutes since
@@ -100,21 +135,15 @@ impl TryFrom<TimeIntervalConfig> for TimeInterval {
     type Error = String;
 
     fn try_from(config: TimeIntervalConfig) -> Result<Self, String> {
-        let parse_field = |name: &str, field: &Option<Vec<String>>, parse: fn(&str) -> Result<_, String>| {
-            let parse =
-                |text: &String| parse(text).map_err(|reason| format!("invalid {name} {text:?}: {reason}"));
-            field.as_ref().map(|texts| texts.iter().map(parse).collect()).transpose()
-        };
-        let parse_times = |times: &TimeRangeConfig| ranges::parse_times(&times.start_time, &times.end_time);
-        Ok(Self {
-            times: config.times.as_ref().map(|times| times.iter().map(parse_times).collect()).transpose()?,
-            weekdays: parse_field("weekdays", &config.weekdays, ranges::parse_weekdays)?,
-            days_of_month: parse_field("days_of_month", &config.days_of_month, ranges::parse_days_of_month)?,
-            months: parse_field("months", &config.months, ranges::parse_months)?,
-            years: parse_field("years", &config.years, ranges::parse_years)?,
-            location: config.location.as_deref().map(parse_location).transpose()?,
-            config,
-        })
+        Self::from_config(config, false)
+    }
+}
+
+impl TryFrom<TimeIntervalConfig> for ScheduleHours {
+    type Error = String;
+
+    fn try_from(config: TimeIntervalConfig) -> Result<Self, String> {
+        TimeInterval::from_config(config, true).map(Self)
     }
 }
 

@@ -114,6 +114,43 @@ fn a_skipped_or_repeated_handover_time_happens_once() {
 }
 
 #[test]
+fn rotations_of_hours_keep_their_local_handover_times() {
+    let twelve = |start: &str| schedule("Europe/Berlin", start, "12h", "[]");
+    // The night shift has 11 hours in spring and 13 in autumn.
+    assert_eq!(
+        describe(&twelve("2026-03-28 08:00"), &[], days("2026-03-28T07:00Z", 2)),
+        ["a 0-12", "b 12-23", "c 23-35", "a 35-47", "b 47-48"]
+    );
+    assert_eq!(
+        describe(&twelve("2026-10-24 08:00"), &[], days("2026-10-24T06:00Z", 2)),
+        ["a 0-12", "b 12-25", "c 25-37", "a 37-48"]
+    );
+
+    let hourly = |start: &str, start_utc: &str| {
+        let range = ms(start_utc)..ms(start_utc) + 4 * HOUR_MS;
+        describe(&schedule("Europe/Berlin", start, "1h", "[]"), &[], range)
+    };
+    assert_eq!(hourly("2026-03-29 01:00", "2026-03-29T00:00Z"), ["a 0-1", "c 1-2", "a 2-3", "b 3-4"]);
+    assert_eq!(hourly("2026-10-25 01:00", "2026-10-24T23:00Z"), ["a 0-1", "b 1-3", "c 3-4"]);
+
+    let uneven = schedule("UTC", "1970-01-01", "36h", "[]");
+    assert_eq!(describe(&uneven, &[], 0..4 * DAY_MS), ["a 0-36", "b 36-72", "c 72-96"]);
+}
+
+#[test]
+fn overnight_hours_belong_to_the_day_on_which_they_start() {
+    let check = |times: &str, expected: &[&str]| {
+        let hours = format!("[{{weekdays: ['friday:saturday'], times: [{times}]}}]");
+        let nights = schedule("Europe/Berlin", "2026-03-24 22:00", "1d", &hours);
+        // From Friday at midnight, with a change to summer time on Sunday.
+        assert_eq!(describe(&nights, &[], days("2026-03-26T23:00Z", 4)), expected, "{times}");
+    };
+    check("{start_time: '22:00', end_time: '06:00'}", &["a 22-30", "b 46-53"]);
+    check("{start_time: '22:00', end_time: '00:00'}", &["a 22-24", "b 46-48"]);
+    check("{start_time: '22:00', end_time: '22:00'}", &["a 22-46", "b 46-69"]);
+}
+
+#[test]
 fn distant_times_need_no_iteration_and_do_not_overflow() {
     let schedule = schedule("Europe/Berlin", "0001-01-01 09:00", "1d", "[]");
     let turns = (date(9000, 6, 1) - date(1, 1, 1)).get_days() as usize;
@@ -191,9 +228,9 @@ fn rejects_invalid_schedules() {
         ("{start: 2026-01-05, rotation: 1w, people: [a], time_zone: Berlin}", "unknown time_zone \"Berlin\""),
         ("{start: monday, rotation: 1w, people: [a]}", "invalid start \"monday\""),
         ("{start: '2026-01-05T09:00+02:00', rotation: 1w, people: [a]}", "without an offset"),
-        ("{start: 2026-01-05, rotation: 36h, people: [a]}", "invalid rotation 36h"),
+        ("{start: 2026-01-05, rotation: 90m, people: [a]}", "invalid rotation 90m"),
         ("{start: 2026-01-05, rotation: 0, people: [a]}", "invalid rotation 0s"),
-        ("{start: 2026-01-05, rotation: 53w, people: [a]}", "from 1d to 366d"),
+        ("{start: 2026-01-05, rotation: 53w, people: [a]}", "from 1h to 366d"),
         ("{start: 2026-01-05, rotation: 1w, people: []}", "people is empty"),
     ] {
         let error = parse(yaml).unwrap_err();

@@ -20,13 +20,17 @@ const MONTHS: [&str; 12] = [
     "december",
 ];
 
-/// Parses two times of day into minutes since midnight.
-pub(super) fn parse_times(start: &str, end: &str) -> Result<Range<i32>, String> {
+/// Parses two times of day into minutes since midnight. With `allows_overnight`, an end that is not after the start
+/// is on the next day.
+pub(super) fn parse_times(start: &str, end: &str, allows_overnight: bool) -> Result<Range<i32>, String> {
     let parse = |text| {
         parse_time_of_day(text)
             .ok_or_else(|| format!("invalid time {text:?}; expected HH:MM from 00:00 to 24:00"))
     };
-    let minutes = parse(start)?..parse(end)?;
+    let mut minutes = parse(start)?..parse(end)?;
+    if allows_overnight && minutes.is_empty() && minutes.start < MINUTES_PER_DAY {
+        minutes.end += MINUTES_PER_DAY;
+    }
     if minutes.is_empty() {
         return Err(format!(
             "start_time {start} is not before end_time {end}; split a range that crosses midnight at 24:00"

@@ -152,7 +152,7 @@ fn rejects_unknown_names_and_exceeded_limits() {
         ("wait: 0s", "wait: 1y", "365d is out of range"),
         ("/restart'", "/restart', max_runs: 0", "max_runs: 0 is out of range"),
         ("/restart'", "/restart', snapshot_range: 0s, require_snapshot: true", "needs a snapshot_range"),
-        ("rotation: 1w", "rotation: 12h", "schedules.days: invalid rotation 12h"),
+        ("rotation: 1w", "rotation: 90m", "schedules.days: invalid rotation 90m"),
         ("default:", "a/b:", "invalid name"),
         ("default:", "'..':", "invalid name"),
         ("default:", &long_name, "invalid name"),
