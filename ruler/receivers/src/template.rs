@@ -11,6 +11,7 @@ mod escape;
 mod functions;
 mod html;
 mod json;
+mod local_zone;
 mod provenance;
 mod url;
 
@@ -19,12 +20,13 @@ mod tests;
 
 use std::cell::OnceCell;
 
-use jiff::Timestamp;
+use jiff::{Timestamp, Zoned};
 use tricord_template::value::Value;
 use tricord_template::{ParsedTemplate, TemplateSet, execute_with};
 
 use self::dialect::{AlertmanagerDialect, RenderContext};
 pub use self::escape::Escaping;
+use self::local_zone::LOCAL_ZONE;
 use crate::error::ConfigError;
 use crate::notification::Notification;
 
@@ -67,7 +69,8 @@ impl Templates {
     /// Returns a renderer for the fields of one notification.
     #[must_use]
     pub(crate) fn renderer<'a>(&'a self, notification: &'a Notification) -> TemplateRenderer<'a> {
-        TemplateRenderer { templates: self, notification, data: OnceCell::new(), now: Timestamp::now() }
+        let now = Timestamp::now().to_zoned(LOCAL_ZONE.clone());
+        TemplateRenderer { templates: self, notification, data: OnceCell::new(), now }
     }
 }
 
@@ -77,7 +80,8 @@ pub(crate) struct TemplateRenderer<'a> {
     templates: &'a Templates,
     notification: &'a Notification,
     data: OnceCell<Value<'static>>,
-    now: Timestamp,
+    /// The current time in the local zone.
+    now: Zoned,
 }
 
 impl TemplateRenderer<'_> {
@@ -91,7 +95,7 @@ impl TemplateRenderer<'_> {
         }
         let program = parse("", text)?;
         let data = self.data.get_or_init(|| data::from_notification(self.notification));
-        let context = RenderContext::new(escaping, self.now);
+        let context = RenderContext::new(escaping, self.now.clone());
         let mut output = String::new();
         execute_with(Some(&self.templates.named), &program, &context, data, &mut output)
             .map_err(|error| error.to_string())?;

@@ -22,15 +22,29 @@ pub struct GoTime {
     pub timestamp: Timestamp,
     /// The zone's offset east of UTC.
     offset_s: i32,
-    /// The zone's abbreviation. `None` is UTC, and an empty name is a zone that only has an offset.
-    zone: Option<Arc<str>>,
+    zone: GoZone,
+}
+
+/// Go's `time.Location`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum GoZone {
+    /// A zone whose offset and abbreviation depend on the instant.
+    Rules(TimeZone),
+    /// The abbreviation of a fixed offset. It is empty if the offset has none.
+    Fixed(Arc<str>),
+}
+
+impl Default for GoZone {
+    fn default() -> Self {
+        Self::Rules(TimeZone::UTC)
+    }
 }
 
 impl GoTime {
     /// Returns `timestamp` in UTC.
     #[inline]
     pub fn utc(timestamp: Timestamp) -> Self {
-        Self { timestamp, offset_s: 0, zone: None }
+        Self { timestamp, offset_s: 0, zone: GoZone::Rules(TimeZone::UTC) }
     }
 
     /// Returns the UTC time `ns` nanoseconds after the Unix epoch.
@@ -52,19 +66,34 @@ impl GoTime {
 
     /// Returns `timestamp` in `zone`.
     pub fn from_timestamp_in_zone(timestamp: Timestamp, zone: &TimeZone) -> Self {
-        let info = zone.to_offset_info(timestamp);
-        let name = (*zone != TimeZone::UTC).then(|| info.abbreviation().into());
-        Self { timestamp, offset_s: info.offset().seconds(), zone: name }
+        Self { timestamp, offset_s: zone.to_offset(timestamp).seconds(), zone: GoZone::Rules(zone.clone()) }
     }
 
-    /// Returns `timestamp` with this time's offset and zone abbreviation.
+    /// Returns `timestamp` in this time's zone.
     pub(crate) fn with_timestamp(&self, timestamp: Timestamp) -> Self {
-        Self { timestamp, ..self.clone() }
+        match &self.zone {
+            GoZone::Rules(zone) => Self::from_timestamp_in_zone(timestamp, zone),
+            GoZone::Fixed(_) => Self { timestamp, ..self.clone() },
+        }
     }
 
-    /// Resolves a wall-clock time at a fixed offset.
-    fn from_civil_with_offset(time: DateTime, offset_s: i32, zone: Option<Arc<str>>) -> Option<Self> {
-        Some(Self { timestamp: subtract_seconds(as_utc(time)?, offset_s)?, offset_s, zone })
+    /// Resolves a wall-clock time in this time's zone.
+    pub(crate) fn with_civil(&self, time: DateTime) -> Option<Self> {
+        match &self.zone {
+            GoZone::Rules(zone) => Self::from_civil_in_zone(time, zone),
+            GoZone::Fixed(name) => Self::from_civil_with_offset(time, self.offset_s, name),
+        }
+    }
+
+    /// Resolves a wall-clock time at a fixed offset with the abbreviation `name`.
+    fn from_civil_with_offset(time: DateTime, offset_s: i32, name: &str) -> Option<Self> {
+        let timestamp = subtract_seconds(as_utc(time)?, offset_s)?;
+        Some(Self { timestamp, offset_s, zone: GoZone::Fixed(name.into()) })
+    }
+
+    /// Returns whether daylight saving time is in effect.
+    pub(crate) fn is_dst(&self) -> bool {
+        matches!(&self.zone, GoZone::Rules(zone) if zone.to_offset_info(self.timestamp).dst().is_dst())
     }
 
     /// Returns the wall-clock time in the time's zone.

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use jiff::Timestamp;
+use jiff::Zoned;
 use regex_automata::meta::Regex;
 use tricord_model::compile_search;
 use tricord_template::budget::TemplateLimits;
@@ -22,14 +22,15 @@ pub(super) type Function = TemplateFunction<AlertmanagerDialect>;
 
 /// The state of one rendering.
 pub(super) struct RenderContext {
-    pub(super) now: Timestamp,
+    /// The current time in the local zone.
+    pub(super) now: Zoned,
     pub(super) shadows: ShadowTable,
     escaping: Escaping,
     escaper: RefCell<OutputEscaper>,
 }
 
 impl RenderContext {
-    pub(super) fn new(escaping: Escaping, now: Timestamp) -> Self {
+    pub(super) fn new(escaping: Escaping, now: Zoned) -> Self {
         let escaper = RefCell::new(OutputEscaper::new(escaping));
         Self { now, shadows: ShadowTable::default(), escaping, escaper }
     }
@@ -68,7 +69,7 @@ impl Dialect for AlertmanagerDialect {
     }
 
     fn find_method(receiver: &Value<'_>, name: &str) -> Option<&'static Function> {
-        data::find_method(receiver, name).or_else(|| Function::find_time_method(receiver, name))
+        data::find_method(receiver, name).or_else(|| functions::find_time_method(receiver, name))
     }
 
     fn compile_regex(pattern: &str) -> Result<Regex, String> {

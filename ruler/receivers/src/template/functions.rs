@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
+use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use percent_encoding::percent_decode;
 use tricord_template::dialect::ParameterType::{Any, Named, Text, Time};
@@ -29,6 +30,17 @@ pub(super) fn find(name: &str) -> Option<&'static Function> {
     Function::find(&tables, name)
 }
 
+/// Looks up a method of a time or duration. Unlike in other dialects, `.Local` is not always UTC.
+pub(super) fn find_time_method(receiver: &Value<'_>, name: &str) -> Option<&'static Function> {
+    match (receiver, name) {
+        (Value::Time(_), "Local") => Some(&LOCAL_METHOD),
+        _ => Function::find_time_method(receiver, name),
+    }
+}
+
+static LOCAL_METHOD: Function =
+    Function::new("Local", &[], |env, args| Ok(to_local_time(env, args.time(0).timestamp)));
+
 static STRINGS: &[Function] = &[
     // Unlike Prometheus, Alertmanager converts the rest of each word to lowercase.
     Function::new("title", &[Text], |env, args| {
@@ -51,17 +63,18 @@ static STRINGS: &[Function] = &[
 ];
 
 static TIMES: &[Function] = &[
-    Function::new("now", &[], |env, _| Ok(Value::Time(GoTime::utc(env.context.now)))),
+    Function::new("now", &[], |env, _| Ok(to_local_time(env, env.context.now.timestamp()))),
     Function::new("since", &[Time], |env, args| {
-        let ns = env.context.now.duration_since(args.time(0).timestamp).as_nanos();
+        let ns = env.context.now.timestamp().duration_since(args.time(0).timestamp).as_nanos();
         Ok(Value::Int(ns.clamp(i64::MIN.into(), i64::MAX.into()) as i64, IntKind::Duration))
     }),
     Function::new("date", &[Text, Time], |env, args| {
         env.text_result(args.time(1).format(&to_str_lossy(args.text(0))))
     }),
-    Function::new("tz", &[Text, Time], |_, args| {
+    Function::new("tz", &[Text, Time], |env, args| {
         let zone = match &*to_str_lossy(args.text(0)) {
-            "" | "UTC" | "Local" => TimeZone::UTC,
+            "" | "UTC" => TimeZone::UTC,
+            "Local" => env.context.now.time_zone().clone(),
             name => TimeZone::get(name).map_err(|_| format!("unknown time zone {name}"))?,
         };
         Ok(Value::Time(GoTime::from_timestamp_in_zone(args.time(1).timestamp, &zone)))
@@ -86,6 +99,10 @@ static COLLECTIONS: &[Function] = &[
     }),
     Function::variadic("dict", &[], Any, build_dict),
 ];
+
+fn to_local_time(env: &Env<'_>, timestamp: Timestamp) -> Value<'static> {
+    Value::Time(GoTime::from_timestamp_in_zone(timestamp, env.context.now.time_zone()))
+}
 
 fn parse_time(args: &FunctionArgs<'_>) -> Result<GoTime, String> {
     let (layout, text) = (to_str_lossy(args.text(0)), to_str_lossy(args.text(1)));

@@ -1,5 +1,6 @@
 //! Tests of notification templates.
 
+use super::local_zone::load_zone;
 use super::{Escaping, Templates};
 use crate::notification::{IncidentContext, Notification, NotifiedAlert, PageDetails};
 
@@ -43,6 +44,30 @@ fn check(escaping: Escaping, cases: &[(&str, &str, &str)]) {
         let output = templates.renderer(&notification(text)).render(&source, escaping);
         assert_eq!(output.as_deref(), Ok(*expected), "{template} with {text:?}");
     }
+}
+
+#[test]
+fn local_times_follow_the_zone_of_the_process_and_its_daylight_saving_time() {
+    let (templates, notification) = (templates(&[]), notification(""));
+    let mut renderer = templates.renderer(&notification);
+    renderer.now = renderer.now.with_time_zone(load_zone(":Europe/Berlin").unwrap());
+
+    for (expression, expected) in [
+        (".StartsAt", "2026-07-01 10:00:00 +0000 UTC"),
+        (".StartsAt.Add 32400e9", "2026-07-01 19:00:00 +0000 UTC"),
+        (".StartsAt.Local", "2026-07-01 12:00:00 +0200 CEST"),
+        (".StartsAt.Local.UTC", "2026-07-01 10:00:00 +0000 UTC"),
+        (r#".StartsAt | tz "Local" | date "15:04 MST""#, "12:00 CEST"),
+        ("eq (now).String (now).Local.String", "true"),
+        // 180 days later, it is winter.
+        (".StartsAt.Local.Add 15552000e9", "2026-12-28 11:00:00 +0100 CET"),
+        (".StartsAt.Local.AddDate 0 0 180", "2026-12-28 12:00:00 +0100 CET"),
+        ("print .StartsAt.Local.IsDST (.StartsAt.Local.AddDate 0 6 0).IsDST", "true false"),
+    ] {
+        let source = format!("{{{{ with index .Alerts 0 }}}}{{{{ {expression} }}}}{{{{ end }}}}");
+        assert_eq!(renderer.render(&source, Escaping::None).as_deref(), Ok(expected), "{expression}");
+    }
+    assert!(load_zone("Mars").is_none());
 }
 
 #[test]

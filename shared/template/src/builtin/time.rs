@@ -27,7 +27,7 @@ impl<D: Dialect> TemplateFunction<D> {
             Ok(Value::Bool(args.time(0).timestamp == GoTime::zero().timestamp))
         }),
         Self::new("UTC", &[], |_, args| Ok(Value::Time(GoTime::utc(args.time(0).timestamp)))),
-        // The server's local time zone is UTC.
+        // Query results and alert labels must not depend on the node, so the local zone is UTC by default.
         Self::new("Local", &[], |_, args| Ok(Value::Time(GoTime::utc(args.time(0).timestamp)))),
     ];
 }

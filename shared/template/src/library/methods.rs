@@ -33,7 +33,7 @@ impl<D: Dialect> TemplateFunction<D> {
             let day = args.time(0).civil().weekday().to_sunday_zero_offset();
             Ok(Value::Int(day.into(), IntKind::Weekday))
         }),
-        Self::new("IsDST", &[], |_, _| Ok(Value::Bool(false))),
+        Self::new("IsDST", &[], |_, args| Ok(Value::Bool(args.time(0).is_dst()))),
         Self::new("Add", &[ParameterType::Duration], |_, args| {
             Ok(Value::Time(add(&args.time(0), args.int(1))?))
         }),

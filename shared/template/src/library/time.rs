@@ -1,4 +1,4 @@
-//! Time conversion and arithmetic for templates. A result keeps the UTC offset of its operand.
+//! Time conversion and arithmetic for templates. A result is in the time zone of its operand.
 
 use jiff::civil::Date;
 use jiff::{SignedDuration, Timestamp};
@@ -46,11 +46,11 @@ pub(super) fn add_date(time: &GoTime, years: i64, months: i64, days: i64) -> Res
     let day = i64::from(civil.day()) - 1;
     let compute = || {
         let date = Date::new(year.try_into().ok()?, (month.rem_euclid(12) + 1).try_into().ok()?, 1).ok()?;
-        let first_of_month = time.timestamp.checked_add(date.duration_since(civil.date())).ok()?;
+        let first_of_month = date.to_datetime(civil.time());
         let days_s = day.checked_add(days)?.checked_mul(86_400)?;
         first_of_month.checked_add(SignedDuration::from_secs(days_s)).ok()
     };
-    compute().map(|timestamp| time.with_timestamp(timestamp)).ok_or_else(out_of_range)
+    compute().and_then(|civil| time.with_civil(civil)).ok_or_else(out_of_range)
 }
 
 /// Returns the nanoseconds since the last multiple of `step_ns`, counted from Go's zero time.

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use jiff::civil::DateTime;
 
-use super::GoTime;
+use super::{GoTime, GoZone};
 
 /// An element of a Go time layout. For numeric elements, `true` means zero-padded to two digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -221,16 +221,16 @@ fn write_element(out: &mut String, element: LayoutElement, time: DateTime, go_ti
             (false, true) => "AM",
             (false, false) => "am",
         }),
-        LayoutElement::ZoneName => match go_time.zone.as_deref() {
-            None => out.push_str("UTC"),
-            Some("") => {
+        LayoutElement::ZoneName => match &go_time.zone {
+            GoZone::Rules(zone) => out.push_str(zone.to_offset_info(go_time.timestamp).abbreviation()),
+            GoZone::Fixed(name) if name.is_empty() => {
                 write_offset(
                     out,
                     OffsetFormat { utc_as_z: false, colons: false, minutes: true, seconds: false },
                     go_time.offset_s,
                 );
             }
-            Some(name) => out.push_str(name),
+            GoZone::Fixed(name) => out.push_str(name),
         },
         LayoutElement::Offset(offset) => write_offset(out, offset, go_time.offset_s),
         LayoutElement::Fraction { digits, keep_zeros, separator } => {

@@ -4,8 +4,8 @@ use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 
-use super::GoTime;
 use super::layout::{self, LayoutElement, MONTH_NAMES, WEEKDAY_NAMES};
+use super::{GoTime, GoZone};
 
 /// The fields parsed so far. Fields that the layout omits default to the start of year 0.
 #[derive(Default)]
@@ -235,13 +235,16 @@ impl TimeFields {
             return GoTime::from_civil_in_zone(time, &TimeZone::UTC);
         }
         if let Some(offset_s) = self.offset_s {
-            let parsed = GoTime::from_civil_with_offset(time, offset_s, None)?;
+            let parsed =
+                GoTime::from_civil_with_offset(time, offset_s, self.zone.as_deref().unwrap_or_default())?;
             let info = zone.to_offset_info(parsed.timestamp);
             let matches_zone = info.offset().seconds() == offset_s
                 && self.zone.as_ref().is_none_or(|name| name == info.abbreviation());
-            let name =
-                if matches_zone { info.abbreviation().into() } else { self.zone.unwrap_or_default().into() };
-            return Some(GoTime { zone: (name != "UTC".into()).then_some(name), ..parsed });
+            return Some(if matches_zone {
+                GoTime::from_timestamp_in_zone(parsed.timestamp, zone)
+            } else {
+                parsed
+            });
         }
         match self.zone {
             Some(name) => resolve_abbreviation(time, &name, zone),
@@ -258,14 +261,14 @@ fn resolve_abbreviation(time: DateTime, name: &str, zone: &TimeZone) -> Option<G
         let Ok(timestamp) = estimate.checked_add(SignedDuration::from_hours(24 * days)) else { continue };
         let info = zone.to_offset_info(timestamp);
         if info.abbreviation() == name {
-            let timestamp = GoTime::from_civil_with_offset(time, info.offset().seconds(), None)?.timestamp;
+            let timestamp = GoTime::from_civil_with_offset(time, info.offset().seconds(), name)?.timestamp;
             return Some(GoTime::from_timestamp_in_zone(timestamp, zone));
         }
     }
     let hours: i32 = name.strip_prefix("GMT").and_then(|hours| hours.parse().ok()).unwrap_or_default();
     Some(GoTime {
         offset_s: hours * 3600,
-        zone: Some(name.into()),
+        zone: GoZone::Fixed(name.into()),
         ..GoTime::from_civil_in_zone(time, &TimeZone::UTC)?
     })
 }
