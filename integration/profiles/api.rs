@@ -207,6 +207,10 @@ async fn check_protobuf(fixture: &ApiFixture) -> Result<()> {
     let response = fixture.call_proto("SelectMergeStacktraces", request).await?;
     assert_eq!(sample_values(protobuf::bytes(protobuf::bytes(&response, 5), 1)), [40]);
 
+    let mut request = fixture.proto_request(3);
+    put::bytes(8, TRACE_ID.as_bytes(), &mut request);
+    assert_eq!(sample_values(&fixture.call_proto("SelectMergeProfile", request).await?), [40]);
+
     let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(&fixture.proto_request(3))?;
     let headers = [PROTO, ("Content-Encoding", "gzip")];

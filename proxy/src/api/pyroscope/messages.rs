@@ -187,6 +187,9 @@ pub(super) struct MergeProfileRequest {
     #[prost(string, repeated, tag = "7")]
     #[serde(alias = "profile_id_selector")]
     pub(super) profile_id_selector: Vec<String>,
+    #[prost(string, repeated, tag = "8")]
+    #[serde(alias = "trace_id_selector")]
+    pub(super) trace_id_selector: Vec<String>,
 }
 
 #[derive(Message, Deserialize)]

@@ -246,6 +246,7 @@ async fn merge_profile(proxy: &Proxy, call: &ConnectCall) -> Result<ApiResponse,
         max_nodes: request.max_nodes,
         stack_trace_selector: request.stack_trace_selector,
         profile_id_selector: request.profile_id_selector,
+        trace_id_selector: request.trace_id_selector,
         ..StacktracesRequest::default()
     };
     respond_with_pprof(proxy, call, request, |profile| profile).await
