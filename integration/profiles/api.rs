@@ -308,6 +308,22 @@ async fn check_errors(fixture: &ApiFixture) -> Result<()> {
     Ok(())
 }
 
+/// Uploads the heaps of three pods that replace each other.
+async fn check_replaced_pods(fixture: &ApiFixture) -> Result<()> {
+    for round in 0..6 {
+        let from = fixture.time(60 * round);
+        let path = format!("/ingest?name=shop.inuse_space%7Bpod={}%7D&from={from}", round / 2);
+        fixture.client.post(&path, &[], "main;cache 1000").await?.success()?;
+    }
+
+    let start = fixture.time(0);
+    let query = format!(r#"{HEAP}{{service_name="shop"}}"#);
+    let parameters = [("query", query.as_str()), ("start", start.as_str()), ("step", "1h")];
+    assert_eq!(fixture.native("flamegraph", &parameters[..2]).await?["total"], 1000);
+    assert_eq!(fixture.native("totals", &parameters).await?["series"][0]["points"][0][1], 1000);
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn query_apis_return_the_uploaded_profiles() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
@@ -318,6 +334,7 @@ async fn query_apis_return_the_uploaded_profiles() -> Result<()> {
     check_json(&fixture).await?;
     check_render(&fixture).await?;
     check_errors(&fixture).await?;
+    check_replaced_pods(&fixture).await?;
 
     let other = ApiFixture { client: tricord.client().with_tenant("other"), ..fixture };
     assert_eq!(other.call_json("GetProfileStats", json!({})).await?, json!({ "dataIngested": false }));

@@ -191,11 +191,12 @@ pub async fn read_profiles(
 async fn run_query<T: Send + 'static>(
     engine: &Engine,
     context: &QueryContext,
-    query: ProfileQuery,
+    mut query: ProfileQuery,
     finish: impl FnOnce(ProfileResult) -> Option<T> + Send + 'static,
 ) -> Result<LookupResult<T>, Error> {
     context.single_tenant()?;
     validate(&query)?;
+    query.selector.tracks_levels = query.selector.is_level();
 
     let operation = query.operation.clone();
     let replicas = match operation {

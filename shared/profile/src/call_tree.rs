@@ -105,10 +105,9 @@ impl CallTree {
         builder.finish()
     }
 
-    /// Returns the tree with each self value divided by `divisor` and rounded to the nearest integer.
-    #[must_use]
-    pub fn divided_by(&self, divisor: u64) -> Self {
-        let values: Vec<u64> = self.self_values.iter().map(|value| divide_rounded(*value, divisor)).collect();
+    /// Returns the tree with `convert` applied to each self value.
+    pub(crate) fn map_values(&self, convert: impl Fn(u64) -> u64) -> Self {
+        let values: Vec<u64> = self.self_values.iter().copied().map(convert).collect();
         let mut builder = CallTreeBuilder::new(FrameDetail::Line);
         builder.add_values(&self.symbols, &values);
         builder.finish()
@@ -252,10 +251,4 @@ fn sort_with_ranks<T: Ord>(items: Vec<T>) -> (Vec<T>, Vec<u32>) {
         ranks[*index] = rank as u32;
     }
     (indexed.into_iter().map(|(item, _)| item).collect(), ranks)
-}
-
-/// Divides and rounds halves up. A divisor of 0 counts as 1.
-pub(crate) fn divide_rounded(value: u64, divisor: u64) -> u64 {
-    let divisor = u128::from(divisor.max(1));
-    ((u128::from(value) + divisor / 2) / divisor) as u64
 }

@@ -14,6 +14,7 @@
 mod call_tree;
 mod chunk;
 mod interner;
+mod level;
 mod merged;
 mod profile;
 mod profile_type;

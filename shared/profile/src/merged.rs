@@ -1,4 +1,4 @@
-//! Merges profiles into one call tree, and keeps the counts needed to average levels.
+//! Merges profiles into one call tree, and keeps the state needed to average levels.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,12 @@ use tricord_model::codec::{CodecError, Reader, Writer};
 
 use crate::call_tree::{CallTree, CallTreeBuilder};
 use crate::interner::FrameDetail;
+use crate::level::{AverageFactor, SeriesUploads};
 use crate::profile::Profile;
 use crate::symbols::Symbols;
 
-/// Estimated memory usage of a series' profile count.
-const COUNT_BYTES: usize = 48;
+/// Estimated memory usage of the state of one series.
+const SERIES_BYTES: usize = 96;
 
 /// The sum of a set of profiles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,44 +20,47 @@ pub struct MergedProfile {
     pub tree: CallTree,
     /// The earliest start and the latest end in nanoseconds, or `None` if there are no profiles.
     pub range_ns: Option<(i64, i64)>,
-    /// The number of profiles by series fingerprint.
-    counts: BTreeMap<u128, u64>,
+    /// The merged profiles by series fingerprint.
+    series: BTreeMap<u128, SeriesUploads>,
 }
 
 impl MergedProfile {
     /// Returns the number of merged profiles.
     #[must_use]
     pub fn profile_count(&self) -> u64 {
-        self.counts.values().copied().fold(0, u64::saturating_add)
+        self.series.values().map(|uploads| uploads.profiles).fold(0, u64::saturating_add)
     }
 
     /// Returns the number of series that have a merged profile.
     #[must_use]
     pub fn series_count(&self) -> usize {
-        self.counts.len()
+        self.series.len()
     }
 
-    /// Converts a sum of levels to their average over time, by dividing it by the largest number of profiles
-    /// in one series. Series are thus added, and count as 0 while they are absent. Call this once, after all
-    /// shards are merged.
+    /// Converts a sum of levels to their average over time. Series that exist together are added, and series
+    /// that follow each other are averaged. Call this once, after all shards are merged.
     pub fn average_levels(&mut self) {
-        if let Some(divisor @ 2..) = self.counts.values().copied().max() {
-            self.tree = self.tree.divided_by(divisor);
-        }
+        let series: Vec<SeriesUploads> = self.series.values().copied().collect();
+        let factor = AverageFactor::new(&series);
+        self.tree = self.tree.map_values(|value| factor.apply(value));
     }
 
     /// Returns the estimated memory usage in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.tree.memory_bytes() + self.counts.len() * COUNT_BYTES
+        self.tree.memory_bytes() + self.series.len() * SERIES_BYTES
     }
 
-    pub(crate) fn encode(&self, out: &mut Writer<'_>) {
+    pub(crate) fn has_history(&self) -> bool {
+        self.series.values().any(SeriesUploads::has_history)
+    }
+
+    pub(crate) fn encode(&self, with_history: bool, out: &mut Writer<'_>) {
         self.tree.encode(out);
-        out.u64(self.counts.len() as u64);
-        for (fingerprint, count) in &self.counts {
+        out.u64(self.series.len() as u64);
+        for (fingerprint, uploads) in &self.series {
             out.u128(*fingerprint);
-            out.u64(*count);
+            uploads.encode(with_history, out);
         }
         out.u8(u8::from(self.range_ns.is_some()));
         if let Some((start_ns, end_ns)) = self.range_ns {
@@ -65,13 +69,16 @@ impl MergedProfile {
         }
     }
 
-    pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let (tree, mut counts) = (CallTree::decode(input)?, BTreeMap::new());
+    pub(crate) fn decode(with_history: bool, input: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let tree = CallTree::decode(input)?;
+
+        let mut series = BTreeMap::new();
         for _ in 0..input.count(17)? {
-            counts.insert(input.u128()?, input.u64()?);
+            series.insert(input.u128()?, SeriesUploads::decode(with_history, input)?);
         }
+
         let range_ns = if input.u8()? == 0 { None } else { Some((input.i64()?, input.i64()?)) };
-        Ok(Self { tree, range_ns, counts })
+        Ok(Self { tree, range_ns, series })
     }
 }
 
@@ -82,14 +89,27 @@ pub struct ProfileMerger {
     /// The sums by stack ID of the current symbol table.
     sums: Vec<u64>,
     range_ns: Option<(i64, i64)>,
-    counts: BTreeMap<u128, u64>,
+    series: BTreeMap<u128, SeriesUploads>,
+    tracks_levels: bool,
 }
 
 impl ProfileMerger {
     /// Creates a merger that reduces frames to `detail`.
     #[must_use]
     pub fn new(detail: FrameDetail) -> Self {
-        Self { tree: CallTreeBuilder::new(detail), sums: Vec::new(), range_ns: None, counts: BTreeMap::new() }
+        Self {
+            tree: CallTreeBuilder::new(detail),
+            sums: Vec::new(),
+            range_ns: None,
+            series: BTreeMap::new(),
+            tracks_levels: false,
+        }
+    }
+
+    /// Sets whether the result [tracks levels](crate::ProfileSelector::tracks_levels). By default it does not.
+    #[must_use]
+    pub fn with_level_tracking(self, tracks_levels: bool) -> Self {
+        Self { tracks_levels, ..self }
     }
 
     /// Adds a profile whose rows refer to `symbols`. Call [`ProfileMerger::end_symbols`] after the last
@@ -102,7 +122,9 @@ impl ProfileMerger {
         }
         let start_ns = profile.header.time_ms.saturating_mul(1_000_000);
         self.add_range((start_ns, start_ns.saturating_add_unsigned(profile.header.duration_ns)));
-        self.add_count(profile.header.labels.fingerprint(), 1);
+
+        let uploads = SeriesUploads::from_header(&profile.header, self.tracks_levels);
+        self.series.entry(profile.header.labels.fingerprint()).or_default().add(uploads);
     }
 
     /// Moves the sums of the profiles that refer to `symbols` into the tree.
@@ -119,7 +141,9 @@ impl ProfileMerger {
         if let Some(range_ns) = merged.range_ns {
             self.add_range(range_ns);
         }
-        merged.counts.iter().for_each(|(fingerprint, count)| self.add_count(*fingerprint, *count));
+        for (fingerprint, uploads) in &merged.series {
+            self.series.entry(*fingerprint).or_default().add(*uploads);
+        }
     }
 
     fn add_range(&mut self, (start_ns, end_ns): (i64, i64)) {
@@ -127,26 +151,21 @@ impl ProfileMerger {
         self.range_ns = Some((first_ns.min(start_ns), last_ns.max(end_ns)));
     }
 
-    fn add_count(&mut self, fingerprint: u128, count: u64) {
-        let sum = self.counts.entry(fingerprint).or_default();
-        *sum = sum.saturating_add(count);
-    }
-
     /// Returns the number of series added so far.
     #[must_use]
     pub fn series_count(&self) -> usize {
-        self.counts.len()
+        self.series.len()
     }
 
     /// Returns the estimated memory usage in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.tree.memory_bytes() + self.sums.len() * size_of::<u64>() + self.counts.len() * COUNT_BYTES
+        self.tree.memory_bytes() + self.sums.len() * size_of::<u64>() + self.series.len() * SERIES_BYTES
     }
 
     /// Returns the sum.
     #[must_use]
     pub fn finish(self) -> MergedProfile {
-        MergedProfile { tree: self.tree.finish(), range_ns: self.range_ns, counts: self.counts }
+        MergedProfile { tree: self.tree.finish(), range_ns: self.range_ns, series: self.series }
     }
 }

@@ -12,6 +12,23 @@ pub const SERVICE_LABEL: &str = "service_name";
 /// The service of profiles that were uploaded without one.
 pub const UNKNOWN_SERVICE: &str = "unknown_service";
 
+/// The prefixes of sample types that are levels. Some runtimes separate words with hyphens.
+const LEVEL_PREFIXES: [&str; 5] = ["inuse_", "inuse-", "live_", "heap-live-", "heap_live_"];
+/// The other sample types that are levels. Node.js, jemalloc and gperftools call the heap in use `objects` and
+/// `space`.
+const LEVEL_SAMPLE_TYPES: [&str; 10] = [
+    "goroutine",
+    "goroutineleak",
+    "goroutines",
+    "heap-space",
+    "live",
+    "objects",
+    "space",
+    "thread",
+    "threadcreate",
+    "threads",
+];
+
 /// A type ID in Pyroscope's format, `name:sample_type:unit:period_type:period_unit`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -96,7 +113,8 @@ impl ProfileType {
     #[must_use]
     pub fn is_level(&self) -> bool {
         let sample_type = self.sample_type();
-        sample_type.starts_with("inuse_") || matches!(sample_type, "goroutine" | "goroutines" | "live")
+        LEVEL_SAMPLE_TYPES.contains(&sample_type)
+            || LEVEL_PREFIXES.iter().any(|prefix| sample_type.starts_with(*prefix))
     }
 
     /// Returns `labels` with this type's `__name__` and [`PROFILE_TYPE_LABEL`], and with [`UNKNOWN_SERVICE`]

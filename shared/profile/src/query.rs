@@ -26,6 +26,10 @@ pub struct ProfileSelector {
     pub span_ids: BTreeSet<[u8; 8]>,
     /// Selects the rows of these traces. Only operations that read rows apply it.
     pub trace_ids: BTreeSet<[u8; 16]>,
+    /// Whether the profiles are levels, and the result should record when each series exists. The proxy sets
+    /// this. Data nodes of format level 5 ignore it, and proxies of that level cannot decode such a result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tracks_levels: bool,
 }
 
 impl ProfileSelector {
@@ -40,13 +44,14 @@ impl ProfileSelector {
             profile_ids: BTreeSet::new(),
             span_ids: BTreeSet::new(),
             trace_ids: BTreeSet::new(),
+            tracks_levels: false,
         }
     }
 
     /// Returns whether the selected type is a [level](ProfileType::is_level).
     #[must_use]
     pub fn is_level(&self) -> bool {
-        self.profile_type.as_ref().is_some_and(ProfileType::is_level)
+        self.tracks_levels || self.profile_type.as_ref().is_some_and(ProfileType::is_level)
     }
 
     /// Returns whether a series has the selected type and satisfies the matchers.

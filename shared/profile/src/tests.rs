@@ -5,6 +5,8 @@ use tricord_model::{Labels, Matcher, TraceId};
 
 use super::*;
 
+mod levels;
+
 const HEAP: &str = "memory:inuse_space:bytes:space:bytes";
 
 fn span(number: u8) -> SpanRef {
@@ -68,6 +70,11 @@ fn parses_types_and_ids() {
     assert_eq!(ProfileType::new("", "a:b", "count", "", "").as_str(), "unknown:a_b:count::");
     assert_eq!((ProfileType::parse("a:b:c:d"), ProfileType::parse(":b:c:d:e")), (None, None));
     assert!(ProfileType::parse(HEAP).unwrap().is_level() && !ProfileType::cpu().is_level());
+    let is_level = |sample_type: &str| ProfileType::new("memory", sample_type, "bytes", "", "").is_level();
+    assert_eq!(
+        ["space", "inuse-space", "threadcreate", "alloc_space"].map(is_level),
+        [true, true, true, false]
+    );
     let uuid = "00112233-4455-6677-8899-aabbccddeeff";
     assert_eq!(ProfileId::parse(uuid).unwrap().to_string(), uuid);
     assert_eq!(ProfileId::parse("0011"), None);

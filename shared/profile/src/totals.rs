@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use tricord_model::Labels;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
-use crate::call_tree::divide_rounded;
+use crate::level::{AverageFactor, SeriesUploads};
 use crate::profile::{LABELS_BYTES, ProfileHeader};
 use crate::query::ProfileSelector;
 
 /// Estimated memory usage of one step of one group.
-const STEP_BYTES: usize = 48;
+const STEP_BYTES: usize = 88;
 
 /// The totals of one group over time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,18 +37,18 @@ pub struct TotalPoint {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct StepTotal {
     sum: u64,
-    profiles: u64,
+    uploads: SeriesUploads,
 }
 
 impl StepTotal {
     fn add(&mut self, other: Self) {
         self.sum = self.sum.saturating_add(other.sum);
-        self.profiles = self.profiles.saturating_add(other.profiles);
+        self.uploads.add(other.uploads);
     }
 }
 
 /// The mergeable state of [`ProfileOperation::Totals`](crate::ProfileOperation::Totals). Levels are kept by
-/// series until [`ProfileTotals::finish`], because their average needs the profile count of each series.
+/// series until [`ProfileTotals::finish`], because their average needs the times of each series.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProfileTotals {
     groups: BTreeMap<Labels, BTreeMap<i64, StepTotal>>,
@@ -69,7 +69,8 @@ impl ProfileTotals {
             if selector.is_level() { header.labels.clone() } else { group(&header.labels, group_by) };
         let offset_ms = header.time_ms.abs_diff(selector.start_ms) % step_ms.max(1).unsigned_abs();
         let time_ms = header.time_ms.saturating_sub_unsigned(offset_ms);
-        self.add_steps(labels, [(time_ms, StepTotal { sum: header.total, profiles: 1 })]);
+        let uploads = SeriesUploads::from_header(header, selector.tracks_levels);
+        self.add_steps(labels, [(time_ms, StepTotal { sum: header.total, uploads })]);
     }
 
     fn add_steps(&mut self, labels: Labels, added: impl IntoIterator<Item = (i64, StepTotal)>) {
@@ -101,19 +102,21 @@ impl ProfileTotals {
     /// Returns the groups, sorted by labels. Call this after all shards are merged.
     #[must_use]
     pub fn finish(self, selector: &ProfileSelector, group_by: &[String]) -> Vec<TotalSeries> {
-        // Each step has its total and the largest profile count of one series.
-        let mut groups: BTreeMap<Labels, BTreeMap<i64, (StepTotal, u64)>> = BTreeMap::new();
+        // Each step has its sum and the series that contribute to it.
+        let mut groups: BTreeMap<Labels, BTreeMap<i64, (u64, Vec<SeriesUploads>)>> = BTreeMap::new();
         for (labels, steps) in self.groups {
             let group_steps = groups.entry(group(&labels, group_by)).or_default();
             for (time_ms, step) in steps {
-                let (total, divisor) = group_steps.entry(time_ms).or_default();
-                total.add(step);
-                *divisor = step.profiles.max(*divisor);
+                let (sum, series) = group_steps.entry(time_ms).or_insert_with(|| (0, Vec::with_capacity(1)));
+                *sum = sum.saturating_add(step.sum);
+                series.push(step.uploads);
             }
         }
+
         let is_level = selector.is_level();
-        let point = |(time_ms, (StepTotal { sum, profiles }, divisor)): (i64, (StepTotal, u64))| {
-            let value = if is_level { divide_rounded(sum, divisor) } else { sum };
+        let point = |(time_ms, (sum, series)): (i64, (u64, Vec<SeriesUploads>))| {
+            let value = if is_level { AverageFactor::new(&series).apply(sum) } else { sum };
+            let profiles = series.iter().map(|uploads| uploads.profiles).fold(0, u64::saturating_add);
             TotalPoint { time_ms, value, sum, profiles }
         };
         groups
@@ -122,7 +125,11 @@ impl ProfileTotals {
             .collect()
     }
 
-    pub(crate) fn encode(&self, out: &mut Writer<'_>) {
+    pub(crate) fn has_history(&self) -> bool {
+        self.groups.values().flat_map(BTreeMap::values).any(|step| step.uploads.has_history())
+    }
+
+    pub(crate) fn encode(&self, with_history: bool, out: &mut Writer<'_>) {
         out.u64(self.groups.len() as u64);
         for (labels, steps) in &self.groups {
             labels.encode(out);
@@ -131,19 +138,21 @@ impl ProfileTotals {
             for (time_ms, step) in steps {
                 out.i64(time_ms.wrapping_sub(previous_ms));
                 out.u64(step.sum);
-                out.u64(step.profiles);
+                step.uploads.encode(with_history, out);
                 previous_ms = *time_ms;
             }
         }
     }
 
-    pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
+    pub(crate) fn decode(with_history: bool, input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let mut totals = Self::default();
         for _ in 0..input.count(2)? {
             let (labels, mut steps, mut time_ms) = (Labels::decode(input)?, Vec::new(), 0i64);
             for _ in 0..input.count(3)? {
                 time_ms = time_ms.wrapping_add(input.i64()?);
-                steps.push((time_ms, StepTotal { sum: input.u64()?, profiles: input.u64()? }));
+                let sum = input.u64()?;
+                let uploads = SeriesUploads::decode(with_history, input)?;
+                steps.push((time_ms, StepTotal { sum, uploads }));
             }
             totals.add_steps(labels, steps);
         }
