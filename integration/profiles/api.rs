@@ -317,10 +317,13 @@ async fn check_replaced_pods(fixture: &ApiFixture) -> Result<()> {
     }
 
     let start = fixture.time(0);
-    let query = format!(r#"{HEAP}{{service_name="shop"}}"#);
-    let parameters = [("query", query.as_str()), ("start", start.as_str()), ("step", "1h")];
-    assert_eq!(fixture.native("flamegraph", &parameters[..2]).await?["total"], 1000);
-    assert_eq!(fixture.native("totals", &parameters).await?["series"][0]["points"][0][1], 1000);
+    // The second ID is the one that Pyroscope gives to these uploads.
+    for type_id in [HEAP, "memory:inuse_space:bytes::"] {
+        let query = format!(r#"{type_id}{{service_name="shop"}}"#);
+        let parameters = [("query", query.as_str()), ("start", start.as_str()), ("step", "1h")];
+        assert_eq!(fixture.native("flamegraph", &parameters[..2]).await?["total"], 1000);
+        assert_eq!(fixture.native("totals", &parameters).await?["series"][0]["points"][0][1], 1000);
+    }
     Ok(())
 }
 

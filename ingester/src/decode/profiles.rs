@@ -14,7 +14,7 @@ pub mod pprof;
 pub mod push;
 
 use tricord_model::Labels;
-use tricord_profile::{MAX_STACK_DEPTH, ProfileChunk, ProfileId, ProfileType};
+use tricord_profile::{MAX_STACK_DEPTH, ProfileChunk, ProfileId};
 
 use crate::error::Error;
 
@@ -114,34 +114,6 @@ impl ProfileSink for CollectedProfiles {
     fn reject_profile(&mut self, reason: String) {
         self.rejected.push(reason);
     }
-}
-
-/// Derives the type ID that Pyroscope's dashboards expect. `name` is the client's `__name__`, or empty.
-/// `sample_type` and `period_type` are pairs of a type and its unit. `is_wall` is whether any sample type of
-/// the upload is `wall`.
-#[must_use]
-pub fn derive_profile_type(
-    name: &str,
-    sample_type: (&str, &str),
-    period_type: (&str, &str),
-    is_wall: bool,
-) -> ProfileType {
-    let (sample, unit) = sample_type;
-    let (period, period_unit) = period_type;
-
-    let name = match (name.strip_prefix("godeltaprof_").unwrap_or(name), sample) {
-        ("" | "wall", "cpu") => "process_cpu",
-        ("", _) if is_wall => "wall",
-        ("", _) if sample.starts_with("alloc_") || sample.starts_with("inuse_") => "memory",
-        ("", "contentions" | "delay") => "mutex",
-        ("", "goroutine" | "goroutines") => "goroutines",
-        ("", _) if period == "cpu" => "process_cpu",
-        ("", _) if period == "space" => "memory",
-        ("", _) => sample,
-        (name, _) => name,
-    };
-
-    ProfileType::new(name, sample, unit, period, period_unit)
 }
 
 #[cfg(test)]

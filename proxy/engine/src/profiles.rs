@@ -196,7 +196,7 @@ async fn run_query<T: Send + 'static>(
 ) -> Result<LookupResult<T>, Error> {
     context.single_tenant()?;
     validate(&query)?;
-    query.selector.tracks_levels = query.selector.is_level();
+    query.selector = query.selector.resolve_types();
 
     let operation = query.operation.clone();
     let replicas = match operation {

@@ -11,6 +11,7 @@
 //!
 //! Nothing here reads a clock, performs I/O or recurses over a stack.
 
+mod alias;
 mod call_tree;
 mod chunk;
 mod interner;

@@ -14,8 +14,8 @@ pub const UNKNOWN_SERVICE: &str = "unknown_service";
 
 /// The prefixes of sample types that are levels. Some runtimes separate words with hyphens.
 const LEVEL_PREFIXES: [&str; 5] = ["inuse_", "inuse-", "live_", "heap-live-", "heap_live_"];
-/// The other sample types that are levels. Node.js, jemalloc and gperftools call the heap in use `objects` and
-/// `space`.
+/// The other sample types that are levels. Node.js, jemalloc and gperftools call the heap in use `objects`
+/// and `space`.
 const LEVEL_SAMPLE_TYPES: [&str; 10] = [
     "goroutine",
     "goroutineleak",
@@ -47,6 +47,29 @@ impl ProfileType {
         let is_reserved = |c: char| matches!(c, ':' | '{' | '}') || c.is_whitespace() || c.is_control();
         let parts = [name, sample_type, unit, period_type, period_unit];
         Self(parts.map(|part| part.replace(is_reserved, "_")).join(":"))
+    }
+
+    /// Derives the ID under which an upload is stored. `name` is the client's `__name__`, or empty.
+    /// `sample_type` and `period_type` are pairs of a type and its unit. `is_wall` is whether any sample type
+    /// of the upload is `wall`.
+    #[must_use]
+    pub fn derive(name: &str, sample_type: (&str, &str), period_type: (&str, &str), is_wall: bool) -> Self {
+        let (sample, unit) = sample_type;
+        let (period, period_unit) = period_type;
+
+        let name = match (name.strip_prefix("godeltaprof_").unwrap_or(name), sample) {
+            ("" | "wall", "cpu") => "process_cpu",
+            ("", _) if is_wall => "wall",
+            ("", _) if sample.starts_with("alloc_") || sample.starts_with("inuse_") => "memory",
+            ("", "contentions" | "delay") => "mutex",
+            ("", "goroutine" | "goroutines") => "goroutines",
+            ("", _) if period == "cpu" => "process_cpu",
+            ("", _) if period == "space" => "memory",
+            ("", _) => sample,
+            (name, _) => name,
+        };
+
+        Self::new(name, sample, unit, period, period_unit)
     }
 
     /// Returns the type of CPU time profiles.

@@ -13,7 +13,7 @@ use tricord_profile::{ProfileId, ProfileType, SERVICE_LABEL, UNKNOWN_SERVICE};
 
 use self::dictionary::{Attribute, Dictionary, for_each_varint, parse_id, read_fields};
 use self::samples::{SampleDecoder, push_attribute};
-use super::{DecodedProfile, ProfileLimits, ProfileSink, ProfileUpload, derive_profile_type};
+use super::{DecodedProfile, ProfileLimits, ProfileSink, ProfileUpload};
 use crate::decode::expansion_budget::ExpansionBudget;
 use crate::error::Error;
 
@@ -138,8 +138,8 @@ impl<'a> RequestDecoder<'a> {
             (("samples", "count"), ("cpu", "nanoseconds")) if period.cast_signed() > 0 => {
                 Ok((ProfileType::cpu(), period))
             }
-            (("off_cpu", _), _) => Ok((derive_profile_type("off_cpu", sample_type, period_type, false), 1)),
-            _ => Ok((derive_profile_type("", sample_type, period_type, name == "wall"), 1)),
+            (("off_cpu", _), _) => Ok((ProfileType::derive("off_cpu", sample_type, period_type, false), 1)),
+            _ => Ok((ProfileType::derive("", sample_type, period_type, name == "wall"), 1)),
         }
     }
 

@@ -4,8 +4,8 @@
 use tricord_model::Labels;
 use tricord_profile::{ProfileId, ProfileType, SERVICE_LABEL};
 
+use super::ProfileUpload;
 use super::labels::check_label_count;
-use super::{ProfileUpload, derive_profile_type};
 use crate::decode::labels::truncate_for_message;
 use crate::decode::logs::LabelPairs;
 use crate::decode::logs::time::{parse_epoch_timestamp, parse_rfc3339};
@@ -172,7 +172,7 @@ fn split_type_suffix(application: &str) -> (&str, ProfileType) {
         "block_duration" => ("block", ("delay", "nanoseconds"), CONTENTIONS),
         _ => return (application, ProfileType::cpu()),
     };
-    (service, derive_profile_type(name, sample_type, period_type, false))
+    (service, ProfileType::derive(name, sample_type, period_type, false))
 }
 
 fn parse_sample_rate(text: &str) -> Result<u32, Error> {

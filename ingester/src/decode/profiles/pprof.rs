@@ -8,12 +8,12 @@ use std::ops::Range;
 
 use foldhash::HashMap;
 use tricord_model::protobuf::{ProtoFields, WireError, WireValue, messages};
-use tricord_profile::{Frame, FrameId, MAX_SYMBOL_BYTES, unsymbolized_name};
+use tricord_profile::{Frame, FrameId, MAX_SYMBOL_BYTES, ProfileType, unsymbolized_name};
 
 use super::decoded::check_type_count;
 use super::labels::check_label_count;
 use super::params::UploadParams;
-use super::{DecodedProfile, ProfileLimits, derive_profile_type};
+use super::{DecodedProfile, ProfileLimits};
 use crate::error::Error;
 
 /// Maximum total number of strings, mappings, locations and functions. An entry of two bytes takes many times
@@ -40,7 +40,7 @@ pub fn decode(message: &[u8], params: &UploadParams, limits: ProfileLimits) -> R
     let is_wall = sample_types.iter().any(|(name, _)| *name == "wall");
     let mut type_indexes = Vec::new();
     for sample_type in sample_types {
-        let profile_type = derive_profile_type(params.labels.name(), sample_type, period_type, is_wall);
+        let profile_type = ProfileType::derive(params.labels.name(), sample_type, period_type, is_wall);
         type_indexes.push(profile.add_type(profile_type)?);
     }
 

@@ -1,7 +1,7 @@
 //! Tests of the pprof and folded decoders, and of the limits and label rules that all formats share.
 
 use tricord_model::protobuf::put;
-use tricord_profile::{Frame, ROOT_STACK};
+use tricord_profile::{Frame, ProfileType, ROOT_STACK};
 
 use super::params::{ProfileFormat, UploadParams, parse_query};
 use super::*;
@@ -282,6 +282,6 @@ fn type_names_are_derived() {
         ("godeltaprof_block", "delay", "contentions", false, "block"),
         ("", "exceptions", "", false, "exceptions"),
     ] {
-        assert_eq!(derive_profile_type(name, (sample_type, ""), (period_type, ""), is_wall).name(), expected);
+        assert_eq!(ProfileType::derive(name, (sample_type, ""), (period_type, ""), is_wall).name(), expected);
     }
 }
