@@ -23,7 +23,8 @@ const MAX_TABLE_ENTRIES: usize = 1 << 20;
 /// Decodes an uncompressed pprof message.
 ///
 /// # Errors
-/// [`Error::Invalid`] if the message is malformed or has a negative value. [`Error::TooLarge`] at a limit.
+/// [`Error::Invalid`] if the message is malformed, or has a negative value and is not a heap profile.
+/// [`Error::TooLarge`] at a limit.
 pub fn decode(message: &[u8], params: &UploadParams, limits: ProfileLimits) -> Result<DecodedProfile, Error> {
     limits.check_size(message.len())?;
     let tables = PprofTables::read(message)?;
@@ -38,13 +39,27 @@ pub fn decode(message: &[u8], params: &UploadParams, limits: ProfileLimits) -> R
         tables.sample_types.iter().map(|indexes| tables.string_pair(*indexes)).collect::<Result<_, _>>()?;
     let period_type = tables.string_pair(tables.period_type)?;
     let is_wall = sample_types.iter().any(|(name, _)| *name == "wall");
-    let mut type_indexes = Vec::new();
-    for sample_type in sample_types {
-        let profile_type = ProfileType::derive(params.labels.name(), sample_type, period_type, is_wall);
-        type_indexes.push(profile.add_type(profile_type)?);
+    let derive_type =
+        |sample_type| ProfileType::derive(params.labels.name(), sample_type, period_type, is_wall);
+    let types: Vec<ProfileType> = sample_types.into_iter().map(derive_type).collect();
+
+    // The difference of two heap profiles has valid allocations, but does not contain the memory in use.
+    let is_level: Vec<bool> = types.iter().map(ProfileType::is_level).collect();
+    let is_heap = is_level.contains(&true) && is_level.contains(&false);
+    let mut reader = SampleReader {
+        limits,
+        allows_negative: is_heap,
+        type_indexes: vec![None; types.len()],
+        ..SampleReader::default()
+    };
+    let is_delta = is_heap && reader.has_negative_level(message, &tables, &is_level)?;
+
+    for (position, profile_type) in types.into_iter().enumerate() {
+        if !(is_delta && is_level[position]) {
+            reader.type_indexes[position] = Some(profile.add_type(profile_type)?);
+        }
     }
 
-    let mut reader = SampleReader { type_indexes, limits, ..SampleReader::default() };
     for sample in messages(message, 2) {
         reader.read(sample, &tables)?;
         reader.add_to(&mut profile, &tables)?;
@@ -119,6 +134,14 @@ impl<'a> PprofTables<'a> {
     fn read(message: &'a [u8]) -> Result<Self, Error> {
         let mut tables = Self::default();
         for_each_field(message, |number, value| tables.add_field(number, value))?;
+
+        // Old .NET agents omit the IDs of functions. Each has the ID of the location at the same position.
+        if tables.functions.keys().all(|id| *id == 0) {
+            for (function, location) in messages(message, 5).zip(messages(message, 4)) {
+                let [id] = read_varints(4, WireValue::Bytes(location), [1])?;
+                tables.functions.insert(id, read_varints(5, WireValue::Bytes(function), [2, 4])?);
+            }
+        }
         Ok(tables)
     }
 
@@ -219,8 +242,10 @@ impl<'a> PprofTables<'a> {
 #[derive(Default)]
 struct SampleReader<'a> {
     limits: ProfileLimits,
-    /// The type index for each value of a sample.
-    type_indexes: Vec<usize>,
+    /// Whether negative values count as 0 instead of being invalid.
+    allows_negative: bool,
+    /// The type index for each value of a sample, or `None` if the value is not stored.
+    type_indexes: Vec<Option<usize>>,
     /// The frames of all resolved locations.
     location_frames: Vec<FrameId>,
     /// The range in `location_frames` of each resolved location, by ID.
@@ -232,6 +257,23 @@ struct SampleReader<'a> {
 }
 
 impl<'a> SampleReader<'a> {
+    /// Returns whether a sample of `message` has a negative value at a position for which `is_level` is set.
+    fn has_negative_level(
+        &mut self,
+        message: &[u8],
+        tables: &'a PprofTables<'_>,
+        is_level: &[bool],
+    ) -> Result<bool, Error> {
+        for sample in messages(message, 2) {
+            self.read(sample, tables)?;
+            if self.values.iter().zip(is_level).any(|(value, is_level)| *is_level && value.cast_signed() < 0)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     fn read(&mut self, sample: &[u8], tables: &'a PprofTables<'_>) -> Result<(), Error> {
         self.location_ids.clear();
         self.values.clear();
@@ -265,7 +307,7 @@ impl<'a> SampleReader<'a> {
         if self.values.len() < type_count {
             return Err(wrong_count());
         }
-        if self.values.iter().any(|value| value.cast_signed() < 0) {
+        if !self.allows_negative && self.values.iter().any(|value| value.cast_signed() < 0) {
             return Err(invalid("a sample has a negative value; upload profiles, not their differences"));
         }
         Ok(())
@@ -295,7 +337,11 @@ impl<'a> SampleReader<'a> {
         self.stack.reverse();
         let stack = profile.intern_stack(&self.stack)?;
         for (type_index, value) in self.type_indexes.iter().zip(&self.values) {
-            profile.add_sample(*type_index, stack, *value, None, &self.labels)?;
+            if let Some(type_index) = *type_index
+                && value.cast_signed() > 0
+            {
+                profile.add_sample(type_index, stack, *value, None, &self.labels)?;
+            }
         }
         Ok(())
     }

@@ -117,6 +117,48 @@ fn pprof_is_split_by_type_and_labels() {
     assert_eq!((idle.profiles.len(), rows(&idle).len()), (2, 0));
 }
 
+/// Returns a heap profile of `alloc_space` and `inuse_space` with one sample each for `main` and `work`.
+fn heap_message(values: [[i64; 2]; 2], has_function_ids: bool) -> Vec<u8> {
+    let mut out = Vec::new();
+    for value_type in [[3, 5], [4, 5]] {
+        put::bytes(1, &varints(&value_type), &mut out);
+    }
+
+    for (sample_values, name) in values.into_iter().zip(1u64..) {
+        let id = 10 * name;
+        let mut sample = varints(&[id]);
+        sample_values.iter().for_each(|value| put::varint(2, value.cast_unsigned(), &mut sample));
+        put::bytes(2, &sample, &mut out);
+
+        let mut location = varints(&[id]);
+        put::bytes(4, &varints(&[id]), &mut location);
+        put::bytes(4, &location, &mut out);
+        put::bytes(5, &varints(&[if has_function_ids { id } else { 0 }, name]), &mut out);
+    }
+
+    for string in ["", "main", "work", "alloc_space", "inuse_space", "bytes"] {
+        put::bytes(6, string.as_bytes(), &mut out);
+    }
+    out
+}
+
+#[test]
+fn delta_heap_keeps_its_allocations_but_not_its_memory_in_use() {
+    let decode = |values| decode_pprof(&heap_message(values, true), ProfileLimits::default()).unwrap();
+
+    let delta = decode([[10, 3], [20, -4]]);
+    assert_eq!(rows(&delta), ["main 10", "work 20"]);
+    assert_eq!(delta.profiles.len(), 1, "an empty profile would lower the average of the memory in use");
+
+    assert_eq!(rows(&decode([[10, 3], [-1, 4]])), ["main 10", "main 3", "work 4"]);
+}
+
+#[test]
+fn functions_without_ids_belong_to_the_location_at_their_position() {
+    let chunk = decode_pprof(&heap_message([[10, 0], [20, 0]], false), ProfileLimits::default()).unwrap();
+    assert_eq!(rows(&chunk), ["main 10", "work 20"]);
+}
+
 #[test]
 fn invalid_pprof_is_rejected() {
     let check = |message: &[u8], text: &str| {
