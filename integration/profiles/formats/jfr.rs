@@ -80,6 +80,21 @@ fn wall_clock_samples_count_as_cpu_time_only_without_a_cpu_timer() {
 }
 
 #[test]
+fn sampling_period_of_the_recording_replaces_the_sample_rate() {
+    let sample = || TestRecording::default().with_event(EXECUTION, "A.run", &[DEFAULT]);
+    for (recording, expected_ns) in [
+        (sample().with_setting("period", "20 ms"), 20_000_000),
+        (sample().with_setting("period", "5000000 ns").with_setting("period", "off"), 5_000_000),
+        (sample().with_event_setting("jdk.JavaMonitorEnter", "period", "1 s"), 10_000_000),
+        (sample().with_setting("event", "itimer").with_setting("interval", "1000000"), 1_000_000),
+        (sample().with_setting("event", "cpu").with_setting("interval", "0"), 10_000_000),
+        (sample().with_setting("event", "cycles").with_setting("interval", "5000"), 10_000_000),
+    ] {
+        check(&recording.encode(), &[format!("{CPU} A.run {expected_ns}")]);
+    }
+}
+
+#[test]
 fn allocations_and_locks_have_a_count_and_an_amount() {
     let recording = TestRecording::default()
         .with_class(
@@ -185,7 +200,7 @@ async fn jdk_recording_has_the_stacks_that_jfr_print_shows() -> Result<()> {
     let printed: Value = serde_json::from_slice(&run(Command::new("jfr").args(arguments).arg(&file)).await?)?;
 
     let path =
-        format!("/ingest?name=java&format=jfr&sampleRate=100&from={}", tricord_runtime::now_ms() / 1000 - 60);
+        format!("/ingest?name=java&format=jfr&sampleRate=7&from={}", tricord_runtime::now_ms() / 1000 - 60);
     client.post(&path, &[], std::fs::read(&file)?).await?.success()?;
 
     for (type_id, event_type, value, function) in [

@@ -13,7 +13,7 @@ const CLASSES: [(&str, &str); 13] = [
     ("jdk.types.StackFrame", "method:*jdk.types.Method lineNumber:long"),
     ("jdk.types.StackTrace", "truncated:boolean frames:+jdk.types.StackFrame"),
     ("jdk.types.ThreadState", "name:java.lang.String"),
-    ("jdk.ActiveSetting", "name:java.lang.String value:java.lang.String"),
+    ("jdk.ActiveSetting", "id:long name:java.lang.String value:java.lang.String"),
     (
         "jdk.ExecutionSample",
         "stackTrace:*jdk.types.StackTrace state:*jdk.types.ThreadState spanId:long spanName:long contextId:long",
@@ -66,11 +66,21 @@ impl TestRecording {
         self
     }
 
-    /// Adds one of async-profiler's options, with the name as a pooled Latin-1 string and the value as UTF-16.
+    /// Adds a setting of execution samples, such as one of async-profiler's options.
     #[must_use]
-    pub fn with_setting(mut self, name: &str, value: &str) -> Self {
+    pub fn with_setting(self, name: &str, value: &str) -> Self {
+        self.with_event_setting("jdk.ExecutionSample", name, value)
+    }
+
+    /// Adds a setting of the events of `class`, with the name as a pooled Latin-1 string and the value as
+    /// UTF-16.
+    #[must_use]
+    pub fn with_event_setting(mut self, class: &str, name: &str, value: &str) -> Self {
         let key = self.add_constant("java.lang.String", &encode_string(5, name));
-        let event = [varints(&[self.class_id("jdk.ActiveSetting"), 2, key]), encode_string(4, value)];
+        let event = [
+            varints(&[self.class_id("jdk.ActiveSetting"), self.class_id(class), 2, key]),
+            encode_string(4, value),
+        ];
         self.events.extend(with_size_prefix(&event.concat()));
         self
     }

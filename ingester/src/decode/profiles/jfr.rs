@@ -1,9 +1,9 @@
 //! Decodes Java Flight Recorder (JFR) recordings, as written by the JDK and by async-profiler.
 //!
 //! A recording is a sequence of chunks. Each chunk defines its own classes (`metadata`) and constant pools
-//! (`chunk`), and its events refer to stack traces in these pools. The decoder reads a chunk twice: first to
-//! index the constants, then to turn events into samples. Type IDs and function names match Pyroscope's,
-//! because dashboards depend on them.
+//! (`chunk`), and its events refer to stack traces in these pools. The decoder reads a chunk three times: to
+//! index the constants, to apply the settings, and to turn events into samples. Type IDs and function names
+//! match Pyroscope's, because dashboards depend on them.
 //!
 //! The crate `jfrs` is not used, because it allocates whatever size the input declares and recurses without a
 //! limit; see docs/internals/decisions.md.
@@ -65,7 +65,9 @@ pub fn decode(
         contexts,
         budget,
         max_stack_depth: limits.max_stack_depth,
-        period_ns: 1_000_000_000 / u64::from(upload.sample_rate_hz.max(1)),
+        default_period_ns: 1_000_000_000 / u64::from(upload.sample_rate_hz.max(1)),
+        recorded_period_ns: None,
+        is_timer_event: true,
         is_wall_event: false,
         wall_period_ns: None,
         types: HashMap::default(),
@@ -83,14 +85,33 @@ pub fn decode(
     }
 }
 
+/// Parses a period such as `20 ms`, or a number of nanoseconds. Returns `None` for 0 and for words such as
+/// `off`.
+fn parse_period_ns(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let unit_ns: u64 = match unit.trim() {
+        "" | "ns" => 1,
+        "us" => 1_000,
+        "ms" => 1_000_000,
+        "s" => 1_000_000_000,
+        "m" => 60_000_000_000,
+        _ => return None,
+    };
+    number.parse::<u64>().ok()?.checked_mul(unit_ns).filter(|period_ns| *period_ns > 0)
+}
+
 /// Turns the events of a recording into samples.
 struct RecordingDecoder<'a> {
     profile: DecodedProfile,
     contexts: LabelContexts<'a>,
     budget: ExpansionBudget,
     max_stack_depth: usize,
-    /// The time that one execution sample represents.
-    period_ns: u64,
+    /// The time that one execution sample represents, unless the recording states it.
+    default_period_ns: u64,
+    /// The period of execution samples in the recording's settings.
+    recorded_period_ns: Option<u64>,
+    /// Whether async-profiler's main event is a timer, so that its `interval` is in nanoseconds.
+    is_timer_event: bool,
     /// Whether async-profiler's main event is `wall`, so that it samples sleeping threads too.
     is_wall_event: bool,
     /// The interval of async-profiler's `wall` option, which adds wall-clock samples to another event.
@@ -106,11 +127,20 @@ impl RecordingDecoder<'_> {
     fn add_chunk(&mut self, chunk: &JfrChunk<'_>) -> Result<(), Error> {
         // Clearing would take time in proportion to the largest chunk so far.
         (self.frames, self.stacks) = (HashMap::default(), HashMap::default());
+
+        // The JDK writes events per thread, so samples can precede their settings.
+        self.add_events(chunk, |kind| kind == EventKind::ActiveSetting)?;
+        self.add_events(chunk, |kind| kind != EventKind::ActiveSetting)
+    }
+
+    fn add_events(&mut self, chunk: &JfrChunk<'_>, is_selected: fn(EventKind) -> bool) -> Result<(), Error> {
         let mut events = chunk.events;
         while !events.0.is_empty() {
             let (class_id, mut fields) = events.event()?;
             let Some(class) = chunk.metadata.find_class(class_id) else { continue };
-            if let ClassKind::Event(kind) = class.kind {
+            if let ClassKind::Event(kind) = class.kind
+                && is_selected(kind)
+            {
                 self.add_event(chunk, kind, &chunk.metadata.read_record(class, &mut fields)?)?;
             }
         }
@@ -144,12 +174,26 @@ impl RecordingDecoder<'_> {
         self.add_sample(chunk, event, amount_type, value)
     }
 
-    /// Reads one of async-profiler's options, which precede its samples.
+    /// Reads a setting of the JDK or an option of async-profiler.
     fn apply_setting<'c>(&mut self, chunk: &JfrChunk<'c>, event: &Record<'c>) -> Result<(), Error> {
         let name = chunk.resolve_string(event.string(FieldName::Name));
         let value = chunk.resolve_string(event.string(FieldName::Value));
+        let event_class = chunk.metadata.find_class(event.number(FieldName::Id));
+        let is_for_samples =
+            event_class.is_some_and(|class| class.kind == ClassKind::Event(EventKind::ExecutionSample));
+
         match &*name {
-            "event" => self.is_wall_event = value == "wall",
+            "event" => {
+                self.is_wall_event = value == "wall";
+                self.is_timer_event =
+                    matches!(&*value, "" | "cpu" | "cpu-clock" | "ctimer" | "itimer" | "wall");
+            }
+            "period" if is_for_samples => {
+                self.recorded_period_ns = parse_period_ns(&value).or(self.recorded_period_ns);
+            }
+            "interval" if is_for_samples => {
+                self.recorded_period_ns = parse_period_ns(&value).filter(|_| self.is_timer_event);
+            }
             "wall" => self.wall_period_ns = value.parse::<u64>().ok(),
             _ => {}
         }
@@ -170,7 +214,8 @@ impl RecordingDecoder<'_> {
             || self.is_wall_event
             || (self.wall_period_ns.is_some() && state != ThreadState::Default);
         let wall_period_ns = self.wall_period_ns.filter(|period| is_wall && *period > 0);
-        let time_ns = count.saturating_mul(wall_period_ns.unwrap_or(self.period_ns));
+        let period_ns = wall_period_ns.or(self.recorded_period_ns).unwrap_or(self.default_period_ns);
+        let time_ns = count.saturating_mul(period_ns);
 
         if is_wall {
             self.add_sample(chunk, event, WALL, time_ns)?;

@@ -72,6 +72,7 @@ impl ClassKind {
 /// The names of the fields that the decoder uses.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum FieldName {
+    Id,
     Name,
     String,
     Value,
@@ -96,6 +97,7 @@ pub(super) enum FieldName {
 impl FieldName {
     fn from_name(name: &str) -> Self {
         match name {
+            "id" => Self::Id,
             "name" => Self::Name,
             "string" => Self::String,
             "value" => Self::Value,
