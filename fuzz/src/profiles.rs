@@ -3,7 +3,7 @@
 use tricord_ingester::Error;
 use tricord_ingester::decode::profiles::params::{UploadParams, parse_query};
 use tricord_ingester::decode::profiles::{
-    CollectedProfiles, DecodedProfile, ProfileLimits, folded, multipart, pprof, push,
+    CollectedProfiles, DecodedProfile, ProfileLimits, folded, multipart, pprof, push, speedscope,
 };
 use tricord_model::Labels;
 use tricord_profile::{ProfileChunk, ProfileType};
@@ -14,6 +14,7 @@ use crate::target::{FuzzTarget, text_seeds, with_text};
 pub(crate) const TARGETS: &[FuzzTarget] = &[
     FuzzTarget::new("pprof", || vec![seed_profile().encode()], |input| check_upload(decode_pprof(input))),
     FuzzTarget::new("folded-stacks", || text_seeds(&[FOLDED]), fuzz_folded),
+    FuzzTarget::new("speedscope", || text_seeds(&[SPEEDSCOPE]), fuzz_speedscope),
     FuzzTarget::new(
         "profile-push",
         || vec![profile_push_body(&[("service_name", "a"), ("a.b", "c")], &seed_profile())],
@@ -30,6 +31,10 @@ pub(crate) const TARGETS: &[FuzzTarget] = &[
 ];
 
 const FOLDED: &str = "\u{feff}# comment\r\nmain (app.py:3);visit (ast.py:418) 12\nmain (app.py:3)\t3\n 1\n";
+const SPEEDSCOPE: &str = r#"{"shared":{"frames":[{"name":"main"},{"name":"f","file":"a.py","line":7}]},
+    "profiles":[{"type":"sampled","name":"a","unit":"seconds","samples":[[0,1],[0]],"weights":[0.5,2]},
+    {"type":"evented","name":"b","unit":"bytes","endValue":9,"events":[{"type":"O","frame":0,"at":1},
+    {"type":"O","frame":1,"at":2},{"type":"C","frame":1,"at":4}]}]}"#;
 const PUSH_JSON: &str = r#"{"series":[{"labels":[{"name":"service_name","value":"a"}],
     "samples":[{"rawProfile":"CgIIATIAMgNjcHU=","ID":"0f8fad5b-d9cb-469f-a165-70867728950e"}]}]}"#;
 const QUERY: &str = "name=web.wall{env=prod,a.b=c}&from=1700000000&until=2023-11-14T22:14:20Z&sampleRate=97";
@@ -67,6 +72,10 @@ fn fuzz_folded(input: &[u8]) {
         let limits = ProfileLimits::default();
         check_upload(folded::decode(input, ProfileType::cpu(), has_counts, &upload_params(), limits));
     }
+}
+
+fn fuzz_speedscope(input: &[u8]) {
+    check_upload(speedscope::decode(input, None, &upload_params(), ProfileLimits::default()));
 }
 
 fn fuzz_push(input: &[u8]) {

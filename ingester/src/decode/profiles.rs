@@ -12,6 +12,7 @@ pub mod otlp;
 pub mod params;
 pub mod pprof;
 pub mod push;
+pub mod speedscope;
 
 use tricord_model::Labels;
 use tricord_profile::{MAX_STACK_DEPTH, ProfileChunk, ProfileId};

@@ -24,7 +24,7 @@ use super::otlp::parse_content_encoding;
 use super::{RequestMetricsGuard, error_response, header_value, tenant_from_headers};
 use crate::decode::DecodeBudget;
 use crate::decode::profiles::params::{ProfileFormat, UploadParams, parse_query};
-use crate::decode::profiles::{ProfileLimits, ProfileSink, folded, jfr, multipart, pprof, push};
+use crate::decode::profiles::{ProfileLimits, ProfileSink, folded, jfr, multipart, pprof, push, speedscope};
 use crate::error::Error;
 use crate::in_flight::InFlightReservation;
 use crate::ingester::{Ingester, unavailable};
@@ -311,6 +311,9 @@ impl IngestUpload {
             ProfileFormat::Pprof => pprof::decode(&body, &params, limits),
             ProfileFormat::Folded(profile_type) => folded::decode(&body, profile_type, true, &params, limits),
             ProfileFormat::Lines(profile_type) => folded::decode(&body, profile_type, false, &params, limits),
+            ProfileFormat::Speedscope(named_type) => {
+                speedscope::decode(&body, named_type.as_ref(), &params, limits)
+            }
             ProfileFormat::Jfr => {
                 let labels = jfr_labels.map(|labels| uploads.decompress(labels)).transpose()?;
                 let upload = params.to_upload(&[&body[..], labels.as_deref().unwrap_or_default()], 0, 0);

@@ -88,6 +88,8 @@ pub enum ProfileFormat {
     Folded(ProfileType),
     /// Like [`ProfileFormat::Folded`], but each line is one sample and has no count.
     Lines(ProfileType),
+    /// A speedscope file, with the type that the name's suffix selects if it has one.
+    Speedscope(Option<ProfileType>),
 }
 
 /// Parses the query parameters of `/ingest`. The default format is pprof for a multipart body, and otherwise
@@ -110,9 +112,13 @@ pub fn parse_query(
         "jfr" => (ProfileFormat::Jfr, application),
         "" | "folded" | "collapsed" => (ProfileFormat::Folded(text_type), text_service),
         "lines" => (ProfileFormat::Lines(text_type), text_service),
+        "speedscope" => {
+            let has_suffix = text_service != application;
+            (ProfileFormat::Speedscope(has_suffix.then_some(text_type)), text_service)
+        }
         other => {
             return Err(Error::Unsupported(format!(
-                "unsupported profile format {:?}; use pprof, jfr, folded or lines",
+                "unsupported profile format {:?}; use pprof, jfr, speedscope, folded or lines",
                 truncate_for_message(other)
             )));
         }

@@ -6,6 +6,8 @@ use tricord_profile::{Frame, ProfileType, ROOT_STACK};
 use super::params::{ProfileFormat, UploadParams, parse_query};
 use super::*;
 
+mod speedscope_files;
+
 const ARRIVAL_NS: i64 = 1_800_000_000_000_000_000;
 const PPROF_TIME_MS: i64 = 1_700_000_000_000;
 const STRINGS: &str =

@@ -14,7 +14,7 @@ crate::endpoint::endpoints! {
         ZIPKIN = POST ["/api/v2/spans"], Write + Sampled;
         /// [Pyroscope push](profile-formats.md#routes), as protobuf or JSON
         PYROSCOPE_PUSH = POST ["/push.v1.PusherService/Push"], Write + Sampled;
-        /// [Profiles](profile-formats.md#routes) as pprof, JFR or folded stacks
+        /// [Profiles](profile-formats.md#routes) as pprof, JFR, speedscope or folded stacks
         PYROSCOPE_INGEST = POST ["/ingest", "/pyroscope/ingest"], Write + Sampled;
         /// [Loki push](../send/logs.md#log-shippers)
         LOKI_PUSH = POST ["/loki/api/v1/push"], Write + Sampled;
