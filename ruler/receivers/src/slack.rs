@@ -124,7 +124,8 @@ fn select_url(
             return url.ok_or_else(|| "api_url, app_token or global.slack_api_url is required".to_owned());
         }
     };
-    http_config.authorization = Some(AuthorizationConfig { kind: None, credentials, credentials_file });
+    http_config.authorization =
+        Some(AuthorizationConfig { credentials, credentials_file, ..AuthorizationConfig::default() });
     let url = config.app_url.clone().or_else(|| global.slack_app_url.clone());
     Ok(InlineOrFile::Inline(url.unwrap_or_else(|| Secret(DEFAULT_APP_URL.to_owned()))))
 }

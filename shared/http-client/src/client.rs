@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::RwLock;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
-use reqwest::{Response, Url};
+use reqwest::{Method, Response, Url};
 use tokio::sync::Mutex;
 use tricord_runtime::blocking;
 
 use crate::error::HttpError;
 use crate::oauth2::TokenSource;
-use crate::response::{describe_rejection, error_message};
+use crate::response::describe_rejection;
 use crate::settings::{Credentials, HttpAuth, HttpSettings};
 use crate::transport::Transport;
 
@@ -150,18 +150,18 @@ impl HttpClient {
     ) -> Result<Response, String> {
         let mut target = url.clone();
         for redirects in 0..=MAX_REDIRECTS {
-            let client = transport.client_for(&target).await?;
             let is_trusted = redirects == 0 || may_forward_credentials(url, &target);
             let mut request = match &body {
-                Some(body) => client.post(target).body(body.clone()),
-                None => client.get(target),
+                Some(body) => transport.request(Method::POST, &target).body(body.clone()),
+                None => transport.request(Method::GET, &target),
             };
             request = request.headers(headers.clone());
             if is_trusted && !credentials.is_empty() {
                 request = request.headers(credentials.clone());
             }
-            let response = request.send().await.map_err(error_message)?;
-            match redirect_target(&response, body.is_some()).filter(|_| self.0.settings.follows_redirects) {
+            let response = transport.send(request).await?;
+            let location = redirect_target(&target, &response, body.is_some());
+            match location.filter(|_| self.0.settings.follows_redirects) {
                 Some(next) => target = next,
                 None => return Ok(response),
             }
@@ -233,7 +233,7 @@ impl ClientSession {
 }
 
 /// Returns the URL to repeat the request at, if the response is a redirect that can be followed.
-fn redirect_target(response: &Response, is_post: bool) -> Option<Url> {
+fn redirect_target(url: &Url, response: &Response, is_post: bool) -> Option<Url> {
     let can_follow = match response.status().as_u16() {
         // Only 307 and 308 preserve the request method.
         307 | 308 => true,
@@ -241,7 +241,7 @@ fn redirect_target(response: &Response, is_post: bool) -> Option<Url> {
         _ => false,
     };
     let location = response.headers().get(LOCATION).filter(|_| can_follow)?;
-    response.url().join(location.to_str().ok()?).ok().filter(|next| matches!(next.scheme(), "http" | "https"))
+    url.join(location.to_str().ok()?).ok().filter(|next| matches!(next.scheme(), "http" | "https"))
 }
 
 /// Returns whether the credentials for `configured` may be sent to `target`: it must have the same origin, or

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use crate::error::HttpError;
 use crate::oauth2::OAuth2Config;
-use crate::secret::{InlineOrFile, Secret};
+use crate::secret::{InlineOrFile, Secret, SecretRef};
 use crate::settings::{HttpAuth, HttpSettings};
 use crate::tls::TlsConfig;
 use crate::transport::{ProxySettings, TransportSettings};
@@ -46,7 +46,8 @@ macro_rules! with_http_client_fields {
             tls_config: $crate::TlsConfig,
             proxy_url: Option<$crate::Secret>,
             no_proxy: Option<String>,
-            proxy_from_environment: bool,
+            proxy_from_environment: Option<bool>,
+            proxy_connect_header: ::std::collections::BTreeMap<String, Vec<$crate::Secret>>,
             follow_redirects: Option<bool>,
             enable_http2: Option<bool>,
             http_headers: ::std::collections::BTreeMap<String, $crate::HeaderConfig>,
@@ -65,7 +66,8 @@ macro_rules! with_http_client_fields {
                     tls_config: ::std::mem::take(&mut self.tls_config),
                     proxy_url: self.proxy_url.take(),
                     no_proxy: self.no_proxy.take(),
-                    proxy_from_environment: ::std::mem::take(&mut self.proxy_from_environment),
+                    proxy_from_environment: self.proxy_from_environment.take(),
+                    proxy_connect_header: ::std::mem::take(&mut self.proxy_connect_header),
                     follow_redirects: self.follow_redirects.take(),
                     enable_http2: self.enable_http2.take(),
                     http_headers: ::std::mem::take(&mut self.http_headers),
@@ -96,7 +98,9 @@ pub struct HttpClientConfig {
     /// Comma-separated domains, addresses and CIDR ranges that bypass `proxy_url`.
     pub no_proxy: Option<String>,
     /// Whether to use `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`.
-    pub proxy_from_environment: bool,
+    pub proxy_from_environment: Option<bool>,
+    /// Headers for the CONNECT requests that open tunnels through the proxy.
+    pub proxy_connect_header: BTreeMap<String, Vec<Secret>>,
     /// Whether to follow redirects. Defaults to true.
     pub follow_redirects: Option<bool>,
     /// Whether to offer HTTP/2 on TLS connections. Defaults to true.
@@ -113,10 +117,14 @@ pub struct BasicAuthConfig {
     pub username: Option<Secret>,
     /// A file with the user name.
     pub username_file: Option<PathBuf>,
+    /// Not supported.
+    pub username_ref: SecretRef,
     /// The password.
     pub password: Option<Secret>,
     /// A file with the password.
     pub password_file: Option<PathBuf>,
+    /// Not supported.
+    pub password_ref: SecretRef,
 }
 
 /// The `authorization` section.
@@ -130,6 +138,8 @@ pub struct AuthorizationConfig {
     pub credentials: Option<Secret>,
     /// A file with the credentials.
     pub credentials_file: Option<PathBuf>,
+    /// Not supported.
+    pub credentials_ref: SecretRef,
 }
 
 /// An entry of `http_headers`. The header is sent once for each value.
@@ -150,7 +160,8 @@ impl HttpClientConfig {
     pub fn is_default(&self) -> bool {
         let follow_redirects = self.follow_redirects.filter(|is_enabled| *is_enabled);
         let enable_http2 = self.enable_http2.filter(|is_enabled| *is_enabled);
-        *self == Self { follow_redirects, enable_http2, ..Self::default() }
+        let proxy_from_environment = self.proxy_from_environment.filter(|is_enabled| !*is_enabled);
+        *self == Self { follow_redirects, enable_http2, proxy_from_environment, ..Self::default() }
     }
 
     /// Validates the settings and resolves their paths against `dir`. Reads no files.
@@ -174,7 +185,8 @@ impl HttpClientConfig {
             ));
         }
         let proxy = ProxySettings::from_config(self.proxy_url, self.no_proxy, self.proxy_from_environment)?;
-        let mut transport = TransportSettings::new(self.tls_config.into_settings(dir)?, proxy);
+        let tls = self.tls_config.into_settings(dir)?;
+        let mut transport = TransportSettings::new(tls, proxy, self.proxy_connect_header)?;
         transport.enable_http2 = self.enable_http2.unwrap_or(true);
         Ok(HttpSettings {
             auth,
@@ -195,16 +207,13 @@ impl BasicAuthConfig {
 
 impl AuthorizationConfig {
     fn into_auth(self, dir: &Path) -> Result<HttpAuth, String> {
-        let kind = self.kind.filter(|kind| !kind.is_empty()).unwrap_or_else(|| "Bearer".to_owned());
+        let kind = self.kind.as_deref().map(str::trim).filter(|kind| !kind.is_empty()).unwrap_or("Bearer");
         if kind.eq_ignore_ascii_case("basic") {
             return Err("authorization: type Basic is not allowed; use basic_auth instead".to_owned());
         }
-        if self.credentials.is_none() && self.credentials_file.is_none() {
-            return Err("authorization requires credentials or credentials_file".to_owned());
-        }
         let credentials =
             InlineOrFile::from_config("credentials", self.credentials, self.credentials_file, dir)?;
-        Ok(HttpAuth::Custom { kind, credentials: credentials.unwrap_or_default() })
+        Ok(HttpAuth::Custom { kind: kind.to_owned(), credentials: credentials.unwrap_or_default() })
     }
 }
 
@@ -250,7 +259,14 @@ mod tests {
         for (text, expected) in [
             ("sigv4: {}", "unknown field `sigv4`"),
             ("basic_auth: hunter2", "basic_auth"),
-            ("basic_auth: {password_ref: a}", "unknown field `password_ref`"),
+            ("basic_auth: {password_ref: a}", "replace _ref with _file"),
+            ("tls_config: {ca_ref: a}", "replace _ref with _file"),
+            (
+                "oauth2: {grant_type: jwt, client_certificate_key: hunter2, claims: {a: 1}}",
+                "credentials_file",
+            ),
+            ("proxy_connect_header: {X-Key: [hunter2]}", "requires proxy_url"),
+            ("proxy_url: 'http://a', proxy_connect_header: {'a b': [hunter2]}", "invalid character"),
             ("bearer_token: hunter2, oauth2: {client_id: a, token_url: 'http://a'}", "only one of"),
             ("oauth2: {client_id: a}", "oauth2: token_url"),
             ("tls_config: {max_version: TLS11}", "max_version \"TLS11\" is not supported"),
@@ -268,12 +284,31 @@ mod tests {
     }
 
     #[test]
+    fn null_and_empty_values_are_the_same_as_missing_ones() {
+        for (text, equivalent) in [
+            ("basic_auth: null, authorization: null, oauth2: null, tls_config: null, http_headers: null", ""),
+            ("bearer_token: '', bearer_token_file: '', follow_redirects: null, enable_http2: null", ""),
+            ("proxy_url: '', no_proxy: null, proxy_from_environment: null, proxy_connect_header: null", ""),
+            ("tls_config: {insecure_skip_verify: null, server_name: '', ca_file: '', key_ref: ''}", ""),
+            ("basic_auth: {username: null, password: '', password_ref: null}", "basic_auth: {}"),
+            ("authorization: {type: ' '}", "authorization: {type: Bearer, credentials: ''}"),
+            (
+                "oauth2: {client_id: a, token_url: 'http://a', client_secret_ref: '', scopes: null, iss: ''}",
+                "oauth2: {client_id: a, token_url: 'http://a'}",
+            ),
+        ] {
+            assert_eq!(parse(text).unwrap(), parse(equivalent).unwrap(), "{text}");
+        }
+    }
+
+    #[test]
     fn validation_reads_no_files_and_debug_output_hides_secrets() {
         for text in [
             "basic_auth: {username_file: missing, password: hunter2}",
             "tls_config: {ca_file: missing, cert_file: missing, key: hunter2, min_version: TLS10}",
             "oauth2: {client_id: a, client_secret: hunter2, token_url: 'https://a'}",
             "proxy_url: 'http://ann:hunter2@a', http_headers: {X-Key: {secrets: [hunter2]}}",
+            "proxy_from_environment: true, proxy_connect_header: {X-Key: [hunter2]}",
         ] {
             assert!(!format!("{:?}", parse(text).unwrap()).contains("hunter2"), "{text}");
         }

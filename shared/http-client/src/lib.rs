@@ -11,6 +11,7 @@
 mod client;
 mod config;
 mod error;
+mod https;
 mod oauth2;
 mod response;
 mod secret;
@@ -23,6 +24,6 @@ pub use config::{AuthorizationConfig, BasicAuthConfig, HeaderConfig, HttpClientC
 pub use error::HttpError;
 pub use oauth2::OAuth2Config;
 pub use response::{error_message, read_body};
-pub use secret::{InlineOrFile, Secret, redact_value};
+pub use secret::{InlineOrFile, Secret, SecretRef, redact_value};
 pub use settings::HttpSettings;
 pub use tls::{TlsConfig, TlsMaterial, TlsSettings};

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::{ACCEPT, HeaderValue};
-use reqwest::{Response, Url};
+use reqwest::{Method, Response, Url};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
-use crate::response::{error_message, read_body};
-use crate::secret::{InlineOrFile, Secret};
+use crate::response::read_body;
+use crate::secret::{InlineOrFile, Secret, SecretRef};
 use crate::tls::TlsConfig;
 use crate::transport::{ProxySettings, Transport, TransportSettings};
 
@@ -34,6 +34,7 @@ pub struct OAuth2Config {
     client_id: String,
     client_secret: Option<Secret>,
     client_secret_file: Option<PathBuf>,
+    client_secret_ref: SecretRef,
     grant_type: Option<String>,
     scopes: Vec<String>,
     token_url: String,
@@ -41,7 +42,17 @@ pub struct OAuth2Config {
     tls_config: TlsConfig,
     proxy_url: Option<Secret>,
     no_proxy: Option<String>,
-    proxy_from_environment: bool,
+    proxy_from_environment: Option<bool>,
+    proxy_connect_header: BTreeMap<String, Vec<Secret>>,
+    // The settings of the JWT bearer grant. They are parsed so that the error is about `grant_type`.
+    client_certificate_key: Option<Secret>,
+    client_certificate_key_file: Option<PathBuf>,
+    client_certificate_key_ref: SecretRef,
+    client_certificate_key_id: Option<String>,
+    signature_algorithm: Option<String>,
+    iss: Option<String>,
+    audience: Option<String>,
+    claims: BTreeMap<String, Value>,
 }
 
 /// A validated [`OAuth2Config`].
@@ -60,7 +71,10 @@ impl OAuth2Config {
         if let Some(grant) =
             self.grant_type.filter(|grant| !grant.is_empty() && grant != "client_credentials")
         {
-            return Err(format!("grant_type {grant:?} is not supported; use client_credentials"));
+            return Err(format!(
+                "grant_type {grant:?} is not supported; use client_credentials, or let another program write the \
+                 token to authorization.credentials_file"
+            ));
         }
         if self.client_id.is_empty() {
             return Err("client_id is required".to_owned());
@@ -80,7 +94,11 @@ impl OAuth2Config {
             client_secret: secret.unwrap_or_default(),
             token_url: token_url.ok_or("token_url must be an http or https URL")?,
             params,
-            transport: TransportSettings::new(self.tls_config.into_settings(dir)?, proxy),
+            transport: TransportSettings::new(
+                self.tls_config.into_settings(dir)?,
+                proxy,
+                self.proxy_connect_header,
+            )?,
         })
     }
 }
@@ -161,8 +179,7 @@ impl TokenSource {
 
     async fn send_request(&self, use_basic_auth: bool) -> Result<Response, String> {
         let OAuth2Settings { client_id, token_url, params, .. } = &self.settings;
-        let client = self.transport.client_for(token_url).await?;
-        let mut request = client.post(token_url.clone()).header(ACCEPT, "application/json");
+        let mut request = self.transport.request(Method::POST, token_url).header(ACCEPT, "application/json");
         let mut form: Vec<(&str, &str)> =
             params.iter().map(|(name, value)| (name.as_str(), value.0.as_str())).collect();
         if use_basic_auth {
@@ -172,6 +189,6 @@ impl TokenSource {
         } else {
             form.extend([("client_id", client_id.as_str()), ("client_secret", self.client_secret.as_str())]);
         }
-        request.form(&form).send().await.map_err(error_message)
+        self.transport.send(request.form(&form)).await
     }
 }

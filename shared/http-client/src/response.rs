@@ -1,8 +1,10 @@
 //! Reads response bodies and describes failed requests.
 
 use std::error::Error;
+use std::io;
 
 use reqwest::Response;
+use rustls::{AlertDescription, CertificateError};
 
 use crate::error::HttpError;
 
@@ -16,12 +18,13 @@ const MAX_REASON_CHARS: usize = 200;
 #[must_use]
 pub fn error_message(error: reqwest::Error) -> String {
     let error = error.without_url();
+    let reason = error.source().filter(|_| error.is_connect()).and_then(|client_error| client_error.source());
+    describe_causes(reason.unwrap_or(&error))
+}
+
+/// Formats an error with its chain of causes, followed by the remedy if it is a common TLS failure.
+pub(crate) fn describe_causes(error: &(dyn Error + 'static)) -> String {
     let (mut text, mut cause) = (error.to_string(), error.source());
-    if error.is_connect()
-        && let Some(reason) = cause.and_then(|client_error| client_error.source())
-    {
-        (text, cause) = (reason.to_string(), reason.source());
-    }
     while let Some(inner) = cause {
         let inner_text = inner.to_string();
         if !text.contains(&inner_text) {
@@ -29,7 +32,47 @@ pub fn error_message(error: reqwest::Error) -> String {
         }
         cause = inner.source();
     }
-    text
+
+    match find_tls_error(error).and_then(tls_remedy) {
+        Some(remedy) => format!("{text}; {remedy}"),
+        None => text,
+    }
+}
+
+fn find_tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
+    // The source of an I/O error skips the error that it wraps.
+    if let Some(wrapped) = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        return find_tls_error(wrapped);
+    }
+    error.downcast_ref::<rustls::Error>().or_else(|| find_tls_error(error.source()?))
+}
+
+fn tls_remedy(error: &rustls::Error) -> Option<&'static str> {
+    use rustls::Error::{AlertReceived, InvalidCertificate};
+
+    Some(match error {
+        InvalidCertificate(CertificateError::UnknownIssuer) => {
+            "set tls_config.ca_file to the certificate's CA"
+        }
+        InvalidCertificate(CertificateError::NotValidForNameContext { .. }) => {
+            "set tls_config.server_name to one of the certificate's subject alternative names"
+        }
+        InvalidCertificate(CertificateError::Other(_)) => {
+            "the server's certificate must be X.509 version 3, and one with CA:TRUE must itself be in \
+             tls_config.ca_file"
+        }
+        InvalidCertificate(
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => {
+            "add the server's own certificate to tls_config.ca_file, or use a CA with an RSA, P-256 or P-384 key"
+        }
+        AlertReceived(AlertDescription::HandshakeFailure) => {
+            "the server may require a client certificate, or have an unsupported key such as P-521; give it an \
+             RSA, P-256, P-384 or Ed25519 key"
+        }
+        _ => return None,
+    })
 }
 
 /// Reads the body of a response, without decompressing it.

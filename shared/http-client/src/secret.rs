@@ -3,7 +3,7 @@
 use std::fmt::{self, Debug, Formatter};
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de};
 use tricord_runtime::blocking;
 
 use crate::error::HttpError;
@@ -24,6 +24,21 @@ impl Debug for Secret {
 impl From<String> for Secret {
     fn from(text: String) -> Self {
         Self(text)
+    }
+}
+
+/// A setting such as `password_ref`, which names a secret in a secret manager. Only an empty value is accepted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SecretRef;
+
+impl<'de> Deserialize<'de> for SecretRef {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if Option::<String>::deserialize(deserializer)?.is_some_and(|name| !name.is_empty()) {
+            return Err(de::Error::custom(
+                "secret managers are not supported; put the secret in a file, and replace _ref with _file",
+            ));
+        }
+        Ok(Self)
     }
 }
 

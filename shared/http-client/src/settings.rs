@@ -90,7 +90,7 @@ impl HttpSettings {
     }
 }
 
-fn sensitive_header(name: &str, text: &str) -> Result<HeaderValue, String> {
+pub(crate) fn sensitive_header(name: &str, text: &str) -> Result<HeaderValue, String> {
     let mut value = HeaderValue::from_str(text)
         .map_err(|_| format!("the {name} header contains a line break or another invalid character"))?;
     value.set_sensitive(true);

@@ -1,28 +1,25 @@
 //! The `tls_config` section: certificates, protocol versions and the expected server name.
 
+#[cfg(test)]
+mod tests;
+mod verifier;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use reqwest::tls::Version;
-use reqwest::{Certificate, ClientBuilder, Identity};
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::ClientConfig;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use serde::Deserialize;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use serde::{Deserialize, Deserializer};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
+use self::verifier::{NoVerifier, ServerVerifier};
 use crate::error::HttpError;
-use crate::response::error_message;
-use crate::secret::{InlineOrFile, Secret};
-
-/// The locations of the system's CA bundle on Debian, Red Hat, SUSE, and Alpine or macOS.
-const SYSTEM_BUNDLES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
+use crate::secret::{InlineOrFile, Secret, SecretRef};
 
 /// The `tls_config` section before validation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -32,22 +29,33 @@ pub struct TlsConfig {
     pub ca: Option<Secret>,
     /// A file with the CA certificates.
     pub ca_file: Option<PathBuf>,
+    /// Not supported.
+    pub ca_ref: SecretRef,
     /// The client certificate, in PEM format.
     pub cert: Option<Secret>,
     /// A file with the client certificate.
     pub cert_file: Option<PathBuf>,
+    /// Not supported.
+    pub cert_ref: SecretRef,
     /// The key of the client certificate, in PEM format.
     pub key: Option<Secret>,
     /// A file with the key.
     pub key_file: Option<PathBuf>,
-    /// The name that the server's certificate must have, instead of the URL's host. It is not sent as SNI.
+    /// Not supported.
+    pub key_ref: SecretRef,
+    /// The name that is sent as SNI and that the server's certificate must have, instead of the URL's host.
     pub server_name: Option<String>,
     /// Whether to accept any server certificate.
+    #[serde(deserialize_with = "deserialize_nullable_bool")]
     pub insecure_skip_verify: bool,
     /// `TLS10`, `TLS11`, `TLS12` or `TLS13`. Versions before TLS 1.2 are never negotiated.
     pub min_version: Option<String>,
     /// `TLS12` or `TLS13`.
     pub max_version: Option<String>,
+}
+
+fn deserialize_nullable_bool<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    Option::<bool>::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// A validated [`TlsConfig`].
@@ -56,7 +64,7 @@ pub struct TlsSettings {
     ca: Option<InlineOrFile>,
     /// The client certificate and its key.
     identity: Option<(InlineOrFile, InlineOrFile)>,
-    server_name: Option<ServerName<'static>>,
+    pub(crate) server_name: Option<ServerName<'static>>,
     insecure_skip_verify: bool,
     min_version: Version,
     max_version: Version,
@@ -103,13 +111,16 @@ impl TlsConfig {
                 ));
             }
         };
-        let server_name = self.server_name.filter(|name| !name.is_empty() && !self.insecure_skip_verify);
-        let server_name = server_name.map(ServerName::try_from).transpose();
+        let server_name = match self.server_name.filter(|name| !name.is_empty()).map(ServerName::try_from) {
+            Some(Err(_)) if !self.insecure_skip_verify => {
+                return Err(HttpError("tls_config: server_name is not a DNS name or IP address".to_owned()));
+            }
+            parsed => parsed.and_then(Result::ok),
+        };
         Ok(TlsSettings {
             ca: InlineOrFile::from_config("ca", self.ca, self.ca_file, dir)?,
             identity,
-            server_name: server_name
-                .map_err(|_| "tls_config: server_name is not a DNS name or IP address".to_owned())?,
+            server_name,
             insecure_skip_verify: self.insecure_skip_verify,
             min_version,
             max_version,
@@ -140,63 +151,26 @@ impl TlsSettings {
         Ok(TlsMaterial { ca: self.ca.as_ref().map(InlineOrFile::read).transpose()?, identity })
     }
 
-    /// Applies the settings to `builder`. Without a configured CA, the client trusts the system's root
-    /// certificates if `use_system_roots` is set, and no certificates otherwise.
-    pub(crate) fn configure(
+    /// Builds the TLS configuration, using blocking I/O. Without a configured CA, the client trusts the system's
+    /// root certificates if `use_system_roots` is set, and no certificates otherwise.
+    pub(crate) fn build_config(
         &self,
-        mut builder: ClientBuilder,
         material: &TlsMaterial,
         use_system_roots: bool,
-        enable_http2: bool,
-    ) -> Result<ClientBuilder, String> {
-        if let Some(name) = self.server_name.as_ref().filter(|_| material.ca.is_some() || use_system_roots) {
-            let mut config = self.build_rustls_config(name, material)?;
-            if enable_http2 {
-                config.alpn_protocols.push(b"h2".to_vec());
-            }
-            config.alpn_protocols.push(b"http/1.1".to_vec());
-            return Ok(builder.tls_backend_preconfigured(config));
-        }
-        if let Some(ca) = &material.ca {
-            let parsed = Certificate::from_pem_bundle(ca.as_bytes());
-            let certificates = parsed.map_err(|error| format!("tls_config: ca: {}", error_message(error)))?;
-            if certificates.is_empty() {
-                return Err("tls_config: ca: no certificate found".to_owned());
-            }
-            builder = builder.tls_certs_only(certificates);
-        } else if !use_system_roots {
-            builder = builder.tls_certs_only([]);
-        }
-        if let Some(identity_pem) = &material.identity {
-            let identity = Identity::from_pem(identity_pem.as_bytes());
-            builder = builder.identity(
-                identity.map_err(|error| format!("tls_config: cert and key: {}", error_message(error)))?,
-            );
-        }
-        Ok(builder
-            .tls_danger_accept_invalid_certs(self.insecure_skip_verify)
-            .tls_version_min(self.min_version)
-            .tls_version_max(self.max_version))
-    }
-
-    /// Builds a TLS configuration that verifies `name`, which reqwest's own options cannot do.
-    fn build_rustls_config(
-        &self,
-        name: &ServerName<'static>,
-        material: &TlsMaterial,
     ) -> Result<ClientConfig, String> {
-        let bundle = match &material.ca {
-            Some(ca) => ca.clone(),
-            None => read_system_bundle()?,
+        let trusted = match &material.ca {
+            Some(pem) => parse_certificates(pem).ok_or("tls_config: ca: no certificate found")?,
+            None if use_system_roots => load_system_roots()?,
+            None => Vec::new(),
         };
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(
-            CertificateDer::pem_slice_iter(bundle.as_bytes()).map_while(Result::ok),
-        );
         let provider = Arc::new(tricord_auth::crypto_provider());
-        let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
-            .build()
-            .map_err(|_| "tls_config: ca: no certificate found")?;
+        let algorithms = provider.signature_verification_algorithms;
+        let verifier: Arc<dyn ServerCertVerifier> = if self.insecure_skip_verify {
+            Arc::new(NoVerifier(algorithms))
+        } else {
+            Arc::new(ServerVerifier::new(trusted, algorithms))
+        };
+
         let mut versions = Vec::new();
         if self.max_version == Version::TLS_1_3 {
             versions.push(&rustls::version::TLS13);
@@ -204,68 +178,45 @@ impl TlsSettings {
         if self.min_version == Version::TLS_1_2 {
             versions.push(&rustls::version::TLS12);
         }
-        let builder = ClientConfig::builder_with_provider(provider)
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&versions)
             .map_err(|error| format!("tls_config: {error}"))?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(FixedNameVerifier { inner, name: name.clone() }));
+            .with_custom_certificate_verifier(verifier);
+
         let Some(pem) = &material.identity else { return Ok(builder.with_no_client_auth()) };
-        let chain = CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok).collect();
-        let key = PrivateKeyDer::from_pem_slice(pem.as_bytes());
-        let key = key.map_err(|_| "tls_config: cert and key: no private key found")?;
-        builder
-            .with_client_auth_cert(chain, key)
-            .map_err(|error| format!("tls_config: cert and key: {error}"))
+        let identity =
+            parse_identity(pem, &provider).map_err(|error| format!("tls_config: cert and key: {error}"))?;
+        Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
     }
 }
 
-fn read_system_bundle() -> Result<String, String> {
-    let configured = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let path =
-        configured.or_else(|| SYSTEM_BUNDLES.into_iter().map(PathBuf::from).find(|path| path.exists()));
-    InlineOrFile::File(path.ok_or("tls_config: no system root certificates found; set ca_file")?)
-        .read()
-        .map_err(|error| error.0)
+/// Returns the certificates in `pem`, or `None` if it has none.
+fn parse_certificates(pem: &str) -> Option<Vec<CertificateDer<'static>>> {
+    let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok).collect();
+    (!certificates.is_empty()).then_some(certificates)
 }
 
-/// Verifies that a certificate is valid for `name`, whichever host the client connects to.
-#[derive(Debug)]
-struct FixedNameVerifier {
-    inner: Arc<WebPkiServerVerifier>,
-    name: ServerName<'static>,
+fn load_system_roots() -> Result<Vec<CertificateDer<'static>>, &'static str> {
+    let certificates = rustls_native_certs::load_native_certs().certs;
+    if certificates.is_empty() {
+        return Err("tls_config: no system root certificates found; set ca_file");
+    }
+    Ok(certificates)
 }
 
-impl ServerCertVerifier for FixedNameVerifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _host: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        self.inner.verify_server_cert(end_entity, intermediates, &self.name, ocsp_response, now)
-    }
+/// Parses a client certificate and its key, and checks that they match. rustls' own check rejects X.509
+/// version 1, which `openssl x509 -req` creates and many servers accept.
+fn parse_identity(pem: &str, provider: &CryptoProvider) -> Result<CertifiedKey, &'static str> {
+    let chain = parse_certificates(pem).ok_or("no certificate found")?;
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| "no private key found")?;
+    let key = provider.key_provider.load_private_key(key).map_err(|_| {
+        "the key is invalid or unsupported; use an RSA key of 2048 to 4096 bits, or a P-256, P-384 or Ed25519 key"
+    })?;
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.inner.verify_tls12_signature(message, certificate, signature)
+    let (_, certificate) = X509Certificate::from_der(&chain[0]).map_err(|_| "the certificate is invalid")?;
+    if key.public_key().is_some_and(|public_key| public_key[..] != *certificate.public_key().raw) {
+        return Err("the key does not belong to the certificate");
     }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.inner.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.supported_verify_schemes()
-    }
+    Ok(CertifiedKey::new(chain.clone(), key))
 }

@@ -1,17 +1,23 @@
 //! Connection pools, with their proxy and TLS settings.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper_util::client::proxy::matcher::Matcher;
+use reqwest::header::{HeaderName, HeaderValue};
 use reqwest::redirect::Policy;
-use reqwest::{Client, NoProxy, Proxy, Url};
+use reqwest::{Client, Method, NoProxy, Proxy, RequestBuilder, Response, Url};
 use tokio::sync::OnceCell;
 use tricord_runtime::blocking;
 
+use crate::https::HttpsClient;
 use crate::response::error_message;
 use crate::secret::Secret;
+use crate::settings::sensitive_header;
 use crate::tls::{TlsMaterial, TlsSettings};
 
+pub(crate) const USER_AGENT: &str = concat!("tricord/", env!("CARGO_PKG_VERSION"));
 /// Longer than common scrape intervals, so that scrapes reuse their connections.
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -26,8 +32,9 @@ impl ProxySettings {
     pub(crate) fn from_config(
         url: Option<Secret>,
         no_proxy: Option<String>,
-        from_environment: bool,
+        from_environment: Option<bool>,
     ) -> Result<Self, String> {
+        let from_environment = from_environment.unwrap_or(false);
         let no_proxy = no_proxy.unwrap_or_default();
         match url.filter(|url| !url.0.is_empty()) {
             None if !no_proxy.is_empty() => Err("no_proxy requires proxy_url".to_owned()),
@@ -38,8 +45,19 @@ impl ProxySettings {
             }
             Some(url) => {
                 let url = Url::parse(&url.0).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-                let url = url.ok_or("proxy_url must be an http or https URL")?;
+                let url = url.ok_or("proxy_url must be an http or https URL; SOCKS is not supported")?;
                 Ok(Self::Fixed { url: Secret(url.to_string()), no_proxy })
+            }
+        }
+    }
+
+    /// Returns the matcher that selects the proxy for a URL.
+    pub(crate) fn matcher(&self) -> Matcher {
+        match self {
+            Self::Direct => Matcher::builder().build(),
+            Self::Environment => Matcher::from_env(),
+            Self::Fixed { url, no_proxy } => {
+                Matcher::builder().all(url.0.clone()).no(no_proxy.clone()).build()
             }
         }
     }
@@ -60,21 +78,47 @@ impl ProxySettings {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TransportSettings {
     pub(crate) tls: TlsSettings,
-    proxy: ProxySettings,
+    pub(crate) proxy: ProxySettings,
+    /// The headers of the CONNECT request that opens a tunnel through the proxy.
+    pub(crate) connect_headers: Vec<(HeaderName, HeaderValue)>,
     pub(crate) enable_http2: bool,
     pub(crate) idle_timeout: Duration,
 }
 
 impl TransportSettings {
-    pub(crate) fn new(tls: TlsSettings, proxy: ProxySettings) -> Self {
-        Self { tls, proxy, enable_http2: false, idle_timeout: DEFAULT_IDLE_TIMEOUT }
+    pub(crate) fn new(
+        tls: TlsSettings,
+        proxy: ProxySettings,
+        proxy_connect_header: BTreeMap<String, Vec<Secret>>,
+    ) -> Result<Self, String> {
+        let mut connect_headers = Vec::new();
+        for (name, values) in proxy_connect_header {
+            let name = HeaderName::from_bytes(name.as_bytes())
+                .map_err(|_| "proxy_connect_header: a header name contains an invalid character")?;
+            for value in values {
+                connect_headers.push((name.clone(), sensitive_header(name.as_str(), &value.0)?));
+            }
+        }
+        if proxy == ProxySettings::Direct && !connect_headers.is_empty() {
+            return Err("proxy_connect_header requires proxy_url or proxy_from_environment".to_owned());
+        }
+
+        Ok(Self { tls, proxy, connect_headers, enable_http2: false, idle_timeout: DEFAULT_IDLE_TIMEOUT })
     }
 
-    fn build_client(&self, material: &TlsMaterial, use_system_roots: bool) -> Result<Client, String> {
-        // reqwest requires a default provider. This fails harmlessly if the process already has one.
-        let _ = tricord_auth::crypto_provider().install_default();
+    fn build_clients(&self, material: &TlsMaterial, use_system_roots: bool) -> Result<Clients, String> {
+        let mut tls = self.tls.build_config(material, use_system_roots)?;
+        if self.enable_http2 {
+            tls.alpn_protocols.push(b"h2".to_vec());
+        }
+        tls.alpn_protocols.push(b"http/1.1".to_vec());
+
+        let needs_https_client = self.tls.server_name.is_some() || !self.connect_headers.is_empty();
+        let https = needs_https_client.then(|| HttpsClient::new(self, tls.clone()));
+
         let mut builder = Client::builder()
-            .user_agent(concat!("tricord/", env!("CARGO_PKG_VERSION")))
+            .tls_backend_preconfigured(tls)
+            .user_agent(USER_AGENT)
             .pool_idle_timeout(self.idle_timeout)
             // `HttpClient` follows redirects. reqwest would forward configured headers to other hosts, and turn
             // a POST into a GET, which succeeds without delivering the body.
@@ -90,11 +134,15 @@ impl TransportSettings {
                 builder.proxy(proxy.no_proxy(NoProxy::from_string(no_proxy)))
             }
         };
-        self.tls
-            .configure(builder, material, use_system_roots, self.enable_http2)?
-            .build()
-            .map_err(error_message)
+        Ok(Clients { general: builder.build().map_err(error_message)?, https })
     }
+}
+
+/// The clients for one set of trusted certificates.
+struct Clients {
+    general: Client,
+    /// Sends the HTTPS requests if reqwest cannot apply the settings.
+    https: Option<HttpsClient>,
 }
 
 /// The connection pools for one version of the certificates.
@@ -102,11 +150,11 @@ pub(crate) struct Transport {
     settings: TransportSettings,
     material: TlsMaterial,
     has_tls_proxy: bool,
-    /// A client without the system's root certificates, which are slow to load and missing from minimal
+    /// Clients without the system's root certificates, which are slow to load and missing from minimal
     /// container images.
-    client: Client,
-    /// A client with the system's root certificates, built for the first request that needs them.
-    system_roots_client: OnceCell<Client>,
+    clients: Clients,
+    /// Clients with the system's root certificates, built for the first request that needs them.
+    system_roots_clients: OnceCell<Clients>,
 }
 
 impl Transport {
@@ -121,8 +169,8 @@ impl Transport {
             return Ok(Arc::clone(previous));
         }
         Ok(Arc::new(Self {
-            client: settings.build_client(&material, false)?,
-            system_roots_client: OnceCell::new(),
+            clients: settings.build_clients(&material, false)?,
+            system_roots_clients: OnceCell::new(),
             has_tls_proxy: settings.proxy.uses_tls(),
             settings: settings.clone(),
             material,
@@ -132,19 +180,33 @@ impl Transport {
     /// Checks that the system's root certificates can be loaded, if HTTPS requests need them.
     pub(crate) fn check_system_roots(&self) -> Result<(), String> {
         if self.settings.tls.needs_system_roots() {
-            self.settings.build_client(&self.material, true)?;
+            self.settings.build_clients(&self.material, true)?;
         }
         Ok(())
     }
 
-    /// Returns the client for a request to `url`.
-    pub(crate) async fn client_for(self: &Arc<Self>, url: &Url) -> Result<Client, String> {
-        let uses_tls = url.scheme() == "https" || self.has_tls_proxy;
-        if !uses_tls || !self.settings.tls.needs_system_roots() {
-            return Ok(self.client.clone());
+    /// Starts a request, which the caller passes to [`Transport::send`].
+    pub(crate) fn request(&self, method: Method, url: &Url) -> RequestBuilder {
+        self.clients.general.request(method, url.clone())
+    }
+
+    /// Sends a request with the client that its URL needs.
+    pub(crate) async fn send(self: &Arc<Self>, request: RequestBuilder) -> Result<Response, String> {
+        let request = request.build().map_err(error_message)?;
+        let is_https = request.url().scheme() == "https";
+
+        let uses_tls = is_https || self.has_tls_proxy;
+        let clients = if uses_tls && self.settings.tls.needs_system_roots() {
+            let transport = Arc::clone(self);
+            let build = move || blocking(move || transport.settings.build_clients(&transport.material, true));
+            self.system_roots_clients.get_or_try_init(build).await?
+        } else {
+            &self.clients
+        };
+
+        match &clients.https {
+            Some(client) if is_https => client.execute(request).await,
+            _ => clients.general.execute(request).await.map_err(error_message),
         }
-        let transport = Arc::clone(self);
-        let build = move || blocking(move || transport.settings.build_client(&transport.material, true));
-        self.system_roots_client.get_or_try_init(build).await.cloned()
     }
 }

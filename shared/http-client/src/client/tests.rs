@@ -7,12 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::{any, post};
-use rustls::pki_types::PrivateKeyDer;
-use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
-use tokio_rustls::TlsAcceptor;
 
 use super::*;
 use crate::{HttpClientConfig, read_body};
@@ -153,63 +148,4 @@ async fn oauth2_token_is_cached_until_it_expires() {
     }
     let error = fetch(&oauth2("client_secret: wrong"), &url).await.unwrap_err();
     assert_eq!(error, "oauth2: cannot fetch a token: server responded with 401 Unauthorized");
-}
-
-/// Starts a TLS 1.3 server for `node.test` that requires a client certificate. Writes the certificates to `dir`.
-async fn serve_tls(dir: &Path) -> String {
-    let [server, user] = ["node.test", "user.test"].map(|name| {
-        let pair = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
-        fs::write(dir.join(format!("{name}.crt")), pair.cert.pem()).unwrap();
-        fs::write(dir.join(format!("{name}.key")), pair.signing_key.serialize_pem()).unwrap();
-        pair
-    });
-    let provider = Arc::new(tricord_auth::crypto_provider());
-    let mut roots = RootCertStore::empty();
-    roots.add(user.cert.der().clone()).unwrap();
-    let key = PrivateKeyDer::Pkcs8(server.signing_key.serialize_der().into());
-    let config = ServerConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .unwrap()
-        .with_client_cert_verifier(
-            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap(),
-        )
-        .with_single_cert(vec![server.cert.der().clone()], key)
-        .unwrap();
-    let acceptor = TlsAcceptor::from(Arc::new(config));
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("https://{}", listener.local_addr().unwrap());
-    tokio::spawn(async move {
-        while let Ok((socket, _)) = listener.accept().await {
-            let Ok(mut stream) = acceptor.accept(socket).await else { continue };
-            let mut request = [0; 4096];
-            if stream.read(&mut request).await.is_ok_and(|length| length > 0) {
-                let _ = stream
-                    .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\nok")
-                    .await;
-                let _ = stream.shutdown().await;
-            }
-        }
-    });
-    url
-}
-
-#[tokio::test]
-async fn tls_checks_the_ca_the_server_name_and_the_version() {
-    let dir = tempfile::tempdir().unwrap();
-    let url = serve_tls(dir.path()).await;
-    let identity = "cert_file: user.test.crt, key_file: user.test.key";
-    for (text, is_accepted) in [
-        (format!("{identity}, ca_file: node.test.crt, server_name: node.test, min_version: TLS10"), true),
-        (format!("{identity}, insecure_skip_verify: true, server_name: other.test"), true),
-        (format!("{identity}, ca_file: node.test.crt, server_name: other.test"), false),
-        (format!("{identity}, ca_file: node.test.crt"), false),
-        (format!("{identity}, ca_file: user.test.crt, server_name: node.test"), false),
-        (format!("{identity}, server_name: node.test"), false),
-        (format!("{identity}, ca_file: node.test.crt, server_name: node.test, max_version: TLS12"), false),
-        (format!("{identity}, insecure_skip_verify: true, max_version: TLS12"), false),
-        ("ca_file: node.test.crt, server_name: node.test".to_owned(), false),
-    ] {
-        let result = fetch(&client(&format!("tls_config: {{{text}}}"), dir.path()), &url).await;
-        assert_eq!(result.is_ok(), is_accepted, "{text}: {result:?}");
-    }
 }
