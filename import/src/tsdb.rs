@@ -5,22 +5,23 @@
 //! are aligned to their length, so a chunk is normally decoded once.
 
 mod block;
+mod external_labels;
 mod file;
 mod index;
 mod meta;
+mod selection;
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use self::block::BlockReader;
 use self::meta::BlockMeta;
 use crate::batcher::{RequestBatcher, SourcePosition};
 use crate::error::Error;
+use crate::filter::SeriesFilter;
 
-/// Length of a ULID, which is the name of a block's directory.
-const ULID_LEN: usize = 26;
-
-/// The blocks of a data directory or snapshot, or a single block.
+/// The blocks of a data directory, a snapshot or a copy of a Thanos bucket, or a single block.
 #[derive(Debug)]
 pub struct TsdbSource {
     /// Sorted by start time and ID. [`SourcePosition::block`] is an index into this list.
@@ -39,29 +40,16 @@ struct BlockPlan<'a> {
 }
 
 impl TsdbSource {
-    /// Reads the metadata of the blocks in `dir`.
+    /// Reads the metadata of the blocks in `dir`, and keeps the blocks that may have series for `filter`.
     ///
     /// # Errors
-    /// If `dir` has no blocks, or a block's `meta.json` is unreadable.
-    pub fn open(dir: &Path) -> Result<Self, Error> {
-        let (mut blocks, mut warnings) = (Vec::new(), Vec::new());
-        for path in find_blocks(dir).map_err(|error| error.at(dir.display()))? {
-            let meta = BlockMeta::read(&path)?;
-            if meta.is_downsampled() {
-                warnings.push(format!("skipping block {}, which Thanos has downsampled", meta.ulid));
-            } else {
-                blocks.push(meta);
-            }
-        }
-        // The inputs of a compaction remain for a short time, and may contain samples that it deleted.
-        let obsolete: Vec<String> = blocks.iter().flat_map(BlockMeta::obsolete_ids).collect();
-        blocks.retain(|block| !obsolete.contains(&block.ulid));
+    /// If `dir` has no such blocks, a block's `meta.json` is unreadable, or `filter` replaces an external label
+    /// that differs between blocks.
+    pub fn open(dir: &Path, filter: &SeriesFilter) -> Result<Self, Error> {
+        let mut warnings = Vec::new();
+        let mut blocks = selection::select_blocks(dir, filter, &mut warnings)?;
         blocks.sort_by(|a, b| (a.min_time, &a.ulid).cmp(&(b.min_time, &b.ulid)));
-        if blocks.iter().any(BlockMeta::has_external_labels) {
-            warnings.push(
-                "external labels in Thanos block metadata are not imported; add them with --label".into(),
-            );
-        }
+
         if dir.join("wal").is_dir() {
             warnings.push(
                 "the head and the WAL, which hold up to three hours of the newest samples, are not imported; to \
@@ -80,7 +68,7 @@ impl TsdbSource {
         Ok(Self { blocks, warnings })
     }
 
-    /// Returns descriptions of the data that will not be imported.
+    /// Returns descriptions of the data that will be skipped or merged.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
@@ -98,10 +86,15 @@ impl TsdbSource {
         self.blocks.first().map_or(0, |block| block.min_time)
     }
 
-    /// Returns the highest number of series in one block.
+    /// Returns the highest number of series in one block, summed over the sets of external labels.
     #[must_use]
     pub fn max_block_series(&self) -> u64 {
-        self.blocks.iter().map(|block| block.stats.num_series).max().unwrap_or(0)
+        let mut maxima = BTreeMap::new();
+        for block in &self.blocks {
+            let maximum = maxima.entry(&block.external_labels).or_insert(0);
+            *maximum = block.stats.num_series.max(*maximum);
+        }
+        maxima.into_values().fold(0, u64::saturating_add)
     }
 
     /// Reads the samples in `range`, starting at the batcher's position, in slices of `slice_len_ms`.
@@ -190,7 +183,7 @@ impl BlockPlan<'_> {
         batcher.set_time_range(range.clone());
         let count = reader.series_count();
         for series in first_series..count {
-            reader.read_series(series, range, batcher)?;
+            reader.read_series(series, range, &self.meta.external_labels, batcher)?;
             batcher.advance(position(series + 1, count))?;
         }
         Ok(())
@@ -199,20 +192,4 @@ impl BlockPlan<'_> {
 
 fn slice_count(slices: &RangeInclusive<i64>) -> f64 {
     slices.end().abs_diff(*slices.start()) as f64 + 1.0
-}
-
-fn find_blocks(dir: &Path) -> Result<Vec<PathBuf>, Error> {
-    if dir.join("meta.json").exists() {
-        return Ok(vec![dir.to_owned()]);
-    }
-    let mut blocks = Vec::new();
-    for entry in std::fs::read_dir(dir)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        let name = name.as_encoded_bytes();
-        if name.len() == ULID_LEN && name.iter().all(u8::is_ascii_alphanumeric) && entry.path().is_dir() {
-            blocks.push(entry.path());
-        }
-    }
-    Ok(blocks)
 }

@@ -142,7 +142,40 @@ async fn killed_and_resumed_import_equals_promtool_dump() -> Result<()> {
     assert_eq!(stored(&server, "default").await?, expected);
 
     check_options(&server, dir, start_ms).await?;
+    check_thanos_bucket(&server, dir, &expected).await?;
     check_corrupt_blocks(&server, dir).await
+}
+
+/// Imports two copies of the blocks in `dir/data`, which differ only in an external label.
+async fn check_thanos_bucket(server: &SingleProcess, dir: &Path, samples: &FloatSamples) -> Result<()> {
+    let entries = std::fs::read_dir(dir.join("data"))?.flatten().map(|entry| entry.path());
+    let blocks: Vec<_> = entries.filter(|path| path.join("index").exists()).collect();
+    let mut expected = FloatSamples::new();
+
+    for site in ["eu", "us"] {
+        for (index, block) in blocks.iter().enumerate() {
+            let copy = dir.join(format!("bucket/{site}{index:024}"));
+            std::fs::create_dir_all(copy.join("chunks"))?;
+            for name in ["index", "chunks/000001"] {
+                std::fs::copy(block.join(name), copy.join(name))?;
+            }
+            let mut meta: serde_json::Value =
+                serde_json::from_slice(&std::fs::read(block.join("meta.json"))?)?;
+            meta["thanos"] = serde_json::json!({"labels": {"site": site}});
+            std::fs::write(copy.join("meta.json"), meta.to_string())?;
+        }
+        for (labels, values) in samples {
+            expected.insert(labels.replace('}', &format!(", site=\"{site}\"}}")), values.clone());
+        }
+    }
+
+    check_import(server, dir, "tsdb bucket --tenant sites", true, "19200 samples imported").await?;
+    assert_eq!(stored(server, "sites").await?, expected);
+
+    let args = "tsdb bucket --tenant one --match {site=\"us\"} --drop-label site";
+    check_import(server, dir, args, true, "9600 samples imported").await?;
+    assert_eq!(stored(server, "one").await?, *samples);
+    Ok(())
 }
 
 async fn check_options(server: &SingleProcess, dir: &Path, start_ms: i64) -> Result<()> {

@@ -8,6 +8,7 @@ use tricord_model::FloatHistogram;
 use tricord_model::codec::Reader;
 use tricord_remote_read::chunk::{self, SampleSink};
 
+use super::external_labels::ExternalLabels;
 use super::file::BufferedFile;
 use super::index::IndexReader;
 use crate::batcher::RequestBatcher;
@@ -55,11 +56,12 @@ impl BlockReader {
         &mut self,
         index: usize,
         range: &RangeInclusive<i64>,
+        external_labels: &ExternalLabels,
         batcher: &mut RequestBatcher,
     ) -> Result<(), Error> {
         let series = self.index.read_series(index, range).map_err(|error| error.at("index"))?;
         let Some(&last) = series.chunks.last() else { return Ok(()) };
-        if !batcher.begin_series(&series.labels) {
+        if !external_labels.with_series(&series.labels, |labels| batcher.begin_series(labels)) {
             return Ok(());
         }
         let deleted = self.tombstones.get(&series.id).map(Vec::as_slice).unwrap_or_default();

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
+use super::external_labels::ExternalLabels;
 use crate::error::Error;
 
 const MAX_FILE_BYTES: u64 = 16 << 20;
@@ -16,6 +17,8 @@ const MAX_DURATION_MS: u64 = 100 * 365 * 86_400_000;
 pub(super) struct BlockMeta {
     #[serde(skip)]
     pub(super) dir: PathBuf,
+    #[serde(skip)]
+    pub(super) external_labels: ExternalLabels,
     pub(super) ulid: String,
     pub(super) min_time: i64,
     /// Exclusive.
@@ -75,15 +78,19 @@ impl BlockMeta {
         if meta.max_time < meta.min_time || meta.max_time.abs_diff(meta.min_time) > MAX_DURATION_MS {
             return Err(Error::corrupt("invalid time range").at(path.display()));
         }
-        Ok(Self { dir: dir.to_owned(), ..meta })
+        let external_labels = ExternalLabels::new(meta.thanos.labels.clone().unwrap_or_default());
+        Ok(Self { dir: dir.to_owned(), external_labels, ..meta })
     }
 
     pub(super) fn is_downsampled(&self) -> bool {
         self.thanos.downsample.resolution != 0
     }
 
-    pub(super) fn has_external_labels(&self) -> bool {
-        self.thanos.labels.as_ref().is_some_and(|labels| !labels.is_empty())
+    /// Returns whether both blocks have the same external labels and share some of their time range.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        let start_ms = self.min_time.max(other.min_time);
+        let end_ms = self.max_time.min(other.max_time);
+        start_ms < end_ms && self.external_labels == other.external_labels
     }
 
     /// Returns the IDs of the blocks that Prometheus would delete because of this metadata.

@@ -37,9 +37,9 @@ pub(crate) struct ImportArguments {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ImportCommand {
-    /// Imports Prometheus TSDB blocks
+    /// Imports Prometheus or Thanos TSDB blocks
     Tsdb {
-        /// A data directory, a snapshot or one block
+        /// A data directory, a snapshot, a copy of a Thanos bucket or one block
         dir: PathBuf,
         #[command(flatten)]
         options: ImportOptions,

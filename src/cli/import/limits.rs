@@ -57,7 +57,7 @@ impl ServerLimits {
         }
         if *max_series > 0 && source_series.is_none_or(|series| active.saturating_add(series) > *max_series) {
             let source =
-                source_series.map(|series| format!(", and a block has {series}")).unwrap_or_default();
+                source_series.map(|series| format!(", and the blocks have {series}")).unwrap_or_default();
             print_message(&format!(
                 "the tenant has {active} of at most {max_series} active series{source}; series over the limit \
                  are rejected, and `tricord tenant limits` raises it"

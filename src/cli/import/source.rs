@@ -53,7 +53,7 @@ impl ImportSource {
         let source = match command {
             ImportCommand::Tsdb { dir, .. } => {
                 let dir = dir.canonicalize().with_context(|| format!("cannot open {}", dir.display()))?;
-                let blocks = TsdbSource::open(&dir)?;
+                let blocks = TsdbSource::open(&dir, filter)?;
                 blocks.warnings().iter().for_each(|warning| print_message(warning));
                 Self::Tsdb { dir, blocks }
             }
