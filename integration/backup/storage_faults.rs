@@ -50,7 +50,7 @@ impl MockBucket {
     fn next_fault(&mut self, method: &Method, key: &str) -> Option<InjectedFault> {
         let operation = match method.as_str() {
             "GET" if key.is_empty() => S3Operation::List,
-            "POST" => S3Operation::Delete,
+            "DELETE" => S3Operation::Delete,
             _ if !key.ends_with(".part") => S3Operation::Other,
             "PUT" => S3Operation::PutPart,
             _ if self.downloaded.contains(key) => S3Operation::SendPart,
@@ -74,11 +74,12 @@ impl MockBucket {
                 self.objects.insert(key.to_owned(), body);
                 ([("etag", "\"1\"")], "").into_response()
             }
-            "POST" => {
-                let request = String::from_utf8_lossy(&body);
-                self.objects.retain(|key, _| !request.contains(&format!("<Key>{key}</Key>")));
-                "<DeleteResult><Deleted><Key>any</Key></Deleted></DeleteResult>".into_response()
+            "DELETE" => {
+                self.objects.remove(key);
+                StatusCode::NO_CONTENT.into_response()
             }
+            // Like some S3-compatible stores, the mock has no bulk delete.
+            "POST" => StatusCode::METHOD_NOT_ALLOWED.into_response(),
             _ => {
                 self.downloaded.insert(key.to_owned());
                 self.objects.get(key).cloned().ok_or(StatusCode::NOT_FOUND).into_response()

@@ -334,6 +334,10 @@ fn storage_options(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec
         options.push(("allow_http".to_owned(), "true".to_owned()));
     }
     options.push(("timeout".to_owned(), REQUEST_TIMEOUT.to_owned()));
+
+    // Files are deleted one at a time, and some S3-compatible stores do not support `DeleteObjects`. This option
+    // comes first, so that the environment can override it.
+    options.insert(0, ("aws_disable_bulk_delete".to_owned(), "true".to_owned()));
     options
 }
 
