@@ -48,6 +48,8 @@ scrape_configs:
 
   # Pods with the annotation prometheus.io/scrape: "true", and optionally prometheus.io/port, /path and /scheme.
   - job_name: kubernetes-pods
+    # Exporters such as kube-state-metrics report the namespace and pod of other workloads.
+    honor_labels: true
     kubernetes_sd_configs:
       - role: pod
     relabel_configs:
@@ -73,6 +75,8 @@ scrape_configs:
         regex: '([0-9a-f]*:[0-9a-f]*:[0-9a-f:]*);(\d+)'
         replacement: '[$1]:$2'
         target_label: __address__
+      - regex: __meta_kubernetes_pod_label_(.+)
+        action: labelmap
       - source_labels: [__meta_kubernetes_namespace]
         target_label: namespace
       - source_labels: [__meta_kubernetes_pod_name]
@@ -82,6 +86,7 @@ scrape_configs:
 
   # The endpoints of services with the same annotations.
   - job_name: kubernetes-service-endpoints
+    honor_labels: true
     kubernetes_sd_configs:
       - role: endpointslice
     relabel_configs:
@@ -106,6 +111,8 @@ scrape_configs:
         regex: '([^:]+|\[.+\])(?::\d+)?;(\d+)'
         replacement: $1:$2
         target_label: __address__
+      - regex: __meta_kubernetes_service_label_(.+)
+        action: labelmap
       - source_labels: [__meta_kubernetes_service_name]
         target_label: service
       - source_labels: [__meta_kubernetes_namespace]
