@@ -28,6 +28,8 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/component: proxy
+      annotations:
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: sql-spill
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -71,6 +73,8 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            - name: TMPDIR
+              value: /var/tmp/sql-spill
           ports:
             - name: http
               containerPort: 7300
@@ -107,6 +111,13 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
+          volumeMounts:
+            - name: sql-spill
+              mountPath: /var/tmp/sql-spill
+      volumes:
+        # Tricord limits the size itself. With a sizeLimit, a large query could get the pod evicted.
+        - name: sql-spill
+          emptyDir: {}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -3,6 +3,7 @@
 {{- $stores := has $role (list "metadata" "querier") }}
 {{- $scrapes := and $.Values.scraping.enabled (not $stores) }}
 {{- $notifies := and $.Values.notifications.enabled (eq $role "proxy") }}
+{{- $spills := eq $role "proxy" }}
 {{- $host := ternary (printf "$(POD_NAME).%s-%s" $name $role) "$(POD_IP)" $stores }}
 {{- $ports := ternary (dict "http" 7300 "rpc" 7301) (dict "http" 7300) $stores }}
 {{- if eq $role "ingester" }}
@@ -60,6 +61,9 @@ spec:
       labels: {{- merge (fromYaml $selector) .podLabels | toYaml | nindent 8 }}
       annotations:
         checksum/settings: {{ include "tricord.settings" $ | sha256sum }}
+        {{- if $spills }}
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: sql-spill
+        {{- end }}
         {{- with .podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -127,6 +131,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            {{- if $spills }}
+            - name: TMPDIR
+              value: /var/tmp/sql-spill
+            {{- end }}
             {{- with .env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -153,7 +161,7 @@ spec:
                 seconds: 5
           resources: {{- toYaml .resources | nindent 12 }}
           securityContext: {{- toYaml .securityContext | nindent 12 }}
-          {{- if or $stores $scrapes $notifies .extraVolumeMounts }}
+          {{- if or $stores $scrapes $spills .extraVolumeMounts }}
           volumeMounts:
             {{- if $stores }}
             - name: data
@@ -167,11 +175,15 @@ spec:
             - name: notifications
               mountPath: /etc/tricord/notifications
             {{- end }}
+            {{- if $spills }}
+            - name: sql-spill
+              mountPath: /var/tmp/sql-spill
+            {{- end }}
             {{- with .extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
           {{- end }}
-      {{- if or $scrapes $notifies .extraVolumes }}
+      {{- if or $scrapes $spills .extraVolumes }}
       volumes:
         {{- if $scrapes }}
         - name: scraping
@@ -182,6 +194,10 @@ spec:
         - name: notifications
           secret:
             secretName: {{ .notifications.secretName }}
+        {{- end }}
+        {{- if $spills }}
+        - name: sql-spill
+          emptyDir: {}
         {{- end }}
         {{- with .extraVolumes }}
         {{- toYaml . | nindent 8 }}
