@@ -24,6 +24,7 @@ def main():
     check_component("scraping")
     check_component("notifications")
     check_settings()
+    check_network_policies()
     check_extra_ports()
     check_single_member_is_rejected()
 
@@ -70,13 +71,36 @@ def check_settings():
         sys.exit(f"the chart renders {given} as {rendered}")
 
 
+def check_network_policies():
+    """The chart's policies open the same ports and addresses as the component's. Only their selectors differ."""
+
+    def rules(documents):
+        return {
+            item["metadata"]["name"]: [
+                (direction, rule.get("ports"), [peer.get("ipBlock") for peer in rule.get("to", [])])
+                for direction in ["ingress", "egress"]
+                for rule in item["spec"].get(direction, [])
+            ]
+            for item in documents
+            if item["kind"] == "NetworkPolicy"
+        }
+
+    policies = DEPLOY / "kubernetes" / "components" / "network-policies" / "policies.yaml"
+    component = rules(yaml.safe_load_all(policies.read_text()))
+    flags = [f"--set={name}.enabled=true" for name in ["networkPolicy", "scraping", "notifications"]]
+    chart = rules(yaml.safe_load_all("\n".join(objects(*TEMPLATE, *flags))))
+    if chart != component:
+        sys.exit(f"the chart allows {chart}, but the component allows {component}")
+
+
 def check_extra_ports():
-    """An extra ingester port is added to the Service and to the network policy for senders."""
-    flags = ["--set=networkPolicy.enabled=true", '--set-json=ingester.extraPorts=[{"name":"jaeger","port":6831,"protocol":"UDP"}]']
-    rendered = yaml.safe_load_all("\n".join(objects(*TEMPLATE, *flags)))
-    names = [item["metadata"]["name"] for item in rendered if "'port': 6831, 'protocol': 'UDP'" in str(item)]
-    if names != ["tricord-senders", "tricord-ingester"]:
-        sys.exit(f"the chart adds the extra port to {names}")
+    """An extra port is added to the role's Service and to the network policy for its clients."""
+    for role, policy in [("ingester", "tricord-senders"), ("proxy", "tricord-readers")]:
+        flags = ["--set=networkPolicy.enabled=true", f'--set-json={role}.extraPorts=[{{"name":"extra","port":6831,"protocol":"UDP"}}]']
+        rendered = yaml.safe_load_all("\n".join(objects(*TEMPLATE, *flags)))
+        names = [item["metadata"]["name"] for item in rendered if "'port': 6831, 'protocol': 'UDP'" in str(item)]
+        if names != [policy, f"tricord-{role}"]:
+            sys.exit(f"the chart adds the extra port of the {role} to {names}")
 
 
 def check_single_member_is_rejected():

@@ -15,13 +15,14 @@ extraVolumeMounts: [{name: web, mountPath: /etc/tricord/web}]
 scheme: HTTPS
 querier: {nodeSelector: {disk: nvme}, storage: {size: 1Ti, storageClassName: fast}}
 ingester: {replicas: null, service: {type: LoadBalancer, annotations: {example: "true"}}}
+proxy: {extraPorts: [{name: postgres, port: 5432}]}
 ingress:
   enabled: true
   className: nginx
   annotations: {example: "true"}
   hosts: [{host: tricord.example, role: proxy}, {host: otlp.example, role: ingester, port: otlp-http}]
   tls: [{hosts: [tricord.example], secretName: ingress}]
-networkPolicy: {enabled: true}
+networkPolicy: {enabled: true, cloudCredentials: true, federationPorts: [8080]}
 serviceMonitor: {enabled: true, labels: {release: prometheus}, tlsConfig: {insecureSkipVerify: true}}
 extraObjects:
   - {apiVersion: v1, kind: ConfigMap, metadata: {name: "{{ .Release.Name }}-further"}}

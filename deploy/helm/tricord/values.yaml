@@ -78,6 +78,7 @@ proxy:
   service:
     type: ""
     annotations: {}
+  extraPorts: []               # such as {name: postgres, port: 5432} for TRICORD_POSTGRES_LISTEN
 
 ingress:
   enabled: false
@@ -90,6 +91,8 @@ ingress:
 # Put the label on a namespace, or on a pod in Tricord's namespace.
 networkPolicy:
   enabled: false
+  cloudCredentials: true       # lets data nodes and backups fetch object storage credentials from the cloud's metadata service
+  federationPorts: [7300, 9090, 3100, 3200]  # the ports other than 443 on which the proxies can reach federation members
 
 # Scrapes the API server, the kubelets, cAdvisor, and annotated pods and services. Creates a ClusterRole for service discovery.
 scraping:

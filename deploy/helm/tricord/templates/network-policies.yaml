@@ -36,6 +36,57 @@ spec:
     - ports:
         - port: 9093
         - port: 443
+{{- if .Values.networkPolicy.cloudCredentials }}
+---
+# Allows data nodes and backups to fetch credentials for object storage. Ingesters and proxies do not need them, and send requests
+# to URLs that users configure.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}-cloud-credentials
+  labels: {{- include "tricord.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- $own | nindent 6 }}
+    matchExpressions:
+      - {key: app.kubernetes.io/component, operator: NotIn, values: [ingester, proxy]}
+  policyTypes: [Egress]
+  egress:
+    - to:
+        # Instance metadata on AWS, Azure and Google Cloud.
+        - ipBlock: {cidr: 169.254.169.254/32}
+        - ipBlock: {cidr: "fd00:ec2::254/128"}
+        # EKS Pod Identity.
+        - ipBlock: {cidr: 169.254.170.23/32}
+        - ipBlock: {cidr: "fd00:ec2::23/128"}
+      ports:
+        - port: 80
+    # GKE Workload Identity without Dataplane V2.
+    - to:
+        - ipBlock: {cidr: 169.254.169.252/32}
+      ports:
+        - port: 988
+{{- end }}
+{{- if .Values.networkPolicy.federationPorts }}
+---
+# Allows proxies to query federation members.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}-federation
+  labels: {{- include "tricord.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- $own | nindent 6 }}
+      app.kubernetes.io/component: proxy
+  policyTypes: [Egress]
+  egress:
+    - ports:
+        {{- range .Values.networkPolicy.federationPorts }}
+        - port: {{ . }}
+        {{- end }}
+{{- end }}
 {{- if and .Values.notifications.enabled .Values.notifications.egressPorts }}
 ---
 # Allows proxies to reach the receivers of notifications.
@@ -56,7 +107,7 @@ spec:
         - port: {{ . }}
         {{- end }}
 {{- end }}
-{{- range $who, $ports := dict "reader" (list 7300) "sender" (list 7300 4317 4318) }}
+{{- range $who, $ports := dict "reader" (list 7300 5432) "sender" (list 7300 4317 4318) }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -82,11 +133,9 @@ spec:
         {{- range $ports }}
         - port: {{ . }}
         {{- end }}
-        {{- if eq $who "sender" }}
-        {{- range $.Values.ingester.extraPorts }}
+        {{- range (ternary $.Values.ingester $.Values.proxy (eq $who "sender")).extraPorts }}
         - port: {{ default .port .targetPort }}
           protocol: {{ default "TCP" .protocol }}
-        {{- end }}
         {{- end }}
 {{- end }}
 {{- end }}

@@ -50,6 +50,8 @@ spec:
             matchLabels: *reader
       ports:
         - port: 7300
+        # The PostgreSQL listener, if it is enabled.
+        - port: 5432
 ---
 # Allows writers, such as collectors, Prometheus remote write and log shippers.
 apiVersion: networking.k8s.io/v1
@@ -74,6 +76,54 @@ spec:
         - port: 7300
         - port: 4317
         - port: 4318
+---
+# Allows data nodes and backups to fetch credentials for object storage. Ingesters and proxies do not need them, and send requests
+# to URLs that users configure.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: tricord-cloud-credentials
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: tricord
+    matchExpressions:
+      - {key: app.kubernetes.io/component, operator: NotIn, values: [ingester, proxy]}
+  policyTypes: [Egress]
+  egress:
+    - to:
+        # Instance metadata on AWS, Azure and Google Cloud.
+        - ipBlock: {cidr: 169.254.169.254/32}
+        - ipBlock: {cidr: "fd00:ec2::254/128"}
+        # EKS Pod Identity.
+        - ipBlock: {cidr: 169.254.170.23/32}
+        - ipBlock: {cidr: "fd00:ec2::23/128"}
+      ports:
+        - port: 80
+    # GKE Workload Identity without Dataplane V2.
+    - to:
+        - ipBlock: {cidr: 169.254.169.252/32}
+      ports:
+        - port: 988
+---
+# Allows proxies to query federation members on the default ports of Tricord, Prometheus, Loki and Tempo.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: tricord-federation
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: tricord
+    matchExpressions:
+      - {key: app.kubernetes.io/component, operator: In, values: [proxy, single]}
+  policyTypes: [Egress]
+  egress:
+    - ports:
+        - port: 7300
+        - port: 9090
+        - port: 3100
+        - port: 3200
 ---
 # The next two policies select pods only if the scraping component is used. Targets can listen on any address and port.
 apiVersion: networking.k8s.io/v1
