@@ -7,6 +7,7 @@ mod long_aggregations;
 pub(crate) mod manual;
 pub(crate) mod memory;
 mod memory_limit;
+mod reload;
 mod self_monitoring;
 mod settings;
 mod single_process;

@@ -284,11 +284,11 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
             tenant::run(arguments.command, &settings).await?;
         }
         CliCommand::Demo(arguments) => {
-            os::exit_with_parent(arguments.parent.pid)?;
+            os::prepare_server(arguments.parent.pid)?;
             demo::run(&arguments, overrides, os::shutdown_on_signals()?).await?;
         }
         CliCommand::LocalCluster(arguments) => {
-            os::exit_with_parent(arguments.parent.pid)?;
+            os::prepare_server(arguments.parent.pid)?;
             tricord_telemetry::init_logging(LogFormat::Text, "info", None)?;
             local_cluster::run(&arguments, os::shutdown_on_signals()?).await?;
         }
@@ -307,7 +307,7 @@ fn init_command_logging() -> Result<()> {
 }
 
 async fn run_role(role: ProcessRole, parent: ParentArguments, overrides: &CliOverrides) -> Result<()> {
-    os::exit_with_parent(parent.pid)?;
+    os::prepare_server(parent.pid)?;
     let settings = overrides.load_settings()?;
     if overrides.can_reload() {
         os::configure_allocator(settings.memory_limit.bytes())?;

@@ -18,6 +18,7 @@ mod normalize_path;
 mod not_found;
 mod postgres;
 pub(crate) mod process;
+pub(crate) mod reload;
 mod role;
 mod role_files;
 mod rpc_authorization;
@@ -176,10 +177,8 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
         );
     }
 
+    process.reload_on_sighup()?;
     let files = RoleFiles::load(role, &process.settings)?;
-    if !process.settings.scrape_config.as_os_str().is_empty() {
-        scrape::ignore_reload_signal()?;
-    }
     let _lock = if role.is_stateful() { Some(data_dir::lock(&process.settings.data_dir)?) } else { None };
     if matches!(role, ProcessRole::All | ProcessRole::Querier) {
         stored_retention::sync_data_dir(&mut process.settings)?;

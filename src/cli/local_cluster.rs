@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use reqwest::StatusCode;
+use rustix::process::Signal;
 use tokio::time::Instant;
 use tricord_metadata_client::ClusterHandle;
 use tricord_runtime::Shutdown;
@@ -27,7 +28,7 @@ use crate::cli::{self, ParentArguments};
 use crate::config::CliOverrides;
 use crate::config::Settings;
 use crate::config::web_config;
-use crate::server::data_dir;
+use crate::server::{data_dir, reload};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -132,7 +133,7 @@ pub(crate) async fn run(arguments: &LocalClusterArguments, shutdown: Shutdown) -
     remove_process_list(&list_path)
 }
 
-/// Restarts exited processes and adds data nodes on request until shutdown.
+/// Restarts exited processes, forwards SIGHUP and adds data nodes on request until shutdown.
 async fn supervise(
     children: &mut ChildSupervisor,
     mut topology: ClusterTopology,
@@ -142,6 +143,7 @@ async fn supervise(
     shutdown: &Shutdown,
 ) -> Result<()> {
     let mut add_requests = add::listen_for_requests()?;
+    let mut reload_requests = reload::listen_for_sighup()?;
     let cluster = ClusterHandle::connect(&children.rpc_addresses("metadata"))?;
     let mut ticks = tokio::time::interval(WATCH_INTERVAL);
     loop {
@@ -155,6 +157,7 @@ async fn supervise(
                     write_process_list(list_path, children.processes())?;
                 }
             },
+            _ = reload_requests.recv() => children.send_signal(Signal::HUP, |_| true),
             _ = add_requests.recv() => tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 added = add::start_node(children, &mut topology) => match added {

@@ -9,6 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tricord_runtime::Shutdown;
 
 use crate::cli::stderr;
+use crate::server::reload;
 
 /// The variable with jemalloc's options.
 const OPTIONS_VARIABLE: &str = "_RJEM_MALLOC_CONF";
@@ -57,9 +58,15 @@ pub(super) fn raise_open_file_limit() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
+/// Does the first steps of every command that runs a server. After them, SIGHUP does not terminate the process.
+pub(super) fn prepare_server(parent: Option<i32>) -> Result<()> {
+    drop(reload::listen_for_sighup()?);
+    exit_with_parent(parent)
+}
+
 /// Kills this process when the `parent` process exits for any reason. Used by the children of
 /// `local-cluster`.
-pub(super) fn exit_with_parent(parent: Option<i32>) -> Result<()> {
+fn exit_with_parent(parent: Option<i32>) -> Result<()> {
     let Some(parent) = parent else { return Ok(()) };
     tricord_platform::exit_with_parent().context("cannot watch the parent process")?;
     // The parent may have exited before it was watched.

@@ -20,6 +20,7 @@ use tricord_runtime::{FairScheduler, MemoryBudget, Metrics, Shutdown};
 use tricord_telemetry::TelemetryBuffers;
 
 use crate::config::Settings;
+use crate::server::reload::{self, FileReloader};
 use crate::server::role::ProcessRole;
 use crate::server::{normalize_path, not_found, rpc_authorization};
 
@@ -53,6 +54,7 @@ pub(crate) struct ProcessContext {
     pub(crate) backend_shutdown: Shutdown,
     /// If set, a single process notifies this when it is ready, instead of printing its banner.
     pub(crate) on_ready: Option<Arc<Notify>>,
+    pub(super) reloader: FileReloader,
     /// Named steps, such as flushing the data node, that run in order between the frontend and backend
     /// shutdowns.
     close_steps: VecDeque<(String, CloseFuture)>,
@@ -96,6 +98,7 @@ impl ProcessContext {
             frontend_shutdown: Shutdown::new(),
             backend_shutdown: Shutdown::new(),
             on_ready: None,
+            reloader: FileReloader::default(),
             close_steps: VecDeque::new(),
             frontend_tasks: JoinSet::new(),
             backend_tasks: JoinSet::new(),
@@ -103,6 +106,15 @@ impl ProcessContext {
             settings,
             metrics,
         }
+    }
+
+    /// Makes SIGHUP reload the watched files.
+    pub(crate) fn reload_on_sighup(&mut self) -> Result<()> {
+        let signals = reload::listen_for_sighup()?;
+        let shutdown = self.frontend_shutdown.clone();
+        let reloader = self.reloader.clone();
+        self.spawn_frontend(reloader.reload_on_signals(signals, shutdown));
+        Ok(())
     }
 
     /// Serves health and metrics immediately, and the roles' routes after [`Self::set_routes`] is called.
@@ -128,7 +140,7 @@ impl ProcessContext {
 
     /// Sets the routes of the process's roles. Only the first call has an effect.
     pub(crate) fn set_routes(&self, role: ProcessRole, router: Router) {
-        let router = router.bind(&routes::server::OPENAPI, openapi::serve);
+        let router = router.bind(&routes::server::OPENAPI, openapi::serve).merge(self.reloader.router());
         let router = tricord_http_server::instrument_router(router, &self.metrics);
         let router = router.merge(self.health.router(&self.metrics));
         let _ = self.routes.set(declared_only(router, move |request| not_found::not_found(role, request)));

@@ -2,20 +2,11 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
-use tokio::signal::unix::{SignalKind, signal};
 use tricord_ingester::{Ingester, Scraper, TargetRegistry};
 use tricord_metadata_client::NodeAddress;
 
 use crate::config::ScrapeConfigFile;
 use crate::server::process::ProcessContext;
-
-/// Keeps SIGHUP from terminating the process. Scripts that were written for Prometheus send it after they
-/// change the file, which Tricord reloads anyway.
-pub(super) fn ignore_reload_signal() -> Result<()> {
-    // The handler stays installed after the stream is dropped.
-    signal(SignalKind::hangup()).map(drop).context("cannot install the signal handler")
-}
 
 /// Scrapes the jobs in `file` until shutdown. Returns the status of this process's targets, or `None` without
 /// a file.

@@ -32,10 +32,17 @@ impl<C: FileContent> WatchedFile<C> {
         apply(parsed);
 
         let shutdown = process.frontend_shutdown.clone();
+        let mut requests = process.reloader.subscribe();
         process.spawn_frontend(async move {
             let mut current = content;
             let mut last_error = None;
-            while tokio::time::timeout(POLL_INTERVAL, shutdown.cancelled()).await.is_err() {
+            loop {
+                let request = tokio::select! {
+                    () = shutdown.cancelled() => return Ok(()),
+                    () = tokio::time::sleep(POLL_INTERVAL) => None,
+                    Some(request) = requests.recv() => Some(request),
+                };
+
                 let previous = (path.clone(), current.clone());
                 let changed = tricord_runtime::blocking(move || read_if_changed(&previous.0, &previous.1)).await;
                 let error = match changed {
@@ -62,9 +69,14 @@ impl<C: FileContent> WatchedFile<C> {
                     );
                 }
                 reload_successful.set(error.is_none().into());
+
+                if let Some(request) = request {
+                    let describe = |error: &String| format!("{} {}: {error}", C::DESCRIPTION, C::display_path(&path));
+                    // The client may have disconnected.
+                    let _ = request.send(error.as_ref().map(describe));
+                }
                 last_error = error;
             }
-            Ok(())
         });
     }
 }

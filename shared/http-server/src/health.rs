@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{MethodRouter, get};
 use parking_lot::RwLock;
 use serde_json::{Map, Value, json};
 use tricord_runtime::Metrics;
@@ -56,13 +56,20 @@ impl HealthChecks {
         ReadinessReport { checks: checks.iter().map(|(name, check)| (name.clone(), check().err())).collect() }
     }
 
-    /// Returns the router for `/health/live`, `/health/ready` and `/metrics`. If a check fails,
-    /// `/health/ready` responds with 503 and the reason.
+    /// Returns the router for `/health/live`, `/health/ready` and `/metrics`, and for Prometheus' paths of
+    /// the first two. If a check fails, `/health/ready` responds with 503 and the reason.
     pub fn router(&self, metrics: &Metrics) -> Router {
         let (health, metrics) = (self.clone(), metrics.clone());
+        let live: MethodRouter = get(async || "live\n");
+        let ready: MethodRouter = get(async move || readiness_response(&health.readiness()));
+
         Router::new()
-            .route("/health/live", get(async || "live\n"))
-            .route("/health/ready", get(async move || readiness_response(&health.readiness())))
+            .route("/health/live", live.clone())
+            .route("/-/healthy", live.clone())
+            .route("/prometheus/-/healthy", live)
+            .route("/health/ready", ready.clone())
+            .route("/-/ready", ready.clone())
+            .route("/prometheus/-/ready", ready)
             .route("/metrics", get(async move |headers: HeaderMap| metrics_response(&metrics, &headers)))
     }
 }

@@ -64,6 +64,7 @@ pub(crate) async fn run(
     open_location(&arguments.into)?;
     let shutdown = os::shutdown_on_signals()?;
     let mut process = ProcessContext::new(settings.clone());
+    process.reload_on_sighup()?;
     let metrics = BackupMetrics::new(&process.metrics);
     if let Some(file) = web_config::load_rpc_tls(&settings.rpc_tls)? {
         auth::watch_rpc_tls(file, &mut process);

@@ -125,18 +125,22 @@ impl ChildSupervisor {
         changed
     }
 
+    /// Sends a signal to the running processes that `is_selected` accepts.
+    pub(super) fn send_signal(&self, signal: Signal, is_selected: impl Fn(&ChildProcess) -> bool) {
+        for (process, running) in self.processes.iter().zip(&self.running) {
+            let pid = running.as_ref().and_then(Child::id).and_then(|pid| Pid::from_raw(pid.cast_signed()));
+            if let Some(pid) = pid.filter(|_| is_selected(process)) {
+                // The signal fails if the process has already exited, which is fine.
+                let _ = kill_process(pid, signal);
+            }
+        }
+    }
+
     /// Stops all processes: first the ingesters and proxies, then the data nodes, then the metadata members.
     pub(super) async fn stop(&mut self) {
         for roles in [&["ingester", "proxy"][..], &["querier"], &["metadata"]] {
             let is_in_stage = |process: &ChildProcess| roles.contains(&process.role);
-            for (process, running) in self.processes.iter().zip(&self.running) {
-                let pid =
-                    running.as_ref().and_then(Child::id).and_then(|pid| Pid::from_raw(pid.cast_signed()));
-                if let Some(pid) = pid.filter(|_| is_in_stage(process)) {
-                    // The signal fails if the process has already exited, which is fine.
-                    let _ = kill_process(pid, Signal::TERM);
-                }
-            }
+            self.send_signal(Signal::TERM, is_in_stage);
             for (process, running) in self.processes.iter().zip(&mut self.running) {
                 if !is_in_stage(process) {
                     continue;

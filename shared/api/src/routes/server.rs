@@ -7,9 +7,11 @@ crate::endpoint::endpoints! {
 
     under [""] {
         /// [Liveness check](../operate/monitoring.md#health-and-metrics)
-        LIVE = GET ["/health/live"], Probe;
+        LIVE = GET ["/health/live", "/-/healthy", "/prometheus/-/healthy"], Probe;
         /// Readiness check: 503 with the reason if the process is not ready
-        READY = GET ["/health/ready"], Probe;
+        READY = GET ["/health/ready", "/-/ready", "/prometheus/-/ready"], Probe;
+        /// [Reload the configuration files](ports-and-files.md#reloading) of the process
+        RELOAD = POST|PUT ["/-/reload", "/prometheus/-/reload", "/alertmanager/-/reload"], Cluster;
         /// Metrics of the process, in the Prometheus text format or OpenMetrics
         METRICS = GET ["/metrics"], Cluster;
         /// The OpenAPI 3.1 document of these routes
