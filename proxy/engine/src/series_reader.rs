@@ -75,7 +75,13 @@ impl SeriesReader {
         }
 
         let context = self.context();
-        reject_tags(engine, &context, &TagMentions::from_selectors(&query.matchers), "remote read").await?;
+        reject_tags(
+            engine,
+            &context,
+            &TagMentions::from_selectors(&query.matchers),
+            "/federate or remote read",
+        )
+        .await?;
 
         let start_ms = query.start_ms;
         let end_ms = query.end_ms;

@@ -45,7 +45,7 @@ where
     }))
 }
 
-/// Boxes a handler with path parameters.
+/// Boxes a handler with path parameters, or with another extractor.
 pub(super) fn boxed_with_path<P, F>(handler: fn(State<Proxy>, P, RequestContext) -> F) -> BoxedHandler<P>
 where
     P: Send + 'static,

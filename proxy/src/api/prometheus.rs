@@ -3,6 +3,7 @@
 mod admin;
 mod cardinality;
 mod explain;
+mod federate;
 mod metadata;
 mod params;
 mod query;
@@ -34,6 +35,7 @@ pub(super) fn routes(can_change_rules: bool) -> Router<Proxy> {
         .bind(&routes::prometheus::LABEL_VALUES, boxed_with_path(series::label_values))
         .bind(&routes::prometheus::METADATA, boxed(metadata::metadata))
         .bind(&routes::prometheus::REMOTE_READ, read::handle_remote_read)
+        .bind(&routes::prometheus::FEDERATE, boxed_with_path(federate::federate))
         .bind(&routes::prometheus::NAME_CARDINALITY, boxed(cardinality::label_names))
         .bind(&routes::prometheus::VALUE_CARDINALITY, boxed(cardinality::label_values))
         .bind(&routes::prometheus::ACTIVE_SERIES, boxed(cardinality::active_series))

@@ -54,4 +54,9 @@ crate::endpoint::endpoints! {
         /// An empty list, because `/metadata` replaces it
         TARGETS_METADATA = GET ["/targets/metadata"], Read;
     }
+
+    under ["", "/prometheus"] {
+        /// [The latest sample of matching series](query-apis.md#federate), in the Prometheus text format
+        FEDERATE = GET ["/federate"], Read;
+    }
 }
