@@ -25,6 +25,7 @@ mod mcp;
 mod on_call;
 mod os;
 mod progress;
+mod prometheus_flags;
 mod query;
 mod relabel;
 mod remote_write;
@@ -164,7 +165,10 @@ pub fn run() -> ExitCode {
     if std::env::args_os().any(|argument| argument == "-h") {
         command = help::summarize(command);
     }
-    let matches = command.get_matches_mut();
+    let matches = match command.try_get_matches_from_mut(std::env::args_os()) {
+        Ok(matches) => matches,
+        Err(error) => explain_unknown_flags(error, &mut command).exit(),
+    };
     let overrides = match CliOverrides::from_matches(&command, &matches) {
         Ok(overrides) => overrides,
         Err(message) => command.error(ErrorKind::UnknownArgument, message).exit(),
@@ -176,6 +180,16 @@ pub fn run() -> ExitCode {
             stderr::print(&format!("tricord: {error:#}\n"));
             ExitCode::FAILURE
         }
+    }
+}
+
+/// Replaces the error for an unknown flag if the command line has flags of Prometheus or Alertmanager.
+fn explain_unknown_flags(error: clap::Error, command: &mut clap::Command) -> clap::Error {
+    let arguments: Vec<String> =
+        std::env::args_os().filter_map(|argument| argument.into_string().ok()).collect();
+    match prometheus_flags::describe(&arguments) {
+        Some(message) if error.kind() == ErrorKind::UnknownArgument => command.error(error.kind(), message),
+        _ => error,
     }
 }
 

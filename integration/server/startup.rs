@@ -27,6 +27,18 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
+fn prometheus_flags_get_an_error_that_names_their_replacements() {
+    let flags = ["config", "--storage.tsdb.retention.time=15d", "--config.file", "prometheus.yml"];
+    let output = run_tricord(&flags, &[]);
+
+    let error = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{error}");
+    for advice in ["--storage.tsdb.retention.time: use --retention", "--config.file: use --scrape-config"] {
+        assert!(error.contains(advice), "{error}");
+    }
+}
+
+#[test]
 fn flags_override_variables_which_override_the_file() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("tricord.yaml");
