@@ -234,6 +234,7 @@ impl ExpiryPlanner {
         ages.retain(|target, age_ms| match target {
             ExpiryTarget::Clock | ExpiryTarget::TraceSampling => true,
             ExpiryTarget::LogRule(_) | ExpiryTarget::DownsamplingRule(_) => is_new,
+            ExpiryTarget::Size(_) => false,
             // Only a primary with a longer retention can have accepted data that had already expired.
             ExpiryTarget::Class(_) => {
                 let before_ms = self.started_ms.saturating_sub(*age_ms);

@@ -33,6 +33,8 @@ pub struct StoreConfig {
     pub requires_expiry_entries: bool,
     /// Whether the period of the default class was set. If not, a shard's stored period applies if it is longer.
     pub has_explicit_retention: bool,
+    /// Whether data also expires by size. That deletes single days, so no generation may cover a month.
+    pub has_size_limit: bool,
     /// Determines when the WAL is synced to disk.
     pub fsync: FsyncMode,
     /// The memory limit for unflushed data, in bytes. Writes are rejected above it.
@@ -71,6 +73,7 @@ impl StoreConfig {
             retention: RetentionPolicy::with_period_ms(Some(30 * 86_400_000)),
             requires_expiry_entries: false,
             has_explicit_retention: true,
+            has_size_limit: false,
             fsync: FsyncMode::Always,
             memory_limit_bytes: 2 << 30,
             window_ms: 30 * 60_000,

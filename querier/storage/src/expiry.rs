@@ -41,6 +41,7 @@ pub(crate) fn encode(decision: &ExpiryDecision, out: &mut Writer<'_>) {
             ExpiryTarget::Class(name) => (2, name.as_str()),
             ExpiryTarget::LogRule(rule) => (3, rule.as_str()),
             ExpiryTarget::DownsamplingRule(rule) => (4, rule.as_str()),
+            ExpiryTarget::Size(limit) => (5, limit.as_str()),
         };
         out.u8(kind);
         out.str(name);
@@ -73,6 +74,7 @@ impl ExpiryEntry {
                 2 => ExpiryTarget::Class(name),
                 3 => ExpiryTarget::LogRule(name),
                 4 => ExpiryTarget::DownsamplingRule(name),
+                5 => ExpiryTarget::Size(name),
                 _ => return Err(Error::corrupt("expiry entry has an unknown target")),
             };
 

@@ -71,7 +71,9 @@ pub use resource::{
     agreed_value, identity_names, is_compatible, is_identity_name, select_image_tag, series_identity,
 };
 pub use resource_identity::ResourceIdentity;
-pub use retention::{ExpiredLogs, LogRetention, RetentionClass, RetentionPolicy, RetentionSettings};
+pub use retention::{
+    ExpiredLogs, LogRetention, RetentionClass, RetentionPolicy, RetentionSettings, SizeCutoff,
+};
 pub use sample::{
     Exemplar, MetricKind, MetricMetadata, STALE_NAN, Sample, SampleValue, SeriesPoints, is_stale,
 };

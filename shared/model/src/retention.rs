@@ -56,6 +56,15 @@ pub struct ExpiredLogs {
     pub before_ms: i64,
 }
 
+/// A limit on the size of each data node's data, and the time before which data is removed to stay within it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SizeCutoff {
+    /// The `retention_size` setting.
+    pub limit: crate::ByteSize,
+    /// The cutoff in milliseconds, or `i64::MIN` if all data fits.
+    pub before_ms: i64,
+}
+
 /// The unvalidated settings for retention classes and log retention rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetentionSettings {

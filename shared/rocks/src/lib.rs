@@ -327,6 +327,16 @@ impl RocksDb {
         self.db.property_int_value_cf(&handle, name).ok().flatten().unwrap_or(0)
     }
 
+    /// Returns the approximate number of bytes that the keys in `[from, to)` occupy in SST files.
+    ///
+    /// # Errors
+    /// Returns an [`Error`] if the column family is unknown.
+    pub fn range_bytes(&self, family: &str, from: &[u8], to: &[u8]) -> Result<u64, Error> {
+        let handle = self.family_handle(family)?;
+        let sizes = self.db.get_approximate_sizes_cf(&handle, &[rocksdb::Range::new(from, to)]);
+        Ok(sizes.into_iter().sum())
+    }
+
     /// Returns the path and size in bytes of each SST file of a column family, in descending order of their
     /// last keys.
     ///

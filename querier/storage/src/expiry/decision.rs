@@ -2,13 +2,16 @@
 //!
 //! A cutoff may advance as fast as running time passes. A shorter retention, a new rule, a clock that jumps ahead
 //! and a restored backup all require a larger step, which is pending until a grace period has passed.
+//!
+//! The cutoff of a size limit follows the disk usage instead of the clock. It may take any step, but only after the
+//! same limit has been set for a whole grace period.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use tricord_model::downsampling::DownsamplingRule;
 use tricord_model::time_units::DAY_MS;
-use tricord_model::{LogRetention, RetentionClass, RetentionPolicy, Signal};
+use tricord_model::{LogRetention, RetentionClass, RetentionPolicy, Signal, SizeCutoff};
 
 /// The largest step that needs no grace period. It covers restarts and the clock skew between primaries.
 const MAX_STEP_MS: i64 = 10 * 60_000;
@@ -18,7 +21,7 @@ const MAX_ORDINARY_PAUSE_MS: i64 = 3 * DAY_MS;
 /// The age in milliseconds at which each target removes data, or `i64::MAX` if it never does.
 pub type ExpiryAges = BTreeMap<ExpiryTarget, i64>;
 
-/// A setting that removes data at a certain age.
+/// A setting that removes old data.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ExpiryTarget {
     /// Has the age 0, so its cutoff is the current time without the jumps that are still pending.
@@ -31,6 +34,8 @@ pub enum ExpiryTarget {
     LogRule(String),
     /// A downsampling rule, identified by all of its fields.
     DownsamplingRule(String),
+    /// A size limit, identified by its value. It applies to all retention classes, but not to archives.
+    Size(String),
 }
 
 impl ExpiryTarget {
@@ -62,6 +67,12 @@ impl ExpiryTarget {
         Self::DownsamplingRule(format!("{selector} tenant={tenant} after={after} interval={interval}"))
     }
 
+    /// Returns the target of a cutoff's size limit.
+    #[must_use]
+    pub fn from_size_cutoff(cutoff: &SizeCutoff) -> Self {
+        Self::Size(cutoff.limit.to_string())
+    }
+
     /// Returns whether the target is a log retention rule or a downsampling rule.
     #[must_use]
     pub fn is_rule(&self) -> bool {
@@ -77,6 +88,7 @@ impl fmt::Display for ExpiryTarget {
             Self::Class(name) => write!(out, "retention of class {name}"),
             Self::LogRule(rule) => write!(out, "retention_logs {rule}"),
             Self::DownsamplingRule(rule) => write!(out, "downsampling {rule}"),
+            Self::Size(limit) => write!(out, "retention_size {limit}"),
         }
     }
 }
@@ -150,6 +162,23 @@ impl ExpiryDecision {
         next
     }
 
+    /// Adds the cutoff of a size limit, which follows that in `previous` after `elapsed_ms` on a monotonic clock.
+    /// It never moves back, because a replica may have deleted the data.
+    pub fn add_size_cutoff(&mut self, previous: &Self, wanted: &SizeCutoff, elapsed_ms: i64, grace_ms: i64) {
+        let target = ExpiryTarget::from_size_cutoff(wanted);
+        let waited_ms = match previous.cutoffs.get(&target) {
+            Some(cutoff) => cutoff.pending.map(|pending| pending.waited_ms.saturating_add(elapsed_ms)),
+            None => Some(0),
+        };
+        let pending = waited_ms
+            .filter(|waited_ms| *waited_ms < grace_ms)
+            .map(|waited_ms| PendingCutoff { before_ms: wanted.before_ms, waited_ms });
+
+        let permitted_ms = if pending.is_some() { i64::MIN } else { wanted.before_ms };
+        let before_ms = previous.before_ms(&target).max(permitted_ms);
+        self.cutoffs.insert(target, Cutoff { age_ms: 0, before_ms, pending });
+    }
+
     /// Ends the grace period of new rules, but not that of a clock jump.
     pub fn confirm_rules(&mut self) {
         let now_ms = self.before_ms(&ExpiryTarget::Clock);
@@ -177,7 +206,15 @@ impl ExpiryDecision {
 
     /// Returns the time before which the data of a retention class may be deleted.
     pub(crate) fn class_before_ms(&self, class: &str) -> i64 {
-        self.before_ms(&ExpiryTarget::Class(class.to_owned()))
+        // Archives have no cutoff, so a size limit does not apply to them.
+        let cutoff = self.cutoffs.get(&ExpiryTarget::Class(class.to_owned()));
+        cutoff.map_or(i64::MIN, |cutoff| cutoff.before_ms.max(self.size_before_ms()))
+    }
+
+    /// Returns the time before which the size limit may delete data.
+    pub(crate) fn size_before_ms(&self) -> i64 {
+        let size = self.cutoffs.iter().find(|(target, _)| matches!(target, ExpiryTarget::Size(_)));
+        size.map_or(i64::MIN, |(_, cutoff)| cutoff.before_ms)
     }
 
     /// Returns the time before which retention or any tenant's rule may remove data of a class and signal.
@@ -186,6 +223,7 @@ impl ExpiryDecision {
             ExpiryTarget::Class(name) => name == class,
             ExpiryTarget::LogRule(_) => signal == Signal::Logs,
             ExpiryTarget::DownsamplingRule(_) => signal == Signal::Metrics,
+            ExpiryTarget::Size(_) => true,
             ExpiryTarget::Clock | ExpiryTarget::TraceSampling => false,
         });
         applicable.map(|(_, cutoff)| cutoff.before_ms).max().unwrap_or(i64::MIN)
@@ -196,7 +234,7 @@ impl ExpiryDecision {
     #[must_use]
     pub fn alert_before_ms(&self, target: &ExpiryTarget, wanted: &Self) -> i64 {
         let wanted_ms = wanted.before_ms(target);
-        if self.age_ms(target) != wanted.age_ms(target) {
+        if matches!(target, ExpiryTarget::Size(_)) || self.age_ms(target) != wanted.age_ms(target) {
             return wanted_ms;
         }
 
@@ -239,6 +277,8 @@ impl ExpiryDecision {
 
 #[cfg(test)]
 mod tests {
+    use tricord_model::ByteSize;
+
     use super::*;
 
     const HOUR_MS: i64 = 3_600_000;
@@ -280,6 +320,31 @@ mod tests {
             cutoff = cutoff.advance(Cutoff::new(0, start_ms), 0, DAY_MS);
             cutoff = cutoff.advance(Cutoff::new(0, start_ms + 8 * HOUR_MS), 8 * HOUR_MS, DAY_MS);
             assert!(day < 2 || cutoff.before_ms >= start_ms - 4 * DAY_MS, "day {day}: {cutoff:?}");
+        }
+    }
+
+    #[test]
+    fn size_limit_waits_only_after_its_value_changes() {
+        let mut decision = ExpiryDecision::default();
+
+        // The running time, the limit, the wanted cutoff and the expected cutoff. The grace period is 24.
+        for step in [
+            [0, 1_000, 5, i64::MIN],
+            [23, 1_000, 6, i64::MIN],
+            [1, 1_000, 7, 7],
+            [0, 1_000, 500, 500],
+            [0, 1_000, i64::MIN, 500],
+            [99, 10, 900, i64::MIN],
+            [23, 10, 900, i64::MIN],
+            [1, 1_000, 501, i64::MIN],
+            [24, 1_000, 502, 502],
+        ] {
+            let [elapsed_ms, limit, before_ms, expected_ms] = step;
+            let wanted = SizeCutoff { limit: ByteSize::new(limit.unsigned_abs()), before_ms };
+
+            let previous = std::mem::take(&mut decision);
+            decision.add_size_cutoff(&previous, &wanted, elapsed_ms, 24);
+            assert_eq!(decision.size_before_ms(), expected_ms, "{step:?}");
         }
     }
 

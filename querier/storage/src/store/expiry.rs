@@ -1,5 +1,7 @@
-//! Validates expiry entries on the primary, and counts the data that they would delete.
+//! Validates expiry entries on the primary, counts the data that they would delete, and finds the cutoff
+//! of a size limit.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tricord_model::ShardId;
@@ -7,9 +9,9 @@ use tricord_model::codec::Writer;
 
 use crate::compactor::purge::generation_end_ms;
 use crate::expiry::{ExpiryDecision, ExpiryTarget, encode};
-use crate::manifest::ManifestEntry;
+use crate::manifest::{ManifestEntry, day_len_ms, day_start};
 use crate::signal::Signal;
-use crate::{Error, Store, ValidatedBatch};
+use crate::{Error, Store, ValidatedBatch, keys};
 
 impl Store {
     /// Returns a shard's latest decision, which may be uncommitted.
@@ -43,6 +45,7 @@ impl Store {
                 entry.records.total()
             }
             ExpiryTarget::Class(_) | ExpiryTarget::Clock => 0,
+            ExpiryTarget::Size(_) => entry.records.total(),
             ExpiryTarget::TraceSampling => entry.records[Signal::Traces],
             ExpiryTarget::LogRule(_) => entry.records[Signal::Logs],
             ExpiryTarget::DownsamplingRule(_) => entry.records[Signal::Metrics],
@@ -59,6 +62,46 @@ impl Store {
             }
         }
         records
+    }
+
+    /// Returns the start of the oldest day that fits into `limit_bytes` together with all later days, or `i64::MIN`
+    /// if all days fit. The result always retains the newest day with data and the day before it. Only flushed data
+    /// counts, without archives.
+    ///
+    /// # Errors
+    /// [`Error`] if RocksDB cannot report a size.
+    pub fn find_size_cutoff_ms(&self, limit_bytes: u64, now_ms: i64) -> Result<i64, Error> {
+        let core = &self.core;
+        let window_ms = core.config.window_ms;
+        let day_ms = day_len_ms(window_ms);
+
+        let mut days: BTreeSet<(i64, u8)> = BTreeSet::new();
+        for handle in core.shards.all() {
+            let state = handle.state.read();
+            for (start_ms, manifest) in &state.manifest {
+                let entries = manifest.iter().filter(|entry| entry.is_tierable());
+                days.extend(entries.map(|entry| (day_start(*start_ms, window_ms), entry.class)));
+            }
+        }
+
+        // Use the earlier of the two times, so that neither future timestamps nor a wrong clock expose recent data.
+        let Some(&(newest_ms, _)) = days.last() else { return Ok(i64::MIN) };
+        let max_cutoff_ms = newest_ms.min(day_start(now_ms, window_ms)).saturating_sub(day_ms);
+
+        let mut total_bytes = 0;
+        for (start_ms, class) in days.into_iter().rev() {
+            let end_ms = start_ms.saturating_add(day_ms);
+            let from = keys::window(class, start_ms);
+            let to = keys::window(class, end_ms);
+            for family in [keys::DATA, keys::INDEX] {
+                total_bytes += core.rocks.range_bytes(family, &from, &to)?;
+            }
+
+            if total_bytes > limit_bytes {
+                return Ok(end_ms.min(max_cutoff_ms));
+            }
+        }
+        Ok(i64::MIN)
     }
 
     /// Validates an expiry entry on the primary. All earlier entries must have been applied.

@@ -63,6 +63,13 @@ impl Store {
         state.check_not_fenced()?;
 
         let retention_ms = self.core.retention_ms(&state, self.core.classes.number_for_tenant(tenant));
+
+        // Reject the data that the size limit would delete immediately.
+        let size_cutoff_ms = state.expiry.as_ref().map_or(i64::MIN, |entry| entry.decision.size_before_ms());
+        let has_size_cutoff = size_cutoff_ms != i64::MIN && !tenant.is_archive();
+        let size_age_ms = has_size_cutoff.then(|| now_ms.saturating_sub(size_cutoff_ms));
+        let retention_ms = retention_ms.into_iter().chain(size_age_ms).min();
+
         state.validate(
             tenant,
             batch,

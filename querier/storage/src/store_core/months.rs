@@ -40,6 +40,7 @@ impl StoreCore {
         is_retained
             && class != ARCHIVE_CLASS
             && self.cold.get().is_none()
+            && !self.config.has_size_limit
             && is_sparse_month(shard, class, start_ms)
     }
 }

@@ -1,5 +1,8 @@
 //! Tests that only committed expiry entries delete data.
 
+use tricord_model::time_units::DAY_MS;
+use tricord_model::{ByteSize, SizeCutoff};
+
 use super::*;
 
 const SHARD: ShardId = ShardId(0);
@@ -66,7 +69,6 @@ fn shard_with_an_expiry_entry_requires_format_8() {
 
 #[test]
 fn omitted_retention_accepts_writes_within_the_stored_period() {
-    const DAY_MS: i64 = 86_400_000;
     let stored = RetentionPolicy::with_period_ms(Some(400 * DAY_MS));
     let samples = [(T0 - 500 * DAY_MS, 1.0), (T0 - 100 * DAY_MS, 1.0), (T0, 1.0)];
 
@@ -77,4 +79,48 @@ fn omitted_retention_accepts_writes_within_the_stored_period() {
         node.write(0, batch(vec![series("old", 0, &samples)]));
         assert_eq!(node.sample_count(&Tenant::default()), expected);
     }
+}
+
+#[test]
+fn size_cutoff_retains_the_newest_days_that_fit() {
+    let node = TestNode::new();
+    let today_ms = T0 - T0 % DAY_MS;
+    let cutoff_ms = |limit_bytes, now_ms| node.store().find_size_cutoff_ms(limit_bytes, now_ms).unwrap();
+    assert_eq!(cutoff_ms(1, NOW_MS), i64::MIN);
+
+    // Add one day at a time, newest first, so that the disk usage of the newest four days is known.
+    let write_day = |days_ago: i64| {
+        node.write(0, batch(vec![series("daily", 0, &[(T0 - days_ago * DAY_MS, 1.0)])]));
+        node.store().flush().unwrap();
+    };
+    (0..4).for_each(write_day);
+    let limits: Vec<u64> = (0..1_000).map(|step| step * 100).collect();
+    let four_days_bytes = limits[limits.partition_point(|limit| cutoff_ms(*limit, NOW_MS) != i64::MIN)];
+    (4..7).for_each(write_day);
+
+    assert_eq!(cutoff_ms(u64::MAX, NOW_MS), i64::MIN);
+    assert_eq!(cutoff_ms(four_days_bytes, NOW_MS), today_ms - 3 * DAY_MS);
+    assert_eq!(cutoff_ms(1, NOW_MS), today_ms - DAY_MS);
+    assert_eq!(cutoff_ms(1, LATER_MS), today_ms - DAY_MS, "the clock has jumped ahead");
+}
+
+#[test]
+fn size_cutoff_deletes_and_rejects_older_data_except_in_archives() {
+    let mut node = TestNode::with_config(|config| config.requires_expiry_entries = true);
+    node.write(0, batch(vec![series("old", 0, &[(T0 - 5 * DAY_MS, 1.0), (T0, 1.0)])]));
+    node.store().flush().unwrap();
+
+    let cutoff = SizeCutoff { limit: ByteSize::new(1), before_ms: T0 - 2 * DAY_MS };
+    let mut decision = ExpiryDecision::new(&ExpiryTarget::ages(&node.config.retention), NOW_MS);
+    decision.add_size_cutoff(&ExpiryDecision::default(), &cutoff, 0, 0);
+    assert_eq!(decision.class_before_ms(&node.config.retention.archive_class().name), i64::MIN);
+
+    let seq = append_expiry(&node, &decision);
+    node.reopen();
+    node.store().commit(SHARD, seq);
+    node.store().maintain(NOW_MS).unwrap();
+    assert_eq!(node.sample_count(&Tenant::default()), 1);
+
+    node.write(0, batch(vec![series("late", 0, &[(T0 - 3 * DAY_MS, 1.0), (T0 - DAY_MS, 1.0)])]));
+    assert_eq!(node.sample_count(&Tenant::default()), 2);
 }
