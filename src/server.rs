@@ -177,6 +177,13 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
         );
     }
 
+    if process.settings.retention_size.as_u64() > 0 && !process.settings.cold_storage.is_empty() {
+        bail!(
+            "retention_size cannot be combined with cold_storage, because it would delete the older data in the \
+             bucket too; remove it, and lower cold_after to limit the disk usage"
+        );
+    }
+
     process.reload_on_sighup()?;
     let files = RoleFiles::load(role, &process.settings)?;
     let _lock = if role.is_stateful() { Some(data_dir::lock(&process.settings.data_dir)?) } else { None };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use tricord_metadata_client::{ClusterHandle, StoredRetention};
+use tricord_metadata_client::{ClusterHandle, StoredRetention, read_size_cutoff};
 use tricord_testkit::{ClusterTopology, FakeClock, LocalCluster, SingleProcess, TestClient, eventually};
 
 use super::retention::{count_samples, write_samples};
@@ -13,6 +13,7 @@ use crate::metrics::prometheus_api::sum_metric;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const PENDING_RECORDS: &str = "tricord_querier_expiry_pending_records";
+const SIZE_CUTOFF: &str = "tricord_querier_size_cutoff_timestamp_seconds";
 pub(crate) const STORED_SAMPLES: &str = "tricord_querier_class_samples";
 
 /// Writes and flushes a current sample and one that is 100 days old.
@@ -32,8 +33,13 @@ pub(crate) async fn wait_for_metric(client: &TestClient, name: &str, expected: f
 }
 
 async fn wait_for_history(client: &TestClient) -> Result<()> {
+    wait_for_visible_samples(client, 2.0).await
+}
+
+async fn wait_for_visible_samples(client: &TestClient, expected: f64) -> Result<()> {
     eventually(TIMEOUT, || async {
-        ensure!(count_samples(client).await? == 2.0, "a sample is missing");
+        let found = count_samples(client).await?;
+        ensure!(found == expected, "{found} samples are visible, expected {expected}");
         Ok(())
     })
     .await
@@ -69,6 +75,39 @@ async fn shorter_retention_hides_data_until_it_is_confirmed() -> Result<()> {
     wait_for_metric(&client, STORED_SAMPLES, 1.0).await?;
     ensure!(server.log().contains("tricord cluster confirm-expiry"), "{}", server.log());
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn size_limit_hides_old_days_and_can_be_undone_until_it_is_confirmed() -> Result<()> {
+    let mut server = SingleProcess::builder(BINARY).flags(["--shards=2", "--retention=400d"]).start().await?;
+    let client = server.client();
+    write_history(&client, &client).await?;
+
+    server.kill().await?;
+    server.restart_with(&["--retention-size=1B"]).await?;
+    wait_for_metric(&client, PENDING_RECORDS, 1.0).await?;
+    wait_for_visible_samples(&client, 1.0).await?;
+
+    server.kill().await?;
+    server.restart_with(&["--retention-size=1GB"]).await?;
+    let cluster = ClusterHandle::connect(&[server.rpc().to_owned()])?;
+    eventually(TIMEOUT, || async {
+        let cutoff = read_size_cutoff(&cluster).await?;
+        ensure!(cutoff.is_some_and(|cutoff| cutoff.before_ms == i64::MIN), "{cutoff:?}");
+        Ok(())
+    })
+    .await?;
+    wait_for_history(&client).await?;
+
+    server.kill().await?;
+    server.restart_with(&["--retention-size=1B"]).await?;
+    wait_for_metric(&client, PENDING_RECORDS, 1.0).await?;
+    ensure!(sum_metric(&client, SIZE_CUTOFF).await? > 0.0, "the cutoff is not reported");
+    ensure!(sum_metric(&client, STORED_SAMPLES).await? == 2.0, "the old sample was deleted");
+
+    confirm(server.rpc()).await?;
+    wait_for_metric(&client, STORED_SAMPLES, 1.0).await?;
+    wait_for_visible_samples(&client, 1.0).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

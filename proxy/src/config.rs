@@ -190,6 +190,7 @@ impl Config {
             default_subquery_step_ms: self.default_subquery_step.as_millis().cast_signed(),
             retention,
             stored_retention_ms: Default::default(),
+            size_cutoff_ms: std::sync::Arc::new(i64::MIN.into()),
             experimental_functions: self.experimental_functions,
             delayed_name_removal: self.delayed_name_removal,
             start_timestamps: self.start_timestamps,

@@ -37,6 +37,9 @@ pub struct Config {
     /// Whether `retention` was set. If not, shards keep a longer stored period.
     #[serde(skip)]
     pub has_explicit_retention: bool,
+    /// The size of the stored data above which the oldest days expire. 0 is unlimited.
+    #[serde(skip)]
+    pub retention_size: ByteSize,
     /// The age at which traces are sampled, or `None` if there is no rule file. 0 disables sampling.
     #[serde(skip)]
     pub traces_full_retention: Option<HumanDuration>,
@@ -134,6 +137,7 @@ impl Default for Config {
             data_dir: PathBuf::from("./tricord-data"),
             retention: HumanDuration::from_days(30),
             has_explicit_retention: false,
+            retention_size: ByteSize::default(),
             traces_full_retention: None,
             has_explicit_traces_full_retention: false,
             retention_classes: RetentionSettings::default(),
@@ -273,6 +277,7 @@ impl Config {
             retention: self.retention()?,
             requires_expiry_entries: true,
             has_explicit_retention: self.has_explicit_retention,
+            has_size_limit: self.retention_size.as_u64() > 0,
             fsync: match self.fsync {
                 Fsync::Always => FsyncMode::Always,
                 Fsync::Interval => FsyncMode::Interval(self.fsync_interval.as_millis().max(1)),

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use prometheus_client::metrics::gauge::Gauge;
-use tokio::sync::Mutex;
-use tricord_model::{HumanDuration, ShardId, format_timestamp};
+use tokio::sync::{Mutex, watch};
+use tricord_model::{HumanDuration, ShardId, SizeCutoff, format_timestamp};
 use tricord_runtime::{LogLimiter, Metrics as Registry, Shutdown, blocking, now_ms, sleep_aligned};
 use tricord_storage::{ExpiryAges, ExpiryDecision, ExpiryTarget, Store};
 use tricord_wire::Error;
@@ -57,6 +57,8 @@ struct PendingRemoval {
 struct ExpiryPlanner {
     store: Arc<Store>,
     settings: ExpirySettings,
+    /// The cluster's cutoff for this node's size limit, if it has one.
+    size_cutoff: watch::Receiver<Option<SizeCutoff>>,
     /// The start of the node on the monotonic clock and on the wall clock.
     started: Instant,
     started_ms: i64,
@@ -86,11 +88,17 @@ pub(crate) struct ExpiryScheduler {
 }
 
 impl ExpiryScheduler {
-    pub(crate) fn new(replicas: Arc<ReplicaManager>, settings: ExpirySettings, registry: &Registry) -> Self {
+    pub(crate) fn new(
+        replicas: Arc<ReplicaManager>,
+        settings: ExpirySettings,
+        size_cutoff: watch::Receiver<Option<SizeCutoff>>,
+        registry: &Registry,
+    ) -> Self {
         let has_rules = settings.ages.keys().any(ExpiryTarget::is_rule);
         let planner = ExpiryPlanner {
             store: replicas.store.clone(),
             settings,
+            size_cutoff,
             started: Instant::now(),
             started_ms: now_ms(),
             observed: BTreeMap::new(),
@@ -208,8 +216,16 @@ impl ExpiryPlanner {
             next.confirm_rules();
         }
 
-        let wanted = ExpiryDecision::new(&ages, now_ms);
-        for target in ages.keys() {
+        let mut wanted = ExpiryDecision::new(&ages, now_ms);
+        let mut targets: Vec<ExpiryTarget> = ages.into_keys().collect();
+        let size_cutoff = *self.size_cutoff.borrow();
+        if let Some(cutoff) = &size_cutoff {
+            next.add_size_cutoff(&base, cutoff, elapsed_ms, grace_ms);
+            wanted.add_size_cutoff(&base, cutoff, 0, 0);
+            targets.push(ExpiryTarget::from_size_cutoff(cutoff));
+        }
+
+        for target in &targets {
             self.record_pending(shard, target, &next, &wanted);
         }
 
@@ -218,7 +234,7 @@ impl ExpiryPlanner {
         };
         let is_urgent = match &previous {
             Some(previous) => !previous.is_close_to(&next),
-            None => ages.keys().any(has_expired_data),
+            None => targets.iter().any(has_expired_data),
         };
 
         let is_due = is_urgent || confirmation.is_some() || elapsed >= ENTRY_INTERVAL;

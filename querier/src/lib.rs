@@ -33,6 +33,7 @@ mod node;
 mod replica;
 mod sampling;
 mod service;
+mod size_limit;
 mod span_metrics;
 mod startup_gate;
 mod store_mirror;

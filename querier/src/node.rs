@@ -33,6 +33,7 @@ use crate::metrics::{QuerierMetrics, StoreCollector};
 use crate::replica::{ReplicaDeps, ReplicaManager};
 use crate::sampling::{self, TraceRules};
 use crate::service::QuerierService;
+use crate::size_limit::SizeLimiter;
 use crate::span_metrics;
 use crate::startup_gate::StartupGate;
 use crate::store_mirror::StoreMirror;
@@ -192,6 +193,12 @@ pub async fn start_with_gate(
         metrics.clone(),
     );
 
+    let size_limiter =
+        SizeLimiter::new(replicas.clone(), deps.cluster.clone(), config.retention_size, &deps.metrics);
+    let expiry =
+        ExpiryScheduler::new(replicas.clone(), config.expiry()?, size_limiter.subscribe(), &deps.metrics);
+    tokio::spawn(size_limiter.run(background_shutdown.clone()));
+
     let service = Arc::new(QuerierService {
         scheduler: deps.scheduler.clone(),
         replicas: replicas.clone(),
@@ -203,7 +210,7 @@ pub async fn start_with_gate(
         ha,
         agents: AgentStates::new(&deps.metrics),
         cold: cold.clone(),
-        expiry: ExpiryScheduler::new(replicas.clone(), config.expiry()?, &deps.metrics),
+        expiry,
     });
     gate.open(service.clone());
 

@@ -85,8 +85,8 @@ fn shared_setting_topic(path: &str) -> &'static str {
         | "alertmanager_config"
         | "on_call_config"
         | "external_url" => "Rules and alerting",
-        "data_dir" | "retention" | "retention_classes" | "retention_logs" | "cold_storage" | "cold_after"
-        | "downsampling" => "Storage and retention",
+        "data_dir" | "retention" | "retention_size" | "retention_classes" | "retention_logs"
+        | "cold_storage" | "cold_after" | "downsampling" => "Storage and retention",
         "rpc_listen" | "metadata" | "advertise" | "zone" | "create_cluster" | "replicas" | "min_insync"
         | "shards" | "node_gone_after" => "Cluster",
         "federation" => "Federation",

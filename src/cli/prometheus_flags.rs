@@ -23,6 +23,7 @@ const ADVICE: &[(&str, &str)] = &[
     ),
     ("storage.tsdb.retention", "use --retention"),
     ("storage.tsdb.retention.time", "use --retention"),
+    ("storage.tsdb.retention.size", "use --retention-size; write GiB for Prometheus' GB"),
     ("storage.remote.read-sample-limit", "use --proxy-max-samples"),
     ("storage.remote.read-concurrent-limit", "use --proxy-max-concurrent-queries"),
     ("storage.path", "use --data-dir"),

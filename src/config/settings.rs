@@ -160,6 +160,9 @@ pub struct Settings {
     /// Retention period, such as 30d or 12h; 0 keeps data forever. If omitted, a longer period from an earlier
     /// start stays in effect.
     pub(crate) retention: HumanDuration,
+    /// Size of the stored data on each data node above which the oldest days expire, such as 500GiB; 0 is
+    /// unlimited. A new value deletes data only after querier.retention_grace.
+    pub(crate) retention_size: ByteSize,
     /// Whether a file, variable or flag sets `retention`.
     #[serde(skip)]
     pub(crate) has_explicit_retention: bool,
@@ -248,6 +251,7 @@ impl Default for Settings {
             min_insync: None,
             shards: 64,
             retention: HumanDuration::from_days(30),
+            retention_size: ByteSize::default(),
             has_explicit_retention: false,
             has_explicit_traces_full_retention: false,
             retention_classes: BTreeMap::new(),

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use tricord_metadata_client::{ClusterHandle, StoredRetention};
+use tricord_metadata_client::{ClusterHandle, StoredRetention, read_size_cutoff};
 use tricord_proxy::Proxy;
 use tricord_routing::STORE_FORMAT_LEVEL;
 
@@ -40,7 +40,7 @@ pub(super) fn sync_data_dir(settings: &mut Settings) -> Result<()> {
 }
 
 /// Writes the setting to the configuration store. If the setting was omitted, makes the proxy follow the stored
-/// period instead.
+/// period instead. The proxy always follows the cutoff of retention by size.
 pub(super) fn sync_cluster(process: &mut ProcessContext, cluster: ClusterHandle, proxy: Proxy) {
     let settings = &process.settings;
     let explicit = settings.has_explicit_retention.then_some(StoredRetention { period: settings.retention });
@@ -51,7 +51,8 @@ pub(super) fn sync_cluster(process: &mut ProcessContext, cluster: ClusterHandle,
     }
 
     let sync = async move {
-        while let Err(error) = write_or_follow(&cluster, &proxy, explicit).await {
+        let mut unwritten = explicit;
+        while let Err(error) = write_and_follow(&cluster, &proxy, &mut unwritten, explicit.is_none()).await {
             tracing::debug!(%error, "cannot access the stored retention period; will retry");
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
@@ -67,10 +68,11 @@ pub(super) fn sync_cluster(process: &mut ProcessContext, cluster: ClusterHandle,
     });
 }
 
-async fn write_or_follow(
+async fn write_and_follow(
     cluster: &ClusterHandle,
     proxy: &Proxy,
-    explicit: Option<StoredRetention>,
+    unwritten: &mut Option<StoredRetention>,
+    follows_period: bool,
 ) -> Result<()> {
     let settings = proxy.engine().settings();
     let mut maps = cluster.subscribe();
@@ -81,14 +83,20 @@ async fn write_or_follow(
     }
 
     maps.wait_for(|map| map.format_level >= STORE_FORMAT_LEVEL).await?;
-    if let Some(retention) = explicit {
-        return Ok(retention.write(cluster).await?);
+    if let Some(retention) = *unwritten {
+        retention.write(cluster).await?;
+        *unwritten = None;
     }
 
     let mut changes = cluster.subscribe_store();
     loop {
-        let stored = StoredRetention::read(cluster).await?;
-        settings.set_stored_retention(stored.map_or(0, StoredRetention::age_ms));
+        if follows_period {
+            let stored = StoredRetention::read(cluster).await?;
+            settings.set_stored_retention(stored.map_or(0, StoredRetention::age_ms));
+        }
+
+        let size_cutoff = read_size_cutoff(cluster).await?;
+        settings.set_size_cutoff(size_cutoff.map_or(i64::MIN, |cutoff| cutoff.before_ms));
         changes.changed().await?;
     }
 }

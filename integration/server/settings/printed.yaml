@@ -42,6 +42,7 @@ replicas: 5
 min_insync: 3
 shards: 128
 retention: 14d
+retention_size: 500GiB
 retention_classes:
   long: 365d
   short: 3d

@@ -34,6 +34,7 @@ replicas: 5
 min_insync: 3
 shards: 128
 retention: 2w
+retention_size: 500GiB
 retention_classes: { short: 3d, long: 1y }
 retention_logs: [{ tenant: shop, selector: '{app="a"} |= "b, c"', period: 36h }]
 cold_storage: /mnt/cold

@@ -40,6 +40,8 @@ pub struct EngineSettings {
     pub retention: RetentionPolicy,
     /// The minimum period of the default class. See [`EngineSettings::set_stored_retention`].
     pub stored_retention_ms: Arc<AtomicI64>,
+    /// The time before which retention by size has expired the data of all tenants, or `i64::MIN`.
+    pub size_cutoff_ms: Arc<AtomicI64>,
     /// Whether experimental PromQL functions are allowed.
     pub experimental_functions: bool,
     /// Whether metric names are dropped only at the end of a PromQL query.
@@ -52,6 +54,11 @@ impl EngineSettings {
     /// Extends the period of the default class to the cluster's stored period. `i64::MAX` is unlimited.
     pub fn set_stored_retention(&self, period_ms: i64) {
         self.stored_retention_ms.store(period_ms, Ordering::Relaxed);
+    }
+
+    /// Hides the data before the cluster's size cutoff, except in archives.
+    pub fn set_size_cutoff(&self, before_ms: i64) {
+        self.size_cutoff_ms.store(before_ms, Ordering::Relaxed);
     }
 
     /// Returns the retention period of a tenant, or `None` if it is unlimited.
@@ -69,7 +76,13 @@ impl EngineSettings {
     /// Returns the retention horizon: the time before which a tenant's data has expired.
     #[must_use]
     pub fn horizon_ms(&self, tenant: &Tenant, now_ms: i64) -> i64 {
-        self.retention_ms(tenant).map_or(i64::MIN, |period_ms| now_ms.saturating_sub(period_ms))
+        let by_age_ms =
+            self.retention_ms(tenant).map_or(i64::MIN, |period_ms| now_ms.saturating_sub(period_ms));
+        if tenant.is_archive() {
+            by_age_ms
+        } else {
+            by_age_ms.max(self.size_cutoff_ms.load(Ordering::Relaxed))
+        }
     }
 
     /// Returns the longest retention of `tenants`, or `None` if it is unlimited.

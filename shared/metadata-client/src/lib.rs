@@ -27,6 +27,7 @@ mod object_collection;
 mod precondition;
 mod primaries;
 mod rules;
+mod size_cutoff;
 mod stateless_heartbeat;
 mod stored_retention;
 mod watch;
@@ -41,6 +42,7 @@ pub use object_collection::{ObjectCollection, StoredObject};
 pub use precondition::{ETag, Precondition};
 pub use primaries::{FailureAction, PrimaryMessage, PrimaryRequest, ShardPart, is_transient};
 pub use rules::{RULE_BUCKETS, RuleBuckets, RuleGroup, RuleGroups, RuleKey, RuleLease};
+pub use size_cutoff::{read_size_cutoff, update_size_cutoff};
 pub use stored_retention::StoredRetention;
 pub use tricord_cluster_status::{self as view, disk};
 pub use tricord_wire::proto::metadata::{

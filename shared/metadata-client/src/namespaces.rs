@@ -59,7 +59,7 @@ pub const EDIT_LOCKS: Namespace = Namespace {
     backup_prefixes: None,
 };
 
-/// The default retention period, in the collection of the default tenant.
+/// The default retention period and the size cutoff, in the collection of the default tenant.
 pub const RETENTION: Namespace = Namespace {
     prefix: "retention/",
     description: "retention settings",

@@ -65,6 +65,7 @@ impl Settings {
         tricord_querier::Config {
             data_dir: self.data_dir.clone(),
             retention: self.retention,
+            retention_size: self.retention_size,
             has_explicit_retention: self.has_explicit_retention,
             traces_full_retention: has_trace_rules.then_some(self.traces_full_retention),
             has_explicit_traces_full_retention: self.has_explicit_traces_full_retention,
