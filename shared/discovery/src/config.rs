@@ -120,6 +120,33 @@ mod tests {
     use super::*;
 
     #[test]
+    fn null_values_are_empty() {
+        let parse = |text: &str| {
+            tricord_yaml::from_str::<DiscoveryConfig>(text).unwrap().into_sources(Path::new("")).unwrap()
+        };
+        for (text, equivalent) in [
+            ("{static_configs: ~, file_sd_configs: ~, dns_sd_configs: ~}", "{}"),
+            ("static_configs: [{targets: ~, labels: ~}]", "{}"),
+            (
+                "static_configs: [{targets: [a], labels: {b: null, c: ''}}]",
+                "static_configs: [{targets: [a]}]",
+            ),
+            ("static_configs: [{targets: [~]}]", "static_configs: [{targets: ['']}]"),
+            (
+                "dns_sd_configs: [{names: [a], port: ~, refresh_interval: ~}]",
+                "dns_sd_configs: [{names: [a]}]",
+            ),
+            (
+                "kubernetes_sd_configs: [{role: pod, api_server: ~, selectors: ~, attach_metadata: {node: ~}, \
+                 namespaces: {own_namespace: ~, names: [~]}}]",
+                "kubernetes_sd_configs: [{role: pod}]",
+            ),
+        ] {
+            assert_eq!(parse(text), parse(equivalent), "{text}");
+        }
+    }
+
+    #[test]
     fn errors_name_the_invalid_entry() {
         for (text, expected) in [
             ("file_sd_configs: [{}]", "file_sd_configs: files must not be empty"),

@@ -18,6 +18,7 @@ use tricord_model::HumanDuration;
 use tricord_relabel::LabelSet;
 use tricord_runtime::blocking;
 
+use crate::null;
 use crate::source::{MIN_REFRESH_INTERVAL, TargetPublisher};
 use crate::target_group::ADDRESS_LABEL;
 use resolver::DnsResolver;
@@ -29,10 +30,12 @@ const DEFAULT_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DnsSdConfig {
+    #[serde(deserialize_with = "null::string_list")]
     names: Vec<String>,
     refresh_interval: Option<HumanDuration>,
     #[serde(rename = "type")]
     kind: Option<String>,
+    #[serde(deserialize_with = "null::as_zero")]
     port: u16,
 }
 

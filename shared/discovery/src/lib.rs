@@ -12,6 +12,7 @@ mod file;
 mod http;
 mod kubernetes;
 mod manager;
+mod null;
 mod source;
 mod target_group;
 

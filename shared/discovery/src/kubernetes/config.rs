@@ -7,6 +7,7 @@ use serde::Deserialize;
 use tricord_http_client::with_http_client_fields;
 
 use super::connection::{ApiServer, ConnectionConfig};
+use crate::null;
 
 with_http_client_fields! {
     /// An entry of `kubernetes_sd_configs` before validation.
@@ -37,7 +38,9 @@ pub(super) enum Role {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct NamespacesConfig {
+    #[serde(deserialize_with = "null::as_zero")]
     own_namespace: bool,
+    #[serde(deserialize_with = "null::string_list")]
     names: Vec<String>,
 }
 
@@ -53,7 +56,9 @@ struct SelectorConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct AttachMetadata {
+    #[serde(deserialize_with = "null::as_zero")]
     pub(super) node: bool,
+    #[serde(deserialize_with = "null::as_zero")]
     pub(super) namespace: bool,
 }
 
