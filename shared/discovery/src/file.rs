@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -51,13 +52,18 @@ impl FileSdConfig {
     }
 }
 
-/// Returns the files that match `pattern`. A path without `*` is returned even if it does not exist, so that
-/// reading it reports an error.
+/// Returns the files that match `pattern`.
 ///
 /// The `glob` crate would also interpret `?` and `[`, which are literal here.
 fn expand_pattern(pattern: &Path) -> Vec<PathBuf> {
     let name = pattern.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let Some((prefix, suffix)) = name.split_once('*') else { return vec![pattern.to_owned()] };
+    let Some((prefix, suffix)) = name.split_once('*') else {
+        // After any other error, the file may still exist, and reading it reports the error.
+        let is_missing =
+            fs::symlink_metadata(pattern).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        return if is_missing { Vec::new() } else { vec![pattern.to_owned()] };
+    };
+
     let dir = pattern.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let is_match = |name: &str| {
         name.len() >= prefix.len() + suffix.len() && name.starts_with(prefix) && name.ends_with(suffix)
@@ -71,15 +77,17 @@ fn expand_pattern(pattern: &Path) -> Vec<PathBuf> {
 fn read_targets(path: &Path) -> Result<Vec<Arc<LabelSet>>, String> {
     let bytes = tricord_file_io::read_limited(path, MAX_FILE_BYTES).map_err(|error| error.to_string())?;
     let text = tricord_yaml::decode(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
-    if text.trim().is_empty() {
-        // The file may be in the middle of being rewritten.
-        return Err(format!("{} is empty; write [] for an empty list of targets", path.display()));
-    }
+
     let is_json = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
-    let groups: Result<Vec<TargetGroup>, String> = match is_json {
+    let groups: Result<Option<Vec<Option<TargetGroup>>>, String> = match is_json {
         true => serde_json::from_str(&text).map_err(|error| error.to_string()),
         false => tricord_yaml::from_str(&text).map_err(|error| error.to_string()),
     };
+    let groups = groups.and_then(|groups| {
+        let groups: Option<Vec<TargetGroup>> = groups.into_iter().flatten().collect();
+        groups.ok_or_else(|| "a target group is null".to_owned())
+    });
+
     let name = path.display().to_string();
     groups
         .and_then(|groups| expand_groups(groups, Some(("__meta_filepath", name.as_str()))))
@@ -137,13 +145,21 @@ fn refresh(pattern: &Path, files: &mut BTreeMap<PathBuf, CachedFile>, publisher:
 /// Publishes the targets of the files that match `pattern` until the future is dropped.
 pub(crate) async fn run(pattern: PathBuf, publisher: TargetPublisher) {
     let mut files = BTreeMap::new();
+    let mut had_files = true;
     loop {
-        let (pattern, publisher) = (pattern.clone(), publisher.clone());
+        let task_pattern = pattern.clone();
+        let publisher = publisher.clone();
         files = blocking(move || {
-            refresh(&pattern, &mut files, &publisher);
+            refresh(&task_pattern, &mut files, &publisher);
             files
         })
         .await;
+
+        if had_files && files.is_empty() {
+            tracing::warn!(pattern = %pattern.display(), "no file matches an entry of file_sd_configs");
+        }
+        had_files = !files.is_empty();
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -177,5 +193,41 @@ mod tests {
         fs::remove_file(dir.path().join("am-b.json")).unwrap();
         write("am-a.json", r#"[{"targets": ["d:1"]}]"#);
         assert_eq!(discover(), ("d:1".to_owned(), false));
+    }
+
+    #[test]
+    fn missing_and_empty_files_have_no_targets_and_invalid_files_keep_theirs() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, text, expected_addresses, is_error) in [
+            ("a.json", None, "", false),
+            ("a.json", Some("null"), "", false),
+            ("a.json", Some(r#"[{"Targets": ["new"], "Labels": {"zone": null}}]"#), "new", false),
+            ("a.json", Some(""), "old", true),
+            ("a.json", Some("[null]"), "old", true),
+            ("a.yml", Some(""), "", false),
+            ("a.yml", Some("# No targets.\n"), "", false),
+            ("a.yml", Some("---\n"), "", false),
+            ("a.yml", Some("- targets:\n  labels:\n"), "", false),
+            ("a.yml", Some("- \n"), "old", true),
+        ] {
+            let path = dir.path().join(name);
+            let publisher = TargetPublisher::new();
+            let state = publisher.subscribe();
+            let mut files = BTreeMap::new();
+            fs::write(&path, r#"[{"targets": ["old"]}]"#).unwrap();
+            refresh(&path, &mut files, &publisher);
+
+            match text {
+                Some(text) => fs::write(&path, text).unwrap(),
+                None => fs::remove_file(&path).unwrap(),
+            }
+            refresh(&path, &mut files, &publisher);
+
+            let state = state.borrow();
+            let addresses: String =
+                state.targets.iter().map(|labels| labels["__address__"].as_str()).collect();
+            assert_eq!(addresses, expected_addresses, "{name}: {text:?}");
+            assert_eq!(state.error.is_some(), is_error, "{name}: {text:?}");
+        }
     }
 }

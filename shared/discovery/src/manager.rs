@@ -156,14 +156,16 @@ mod tests {
         let text = "{static_configs: [{targets: [s]}], file_sd_configs: [{files: [a.yml]}]}";
         let sources =
             tricord_yaml::from_str::<DiscoveryConfig>(text).unwrap().into_sources(dir.path()).unwrap();
+        fs::write(dir.path().join("a.yml"), "- target: [a]").unwrap();
         let manager = DiscoveryManager::default();
         let mut first = manager.subscribe(&sources);
         assert!(first.take_changed() && !first.take_changed() && !first.is_ready());
         wait_until(&mut first, Discovery::is_ready).await;
-        assert!(first.take_changed() && first.errors()[0].contains("cannot read"));
+        assert!(first.take_changed() && first.errors()[0].contains("unknown field"));
 
         fs::write(dir.path().join("a.yml"), "- targets: [a]").unwrap();
-        wait_until(&mut first, |discovery| discovery.errors().is_empty()).await;
+        wait_until(&mut first, |discovery| discovery.targets().len() == 2).await;
+        assert!(first.errors().is_empty());
         let second = manager.subscribe(&sources);
         drop(first);
         assert_eq!(addresses(&second), ["s", "a"]);
