@@ -1,12 +1,14 @@
 //! DNS-based discovery: every A, AAAA, SRV, MX or NS record of a name is a target.
 //!
 //! A and AAAA lookups use the operating system's resolver, so they also see `/etc/hosts`. That resolver cannot
-//! return the other types, so [`DnsResolver`] queries the name servers for them.
+//! return the other types, and its errors do not distinguish NXDOMAIN from an outage. [`DnsResolver`] therefore
+//! queries the name servers for the other types, and for addresses after such an error.
 
 mod resolver;
 #[cfg(test)]
 mod tests;
 
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,20 +80,22 @@ impl DnsSdConfig {
 
 impl DnsName {
     async fn resolve(&self) -> Result<Vec<LabelSet>, String> {
-        if matches!(self.kind, TYPE::A | TYPE::AAAA) {
-            return self.resolve_addresses().await;
+        if matches!(self.kind, TYPE::A | TYPE::AAAA)
+            && let Some(targets) = self.resolve_addresses().await
+        {
+            return Ok(targets);
         }
+
         let resolver = blocking(DnsResolver::from_system).await?;
         self.resolve_records(&resolver).await
     }
 
-    async fn resolve_addresses(&self) -> Result<Vec<LabelSet>, String> {
-        let lookup =
-            timeout(ADDRESS_LOOKUP_TIMEOUT, tokio::net::lookup_host((self.name.as_str(), self.port))).await;
-        let lookup = lookup.map_err(|_| format!("DNS lookup timed out after {ADDRESS_LOOKUP_TIMEOUT:?}"))?;
-        let addresses = lookup.map_err(|error| error.to_string())?;
+    /// Returns `None` if the operating system's resolver fails.
+    async fn resolve_addresses(&self) -> Option<Vec<LabelSet>> {
+        let lookup = tokio::net::lookup_host((self.name.as_str(), self.port));
+        let addresses = timeout(ADDRESS_LOOKUP_TIMEOUT, lookup).await.ok()?.ok()?;
         let addresses = addresses.filter(|address| address.is_ipv6() == (self.kind == TYPE::AAAA));
-        Ok(addresses.map(|address| self.target_labels(address.to_string())).collect())
+        Some(addresses.map(|address| self.target_labels(address.to_string())).collect())
     }
 
     async fn resolve_records(&self, resolver: &DnsResolver) -> Result<Vec<LabelSet>, String> {
@@ -101,6 +105,8 @@ impl DnsName {
 
     fn record_labels(&self, record: &RData<'_>) -> Option<LabelSet> {
         let (kind, host, port) = match record {
+            RData::A(a) => return Some(self.address_labels(IpAddr::V4(a.address.into()))),
+            RData::AAAA(aaaa) => return Some(self.address_labels(IpAddr::V6(aaaa.address.into()))),
             RData::SRV(srv) => ("srv", srv.target.to_string(), srv.port),
             RData::MX(mx) => ("mx", mx.exchange.to_string(), self.port),
             RData::NS(ns) => ("ns", ns.0.to_string(), self.port),
@@ -116,6 +122,10 @@ impl DnsName {
             labels.insert("__meta_dns_srv_record_port".to_owned(), port.to_string());
         }
         Some(labels)
+    }
+
+    fn address_labels(&self, address: IpAddr) -> LabelSet {
+        self.target_labels(SocketAddr::new(address, self.port).to_string())
     }
 
     fn target_labels(&self, address: String) -> LabelSet {

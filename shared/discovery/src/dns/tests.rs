@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use simple_dns::rdata::{MX, NS, SRV};
+use simple_dns::rdata::{A, AAAA, MX, NS, SRV};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UdpSocket};
@@ -25,6 +25,8 @@ fn respond(request: &[u8], is_tcp: bool) -> Vec<u8> {
         "zone.test" => {
             records.push(RData::MX(MX { preference: 1, exchange: host("mail.test") }));
             records.push(RData::NS(NS(host("ns.test"))));
+            records.push(RData::A(A { address: 0x7f00_0002 }));
+            records.push(RData::AAAA(AAAA { address: 1 }));
         }
         "broken.test" => *reply.rcode_mut() = RCODE::ServerFailure,
         _ => *reply.rcode_mut() = RCODE::NameError,
@@ -73,15 +75,18 @@ fn describe(targets: &[LabelSet]) -> String {
 }
 
 #[tokio::test]
-async fn resolves_srv_mx_and_ns_records() {
+async fn resolves_records_and_has_no_targets_after_nxdomain() {
     let search_domains = vec!["other.test".to_owned(), "svc.test.".to_owned()];
     let resolver = DnsResolver { servers: vec![start_name_server().await], search_domains, ndots: 2 };
     for (text, expected) in [
         ("names: [_node._tcp]", "a.test:9100 name=_node._tcp srv_record_port=9100 srv_record_target=a.test."),
         ("names: [zone.test], type: MX, port: 25", "mail.test:25 mx_record_target=mail.test. name=zone.test"),
         ("names: [zone.test.], type: ns, port: 53", "ns.test:53 name=zone.test. ns_record_target=ns.test."),
+        ("names: [zone.test], type: A, port: 80", "127.0.0.2:80 name=zone.test"),
+        ("names: [zone.test], type: AAAA, port: 80", "[::1]:80 name=zone.test"),
         // An absolute name is not searched, and a name that does not exist has no targets.
         ("names: [_node._tcp.]", ""),
+        ("names: [removed.test], type: A, port: 80", ""),
     ] {
         assert_eq!(describe(&parse_name(text).resolve_records(&resolver).await.unwrap()), expected, "{text}");
     }
