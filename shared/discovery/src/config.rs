@@ -137,8 +137,8 @@ mod tests {
                 "dns_sd_configs: [{names: [a]}]",
             ),
             (
-                "kubernetes_sd_configs: [{role: pod, api_server: ~, selectors: ~, attach_metadata: {node: ~}, \
-                 namespaces: {own_namespace: ~, names: [~]}}]",
+                "kubernetes_sd_configs: [{role: pod, api_server: ~, selectors: ~, namespaces: {own_namespace: ~, names: [~]}, \
+                 attach_metadata: {node: ~, namespace: ~, deployment: ~, job: ~, cronjob: ~}}]",
                 "kubernetes_sd_configs: [{role: pod}]",
             ),
         ] {

@@ -52,7 +52,7 @@ struct SelectorConfig {
     field: Option<String>,
 }
 
-/// The related objects whose labels and annotations are added to targets.
+/// The related objects whose metadata is added to targets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct AttachMetadata {
@@ -60,6 +60,12 @@ pub(super) struct AttachMetadata {
     pub(super) node: bool,
     #[serde(deserialize_with = "null::as_zero")]
     pub(super) namespace: bool,
+    #[serde(deserialize_with = "null::as_zero")]
+    pub(super) deployment: bool,
+    #[serde(deserialize_with = "null::as_zero")]
+    pub(super) job: bool,
+    #[serde(deserialize_with = "null::as_zero")]
+    pub(super) cronjob: bool,
 }
 
 /// Label and field selectors, which the API server validates and evaluates. An empty one matches everything.

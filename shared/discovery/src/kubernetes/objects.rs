@@ -43,6 +43,8 @@ resources! {
     Ingress: "apis/networking.k8s.io/v1", "ingresses", namespaced: true, Some(Role::Ingress);
     Node: "api/v1", "nodes", namespaced: false, Some(Role::Node);
     Namespace: "api/v1", "namespaces", namespaced: false, None;
+    ReplicaSet: "apis/apps/v1", "replicasets", namespaced: true, None;
+    Job: "apis/batch/v1", "jobs", namespaced: true, None;
 }
 
 /// Defines structs with optional camelCase fields. A list that the API may send as `null` needs an `Option`.
@@ -69,6 +71,8 @@ api_structs! {
     ObjectReference { kind: String, namespace: String, name: String, }
     StatusCondition { r#type: String, status: String, }
     Namespace { metadata: ObjectMeta, }
+    ReplicaSet { metadata: ObjectMeta, }
+    Job { metadata: ObjectMeta, }
 
     Pod { metadata: ObjectMeta, spec: PodSpec, status: PodStatus, }
     PodSpec { node_name: String, containers: Vec<Container>, init_containers: Vec<Container>, }
@@ -152,4 +156,16 @@ api_structs! {
     IngressHttp { paths: Vec<IngressPath>, }
     IngressPath { path: String, }
     IngressTls { hosts: Vec<String>, }
+}
+
+impl ObjectMeta {
+    /// Returns the owner that manages the object.
+    pub(super) fn controller(&self) -> Option<&OwnerReference> {
+        self.owner_references.iter().find(|owner| owner.controller == Some(true))
+    }
+
+    /// Returns the name of the controller if it is of the given kind.
+    pub(super) fn controller_name(&self, kind: &str) -> Option<&str> {
+        self.controller().filter(|owner| owner.kind == kind).map(|owner| owner.name.as_str())
+    }
 }

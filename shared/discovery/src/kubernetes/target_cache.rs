@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 use tricord_relabel::LabelSet;
 
 use super::config::{KubernetesSource, Role};
-use super::objects::{Namespace, Node, Pod, Resource, Service};
+use super::objects::{Job, Namespace, Node, Pod, ReplicaSet, Resource, Service};
 use super::store::{ObjectMap, StoreStatus};
 use super::targets::{ClusterSnapshot, RelatedObjects, TargetObject};
 use super::watches::{KubernetesWatches, SharedWatch};
@@ -19,6 +19,9 @@ pub(super) struct TargetCache<T> {
     services: Option<Arc<SharedWatch<Service>>>,
     nodes: Option<Arc<SharedWatch<Node>>>,
     namespaces: Option<Arc<SharedWatch<Namespace>>>,
+    replica_sets: Option<Arc<SharedWatch<ReplicaSet>>>,
+    jobs: Option<Arc<SharedWatch<Job>>>,
+    attaches_job_name: bool,
     entries: BTreeMap<String, CachedTargets<T>>,
 }
 
@@ -37,7 +40,10 @@ impl<T: TargetObject> TargetCache<T> {
         changed: &Arc<Notify>,
     ) -> Self {
         let has_endpoints = matches!(source.role, Role::Endpoints | Role::EndpointSlice);
-        let needs_nodes = source.attach_metadata.node && (has_endpoints || source.role == Role::Pod);
+        let has_pods = has_endpoints || source.role == Role::Pod;
+        let needs_nodes = source.attach_metadata.node && has_pods;
+        let needs_replica_sets = source.attach_metadata.deployment && has_pods;
+        let needs_jobs = source.attach_metadata.cronjob && has_pods;
         let needs_namespaces = source.attach_metadata.namespace && T::IS_NAMESPACED;
         Self {
             objects: watches.subscribe(source, namespace, changed),
@@ -45,6 +51,9 @@ impl<T: TargetObject> TargetCache<T> {
             services: has_endpoints.then(|| watches.subscribe(source, namespace, changed)),
             nodes: needs_nodes.then(|| watches.subscribe(source, namespace, changed)),
             namespaces: needs_namespaces.then(|| watches.subscribe(source, namespace, changed)),
+            replica_sets: needs_replica_sets.then(|| watches.subscribe(source, namespace, changed)),
+            jobs: needs_jobs.then(|| watches.subscribe(source, namespace, changed)),
+            attaches_job_name: source.attach_metadata.job,
             entries: BTreeMap::new(),
         }
     }
@@ -56,6 +65,8 @@ impl<T: TargetObject> TargetCache<T> {
             self.services.as_ref().map(|watch| watch.store.status()),
             self.nodes.as_ref().map(|watch| watch.store.status()),
             self.namespaces.as_ref().map(|watch| watch.store.status()),
+            self.replica_sets.as_ref().map(|watch| watch.store.status()),
+            self.jobs.as_ref().map(|watch| watch.store.status()),
         ];
         statuses.into_iter().flatten().collect()
     }
@@ -85,6 +96,9 @@ impl<T: TargetObject> TargetCache<T> {
             services: snapshot(self.services.as_deref()),
             nodes: snapshot(self.nodes.as_deref()),
             namespaces: snapshot(self.namespaces.as_deref()),
+            replica_sets: snapshot(self.replica_sets.as_deref()),
+            jobs: snapshot(self.jobs.as_deref()),
+            attaches_job_name: self.attaches_job_name,
         };
         let count = self.entries.len();
         self.entries.retain(|key, _| objects.contains_key(key));

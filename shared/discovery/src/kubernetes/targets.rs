@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use tricord_relabel::LabelSet;
 
-use super::objects::{Namespace, Node, ObjectMeta, Pod, Resource, Service};
+use super::objects::{Job, Namespace, Node, ObjectMeta, Pod, ReplicaSet, Resource, Service};
 use super::store::{ObjectMap, object_key};
 
 /// An object that a role turns into targets.
@@ -34,6 +34,10 @@ pub(super) struct ClusterSnapshot {
     pub(super) services: Option<Arc<ObjectMap<Service>>>,
     pub(super) nodes: Option<Arc<ObjectMap<Node>>>,
     pub(super) namespaces: Option<Arc<ObjectMap<Namespace>>>,
+    pub(super) replica_sets: Option<Arc<ObjectMap<ReplicaSet>>>,
+    pub(super) jobs: Option<Arc<ObjectMap<Job>>>,
+    /// Whether pods get the name of their job, which needs no watch.
+    pub(super) attaches_job_name: bool,
 }
 
 /// The other objects that contribute labels to the targets of one object.
@@ -50,6 +54,15 @@ pub(super) struct RelatedObjects {
 struct BackendObjects {
     pod: Option<Arc<Pod>>,
     node: Option<Arc<Node>>,
+    workload: WorkloadNames,
+}
+
+/// The workloads that own a pod, as far as `attach_metadata` selects them.
+#[derive(Default, PartialEq, Eq)]
+struct WorkloadNames {
+    deployment: Option<String>,
+    job: Option<String>,
+    cronjob: Option<String>,
 }
 
 impl ClusterSnapshot {
@@ -65,8 +78,30 @@ impl ClusterSnapshot {
         self.nodes.as_ref()?.get(&object_key("", name)).cloned()
     }
 
+    fn workload(&self, pod: &Pod) -> WorkloadNames {
+        let namespace = &pod.metadata.namespace;
+        let replica_set = pod.metadata.controller_name("ReplicaSet");
+        let job = pod.metadata.controller_name("Job");
+        WorkloadNames {
+            deployment: find_controller(self.replica_sets.as_deref(), namespace, replica_set, "Deployment"),
+            job: job.filter(|_| self.attaches_job_name).map(str::to_owned),
+            cronjob: find_controller(self.jobs.as_deref(), namespace, job, "CronJob"),
+        }
+    }
+
     /// Returns the namespace that contains an object.
     fn namespace(&self, object: &ObjectMeta) -> Option<Arc<Namespace>> {
         self.namespaces.as_ref()?.get(&object_key("", &object.namespace)).cloned()
     }
+}
+
+/// Returns the name of an object's controller, if the object is known and its controller is of the given kind.
+fn find_controller<T: Resource>(
+    objects: Option<&ObjectMap<T>>,
+    namespace: &str,
+    name: Option<&str>,
+    kind: &str,
+) -> Option<String> {
+    let object = objects?.get(&object_key(namespace, name?))?;
+    object.metadata().controller_name(kind).map(str::to_owned)
 }

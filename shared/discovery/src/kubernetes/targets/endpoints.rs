@@ -11,7 +11,7 @@ use super::super::objects::{
 };
 use super::labels::MetaLabels;
 use super::pod::{add_container, add_pod_status, containers};
-use super::{BackendObjects, ClusterSnapshot, RelatedObjects, TargetObject};
+use super::{BackendObjects, ClusterSnapshot, RelatedObjects, TargetObject, WorkloadNames};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
@@ -108,8 +108,10 @@ fn find_backend(
     node_name: Option<&str>,
 ) -> BackendObjects {
     let pod = reference.filter(|reference| reference.kind == "Pod");
+    let pod = pod.and_then(|pod| cluster.pod(&pod.namespace, &pod.name));
     BackendObjects {
-        pod: pod.and_then(|pod| cluster.pod(&pod.namespace, &pod.name)),
+        workload: pod.as_deref().map(|pod| cluster.workload(pod)).unwrap_or_default(),
+        pod,
         node: node_name.and_then(|name| cluster.node(name)),
     }
 }
@@ -147,24 +149,32 @@ fn add_slice_endpoint(labels: &mut MetaLabels, endpoint: &SliceEndpoint, port: &
     }
 }
 
-fn add_pod(labels: &mut MetaLabels, pod: &Pod) {
+fn add_pod(labels: &mut MetaLabels, pod: &Pod, workload: &WorkloadNames) {
     labels.add_object("pod", &pod.metadata);
-    add_pod_status(labels, pod);
+    add_pod_status(labels, pod, workload);
 }
 
 /// Collects the targets of an `Endpoints` or `EndpointSlice` object.
 #[derive(Default)]
 struct EndpointTargets<'a> {
     targets: Vec<LabelSet>,
-    /// Each referenced pod by namespace and name, with the ports that already have a target.
-    pods: BTreeMap<(&'a str, &'a str), (&'a Pod, BTreeSet<i32>)>,
+    /// Each referenced pod by namespace and name.
+    pods: BTreeMap<(&'a str, &'a str), ReferencedPod<'a>>,
+}
+
+struct ReferencedPod<'a> {
+    pod: &'a Pod,
+    workload: &'a WorkloadNames,
+    /// The ports that already have a target.
+    covered: BTreeSet<i32>,
 }
 
 impl<'a> EndpointTargets<'a> {
     fn push(&mut self, mut labels: MetaLabels, host: &str, port: Option<i32>, backend: &'a BackendObjects) {
         labels.add_node(backend);
         if let Some(pod) = backend.pod.as_deref() {
-            add_pod(&mut labels, pod);
+            let workload = &backend.workload;
+            add_pod(&mut labels, pod, workload);
             for (container, is_init) in containers(pod) {
                 let declared = container.ports.iter().find(|declared| Some(declared.container_port) == port);
                 if declared.is_some() {
@@ -172,7 +182,8 @@ impl<'a> EndpointTargets<'a> {
                 }
             }
             let key = (pod.metadata.namespace.as_str(), pod.metadata.name.as_str());
-            self.pods.entry(key).or_insert_with(|| (pod, BTreeSet::new())).1.extend(port);
+            let unseen = ReferencedPod { pod, workload, covered: BTreeSet::new() };
+            self.pods.entry(key).or_insert(unseen).covered.extend(port);
         }
         self.targets.push(labels.into_target(host, port));
     }
@@ -180,11 +191,12 @@ impl<'a> EndpointTargets<'a> {
     /// Adds a target for each container port that no endpoint covers, and returns all targets.
     fn finish(self, shared: &MetaLabels) -> Vec<LabelSet> {
         let Self { mut targets, pods } = self;
-        for (pod, covered) in pods.into_values().filter(|(pod, _)| !pod.status.pod_ip.is_empty()) {
+        let with_address = pods.into_values().filter(|referenced| !referenced.pod.status.pod_ip.is_empty());
+        for ReferencedPod { pod, workload, covered } in with_address {
             for (container, is_init) in containers(pod) {
                 for port in container.ports.iter().filter(|port| !covered.contains(&port.container_port)) {
                     let mut labels = shared.clone();
-                    add_pod(&mut labels, pod);
+                    add_pod(&mut labels, pod, workload);
                     add_container(&mut labels, container, is_init, Some(port));
                     targets.push(labels.into_target(&pod.status.pod_ip, Some(port.container_port)));
                 }

@@ -4,17 +4,18 @@ use tricord_relabel::LabelSet;
 
 use super::super::objects::{Container, ContainerPort, Pod};
 use super::labels::MetaLabels;
-use super::{BackendObjects, ClusterSnapshot, RelatedObjects, TargetObject};
+use super::{BackendObjects, ClusterSnapshot, RelatedObjects, TargetObject, WorkloadNames};
 
 impl TargetObject for Pod {
     fn related(&self, cluster: &ClusterSnapshot) -> RelatedObjects {
         let node = cluster.node(&self.spec.node_name);
         // With `attach_metadata.node`, a node selector also filters the pods.
         let is_selected = node.is_some() || cluster.nodes.is_none();
+        let backend = BackendObjects { pod: None, node, workload: cluster.workload(self) };
         RelatedObjects {
             namespace: cluster.namespace(&self.metadata),
             service: None,
-            backends: if is_selected { vec![BackendObjects { pod: None, node }] } else { Vec::new() },
+            backends: if is_selected { vec![backend] } else { Vec::new() },
         }
     }
 
@@ -22,7 +23,7 @@ impl TargetObject for Pod {
         let ip = &self.status.pod_ip;
         let Some(backend) = related.backends.first().filter(|_| !ip.is_empty()) else { return Vec::new() };
         let mut shared = MetaLabels::for_object("pod", &self.metadata, related);
-        add_pod_status(&mut shared, self);
+        add_pod_status(&mut shared, self, &backend.workload);
         shared.add_node(backend);
         let mut targets = Vec::new();
         for (container, is_init) in containers(self) {
@@ -48,7 +49,7 @@ pub(super) fn containers(pod: &Pod) -> impl Iterator<Item = (&Container, bool)> 
 }
 
 /// Adds the pod labels other than its name, labels and annotations.
-pub(super) fn add_pod_status(labels: &mut MetaLabels, pod: &Pod) {
+pub(super) fn add_pod_status(labels: &mut MetaLabels, pod: &Pod, workload: &WorkloadNames) {
     let ready = pod.status.conditions.iter().find(|condition| condition.r#type == "Ready");
     labels.set("pod_ready", &ready.map_or("unknown", |condition| condition.status.as_str()).to_lowercase());
     labels.set("pod_ip", &pod.status.pod_ip);
@@ -56,10 +57,13 @@ pub(super) fn add_pod_status(labels: &mut MetaLabels, pod: &Pod) {
     labels.set("pod_node_name", &pod.spec.node_name);
     labels.set("pod_host_ip", &pod.status.host_ip);
     labels.set("pod_uid", &pod.metadata.uid);
-    if let Some(owner) = pod.metadata.owner_references.iter().find(|owner| owner.controller == Some(true)) {
+    if let Some(owner) = pod.metadata.controller() {
         labels.set("pod_controller_kind", &owner.kind);
         labels.set("pod_controller_name", &owner.name);
     }
+    labels.set("pod_deployment_name", workload.deployment.as_deref().unwrap_or_default());
+    labels.set("pod_job_name", workload.job.as_deref().unwrap_or_default());
+    labels.set("pod_cronjob_name", workload.cronjob.as_deref().unwrap_or_default());
 }
 
 pub(super) fn add_container(

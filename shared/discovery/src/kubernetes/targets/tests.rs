@@ -46,6 +46,36 @@ fn pods_get_namespace_metadata_and_need_a_selected_node() {
 }
 
 #[test]
+fn pods_and_their_endpoints_get_the_names_of_their_workloads() {
+    let owned_by = |mut object: Value, kind: &str, name: &str| {
+        object["metadata"]["ownerReferences"] = json!([{"kind": kind, "name": name, "controller": true}]);
+        object
+    };
+    let owner = json!({"metadata": {"namespace": "n", "name": "o"}});
+    let slice = json!({
+        "ports": [{"port": 80}],
+        "endpoints": [{"addresses": ["a"], "targetRef": {"kind": "Pod", "namespace": "n", "name": "p"}}],
+    });
+    let names = ["pod_deployment_name", "pod_job_name", "pod_cronjob_name"];
+
+    for (kind, expected) in [("ReplicaSet", "web - -"), ("Job", "- o nightly"), ("StatefulSet", "- - -")] {
+        let pod = owned_by(pod("a"), kind, "o");
+        let cluster = ClusterSnapshot {
+            pods: collection(pod.clone()),
+            replica_sets: collection(owned_by(owner.clone(), "Deployment", "web")),
+            jobs: collection(owned_by(owner.clone(), "CronJob", "nightly")),
+            attaches_job_name: true,
+            ..ClusterSnapshot::default()
+        };
+        let endpoint = format!("a:80 {expected}");
+        let container = format!("[fd00::1]:81 {expected}");
+        check::<Pod>(pod.clone(), &cluster, &names, &[container.as_str()]);
+        check::<EndpointSlice>(slice.clone(), &cluster, &names, &[endpoint.as_str(), container.as_str()]);
+        check::<Pod>(pod, &ClusterSnapshot::default(), &names, &["[fd00::1]:81 - - -"]);
+    }
+}
+
+#[test]
 fn slices_cover_init_containers_and_only_the_primary_ip_family() {
     let cluster = ClusterSnapshot {
         pods: collection(pod("a")),
