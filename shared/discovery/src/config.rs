@@ -9,8 +9,9 @@ use tricord_relabel::LabelSet;
 use crate::dns::{DnsName, DnsSdConfig};
 use crate::error::ConfigError;
 use crate::file::FileSdConfig;
-use crate::http::{HttpSdConfig, HttpSource};
+use crate::http::{HttpApi, HttpSdConfig};
 use crate::kubernetes::{KubernetesSdConfig, KubernetesSource};
+use crate::polling::PolledSource;
 use crate::target_group::{TargetGroup, expand_groups};
 
 /// Defines a struct with the given fields, those of [`DiscoveryConfig`] and the HTTP client settings, and its
@@ -74,7 +75,7 @@ pub struct DiscoverySources {
 pub(crate) enum DynamicSource {
     /// A path with at most one `*` in the file name.
     File(PathBuf),
-    Http(Box<HttpSource>),
+    Http(Box<PolledSource<HttpApi>>),
     Dns(DnsName),
     Kubernetes(Box<KubernetesSource>),
 }

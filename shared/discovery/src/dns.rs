@@ -21,7 +21,7 @@ use tricord_relabel::LabelSet;
 use tricord_runtime::blocking;
 
 use crate::null;
-use crate::source::{MIN_REFRESH_INTERVAL, TargetPublisher};
+use crate::source::{TargetPublisher, refresh_interval};
 use crate::target_group::ADDRESS_LABEL;
 use resolver::DnsResolver;
 
@@ -68,8 +68,7 @@ impl DnsSdConfig {
         if self.port == 0 && kind != TYPE::SRV {
             return Err(format!("port is required for type {kind_name}"));
         }
-        let refresh_interval =
-            self.refresh_interval.map_or(DEFAULT_REFRESH_INTERVAL, Duration::from).max(MIN_REFRESH_INTERVAL);
+        let refresh_interval = refresh_interval(self.refresh_interval, DEFAULT_REFRESH_INTERVAL);
         Ok(self
             .names
             .into_iter()

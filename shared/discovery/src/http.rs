@@ -4,20 +4,19 @@ use std::fmt::{self, Debug, Formatter};
 use std::path::Path;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{StatusCode, Url};
 use serde::Deserialize;
-use tokio::time::{sleep, timeout};
-use tricord_http_client::{HttpClient, HttpSettings, read_body, with_http_client_fields};
+use tricord_http_client::{HttpClient, read_body, with_http_client_fields};
 use tricord_model::HumanDuration;
 use tricord_runtime::blocking;
 
-use crate::source::{DiscoveredTargets, MIN_REFRESH_INTERVAL, TargetPublisher};
+use crate::polling::{DiscoveryApi, PolledSource};
+use crate::source::{DiscoveredTargets, refresh_interval};
 use crate::target_group::{TargetGroup, expand_groups};
 
 const DEFAULT_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-/// A request times out after the refresh interval, but not before this time.
-const MIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 with_http_client_fields! {
@@ -30,24 +29,23 @@ with_http_client_fields! {
     }
 }
 
-/// A validated [`HttpSdConfig`].
+/// An endpoint that returns target groups.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct HttpSource {
+pub(crate) struct HttpApi {
     url: Url,
     /// The URL without credentials, for `__meta_url`.
     public_url: String,
     refresh_interval: Duration,
-    http: HttpSettings,
 }
 
-impl Debug for HttpSource {
+impl Debug for HttpApi {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        out.debug_tuple("HttpSource").field(&self.endpoint()).finish()
+        out.debug_tuple("HttpApi").field(&self.endpoint()).finish()
     }
 }
 
 impl HttpSdConfig {
-    pub(crate) fn into_source(mut self, dir: &Path) -> Result<HttpSource, String> {
+    pub(crate) fn into_source(mut self, dir: &Path) -> Result<PolledSource<HttpApi>, String> {
         let http = self.take_http_config().into_settings(dir)?;
         let url = Url::parse(&self.url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         let url = url.ok_or("url must be an http or https URL")?;
@@ -56,18 +54,27 @@ impl HttpSdConfig {
         let _ = stripped.set_username("");
         let _ = stripped.set_password(None);
         let public_url = if stripped == url { self.url } else { stripped.to_string() };
-        let refresh_interval = self.refresh_interval.map_or(DEFAULT_REFRESH_INTERVAL, Duration::from);
-        Ok(HttpSource { url, public_url, refresh_interval: refresh_interval.max(MIN_REFRESH_INTERVAL), http })
+
+        let refresh_interval = refresh_interval(self.refresh_interval, DEFAULT_REFRESH_INTERVAL);
+        let api = HttpApi { url, public_url, refresh_interval };
+        Ok(PolledSource { name: format!("http_sd_configs: {}", api.endpoint()), api, http, refresh_interval })
     }
 }
 
-impl HttpSource {
+impl HttpApi {
     /// Returns the URL for messages. Its query is left out, because it may contain a token.
     fn endpoint(&self) -> &str {
         self.public_url.split('?').next().unwrap_or_default()
     }
+}
 
-    async fn fetch_targets(&self, client: &HttpClient) -> Result<DiscoveredTargets, String> {
+#[async_trait]
+impl DiscoveryApi for HttpApi {
+    const MIN_REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
+
+    type Cache = ();
+
+    async fn fetch_targets(&self, client: &HttpClient, _cache: &mut ()) -> Result<DiscoveredTargets, String> {
         let mut headers = HeaderMap::new();
         headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
         headers.insert(
@@ -95,26 +102,13 @@ fn parse_targets(body: &[u8], url: &str) -> Result<DiscoveredTargets, String> {
     Ok(expand_groups(groups.unwrap_or_default(), Some(("__meta_url", url)))?.into())
 }
 
-/// Publishes the targets of `source` until the future is dropped.
-pub(crate) async fn run(source: HttpSource, publisher: TargetPublisher) {
-    let client = HttpClient::new(source.http.clone());
-    let limit = source.refresh_interval.max(MIN_REQUEST_TIMEOUT);
-    loop {
-        let result = timeout(limit, source.fetch_targets(&client)).await;
-        match result.unwrap_or_else(|_| Err(format!("request timed out after {limit:?}"))) {
-            Ok(targets) => publisher.publish(targets),
-            Err(error) => publisher.fail(format!("http_sd_configs: {}: {error}", source.endpoint())),
-        }
-        sleep(source.refresh_interval).await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use axum::Router;
     use axum::routing::get;
 
     use super::*;
+    use crate::polling::testing;
 
     #[tokio::test]
     async fn fetches_targets_and_rejects_invalid_responses() {
@@ -129,15 +123,12 @@ mod tests {
             .route("/list", get(list))
             .route("/text", get(|| async { "[]" }))
             .route("/object", get(|| async { axum::Json(serde_json::json!({})) }));
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        tokio::spawn(axum::serve(listener, router).into_future());
+        let address = testing::serve(router).await;
         let fetch = async |path: &str| {
             let text = format!("{{url: 'http://ann:secret@{address}/{path}', refresh_interval: 2m}}");
             let source =
                 tricord_yaml::from_str::<HttpSdConfig>(&text).unwrap().into_source(Path::new("")).unwrap();
-            let client = HttpClient::new(source.http.clone());
-            source.fetch_targets(&client).await
+            testing::fetch(&source).await
         };
         let targets = fetch("list").await.unwrap();
         assert_eq!(targets.len(), 1);

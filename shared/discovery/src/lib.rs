@@ -12,7 +12,9 @@ mod file;
 mod http;
 mod kubernetes;
 mod manager;
+mod meta_labels;
 mod null;
+mod polling;
 mod source;
 mod target_group;
 

@@ -11,7 +11,7 @@ use tricord_relabel::LabelSet;
 use crate::config::{DiscoverySources, DynamicSource};
 use crate::kubernetes::{self, KubernetesWatches};
 use crate::source::{SourceState, TargetPublisher};
-use crate::{dns, file, http};
+use crate::{dns, file, polling};
 
 /// Runs one task for each distinct source. Clones share the tasks.
 #[derive(Clone, Default)]
@@ -67,7 +67,7 @@ impl DiscoveryManager {
         let output = publisher.clone();
         let handle = match source.clone() {
             DynamicSource::File(pattern) => tokio::spawn(file::run(pattern, output)),
-            DynamicSource::Http(source) => tokio::spawn(http::run(*source, output)),
+            DynamicSource::Http(source) => tokio::spawn(polling::run(*source, output)),
             DynamicSource::Dns(name) => tokio::spawn(dns::run(name, output)),
             DynamicSource::Kubernetes(source) => {
                 tokio::spawn(kubernetes::run(*source, self.watches.clone(), output))

@@ -4,10 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tricord_model::HumanDuration;
 use tricord_relabel::LabelSet;
 
 /// Shorter refresh intervals are raised to this value.
-pub(crate) const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns the time between two refreshes of a source.
+pub(crate) fn refresh_interval(configured: Option<HumanDuration>, default: Duration) -> Duration {
+    configured.map_or(default, Duration::from).max(MIN_REFRESH_INTERVAL)
+}
 
 /// The labels of each target, with `__address__` and the `__meta_` labels.
 pub type DiscoveredTargets = Arc<[Arc<LabelSet>]>;

@@ -9,9 +9,9 @@ use super::super::objects::{
     EndpointAddress, EndpointSlice, EndpointSubset, Endpoints, ObjectReference, Pod, Service, SliceEndpoint,
     SlicePort,
 };
-use super::labels::MetaLabels;
 use super::pod::{add_container, add_pod_status, containers};
 use super::{BackendObjects, ClusterSnapshot, RelatedObjects, TargetObject, WorkloadNames};
+use crate::meta_labels::MetaLabels;
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 

@@ -3,8 +3,8 @@
 use tricord_relabel::LabelSet;
 
 use super::super::objects::Ingress;
-use super::labels::MetaLabels;
 use super::{RelatedObjects, TargetObject};
+use crate::meta_labels::MetaLabels;
 
 impl TargetObject for Ingress {
     fn targets(&self, related: &RelatedObjects) -> Vec<LabelSet> {

@@ -3,8 +3,9 @@
 use tricord_relabel::LabelSet;
 
 use super::super::objects::Node;
-use super::labels::MetaLabels;
+use super::labels::LABEL_PREFIX;
 use super::{RelatedObjects, TargetObject};
+use crate::meta_labels::MetaLabels;
 
 /// Address types in order of preference.
 const ADDRESS_TYPES: [&str; 6] =
@@ -17,7 +18,7 @@ impl TargetObject for Node {
             .into_iter()
             .find_map(|kind| addresses.iter().find(|address| address.r#type == kind));
         let Some(preferred) = preferred else { return Vec::new() };
-        let mut labels = MetaLabels::default();
+        let mut labels = MetaLabels::new(LABEL_PREFIX);
         labels.add_object("node", &self.metadata);
         labels.set("node_provider_id", &self.spec.provider_id);
         for condition in &self.status.conditions {

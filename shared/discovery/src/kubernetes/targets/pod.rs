@@ -3,8 +3,8 @@
 use tricord_relabel::LabelSet;
 
 use super::super::objects::{Container, ContainerPort, Pod};
-use super::labels::MetaLabels;
 use super::{BackendObjects, ClusterSnapshot, RelatedObjects, TargetObject, WorkloadNames};
+use crate::meta_labels::MetaLabels;
 
 impl TargetObject for Pod {
     fn related(&self, cluster: &ClusterSnapshot) -> RelatedObjects {

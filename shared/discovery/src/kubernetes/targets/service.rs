@@ -3,8 +3,8 @@
 use tricord_relabel::LabelSet;
 
 use super::super::objects::Service;
-use super::labels::MetaLabels;
 use super::{RelatedObjects, TargetObject};
+use crate::meta_labels::MetaLabels;
 
 impl TargetObject for Service {
     fn targets(&self, related: &RelatedObjects) -> Vec<LabelSet> {
