@@ -1,5 +1,6 @@
 //! Validated HTTP client settings, and the request headers that they produce.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -47,6 +48,13 @@ impl HttpSettings {
     #[must_use]
     pub fn with_idle_timeout(mut self, timeout: Duration) -> Self {
         self.transport.idle_timeout = timeout;
+        self
+    }
+
+    /// Sends all requests to a Unix socket, regardless of the host in their URL and of the proxy settings.
+    #[must_use]
+    pub fn with_unix_socket(mut self, path: PathBuf) -> Self {
+        self.transport.unix_socket = Some(path);
         self
     }
 

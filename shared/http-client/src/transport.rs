@@ -1,6 +1,7 @@
 //! Connection pools, with their proxy and TLS settings.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,6 +84,7 @@ pub(crate) struct TransportSettings {
     pub(crate) connect_headers: Vec<(HeaderName, HeaderValue)>,
     pub(crate) enable_http2: bool,
     pub(crate) idle_timeout: Duration,
+    pub(crate) unix_socket: Option<PathBuf>,
 }
 
 impl TransportSettings {
@@ -103,7 +105,7 @@ impl TransportSettings {
             return Err("proxy_connect_header requires proxy_url or proxy_from_environment".to_owned());
         }
 
-        Ok(Self { tls, proxy, connect_headers, enable_http2: false, idle_timeout: DEFAULT_IDLE_TIMEOUT })
+        Ok(Self { tls, proxy, connect_headers, enable_http2: false, idle_timeout: DEFAULT_IDLE_TIMEOUT, unix_socket: None })
     }
 
     fn build_clients(&self, material: &TlsMaterial, use_system_roots: bool) -> Result<Clients, String> {
@@ -125,6 +127,9 @@ impl TransportSettings {
             .redirect(Policy::none());
         if !self.enable_http2 {
             builder = builder.http1_only();
+        }
+        if let Some(path) = &self.unix_socket {
+            builder = builder.unix_socket(path.as_path());
         }
         builder = match &self.proxy {
             ProxySettings::Direct => builder.no_proxy(),
