@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 use tricord_relabel::LabelSet;
 
+use crate::consul::{ConsulApi, ConsulSdConfig};
 use crate::dns::{DnsName, DnsSdConfig};
 use crate::error::ConfigError;
 use crate::file::FileSdConfig;
@@ -28,6 +29,7 @@ macro_rules! with_discovery_fields {
                 http_sd_configs: Vec<$crate::HttpSdConfig>,
                 dns_sd_configs: Vec<$crate::DnsSdConfig>,
                 kubernetes_sd_configs: Vec<$crate::KubernetesSdConfig>,
+                consul_sd_configs: Vec<$crate::ConsulSdConfig>,
                 $($fields)*
             }
         }
@@ -41,6 +43,7 @@ macro_rules! with_discovery_fields {
                     http_sd_configs: ::std::mem::take(&mut self.http_sd_configs),
                     dns_sd_configs: ::std::mem::take(&mut self.dns_sd_configs),
                     kubernetes_sd_configs: ::std::mem::take(&mut self.kubernetes_sd_configs),
+                    consul_sd_configs: ::std::mem::take(&mut self.consul_sd_configs),
                 }
             }
         }
@@ -61,6 +64,8 @@ pub struct DiscoveryConfig {
     pub dns_sd_configs: Vec<DnsSdConfig>,
     /// Kubernetes objects that are targets.
     pub kubernetes_sd_configs: Vec<KubernetesSdConfig>,
+    /// Consul services whose instances are targets.
+    pub consul_sd_configs: Vec<ConsulSdConfig>,
 }
 
 /// Validated discovery settings. Equal sources discover the same targets.
@@ -78,6 +83,7 @@ pub(crate) enum DynamicSource {
     Http(Box<PolledSource<HttpApi>>),
     Dns(DnsName),
     Kubernetes(Box<KubernetesSource>),
+    Consul(Box<PolledSource<ConsulApi>>),
 }
 
 impl DiscoveryConfig {
@@ -103,6 +109,10 @@ impl DiscoveryConfig {
         for config in self.kubernetes_sd_configs {
             let source = config.into_source(dir).map_err(invalid("kubernetes_sd_configs"))?;
             dynamic.push(DynamicSource::Kubernetes(Box::new(source)));
+        }
+        for config in self.consul_sd_configs {
+            let source = config.into_source(dir).map_err(invalid("consul_sd_configs"))?;
+            dynamic.push(DynamicSource::Consul(Box::new(source)));
         }
         Ok(DiscoverySources { static_targets, dynamic })
     }
@@ -157,6 +167,13 @@ mod tests {
             ("dns_sd_configs: [{}]", "dns_sd_configs: names must not be empty"),
             ("dns_sd_configs: [{names: [a], type: MX}]", "port is required for type MX"),
             ("dns_sd_configs: [{names: [a], type: TXT}]", "type TXT is not supported"),
+            ("consul_sd_configs: [{server: ~}]", "consul_sd_configs: server must not be empty"),
+            ("consul_sd_configs: [{scheme: ftp}]", "must be http or https"),
+            ("consul_sd_configs: [{token: a, authorization: {credentials: b}}]", "only one of token"),
+            (
+                "consul_sd_configs: [{username: a, basic_auth: {username: b}}]",
+                "cannot be combined with basic_auth",
+            ),
         ] {
             let config: DiscoveryConfig = tricord_yaml::from_str(text).unwrap();
             let error = config.into_sources(Path::new("")).unwrap_err().to_string();

@@ -13,11 +13,11 @@ use tricord_model::HumanDuration;
 use tricord_runtime::blocking;
 
 use crate::polling::{DiscoveryApi, PolledSource};
+use crate::request::MAX_RESPONSE_BYTES;
 use crate::source::{DiscoveredTargets, refresh_interval};
 use crate::target_group::{TargetGroup, expand_groups};
 
 const DEFAULT_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 with_http_client_fields! {
     /// An entry of `http_sd_configs`.

@@ -6,6 +6,7 @@
 //! fails keeps its last known targets. The caller decides what the targets are for, and applies relabeling.
 
 mod config;
+mod consul;
 mod dns;
 mod error;
 mod file;
@@ -15,10 +16,12 @@ mod manager;
 mod meta_labels;
 mod null;
 mod polling;
+mod request;
 mod source;
 mod target_group;
 
 pub use config::{DiscoveryConfig, DiscoverySources};
+pub use consul::ConsulSdConfig;
 pub use dns::DnsSdConfig;
 pub use error::{ConfigError, describe_unsupported_mechanism};
 pub use file::FileSdConfig;

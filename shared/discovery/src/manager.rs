@@ -72,6 +72,7 @@ impl DiscoveryManager {
             DynamicSource::Kubernetes(source) => {
                 tokio::spawn(kubernetes::run(*source, self.watches.clone(), output))
             }
+            DynamicSource::Consul(source) => tokio::spawn(polling::run(*source, output)),
         };
         SourceTask { source: source.clone(), publisher, handle }
     }

@@ -1,5 +1,7 @@
 //! Builds the `__meta_` labels of a target.
 
+use std::collections::BTreeMap;
+
 use tricord_relabel::LabelSet;
 
 use crate::target_group::ADDRESS_LABEL;
@@ -24,6 +26,13 @@ impl MetaLabels {
             self.labels.remove(&full_name);
         } else {
             self.labels.insert(full_name, value.to_owned());
+        }
+    }
+
+    /// Sets the label `GROUP_KEY` for each entry.
+    pub(crate) fn set_all(&mut self, group: &str, entries: &BTreeMap<String, String>) {
+        for (key, value) in entries {
+            self.set(&format!("{group}_{key}"), value);
         }
     }
 

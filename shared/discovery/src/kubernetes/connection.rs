@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tricord_http_client::{HttpSettings, with_http_client_fields};
 
 use super::kubeconfig;
+use crate::request::parse_base_url;
 
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const MAX_FILE_BYTES: u64 = 4 << 20;
@@ -56,17 +57,9 @@ impl ConnectionConfig {
 }
 
 impl ApiServer {
-    /// Parses a URL, or `HOST:PORT` for plain HTTP. Errors omit the URL, which may contain a password.
+    /// Parses a URL, or `HOST:PORT` for plain HTTP.
     pub(super) fn new(url: &str, http: HttpSettings) -> Result<Self, String> {
-        let scheme = if url.contains("://") { "" } else { "http://" };
-        let url = Url::parse(&format!("{scheme}{url}")).map_err(|error| format!("invalid URL: {error}"))?;
-        if !matches!(url.scheme(), "http" | "https") {
-            return Err("the URL scheme must be http or https".to_owned());
-        }
-        if !url.username().is_empty() || url.password().is_some() {
-            return Err("the URL must not contain credentials; use basic_auth".to_owned());
-        }
-        Ok(Self { url, http })
+        Ok(Self { url: parse_base_url(url, "http")?, http })
     }
 
     fn from_config(config: Value, dir: &Path) -> Result<Self, String> {

@@ -21,3 +21,16 @@ pub(crate) async fn fetch<A: DiscoveryApi>(source: &PolledSource<A>) -> Result<D
     let client = HttpClient::new(source.http.clone());
     source.api.fetch_targets(&client, &mut A::Cache::default()).await
 }
+
+/// Formats each target as its address and its other labels, which must start with `prefix`.
+pub(crate) fn describe(targets: &DiscoveredTargets, prefix: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    for labels in targets.iter() {
+        let mut words = vec![labels["__address__"].clone()];
+        for (name, value) in labels.iter().filter(|(name, _)| name.as_str() != "__address__") {
+            words.push(format!("{}={value}", name.strip_prefix(prefix).unwrap()));
+        }
+        lines.push(words.join(" "));
+    }
+    lines
+}
