@@ -8,6 +8,7 @@ use tricord_relabel::LabelSet;
 
 use crate::consul::{ConsulApi, ConsulSdConfig};
 use crate::dns::{DnsName, DnsSdConfig};
+use crate::docker::{DockerApi, DockerSdConfig};
 use crate::error::ConfigError;
 use crate::file::FileSdConfig;
 use crate::http::{HttpApi, HttpSdConfig};
@@ -30,6 +31,7 @@ macro_rules! with_discovery_fields {
                 dns_sd_configs: Vec<$crate::DnsSdConfig>,
                 kubernetes_sd_configs: Vec<$crate::KubernetesSdConfig>,
                 consul_sd_configs: Vec<$crate::ConsulSdConfig>,
+                docker_sd_configs: Vec<$crate::DockerSdConfig>,
                 $($fields)*
             }
         }
@@ -44,6 +46,7 @@ macro_rules! with_discovery_fields {
                     dns_sd_configs: ::std::mem::take(&mut self.dns_sd_configs),
                     kubernetes_sd_configs: ::std::mem::take(&mut self.kubernetes_sd_configs),
                     consul_sd_configs: ::std::mem::take(&mut self.consul_sd_configs),
+                    docker_sd_configs: ::std::mem::take(&mut self.docker_sd_configs),
                 }
             }
         }
@@ -66,6 +69,8 @@ pub struct DiscoveryConfig {
     pub kubernetes_sd_configs: Vec<KubernetesSdConfig>,
     /// Consul services whose instances are targets.
     pub consul_sd_configs: Vec<ConsulSdConfig>,
+    /// Docker daemons whose containers are targets.
+    pub docker_sd_configs: Vec<DockerSdConfig>,
 }
 
 /// Validated discovery settings. Equal sources discover the same targets.
@@ -84,6 +89,7 @@ pub(crate) enum DynamicSource {
     Dns(DnsName),
     Kubernetes(Box<KubernetesSource>),
     Consul(Box<PolledSource<ConsulApi>>),
+    Docker(Box<PolledSource<DockerApi>>),
 }
 
 impl DiscoveryConfig {
@@ -113,6 +119,10 @@ impl DiscoveryConfig {
         for config in self.consul_sd_configs {
             let source = config.into_source(dir).map_err(invalid("consul_sd_configs"))?;
             dynamic.push(DynamicSource::Consul(Box::new(source)));
+        }
+        for config in self.docker_sd_configs {
+            let source = config.into_source(dir).map_err(invalid("docker_sd_configs"))?;
+            dynamic.push(DynamicSource::Docker(Box::new(source)));
         }
         Ok(DiscoverySources { static_targets, dynamic })
     }
@@ -174,6 +184,9 @@ mod tests {
                 "consul_sd_configs: [{username: a, basic_auth: {username: b}}]",
                 "cannot be combined with basic_auth",
             ),
+            ("docker_sd_configs: [{}]", "docker_sd_configs: host is missing"),
+            ("docker_sd_configs: [{host: 'ssh://a'}]", "must be http or https"),
+            ("docker_sd_configs: [{host: 'unix://'}]", "Unix socket is missing"),
         ] {
             let config: DiscoveryConfig = tricord_yaml::from_str(text).unwrap();
             let error = config.into_sources(Path::new("")).unwrap_err().to_string();

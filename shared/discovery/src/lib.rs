@@ -8,6 +8,7 @@
 mod config;
 mod consul;
 mod dns;
+mod docker;
 mod error;
 mod file;
 mod http;
@@ -23,6 +24,7 @@ mod target_group;
 pub use config::{DiscoveryConfig, DiscoverySources};
 pub use consul::ConsulSdConfig;
 pub use dns::DnsSdConfig;
+pub use docker::DockerSdConfig;
 pub use error::{ConfigError, describe_unsupported_mechanism};
 pub use file::FileSdConfig;
 pub use http::HttpSdConfig;

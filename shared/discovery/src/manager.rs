@@ -73,6 +73,7 @@ impl DiscoveryManager {
                 tokio::spawn(kubernetes::run(*source, self.watches.clone(), output))
             }
             DynamicSource::Consul(source) => tokio::spawn(polling::run(*source, output)),
+            DynamicSource::Docker(source) => tokio::spawn(polling::run(*source, output)),
         };
         SourceTask { source: source.clone(), publisher, handle }
     }

@@ -4,15 +4,28 @@ use std::path::PathBuf;
 
 use reqwest::Url;
 use reqwest::header::HeaderMap;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tricord_http_client::{HttpClient, HttpSettings, read_body};
 use tricord_runtime::blocking;
+
+use crate::null;
 
 /// Limits one response to a source that polls.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// The body of an error response is reported only up to this size.
 pub(crate) const MAX_ERROR_BYTES: usize = 64 << 10;
 const MAX_REASON_CHARS: usize = 200;
+
+/// An entry of `filters`, which the server evaluates.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct ApiFilter {
+    #[serde(deserialize_with = "null::as_zero")]
+    pub(crate) name: String,
+    #[serde(deserialize_with = "null::string_list")]
+    pub(crate) values: Vec<String>,
+}
 
 /// Parses a URL, or `HOST:PORT` with `default_scheme`. Errors omit the URL, which may contain a password.
 pub(crate) fn parse_base_url(text: &str, default_scheme: &str) -> Result<Url, String> {
