@@ -9,6 +9,7 @@ use tricord_relabel::LabelSet;
 use crate::consul::{ConsulApi, ConsulSdConfig};
 use crate::dns::{DnsName, DnsSdConfig};
 use crate::docker::{DockerApi, DockerSdConfig};
+use crate::ec2::{Ec2Api, Ec2SdConfig};
 use crate::error::ConfigError;
 use crate::file::FileSdConfig;
 use crate::http::{HttpApi, HttpSdConfig};
@@ -32,6 +33,7 @@ macro_rules! with_discovery_fields {
                 kubernetes_sd_configs: Vec<$crate::KubernetesSdConfig>,
                 consul_sd_configs: Vec<$crate::ConsulSdConfig>,
                 docker_sd_configs: Vec<$crate::DockerSdConfig>,
+                ec2_sd_configs: Vec<$crate::Ec2SdConfig>,
                 $($fields)*
             }
         }
@@ -47,6 +49,7 @@ macro_rules! with_discovery_fields {
                     kubernetes_sd_configs: ::std::mem::take(&mut self.kubernetes_sd_configs),
                     consul_sd_configs: ::std::mem::take(&mut self.consul_sd_configs),
                     docker_sd_configs: ::std::mem::take(&mut self.docker_sd_configs),
+                    ec2_sd_configs: ::std::mem::take(&mut self.ec2_sd_configs),
                 }
             }
         }
@@ -71,6 +74,8 @@ pub struct DiscoveryConfig {
     pub consul_sd_configs: Vec<ConsulSdConfig>,
     /// Docker daemons whose containers are targets.
     pub docker_sd_configs: Vec<DockerSdConfig>,
+    /// AWS regions whose EC2 instances are targets.
+    pub ec2_sd_configs: Vec<Ec2SdConfig>,
 }
 
 /// Validated discovery settings. Equal sources discover the same targets.
@@ -90,6 +95,7 @@ pub(crate) enum DynamicSource {
     Kubernetes(Box<KubernetesSource>),
     Consul(Box<PolledSource<ConsulApi>>),
     Docker(Box<PolledSource<DockerApi>>),
+    Ec2(Box<PolledSource<Ec2Api>>),
 }
 
 impl DiscoveryConfig {
@@ -123,6 +129,10 @@ impl DiscoveryConfig {
         for config in self.docker_sd_configs {
             let source = config.into_source(dir).map_err(invalid("docker_sd_configs"))?;
             dynamic.push(DynamicSource::Docker(Box::new(source)));
+        }
+        for config in self.ec2_sd_configs {
+            let source = config.into_source(dir).map_err(invalid("ec2_sd_configs"))?;
+            dynamic.push(DynamicSource::Ec2(Box::new(source)));
         }
         Ok(DiscoverySources { static_targets, dynamic })
     }
@@ -187,6 +197,9 @@ mod tests {
             ("docker_sd_configs: [{}]", "docker_sd_configs: host is missing"),
             ("docker_sd_configs: [{host: 'ssh://a'}]", "must be http or https"),
             ("docker_sd_configs: [{host: 'unix://'}]", "Unix socket is missing"),
+            ("ec2_sd_configs: [{region: 'a/b'}]", "ec2_sd_configs: invalid region"),
+            ("ec2_sd_configs: [{region: a, profile: b}]", "profile is not supported"),
+            ("ec2_sd_configs: [{region: a, filters: [{name: b, values: ~}]}]", "must not be empty"),
         ] {
             let config: DiscoveryConfig = tricord_yaml::from_str(text).unwrap();
             let error = config.into_sources(Path::new("")).unwrap_err().to_string();

@@ -1,4 +1,4 @@
-//! Prometheus service discovery: static targets, files, HTTP, DNS and Kubernetes.
+//! Prometheus service discovery: static targets, files, HTTP, DNS, Kubernetes, Consul, Docker and EC2.
 //!
 //! Add the `*_configs` keys to a configuration struct with [`with_discovery_fields!`], validate them into
 //! [`DiscoverySources`], and pass those to [`DiscoveryManager::subscribe`]. The manager runs one task for each
@@ -9,6 +9,7 @@ mod config;
 mod consul;
 mod dns;
 mod docker;
+mod ec2;
 mod error;
 mod file;
 mod http;
@@ -25,6 +26,7 @@ pub use config::{DiscoveryConfig, DiscoverySources};
 pub use consul::ConsulSdConfig;
 pub use dns::DnsSdConfig;
 pub use docker::DockerSdConfig;
+pub use ec2::Ec2SdConfig;
 pub use error::{ConfigError, describe_unsupported_mechanism};
 pub use file::FileSdConfig;
 pub use http::HttpSdConfig;

@@ -74,6 +74,7 @@ impl DiscoveryManager {
             }
             DynamicSource::Consul(source) => tokio::spawn(polling::run(*source, output)),
             DynamicSource::Docker(source) => tokio::spawn(polling::run(*source, output)),
+            DynamicSource::Ec2(source) => tokio::spawn(polling::run(*source, output)),
         };
         SourceTask { source: source.clone(), publisher, handle }
     }
