@@ -97,9 +97,9 @@ async fn applies_and_reloads_jobs_rules_and_alerting() -> Result<()> {
     ensure!(warnings.count() == 1, "{log}");
 
     // An invalid included file keeps the previous jobs.
-    write("jobs-1.yml", "scrape_configs: [{job_name: extra, consul_sd_configs: []}]")?;
+    write("jobs-1.yml", "scrape_configs: [{job_name: extra, azure_sd_configs: []}]")?;
     wait_for_reload_status(&default, 0).await?;
-    ensure!(tricord.log().contains("consul_sd_configs"), "{}", tricord.log());
+    ensure!(tricord.log().contains("azure_sd_configs"), "{}", tricord.log());
     wait_for_value(&shop, "up{job='main'}", 1.0).await?;
 
     write("jobs-1.yml", &jobs_section("extra", &exporter))?;
@@ -155,8 +155,8 @@ async fn invalid_files_are_rejected_by_the_check_and_at_startup() -> Result<()> 
     std::fs::write(dir.path().join("bad.yml"), "groups: [{name: g, rules: [{record: r, expr: 'up('}]}]")?;
     for (text, expected) in [
         (
-            "scrape_configs:\n- job_name: j\n  ec2_sd_configs: [{secret_key: hunter2}]\n",
-            "`ec2_sd_configs` at line 3",
+            "scrape_configs:\n- job_name: j\n  lightsail_sd_configs: [{secret_key: hunter2}]\n",
+            "`lightsail_sd_configs` at line 3",
         ),
         ("global:\n  convert_classic_histograms_to_nhcb: true\n", "convert_classic_histograms_to_nhcb"),
         ("rule_files: [bad.yml]\n", "bad.yml:1:"),

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+const TARGET_GROUP_EXAMPLE: &str = r#"[{"targets": ["HOST:PORT"], "labels": {"NAME": "VALUE"}}]"#;
+
 /// An invalid or unsupported discovery setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
@@ -33,6 +35,7 @@ pub fn describe_unsupported_mechanism(yaml_error: &str) -> Option<String> {
     let (key, rest) = rest.split_once('`').filter(|(key, _)| key.ends_with("_sd_configs"))?;
     let position = rest.rfind(" at line ").map_or("", |start| &rest[start..]);
     Some(format!(
-        "{path}`{key}`{position} is not supported; provide these targets with file_sd_configs or http_sd_configs"
+        "{path}`{key}`{position} is not supported; provide these targets with file_sd_configs or http_sd_configs: \
+         have a script write a file, or a service return JSON, in the format {TARGET_GROUP_EXAMPLE}"
     ))
 }

@@ -178,9 +178,10 @@ fn rejects_missing_password_file_and_invalid_ca() {
 #[test]
 fn errors_name_the_unsupported_setting() {
     for (entry, expected) in [
-        ("consul_sd_configs: []", "`consul_sd_configs` at line 1"),
+        ("azure_sd_configs: []", "`azure_sd_configs` at line 1"),
+        ("nomad_sd_configs: []", r#"in the format [{"targets": ["HOST:PORT"], "#),
         (
-            "ec2_sd_configs: []",
+            "gce_sd_configs: []",
             "is not supported; provide these targets with file_sd_configs or http_sd_configs",
         ),
         ("kubernetes_sd_configs: [{}]", "kubernetes_sd_configs: role"),
