@@ -6,6 +6,8 @@
 
 pub mod bulk;
 pub(crate) mod document;
+mod document_decoder;
+mod field_mapping;
 mod fields;
 pub mod journald;
 pub(crate) mod level;

@@ -84,6 +84,22 @@ fn ignored_fields_are_not_stored() {
 }
 
 #[test]
+fn empty_message_is_an_empty_line_with_metadata() {
+    for (document, ignored, line, metadata) in [
+        (r#"{"message":"","pod":"p"}"#, "", "", "detected_level=unknown pod=p"),
+        (r#"{"message":"","log":"l"}"#, "", "l", "detected_level=unknown"),
+        (r#"{"note":"","pod":"p"}"#, "", r#"{"note":"","pod":"p"}"#, "detected_level=unknown"),
+        (r#"{"message":"","pod":"p"}"#, "message", r#"{"pod":"p"}"#, "detected_level=unknown"),
+    ] {
+        let expected = record_tuple("service_name=unknown_service", NOW, line, metadata);
+        assert_eq!(decode_document(document, &[("ignore_fields", ignored)]), expected, "{document}");
+    }
+
+    let (records, _) = decode_bulk(&bulk_body(&[r#"{"log":""}"#, "{}"]), &bulk::FieldMapping::default());
+    assert_eq!(records[1].2, "{}", "an empty message must not affect the next document");
+}
+
+#[test]
 fn wildcard_keeps_message_and_explicit_labels() {
     let parameters = [("ignore_fields", "*"), ("_stream_fields", "app")];
     let record = decode_document(r#"{"message":"m","app":"a","n":1}"#, &parameters);
