@@ -30,7 +30,7 @@ pub(crate) fn parse_utc_offset(zone: &str) -> Option<i64> {
 }
 
 /// Labels from which a missing `service_name` is derived, in order of precedence.
-const SERVICE_NAME_FALLBACKS: [&str; 15] = [
+const SERVICE_NAME_FALLBACKS: [&str; 19] = [
     "service",
     "app",
     "application",
@@ -47,6 +47,10 @@ const SERVICE_NAME_FALLBACKS: [&str; 15] = [
     // Names used by Elasticsearch shippers.
     "kubernetes_labels_app",
     "kubernetes_container_name",
+    "PROGRAM",
+    "programname",
+    "appname",
+    "SYSLOG_IDENTIFIER",
 ];
 pub(crate) const SERVICE_NAME: &str = "service_name";
 /// The `service_name` of a stream that has none of the fallback labels.

@@ -3,7 +3,7 @@
 
 use super::super::json::{JsonError, JsonReader, JsonToken};
 use super::document::MAX_FLATTENED_DEPTH;
-use super::field_mapping::FieldMapping;
+use super::field_mapping::{FieldMapping, level_from_priority};
 use super::fields::oversized_reason;
 use super::{FieldText, LabelPairs, LogStream, RecordCollector, RecordFields, recycle_pairs, sort_fields};
 use crate::error::Error;
@@ -126,10 +126,13 @@ impl<'a> DocumentDecoder<'a> {
             Err(reason) => return Ok(Err(reason)),
         };
 
-        let stream = match LogStream::new(self.mapping.take_labels(pairs)) {
+        let mut stream = match LogStream::new(self.mapping.take_labels(pairs)) {
             Ok(stream) => stream,
             Err(reason) => return Ok(Err(reason)),
         };
+        if stream.level.is_none() {
+            stream.level = level_from_priority(pairs);
+        }
 
         let is_accepted = match message {
             Some(message) => {

@@ -3,8 +3,15 @@
 
 use super::document::edit_fields;
 use super::fields::append_key;
+use super::level::level_from_fields;
+use super::syslog::{MAX_FUTURE_NS, SEVERITIES, severity_to_level};
 use super::time::{parse_epoch_timestamp, parse_rfc3339};
 use super::{LabelPairs, RecordFields, is_field_or_duplicate, truncate_for_message};
+
+/// The time fields of Vector, rsyslog (two) and syslog-ng.
+const SHIPPER_TIME_FIELDS: [&str; 4] = ["timestamp", "timereported", "timegenerated", "ISODATE"];
+/// A fallback time before September 2001 is more likely a duration, a counter or an unset clock.
+const MIN_FALLBACK_TIME_NS: i64 = 1_000_000_000_000_000_000;
 
 /// Assigns roles to the fields of a document, by their flattened names.
 #[derive(Clone, Debug)]
@@ -13,6 +20,9 @@ pub struct FieldMapping {
     message: Vec<String>,
     /// Candidates for the timestamp.
     time: Vec<String>,
+    /// Candidates for the timestamp of a document that has none of `time`. Applications also use these names
+    /// for other data, so an unsuitable value is kept as metadata instead of failing the document.
+    fallback_time: Vec<&'static str>,
     /// Fields that become stream labels.
     stream: Vec<String>,
     /// Whether the client set `_stream_fields`. If so, those fields become labels even if they match
@@ -26,8 +36,9 @@ impl Default for FieldMapping {
     fn default() -> Self {
         let names = |names: &[&str]| names.iter().map(|name| metadata_name(name)).collect();
         Self {
-            message: names(&["message", "log", "msg"]),
+            message: names(&["message", "log", "msg", "MESSAGE"]),
             time: names(&["@timestamp"]),
+            fallback_time: SHIPPER_TIME_FIELDS.to_vec(),
             // These identify the application, not its instance. Otherwise each pod would be a separate
             // stream.
             stream: names(&[
@@ -39,12 +50,21 @@ impl Default for FieldMapping {
                 "container.name",
                 "kubernetes.namespace",
                 "kubernetes.namespace_name",
+                "kubernetes.pod_namespace",
                 "kubernetes.container.name",
                 "kubernetes.container_name",
                 "kubernetes.labels.app",
                 "host",
                 "host.name",
                 "hostname",
+                // The program and the host, as syslog-ng, rsyslog, Vector and journald name them.
+                "PROGRAM",
+                "programname",
+                "appname",
+                "SYSLOG_IDENTIFIER",
+                "HOST",
+                "fromhost",
+                "_HOSTNAME",
             ]),
             has_explicit_stream: false,
             ignored: Vec::new(),
@@ -80,7 +100,12 @@ impl FieldMapping {
         let entries = || names.split(',').map(str::trim).filter(|name| !name.is_empty());
         let list = match parameter {
             "_msg_field" => &mut self.message,
-            "_time_field" => &mut self.time,
+            "_time_field" => {
+                if entries().next().is_some() {
+                    self.fallback_time.clear();
+                }
+                &mut self.time
+            }
             "_stream_fields" => {
                 self.has_explicit_stream |= entries().next().is_some();
                 &mut self.stream
@@ -116,12 +141,24 @@ impl FieldMapping {
     /// Removes the timestamp from the sorted `fields` and returns it in nanoseconds. The default is `now_ns`.
     pub(super) fn take_time(&self, fields: &mut LabelPairs<'_>, now_ns: i64) -> Result<i64, String> {
         let Some(index) = self.time.iter().find_map(|name| field_index(fields, name)) else {
-            return Ok(now_ns);
+            return Ok(self.take_fallback_time(fields, now_ns).unwrap_or(now_ns));
         };
 
         let (_, text) = fields.remove(index);
         let time_ns = parse_rfc3339(text).or_else(|| parse_epoch_timestamp(text));
         time_ns.ok_or_else(|| format!("invalid timestamp {:?}", truncate_for_message(text)))
+    }
+
+    fn take_fallback_time(&self, fields: &mut LabelPairs<'_>, now_ns: i64) -> Option<i64> {
+        let plausible = MIN_FALLBACK_TIME_NS..=now_ns.saturating_add(MAX_FUTURE_NS);
+        let (index, time_ns) = self.fallback_time.iter().find_map(|name| {
+            let index = field_index(fields, name)?;
+            let time_ns = parse_unambiguous_time(fields[index].1)?;
+            plausible.contains(&time_ns).then_some((index, time_ns))
+        })?;
+
+        fields.remove(index);
+        Some(time_ns)
     }
 
     /// Removes the stream labels and the ignored fields from the sorted `fields`, and returns the labels.
@@ -155,6 +192,28 @@ impl FieldMapping {
         let edited = edit_fields(json, outer, &mut |name, _| self.is_ignored(name).then(String::new));
         edited.is_changed.then_some(edited.text)
     }
+}
+
+/// Returns the level for the syslog priority in the sorted `fields`, unless they specify a level. Only
+/// journald's `PRIORITY` may be a number, because applications use `priority` for their own scales.
+pub(super) fn level_from_priority(fields: &[(&str, &str)]) -> Option<&'static str> {
+    let index = field_index(fields, "PRIORITY").or_else(|| field_index(fields, "priority"))?;
+    if level_from_fields(fields).is_some() {
+        return None;
+    }
+
+    let severity = match fields[index] {
+        ("PRIORITY", value) if value.len() == 1 => value.parse::<u8>().ok().filter(|number| *number < 8)?,
+        (_, value) => SEVERITIES.iter().position(|name| *name == value)? as u8,
+    };
+    Some(severity_to_level(severity))
+}
+
+/// Parses a Unix time, or a date and time with a zone, into nanoseconds.
+fn parse_unambiguous_time(text: &str) -> Option<i64> {
+    let time_of_day = text.get("YYYY-MM-DD".len()..).unwrap_or_default();
+    let has_zone = time_of_day.contains(['Z', 'z', '+', '-']);
+    parse_rfc3339(text).filter(|_| has_zone).or_else(|| parse_epoch_timestamp(text))
 }
 
 /// Returns the position of a field in the sorted `fields`.

@@ -8,7 +8,8 @@ use super::time::{days_since_epoch, parse_rfc3339, year_from_days};
 use super::{FieldText, LogStream, RecordCollector, RecordFields};
 use crate::error::Error;
 
-const SEVERITIES: [&str; 8] = ["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"];
+pub(super) const SEVERITIES: [&str; 8] =
+    ["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"];
 const FACILITIES: [&str; 24] = [
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp",
     "ntp", "audit", "alert", "clock", "local0", "local1", "local2", "local3", "local4", "local5", "local6",
@@ -19,7 +20,7 @@ const DEFAULT_PRIORITY: u8 = 13;
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 /// How far a timestamp may be ahead of the arrival time. Data nodes reject later timestamps.
-const MAX_FUTURE_NS: i64 = 10 * 60 * 1_000_000_000;
+pub(super) const MAX_FUTURE_NS: i64 = 10 * 60 * 1_000_000_000;
 const MAX_TAG_BYTES: usize = 64;
 /// Limit for a tag that is followed by a process ID. Docker can put a full image reference there.
 const MAX_TAG_WITH_PID_BYTES: usize = 255;

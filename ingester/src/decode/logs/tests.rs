@@ -12,6 +12,7 @@ use prost::Message;
 
 use super::*;
 
+mod documents;
 mod fields;
 mod hosts;
 

@@ -7,7 +7,7 @@ fn bulk_body(documents: &[&str]) -> String {
 }
 
 /// Decodes one bulk document with these query parameters.
-fn decode_document(document: &str, parameters: &[(&str, &str)]) -> RecordTuple {
+pub(super) fn decode_document(document: &str, parameters: &[(&str, &str)]) -> RecordTuple {
     let mut mapping = bulk::FieldMapping::default();
     for (parameter, value) in parameters {
         assert!(mapping.set_parameter(parameter, value));

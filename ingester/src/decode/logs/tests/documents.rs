@@ -1,0 +1,64 @@
+//! Tests of the JSON documents that syslog daemons and log shippers send with their default settings.
+
+use super::fields::decode_document;
+use super::*;
+
+const MINUTE_AGO: i64 = NOW - 60_000_000_000;
+
+#[test]
+fn default_field_names_of_shippers_are_recognized() {
+    for (document, stream, metadata) in [
+        (
+            r#"{"MESSAGE":"m","PROGRAM":"cron","HOST":"h","PRIORITY":"emerg","ISODATE":"2025-12-31T23:59:00+00:00"}"#,
+            "HOST=h PROGRAM=cron service_name=cron",
+            "PRIORITY=emerg detected_level=fatal",
+        ),
+        (
+            r#"{"message":"m","fromhost":"h","priority":"notice","timereported":"2026-01-01T00:59:00+01:00"}"#,
+            "fromhost=h service_name=unknown_service",
+            "detected_level=info priority=notice",
+        ),
+        (
+            r#"{"message":"m","appname":"sshd","host":"h","severity":"err","timestamp":"2025-12-31T23:59:00Z"}"#,
+            "appname=sshd host=h service_name=sshd",
+            "detected_level=error severity=err",
+        ),
+        (
+            r#"{"MESSAGE":"m","SYSLOG_IDENTIFIER":"su","_HOSTNAME":"h","PRIORITY":"4","@timestamp":1767225540}"#,
+            "SYSLOG_IDENTIFIER=su _HOSTNAME=h service_name=su",
+            "PRIORITY=4 detected_level=warn",
+        ),
+        (
+            r#"{"message":"m","kubernetes":{"pod_namespace":"n","container_name":"c"},"timestamp":1767225540}"#,
+            "kubernetes_container_name=c kubernetes_pod_namespace=n service_name=c",
+            "detected_level=unknown",
+        ),
+    ] {
+        assert_eq!(decode_document(document, &[]), record_tuple(stream, MINUTE_AGO, "m", metadata));
+    }
+}
+
+#[test]
+fn unsuitable_fallback_time_is_kept_as_metadata() {
+    for value in ["soon", "42", "2025-12-31", "2025-12-31 18:59:00", "2026-01-01T08:00:00Z"] {
+        let (_, time_ns, _, metadata) =
+            decode_document(&format!(r#"{{"msg":"m","timestamp":"{value}"}}"#), &[]);
+        assert_eq!((time_ns, metadata), (NOW, format!("detected_level=unknown timestamp={value}")));
+    }
+
+    let wrong_zone = r#"{"timereported":"2026-01-01T08:00:00Z","timegenerated":"2025-12-31T23:59:00Z"}"#;
+    assert_eq!(decode_document(wrong_zone, &[]).1, MINUTE_AGO);
+}
+
+#[test]
+fn usual_fields_and_parameters_take_precedence_over_syslog_fields() {
+    let document = r#"{"msg":"m","job":"j","level":"debug","PROGRAM":"p","priority":"err"}"#;
+    let metadata = "detected_level=debug level=debug priority=err";
+    let expected = record_tuple("PROGRAM=p job=j service_name=j", NOW, "m", metadata);
+    assert_eq!(decode_document(document, &[]), expected);
+
+    let document = r#"{"msg":"m","priority":1,"timestamp":1767225540}"#;
+    let metadata = "detected_level=unknown priority=1 timestamp=1767225540";
+    let expected = record_tuple("service_name=unknown_service", NOW, "m", metadata);
+    assert_eq!(decode_document(document, &[("_time_field", "at")]), expected);
+}
