@@ -10,6 +10,7 @@ mod grpc;
 mod grpc_framing;
 mod journald;
 mod json_lines;
+mod json_logs;
 mod listener;
 mod logs;
 mod loki;

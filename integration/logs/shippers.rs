@@ -148,6 +148,13 @@ async fn elasticsearch_shippers_connect_and_send() -> Result<()> {
     ensure!(response.contains("\"errors\":false,\"items\":["), "{response}");
     check_lines(&client, "{service_name=\"bit\"} | kubernetes_pod_name=\"bit-1\"", &["by fluent bit"])
         .await?;
+
+    // A single document is a retry only if its ID is also the same.
+    let single = document(json!({"message": "single", "app": "library"})).to_string();
+    for id in [1, 2, 2] {
+        client.post(&format!("/elasticsearch/logs/_doc/{id}"), &[JSON], single.clone()).await?.success()?;
+    }
+    check_lines(&client, "{app=\"library\"}", &["single", "single"]).await?;
     Ok(())
 }
 

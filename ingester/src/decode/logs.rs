@@ -10,6 +10,7 @@ mod document_decoder;
 mod field_mapping;
 mod fields;
 pub mod journald;
+pub mod json_documents;
 pub(crate) mod level;
 pub mod otlp;
 pub mod push;

@@ -1,6 +1,6 @@
 //! The subset of the Elasticsearch API that log shippers use, served under `/elasticsearch`.
 //!
-//! Besides sending bulk requests, shippers check the server's version and license and install templates at
+//! Besides sending documents, shippers check the server's version and license and install templates at
 //! startup. These requests get stub responses that let the shipper continue. Tricord needs none of that
 //! configuration and does not store it.
 
@@ -8,38 +8,65 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use http::header::{CONTENT_ENCODING, CONTENT_TYPE, USER_AGENT};
+use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::otlp::parse_content_encoding;
-use super::pipeline::{self, RoutingContext};
-use super::{RequestMetricsGuard, body, error_response, header_value, logs, tenant_from_headers};
-use crate::decode::logs::bulk::{FieldMapping, ItemResults, decode};
+use super::{RequestMetricsGuard, error_response, header_value, json_logs};
+use crate::decode::logs::bulk::{self, FieldMapping, ItemResults};
+use crate::decode::logs::{RecordCollector, json_documents};
 use crate::error::Error;
-use crate::in_flight::InFlightReservation;
 use crate::ingester::Ingester;
-use crate::route::RecordIdentity;
 
 /// Path prefix of all Elasticsearch routes.
 const PREFIX: &str = "/elasticsearch";
 /// The Elasticsearch version that Tricord reports by default.
 const VERSION: &str = "8.17.0";
 
+/// A request that stores documents.
+#[derive(Debug)]
+enum WriteTarget<'a> {
+    Bulk,
+    Document { index: &'a str, id: Option<&'a str> },
+}
+
+impl<'a> WriteTarget<'a> {
+    /// Returns the target of a request, or `None` if it is not a write. `path` excludes the prefix.
+    fn parse(method: &Method, path: &'a str) -> Option<Self> {
+        // Segments that start with an underscore name other APIs, such as `_search` and `_mapping`.
+        let is_name = |segment: &str| !segment.starts_with('_');
+        if !matches!(*method, Method::POST | Method::PUT) {
+            return None;
+        }
+
+        let segments: Vec<&str> = path.split('/').collect();
+        match segments[..] {
+            [.., "_bulk"] => Some(Self::Bulk),
+            [index, "_doc"] => Some(Self::Document { index, id: None }),
+            [index, "_doc" | "_create", id] if is_name(id) => Some(Self::Document { index, id: Some(id) }),
+            // An OTLP exporter with the wrong endpoint appends a path such as `/v1/logs`.
+            ["v1", _] => None,
+            // rsyslog names a mapping type, as Elasticsearch required before version 7.
+            [index, mapping_type] if is_name(index) && is_name(mapping_type) => {
+                Some(Self::Document { index, id: None })
+            }
+            _ => None,
+        }
+    }
+}
+
 pub(super) async fn serve(ingester: Arc<Ingester>, request: Request) -> Response {
     let path = request.uri().path().trim_start_matches(PREFIX).trim_matches('/').to_owned();
-    let mut response = match path.rsplit('/').next() {
-        Some("_bulk") if matches!(*request.method(), Method::POST | Method::PUT) => {
-            handle_bulk(&ingester, request).await
-        }
-        _ => stub_response(&path, &request),
+    let mut response = match WriteTarget::parse(request.method(), &path) {
+        Some(target) => handle_write(&ingester, target, request).await,
+        None => stub_response(&path, &request),
     };
     response.headers_mut().insert("x-elastic-product", HeaderValue::from_static("Elasticsearch"));
     response
 }
 
-/// Responds to any request other than a bulk request.
+/// Responds to any request other than a write.
 fn stub_response(path: &str, request: &Request) -> Response {
     let setup_apis =
         ["_index_template", "_template", "_component_template", "_ilm", "_ingest", "_data_stream", "_alias"];
@@ -97,71 +124,58 @@ fn server_info(headers: &HeaderMap) -> serde_json::Value {
     })
 }
 
-async fn handle_bulk(ingester: &Arc<Ingester>, request: Request) -> Response {
+async fn handle_write(ingester: &Ingester, target: WriteTarget<'_>, request: Request) -> Response {
     let metrics_guard = RequestMetricsGuard::new(ingester, "elasticsearch");
-    let response = match ingest_bulk(&metrics_guard, request).await {
-        Ok(response_body) => ([(CONTENT_TYPE, "application/json")], response_body).into_response(),
-        Err(error) => error_response(&error, elasticsearch_error(error.http_status(), &error.to_string())),
+    let result = match target {
+        WriteTarget::Bulk => write_bulk(&metrics_guard, request).await,
+        WriteTarget::Document { index, id } => write_document(&metrics_guard, index, id, request).await,
     };
+
+    let response = result.unwrap_or_else(|error| {
+        error_response(&error, elasticsearch_error(error.http_status(), &error.to_string()))
+    });
     metrics_guard.record_response(response)
 }
 
-async fn ingest_bulk(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Result<String, Error> {
-    let ingester = metrics_guard.ingester;
-    let config = ingester.config();
-    let (parts, body) = request.into_parts();
-    let mapping = parse_field_mapping(&parts.uri, &parts.headers);
-    let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
-    let tenant = tenant_from_headers(&parts.headers)?;
-
-    let mut reservation = ingester.in_flight.begin();
-    let limit = config.max_body_bytes.as_usize();
-    let decoded_limit = config.max_decoded_bytes.as_usize();
-    let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
-    let estimated_bytes =
-        body.len().saturating_mul(if compression == body::ContentEncoding::None { 1 } else { 8 });
-
+async fn write_bulk(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Result<Response, Error> {
     let items = Arc::new(Mutex::new(ItemResults::default()));
     let shared_items = Arc::clone(&items);
-    let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
-        let body = body::decompress(compression, body.clone(), limit, reservation)?;
-        let size = body.len();
-        let text = String::from_utf8_lossy(&body);
-        let mut items = ItemResults::default();
-        let identity = RecordIdentity::from_body(&body);
-        logs::route_records(identity, size, decoded_limit, reservation, routing, |out| {
-            decode(&text, &mapping, out, &mut items)
-        })?;
-        *shared_items.lock() = items;
-        Ok(size)
-    };
+    let decode =
+        move |text: &str, mapping: &FieldMapping, out: &mut RecordCollector<'_>| -> Result<(), Error> {
+            let mut items = ItemResults::default();
+            bulk::decode(text, mapping, out, &mut items)?;
+            *shared_items.lock() = items;
+            Ok(())
+        };
 
-    let outcome = pipeline::write(metrics_guard, &tenant, estimated_bytes, reservation, decode).await?;
+    let outcome = json_logs::write(metrics_guard, request, FieldMapping::default(), None, decode).await?;
     let response_body = items.lock().to_response_body(outcome.rejected.accepted_logs.as_ref());
-    Ok(response_body)
+    Ok(([(CONTENT_TYPE, "application/json")], response_body).into_response())
 }
 
-/// Reads the mapping of document fields from VictoriaLogs-compatible headers and query parameters. Parameters
-/// take precedence.
-fn parse_field_mapping(uri: &http::Uri, headers: &HeaderMap) -> FieldMapping {
-    let mut mapping = FieldMapping::default();
-    for (header, parameter) in [
-        ("vl-msg-field", "_msg_field"),
-        ("vl-time-field", "_time_field"),
-        ("vl-stream-fields", "_stream_fields"),
-        ("vl-ignore-fields", "ignore_fields"),
-    ] {
-        if let Some(value) = headers.get(header).and_then(|value| value.to_str().ok()) {
-            mapping.set_parameter(parameter, value);
-        }
+async fn write_document(
+    metrics_guard: &RequestMetricsGuard<'_>,
+    index: &str,
+    id: Option<&str>,
+    request: Request,
+) -> Result<Response, Error> {
+    let id = id.map(str::to_owned);
+    let mapping = FieldMapping::default();
+    let outcome =
+        json_logs::write(metrics_guard, request, mapping, id.clone(), json_documents::decode_single).await?;
+    if outcome.rejected.is_failure() {
+        return Err(Error::Invalid(outcome.rejected.reasons.join("; ")));
     }
 
-    if let Ok(axum::extract::Query(pairs)) = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(uri)
-    {
-        for (parameter, value) in pairs {
-            // Unknown parameters, such as `filter_path`, are ignored.
-            mapping.set_parameter(&parameter, &value);
-        }
-    }
-    mapping
+    // Client libraries require these fields. rsyslog treats a response with a `status` field as a failure.
+    let response_body = json!({
+        "_index": index,
+        "_id": id.unwrap_or_else(|| hex::encode(rand::random::<u64>().to_be_bytes())),
+        "_version": 1,
+        "result": "created",
+        "_shards": {"total": 1, "successful": 1, "failed": 0},
+        "_seq_no": 0,
+        "_primary_term": 1,
+    });
+    Ok((StatusCode::CREATED, axum::Json(response_body)).into_response())
 }

@@ -20,6 +20,7 @@ use crate::decode::tests::{float_sample, integer_histogram, labels, pb, symbols}
 use crate::testing::{IngesterFixture, InjectedFault, setup};
 
 mod json_lines;
+mod json_logs;
 mod logs;
 mod pyroscope;
 mod rejections;

@@ -23,6 +23,11 @@ impl RecordIdentity {
         Self::Request(xxh3_64(body))
     }
 
+    /// Like [`RecordIdentity::from_body`], for a document whose ID is not part of the body.
+    pub(crate) fn from_document(id: &str, body: &[u8]) -> Self {
+        Self::Request(xxh3_64_with_seed(body, xxh3_64(id.as_bytes())))
+    }
+
     /// Returns a random request ID, for protocols whose clients never retry.
     pub(crate) fn unique() -> Self {
         Self::Request(rand::random())

@@ -197,8 +197,8 @@ async fn logstash_can_set_up_templates_and_ilm() {
         ("HEAD", "/logstash", 200),
         ("PUT", "/%3Clogstash-%7Bnow%2Fd%7D-000001%3E", 200),
         ("GET", "/_ilm/policy/logstash-policy", 200),
-        // A document outside a bulk request is not stored, so it must not be acknowledged.
-        ("PUT", "/logstash/_doc/1", 404),
+        // These requests store nothing, so they must not be acknowledged.
+        ("PUT", "/logstash/_doc/1", 400),
         ("POST", "/logstash", 404),
     ] {
         assert_eq!(

@@ -20,7 +20,7 @@ crate::endpoint::endpoints! {
         LOKI_PUSH = POST ["/loki/api/v1/push"], Write + Sampled;
         /// Entries from `systemd-journal-upload`
         JOURNALD = POST ["/journald/upload"], Write + Sampled;
-        /// [Elasticsearch](../send/logs.md#log-shippers) `_bulk`, and the setup requests of log shippers
+        /// [Elasticsearch](../send/logs.md#log-shippers) `_bulk` and single documents, and the setup requests of log shippers
         ELASTICSEARCH = GET|POST|PUT|PATCH|DELETE [
             "/elasticsearch/{*path}",
             "/elasticsearch",

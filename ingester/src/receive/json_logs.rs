@@ -1,0 +1,81 @@
+//! The write path of all routes that accept logs as JSON documents.
+
+use axum::extract::Request;
+use http::HeaderMap;
+use http::header::CONTENT_ENCODING;
+
+use super::otlp::parse_content_encoding;
+use super::pipeline::{self, RoutingContext};
+use super::{RequestMetricsGuard, body, header_value, logs, tenant_from_headers};
+use crate::decode::logs::RecordCollector;
+use crate::decode::logs::bulk::FieldMapping;
+use crate::error::Error;
+use crate::in_flight::InFlightReservation;
+use crate::outcome::WriteOutcome;
+use crate::route::RecordIdentity;
+
+/// Reads the body, and writes the records that `decode` finds in it. `mapping` has the route's defaults.
+/// `document_id` is the ID that the client chose for a single document.
+pub(super) async fn write<D>(
+    metrics_guard: &RequestMetricsGuard<'_>,
+    request: Request,
+    mut mapping: FieldMapping,
+    document_id: Option<String>,
+    decode: D,
+) -> Result<WriteOutcome, Error>
+where
+    D: Fn(&str, &FieldMapping, &mut RecordCollector<'_>) -> Result<(), Error> + Send + Sync + 'static,
+{
+    let ingester = metrics_guard.ingester;
+    let config = ingester.config();
+    let (parts, body) = request.into_parts();
+    configure_mapping(&mut mapping, &parts.uri, &parts.headers);
+    let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
+    let tenant = tenant_from_headers(&parts.headers)?;
+
+    let mut reservation = ingester.in_flight.begin();
+    let limit = config.max_body_bytes.as_usize();
+    let decoded_limit = config.max_decoded_bytes.as_usize();
+    let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+    let estimated_bytes =
+        body.len().saturating_mul(if compression == body::ContentEncoding::None { 1 } else { 8 });
+
+    let route = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
+        let body = body::decompress(compression, body.clone(), limit, reservation)?;
+        let size = body.len();
+        let text = String::from_utf8_lossy(&body);
+        let identity = match &document_id {
+            Some(id) => RecordIdentity::from_document(id, &body),
+            None => RecordIdentity::from_body(&body),
+        };
+
+        logs::route_records(identity, size, decoded_limit, reservation, routing, |out| {
+            decode(&text, &mapping, out)
+        })?;
+        Ok(size)
+    };
+
+    pipeline::write(metrics_guard, &tenant, estimated_bytes, reservation, route).await
+}
+
+/// Applies the VictoriaLogs-compatible headers and query parameters to `mapping`. Parameters take precedence.
+fn configure_mapping(mapping: &mut FieldMapping, uri: &http::Uri, headers: &HeaderMap) {
+    for (header, parameter) in [
+        ("vl-msg-field", "_msg_field"),
+        ("vl-time-field", "_time_field"),
+        ("vl-stream-fields", "_stream_fields"),
+        ("vl-ignore-fields", "ignore_fields"),
+    ] {
+        if let Some(value) = headers.get(header).and_then(|value| value.to_str().ok()) {
+            mapping.set_parameter(parameter, value);
+        }
+    }
+
+    if let Ok(axum::extract::Query(pairs)) = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(uri)
+    {
+        for (parameter, value) in pairs {
+            // Unknown parameters, such as `filter_path`, are ignored.
+            mapping.set_parameter(&parameter, &value);
+        }
+    }
+}

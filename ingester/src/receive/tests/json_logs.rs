@@ -1,0 +1,41 @@
+//! Tests of the routes that accept JSON log documents, other than bulk requests under `/elasticsearch`.
+
+use super::*;
+
+const DOCUMENT: &str = r#"{"message":"paid","app":"shop"}"#;
+
+#[tokio::test]
+async fn single_documents_are_stored() {
+    let setup = setup(Config::default());
+    let paths = ["/logs/_doc", "/logs/_doc/7", "/logs/_create/7", "/system/events"];
+    for path in paths {
+        let response = post(&setup, &format!("/elasticsearch{path}"), &[], DOCUMENT).await;
+        assert_eq!(response.status, StatusCode::CREATED, "{path}: {}", response.text());
+
+        let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap();
+        assert_eq!(body["result"], "created");
+        assert_eq!(body["_id"] == "7", path.ends_with("/7"), "{body}");
+        assert!(body.get("status").is_none(), "{body}");
+    }
+
+    let lines: Vec<String> = setup.records().into_iter().map(|record| record.line).collect();
+    assert_eq!(lines, ["paid"; 4]);
+}
+
+#[tokio::test]
+async fn other_apis_and_invalid_documents_store_nothing() {
+    let setup = setup(Config::default());
+    for (path, body, status, reason) in [
+        ("/logs/_search", DOCUMENT, 404, "unsupported request"),
+        ("/logs/_doc/_search", DOCUMENT, 404, "unsupported request"),
+        ("/logs/_update/7", DOCUMENT, 404, "unsupported request"),
+        ("/v1/logs", DOCUMENT, 404, "unsupported request"),
+        ("/logs/_doc", "{} {}", 400, "trailing characters"),
+        ("/logs/_doc", r#"{"@timestamp":"soon"}"#, 400, "invalid timestamp"),
+    ] {
+        let response = post(&setup, &format!("/elasticsearch{path}"), &[], body).await;
+        assert_eq!(response.status.as_u16(), status, "{path}");
+        assert!(response.text().contains(reason), "{path}: {}", response.text());
+    }
+    assert!(setup.records().is_empty());
+}
