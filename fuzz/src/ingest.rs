@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use tricord_ingester::decode::logs::{
-    RecordCollector, RecordSink, bulk, journald, otlp as otlp_logs, push, syslog,
+    RecordCollector, RecordSink, bulk, journald, json_documents, otlp as otlp_logs, push, syslog,
 };
 use tricord_ingester::decode::otlp::{OtlpSignal, decode_traces, repair_protobuf_utf8, to_protobuf};
 use tricord_ingester::decode::{
@@ -70,6 +70,9 @@ pub(crate) const TARGETS: &[FuzzTarget] = &[
         |input| {
             let (field_mapping, mut items) = (bulk::FieldMapping::default(), bulk::ItemResults::default());
             with_text(input, |text| check_records(|out| bulk::decode(text, &field_mapping, out, &mut items)));
+            with_text(input, |text| {
+                check_records(|out| json_documents::decode_lines(text, &field_mapping, out))
+            });
             let response = items.to_response_body(None);
             assert!(serde_json::from_str::<serde_json::Value>(&response).is_ok(), "{response}");
         },

@@ -66,6 +66,7 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         .bind(&routes::ingestion::PYROSCOPE_PUSH, handler(pyroscope::push_profiles))
         .bind(&routes::ingestion::PYROSCOPE_INGEST, handler(pyroscope::ingest_profile))
         .bind(&routes::ingestion::LOKI_PUSH, handler(loki::push))
+        .bind(&routes::ingestion::JSON_LOGS, handler(json_logs::insert_lines))
         .bind(&routes::ingestion::JOURNALD, handler(journald::upload))
         .bind(&routes::ingestion::ELASTICSEARCH, handler(elasticsearch::serve))
         .bind(&routes::ingestion::HEALTH, async || "OK\n")

@@ -1,18 +1,40 @@
-//! The write path of all routes that accept logs as JSON documents.
+//! The receiver for logs as newline-delimited JSON, and the write path that it shares with the Elasticsearch
+//! routes.
+
+use std::sync::Arc;
 
 use axum::extract::Request;
+use axum::response::Response;
 use http::HeaderMap;
-use http::header::CONTENT_ENCODING;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 
 use super::otlp::parse_content_encoding;
 use super::pipeline::{self, RoutingContext};
 use super::{RequestMetricsGuard, body, header_value, logs, tenant_from_headers};
-use crate::decode::logs::RecordCollector;
 use crate::decode::logs::bulk::FieldMapping;
+use crate::decode::logs::{RecordCollector, json_documents};
 use crate::error::Error;
 use crate::in_flight::InFlightReservation;
+use crate::ingester::Ingester;
 use crate::outcome::WriteOutcome;
 use crate::route::RecordIdentity;
+
+pub(super) async fn insert_lines(ingester: Arc<Ingester>, request: Request) -> Response {
+    let metrics_guard = RequestMetricsGuard::new(&ingester, "json_logs");
+
+    // MessagePack is the default format of Fluent Bit's HTTP output.
+    let is_msgpack = header_value(request.headers(), &CONTENT_TYPE).contains("msgpack");
+    let result = if is_msgpack {
+        Err(Error::Unsupported(
+            "MessagePack is not supported; in Fluent Bit, set format to json_lines".to_owned(),
+        ))
+    } else {
+        let mapping = FieldMapping::with_date_field();
+        write(&metrics_guard, request, mapping, None, json_documents::decode_lines).await
+    };
+
+    metrics_guard.record_response(logs::outcome_response(&result))
+}
 
 /// Reads the body, and writes the records that `decode` finds in it. `mapping` has the route's defaults.
 /// `document_id` is the ID that the client chose for a single document.

@@ -18,7 +18,7 @@ pub fn is_write_path(path: &str) -> bool {
     let last = path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     // Mimir and Loki use `push`, Thanos uses `receive`, and VictoriaMetrics uses `import`.
     matches!(last, "write" | "push" | "receive" | "traces" | "spans" | "logs" | "Export" | "upload" | "_bulk")
-        || matches!(last, "ingest" | "Push")
+        || matches!(last, "ingest" | "Push" | "jsonline")
         || last == "metrics" && path.contains("/v1/")
         || path.contains("/import")
         || path.starts_with("/elasticsearch")
@@ -40,8 +40,8 @@ pub async fn not_found(request: Request) -> Response {
         "unknown path {path}; send OTLP to /v1/metrics, /v1/traces and /v1/logs, Prometheus remote \
          write to /api/v1/write, the Prometheus text format to /api/v1/import/prometheus, \
          VictoriaMetrics JSON lines to /api/v1/import, Zipkin spans to /api/v2/spans, and other logs to \
-         /loki/api/v1/push, /elasticsearch or /journald/upload; send profiles to /ingest or \
-         /push.v1.PusherService/Push"
+         /loki/api/v1/push, /elasticsearch, /insert/jsonline or /journald/upload; send profiles to \
+         /ingest or /push.v1.PusherService/Push"
     );
 
     let encoding = OtlpEncoding::from_content_type(header_value(request.headers(), &CONTENT_TYPE));
@@ -116,6 +116,7 @@ mod tests {
             "/api/v1/import",
             "/api/v1/import/csv",
             "/_bulk",
+            "/insert/jsonline",
             "/pyroscope/ingest",
             "/push.v1.PusherService/Push",
             "/elasticsearch/_license",

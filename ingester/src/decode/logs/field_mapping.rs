@@ -94,6 +94,14 @@ fn ignored_names(entry: &str) -> [String; 3] {
 }
 
 impl FieldMapping {
+    /// Returns the defaults for newline-delimited JSON, in which Fluent Bit names the timestamp `date`.
+    #[must_use]
+    pub fn with_date_field() -> Self {
+        let mut mapping = Self::default();
+        mapping.fallback_time.push("date");
+        mapping
+    }
+
     /// Applies a query parameter whose value is a comma-separated list of field names. Returns false if the
     /// parameter is unknown.
     pub fn set_parameter(&mut self, parameter: &str, names: &str) -> bool {

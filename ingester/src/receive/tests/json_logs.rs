@@ -39,3 +39,25 @@ async fn other_apis_and_invalid_documents_store_nothing() {
     }
     assert!(setup.records().is_empty());
 }
+
+#[tokio::test]
+async fn json_lines_are_stored_and_failures_are_reported() {
+    const PATH: &str = "/insert/jsonline?_msg_field=text";
+    let setup = setup(Config::default());
+    let line = "{\"date\":1700000000.25,\"text\":\"paid\"}\n";
+
+    let response = post(&setup, PATH, &[("content-encoding", "gzip")], gzip(line.as_bytes())).await;
+    assert_eq!(response.status, StatusCode::NO_CONTENT, "{}", response.text());
+    let record = setup.records().remove(0);
+    assert_eq!((record.line.as_str(), record.time_ns), ("paid", 1_700_000_000_250_000_000));
+
+    for (content_type, expected) in [
+        ("application/x-ndjson", "1 log records were written, 1 rejected: document is not valid JSON"),
+        ("application/msgpack", "set format to json_lines"),
+    ] {
+        let response = post(&setup, PATH, &[("content-type", content_type)], format!("oops\n{line}")).await;
+        assert_eq!(response.status, StatusCode::BAD_REQUEST);
+        assert!(response.text().contains(expected), "{}", response.text());
+    }
+    assert_eq!(setup.memory.usage(), 0);
+}

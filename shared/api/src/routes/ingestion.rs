@@ -18,6 +18,8 @@ crate::endpoint::endpoints! {
         PYROSCOPE_INGEST = POST ["/ingest", "/pyroscope/ingest"], Write + Sampled;
         /// [Loki push](../send/logs.md#log-shippers)
         LOKI_PUSH = POST ["/loki/api/v1/push"], Write + Sampled;
+        /// Logs as [newline-delimited JSON](../send/logs.md#newline-delimited-json)
+        JSON_LOGS = POST ["/insert/jsonline"], Write + Sampled;
         /// Entries from `systemd-journal-upload`
         JOURNALD = POST ["/journald/upload"], Write + Sampled;
         /// [Elasticsearch](../send/logs.md#log-shippers) `_bulk` and single documents, and the setup requests of log shippers

@@ -62,3 +62,28 @@ fn usual_fields_and_parameters_take_precedence_over_syslog_fields() {
     let expected = record_tuple("service_name=unknown_service", NOW, "m", metadata);
     assert_eq!(decode_document(document, &[("_time_field", "at")]), expected);
 }
+
+#[test]
+fn json_lines_accept_every_framing_and_skip_invalid_documents() {
+    for (body, rejected_records) in [
+        ("{\"log\":\"a\"}\r\n\n{\"log\":\"b\"}\n", 0),
+        ("{\"log\":\"a\"}{\"log\":\"b\"}", 0),
+        ("[{\"log\":\"a\"},{\"log\":\"b\"}]", 0),
+        ("[\n  {\"log\": \"a\"},\n  {\n    \"log\": \"b\"\n  }\n]\n", 0),
+        ("[{\"log\":\"a\"},7,{\"log\":\"b\"}]", 1),
+        ("[INFO] text\n{\"log\":\"a\"}\n{\"log\":\"cut\n{\"log\":\"b\"}", 2),
+    ] {
+        let mapping = bulk::FieldMapping::default();
+        let (records, rejected) =
+            run_decoder(|out| json_documents::decode_lines(body, &mapping, out)).unwrap();
+        let lines: Vec<&str> = records.iter().map(|record| record.2.as_str()).collect();
+        assert_eq!((lines, rejected.records), (vec!["a", "b"], rejected_records), "{body}");
+    }
+}
+
+#[test]
+fn invalid_json_lines_are_charged() {
+    let body = "x\n".repeat(100_000);
+    let result = run_decoder(|out| json_documents::decode_lines(&body, &bulk::FieldMapping::default(), out));
+    assert!(matches!(result, Err(Error::TooLarge(_))), "{result:?}");
+}
