@@ -38,7 +38,7 @@ async fn rejects_wrong_ports_paths_and_origins() -> Result<()> {
         );
     }
     check_rejected(tricord.otlp_http(), "/", 404, "/v1/metrics, /v1/traces and /v1/logs").await?;
-    check_rejected(tricord.http(), "/api/v1/push", 404, "/api/v1/write").await?;
+    check_rejected(tricord.http(), "/api/v1/receive", 404, "/api/v1/write").await?;
     // An OTLP exporter appends its path to the endpoint of another protocol.
     for path in ["/loki/api/v1/push/v1/logs", "/api/v1/write/v1/metrics"] {
         check_rejected(tricord.http(), path, 404, "/v1/metrics, /v1/traces and /v1/logs").await?;

@@ -77,7 +77,7 @@ mod tests {
     #[tokio::test]
     async fn not_found_response_lists_supported_paths() {
         let routes = router(setup(Config::default()).ingester).fallback(not_found);
-        for path in ["/", "/v1/traces/v1/traces", "/api/v1/push", "/v1/trace"] {
+        for path in ["/", "/v1/traces/v1/traces", "/api/v1/receive", "/v1/trace"] {
             for content_type in ["application/json", "application/x-protobuf", "text/plain"] {
                 let request = Request::post(path).header("content-type", content_type);
                 let (status, _, text) = send(routes.clone(), request).await;

@@ -101,6 +101,17 @@ async fn remote_write(setup: &IngesterFixture, content_type: &str, bytes: &[u8])
 }
 
 #[tokio::test]
+async fn mimir_path_accepts_remote_write_but_not_loki_push() {
+    let setup = setup(Config::default());
+    let loki_push = crate::decode::logs::tests::push_protobuf();
+    for (body, status) in [(v1_request().encode_to_vec(), 204), (loki_push, 400)] {
+        let response = post(&setup, "/api/v1/push", &[("content-type", V1)], snappy(&body)).await;
+        assert_eq!(response.status.as_u16(), status, "{}", response.text());
+    }
+    assert_eq!(setup.batch().series.len(), 2);
+}
+
+#[tokio::test]
 async fn remote_write_v1_stores_valid_series() {
     let setup = setup(Config::default());
     let response = remote_write(&setup, V1, &v1_request().encode_to_vec()).await;

@@ -5,7 +5,7 @@ crate::endpoint::endpoints! {
 
     under [""] {
         /// [Prometheus remote write](../send/metrics.md#prometheus-remote-write) 1.0 and 2.0
-        REMOTE_WRITE = POST ["/api/v1/write"], Write + Sampled;
+        REMOTE_WRITE = POST ["/api/v1/write", "/api/v1/push"], Write + Sampled;
         /// [VictoriaMetrics JSON lines](import.md#vmctl-and-json-lines), as sent by `vmctl`
         IMPORT_JSON = POST ["/api/v1/import"], Write + Sampled;
         /// [Prometheus text format](../send/metrics.md#push-from-a-script) and OpenMetrics
