@@ -69,6 +69,8 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         .bind(&routes::ingestion::JSON_LOGS, handler(json_logs::insert_lines))
         .bind(&routes::ingestion::JOURNALD, handler(journald::upload))
         .bind(&routes::ingestion::ELASTICSEARCH, handler(elasticsearch::serve))
+        .bind(&routes::ingestion::ELASTICSEARCH_WRITE, handler(elasticsearch::serve_unprefixed_write))
+        .bind(&routes::ingestion::ELASTICSEARCH_HEALTH, handler(elasticsearch::serve))
         .bind(&routes::ingestion::HEALTH, async || "OK\n")
         .bind(&routes::ingestion::READY, async || "ready\n")
         .bind(&routes::ingestion::OTLP_METRICS, otlp(OtlpSignal::Metrics))

@@ -1,4 +1,5 @@
-//! The subset of the Elasticsearch API that log shippers use, served under `/elasticsearch`.
+//! The subset of the Elasticsearch API that log shippers use, served under `/elasticsearch`. Writes and health
+//! checks are also served without the prefix.
 //!
 //! Besides sending documents, shippers check the server's version and license and install templates at
 //! startup. These requests get stub responses that let the shipper continue. Tricord needs none of that
@@ -12,14 +13,17 @@ use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use parking_lot::Mutex;
 use serde_json::json;
+use tricord_api::routes;
+use tricord_auth::RouteAccess;
 
+use super::not_found::not_found;
 use super::{RequestMetricsGuard, error_response, header_value, json_logs};
 use crate::decode::logs::bulk::{self, FieldMapping, ItemResults};
 use crate::decode::logs::{RecordCollector, json_documents};
 use crate::error::Error;
 use crate::ingester::Ingester;
 
-/// Path prefix of all Elasticsearch routes.
+/// Path prefix under which all Elasticsearch routes are served.
 const PREFIX: &str = "/elasticsearch";
 /// The Elasticsearch version that Tricord reports by default.
 const VERSION: &str = "8.17.0";
@@ -56,14 +60,33 @@ impl<'a> WriteTarget<'a> {
     }
 }
 
+/// Serves a path that may start with an index name. Such a pattern also matches the routes of other roles, such as
+/// `/querier.v1.QuerierService/{method}`, for which the authenticator has not required the write permission.
+pub(super) async fn serve_unprefixed_write(ingester: Arc<Ingester>, request: Request) -> Response {
+    let route = routes::find(request.method(), request.uri().path());
+    if route.is_some_and(|route| route.access == RouteAccess::Write) {
+        serve(ingester, request).await
+    } else {
+        not_found(request).await
+    }
+}
+
 pub(super) async fn serve(ingester: Arc<Ingester>, request: Request) -> Response {
-    let path = request.uri().path().trim_start_matches(PREFIX).trim_matches('/').to_owned();
-    let mut response = match WriteTarget::parse(request.method(), &path) {
+    let path = relative_path(request.uri().path()).to_owned();
+    let target = WriteTarget::parse(request.method(), &path);
+    let mut response = match target {
         Some(target) => handle_write(&ingester, target, request).await,
         None => stub_response(&path, &request),
     };
     response.headers_mut().insert("x-elastic-product", HeaderValue::from_static("Elasticsearch"));
     response
+}
+
+/// Removes the prefix, if any, and the outer slashes from a path.
+fn relative_path(path: &str) -> &str {
+    // An index name may start like the prefix.
+    let rest = path.strip_prefix(PREFIX).filter(|rest| rest.is_empty() || rest.starts_with('/'));
+    rest.unwrap_or(path).trim_matches('/')
 }
 
 /// Responds to any request other than a write.
@@ -82,6 +105,9 @@ fn stub_response(path: &str, request: &Request) -> Response {
         }
         (&Method::GET | &Method::HEAD, "_cluster") => {
             json!({"cluster_name": "tricord", "status": "green", "timed_out": false, "number_of_nodes": 1})
+        }
+        (&Method::GET | &Method::HEAD, "_cat") if path == "_cat/health" => {
+            json!([{"cluster": "tricord", "status": "green"}])
         }
         (&Method::GET | &Method::HEAD, "_nodes") => json!({"cluster_name": "tricord", "nodes": {}}),
         (&Method::GET | &Method::HEAD, first) if setup_apis.contains(&first) => json!({}),

@@ -20,6 +20,7 @@ pub fn is_write_path(path: &str) -> bool {
     matches!(last, "write" | "push" | "receive" | "traces" | "spans" | "logs" | "Export" | "upload" | "_bulk")
         || matches!(last, "ingest" | "Push" | "jsonline")
         || last == "metrics" && path.contains("/v1/")
+        || path.split('/').any(|segment| matches!(segment, "_doc" | "_create"))
         || path.contains("/import")
         || path.starts_with("/elasticsearch")
         || path.contains("/otlp")
@@ -116,6 +117,7 @@ mod tests {
             "/api/v1/import",
             "/api/v1/import/csv",
             "/_bulk",
+            "/logs/_doc/7",
             "/insert/jsonline",
             "/pyroscope/ingest",
             "/push.v1.PusherService/Push",

@@ -61,3 +61,32 @@ async fn json_lines_are_stored_and_failures_are_reported() {
     }
     assert_eq!(setup.memory.usage(), 0);
 }
+
+#[tokio::test]
+async fn writes_and_health_checks_need_no_prefix() {
+    let setup = setup(Config::default());
+    let bulk = format!("{{\"index\":{{}}}}\n{DOCUMENT}\n");
+    for (path, status) in [
+        ("/_bulk", 200),
+        ("/logs/_bulk", 200),
+        ("/api/_bulk", 200),
+        ("/elasticsearch-logs/_doc", 201),
+        ("/logs/_create/7", 201),
+        ("/system/events", 201),
+        ("/logs/events", 404),
+        ("/api/v1/_bulk", 404),
+        // The route table requires only the read permission for this path.
+        ("/querier.v1.QuerierService/_bulk", 404),
+    ] {
+        let body = if path.ends_with("_bulk") { bulk.as_str() } else { DOCUMENT };
+        let response = post(&setup, path, &[], body.to_owned()).await;
+        assert_eq!(response.status.as_u16(), status, "{path}: {}", response.text());
+    }
+    assert_eq!(setup.records().len(), 6);
+
+    for path in ["/_cluster/health", "/_cat/health", "/elasticsearch/_cat/health"] {
+        let request = Request::get(path).body(Body::empty()).unwrap();
+        let response = router(Arc::clone(&setup.ingester)).oneshot(request).await.unwrap();
+        assert!(HttpResponse::from_response(response).await.text().contains("green"), "{path}");
+    }
+}

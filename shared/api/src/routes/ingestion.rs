@@ -28,6 +28,17 @@ crate::endpoint::endpoints! {
             "/elasticsearch",
             "/elasticsearch/"
         ], Write + Sampled;
+        /// [Elasticsearch writes](ingestion.md#elasticsearch-routes) without the prefix
+        ELASTICSEARCH_WRITE = POST|PUT [
+            "/_bulk",
+            "/{index}/_bulk",
+            "/{index}/_doc",
+            "/{index}/_doc/{id}",
+            "/{index}/_create/{id}",
+            "/system/events"
+        ], Write + Sampled;
+        /// Fixed responses for the health checks of Elasticsearch clients
+        ELASTICSEARCH_HEALTH = GET ["/_cluster/health", "/_cat/health"], Write + Sampled;
         /// Fixed response for the health check of `vmctl`
         HEALTH = GET ["/health"], Any;
         /// Fixed response for Vector's health check
