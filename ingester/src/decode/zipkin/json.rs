@@ -7,7 +7,7 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::Value as Json;
+use serde_json::{Map, Value as Json};
 
 use super::super::json::{JsonReader, JsonToken, replace_lone_surrogates};
 use super::super::labels::truncate_for_message;
@@ -30,14 +30,39 @@ pub fn decode(text: &str, arrival_ns: u64, budget: &mut DecodeBudget) -> Result<
     while list.next_element(&mut is_first)? {
         let json = list.skip_value()?;
         spans.budget.charge_items(json.len(), || json.matches([',', '{', '[']).count())?;
-        let span = serde_json::from_str::<JsonSpan>(json)
-            .or_else(|_| serde_json::from_str::<JsonSpan>(&replace_lone_surrogates(json.into())));
-        spans.push(
-            span.map_err(|error| format!("malformed span: {error}")).and_then(JsonSpan::into_zipkin_span),
-        )?;
+        let span = serde_json::from_str::<JsonSpan>(json).or_else(|_| parse_irregular_span(json));
+        spans.push(span.and_then(JsonSpan::into_zipkin_span))?;
     }
     list.expect_end()?;
     spans.finish(arrival_ns)
+}
+
+/// Parses a span that has unpaired surrogates, or an empty collection of the wrong type: PHP and Lua cannot
+/// distinguish `[]` from `{}`. If the span is invalid for another reason, the error names the field.
+fn parse_irregular_span(json: &str) -> Result<JsonSpan, String> {
+    let json = replace_lone_surrogates(json.into());
+    let mut fields: Map<String, Json> =
+        serde_json::from_str(&json).map_err(|error| format!("malformed span: {error}"))?;
+    fields.retain(|_, value| match value {
+        Json::Array(elements) => !elements.is_empty(),
+        Json::Object(members) => !members.is_empty(),
+        _ => true,
+    });
+
+    let span = Json::Object(fields);
+    JsonSpan::deserialize(&span).map_err(|error| {
+        let mut fields = span.as_object().into_iter().flatten();
+        fields
+            .find_map(|(name, value)| field_error(name, value))
+            .unwrap_or_else(|| format!("malformed span: {error}"))
+    })
+}
+
+/// Returns the rejection reason for a field of a span, or `None` if its type is valid.
+fn field_error(name: &str, value: &Json) -> Option<String> {
+    let span = Json::Object(Map::from_iter([(name.to_owned(), value.clone())]));
+    let error = JsonSpan::deserialize(&span).err()?;
+    Some(format!("malformed span: field {name}: {error}"))
 }
 
 #[derive(Default, Deserialize)]

@@ -127,7 +127,9 @@ fn invalid_spans_do_not_affect_valid_ones() {
         (with("traceId", json!("xyz")), "hex digits"),
         (with("traceId", json!("1".repeat(33))), "hex digits"),
         (with("id", json!(null)), "invalid span ID"),
-        (with("id", json!(5)), "malformed"),
+        (with("id", json!(5)), "malformed span: field id"),
+        (with("tags", json!(["a"])), "malformed span: field tags"),
+        (with("localEndpoint", json!({ "port": -1 })), "malformed span: field localEndpoint"),
         (with("kind", json!("LOCAL")), "unknown kind \"LOCAL\""),
         (with("binaryAnnotations", json!([{ "key": "a", "value": "b" }])), "Zipkin v1"),
         (with("annotations", json!([{ "value": "sr", "endpoint": { "serviceName": "a" } }])), "Zipkin v1"),
@@ -154,6 +156,19 @@ fn invalid_spans_do_not_affect_valid_ones() {
     let (_, _, span) = decode_record(&from_json(&late).batch.spans[0]);
     assert_eq!((span.start_time_unix_nano, span.parent_span_id.len(), span.status), (7000, 0, None));
     assert_eq!(span.attributes.len(), 1);
+}
+
+#[test]
+fn empty_lists_and_maps_are_interchangeable() {
+    let plain = json!({ "traceId": "1", "id": "2", "timestamp": 5 });
+    let expected = from_json(&json!([plain]));
+    for field in ["tags", "annotations", "binaryAnnotations", "localEndpoint", "remoteEndpoint"] {
+        for empty in [json!([]), json!({})] {
+            let mut span = plain.clone();
+            span[field] = empty;
+            assert_eq!(from_json(&json!([span])), expected, "{span}");
+        }
+    }
 }
 
 #[test]
