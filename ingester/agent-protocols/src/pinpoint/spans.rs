@@ -231,7 +231,7 @@ fn add_target(span: &mut Span, category: ServiceCategory, target: &Message<'_>) 
             add_text(span, "db.system.name", system);
             add_text(span, "db.namespace", &destination);
         }
-        ServiceCategory::Cache(system) => add_text(span, "db.system.name", system),
+        ServiceCategory::Store(system) => add_text(span, "db.system.name", system),
         ServiceCategory::Broker(system) => {
             add_text(span, "messaging.system", system);
             add_text(span, "messaging.destination.name", &destination);
@@ -276,6 +276,36 @@ mod tests {
             ("kafka://topic=orders?partition=1&offset=9", "kafka://topic=orders"),
         ] {
             assert_eq!(route_name(path), expected);
+        }
+    }
+
+    #[test]
+    fn calls_to_data_stores_are_client_spans_with_a_peer() {
+        let mut target = Vec::new();
+        put::bytes(2, b"store", &mut target);
+        put::bytes(3, b"destination", &mut target);
+        let convert = |code: i32| {
+            let mut span = Span::default();
+            add_target(&mut span, ServiceCategory::from_code(code), &Message::parse(&target).unwrap());
+            span
+        };
+
+        let address = string_attribute("server.address", "store").unwrap();
+        for (code, system) in [
+            (2503, "postgresql"),
+            (2603, "cassandra"),
+            (2810, "aws.s3"),
+            (8800, "hbase"),
+            (9204, "elasticsearch"),
+            (9206, "elasticsearch"),
+        ] {
+            let span = convert(code);
+            let system = string_attribute("db.system.name", system).unwrap();
+            assert_eq!(span.kind(), SpanKind::Client, "{code}");
+            assert!(span.attributes.contains(&system) && span.attributes.contains(&address), "{span:?}");
+        }
+        for code in [2502, 2750, 2811, 9203] {
+            assert_eq!(convert(code).kind(), SpanKind::Internal, "{code}");
         }
     }
 
