@@ -104,7 +104,7 @@ impl IngesterMetrics {
             ),
             dropped_messages: registry.family(
                 "tricord_ingester_dropped_messages_total",
-                "Messages of tracing agents that were dropped without an error response",
+                "Messages of tracing agents that were dropped and that the agents do not resend",
             ),
             unresolved_names: registry.counter(
                 "tricord_ingester_pinpoint_unresolved_names_total",

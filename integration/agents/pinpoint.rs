@@ -15,8 +15,10 @@ use super::fixture::{
     TIMEOUT, TraceSpan, call_grpc, fetch_trace, free_address, span_named, start_server, tree_lines,
     wait_for_value,
 };
+use crate::metrics::prometheus_api::sum_metric;
 
 const SEND_SPAN: &str = "/v1.Span/SendSpan";
+const SEND_BATCH: &str = "/v1.Span/SendSpanBatch";
 const PING: &str = "/v1.Agent/PingSession";
 
 async fn start_collector() -> Result<(SingleProcess, String)> {
@@ -68,8 +70,7 @@ async fn chunks_form_one_tree_with_names_from_before_a_restart() -> Result<()> {
     let mut messages = pinpoint::span_messages(start_ms);
     messages.insert(1, RawMessage(vec![0xff]));
     let batch = vec![pinpoint::span_batch(messages)];
-    let partial_success =
-        call_grpc::<_, Vec<u8>>(&address, "/v1.Span/SendSpanBatch", &HEADERS, batch).await?;
+    let partial_success = call_grpc::<_, Vec<u8>>(&address, SEND_BATCH, &HEADERS, batch).await?;
     assert_eq!(protobuf::number(&partial_success[0], 1), 1, "rejected spans");
 
     let spans = fetch_trace(&server.client(), TRANSACTION, &[]).await?;
@@ -107,6 +108,27 @@ async fn chunks_form_one_tree_with_names_from_before_a_restart() -> Result<()> {
     check_span(&spans[7], SpanKind::Consumer, &[("messaging.system", "kafka")]);
     let edge = r#"sum(traces_service_graph_request_total{client="shop", server="db"})"#;
     wait_for_value(&server.client(), edge, 2.0).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn span_batch_is_retried_and_its_loss_is_counted() -> Result<()> {
+    let address = free_address()?;
+    let listen = format!("--pinpoint-listen={address}");
+    let flags =
+        ["--shards=1", &listen, "--ingester-limits-unnamed-rate=10", "--ingester-limits-unnamed-burst=10"];
+    let server = start_server(&flags).await?;
+    send_metadata(&address).await?;
+
+    // A batch has 10 spans, so the second one exceeds the rate limit at first.
+    for _ in 0..2 {
+        send_stream(&address, SEND_BATCH, vec![pinpoint::span_batch(pinpoint::span_messages(now_ms()))])
+            .await?;
+    }
+
+    let malformed = send_stream(&address, SEND_BATCH, vec![RawMessage(vec![0xff])]).await;
+    ensure!(malformed.is_err(), "a malformed batch was acknowledged");
+    assert_eq!(sum_metric(&server.client(), "tricord_ingester_dropped_messages_total").await?, 1.0);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

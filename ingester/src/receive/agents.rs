@@ -85,6 +85,21 @@ impl AgentContext {
         metrics_guard.record_result(result)
     }
 
+    /// Like [`AgentContext::write`], but retries transient failures, for a request that the agent will not resend.
+    async fn write_unary_with_retries(
+        &self,
+        message: &Bytes,
+        decoder: impl MessageDecoder,
+    ) -> Result<WriteOutcome, Error> {
+        let backoff = WriteBackoff::new(RETRY_TIMEOUT, &self.shutdown);
+        loop {
+            match self.write(message.clone(), decoder.clone()).await {
+                Ok(outcome) => return Ok(outcome),
+                Err(error) => backoff.wait(error).await?,
+            }
+        }
+    }
+
     /// Decodes and writes messages that the agent will not resend, and retries transient failures. It counts
     /// and skips malformed messages. An error means that all messages were counted as dropped.
     async fn write_with_retries(
@@ -120,7 +135,7 @@ impl AgentContext {
         }
     }
 
-    /// Counts and logs messages that are lost without an error response.
+    /// Counts and logs lost messages that the agent will not resend.
     fn record_dropped(&self, messages: usize, error: &Error) {
         let labels = DroppedMessageLabels { protocol: self.protocol, reason: error.reason() };
         self.ingester.metrics.dropped_messages.get_or_create(&labels).inc_by(messages as u64);

@@ -126,31 +126,38 @@ async fn write_stream(mut call: GrpcCall, format: MessageFormat) -> Result<Vec<u
     result.map(|()| Vec::new())
 }
 
-/// Writes the request of a unary call, and returns the items that were rejected.
-async fn write_unary(mut call: GrpcCall, format: MessageFormat) -> Result<Rejections, Error> {
+async fn write_exceptions(mut call: GrpcCall) -> Result<Vec<u8>, Error> {
+    let sender = identify(&call)?;
+    while let Some(batch) = call.next_batch().await? {
+        for message in &batch.messages {
+            let agent = load_metadata(&call.context, &sender, vec![message.clone()], EXCEPTIONS).await;
+            let rejected = call.context.write(message.clone(), decoder(agent, EXCEPTIONS)).await?.rejected;
+            if rejected.records > 0 {
+                return Err(Error::Invalid(rejected.reasons.join("; ")));
+            }
+        }
+    }
+    Ok(SUCCESS.to_vec())
+}
+
+/// Responds with a `PSpanResultBatch`. Agents only log a failure, so the write is retried like that of a stream.
+async fn write_span_batch(mut call: GrpcCall) -> Result<Vec<u8>, Error> {
     let sender = identify(&call)?;
     let mut rejected = Rejections::default();
     while let Some(batch) = call.next_batch().await? {
         for message in &batch.messages {
-            let agent = load_metadata(&call.context, &sender, vec![message.clone()], format).await;
-            rejected.add(call.context.write(message.clone(), decoder(agent, format)).await?.rejected);
+            let agent = load_metadata(&call.context, &sender, vec![message.clone()], SPAN_BATCH).await;
+            match call.context.write_unary_with_retries(message, decoder(agent, SPAN_BATCH)).await {
+                Ok(outcome) => rejected.add(outcome.rejected),
+                Err(error) => {
+                    let span_messages = protobuf::messages(message, 1).count();
+                    call.context.record_dropped(span_messages.max(1), &error);
+                    return Err(error);
+                }
+            }
         }
     }
-    Ok(rejected)
-}
 
-async fn write_exceptions(call: GrpcCall) -> Result<Vec<u8>, Error> {
-    let rejected = write_unary(call, EXCEPTIONS).await?;
-    if rejected.records == 0 {
-        Ok(SUCCESS.to_vec())
-    } else {
-        Err(Error::Invalid(rejected.reasons.join("; ")))
-    }
-}
-
-/// Responds with a `PSpanResultBatch`.
-async fn write_span_batch(call: GrpcCall) -> Result<Vec<u8>, Error> {
-    let rejected = write_unary(call, SPAN_BATCH).await?;
     let mut partial_success = Vec::new();
     let mut response = Vec::new();
     if rejected.spans > 0 {
