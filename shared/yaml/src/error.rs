@@ -31,6 +31,10 @@ impl Error {
         Self { position: root.and_then(|root| locate(&root, path)), ..Self::new(message) }
     }
 
+    pub(crate) fn position(&self) -> Option<SourcePosition> {
+        self.position
+    }
+
     /// Sets the position, unless an inner value has set it.
     pub(crate) fn with_position(self, position: SourcePosition) -> Self {
         Self { position: self.position.or(Some(position)), ..self }
