@@ -11,6 +11,7 @@ use md5::{Digest, Md5};
 use regex_automata::meta::Regex;
 use serde::Deserialize;
 use tricord_model::{compile_anchored, expand_template};
+use tricord_yaml::null_as_zero;
 
 pub use write_rules::{RelabeledSeries, WriteRules, WriteRulesError};
 
@@ -70,10 +71,13 @@ impl PartialEq for RelabelRule {
 #[serde(default, deny_unknown_fields)]
 struct RelabelConfig {
     source_labels: Vec<String>,
+    #[serde(deserialize_with = "null_as_zero")]
     separator: Option<String>,
+    #[serde(deserialize_with = "null_as_zero")]
     regex: Option<String>,
     modulus: u64,
     target_label: String,
+    #[serde(deserialize_with = "null_as_zero")]
     replacement: Option<String>,
     action: Option<String>,
 }
@@ -126,8 +130,10 @@ impl TryFrom<RelabelConfig> for RelabelRule {
         let name = config.action.as_deref().unwrap_or("replace").to_ascii_lowercase();
         let action =
             RelabelAction::from_name(&name).ok_or_else(|| format!("unknown relabel action {name:?}"))?;
-        let is_overridden =
-            |field: &Option<String>, default: &str| field.as_ref().is_some_and(|text| text != default);
+        // An unused field may be empty, so that stored write relabeling rules with such a key stay valid.
+        let is_overridden = |field: &Option<String>, default: &str| {
+            field.as_ref().is_some_and(|text| !text.is_empty() && text != default)
+        };
         let is_set = |field: &&&str| match **field {
             "source_labels" => !config.source_labels.is_empty(),
             "separator" => is_overridden(&config.separator, DEFAULT_SEPARATOR),
@@ -274,6 +280,11 @@ mod tests {
             // The regex is anchored at both ends, and a rule that does not match changes nothing.
             ("{source_labels: [a], regex: F, target_label: b, replacement: z}", Some(unchanged)),
             ("{target_label: b, replacement: ''}", Some("a=Foo pod_name=x-1")),
+            // A key without a value is the empty string, not the default.
+            ("{source_labels: [a], target_label: b, replacement: null}", Some("a=Foo pod_name=x-1")),
+            ("{source_labels: [a], regex: ~, target_label: b}", Some(unchanged)),
+            ("{source_labels: [b, b], separator: ~, target_label: b}", Some("a=Foo b=barbar pod_name=x-1")),
+            ("{regex: b, replacement: ~, action: labeldrop}", Some("a=Foo pod_name=x-1")),
             ("{target_label: c, replacement: fixed}", Some("a=Foo b=bar c=fixed pod_name=x-1")),
             ("{source_labels: [a], regex: Foo|Bar, action: keep}", Some(unchanged)),
             ("{source_labels: [a], regex: foo, action: keep}", None),
