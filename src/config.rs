@@ -20,7 +20,10 @@ pub use self::federation::FederationFile;
 pub use self::file::{FileContent, WatchedFile};
 pub use self::log_rules::LogRulesFile;
 pub(crate) use self::overrides::CliOverrides;
-pub(crate) use self::prometheus_file::{PrometheusAlertingFile, PrometheusRuleFiles, ScrapeConfigFile};
+pub(crate) use self::prometheus_file::{
+    PrometheusAlertingFile, PrometheusRuleFiles, ScrapeConfigFile, check_prometheus_file,
+    open_prometheus_file,
+};
 pub use self::settings::{Settings, SettingsSources, load};
 pub use self::trace_rules::TraceRulesFile;
 pub use self::web_config::{AccessFile, WebConfigFile};

@@ -158,7 +158,10 @@ async fn invalid_files_are_rejected_by_the_check_and_at_startup() -> Result<()> 
             "scrape_configs:\n- job_name: j\n  lightsail_sd_configs: [{secret_key: hunter2}]\n",
             "`lightsail_sd_configs` at line 3",
         ),
-        ("global:\n  convert_classic_histograms_to_nhcb: true\n", "convert_classic_histograms_to_nhcb"),
+        (
+            "global:\n  convert_classic_histograms_to_nhcb: true\nscrape_configs: [{job_name: j}]\n",
+            "convert_classic_histograms_to_nhcb",
+        ),
         ("rule_files: [bad.yml]\n", "bad.yml:1:"),
         ("alerting: {alertmanagers: [{api_version: v1}]}\n", "api_version"),
         ("hunter2\n", "invalid type"),

@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Args;
 
 use crate::cli::table;
-use crate::config::{PrometheusAlertingFile, PrometheusRuleFiles, ScrapeConfigFile};
+use crate::config::check_prometheus_file;
 
 /// Validates a --scrape-config file, including its scrape_config_files, rule_files and alerting section
 #[derive(Debug, Args)]
@@ -18,8 +18,8 @@ pub(crate) struct CheckScrapeConfigArguments {
 /// Runs the command. Ignored keys and missing files are logged as warnings.
 pub(crate) fn run(arguments: &CheckScrapeConfigArguments) -> Result<()> {
     let path = &arguments.file;
-    let jobs = table::format_count(ScrapeConfigFile::load(path)?.parsed.job_count() as u64, "job");
-    let groups = table::format_count(PrometheusRuleFiles::load(path)?.parsed.len() as u64, "rule group");
-    PrometheusAlertingFile::load(path)?;
+    let summary = check_prometheus_file(path)?;
+    let jobs = table::format_count(summary.jobs as u64, "job");
+    let groups = table::format_count(summary.rule_groups as u64, "rule group");
     table::print(&format!("{}: {jobs}, {groups}, no errors\n", path.display()))
 }

@@ -32,6 +32,43 @@ pub(crate) type PrometheusRuleFiles = WatchedFile<PrometheusRulesContent>;
 /// The file's `alerting` section and external labels.
 pub(crate) type PrometheusAlertingFile = WatchedFile<PrometheusAlertingContent>;
 
+/// The numbers of definitions in a valid file and in the files that it lists.
+pub(crate) struct PrometheusFileSummary {
+    pub(crate) jobs: usize,
+    pub(crate) rule_groups: usize,
+}
+
+/// Validates all parts of the file. The error has one line for each problem.
+pub(crate) fn check_prometheus_file(setting: &Path) -> Result<PrometheusFileSummary> {
+    let mut problems = Vec::new();
+    let jobs = check_part::<ScrapeJobsContent>(setting, &mut problems);
+    let groups = check_part::<PrometheusRulesContent>(setting, &mut problems);
+    let alerting = check_part::<PrometheusAlertingContent>(setting, &mut problems);
+
+    let (Some(jobs), Some(groups), Some(_)) = (jobs, groups, alerting) else {
+        let separator = if problems.len() == 1 { " " } else { "\n  " };
+        bail!("scrape configuration {}:{separator}{}", setting.display(), problems.join(separator));
+    };
+    Ok(PrometheusFileSummary { jobs: jobs.job_count(), rule_groups: groups.len() })
+}
+
+/// Parses one part, or adds its problems. A problem of all parts, such as a syntax error, is added once.
+fn check_part<C: FileContent>(setting: &Path, problems: &mut Vec<String>) -> Option<C::ParsedConfig> {
+    let error = match C::read(setting).and_then(|content| content.parse()) {
+        Ok(parsed) => return Some(parsed),
+        Err(error) => format!("{error:#}"),
+    };
+    let new: Vec<String> = error.lines().map(str::to_owned).filter(|line| !problems.contains(line)).collect();
+    problems.extend(new);
+    None
+}
+
+/// Loads one part of the file at startup, if the setting is not empty. If the part is invalid, the error also
+/// lists the problems of the other parts.
+pub(crate) fn open_prometheus_file<C: FileContent>(setting: &Path) -> Result<Option<WatchedFile<C>>> {
+    WatchedFile::<C>::open(setting).map_err(|error| check_prometheus_file(setting).err().unwrap_or(error))
+}
+
 /// The text of the main file.
 #[derive(Clone, PartialEq)]
 struct PrometheusText {
@@ -83,13 +120,16 @@ impl PrometheusText {
     }
 
     fn references(&self) -> Result<FileReferences> {
-        tricord_yaml::from_str(&self.text).map_err(|error| Error::msg(redact_value(&error.to_string())))
+        tricord_yaml::from_prometheus_str::<FileReferences, _>(&self.text, Ok).map_err(|errors| {
+            let lines: Vec<String> = errors.iter().map(|error| redact_value(&error.to_string())).collect();
+            Error::msg(lines.join("\n"))
+        })
     }
 
     /// Reads the files that match `patterns`.
     fn read_matching(&self, patterns: &[String]) -> Result<ReferencedFiles> {
         let mut files = ReferencedFiles::default();
-        for pattern in patterns {
+        for pattern in patterns.iter().filter(|pattern| !pattern.is_empty()) {
             let full_pattern = self.dir.join(pattern);
             let paths = glob::expand(&full_pattern).with_context(|| pattern.clone())?;
             if paths.is_empty() && !pattern.contains(glob::WILDCARDS) {
@@ -153,10 +193,20 @@ impl FileContent for ScrapeJobsContent {
     }
 
     fn parse(&self) -> Result<ScrapeConfig> {
-        let mut config = ScrapeConfig::parse(&self.main.text, &self.main.dir)?;
+        let mut problems = Vec::new();
+        let mut config = ScrapeConfig::parse(&self.main.text, &self.main.dir).unwrap_or_else(|error| {
+            problems.push(error.0);
+            ScrapeConfig::default()
+        });
         for (path, text) in &self.included.texts {
-            config.include(text, parent_dir(path)).with_context(|| path.display().to_string())?;
+            if let Err(error) = config.include(text, parent_dir(path)) {
+                problems.extend(error.0.lines().map(|line| format!("{}: {line}", path.display())));
+            }
         }
+        if !problems.is_empty() {
+            bail!("{}", problems.join("\n"));
+        }
+
         self.included.warn_about_missing("scrape_config_files");
         for key in config.ignored_keys() {
             tracing::warn!(key, "ignoring a key of the scrape configuration that does not apply to Tricord");
@@ -251,6 +301,30 @@ mod tests {
             .map(|(key, group)| (key.tenant.as_str(), group.interval_ms, group.query_offset_ms))
             .collect();
         assert_eq!(found, [("shop", Some(5_000), Some(2_000)), ("shop", Some(7_000), Some(1_000))]);
+    }
+
+    #[test]
+    fn check_and_startup_report_the_problems_of_all_parts() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+        write(
+            "p.yml",
+            "rule_files: [rules.yml, ~]\nscrape_config_files: [jobs.yml]\nscrape_configs: [{job_name: a, port: 1}]\n\
+             alerting: {alertmanagers: [{api_version: v1}, {schema: http}]}",
+        );
+        write("jobs.yml", "scrape_configs: [{job_name: b, scheme: ftp}]");
+        write("rules.yml", "groups: [{name: g, rules: [{record: r, expr: 'up('}]}]");
+
+        let path = dir.path().join("p.yml");
+        let at_startup = open_prometheus_file::<ScrapeJobsContent>(&path).err().unwrap().to_string();
+        assert_eq!(at_startup, check_prometheus_file(&path).err().unwrap().to_string());
+        for expected in ["`port` at line 3", "jobs.yml: scrape_configs[0]", "rules.yml:1:", "v1", "`schema`"]
+        {
+            assert!(at_startup.contains(expected), "{expected}: {at_startup}");
+        }
+
+        write("p.yml", "scrape_configs: ]");
+        assert_eq!(check_prometheus_file(&path).err().unwrap().to_string().lines().count(), 1);
     }
 
     #[test]

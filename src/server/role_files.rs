@@ -4,6 +4,7 @@ use anyhow::Result;
 
 use crate::config::{
     DashboardDirectory, FederationFile, LogRulesFile, ScrapeConfigFile, Settings, TraceRulesFile,
+    open_prometheus_file,
 };
 use crate::server::role::ProcessRole;
 use crate::server::ruler::{self, RulerFiles};
@@ -24,7 +25,7 @@ impl RoleFiles {
         let mut files = Self::default();
         if role.has_ingester() {
             files.log_rules = LogRulesFile::open(&settings.log_rules)?;
-            files.scrape_config = ScrapeConfigFile::open(&settings.scrape_config)?;
+            files.scrape_config = open_prometheus_file(&settings.scrape_config)?;
         }
         if matches!(role, ProcessRole::All | ProcessRole::Querier | ProcessRole::Proxy) {
             files.trace_rules = TraceRulesFile::open(&settings.trace_rules)?;

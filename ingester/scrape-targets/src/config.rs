@@ -1,8 +1,9 @@
 //! The scrape jobs of a `prometheus.yml`, with Prometheus' defaults, inheritance and validation.
 //!
-//! A key that affects scraping is either supported or rejected with its name and position. Keys for other
-//! parts of a Prometheus server are ignored and listed in [`ScrapeConfig::ignored_keys`]. The ruler reads
-//! `rule_files`, `alerting` and the related `global` keys separately. Nothing here reads a file.
+//! A key that affects scraping is either supported or rejected with its name and position. One error lists all
+//! rejected keys. Keys for other parts of a Prometheus server are ignored and listed in
+//! [`ScrapeConfig::ignored_keys`]. The ruler reads `rule_files`, `alerting` and the related `global` keys
+//! separately. Nothing here reads a file.
 
 mod global;
 mod job;
@@ -16,8 +17,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::IgnoredAny;
+use tricord_discovery::describe_unsupported_mechanism;
 use tricord_http_client::redact_value;
+use tricord_yaml::{InvalidSection, from_prometheus_str};
 
 use self::global::GlobalConfig;
 use self::job::JobConfig;
@@ -66,10 +69,14 @@ impl ScrapeConfig {
     /// `scrape_config_files` to [`ScrapeConfig::include`].
     ///
     /// # Errors
-    /// A message with the name and position of the invalid or unsupported key. It contains no secrets.
+    /// One line for each invalid or unsupported key, with its name and position. It contains no secrets.
     pub fn parse(text: &str, dir: &Path) -> Result<Self, ConfigError> {
-        let file: MainFile = deserialize(text)?;
-        file.global.validate().map_err(|error| error.describe(text, &["global"], "global"))?;
+        from_prometheus_str(text, |file: MainFile| Self::from_main_file(file, dir)).map_err(describe_errors)
+    }
+
+    fn from_main_file(file: MainFile, dir: &Path) -> Result<Self, InvalidSection> {
+        file.global.validate().map_err(|error| InvalidSection::new(&["global"], error.0))?;
+
         let ignored = [
             ("remote_write", file.remote_write),
             ("remote_read", file.remote_read),
@@ -81,9 +88,7 @@ impl ScrapeConfig {
             ("scrape_failure_log_file", file.global.scrape_failure_log_file),
         ];
         let ignored_keys = ignored.into_iter().filter_map(|(key, value)| value.map(|_| key)).collect();
-        let mut config = Self { jobs: Vec::new(), global: file.global, ignored_keys };
-        config.add_jobs(file.scrape_configs, text, dir)?;
-        Ok(config)
+        Self { jobs: Vec::new(), global: file.global, ignored_keys }.with_jobs(file.scrape_configs, dir)
     }
 
     /// Adds the jobs of a file in `scrape_config_files`. `dir` is the directory of that file.
@@ -91,8 +96,9 @@ impl ScrapeConfig {
     /// # Errors
     /// Same as [`ScrapeConfig::parse`].
     pub fn include(&mut self, text: &str, dir: &Path) -> Result<(), ConfigError> {
-        let file: IncludedFile = deserialize(text)?;
-        Ok(self.add_jobs(file.scrape_configs, text, dir)?)
+        let add_jobs = |file: IncludedFile| self.clone().with_jobs(file.scrape_configs, dir);
+        *self = from_prometheus_str(text, add_jobs).map_err(describe_errors)?;
+        Ok(())
     }
 
     /// Returns the number of scrape jobs.
@@ -107,7 +113,7 @@ impl ScrapeConfig {
         self.ignored_keys.iter().copied().collect()
     }
 
-    fn add_jobs(&mut self, entries: Vec<JobConfig>, text: &str, dir: &Path) -> Result<(), String> {
+    fn with_jobs(mut self, entries: Vec<JobConfig>, dir: &Path) -> Result<Self, InvalidSection> {
         let mut names: HashSet<String> = self.jobs.iter().map(|job| job.name.clone()).collect();
         for (index, entry) in entries.into_iter().enumerate() {
             if entry.has_failure_log() {
@@ -115,55 +121,43 @@ impl ScrapeConfig {
             }
 
             let name = entry.name().to_owned();
-            let job = match names.insert(name.clone()) {
-                true => entry.into_job(&self.global, dir),
-                false => Err(ValidationError::new("job_name", "is already used by another job")),
+            let locate = |error: ValidationError| {
+                InvalidSection::new(&["scrape_configs", index.to_string().as_str()], error.0)
+                    .with_name(&format!("job {name:?}"))
             };
-            let job = job.map_err(|error| {
-                error.describe(
-                    text,
-                    &["scrape_configs", index.to_string().as_str()],
-                    &format!("job {name:?}"),
-                )
-            })?;
+            let job = entry.into_job(&self.global, dir).map_err(locate)?;
+            if !names.insert(name.clone()) {
+                return Err(locate(ValidationError::new("job_name", "is already used by another job")));
+            }
             self.jobs.push(Arc::new(job));
         }
-        Ok(())
+        Ok(self)
     }
 }
 
-/// An invalid value in `global` or in a job.
-struct ValidationError {
-    /// The key of the value, or `None` if the error concerns the whole section.
-    key: Option<&'static str>,
-    message: String,
-}
+/// An invalid value in `global` or in a job. If the message starts with a key, it gets that key's position.
+struct ValidationError(String);
 
 impl ValidationError {
     /// Creates an error whose message is `key` followed by `problem`.
-    fn new(key: &'static str, problem: &str) -> Self {
-        Self { key: Some(key), message: format!("{key} {problem}") }
+    fn new(key: &str, problem: &str) -> Self {
+        Self(format!("{key} {problem}"))
     }
 
-    fn for_section(message: impl ToString) -> Self {
-        Self { key: None, message: message.to_string() }
-    }
-
-    /// Formats the error with its position in `text`. `path` leads to the section called `section`.
-    fn describe(self, text: &str, path: &[&str], section: &str) -> String {
-        let mut path = path.to_vec();
-        if let Some(key) = self.key {
-            path.push(key);
-        }
-        tricord_yaml::Error::at_path(text, path, format!("{section}: {}", self.message)).to_string()
+    fn from_message(message: impl ToString) -> Self {
+        Self(message.to_string())
     }
 }
 
-fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T, String> {
-    tricord_yaml::from_str(text).map_err(|error| {
+/// Returns an error with one line for each of `errors`, without secrets.
+fn describe_errors(errors: Vec<tricord_yaml::Error>) -> ConfigError {
+    let describe = |error: tricord_yaml::Error| {
         let message = error.to_string();
-        describe_unknown_key(&message).unwrap_or_else(|| redact_value(&message))
-    })
+        describe_unsupported_mechanism(&message)
+            .or_else(|| describe_unknown_key(&message))
+            .unwrap_or_else(|| redact_value(&message))
+    };
+    ConfigError(errors.into_iter().map(describe).collect::<Vec<_>>().join("\n"))
 }
 
 /// Rewrites serde's error for an unknown field, which lists dozens of valid keys. Returns `None` for other
@@ -173,9 +167,7 @@ fn describe_unknown_key(message: &str) -> Option<String> {
     // Without a space after the colon, `{password:secret}` is one key that contains the secret.
     let key = rest.split(|c: char| !c.is_alphanumeric() && !matches!(c, '_' | '-')).next()?;
     let position = rest.rfind(" at line ").map_or("", |start| &rest[start..]);
-    let advice = match key.ends_with("_sd_configs") {
-        true => "; use static, file, HTTP, DNS or Kubernetes discovery",
-        false => "",
-    };
-    Some(format!("{path}unknown or unsupported key `{key}`{position}{advice}"))
+    Some(format!(
+        "{path}unknown or unsupported key `{key}`{position}; check its spelling and indentation, or remove it"
+    ))
 }

@@ -7,12 +7,12 @@ use std::path::Path;
 
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
-use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tricord_discovery::{DiscoveryConfig, TargetGroup, describe_unsupported_mechanism};
 use tricord_http_client::{BasicAuthConfig, HttpClientConfig, Secret, redact_value};
 use tricord_model::Tenant;
 use tricord_relabel::{LabelSet, RelabelRule, relabel};
+use tricord_yaml::{InvalidSection, from_prometheus_str};
 
 use crate::alertmanager_set::{AlertmanagerSet, strip_credentials};
 use crate::expand::expand_variables;
@@ -49,8 +49,9 @@ impl Config {
                 "the file is empty; to configure no Alertmanagers, write `alerting: {}`".to_owned(),
             ));
         }
-        let file: ConfigFile = deserialize(text)?;
-        Self::from_sections(file.global.external_labels, file.alerting, dir)
+        let validate =
+            |file: ConfigFile| Self::from_sections(file.global.external_labels, file.alerting, dir);
+        from_prometheus_str(text, validate).map_err(describe_errors)
     }
 
     /// Like [`Config::parse`], but for a complete `prometheus.yml`. Keys other than `alerting` and
@@ -59,11 +60,20 @@ impl Config {
     /// # Errors
     /// If an alerting setting is invalid or unsupported, or if a file cannot be read.
     pub fn parse_prometheus_file(text: &str, dir: &Path) -> Result<Self, ConfigError> {
-        let file: PrometheusFile = deserialize(text)?;
-        Self::from_sections(file.global.external_labels, file.alerting, dir)
+        let validate =
+            |file: PrometheusFile| Self::from_sections(file.global.external_labels, file.alerting, dir);
+        from_prometheus_str(text, validate).map_err(describe_errors)
     }
 
-    fn from_sections(labels: LabelSet, alerting: AlertingConfig, dir: &Path) -> Result<Self, ConfigError> {
+    fn from_sections(labels: LabelSet, alerting: AlertingConfig, dir: &Path) -> Result<Self, InvalidSection> {
+        let mut sets = Vec::new();
+        for (index, alertmanager) in alerting.alertmanagers.into_iter().enumerate() {
+            let locate = |reason: String| {
+                InvalidSection::new(&["alerting", "alertmanagers", index.to_string().as_str()], reason)
+            };
+            sets.push(alertmanager.into_set(dir).and_then(validate_set).map_err(locate)?);
+        }
+
         let lookup_env = |name: &str| {
             std::env::var(name).unwrap_or_else(|_| {
                 tracing::warn!(name, "external label refers to an undefined environment variable");
@@ -73,15 +83,7 @@ impl Config {
         let mut external_labels: LabelSet =
             labels.into_iter().map(|(name, value)| (name, expand_variables(&value, lookup_env))).collect();
         external_labels.retain(|_, value| !value.is_empty());
-        let mut config =
-            Self { owner: None, external_labels, relabel: alerting.alert_relabel_configs, sets: Vec::new() };
-        for (index, alertmanager) in alerting.alertmanagers.into_iter().enumerate() {
-            let set = alertmanager.into_set(dir).and_then(validate_set);
-            config.sets.push(
-                set.map_err(|reason| ConfigError(format!("alerting: alertmanagers[{index}]: {reason}")))?,
-            );
-        }
-        Ok(config)
+        Ok(Self { owner: None, external_labels, relabel: alerting.alert_relabel_configs, sets })
     }
 
     /// Restricts the Alertmanagers, external labels and relabeling rules to the alerts of `owner`. Alertmanagers
@@ -185,11 +187,13 @@ fn validate_set(set: AlertmanagerSet) -> Result<AlertmanagerSet, String> {
     Ok(set)
 }
 
-fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
-    tricord_yaml::from_str(text).map_err(|error| {
+/// Returns an error with one line for each of `errors`, without secrets.
+fn describe_errors(errors: Vec<tricord_yaml::Error>) -> ConfigError {
+    let describe = |error: tricord_yaml::Error| {
         let message = error.to_string();
-        ConfigError(describe_unsupported_mechanism(&message).unwrap_or_else(|| redact_value(&message)))
-    })
+        describe_unsupported_mechanism(&message).unwrap_or_else(|| redact_value(&message))
+    };
+    ConfigError(errors.into_iter().map(describe).collect::<Vec<_>>().join("\n"))
 }
 
 /// Percent-decodes a URL component. Returns `None` for a malformed escape or invalid UTF-8.

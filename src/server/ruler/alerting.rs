@@ -8,7 +8,7 @@ use tricord_alertmanager::{AlertSender, Config};
 use tricord_ruler::Ruler;
 
 use crate::config::file::read_text;
-use crate::config::{FileContent, PrometheusAlertingFile, Settings, WatchedFile};
+use crate::config::{FileContent, PrometheusAlertingFile, Settings, WatchedFile, open_prometheus_file};
 use crate::server::process::ProcessContext;
 
 /// The text of the alerting configuration, and the directory that its relative paths are resolved against.
@@ -48,7 +48,7 @@ impl AlertingSources {
         let file = WatchedFile::open(&settings.alerting_config)?;
         let mut prometheus = None;
         if file.is_none() {
-            prometheus = PrometheusAlertingFile::open(&settings.scrape_config)?;
+            prometheus = open_prometheus_file(&settings.scrape_config)?;
         } else if !settings.scrape_config.as_os_str().is_empty() {
             tracing::warn!(
                 "ignoring alerting and external_labels in --scrape-config, because --alerting-config is set"

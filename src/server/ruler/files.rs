@@ -11,7 +11,7 @@ use tricord_model::Tenant;
 use tricord_ruler::{ClusterGroupStore, GroupMap, parse_rule_files};
 
 use crate::config::file::{read_rule_file, split_tenant};
-use crate::config::{FileContent, PrometheusRuleFiles, Settings, WatchedFile, glob};
+use crate::config::{FileContent, PrometheusRuleFiles, Settings, WatchedFile, glob, open_prometheus_file};
 use crate::server::process::ProcessContext;
 
 /// Separator for joining all patterns into one string, because a `WatchedFile` has only one path. Patterns
@@ -59,7 +59,7 @@ impl RuleSources {
         let patterns = settings.rule_files.join(&PATTERN_SEPARATOR.to_string());
         Ok(Self {
             files: WatchedFile::open(Path::new(&patterns))?,
-            prometheus: PrometheusRuleFiles::open(&settings.scrape_config)?,
+            prometheus: open_prometheus_file(&settings.scrape_config)?,
         })
     }
 

@@ -22,7 +22,7 @@ pub(super) struct GlobalConfig {
     pub(super) metric_name_escaping_scheme: Option<NameEscaping>,
     pub(super) scrape_native_histograms: Option<YamlBool>,
     pub(super) always_scrape_classic_histograms: Option<YamlBool>,
-    convert_classic_histograms_to_nhcb: Option<YamlBool>,
+    pub(super) convert_classic_histograms_to_nhcb: Option<YamlBool>,
     pub(super) extra_scrape_metrics: Option<YamlBool>,
     pub(super) body_size_limit: Option<BinarySize>,
     pub(super) sample_limit: Option<usize>,
@@ -72,21 +72,11 @@ impl GlobalConfig {
             validate_protocols(protocols)?;
         }
         NameEscaping::resolve(self.metric_name_escaping_scheme, self.metric_name_validation_scheme)?;
-        reject_histogram_conversion(self.convert_classic_histograms_to_nhcb)
+        Ok(())
     }
 
     pub(super) fn timing(&self) -> Result<ScrapeTiming, ValidationError> {
         ScrapeTiming { interval: DEFAULT_INTERVAL, timeout: DEFAULT_TIMEOUT }
             .with_overrides(self.scrape_interval, self.scrape_timeout)
-    }
-}
-
-pub(super) fn reject_histogram_conversion(value: Option<YamlBool>) -> Result<(), ValidationError> {
-    match value {
-        Some(YamlBool(true)) => Err(ValidationError::new(
-            "convert_classic_histograms_to_nhcb",
-            "is not supported and must be false",
-        )),
-        _ => Ok(()),
     }
 }

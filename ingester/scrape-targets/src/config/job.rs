@@ -15,7 +15,7 @@ use tricord_relabel::RelabelRule;
 use tricord_runtime::redact_url;
 
 use super::ValidationError;
-use super::global::{GlobalConfig, ScrapeTiming, reject_histogram_conversion};
+use super::global::{GlobalConfig, ScrapeTiming};
 use super::protocol::{NameEscaping, NameValidation, ScrapeProtocol, accept_header};
 use super::values::{BinarySize, YamlBool};
 
@@ -88,13 +88,16 @@ with_discovery_fields! {
         scrape_interval: Option<HumanDuration>,
         scrape_timeout: Option<HumanDuration>,
         scheme: Option<String>,
+        #[serde(deserialize_with = "tricord_yaml::null_as_zero")]
         metrics_path: Option<String>,
         params: BTreeMap<String, Vec<String>>,
         relabel_configs: Vec<RelabelRule>,
         metric_relabel_configs: Vec<RelabelRule>,
         honor_labels: Option<YamlBool>,
+        #[serde(deserialize_with = "tricord_yaml::null_as_zero")]
         honor_timestamps: Option<YamlBool>,
         track_timestamps_staleness: Option<YamlBool>,
+        #[serde(deserialize_with = "tricord_yaml::null_as_zero")]
         enable_compression: Option<YamlBool>,
         extra_scrape_metrics: Option<YamlBool>,
         scrape_protocols: Option<Vec<ScrapeProtocol>>,
@@ -134,24 +137,37 @@ impl JobConfig {
         global: &GlobalConfig,
         dir: &Path,
     ) -> Result<ScrapeJob, ValidationError> {
-        if self.name().is_empty() {
-            return Err(ValidationError::for_section("job_name is required"));
-        }
-
-        let scheme =
-            self.scheme.take().map_or_else(|| "http".to_owned(), |scheme| scheme.to_ascii_lowercase());
+        let scheme = self.scheme.take().filter(|scheme| !scheme.is_empty());
+        let scheme = scheme.map_or_else(|| "http".to_owned(), |scheme| scheme.to_ascii_lowercase());
         if !matches!(scheme.as_str(), "http" | "https") {
             return Err(ValidationError::new("scheme", "must be http or https"));
         }
-        reject_histogram_conversion(self.convert_classic_histograms_to_nhcb)?;
+
         self.validate_static_targets()?;
+        let timing = global.timing()?.with_overrides(self.scrape_interval, self.scrape_timeout)?;
+        let sources =
+            self.take_discovery_config().into_sources(dir).map_err(ValidationError::from_message)?;
+        let settings = Arc::new(self.take_settings(global)?);
+
+        // These checks come last, because an error that belongs to no key of the job ends its validation.
+        let converts = self.convert_classic_histograms_to_nhcb.or(global.convert_classic_histograms_to_nhcb);
+        if converts.is_some_and(|value| value.0) {
+            return Err(ValidationError::new(
+                "convert_classic_histograms_to_nhcb",
+                "is not supported; set it to false and query the _bucket, _sum and _count series",
+            ));
+        }
+        let http = self.take_http_config().into_settings(dir).map_err(ValidationError::from_message)?;
+        if self.name().is_empty() {
+            return Err(ValidationError::new("job_name", "is required"));
+        }
 
         Ok(ScrapeJob {
             name: self.name().to_owned(),
-            sources: self.take_discovery_config().into_sources(dir).map_err(ValidationError::for_section)?,
-            http: self.take_http_config().into_settings(dir).map_err(ValidationError::for_section)?,
-            settings: Arc::new(self.take_settings(global)?),
-            timing: global.timing()?.with_overrides(self.scrape_interval, self.scrape_timeout)?,
+            sources,
+            http,
+            settings,
+            timing,
             relabel: self.relabel_configs,
             scheme,
             metrics_path: self.metrics_path.unwrap_or_else(|| "/metrics".to_owned()),

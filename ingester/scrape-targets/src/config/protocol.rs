@@ -127,5 +127,5 @@ pub(super) fn accept_header(
     let weights = (1..=PROTOCOLS.len() + 1).rev();
     let entries: Vec<String> =
         media_types.zip(weights).map(|(media_type, weight)| format!("{media_type};q=0.{weight}")).collect();
-    HeaderValue::from_str(&entries.join(",")).map_err(ValidationError::for_section)
+    HeaderValue::from_str(&entries.join(",")).map_err(ValidationError::from_message)
 }

@@ -19,7 +19,7 @@ fn parse_job(global: &str, job: &str) -> Arc<ScrapeJob> {
 #[test]
 fn empty_values_select_the_defaults() {
     let text = "global:\nalerting:\nrule_files:\n  # - a.yml\nremote_write:\nscrape_configs:\n\
-                - job_name: j\n  scheme:\n  params:\n  honor_timestamps:\n  sample_limit:\n  static_configs:\n";
+                - job_name: j\n  scheme:\n  params:\n  sample_limit:\n  static_configs:\n";
     let config = parse(text).unwrap();
     assert!(config.ignored_keys().is_empty());
     let (job, settings) = (&config.jobs[0], &config.jobs[0].settings);
@@ -29,6 +29,54 @@ fn empty_values_select_the_defaults() {
     assert_eq!((settings.sample_limit, settings.fallback_format), (0, None));
     assert_eq!(settings.exposition, ExpositionOptions::default());
     assert_eq!(parse("scrape_configs:\n").unwrap().job_count(), 0);
+}
+
+#[test]
+fn null_is_the_zero_value_where_prometheus_has_another_default() {
+    let job = parse_job(
+        "",
+        "scheme: '', metrics_path: ~, honor_timestamps: null, enable_compression: ~, params: {a: [~]}, \
+         tls_config: {insecure_skip_verify: ~}, relabel_configs: [{target_label: a, modulus: ~}]",
+    );
+    assert_eq!((job.scheme.as_str(), job.metrics_path.as_str()), ("http", ""));
+    assert!(!job.settings.honor_timestamps && !job.settings.enable_compression);
+    assert_eq!(job.params["a"], [""]);
+}
+
+#[test]
+fn job_can_turn_off_the_histogram_conversion_of_global() {
+    let [on, off] = [true, false].map(|value| format!("convert_classic_histograms_to_nhcb: {value}"));
+    assert_eq!(parse(&file(&on, &off)).unwrap().job_count(), 1);
+}
+
+#[test]
+fn reports_all_errors_without_their_consequences() {
+    let lines = [
+        ("global:", ""),
+        ("  scrape_timeout: 2m", "global: scrape_timeout 2m"),
+        ("scrape_configs:", ""),
+        ("- text", "scrape_configs[0]: invalid type"),
+        ("- job_name: a", ""),
+        ("  azure_sd_configs: []", "`azure_sd_configs`"),
+        ("  scheme: ftp", "scrape_configs[1]: job \"a\": scheme must be"),
+        ("  relabel_configs: [{target_lable: b}]", "`target_lable`"),
+        ("  file_sd_configs: [{file: [a.json]}]", "`file`"),
+        ("  dns_sd_configs: [{}]", "names must not be empty"),
+        ("  convert_classic_histograms_to_nhcb: true", "set it to false"),
+        ("- job_name: a", "already used"),
+        ("  sample_limit: many", "scrape_configs[2].sample_limit"),
+    ];
+    let error = parse(&lines.map(|(text, _)| text).join("\n")).unwrap_err();
+
+    let mut reported = error.lines();
+    for (number, (_, expected)) in (1..).zip(lines).filter(|(_, (_, expected))| !expected.is_empty()) {
+        let line = reported.next().unwrap_or_default();
+        assert!(
+            line.contains(expected) && line.contains(&format!("at line {number} ")),
+            "{expected}: {error}"
+        );
+    }
+    assert_eq!(reported.next(), None);
 }
 
 #[test]
@@ -130,9 +178,9 @@ fn errors_have_the_key_and_line_but_no_secrets() {
         ("scrape_intervall: 1s", "", "`scrape_intervall`", 1),
         ("scrape_timeout: 2m", "", "global: scrape_timeout 2m is greater than scrape_interval 1m", 1),
         ("scrape_protocols: []", "", "scrape_protocols must not be empty", 1),
-        (conversion, "", "convert_classic_histograms_to_nhcb is not supported", 1),
+        (conversion, "", "convert_classic_histograms_to_nhcb is not supported", 3),
         ("", conversion, "job \"j\": convert_classic_histograms_to_nhcb is not supported", 3),
-        ("", "consul_sd_configs: [{token: hunter2}]", "unsupported key `consul_sd_configs`", 3),
+        ("", "azure_sd_configs: [{client_secret: hunter2}]", "`azure_sd_configs`", 3),
         ("", "scrape_interval: 1s, scrape_timeout: 2s", "scrape_timeout 2s", 3),
         ("", "scrape_interval: 15", "scrape_interval", 3),
         ("", "scrape_protocols: [PrometheusProto, PrometheusProto]", "duplicate protocol", 3),

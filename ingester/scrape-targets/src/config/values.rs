@@ -4,7 +4,7 @@ use serde::Deserialize;
 use tricord_model::ByteSize;
 
 /// A boolean of YAML 1.1, which can also be written as `yes`, `no`, `on` or `off`.
-#[derive(Clone, Copy, Debug, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(try_from = "String")]
 pub(super) struct YamlBool(pub(super) bool);
 
