@@ -23,10 +23,17 @@ pub(super) fn scan(
 
     let mut start = 0;
     for (index, end) in memchr_iter(b'\n', body).chain([body.len()]).enumerate() {
+        if end < start {
+            // This line was part of a label value.
+            continue;
+        }
+
         let line = body[start..end].trim_ascii_start();
         start = end + 1;
         let result = match line {
             [] => Ok(()),
+            // Exporters in C may send the terminator of their string. Prometheus stops reading there.
+            [0, ..] if !openmetrics => break,
             b"# EOF" if openmetrics => Err("unexpected data after # EOF".to_owned()),
             [b'#', comment @ ..] => {
                 if wants_metadata {
@@ -34,13 +41,38 @@ pub(super) fn scan(
                 }
                 Ok(())
             }
-            _ => scan_sample(line, openmetrics, now_ms, visitor),
+            _ => scan_sample(line, openmetrics, now_ms, visitor).or_else(|reason| {
+                if openmetrics || !line.contains(&b'"') {
+                    return Err(reason);
+                }
+                let line_start = end - line.len();
+                let (joined, length) = join_lines(&body[line_start..]).ok_or(reason)?;
+                start = line_start + length + 1;
+                scan_sample(&joined, false, now_ms, visitor)
+            }),
         };
         result.map_err(|reason| format!("line {}: {reason}", index + 1))?;
     }
 
     family.flush(visitor);
     Ok(())
+}
+
+/// Escapes the line breaks in the label values of the sample that starts `text`, which Prometheus accepts in
+/// the text format. Returns the sample as one line and its length in `text`, or `None` if it has no line break.
+#[cold]
+fn join_lines(text: &[u8]) -> Option<(Vec<u8>, usize)> {
+    let series_end = find_series_end(text)?;
+    let length = memchr(b'\n', &text[series_end..]).map_or(text.len(), |offset| series_end + offset);
+
+    let mut joined = Vec::new();
+    for byte in &text[..length] {
+        match byte {
+            b'\n' => joined.extend_from_slice(b"\\n"),
+            _ => joined.push(*byte),
+        }
+    }
+    (joined.len() > length).then_some((joined, length))
 }
 
 /// Removes the last line, which shows that an OpenMetrics response is complete.

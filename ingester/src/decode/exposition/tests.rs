@@ -68,6 +68,21 @@ fn scans_the_text_format() {
 }
 
 #[test]
+fn accepts_the_irregular_text_that_prometheus_accepts() {
+    for (body, y) in [
+        ("a{x=\"1\",y=\"2\",} 1\nb 2\n", "2"),
+        ("a{x=\"1\"y=\"2\"} 1\nb 2\n", "2"),
+        ("a { x = \"1\" \"y\"=\"2\" , } 1\nb 2", "2"),
+        ("a{x=\"1\",y=\"2\"} 1\nb 2\n\0rest\n", "2"),
+        (" a{x=\"1\",y=\"first\n\n# third\"} 1\nb 2\n", "first\n\n# third"),
+    ] {
+        let recorder = record(body.as_bytes(), Text, ExpositionOptions::default()).unwrap();
+        let first = Labels::from_pairs([("__name__", "a"), ("x", "1"), ("y", y)]);
+        assert_eq!(recorder.labels, [first, Labels::from_pairs([("__name__", "b")])], "{body:?}");
+    }
+}
+
+#[test]
 fn scans_openmetrics() {
     let body = "# TYPE a counter\na_total{x=\"\\\"} # {\"} 3 1.5 # {id=\"} #\"} 0.5 2.25\na_created 9\n\
                 # TYPE b histogram\nb_count 1 # {id=\"z\"} 4\n# EOF\n";
@@ -80,6 +95,8 @@ fn scans_openmetrics() {
 fn reports_the_first_error() {
     for (format, body, expected) in [
         (Text, "a 1\nb\nc", "line 2: a value is missing"),
+        (Text, "a{x=\"1\n2\"} 1\nb", "line 3: a value is missing"),
+        (Text, "a{x=\"1\";y=\"2\"} 1", "expected a comma"),
         (Text, "a 1\r\n", "carriage return"),
         (Text, "a 1 2 3", "unexpected \"3\""),
         (Text, "a 1 2.5", "not an integer"),

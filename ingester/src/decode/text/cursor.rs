@@ -119,7 +119,9 @@ impl<'a> LineCursor<'a> {
                 out.push((name, self.read_quoted()?));
             }
 
-            if !self.accept(',') && !self.rest.starts_with('}') {
+            // Prometheus does not require the comma between two labels.
+            let is_label_or_end = |c: char| c.is_ascii_alphabetic() || matches!(c, '_' | '"' | '}');
+            if !self.accept(',') && !self.rest.starts_with(is_label_or_end) {
                 return Err("expected a comma or closing brace after a label".to_owned());
             }
         }
