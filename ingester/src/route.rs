@@ -17,6 +17,7 @@ use bytes::Bytes;
 use tricord_model::{
     BatchWriter, Exemplar, MetricMetadata, Sample, SampleValue, SeriesData, ShardId, SpanRecord, Tenant,
 };
+use tricord_relabel::WriteRules;
 use tricord_routing::ShardResolver;
 
 use crate::config::TenantLimits;
@@ -203,6 +204,11 @@ impl ShardRouter {
     /// valid for one revision.
     pub(crate) fn rules_revision(&self) -> u64 {
         self.routed.rules_revision
+    }
+
+    /// Returns the write relabeling rules that the router applies.
+    pub(crate) fn write_rules(&self) -> Option<Arc<WriteRules>> {
+        self.write_rules.as_ref().map(|request| request.rules.clone())
     }
 
     /// Discards the series and metadata that have been added.

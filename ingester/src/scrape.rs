@@ -10,6 +10,7 @@
 //! writes in the background.
 
 mod convert;
+mod ending_series;
 mod fetch;
 mod labeler;
 mod metrics;

@@ -22,10 +22,10 @@ const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0";
 
 /// An HTTP server with a changeable response for each path.
 #[derive(Clone, Default)]
-struct MockExporter(Arc<Mutex<BTreeMap<String, String>>>);
+pub(super) struct MockExporter(Arc<Mutex<BTreeMap<String, String>>>);
 
 impl MockExporter {
-    async fn start() -> Result<(Self, String)> {
+    pub(super) async fn start() -> Result<(Self, String)> {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
         let (exporter, address) = (Self::default(), listener.local_addr()?.to_string());
         let router = axum::Router::new().fallback(Self::respond).with_state(exporter.clone());
@@ -33,7 +33,7 @@ impl MockExporter {
         Ok((exporter, address))
     }
 
-    fn set(&self, path: &str, body: &str) {
+    pub(super) fn set(&self, path: &str, body: &str) {
         self.0.lock().insert(path.to_owned(), body.to_owned());
     }
 

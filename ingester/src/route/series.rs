@@ -70,6 +70,11 @@ impl ShardRouter {
         }
     }
 
+    /// Adds a series without applying the write relabeling rules.
+    pub(crate) fn add_stored_series(&mut self, labels: &[(&str, &str)], data: &SeriesData<'_>) {
+        self.add_relabeled(labels, data, RuleEffect::Unchanged);
+    }
+
     /// Adds a series with its final labels.
     fn add_relabeled(
         &mut self,

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use tricord_model::{Labels, MetricMetadata, STALE_NAN, Sample, SeriesData};
-use tricord_relabel::LabelSet;
+use tricord_relabel::{LabelSet, RelabeledSeries, WriteRules};
 
 use super::fetch::{FetchError, ScrapeBody};
 use super::labeler::SeriesLabeler;
-use super::series_cache::{CacheCursor, SeriesCache, SeriesState};
+use super::series_cache::{AppliedRules, CacheCursor, SeriesCache, SeriesState};
 use crate::decode::SeriesSink;
 use crate::decode::exposition::{self, ExposedSample, ExpositionVisitor};
 use crate::in_flight::InFlightReservation;
@@ -51,6 +51,8 @@ pub(super) struct Scrape {
     result: ScrapeResult,
     writes_metadata: bool,
     stale: Vec<Labels>,
+    /// The stored labels of the series that a change of the write relabeling rules has ended.
+    superseded: Vec<Labels>,
     pub(super) summary: ScrapeSummary,
 }
 
@@ -61,8 +63,8 @@ impl Scrape {
         duration: Duration,
         result: ScrapeResult,
     ) -> Self {
-        let (stale, summary) = Default::default();
-        Self { labeler, time_ms, duration, result, writes_metadata: false, stale, summary }
+        let (stale, superseded, summary) = Default::default();
+        Self { labeler, time_ms, duration, result, writes_metadata: false, stale, superseded, summary }
     }
 
     /// Returns the labels of the target.
@@ -78,14 +80,14 @@ impl Scrape {
     /// Returns the approximate memory that the scrape uses while it waits for a retry.
     pub(super) fn memory_bytes(&self) -> usize {
         let body = if let ScrapeResult::Response(body) = &self.result { body.bytes.len() } else { 0 };
-        let labels = self.stale.iter().flat_map(Labels::iter);
+        let labels = self.stale.iter().chain(&self.superseded).flat_map(Labels::iter);
         size_of::<Self>() + body + labels.map(|(name, value)| name.len() + value.len() + 8).sum::<usize>()
     }
 
     /// Returns the number of exposed samples and staleness markers to write, plus one for `up`.
     pub(super) fn sample_count(&self) -> usize {
         let exposed = if self.summary.error.is_none() { self.summary.post_relabeling } else { 0 };
-        exposed + self.stale.len() + 1
+        exposed + self.stale.len() + self.superseded.len() + 1
     }
 
     /// Validates the response, updates the target's cache and routes all samples. Cached series are routed
@@ -98,6 +100,7 @@ impl Scrape {
     ) {
         if let Some(router) = &router {
             cache.set_rules_revision(router.rules_revision());
+            self.superseded = self.superseded_series(cache, router);
         }
 
         self.writes_metadata = self.time_ms >= cache.metadata_due_ms;
@@ -110,6 +113,7 @@ impl Scrape {
         if matches!(self.result, ScrapeResult::Response(_)) && self.summary.error.is_none() {
             self.summary.series_added = cursor.added;
             self.stale = cursor.commit();
+            cache.scraped_ms = self.time_ms;
             if self.writes_metadata {
                 cache.metadata_due_ms = self.time_ms + METADATA_INTERVAL_MS;
             } else if self.summary.series_added > 0 {
@@ -124,7 +128,28 @@ impl Scrape {
             router.as_deref_mut().into_iter().for_each(ShardRouter::clear);
         }
 
-        router.into_iter().for_each(|router| self.route_generated(router));
+        if let Some(router) = router {
+            cache.applied_rules =
+                Some(AppliedRules { revision: router.rules_revision(), rules: router.write_rules() });
+            self.route_generated(router);
+        }
+    }
+
+    /// Returns the stored labels of the target's series that the rules of `router` drop or label differently
+    /// than the rules of the previous scrape.
+    fn superseded_series(&self, cache: &SeriesCache, router: &ShardRouter) -> Vec<Labels> {
+        let old = cache.applied_rules.as_ref().filter(|old| old.revision != router.rules_revision());
+        let Some(old) = old else { return Vec::new() };
+        let new_rules = router.write_rules();
+
+        let reports =
+            self.report_values().map(|(name, _)| Labels::from_pairs(self.labeler.report_labels(name)));
+        let superseded = |labels: Labels| {
+            let before = stored_labels(&labels, old.rules.as_deref())?;
+            let after = stored_labels(&labels, new_rules.as_deref());
+            (after.as_ref() != Some(&before)).then_some(before)
+        };
+        cache.live_series().into_iter().chain(reports).filter_map(superseded).collect()
     }
 
     /// Routes the samples of [`Self::route_first`] again, with all labels.
@@ -176,14 +201,27 @@ impl Scrape {
 
     /// Routes the staleness markers and the series that describe the scrape.
     fn route_generated(&self, router: &mut ShardRouter) {
-        let mut add = |labels: &[(&str, &str)], value: f64| {
-            let samples = [Sample::float(self.time_ms, value)];
-            router.add_series(labels, &SeriesData { samples: &samples, ..SeriesData::default() });
-        };
+        let markers = [Sample::float(self.time_ms, STALE_NAN)];
+        let marker = SeriesData { samples: &markers, ..SeriesData::default() };
         for labels in &self.stale {
-            add(&labels.iter().collect::<Vec<_>>(), STALE_NAN);
+            router.add_series(&labels.iter().collect::<Vec<_>>(), &marker);
         }
 
+        let is_removed = matches!(self.result, ScrapeResult::TargetRemoved);
+        for (name, value) in self.report_values() {
+            let samples = [Sample::float(self.time_ms, if is_removed { STALE_NAN } else { value })];
+            let data = SeriesData { samples: &samples, ..SeriesData::default() };
+            router.add_series(&self.labeler.report_labels(name), &data);
+        }
+
+        // These come last, so that the sample wins if the new rules give another series the same labels.
+        for labels in &self.superseded {
+            router.add_stored_series(&labels.iter().collect::<Vec<_>>(), &marker);
+        }
+    }
+
+    /// Returns the names and values of the series that describe the scrape.
+    fn report_values(&self) -> impl Iterator<Item = (&'static str, f64)> {
         let summary = &self.summary;
         let settings = &self.labeler.settings;
         let standard = [
@@ -199,11 +237,19 @@ impl Scrape {
             ("scrape_body_size_bytes", summary.body_bytes as f64),
         ];
 
-        let is_removed = matches!(self.result, ScrapeResult::TargetRemoved);
-        let extra = extra.into_iter().filter(|_| settings.extra_scrape_metrics);
-        for (name, value) in standard.into_iter().chain(extra) {
-            add(&self.labeler.report_labels(name), if is_removed { STALE_NAN } else { value });
+        let extra_count = if settings.extra_scrape_metrics { extra.len() } else { 0 };
+        standard.into_iter().chain(extra.into_iter().take(extra_count))
+    }
+}
+
+/// Returns the labels of a series after write relabeling, or `None` if the series is not stored.
+fn stored_labels(labels: &Labels, rules: Option<&WriteRules>) -> Option<Labels> {
+    match rules.map(|rules| rules.apply(&labels.iter().collect::<Vec<_>>())) {
+        None | Some(RelabeledSeries::Unchanged) => Some(labels.clone()),
+        Some(RelabeledSeries::Changed(changed)) => {
+            Some(Labels::from_pairs(changed.iter().map(|(name, value)| (name.as_str(), value.as_str()))))
         }
+        Some(RelabeledSeries::Dropped | RelabeledSeries::Invalid(_)) => None,
     }
 }
 

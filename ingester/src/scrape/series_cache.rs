@@ -8,8 +8,10 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
 use tricord_model::Labels;
+use tricord_relabel::WriteRules;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::ending_series::EndingSeries;
 use super::labeler::SeriesLabeler;
 use crate::route::SeriesRoute;
 
@@ -42,6 +44,13 @@ impl CacheEntry {
     }
 }
 
+/// A revision of the tenant's write relabeling rules.
+#[derive(Debug)]
+pub(super) struct AppliedRules {
+    pub(super) revision: u64,
+    pub(super) rules: Option<Arc<WriteRules>>,
+}
+
 /// The series of one target.
 #[derive(Debug, Default)]
 pub(super) struct SeriesCache {
@@ -52,6 +61,10 @@ pub(super) struct SeriesCache {
     labeler: Option<SeriesLabeler>,
     /// The revision of the write relabeling rules for which the routes are valid.
     rules_revision: u64,
+    /// The write relabeling rules of the last scrape that was routed, or `None` before the first one.
+    pub(super) applied_rules: Option<AppliedRules>,
+    /// The time of the last successful scrape.
+    pub(super) scraped_ms: i64,
     /// Whether the series have been marked as stale since the last successful scrape.
     is_stale: bool,
     /// The time from which a scrape writes metric metadata again.
@@ -78,9 +91,30 @@ impl SeriesCache {
 
     /// Returns the series that need a staleness marker because the target has failed or was removed.
     pub(super) fn mark_all_stale(&mut self) -> Vec<Labels> {
-        let stale = self.stale_series(|_| true);
+        let stale = self.live_series();
         self.is_stale = true;
         stale
+    }
+
+    /// Returns the series that get a staleness marker when they end, without write relabeling.
+    pub(super) fn live_series(&self) -> Vec<Labels> {
+        self.stale_series(|_| true)
+    }
+
+    /// Returns the known routes of the series in [`Self::live_series`].
+    pub(super) fn live_routes(&self) -> impl Iterator<Item = SeriesRoute> + '_ {
+        let entries = self.entries.iter().filter(move |entry| !self.is_stale && entry.needs_marker());
+        entries.filter_map(CacheEntry::route)
+    }
+
+    /// Ends the wait of a removed target. Series that another target has continued get no staleness marker.
+    pub(super) fn release_continued(&mut self, ending: &EndingSeries) {
+        let continued = ending.finish(self.live_routes(), self.scraped_ms);
+        for entry in &mut self.entries {
+            if entry.route().is_some_and(|route| continued.contains(&route)) {
+                entry.key &= !1;
+            }
+        }
     }
 
     fn stale_series(&self, is_gone: impl Fn(&CacheEntry) -> bool) -> Vec<Labels> {

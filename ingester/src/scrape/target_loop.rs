@@ -173,11 +173,17 @@ impl TargetLoop {
     /// Writes staleness markers at the time of the first scrape that did not happen.
     ///
     /// It waits for another interval first. If the target reappears on any scraper in time for that scrape,
-    /// the real samples have the same timestamp as the markers, and they win because they arrive first.
+    /// the real samples have the same timestamp as the markers, and they win because they arrive first. A
+    /// series that another target of this scraper continues in the meantime gets no marker.
     async fn mark_stale(mut self, missed_ms: i64) {
-        let Some(cache) = self.cache.take() else { return };
+        let Some(mut cache) = self.cache.take() else { return };
+        self.writer.ending_series.watch(cache.live_routes());
+
         let delay = time_until(missed_ms) + self.interval().mul_f64(1.1);
-        if tokio::time::timeout(delay, self.writer.draining.cancelled()).await.is_err() {
+        let is_draining = tokio::time::timeout(delay, self.writer.draining.cancelled()).await.is_ok();
+        cache.release_continued(&self.writer.ending_series);
+
+        if !is_draining {
             let scrape = Scrape::new(self.labeler(), missed_ms, Duration::ZERO, ScrapeResult::TargetRemoved);
             self.writer.submit(scrape, cache, self.writer.ingester.in_flight.begin()).await;
         }

@@ -13,6 +13,7 @@ use tricord_model::Tenant;
 use tricord_runtime::{Backoff, LogLimiter, MemoryBudget, Metrics, Shutdown};
 
 use super::convert::{Scrape, ScrapeSummary};
+use super::ending_series::EndingSeries;
 use super::metrics::ScrapeMetrics;
 use super::series_cache::SeriesCache;
 use crate::error::Error;
@@ -39,6 +40,7 @@ pub(super) struct ScrapeWriter {
     pub(super) tasks: TaskTracker,
     /// Triggered when the scraper stops.
     pub(super) draining: Shutdown,
+    pub(super) ending_series: EndingSeries,
     buffer: MemoryBudget,
     retry_permits: Semaphore,
     delay_log_limiter: LogLimiter,
@@ -56,6 +58,7 @@ impl ScrapeWriter {
             metrics: ScrapeMetrics::new(metrics),
             tasks: TaskTracker::new(),
             draining: Shutdown::new(),
+            ending_series: EndingSeries::default(),
             retry_permits: Semaphore::new(RETRY_CONCURRENCY),
             delay_log_limiter: LogLimiter::new(LOG_INTERVAL),
             drop_log_limiter: LogLimiter::new(LOG_INTERVAL),
@@ -74,8 +77,10 @@ impl ScrapeWriter {
         // Do not wait for a shard map here, because that would delay the next scrape.
         let mut router = self.ingester.new_router(&self.tenant, bytes * 16, Instant::now()).await.ok();
 
+        let writer = self.clone();
         let convert = move || {
             scrape.route_first(&mut cache, router.as_mut(), &mut reservation);
+            writer.ending_series.record_scrape(cache.live_routes(), cache.scraped_ms);
             (scrape, cache, router.map(|router| router.finish()), reservation)
         };
         let (scrape, cache, routed, reservation) =
