@@ -6,6 +6,7 @@ mod import;
 mod kubernetes;
 mod prometheus_file;
 mod scrape_cluster;
+mod scrape_differential;
 mod scrape_staleness;
 mod scraping;
 mod vmctl;

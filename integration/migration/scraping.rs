@@ -19,6 +19,8 @@ use crate::BINARY;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0";
+const TARGET_FIELDS: &[&str] =
+    &["scrapePool", "labels", "discoveredLabels", "scrapeUrl", "health", "scrapeTimeout"];
 
 /// An HTTP server with a changeable response for each path.
 #[derive(Clone, Default)]
@@ -94,14 +96,34 @@ fn write_config(path: &Path, jobs: &[Value]) -> Result<()> {
     Ok(std::fs::write(path, json!({"global": global, "scrape_configs": jobs}).to_string())?)
 }
 
-/// Returns the targets and the current series, without the values that differ between two scrapers.
-async fn scrape_state(client: &TestClient) -> Result<Vec<String>> {
+/// Starts Prometheus with its data and its log in `dir`.
+pub(super) fn start_prometheus(dir: &Path, config: &Path) -> Result<(TestProcess, TestClient)> {
+    let [address] = free_ports::<1>()?.map(|port| format!("127.0.0.1:{port}"));
+    let args = [
+        format!("--config.file={}", config.display()),
+        format!("--storage.tsdb.path={}", dir.join("data").display()),
+        format!("--web.listen-address={address}"),
+        "--web.enable-lifecycle".to_owned(),
+        "--scrape.discovery-reload-interval=100ms".to_owned(),
+    ];
+
+    let log = dir.join("prometheus.log");
+    let process = TestProcess::start_with_exact_args("prometheus", Path::new("prometheus"), &args, &log)?;
+    Ok((process, TestClient::new(&address)))
+}
+
+/// Returns the `fields` of the targets and the current series, without the values that differ between two
+/// scrapers.
+async fn scrape_state(client: &TestClient, fields: &[&str]) -> Result<Vec<String>> {
     let targets = client.get("/api/v1/targets", &[]).await?.success()?.json()?["data"].take();
     let list = |key: &str| targets[key].as_array().cloned().unwrap_or_default().into_iter();
-    let fields = ["scrapePool", "labels", "discoveredLabels", "scrapeUrl", "health", "scrapeTimeout"];
-    let describe = |target: Value| fields.map(|field| target[field].to_string()).join(" ");
+    let describe =
+        |target: Value| fields.iter().map(|field| format!("{} ", target[*field])).collect::<String>();
     let mut state: Vec<_> = list("activeTargets").map(describe).collect();
-    state.extend(list("droppedTargets").map(|target| target["discoveredLabels"].to_string()));
+    state.extend(
+        list("droppedTargets")
+            .map(|target| describe(json!({"discoveredLabels": target["discoveredLabels"]}))),
+    );
     for (series, value) in client.query("{__name__=~\".+\"}", None).await? {
         let is_timing = series.starts_with("scrape_duration_seconds");
         let varies =
@@ -113,11 +135,17 @@ async fn scrape_state(client: &TestClient) -> Result<Vec<String>> {
 }
 
 /// Waits until both servers have the same state, in which `query` returns `expected`.
-async fn wait_until_equal(ours: &TestClient, theirs: &TestClient, query: &str, expected: f64) -> Result<()> {
+pub(super) async fn wait_until_equal(
+    ours: &TestClient,
+    theirs: &TestClient,
+    fields: &[&str],
+    query: &str,
+    expected: f64,
+) -> Result<()> {
     eventually(TIMEOUT, || async {
         let value = ours.value(query, None).await?;
         ensure!(value == expected, "{query} is {value}");
-        let (ours, theirs) = (scrape_state(ours).await?, scrape_state(theirs).await?);
+        let (ours, theirs) = (scrape_state(ours, fields).await?, scrape_state(theirs, fields).await?);
         let only =
             |a: &[String], b: &[String]| a.iter().filter(|x| !b.contains(x)).take(20).cloned().collect();
         let (only_ours, only_theirs): (Vec<_>, Vec<_>) = (only(&ours, &theirs), only(&theirs, &ours));
@@ -140,25 +168,17 @@ async fn targets_and_series_equal_those_of_prometheus() -> Result<()> {
     let (config, targets) = (dir.path().join("prometheus.yml"), dir.path().join("targets.json"));
     let group = |name: &str| json!({"targets": [address], "labels": {"replica": name}});
     std::fs::write(&targets, json!([group("a"), group("b"), group("b")]).to_string())?;
-    let [node, prometheus] = free_ports::<2>()?.map(|port| format!("127.0.0.1:{port}"));
+    let [node] = free_ports::<1>()?.map(|port| format!("127.0.0.1:{port}"));
     let node_job = json!({"job_name": "node", "static_configs": [{"targets": [node]}]});
     write_config(&config, &[mock_jobs(&address, "red"), vec![node_job.clone()]].concat())?;
-    let start = |program: &str, args: &[String]| {
-        let log = dir.path().join(format!("{program}.log"));
-        TestProcess::start_with_exact_args(program, Path::new(program), args, &log)
-    };
-    let _node = start("prometheus-node-exporter", &[format!("--web.listen-address={node}")])?;
-    let args = [
-        format!("--config.file={}", config.display()),
-        format!("--storage.tsdb.path={}", dir.path().join("data").display()),
-        format!("--web.listen-address={prometheus}"),
-        "--web.enable-lifecycle".to_owned(),
-    ];
-    let _prometheus = start("prometheus", &args)?;
+    let (program, args) = ("prometheus-node-exporter", [format!("--web.listen-address={node}")]);
+    let _node =
+        TestProcess::start_with_exact_args(program, Path::new(program), &args, &dir.path().join("log"))?;
+    let (_prometheus, theirs) = start_prometheus(dir.path(), &config)?;
     let flag = format!("--scrape-config={}", config.display());
     let tricord = SingleProcess::builder(BINARY).flags([flag]).start().await?;
-    let (ours, theirs) = (tricord.client(), TestClient::new(&prometheus));
-    wait_until_equal(&ours, &theirs, "count(up == 1)", 10.0).await?;
+    let ours = tricord.client();
+    wait_until_equal(&ours, &theirs, TARGET_FIELDS, "count(up == 1)", 10.0).await?;
     ensure!(ours.value("count({job=\"node\"})", None).await? > 200.0);
     let metadata = ours.get("/api/v1/metadata", &[("metric", "stays")]).await?.json()?;
     ensure!(metadata["data"]["stays"][0]["help"] == "Stays.", "{metadata}");
@@ -171,7 +191,7 @@ async fn targets_and_series_equal_those_of_prometheus() -> Result<()> {
     std::fs::write(&targets, json!([group("a")]).to_string())?;
     write_config(&config, &[mock_jobs(&address, "blue"), vec![node_job.clone()]].concat())?;
     theirs.request("POST", "/-/reload", "").await?.success()?;
-    wait_until_equal(&ours, &theirs, "count(up == 1)", 8.0).await?;
+    wait_until_equal(&ours, &theirs, TARGET_FIELDS, "count(up == 1)", 8.0).await?;
     ensure!(ours.query("leaves or first or stays{team=\"red\"}", None).await?.is_empty());
     ensure!(ours.query("count_over_time(third[5m])", None).await?.is_empty(), "a failed scrape was stored");
 
