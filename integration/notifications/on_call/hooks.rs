@@ -1,4 +1,4 @@
-//! Remediation hooks: the snapshot, the idempotency key, the cooldown, the run limit and the dry run.
+//! Remediation hooks: the snapshot, the idempotency key, the cooldown, the run limit, the timeout and the dry run.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -102,4 +102,24 @@ async fn hook_takes_a_snapshot_first_and_respects_its_limits() -> Result<()> {
     let status = on_call.get("status").await?;
     let restart = elements(&status["hooks"]).iter().find(|hook| hook["name"] == "restart");
     check_fields(restart.context("no hook")?, &json!({"max_runs": 2, "recent_runs": 2}))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hook_that_times_out_is_not_called_again() -> Result<()> {
+    let chains =
+        CHAINS.replace("snapshot_range: 10m, require_snapshot: true", "snapshot_range: 0s, timeout: 1s");
+    let fixture = NotificationFixture::with_chains(&chains).await?;
+    let (receiver, tricord) = (&fixture.receiver, fixture.start().await?);
+    let (alerts, on_call) = api_clients(&tricord.client());
+
+    let _response = receiver.hold_next("restart");
+    alerts.fire(&labels("Slow")).await?;
+    receiver.wait_for(sent_to("restart", "Slow")).await?;
+
+    // This event removes the call from the outbox. A second call would have succeeded instead.
+    let failed = on_call.wait_for_events("event=hook_failed", 1).await?;
+    ensure!(failed[0]["message"].to_string().contains("timeout after 1s"), "{failed:?}");
+    let calls = receiver.filter(|request| request.path == "restart");
+    ensure!(calls.len() == 1, "{calls:?}");
+    Ok(())
 }

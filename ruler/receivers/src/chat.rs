@@ -19,9 +19,9 @@ pub(crate) use self::service::ChatService;
 use self::service::{sign_dingtalk, sign_feishu};
 use crate::context::MessageLine;
 use crate::digest::{count_fitting, digest_lines, digest_title, message_key};
-use crate::endpoint::{JsonRequest, WebhookEndpoint};
+use crate::endpoint::{API_TIMEOUT, JsonRequest, WebhookEndpoint};
 use crate::error::{DeliveryError, ReplyScrubber};
-use crate::global::{ConfigScope, call_template};
+use crate::global::{ConfigScope, call_template, validate_timeout};
 use crate::notification::Notification;
 use crate::rate_limit::RateLimiter;
 use crate::render::NotificationRenderer;
@@ -94,10 +94,11 @@ impl ChatSender {
         let default_text = if format == MessageFormat::WeComText { "plain_text" } else { "text" };
         let text = config.text.unwrap_or_else(|| default(default_text));
         scope.check_templates([("title", &title), ("text", &text)])?;
+        let timeout = validate_timeout(config.timeout, API_TIMEOUT)?;
         Ok(Self {
             service,
             format,
-            endpoint: scope.endpoint(config.url, config.url_file, config.http_config, config.timeout)?,
+            endpoint: scope.endpoint(config.url, config.url_file, config.http_config, timeout)?,
             secret,
             title,
             text,

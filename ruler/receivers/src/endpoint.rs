@@ -12,8 +12,11 @@ use tricord_runtime::now_ms;
 use crate::error::{ConfigError, DeliveryError, ReplyScrubber};
 use crate::text::parse_http_url;
 
-/// The time limit of a delivery attempt, unless `timeout` is set.
-pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The default `timeout` for the API of a service, which responds quickly and gets one request at a time.
+pub(crate) const API_TIMEOUT: Duration = Duration::from_secs(30);
+/// The default `timeout` for a webhook or mail server, which may do its work before it responds and repeats
+/// that work for every retry. Alertmanager waits for `group_interval`, whose default this is.
+pub(crate) const SLOW_SERVER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(15 * 60);
 
@@ -78,7 +81,7 @@ impl WebhookEndpoint {
         }
         let settings = HttpClientConfig { follow_redirects: Some(false), ..http_config }.into_settings(dir);
         let client = HttpClient::new(settings.map_err(|error| format!("http_config: {error}"))?);
-        Ok(Self { url, client, timeout: DEFAULT_TIMEOUT })
+        Ok(Self { url, client, timeout: API_TIMEOUT })
     }
 
     pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
@@ -89,12 +92,12 @@ impl WebhookEndpoint {
         &self.url
     }
 
-    /// Makes one attempt to post `body`, with the header `Idempotency-Key`.
+    /// Makes one attempt to post `body`, with the header `Idempotency-Key`. The caller applies a timeout.
     ///
     /// # Errors
-    /// If the request fails or times out, or the response status is not 2xx.
+    /// If the request fails or the response status is not 2xx.
     pub async fn post_json(&self, idempotency_key: &str, body: &Value) -> Result<(), DeliveryError> {
-        self.post(JsonRequest::new(idempotency_key, body, ReplyScrubber::default())).await
+        self.post_without_timeout(JsonRequest::new(idempotency_key, body, ReplyScrubber::default())).await
     }
 
     pub(crate) async fn post(&self, request: JsonRequest<'_>) -> Result<(), DeliveryError> {

@@ -9,11 +9,11 @@ use tricord_http_client::{HttpClientConfig, InlineOrFile, Secret, TlsConfig};
 use tricord_model::HumanDuration;
 
 use crate::deserialize::deserialize_skipping;
-use crate::endpoint::{DEFAULT_TIMEOUT, WebhookEndpoint};
+use crate::endpoint::WebhookEndpoint;
 use crate::template::Templates;
 
 const DEFAULT_RESOLVE_TIMEOUT: HumanDuration = HumanDuration::from_secs(5 * 60);
-const MAX_TIMEOUT: HumanDuration = HumanDuration::from_secs(60);
+const MAX_TIMEOUT: HumanDuration = HumanDuration::from_secs(3_600);
 /// The prefixes of the keys that only unsupported receivers use. Generated files often contain them.
 const IGNORED_PREFIXES: [&str; 9] = [
     "hipchat_",
@@ -107,11 +107,11 @@ impl<'a> ConfigScope<'a> {
         url: Option<Secret>,
         url_file: Option<PathBuf>,
         http_config: Option<HttpClientConfig>,
-        timeout: HumanDuration,
+        timeout: Duration,
     ) -> Result<WebhookEndpoint, String> {
         let endpoint = WebhookEndpoint::new(url, url_file, Some(self.http_config(http_config)), self.dir)
             .map_err(|error| error.0)?;
-        Ok(endpoint.with_timeout(validate_timeout(timeout)?))
+        Ok(endpoint.with_timeout(timeout))
     }
 
     /// Checks the templates of several settings, given as names and values.
@@ -125,12 +125,12 @@ impl<'a> ConfigScope<'a> {
     }
 }
 
-/// Returns the time limit for the setting `timeout`. Zero selects the default.
-pub(crate) fn validate_timeout(timeout: HumanDuration) -> Result<Duration, String> {
+/// Returns the time limit for the setting `timeout`. Zero selects `default`.
+pub(crate) fn validate_timeout(timeout: HumanDuration, default: Duration) -> Result<Duration, String> {
     if timeout > MAX_TIMEOUT {
         return Err(format!("timeout is {timeout}, but the maximum is {MAX_TIMEOUT}"));
     }
-    Ok(if timeout.is_zero() { DEFAULT_TIMEOUT } else { timeout.into() })
+    Ok(if timeout.is_zero() { default } else { timeout.into() })
 }
 
 /// Returns a template that calls the named template.

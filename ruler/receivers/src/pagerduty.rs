@@ -13,9 +13,9 @@ use tricord_http_client::{InlineOrFile, Secret};
 
 pub(crate) use self::config::PagerDutyConfig;
 use self::config::{ImageConfig, LinkConfig};
-use crate::endpoint::{JsonRequest, WebhookEndpoint};
+use crate::endpoint::{API_TIMEOUT, JsonRequest, WebhookEndpoint};
 use crate::error::{DeliveryError, ReplyScrubber};
-use crate::global::ConfigScope;
+use crate::global::{ConfigScope, validate_timeout};
 use crate::notification::Notification;
 use crate::rate_limit::{RateLimiter, RateWindow};
 use crate::render::{NotificationRenderer, built_in_title};
@@ -71,7 +71,8 @@ impl PagerDutySender {
         if uses_v1 && let Some(origin) = url.0.strip_suffix(V2_PATH) {
             url = Secret(format!("{origin}{V1_PATH}"));
         }
-        let endpoint = scope.endpoint(Some(url), None, config.http_config.take(), config.timeout)?;
+        let timeout = validate_timeout(config.timeout, API_TIMEOUT)?;
+        let endpoint = scope.endpoint(Some(url), None, config.http_config.take(), timeout)?;
         Ok(Self { config, key, uses_v1, endpoint, templates: Arc::clone(scope.templates) })
     }
 

@@ -13,7 +13,7 @@ use tricord_http_client::{AuthorizationConfig, HttpClientConfig, InlineOrFile, S
 pub(crate) use self::config::SlackConfig;
 use self::message::{MAX_MESSAGE_TEXT_BYTES, SlackMessageBuilder, digest_text};
 use crate::digest::{count_fitting, digest_lines, message_key};
-use crate::endpoint::{JsonRequest, WebhookEndpoint};
+use crate::endpoint::{API_TIMEOUT, JsonRequest, WebhookEndpoint};
 use crate::error::{DeliveryError, ReplyScrubber};
 use crate::global::{ConfigScope, validate_timeout};
 use crate::notification::Notification;
@@ -51,7 +51,7 @@ impl SlackSender {
         let token =
             scope.secret("credentials", &authorization.credentials, &authorization.credentials_file)?;
         let endpoint = WebhookEndpoint::from_source("api_url", url, http_config, scope.dir)?
-            .with_timeout(validate_timeout(config.timeout)?);
+            .with_timeout(validate_timeout(config.timeout, API_TIMEOUT)?);
         Ok(Self {
             config,
             endpoint,

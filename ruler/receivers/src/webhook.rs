@@ -10,9 +10,9 @@ use tricord_http_client::{HttpClientConfig, Secret};
 use tricord_model::{HumanDuration, format_timestamp};
 
 use crate::deserialize::nullable;
-use crate::endpoint::{JsonRequest, WebhookEndpoint};
+use crate::endpoint::{JsonRequest, SLOW_SERVER_TIMEOUT, WebhookEndpoint};
 use crate::error::{DeliveryError, ReplyScrubber};
-use crate::global::ConfigScope;
+use crate::global::{ConfigScope, validate_timeout};
 use crate::notification::{Notification, NotifiedAlert};
 use crate::text::without_empty_fields;
 
@@ -41,7 +41,8 @@ pub(crate) struct WebhookSender {
 
 impl WebhookSender {
     pub(crate) fn new(config: WebhookConfig, scope: &ConfigScope<'_>) -> Result<Self, String> {
-        let endpoint = scope.endpoint(config.url, config.url_file, config.http_config, config.timeout)?;
+        let timeout = validate_timeout(config.timeout, SLOW_SERVER_TIMEOUT)?;
+        let endpoint = scope.endpoint(config.url, config.url_file, config.http_config, timeout)?;
         Ok(Self { endpoint, max_alerts: config.max_alerts })
     }
 

@@ -10,6 +10,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::Deserialize;
 use tricord_alert_routing::{LabelSet, Schedule, ScheduleOverride, find_gaps};
@@ -80,6 +81,8 @@ pub struct EscalationStep {
 pub struct RemediationHook {
     /// The address and credentials of the webhook.
     pub endpoint: WebhookEndpoint,
+    /// The time limit of a call. A call that exceeds it is not repeated.
+    pub timeout: Duration,
     /// The minimum time between two runs for one alert group.
     pub cooldown_ms: i64,
     /// The maximum number of runs in `max_runs_period_ms`, for all groups together.

@@ -12,7 +12,7 @@ use crate::state::Delivery;
 use crate::tenant::TenantHandle;
 
 /// How long a hook is retried. A remediation that comes much later than planned can do harm.
-const HOOK_TIMEOUT_MS: i64 = 10 * 60_000;
+const MAX_RETRY_AGE_MS: i64 = 10 * 60_000;
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn call(
@@ -44,8 +44,14 @@ pub(super) async fn call(
             return Ok(abandoned);
         }
     }
-    hook.endpoint.post_json(&delivery.key, &body).await?;
-    Ok(AttemptResult::Delivered(remark))
+
+    match tokio::time::timeout(hook.timeout, hook.endpoint.post_json(&delivery.key, &body)).await {
+        Ok(result) => result.map(|()| AttemptResult::Delivered(remark)),
+        Err(_) => Ok(AttemptResult::HookTimeout(format!(
+            "timeout after {:?}; the hook may still be running, so the call is not repeated",
+            hook.timeout
+        ))),
+    }
 }
 
 fn retryable(message: String) -> DeliveryError {
@@ -67,7 +73,7 @@ async fn check_still_needed(
         None => "the page is resolved",
         Some(page) if page.acknowledgement.is_some() => "the page is acknowledged",
         Some(page) if page.is_muted => "the alerts are muted",
-        Some(_) if now_ms() - delivery.created_ms >= HOOK_TIMEOUT_MS => "not called within 10 minutes",
+        Some(_) if now_ms() - delivery.created_ms >= MAX_RETRY_AGE_MS => "not called within 10 minutes",
         Some(_) => return Ok(None),
     };
     Ok(Some(AttemptResult::Abandoned(reason.to_owned())))

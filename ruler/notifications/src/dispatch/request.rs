@@ -52,7 +52,7 @@ impl OutgoingRequest {
                 result.map(|()| AttemptResult::Delivered(format!("in a digest of {count}")))
             }
         };
-        if result.is_err() {
+        if matches!(result, Err(_) | Ok(AttemptResult::HookTimeout(_))) {
             handle.metrics.count_failed_attempt(integration.map_or("hook", |integration| integration.kind()));
         }
         RequestOutcome { deliveries, result }

@@ -1,5 +1,7 @@
 //! Sends a test notification. It bypasses the routes and the outbox, so that the caller sees the result.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use tricord_alert_routing::{LabelSet, format_labels};
 use tricord_api::types::on_call::ReceiverTestResult;
@@ -9,6 +11,9 @@ use super::notification::alertmanager_url;
 use crate::error::Error;
 use crate::history::{EventKind, HistoryEvent};
 use crate::tenant::TenantHandle;
+
+/// The caller waits for a test, so it ends sooner than the timeout of a webhook or mail server.
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends a test to each integration of `receivers`, and records the results in the history.
 pub(crate) async fn send_test(
@@ -83,7 +88,10 @@ async fn send_to_integration(
         ..Notification::default()
     };
     let error = match integration.try_acquire() {
-        Ok(_) => integration.send(&notification).await.err().map(|error| error.message),
+        Ok(_) => match tokio::time::timeout(TEST_TIMEOUT, integration.send(&notification)).await {
+            Ok(result) => result.err().map(|error| error.message),
+            Err(_) => Some(format!("timeout after {TEST_TIMEOUT:?}, which is the limit for a test")),
+        },
         Err(wait) => {
             Some(format!("the destination's rate limit is reached; retry in {} seconds", wait.as_secs() + 1))
         }

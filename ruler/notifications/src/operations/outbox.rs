@@ -82,6 +82,8 @@ pub(crate) enum AttemptResult {
     Failed(DeliveryFailure),
     /// It will not be sent, for the given reason.
     Abandoned(String),
+    /// A hook did not respond within its timeout. It may still be running, so it is not called again.
+    HookTimeout(String),
 }
 
 /// Records the result of an attempt. Does nothing if another process has finished the delivery.
@@ -105,6 +107,7 @@ pub(crate) fn record_attempt(transaction: &mut Transaction, id: &str, result: At
             let cause = delivery.failure.as_ref().map(|failure| format!(": {}", failure.message));
             (kind, reason + &cause.unwrap_or_default())
         }
+        AttemptResult::HookTimeout(reason) => (EventKind::HookFailed, reason),
         AttemptResult::Failed(failure) => {
             transaction.record(delivery.event(EventKind::NotificationRetrying, failure.message.clone()));
             return transaction

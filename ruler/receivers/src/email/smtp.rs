@@ -18,6 +18,7 @@ use tricord_http_client::{InlineOrFile, TlsSettings};
 use tricord_runtime::blocking;
 
 use super::config::{EmailConfig, own_or_global};
+use crate::endpoint::SLOW_SERVER_TIMEOUT;
 use crate::error::{DeliveryError, ReplyScrubber};
 use crate::global::{ConfigScope, validate_timeout};
 
@@ -78,7 +79,7 @@ impl SmtpClient {
             tls_mode,
             tls: SmtpTls::new(config, scope, host)?,
             login: validate_login(config, scope)?,
-            timeout: validate_timeout(config.timeout)?,
+            timeout: validate_timeout(config.timeout, SLOW_SERVER_TIMEOUT)?,
         })
     }
 

@@ -67,7 +67,7 @@ fn errors_name_the_setting_and_hide_secrets() {
         ("webhook_configs: [{url: 'http://a/hunter2/{{ .Status }}'}]", "url cannot be a template"),
         ("webhook_configs: [{url: 'http://a/hunter2', url_file: a}]", "mutually exclusive"),
         ("webhook_configs: [{url_file: a, payload: {}}]", "unknown field `payload`"),
-        ("webhook_configs: [{url_file: a, timeout: 2m}]", "timeout is 2m, but the maximum is 1m"),
+        ("webhook_configs: [{url_file: a, timeout: 2h}]", "timeout is 2h, but the maximum is 1h"),
         ("webhook_configs: [{url_file: a, http_config: {no_proxy: a}}]", "http_config: no_proxy"),
         ("email_configs: [{}]", "to is required"),
         ("email_configs: [{to: team}]", "to: \"team\" is not a list of email addresses"),

@@ -141,3 +141,15 @@ async fn url_file_is_read_for_each_request_and_global_http_config_applies() {
     }
     assert_eq!(server.last().headers["authorization"], "Bearer abc");
 }
+
+#[test]
+fn default_timeout_is_alertmanagers_group_interval() {
+    let global = crate::GlobalConfig::default();
+    let templates = std::sync::Arc::new(crate::Templates::new(&[]).unwrap());
+    let scope = ConfigScope::new(&global, &templates, std::path::Path::new(""));
+    let config = tricord_yaml::from_str("url_file: url").unwrap();
+
+    let sender = WebhookSender::new(config, &scope).unwrap();
+
+    assert!(format!("{:?}", sender.endpoint).ends_with("timeout: 300s }"), "{:?}", sender.endpoint);
+}

@@ -34,6 +34,8 @@ const PERIOD_RANGE: RangeInclusive<HumanDuration> = MIN_PERIOD..=MAX_DURATION;
 const DEFAULT_WAIT: HumanDuration = HumanDuration::from_secs(5 * 60);
 const DEFAULT_ACKNOWLEDGEMENT_TIMEOUT: HumanDuration = HumanDuration::from_secs(4 * 3_600);
 const DEFAULT_WEBHOOK_TIMEOUT: HumanDuration = HumanDuration::from_secs(25 * 3_600);
+const DEFAULT_HOOK_TIMEOUT: HumanDuration = HumanDuration::from_secs(5 * 60);
+const MAX_HOOK_TIMEOUT: HumanDuration = HumanDuration::from_secs(3_600);
 const DEFAULT_COOLDOWN: HumanDuration = HumanDuration::from_secs(30 * 60);
 const DEFAULT_MAX_RUNS: usize = 3;
 const DEFAULT_MAX_RUNS_PERIOD: HumanDuration = HumanDuration::from_days(1);
@@ -59,6 +61,7 @@ struct HookConfig {
     url: Option<Secret>,
     url_file: Option<PathBuf>,
     http_config: Option<HttpClientConfig>,
+    timeout: Option<HumanDuration>,
     cooldown: Option<HumanDuration>,
     max_runs: Option<usize>,
     max_runs_period: Option<HumanDuration>,
@@ -198,6 +201,7 @@ fn check_duration(
 
 impl HookConfig {
     fn build(self, path: &FieldPath<'_>, dir: &Path) -> Result<RemediationHook, String> {
+        let timeout = self.timeout.unwrap_or(DEFAULT_HOOK_TIMEOUT);
         let cooldown = self.cooldown.unwrap_or(DEFAULT_COOLDOWN);
         let max_runs = self.max_runs.unwrap_or(DEFAULT_MAX_RUNS);
         let max_runs_period = self.max_runs_period.unwrap_or(DEFAULT_MAX_RUNS_PERIOD);
@@ -208,6 +212,7 @@ impl HookConfig {
         Ok(RemediationHook {
             endpoint: WebhookEndpoint::new(self.url, self.url_file, self.http_config, dir)
                 .map_err(|message| path.error(message))?,
+            timeout: path.join("timeout").check_range(timeout, MIN_PERIOD..=MAX_HOOK_TIMEOUT)?.into(),
             cooldown_ms: check_duration(&path.join("cooldown"), cooldown, DELAY_RANGE)?,
             max_runs: path.join("max_runs").check_range(max_runs, 1..=MAX_HOOK_RUNS)?,
             max_runs_period_ms: check_duration(&path.join("max_runs_period"), max_runs_period, PERIOD_RANGE)?,

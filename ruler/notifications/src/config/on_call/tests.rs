@@ -56,6 +56,7 @@ fn applies_defaults() {
     assert_eq!(chain.steps.iter().map(|step| step.wait_ms).collect::<Vec<_>>(), [0, 300_000]);
     assert_eq!((chain.acknowledgement_timeout_ms, chain.webhook_timeout_ms), (4 * HOUR_MS, 25 * HOUR_MS));
     assert_eq!((hook.cooldown_ms, hook.snapshot_range_ms), (HOUR_MS / 2, HOUR_MS / 2));
+    assert_eq!(hook.timeout.as_secs(), 300);
     assert_eq!((hook.max_runs, hook.max_runs_period_ms, hook.dry_run), (3, 24 * HOUR_MS, false));
     assert_eq!(config.schedules["days"].time_zone(), "UTC");
     assert_eq!(
