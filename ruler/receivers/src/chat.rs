@@ -26,7 +26,7 @@ use crate::notification::Notification;
 use crate::rate_limit::RateLimiter;
 use crate::render::NotificationRenderer;
 use crate::template::{Escaping, Templates};
-use crate::text::{largest_fitting, truncate};
+use crate::text::{append_mention, find_mentions, largest_fitting, truncate, truncate_message};
 
 const MAX_TITLE_BYTES: usize = 256;
 const MAX_MENTIONS: usize = 20;
@@ -114,7 +114,10 @@ impl ChatSender {
     /// Returns the number of leading notifications that fit into one message.
     pub(crate) fn digest_capacity(&self, notifications: &[Notification]) -> usize {
         let lines = digest_lines(&self.templates, &self.title, notifications);
-        count_fitting(&lines, |lines| self.format.fits(&self.digest_body(lines, &self.mentions)))
+        let texts = self.digest_texts(notifications);
+        count_fitting(&lines, |lines| {
+            self.format.fits(&self.digest_body(lines, &texts[..lines.len()], &self.mentions))
+        })
     }
 
     /// Sends one notification in full, or several as a digest.
@@ -123,7 +126,10 @@ impl ChatSender {
             if notifications.iter().any(Notification::is_firing) { &self.mentions } else { &NO_MENTIONS };
         let mut body = match notifications {
             [notification] => self.notification_body(notification, mentions),
-            _ => self.digest_body(&digest_lines(&self.templates, &self.title, notifications), mentions),
+            _ => {
+                let lines = digest_lines(&self.templates, &self.title, notifications);
+                self.digest_body(&lines, &self.digest_texts(notifications), mentions)
+            }
         };
         let key = message_key(notifications);
         if self.service == ChatService::DingTalk {
@@ -156,7 +162,7 @@ impl ChatSender {
         let encode = |max_bytes: usize| {
             self.format.encode(&ChatMessage {
                 title: &truncate(&title, max_bytes),
-                text: &truncate(text.trim(), max_bytes),
+                text: &truncate_message(text.trim(), max_bytes),
                 lines: &context.shortened(max_bytes).lines(),
                 mentions,
             })
@@ -164,8 +170,27 @@ impl ChatSender {
         encode(largest_fitting(self.format.max_bytes(), |max_bytes| self.format.fits(&encode(max_bytes))))
     }
 
-    fn digest_body(&self, lines: &[MessageLine], mentions: &ChatMentions) -> Value {
-        self.format.encode(&ChatMessage { title: &digest_title(lines), text: "", lines, mentions })
+    /// Returns the text of each notification, short enough to leave room for the lines of a digest.
+    fn digest_texts(&self, notifications: &[Notification]) -> Vec<String> {
+        let render = |notification: &Notification| {
+            let mut renderer = NotificationRenderer::new(&self.templates, notification);
+            let text = renderer.body(&self.text, self.format.escaping());
+            truncate_message(text.trim(), self.format.max_bytes() / 4)
+        };
+        notifications.iter().map(render).collect()
+    }
+
+    /// Returns a digest. It has the first text, because a bot may require a keyword from it, and the mentions
+    /// of all texts.
+    fn digest_body(&self, lines: &[MessageLine], texts: &[String], mentions: &ChatMentions) -> Value {
+        let mut text = texts.first().cloned().unwrap_or_default();
+        // In the other formats, the text cannot mention anyone.
+        if self.format == MessageFormat::WeComMarkdown {
+            for mention in texts.iter().flat_map(|text| find_mentions(text)) {
+                append_mention(&mut text, mention);
+            }
+        }
+        self.format.encode(&ChatMessage { title: &digest_title(lines), text: &text, lines, mentions })
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::Value;
 use tricord_http_client::{AuthorizationConfig, HttpClientConfig, InlineOrFile, Secret};
 
 pub(crate) use self::config::SlackConfig;
-use self::message::{MAX_MESSAGE_TEXT_BYTES, SlackMessageBuilder, digest_text};
+use self::message::{DigestEntry, MAX_DIGEST_ATTACHMENTS, SlackMessageBuilder, digest_fits};
 use crate::digest::{count_fitting, digest_lines, message_key};
 use crate::endpoint::{API_TIMEOUT, JsonRequest, WebhookEndpoint};
 use crate::error::{DeliveryError, ReplyScrubber};
@@ -70,8 +70,13 @@ impl SlackSender {
         let mut channels = notifications.iter().map(|notification| self.builder(notification).channel());
         let Some(first) = channels.next() else { return 0 };
         let count = 1 + channels.take_while(|channel| *channel == first).count();
-        let lines = digest_lines(&self.templates, &self.config.title, &notifications[..count]);
-        count_fitting(&lines, |lines| digest_text(lines).len() <= MAX_MESSAGE_TEXT_BYTES)
+
+        let candidates = &notifications[..count.min(MAX_DIGEST_ATTACHMENTS)];
+        let lines = digest_lines(&self.templates, &self.config.title, candidates);
+        let entries = self.digest_entries(candidates);
+        count_fitting(&lines, |lines| {
+            digest_fits(&self.builder(&candidates[0]).digest(lines, &entries[..lines.len()]))
+        })
     }
 
     /// Sends one notification in full, or several as a digest.
@@ -81,12 +86,16 @@ impl SlackSender {
             [notification] => self.builder(notification).notification(),
             [first, ..] => {
                 let lines = digest_lines(&self.templates, &self.config.title, notifications);
-                self.builder(first).envelope(digest_text(&lines))
+                self.builder(first).digest(&lines, &self.digest_entries(notifications))
             }
         };
         let key = message_key(notifications);
         let request = JsonRequest::new(&key, &message, ReplyScrubber::new(notifications));
         self.endpoint.post(JsonRequest { check_body: Some(check_body), ..request }).await
+    }
+
+    fn digest_entries(&self, notifications: &[Notification]) -> Vec<DigestEntry> {
+        notifications.iter().map(|notification| self.builder(notification).digest_entry()).collect()
     }
 
     fn builder<'a>(&'a self, notification: &'a Notification) -> SlackMessageBuilder<'a> {

@@ -4,6 +4,9 @@ use reqwest::Url;
 use serde_json::Value;
 
 const ELLIPSIS: &str = "…";
+/// The length of the end of a chat message that is kept when the message is truncated.
+const MAX_ENDING_BYTES: usize = 200;
+const MAX_MENTION_BYTES: usize = 100;
 
 /// Returns `text` with at most `max_bytes`. It is cut at a character boundary and ends with an ellipsis.
 pub(crate) fn truncate(text: &str, max_bytes: usize) -> String {
@@ -13,6 +16,41 @@ pub(crate) fn truncate(text: &str, max_bytes: usize) -> String {
     match max_bytes.checked_sub(ELLIPSIS.len()) {
         Some(room) => format!("{}{ELLIPSIS}", &text[..text.floor_char_boundary(room)]),
         None => String::new(),
+    }
+}
+
+/// Like [`truncate`], for the text of a chat message. It keeps the end and the mentions, because they determine
+/// who is notified, and a bot may reject a message without the keyword in its footer.
+pub(crate) fn truncate_message(text: &str, max_bytes: usize) -> String {
+    if text.len() <= max_bytes {
+        return text.to_owned();
+    }
+
+    let ending_start = text.len() - MAX_ENDING_BYTES.min(max_bytes / 8);
+    let mut ending = text[text.ceil_char_boundary(ending_start)..].to_owned();
+    for mention in find_mentions(text) {
+        if ending.len() + mention.len() < max_bytes / 2 {
+            append_mention(&mut ending, mention);
+        }
+    }
+    truncate(text, max_bytes - ending.len()) + &ending
+}
+
+/// Returns the mentions in escaped text, such as `<@U123>` and `<!channel>`.
+pub(crate) fn find_mentions(text: &str) -> impl Iterator<Item = &str> {
+    text.match_indices('<').filter_map(move |(start, _)| {
+        let rest = &text[start..];
+        let is_mention = rest.starts_with("<@") || (rest.starts_with("<!") && !rest.starts_with("<!date"));
+        let end = rest.bytes().take(MAX_MENTION_BYTES).position(|byte| byte == b'>')?;
+        is_mention.then(|| &rest[..=end])
+    })
+}
+
+/// Appends `mention` to `text`, unless `text` has it already.
+pub(crate) fn append_mention(text: &mut String, mention: &str) {
+    if !text.contains(mention) {
+        text.push(' ');
+        text.push_str(mention);
     }
 }
 
@@ -74,6 +112,20 @@ mod tests {
         for (max_bytes, expected) in [(9, "磁盘满"), (8, "磁…"), (6, "磁…"), (5, "…"), (2, "")] {
             assert_eq!(truncate("磁盘满", max_bytes), expected);
         }
+    }
+
+    #[test]
+    fn truncated_message_keeps_its_ending_and_mentions() {
+        let filler = "磁盘 ".repeat(100);
+        let text = format!("start {filler}<!here> <!date^1|x> <@U1> <@U1> {filler}keyword");
+
+        let truncated = truncate_message(&text, 100);
+
+        assert!(
+            truncated.starts_with("start") && truncated.ends_with("keyword <!here> <@U1>"),
+            "{truncated}"
+        );
+        assert!((0..120).all(|max_bytes| truncate_message(&text, max_bytes).len() <= max_bytes));
     }
 
     #[test]

@@ -200,3 +200,24 @@ async fn digests_include_every_notification_within_the_size_limit() {
         }
     }
 }
+
+#[tokio::test]
+async fn keywords_and_mentions_survive_digests_and_truncation() {
+    let server = MockServer::fixed(200, SUCCESS).await;
+    let mut notifications = [notification(&"long ".repeat(10_000)), notification("short")];
+    notifications[1].receiver = "other".to_owned();
+    let text = "text: 'first-keyword {{ .CommonAnnotations.summary }} <@{{ .Receiver }}> last-keyword'";
+
+    for (kind, settings, pointer, _) in FORMATS {
+        for count in [1, 2] {
+            let bot = bot(kind, &server, &format!("{settings}, {text}"));
+            bot.send_digest(&notifications[..count]).await.unwrap();
+
+            let body = server.last().text;
+            assert!(body.contains("first-keyword") && body.contains("last-keyword"), "{kind}: {body}");
+            if pointer == "/markdown/content" {
+                assert!(body.contains("<@team>") && body.contains("<@other>") == (count == 2), "{body}");
+            }
+        }
+    }
+}

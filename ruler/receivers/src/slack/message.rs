@@ -7,10 +7,13 @@ use crate::context::{ContextBlock, MessageLine, MessageLink};
 use crate::digest::digest_title;
 use crate::render::NotificationRenderer;
 use crate::template::Escaping;
-use crate::text::{largest_fitting, link_target, truncate, without_empty_fields};
+use crate::text::{largest_fitting, link_target, truncate, truncate_message, without_empty_fields};
 
 /// Slack splits a message whose top-level text is longer.
-pub(super) const MAX_MESSAGE_TEXT_BYTES: usize = 4_000;
+const MAX_MESSAGE_TEXT_BYTES: usize = 4_000;
+/// Slack recommends no more attachments than this.
+pub(super) const MAX_DIGEST_ATTACHMENTS: usize = 20;
+const MAX_DIGEST_BYTES: usize = 40_000;
 const MAX_ATTACHMENT_TEXT_BYTES: usize = 8_000;
 const MAX_TITLE_BYTES: usize = 1_024;
 const MAX_FIELD_BYTES: usize = 2_000;
@@ -23,11 +26,16 @@ pub(super) struct SlackMessageBuilder<'a> {
     pub(super) renderer: NotificationRenderer<'a>,
 }
 
+/// The output of the templates for one notification of a digest.
+pub(super) struct DigestEntry {
+    message_text: String,
+    attachment: Value,
+}
+
 impl SlackMessageBuilder<'_> {
     /// Returns the message: the configured attachment, and a second one with the context.
     pub(super) fn notification(mut self) -> Value {
-        let config = self.config;
-        let text = self.renderer.field(&config.message_text, Escaping::Slack, MAX_MESSAGE_TEXT_BYTES);
+        let text = self.message_text();
         let mut message = self.envelope(text);
         let attachment = self.attachment();
         let context = context_attachment(&self.renderer.finish(), &attachment["color"]);
@@ -35,8 +43,34 @@ impl SlackMessageBuilder<'_> {
         message
     }
 
+    /// Returns the part of a digest that has the output of the templates.
+    pub(super) fn digest_entry(mut self) -> DigestEntry {
+        DigestEntry { message_text: self.message_text(), attachment: self.attachment() }
+    }
+
+    /// Returns a digest with a line and an attachment for each notification, so that no mention is lost.
+    pub(super) fn digest(&mut self, lines: &[MessageLine], entries: &[DigestEntry]) -> Value {
+        let format = |line: &MessageLine| line.format(|text| Escaping::Slack.escape(text), format_link);
+        let mut texts = vec![format!("*{}*", digest_title(lines))];
+        texts.extend(lines.iter().map(format));
+        for DigestEntry { message_text, .. } in entries {
+            if !message_text.is_empty() && !texts.contains(message_text) {
+                texts.push(message_text.clone());
+            }
+        }
+
+        let mut message = self.envelope(texts.join("\n"));
+        message["attachments"] = entries.iter().map(|entry| entry.attachment.clone()).collect();
+        message
+    }
+
+    fn message_text(&mut self) -> String {
+        let text = self.renderer.render(&self.config.message_text, Escaping::Slack);
+        truncate_message(&text.unwrap_or_default(), MAX_MESSAGE_TEXT_BYTES)
+    }
+
     /// Returns a message with `text` and without attachments.
-    pub(super) fn envelope(&mut self, text: String) -> Value {
+    fn envelope(&mut self, text: String) -> Value {
         let config = self.config;
         without_empty_fields(json!({
             "channel": self.channel(),
@@ -69,7 +103,7 @@ impl SlackMessageBuilder<'_> {
             "title": self.renderer.title(&config.title, Escaping::Slack, MAX_TITLE_BYTES),
             "title_link": self.url(&config.title_link),
             "pretext": self.markup(&config.pretext),
-            "text": truncate(&self.renderer.body(&config.text, Escaping::Slack), MAX_ATTACHMENT_TEXT_BYTES),
+            "text": truncate_message(&self.renderer.body(&config.text, Escaping::Slack), MAX_ATTACHMENT_TEXT_BYTES),
             "fallback": self.renderer.title(&config.fallback, Escaping::Slack, MAX_FIELD_BYTES),
             "callback_id": self.plain(&config.callback_id),
             "fields": fields,
@@ -139,10 +173,10 @@ fn context_attachment(context: &ContextBlock, color: &Value) -> Option<Value> {
     })))
 }
 
-/// Returns the text of a digest.
-pub(super) fn digest_text(lines: &[MessageLine]) -> String {
-    let format = |line: &MessageLine| line.format(|text| Escaping::Slack.escape(text), format_link);
-    format!("*{}*\n{}", digest_title(lines), lines.iter().map(format).collect::<Vec<_>>().join("\n"))
+/// Returns whether a digest is within the size limits.
+pub(super) fn digest_fits(digest: &Value) -> bool {
+    digest["text"].as_str().map_or(0, str::len) <= MAX_MESSAGE_TEXT_BYTES
+        && digest.to_string().len() <= MAX_DIGEST_BYTES
 }
 
 fn format_link(link: &MessageLink) -> String {

@@ -94,3 +94,24 @@ async fn digest_has_every_link_and_only_one_channel() {
     pages[3].receiver = "other".to_owned();
     assert_eq!(slack.digest_capacity(&pages), 3);
 }
+
+#[tokio::test]
+async fn mentions_survive_digests_and_truncation() {
+    let server = MockServer::fixed(200, "ok").await;
+    let settings = "message_text: '<!here>', text: '{{ .CommonAnnotations.summary }} <@{{ .Receiver }}>'";
+    let slack = integration("slack", &format!("api_url: '{}', {settings}", server.url));
+    let mut pages = numbered_pages(6);
+    for (index, page) in pages.iter_mut().enumerate() {
+        page.receiver = format!("U{index}");
+    }
+    pages[5].alerts[0].annotations = labels(&[("summary", &"long ".repeat(5_000))]);
+
+    slack.send_digest(&pages).await.unwrap();
+
+    let message = server.last().json;
+    assert_eq!(message["text"].as_str().unwrap().matches("<!here>").count(), 1, "{message}");
+    for index in 0..6 {
+        let text = message["attachments"][index]["text"].as_str().unwrap();
+        assert!(text.ends_with(&format!("<@U{index}>")) && text.len() <= 8_000, "{text}");
+    }
+}
