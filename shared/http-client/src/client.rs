@@ -101,7 +101,20 @@ impl HttpClient {
     pub async fn post(&self, url: &Url, headers: HeaderMap, body: Bytes) -> Result<Response, HttpError> {
         let session = self.cached_session().await?;
         let credentials = session.credential_headers().await?;
-        self.send(&session.transport, url, &headers, &credentials, Some(body)).await.map_err(HttpError)
+        let content = Some((Method::POST, body));
+        self.send(&session.transport, url, &headers, &credentials, content).await.map_err(HttpError)
+    }
+
+    /// Like [`HttpClient::post`], for a PUT request.
+    ///
+    /// # Errors
+    /// Same as [`HttpClient::get`].
+    #[tricord_runtime::boxed_future]
+    pub async fn put(&self, url: &Url, headers: HeaderMap, body: Bytes) -> Result<Response, HttpError> {
+        let session = self.cached_session().await?;
+        let credentials = session.credential_headers().await?;
+        let content = Some((Method::PUT, body));
+        self.send(&session.transport, url, &headers, &credentials, content).await.map_err(HttpError)
     }
 
     /// Returns whether `text` contains a password or header value that the client sends, or, with OAuth 2.0,
@@ -128,7 +141,8 @@ impl HttpClient {
         let credentials = session.credential_headers().await?;
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        let response = self.send(&session.transport, url, &headers, &credentials, Some(body)).await?;
+        let response =
+            self.send(&session.transport, url, &headers, &credentials, Some((Method::POST, body))).await?;
         if response.status().is_success() {
             return Ok(());
         }
@@ -139,20 +153,20 @@ impl HttpClient {
         Err(HttpError(describe_rejection(response, &sensitive_values).await))
     }
 
-    /// Sends a POST request if there is a body, and a GET request otherwise.
+    /// Sends a request with the given method and body, or else a GET request.
     async fn send(
         &self,
         transport: &Arc<Transport>,
         url: &Url,
         headers: &HeaderMap,
         credentials: &HeaderMap,
-        body: Option<Bytes>,
+        body: Option<(Method, Bytes)>,
     ) -> Result<Response, String> {
         let mut target = url.clone();
         for redirects in 0..=MAX_REDIRECTS {
             let is_trusted = redirects == 0 || may_forward_credentials(url, &target);
             let mut request = match &body {
-                Some(body) => transport.request(Method::POST, &target).body(body.clone()),
+                Some((method, body)) => transport.request(method.clone(), &target).body(body.clone()),
                 None => transport.request(Method::GET, &target),
             };
             request = request.headers(headers.clone());
