@@ -15,14 +15,14 @@ use crate::server::memory::metric_value;
 const RELOAD_METRIC: &str = "tricord_notifications_config_last_reload_successful";
 
 const UNSUPPORTED_RECEIVER: &str =
-    "  - {name: legacy-pager, opsgenie_configs: [{api_key: hidden-key, api_url: $RECEIVER/opsgenie/}]}\n";
+    "  - {name: legacy-pager, sns_configs: [{sigv4: {secret_key: hidden-key}, api_url: $RECEIVER/sns/}]}\n";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unsupported_receiver_is_rejected_by_name_at_startup() -> Result<()> {
     let fixture =
         NotificationFixture::with_routing(&format!("{PAGING_CONFIG}{UNSUPPORTED_RECEIVER}")).await?;
     let error = format!("{:#}", fixture.start().await.err().context("the server started")?);
-    for expected in ["exited during startup", "alertmanager.yaml", "legacy-pager", "opsgenie_configs"] {
+    for expected in ["exited during startup", "alertmanager.yaml", "legacy-pager", "sns_configs"] {
         ensure!(error.contains(expected), "no {expected} in {error}");
     }
     ensure!(!error.contains(SECRET_PREFIX), "{error}");

@@ -19,7 +19,7 @@ pub(crate) use self::service::ChatService;
 use self::service::{sign_dingtalk, sign_feishu};
 use crate::context::MessageLine;
 use crate::digest::{count_fitting, digest_lines, digest_title, message_key};
-use crate::endpoint::{API_TIMEOUT, JsonRequest, WebhookEndpoint};
+use crate::endpoint::{API_TIMEOUT, JsonRequest, RequestTarget, WebhookEndpoint};
 use crate::error::{DeliveryError, ReplyScrubber};
 use crate::global::{ConfigScope, call_template, validate_timeout};
 use crate::notification::Notification;
@@ -149,7 +149,10 @@ impl ChatSender {
             }
         }
         let check_body = Some(self.service.body_check());
-        self.endpoint.post(JsonRequest { query, check_body, ..JsonRequest::new(&key, &body, scrubber) }).await
+        let target = RequestTarget { query, ..RequestTarget::default() };
+        self.endpoint
+            .post(JsonRequest { target, check_body, ..JsonRequest::new(&key, &body, scrubber) })
+            .await
     }
 
     /// Returns the message for one notification. If it is too large, the text and the fields of the context
@@ -170,7 +173,7 @@ impl ChatSender {
         encode(largest_fitting(self.format.max_bytes(), |max_bytes| self.format.fits(&encode(max_bytes))))
     }
 
-    /// Returns the text of each notification, short enough to leave room for the lines of a digest.
+    /// Returns the text of each notification, truncated so that the lines of a digest fit too.
     fn digest_texts(&self, notifications: &[Notification]) -> Vec<String> {
         let render = |notification: &Notification| {
             let mut renderer = NotificationRenderer::new(&self.templates, notification);

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
-use reqwest::{Response, StatusCode};
+use reqwest::{Response, StatusCode, Url};
 use serde_json::Value;
 use tricord_http_client::{HttpClient, HttpClientConfig, InlineOrFile, Secret, read_body};
 use tricord_runtime::now_ms;
@@ -31,12 +31,45 @@ pub struct WebhookEndpoint {
 /// Returns the error that a service reports in a response body.
 pub(crate) type BodyCheck = fn(&str) -> Result<(), DeliveryError>;
 
+/// The HTTP methods that the APIs of services require.
+#[derive(Clone, Copy, Default)]
+pub(crate) enum RequestMethod {
+    #[default]
+    Post,
+    Put,
+    /// The body is not sent.
+    Get,
+}
+
+/// The method of a request, and its additions to the URL and headers of the endpoint.
+#[derive(Clone, Default)]
+pub(crate) struct RequestTarget {
+    pub(crate) method: RequestMethod,
+    /// Path segments. They are percent-encoded, so that a value cannot select another resource.
+    pub(crate) path: Vec<String>,
+    pub(crate) query: Vec<(&'static str, String)>,
+    /// Headers with credentials. Their names are lowercase.
+    pub(crate) headers: Vec<(&'static str, String)>,
+}
+
+impl RequestTarget {
+    fn extend_url(&self, url: &mut Url) {
+        if !self.path.is_empty()
+            && let Ok(mut segments) = url.path_segments_mut()
+        {
+            segments.pop_if_empty().extend(&self.path);
+        }
+        for (name, value) in &self.query {
+            url.query_pairs_mut().append_pair(name, value);
+        }
+    }
+}
+
 /// One request to a [`WebhookEndpoint`].
 pub(crate) struct JsonRequest<'a> {
     pub(crate) idempotency_key: &'a str,
     pub(crate) body: &'a Value,
-    /// Parameters that are appended to the URL.
-    pub(crate) query: Vec<(&'static str, String)>,
+    pub(crate) target: RequestTarget,
     /// The secrets of the request, apart from those of the endpoint.
     pub(crate) scrubber: ReplyScrubber,
     /// `None` if the status alone indicates success.
@@ -45,7 +78,7 @@ pub(crate) struct JsonRequest<'a> {
 
 impl<'a> JsonRequest<'a> {
     pub(crate) fn new(idempotency_key: &'a str, body: &'a Value, scrubber: ReplyScrubber) -> Self {
-        Self { idempotency_key, body, query: Vec::new(), scrubber, check_body: None }
+        Self { idempotency_key, body, target: RequestTarget::default(), scrubber, check_body: None }
     }
 }
 
@@ -97,29 +130,47 @@ impl WebhookEndpoint {
     /// # Errors
     /// If the request fails or the response status is not 2xx.
     pub async fn post_json(&self, idempotency_key: &str, body: &Value) -> Result<(), DeliveryError> {
-        self.post_without_timeout(JsonRequest::new(idempotency_key, body, ReplyScrubber::default())).await
+        let request = JsonRequest::new(idempotency_key, body, ReplyScrubber::default());
+        self.send_without_timeout(request).await.map(drop)
     }
 
     pub(crate) async fn post(&self, request: JsonRequest<'_>) -> Result<(), DeliveryError> {
-        let result = tokio::time::timeout(self.timeout, self.post_without_timeout(request)).await;
+        self.send(request).await.map(drop)
+    }
+
+    /// Returns the body of the response, which is empty unless the request has a `check_body`.
+    pub(crate) async fn send(&self, request: JsonRequest<'_>) -> Result<String, DeliveryError> {
+        let result = tokio::time::timeout(self.timeout, self.send_without_timeout(request)).await;
         result.unwrap_or_else(|_| Err(DeliveryError::timeout(self.timeout)))
     }
 
-    async fn post_without_timeout(&self, mut request: JsonRequest<'_>) -> Result<(), DeliveryError> {
+    async fn send_without_timeout(&self, mut request: JsonRequest<'_>) -> Result<String, DeliveryError> {
         // A problem with a file is transient, because the operator can fix it without a reload.
         let url = self.url.load().await.map_err(DeliveryError::transient)?;
         let mut url = parse_http_url(&url)
             .ok_or_else(|| DeliveryError::transient("the URL file does not contain an http or https URL"))?;
-        for (name, value) in &request.query {
-            url.query_pairs_mut().append_pair(name, value);
-        }
+        request.target.extend_url(&mut url);
         request.scrubber.add_url(&url);
+
         let key = HeaderValue::from_str(request.idempotency_key)
             .map_err(|_| DeliveryError::permanent("the idempotency key is not a valid header value"))?;
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         headers.insert("idempotency-key", key);
-        let response = self.client.post(&url, headers, request.body.to_string().into()).await;
+        for (name, value) in &request.target.headers {
+            let mut value = HeaderValue::from_str(value).map_err(|_| {
+                DeliveryError::permanent(format!("the secret for the header {name} has an invalid character"))
+            })?;
+            value.set_sensitive(true);
+            headers.insert(*name, value);
+        }
+
+        let body = request.body.to_string();
+        let response = match request.target.method {
+            RequestMethod::Post => self.client.post(&url, headers, body.into()).await,
+            RequestMethod::Put => self.client.put(&url, headers, body.into()).await,
+            RequestMethod::Get => self.client.get(&url, headers).await,
+        };
         self.check_response(response.map_err(DeliveryError::transient)?, &request).await
     }
 
@@ -127,10 +178,10 @@ impl WebhookEndpoint {
         &self,
         response: Response,
         request: &JsonRequest<'_>,
-    ) -> Result<(), DeliveryError> {
+    ) -> Result<String, DeliveryError> {
         let status = response.status();
         if status.is_success() && request.check_body.is_none() {
-            return Ok(());
+            return Ok(String::new());
         }
         if status.is_redirection() {
             return Err(DeliveryError::permanent(format!(
@@ -146,7 +197,7 @@ impl WebhookEndpoint {
         };
         let error = match request.check_body.and_then(|check| check(&body).err()) {
             Some(error) => error,
-            None if status.is_success() => return Ok(()),
+            None if status.is_success() => return Ok(body),
             None => DeliveryError::permanent(body),
         };
         let mut message = format!("server responded with {status}");
@@ -158,6 +209,7 @@ impl WebhookEndpoint {
             || status.is_server_error()
             || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
         let retry_after = retry_after.max(error.retry_after).filter(|_| is_retryable);
+        let retry_after = retry_after.map(|delay| delay.min(MAX_RETRY_AFTER));
         Err(DeliveryError { message, is_retryable, retry_after })
     }
 }

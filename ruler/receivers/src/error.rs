@@ -19,7 +19,16 @@ const MIN_URL_PART_BYTES: usize = 4;
 /// Lowercase path segments up to this length, such as `send`, are not treated as secrets.
 const MAX_PATH_WORD_BYTES: usize = 8;
 
-/// An invalid receiver, endpoint or template file.
+/// An invalid or unsupported setting of a receiver.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReceiverError {
+    /// The key and index of the integration, such as `webhook_configs` and `0`. Empty for the receiver itself.
+    pub path: Vec<String>,
+    /// The description. It starts with the name of the setting, if one is at fault.
+    pub message: String,
+}
+
+/// An invalid endpoint or template file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(pub String);
@@ -51,7 +60,7 @@ impl DeliveryError {
 }
 
 /// Removes the secrets of a request from the reply, because some servers echo what they reject.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct ReplyScrubber {
     secrets: Vec<String>,
 }

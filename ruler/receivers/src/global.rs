@@ -1,37 +1,87 @@
 //! The `global` section of an Alertmanager file, and the validation that all integrations share.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::de::{IgnoredAny, MapAccess};
 use serde::{Deserialize, Deserializer};
 use tricord_http_client::{HttpClientConfig, InlineOrFile, Secret, TlsConfig};
 use tricord_model::HumanDuration;
 
-use crate::deserialize::deserialize_skipping;
+use crate::deserialize::{ExtraFields, deserialize_with_extra};
 use crate::endpoint::WebhookEndpoint;
 use crate::template::Templates;
 
 const DEFAULT_RESOLVE_TIMEOUT: HumanDuration = HumanDuration::from_secs(5 * 60);
 const MAX_TIMEOUT: HumanDuration = HumanDuration::from_secs(3_600);
 /// The prefixes of the keys that only unsupported receivers use. Generated files often contain them.
-const IGNORED_PREFIXES: [&str; 9] = [
-    "hipchat_",
-    "jira_",
-    "mattermost_",
-    "opsgenie_",
-    "rocketchat_",
-    "telegram_",
-    "victorops_",
-    "webex_",
-    "wechat_",
+const IGNORED_PREFIXES: [&str; 2] = ["hipchat_", "jira_"];
+
+/// The keys that the descriptions of services refer to. Each also has a `_file` form.
+const SERVICE_KEYS: [&str; 14] = [
+    "mattermost_webhook_url",
+    "opsgenie_api_key",
+    "opsgenie_api_url",
+    "rocketchat_api_url",
+    "rocketchat_token",
+    "rocketchat_token_id",
+    "telegram_api_url",
+    "telegram_bot_token",
+    "victorops_api_key",
+    "victorops_api_url",
+    "webex_api_url",
+    "wechat_api_corp_id",
+    "wechat_api_secret",
+    "wechat_api_url",
 ];
 
 /// Alertmanager's `global` section.
 #[derive(Clone, Debug, Default)]
-pub struct GlobalConfig(GlobalSettings);
+pub struct GlobalConfig(GlobalSettings, ServiceDefaults);
 
-/// The keys of `global` that have an effect.
+/// Secrets and the paths of secret files, by key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SecretSettings(BTreeMap<String, Secret>);
+
+impl SecretSettings {
+    /// Reads the value of the current entry, whose key is `key`.
+    pub(crate) fn read<'de, A: MapAccess<'de>>(
+        &mut self,
+        key: &str,
+        entries: &mut A,
+    ) -> Result<(), A::Error> {
+        let value: Option<Secret> = entries.next_value()?;
+        self.0.insert(key.to_owned(), value.unwrap_or_default());
+        Ok(())
+    }
+
+    /// Returns the value of `name` or `name_file`.
+    pub(crate) fn get(&self, name: &str, dir: &Path) -> Result<Option<InlineOrFile>, String> {
+        let file = self.0.get(&format!("{name}_file")).map(|path| PathBuf::from(&path.0));
+        InlineOrFile::from_config(name, self.0.get(name).cloned(), file, dir).map_err(|error| error.0)
+    }
+}
+
+/// The keys of `global` that have the addresses and credentials of services.
+#[derive(Clone, Debug, Default)]
+struct ServiceDefaults(SecretSettings);
+
+impl ExtraFields for ServiceDefaults {
+    fn read<'de, A: MapAccess<'de>>(&mut self, key: &str, entries: &mut A) -> Result<bool, A::Error> {
+        if SERVICE_KEYS.contains(&key.strip_suffix("_file").unwrap_or(key)) {
+            self.0.read(key, entries)?;
+        } else if IGNORED_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
+            entries.next_value::<IgnoredAny>()?;
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+}
+
+/// The other keys of `global` that have an effect.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct GlobalSettings {
@@ -59,8 +109,8 @@ pub(crate) struct GlobalSettings {
 
 impl<'de> Deserialize<'de> for GlobalConfig {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let is_ignored = |key: &str| IGNORED_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
-        Ok(Self(deserialize_skipping(deserializer, is_ignored)?.0))
+        let (settings, service_defaults) = deserialize_with_extra(deserializer)?;
+        Ok(Self(settings, service_defaults))
     }
 }
 
@@ -76,6 +126,7 @@ impl GlobalConfig {
 /// The parts of an Alertmanager file that the settings of an integration refer to.
 pub(crate) struct ConfigScope<'a> {
     pub(crate) global: &'a GlobalSettings,
+    pub(crate) service_defaults: &'a SecretSettings,
     pub(crate) templates: &'a Arc<Templates>,
     /// The directory that relative paths start from.
     pub(crate) dir: &'a Path,
@@ -83,7 +134,7 @@ pub(crate) struct ConfigScope<'a> {
 
 impl<'a> ConfigScope<'a> {
     pub(crate) fn new(global: &'a GlobalConfig, templates: &'a Arc<Templates>, dir: &'a Path) -> Self {
-        Self { global: &global.0, templates, dir }
+        Self { global: &global.0, service_defaults: &global.1.0, templates, dir }
     }
 
     /// Returns the value of the setting `name` or `name_file`.

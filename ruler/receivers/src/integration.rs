@@ -12,6 +12,7 @@ use crate::error::DeliveryError;
 use crate::notification::Notification;
 use crate::pagerduty::PagerDutySender;
 use crate::rate_limit::RateLimiter;
+use crate::service::ServiceSender;
 use crate::slack::SlackSender;
 use crate::webhook::WebhookSender;
 
@@ -22,6 +23,7 @@ pub(crate) enum IntegrationSender {
     Slack(Box<SlackSender>),
     PagerDuty(Box<PagerDutySender>),
     Chat(Box<ChatSender>),
+    Service(Box<ServiceSender>),
 }
 
 /// One element of a receiver's `*_configs`.
@@ -51,6 +53,7 @@ impl Integration {
             IntegrationSender::Slack(sender) => Some(sender.rate_limiter()),
             IntegrationSender::PagerDuty(sender) => Some(sender.rate_limiter()),
             IntegrationSender::Chat(sender) => Some(sender.rate_limiter()),
+            IntegrationSender::Service(sender) => Some(sender.rate_limiter()),
         };
         Self { name: format!("{kind}[{index}]"), kind, send_resolved, sender, limiter }
     }
@@ -130,6 +133,7 @@ impl Integration {
             IntegrationSender::Webhook(sender) => sender.send(first).await,
             IntegrationSender::Email(sender) => sender.send(first).await,
             IntegrationSender::PagerDuty(sender) => sender.send(first).await,
+            IntegrationSender::Service(sender) => sender.send(first).await,
             IntegrationSender::Slack(sender) => sender.send(notifications).await,
             IntegrationSender::Chat(sender) => sender.send(notifications).await,
         };

@@ -1,4 +1,4 @@
-//! Delivers notifications to webhooks, email, Slack, PagerDuty, DingTalk, WeCom and Feishu.
+//! Delivers notifications to webhooks, email, and chat and paging services.
 //!
 //! A [`Receiver`] is built from an element of `receivers` in an Alertmanager file, and has one
 //! [`Integration`] for each destination. An integration makes single delivery attempts and reports whether a
@@ -25,6 +25,7 @@ mod pagerduty;
 mod rate_limit;
 mod receiver;
 mod render;
+mod service;
 mod slack;
 mod template;
 #[cfg(test)]
@@ -33,7 +34,7 @@ mod text;
 mod webhook;
 
 pub use endpoint::WebhookEndpoint;
-pub use error::{ConfigError, DeliveryError};
+pub use error::{ConfigError, DeliveryError, ReceiverError};
 pub use global::GlobalConfig;
 pub use integration::Integration;
 pub use notification::{IncidentContext, Notification, NotifiedAlert, PageDetails};

@@ -1,6 +1,7 @@
 //! The content of a notification, independent of its destination.
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use tricord_alert_routing::LabelSet;
 use tricord_model::escape_regexp;
 
@@ -115,6 +116,11 @@ impl Notification {
     #[must_use]
     pub fn common_annotations(&self) -> LabelSet {
         common_pairs(self.alerts.iter().map(|alert| &alert.annotations))
+    }
+
+    /// Returns the ID of the group's incident in a paging service, which is the same as Alertmanager's.
+    pub(crate) fn group_hash(&self) -> String {
+        hex::encode(Sha256::digest(&self.group_key))
     }
 
     /// Returns the receiver's name as Alertmanager reports it, escaped like Go's `regexp.QuoteMeta`.

@@ -8,7 +8,6 @@ use std::slice;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 use tricord_http_client::{InlineOrFile, Secret};
 
 pub(crate) use self::config::PagerDutyConfig;
@@ -20,7 +19,7 @@ use crate::notification::Notification;
 use crate::rate_limit::{RateLimiter, RateWindow};
 use crate::render::{NotificationRenderer, built_in_title};
 use crate::template::{Escaping, Templates};
-use crate::text::{largest_fitting, link_target, truncate, without_empty_fields};
+use crate::text::{largest_fitting, link_target, map_strings, truncate, without_empty_fields};
 
 const DEFAULT_ORIGIN: &str = "https://events.pagerduty.com";
 const V1_PATH: &str = "/generic/2010-04-15/create_event.json";
@@ -118,7 +117,7 @@ impl PagerDutySender {
         links.extend(context.links.iter().map(|link| json!({"href": link.url, "text": link.label})));
         let event = without_empty_fields(json!({
             "routing_key": routing_key,
-            "dedup_key": hex::encode(Sha256::digest(&notification.group_key)),
+            "dedup_key": notification.group_hash(),
             "event_action": if notification.is_firing() { "trigger" } else { "resolve" },
             "payload": without_empty_fields(payload),
             "client": client,
@@ -180,14 +179,4 @@ fn to_v1_event(event: &Value) -> Value {
         "client_url": event["client_url"],
         "contexts": contexts,
     }))
-}
-
-/// Returns `value` with `map` applied to every string in it.
-fn map_strings(value: &Value, map: &mut impl FnMut(&str) -> String) -> Value {
-    match value {
-        Value::String(text) => map(text).into(),
-        Value::Array(items) => items.iter().map(|item| map_strings(item, map)).collect(),
-        Value::Object(fields) => fields.iter().map(|(name, field)| (name, map_strings(field, map))).collect(),
-        other => other.clone(),
-    }
 }

@@ -14,6 +14,7 @@ use tricord_http_client::InlineOrFile;
 static LIMITERS: Mutex<BTreeMap<[u8; 32], Arc<RateLimiter>>> = Mutex::new(BTreeMap::new());
 
 /// A limit on the number of requests in any period of a given length.
+#[derive(Debug)]
 pub(crate) struct RateWindow {
     max_requests: usize,
     period: Duration,

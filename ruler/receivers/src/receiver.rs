@@ -3,35 +3,29 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use serde::de::{IgnoredAny, MapAccess};
 use serde::{Deserialize, Deserializer};
 
 use crate::chat::{ChatConfig, ChatSender, ChatService};
-use crate::deserialize::deserialize_skipping;
+use crate::deserialize::{ExtraFields, deserialize_with_extra};
 use crate::email::{EmailConfig, EmailSender};
-use crate::error::ConfigError;
+use crate::error::ReceiverError;
 use crate::global::{ConfigScope, GlobalConfig};
 use crate::integration::{Integration, IntegrationSender};
 use crate::pagerduty::{PagerDutyConfig, PagerDutySender};
+use crate::service::{SERVICES, ServiceConfig, ServiceListSeed, ServiceSender};
 use crate::slack::{SlackConfig, SlackSender};
 use crate::template::Templates;
 use crate::webhook::{WebhookConfig, WebhookSender};
 
-const SUPPORTED_KEYS: [&str; 7] = [
-    "dingtalk_configs",
-    "email_configs",
-    "feishu_configs",
-    "pagerduty_configs",
-    "slack_configs",
-    "webhook_configs",
-    "wecom_configs",
-];
+/// The kinds of integration that are fields of [`ReceiverSettings`].
+const BASIC_KINDS: [&str; 7] = ["dingtalk", "email", "feishu", "pagerduty", "slack", "webhook", "wecom"];
 
 /// An element of `receivers` before validation.
 #[derive(Clone, Debug)]
 pub struct ReceiverConfig {
     settings: ReceiverSettings,
-    /// The other `*_configs` keys. They are rejected later, so that the error can name the receiver.
-    unsupported_keys: Vec<String>,
+    others: OtherIntegrations,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -47,11 +41,33 @@ struct ReceiverSettings {
     feishu_configs: Vec<ChatConfig>,
 }
 
+/// The `*_configs` keys that are not fields of [`ReceiverSettings`].
+#[derive(Clone, Debug, Default)]
+struct OtherIntegrations {
+    /// One list for each key that names one of the [`SERVICES`].
+    services: Vec<Vec<ServiceConfig>>,
+    /// These are rejected later, so that the error can name the receiver.
+    unsupported_kinds: Vec<String>,
+}
+
+impl ExtraFields for OtherIntegrations {
+    fn read<'de, A: MapAccess<'de>>(&mut self, key: &str, entries: &mut A) -> Result<bool, A::Error> {
+        let Some(kind) = key.strip_suffix("_configs").filter(|kind| !BASIC_KINDS.contains(kind)) else {
+            return Ok(false);
+        };
+        if let Some(service) = SERVICES.into_iter().find(|service| service.name == kind) {
+            self.services.push(entries.next_value_seed(ServiceListSeed(service))?);
+        } else if !entries.next_value::<Vec<IgnoredAny>>()?.is_empty() {
+            self.unsupported_kinds.push(kind.to_owned());
+        }
+        Ok(true)
+    }
+}
+
 impl<'de> Deserialize<'de> for ReceiverConfig {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let is_unsupported = |key: &str| key.ends_with("_configs") && !SUPPORTED_KEYS.contains(&key);
-        let (settings, unsupported_keys) = deserialize_skipping(deserializer, is_unsupported)?;
-        Ok(Self { settings, unsupported_keys })
+        let (settings, others) = deserialize_with_extra(deserializer)?;
+        Ok(Self { settings, others })
     }
 }
 
@@ -76,43 +92,40 @@ impl Receiver {
     /// Validates `config`, with defaults from `global` and paths relative to `dir`. Reads no files.
     ///
     /// # Errors
-    /// If a setting is missing, invalid or unsupported. The message names the receiver and the setting.
+    /// The first setting that is missing, invalid or unsupported.
     pub fn new(
         config: ReceiverConfig,
         global: &GlobalConfig,
         templates: &Arc<Templates>,
         dir: &Path,
-    ) -> Result<Self, ConfigError> {
+    ) -> Result<Self, ReceiverError> {
+        if let Some(kind) = config.others.unsupported_kinds.first() {
+            return Err(ReceiverError { path: Vec::new(), message: describe_unsupported(kind) });
+        }
+
         let name = config.settings.name.clone();
+        let integrations = build_integrations(config, &ConfigScope::new(global, templates, dir))?;
         if name.is_empty() {
-            return Err(ConfigError("a receiver has no name".to_owned()));
+            return Err(ReceiverError { path: Vec::new(), message: "the receiver has no name".to_owned() });
         }
-        if let Some(key) = config.unsupported_keys.first() {
-            let hint =
-                if key == "wechat_configs" { " (for a WeCom group robot, use wecom_configs)" } else { "" };
-            let supported = SUPPORTED_KEYS.join(", ");
-            return Err(ConfigError(format!(
-                "receiver {name:?}: {key} is not supported{hint}; use one of {supported}"
-            )));
-        }
-        let integrations = build_integrations(config.settings, &ConfigScope::new(global, templates, dir));
-        Ok(Self {
-            integrations: integrations.map_err(|error| ConfigError(format!("receiver {name:?}: {error}")))?,
-            name,
-        })
+        Ok(Self { name, integrations })
     }
 }
 
 fn build_integrations(
-    settings: ReceiverSettings,
+    config: ReceiverConfig,
     scope: &ConfigScope<'_>,
-) -> Result<Vec<Arc<Integration>>, String> {
+) -> Result<Vec<Arc<Integration>>, ReceiverError> {
+    let ReceiverConfig { settings, others } = config;
     let mut integrations = Vec::new();
-    let mut add = |kind, index, send_resolved, sender: Result<IntegrationSender, String>| {
-        let sender = sender.map_err(|error| format!("{kind}_configs[{index}]: {error}"))?;
-        integrations.push(Arc::new(Integration::new(kind, index, send_resolved, sender)));
-        Ok::<(), String>(())
-    };
+    let mut add =
+        |kind: &'static str, index: usize, send_resolved, sender: Result<IntegrationSender, String>| {
+            let path = vec![format!("{kind}_configs"), index.to_string()];
+            let sender = sender.map_err(|message| ReceiverError { path, message })?;
+            integrations.push(Arc::new(Integration::new(kind, index, send_resolved, sender)));
+            Ok::<(), ReceiverError>(())
+        };
+
     for (index, config) in settings.webhook_configs.into_iter().enumerate() {
         let send_resolved = config.send_resolved.unwrap_or(true);
         let sender = WebhookSender::new(config, scope).map(Box::new);
@@ -143,7 +156,28 @@ fn build_integrations(
             add(service.name(), index, send_resolved, sender.map(IntegrationSender::Chat))?;
         }
     }
+    for (index, config) in others.services.into_iter().flat_map(|configs| configs.into_iter().enumerate()) {
+        let service = config.service;
+        let send_resolved = config.send_resolved.unwrap_or(service.send_resolved);
+        let sender = ServiceSender::new(config, scope).map(Box::new);
+        add(service.name, index, send_resolved, sender.map(IntegrationSender::Service))?;
+    }
     Ok(integrations)
+}
+
+/// Returns the error for an unsupported kind of integration, with its replacement.
+fn describe_unsupported(kind: &str) -> String {
+    let replacement = match kind {
+        "incidentio" => "webhook_configs with the alert source's URL and token".to_owned(),
+        "jira" => "webhook_configs with a bridge that creates the issues, such as JIRAlert".to_owned(),
+        "sns" => "webhook_configs with a bridge that publishes to SNS".to_owned(),
+        _ => {
+            let kinds = BASIC_KINDS.into_iter().chain(SERVICES.map(|service| service.name));
+            let keys: Vec<String> = kinds.map(|kind| format!("{kind}_configs")).collect();
+            format!("one of {}", keys.join(", "))
+        }
+    };
+    format!("{kind}_configs is not supported; use {replacement}")
 }
 
 #[cfg(test)]

@@ -62,13 +62,18 @@ impl<'a> NotificationRenderer<'a> {
         })
     }
 
-    /// Returns the block that follows the templated text. It includes the first template error.
+    /// Returns the block that follows the templated text. It includes the first template error so far.
+    pub(crate) fn context(&self) -> ContextBlock {
+        ContextBlock::new(self.notification, self.error.clone())
+    }
+
+    /// Logs the first template error, and returns the context.
     pub(crate) fn finish(self) -> ContextBlock {
         if let Some(error) = &self.error {
             let receiver = &self.notification.receiver;
             tracing::warn!(receiver, error, "notification template failed; sending built-in text");
         }
-        ContextBlock::new(self.notification, self.error)
+        self.context()
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Query;
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -95,7 +95,7 @@ pub(crate) fn load_receiver(global: &str, receiver: &str, dir: &Path) -> Result<
     let global = tricord_yaml::from_str(global).map_err(describe)?;
     let config = tricord_yaml::from_str(receiver).map_err(describe)?;
     Receiver::new(config, &global, &Arc::new(Templates::new(&[]).map_err(|error| error.0)?), dir)
-        .map_err(|error| error.0)
+        .map_err(|error| format!("{}: {}", error.path.join("."), error.message))
 }
 
 /// Builds an integration of `kind` from the entries of a YAML flow map.
@@ -106,6 +106,7 @@ pub(crate) fn integration(kind: &str, settings: &str) -> Arc<Integration> {
 
 #[derive(Clone)]
 pub(crate) struct RecordedRequest {
+    pub(crate) method: Method,
     pub(crate) uri: Uri,
     pub(crate) query: BTreeMap<String, String>,
     pub(crate) headers: HeaderMap,
@@ -127,9 +128,9 @@ impl MockServer {
         let server =
             Self { url: format!("http://{}", listener.local_addr().unwrap()), requests: Arc::default() };
         let requests = Arc::clone(&server.requests);
-        let handler = move |uri: Uri, Query(query), headers: HeaderMap, text: String| async move {
-            let request =
-                RecordedRequest { uri, query, headers, json: serde_json::from_str(&text).unwrap(), text };
+        let handler = move |method: Method, uri: Uri, Query(query), headers: HeaderMap, text: String| async move {
+            let json = if method == Method::GET { Value::Null } else { serde_json::from_str(&text).unwrap() };
+            let request = RecordedRequest { method, uri, query, headers, json, text };
             let response: Response = respond(&request).into_response();
             requests.lock().push(request);
             response

@@ -19,6 +19,14 @@ pub(crate) fn truncate(text: &str, max_bytes: usize) -> String {
     }
 }
 
+/// Like [`truncate`], for a limit in characters.
+pub(crate) fn truncate_chars(text: &str, max_chars: usize) -> String {
+    if text.chars().nth(max_chars).is_none() {
+        return text.to_owned();
+    }
+    text.chars().take(max_chars.saturating_sub(1)).chain(ELLIPSIS.chars()).collect()
+}
+
 /// Like [`truncate`], for the text of a chat message. It keeps the end and the mentions, because they determine
 /// who is notified, and a bot may reject a message without the keyword in its footer.
 pub(crate) fn truncate_message(text: &str, max_bytes: usize) -> String {
@@ -101,6 +109,31 @@ pub(crate) fn without_empty_fields(mut object: Value) -> Value {
         });
     }
     object
+}
+
+/// Returns every string in `values`.
+pub(crate) fn find_strings<'a>(values: impl IntoIterator<Item = &'a Value>) -> Vec<&'a String> {
+    let mut strings = Vec::new();
+    let mut pending: Vec<&Value> = values.into_iter().collect();
+    while let Some(value) = pending.pop() {
+        match value {
+            Value::String(text) => strings.push(text),
+            Value::Array(items) => pending.extend(items),
+            Value::Object(fields) => pending.extend(fields.values()),
+            _ => {}
+        }
+    }
+    strings
+}
+
+/// Returns `value` with `map` applied to every string in it.
+pub(crate) fn map_strings(value: &Value, map: &mut impl FnMut(&str) -> String) -> Value {
+    match value {
+        Value::String(text) => map(text).into(),
+        Value::Array(items) => items.iter().map(|item| map_strings(item, map)).collect(),
+        Value::Object(fields) => fields.iter().map(|(name, field)| (name, map_strings(field, map))).collect(),
+        other => other.clone(),
+    }
 }
 
 #[cfg(test)]

@@ -83,8 +83,13 @@ impl AlertmanagerConfig {
         let mut receivers = BTreeMap::new();
         for (index, config) in file.receivers.into_iter().enumerate() {
             let path = root.join("receivers").join(index);
-            let receiver = Receiver::new(config, &file.global, templates, &source.dir)
-                .map_err(|error| path.error(error))?;
+            let receiver = Receiver::new(config, &file.global, templates, &source.dir).map_err(|error| {
+                error
+                    .path
+                    .iter()
+                    .fold(path.clone(), |parent, segment| parent.join(segment))
+                    .error(error.message)
+            })?;
             if let Some(previous) = receivers.insert(receiver.name.clone(), receiver) {
                 return Err(path.error(format!("duplicate receiver {:?}", previous.name)));
             }

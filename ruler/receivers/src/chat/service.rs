@@ -54,7 +54,7 @@ impl ChatService {
     }
 
     /// Returns an error unless `body` has the code 0. The services report failures with status 200.
-    fn check_body(self, body: &str) -> Result<(), DeliveryError> {
+    pub(crate) fn check_body(self, body: &str) -> Result<(), DeliveryError> {
         let reply: Value = serde_json::from_str(body).unwrap_or_default();
         let (code, reason) = match self {
             Self::DingTalk | Self::WeCom => (&reply["errcode"], &reply["errmsg"]),
@@ -69,6 +69,8 @@ impl ChatService {
             (_, 0) => return Ok(()),
             (Self::DingTalk, 130_101 | 410_100 | 660_026) => (true, Some(DINGTALK_BLOCK_DURATION)),
             (Self::WeCom, 45_009) => (true, Some(WECOM_BLOCK_DURATION)),
+            // An invalid or expired access token, which only applications have.
+            (Self::WeCom, 40_014 | 42_001) => (true, None),
             // Too many concurrent requests.
             (Self::WeCom, 45_033) | (Self::DingTalk | Self::WeCom, BUSY) => (true, None),
             // The rate limits of the bot, the group and the API.

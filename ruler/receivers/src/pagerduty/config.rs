@@ -9,6 +9,7 @@ use tricord_model::HumanDuration;
 
 use crate::deserialize::nullable;
 use crate::global::call_template;
+use crate::text::find_strings;
 
 /// An element of `pagerduty_configs`.
 #[derive(Clone, Debug, Deserialize)]
@@ -100,15 +101,8 @@ impl PagerDutyConfig {
         let images = self.images.iter().flat_map(|image| [&image.src, &image.alt, &image.href]);
         templates.extend(images.map(|text| ("images", text)));
         templates.extend(self.links.iter().flat_map(|link| [("links", &link.href), ("links", &link.text)]));
-        let mut details: Vec<&Value> = self.details.iter().flat_map(Map::values).collect();
-        while let Some(value) = details.pop() {
-            match value {
-                Value::String(text) => templates.push(("details", text)),
-                Value::Array(items) => details.extend(items),
-                Value::Object(fields) => details.extend(fields.values()),
-                _ => {}
-            }
-        }
+        let details = find_strings(self.details.iter().flat_map(Map::values));
+        templates.extend(details.into_iter().map(|text| ("details", text)));
         templates
     }
 }

@@ -52,17 +52,28 @@ fn every_kind_loads_with_its_defaults() {
     ];
     assert_eq!(properties.collect::<Vec<_>>(), expected);
     assert!(!format!("{receiver:?}").contains("hunter2"));
-    assert!(load("", "").unwrap().integrations.is_empty());
+    assert!(load("", "sns_configs: [], discord_configs: null").unwrap().integrations.is_empty());
 }
 
 #[test]
 fn errors_name_the_setting_and_hide_secrets() {
     for (entries, expected) in [
-        ("opsgenie_configs: [{api_key: hunter2}]", "receiver \"team\": opsgenie_configs is not supported"),
-        ("sns_configs: []", "use one of dingtalk_configs, email_configs"),
-        ("wechat_configs: [{}]", "use wecom_configs"),
+        ("sns_configs: [{sigv4: hunter2}]", "sns_configs is not supported; use webhook"),
+        ("hipchat_configs: [{}]", "use one of dingtalk_configs, email_configs"),
+        ("wechat_configs: [{}]", "corp_id, corp_id_file or global.wechat_api_corp_id is required"),
+        ("wechat_configs: [{message_type: card}]", "expected one of \"text\", \"markdown\""),
+        ("telegram_configs: [{bot_token: hunter2}]", "chat_id or chat_id_file is required"),
+        ("telegram_configs: [{bot_token: hunter2, bot_token_file: a, chat_id: 1}]", "mutually exclusive"),
+        ("discord_configs: [{webhook_url: 'ftp://hunter2'}]", "webhook_url must be an http or https URL"),
+        ("discord_configs: [{webhook_url_file: a, titel: a}]", "unknown field `titel`, expected one of"),
+        ("msteams_configs: [{webhook_url_file: a, text: '{{'}]", "msteams_configs.0: text: "),
+        ("opsgenie_configs: [{api_key: '{{ hunter2 }}'}]", "api_key is not a valid template"),
+        ("opsgenie_configs: [{api_key: a, responders: [{type: team}]}]", "requires id, name or username"),
+        ("opsgenie_configs: [{api_key: a, responders: [{name: a, type: b}]}]", "type must be one of"),
+        ("pushover_configs: [{token: a, user_key: a, html: true, monospace: true}]", "mutually exclusive"),
+        ("victorops_configs: [{api_key: a}]", "routing_key is required"),
         ("webhook_config: []", "unknown field `webhook_config`"),
-        ("webhook_configs: [{}]", "receiver \"team\": webhook_configs[0]: url or url_file is required"),
+        ("webhook_configs: [{}]", "webhook_configs.0: url or url_file is required"),
         ("webhook_configs: [{url: 'ftp://hunter2'}]", "url must be an http or https URL"),
         ("webhook_configs: [{url: 'http://a/hunter2/{{ .Status }}'}]", "url cannot be a template"),
         ("webhook_configs: [{url: 'http://a/hunter2', url_file: a}]", "mutually exclusive"),
@@ -99,6 +110,7 @@ fn errors_name_the_setting_and_hide_secrets() {
 #[test]
 fn global_settings_are_validated() {
     assert!(load("smtp_host: a", "").unwrap_err().contains("unknown field `smtp_host`"));
+    assert!(load("opsgenie_url: a", "").unwrap_err().contains("unknown field `opsgenie_url`"));
     assert!(load("", "slack_configs: [{}]").unwrap_err().contains("global.slack_api_url"));
     assert!(
         load("", "email_configs: [{to: a@b.c, from: a@b.c}]").unwrap_err().contains("global.smtp_smarthost")

@@ -1,4 +1,4 @@
-//! Escaping for Slack, and for the Markdown of DingTalk, WeCom and Feishu.
+//! Escaping for Slack, and for the Markdown of the other chat services.
 //!
 //! Alert text cannot create a link with a label, an image, a tag or a mention. Emphasis is not escaped, because
 //! `_` and `*` are common in names and expressions, and these services have no common way to escape them.
@@ -90,7 +90,7 @@ impl MarkdownScanner {
         self.previous = character;
     }
 
-    /// The three services share no escape syntax, so a character that would be markup is replaced with its
+    /// The services share no escape syntax, so a character that would be markup is replaced with its
     /// full-width form. Other occurrences are kept, so that `rate(errors[5m]) < 1` is unchanged.
     pub(super) fn escape(&self, text: &str) -> String {
         let mut escaped = String::with_capacity(text.len());
@@ -116,13 +116,20 @@ impl MarkdownScanner {
                 _ => false,
             };
             escaped.push(if is_markup { to_full_width(character) } else { character });
-            if character == '@' && self.position != MarkdownPosition::Tag && rest.starts_with("all") {
+            if character == '@' && self.position != MarkdownPosition::Tag && is_group_mention(rest) {
                 escaped.push(ZERO_WIDTH_SPACE);
             }
             previous = character;
         }
         escaped
     }
+}
+
+/// Returns whether `text`, which follows `@`, addresses all members of a chat.
+fn is_group_mention(text: &str) -> bool {
+    let starts_with =
+        |name: &str| text.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name));
+    ["all", "channel", "everyone", "here"].into_iter().any(starts_with)
 }
 
 fn can_start_tag(character: char) -> bool {

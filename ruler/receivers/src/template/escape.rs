@@ -10,11 +10,11 @@ use super::html::{ContentType, HtmlScanner};
 pub enum Escaping {
     /// Plain text, which is not escaped.
     None,
-    /// HTML, for mail.
+    /// HTML, for mail, Telegram and Pushover.
     Html,
     /// Slack's `mrkdwn`.
     Slack,
-    /// The Markdown of DingTalk, WeCom and Feishu, with their tags and mentions.
+    /// The Markdown of the other chat services, with their tags and mentions.
     Markdown,
 }
 

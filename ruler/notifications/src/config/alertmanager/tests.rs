@@ -143,7 +143,7 @@ fn errors_name_the_problem_and_its_line() {
     check_error("group_wait:", "group_delay:", &["unknown field `group_delay`", "line 20 "]);
     check_error("inhibit_rules:", "inhibitions:", &["unknown field `inhibitions`", "line 27 "]);
     check_error("group_by: [alertname]", "receiver: chat", &["duplicate key receiver", "line 11 "]);
-    check_error("email_configs", "opsgenie_configs", &["opsgenie_configs", "not supported"]);
+    check_error("email_configs", "sns_configs", &["sns_configs", "not supported"]);
 }
 
 #[test]
