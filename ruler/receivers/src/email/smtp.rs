@@ -78,7 +78,7 @@ impl SmtpClient {
             hello: ClientId::Domain(hello.to_owned()),
             tls_mode,
             tls: SmtpTls::new(config, scope, host)?,
-            login: validate_login(config, scope)?,
+            login: validate_login(config, scope, tls_mode)?,
             timeout: validate_timeout(config.timeout, SLOW_SERVER_TIMEOUT)?,
         })
     }
@@ -185,18 +185,9 @@ fn parse_host_port(text: &str) -> Option<(&str, u16)> {
 fn validate_login(
     config: &EmailConfig,
     scope: &ConfigScope<'_>,
+    tls_mode: TlsMode,
 ) -> Result<Option<(String, InlineOrFile)>, String> {
     let global = scope.global;
-    if scope.secret("auth_secret", &config.auth_secret, &config.auth_secret_file)?.is_some()
-        || scope
-            .secret("smtp_auth_secret", &global.smtp_auth_secret, &global.smtp_auth_secret_file)?
-            .is_some()
-    {
-        return Err(
-            "auth_secret and global.smtp_auth_secret (CRAM-MD5) are not supported; use auth_password"
-                .to_owned(),
-        );
-    }
     let Some(user) = own_or_global(&config.auth_username, &global.smtp_auth_username) else {
         return Ok(None);
     };
@@ -205,13 +196,28 @@ fn validate_login(
     {
         return Err("an auth_identity that differs from auth_username is not supported; remove it".to_owned());
     }
-    let own = scope.secret("auth_password", &config.auth_password, &config.auth_password_file)?;
-    let global = scope.secret(
+
+    let own_password = scope.secret("auth_password", &config.auth_password, &config.auth_password_file)?;
+    let own_secret = scope.secret("auth_secret", &config.auth_secret, &config.auth_secret_file)?;
+    let global_password = scope.secret(
         "global.smtp_auth_password",
         &global.smtp_auth_password,
         &global.smtp_auth_password_file,
     )?;
-    let password = own.or(global).ok_or("auth_username requires auth_password or auth_password_file")?;
+    let global_secret =
+        scope.secret("global.smtp_auth_secret", &global.smtp_auth_secret, &global.smtp_auth_secret_file)?;
+
+    // The secret of CRAM-MD5 is the account's password. CRAM-MD5 never sends it, so it requires TLS here.
+    let uses_secret = own_password.is_none() && (own_secret.is_some() || global_password.is_none());
+    let password = own_password.or(own_secret).or(global_password).or(global_secret);
+    let password = password.ok_or("auth_username requires auth_password or auth_password_file")?;
+    if uses_secret && tls_mode == TlsMode::Disabled {
+        return Err(
+            "auth_secret requires TLS, because CRAM-MD5 is not supported; set require_tls: true, or use \
+            auth_password"
+                .to_owned(),
+        );
+    }
     Ok(Some((user.to_owned(), password)))
 }
 

@@ -83,7 +83,10 @@ fn errors_name_the_setting_and_hide_secrets() {
         ("email_configs: [{}]", "to is required"),
         ("email_configs: [{to: team}]", "to: \"team\" is not a list of email addresses"),
         ("email_configs: [{to: a@b.c, smarthost: mail}]", "host:port"),
-        ("email_configs: [{to: a@b.c, auth_secret: hunter2}]", "auth_secret"),
+        (
+            "email_configs: [{to: a@b.c, auth_secret: hunter2, require_tls: false}]",
+            "auth_secret requires TLS",
+        ),
         ("email_configs: [{to: a@b.c, auth_identity: other}]", "auth_identity"),
         ("email_configs: [{to: a@b.c, threading: {enabled: true}}]", "unknown field `threading`"),
         ("email_configs: [{to: a@b.c, tls_config: {max_version: TLS12}}]", "max_version"),
@@ -105,6 +108,15 @@ fn errors_name_the_setting_and_hide_secrets() {
         let error = load(GLOBAL, entries).unwrap_err();
         assert!(error.contains(expected) && !error.contains("hunter2"), "{entries}: {error}");
     }
+}
+
+#[test]
+fn auth_secret_serves_as_the_password_with_tls() {
+    let global = "{smtp_smarthost: 'mail.example.com:587', smtp_from: a@b.c, smtp_auth_secret_file: a}";
+    let entries =
+        "email_configs: [{to: a@b.c, auth_username: a}, {to: a@b.c, auth_username: b, auth_secret: c}]";
+
+    assert_eq!(load(global, entries).unwrap().integrations.len(), 2);
 }
 
 #[test]
