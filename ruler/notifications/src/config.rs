@@ -50,7 +50,7 @@ impl TenantConfig {
     /// [`template_patterns`]. Files that the configuration refers to may be read with blocking I/O.
     ///
     /// # Errors
-    /// The first error, with the kind of file and the position in it.
+    /// The errors of the Alertmanager file or the first one of the on-call file, with their positions.
     pub fn parse(
         alertmanager: &ConfigSource,
         templates: &[(String, String)],

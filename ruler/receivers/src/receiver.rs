@@ -31,6 +31,7 @@ pub struct ReceiverConfig {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct ReceiverSettings {
+    #[serde(deserialize_with = "name_or_null")]
     name: String,
     webhook_configs: Vec<WebhookConfig>,
     email_configs: Vec<EmailConfig>,
@@ -39,6 +40,11 @@ struct ReceiverSettings {
     dingtalk_configs: Vec<ChatConfig>,
     wecom_configs: Vec<ChatConfig>,
     feishu_configs: Vec<ChatConfig>,
+}
+
+/// Reads an unquoted `null` as that word, which is the usual name of a receiver that discards alerts.
+fn name_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    Ok(Option::<String>::deserialize(deserializer)?.unwrap_or_else(|| "null".to_owned()))
 }
 
 /// The `*_configs` keys that are not fields of [`ReceiverSettings`].

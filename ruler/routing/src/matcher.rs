@@ -164,7 +164,7 @@ impl From<LabelMatcher> for ApiMatcher {
 pub(crate) type MatchMap = BTreeMap<String, Option<String>>;
 
 /// Matchers that must all be satisfied. In the configuration file, this is one element of `matchers`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct MatcherSet(Vec<LabelMatcher>);
 

@@ -188,36 +188,47 @@ impl RouteTree {
     /// route's receiver or one of its time intervals is undefined.
     ///
     /// # Errors
-    /// [`RouteError`] for the first invalid route.
+    /// The errors of all invalid routes.
     pub fn new(
         root: &RouteConfig,
         check_references: &dyn Fn(&RouteOptions) -> Result<(), ConfigError>,
-    ) -> Result<Self, RouteError> {
-        check_root(root).map_err(|message| RouteError { path: Vec::new(), message })?;
-        Self::build(root, &RouteOptions::defaults(), &[], check_references)
+    ) -> Result<Self, Vec<RouteError>> {
+        let root_error = check_root(root).err().map(|message| RouteError { path: Vec::new(), message });
+        let mut errors = Vec::from_iter(root_error);
+        let tree = Self::build(root, &RouteOptions::defaults(), &[], check_references, &mut errors);
+
+        // Both `check_root` and `build` report an invalid matcher of the root.
+        errors.dedup();
+        if errors.is_empty() { Ok(tree) } else { Err(errors) }
     }
 
+    /// Builds a route with placeholders for its invalid settings, so that its children are checked too.
     fn build(
         config: &RouteConfig,
         parent: &RouteOptions,
         path: &[usize],
         check_references: &dyn Fn(&RouteOptions) -> Result<(), ConfigError>,
-    ) -> Result<Self, RouteError> {
-        let locate = |message| RouteError { path: path.to_vec(), message };
-        let matchers = MatcherSet::from_config(&config.match_equal, &config.match_re, &config.matchers)
-            .map_err(locate)?;
-        let options = parent.child(config, &matchers).map_err(locate)?;
-        check_references(&options).map_err(|error| locate(error.0))?;
-        let children = config.routes.iter().enumerate().map(|(index, child)| {
+        errors: &mut Vec<RouteError>,
+    ) -> Self {
+        let mut report = |message: String| errors.push(RouteError { path: path.to_vec(), message });
+        let matchers = MatcherSet::from_config(&config.match_equal, &config.match_re, &config.matchers);
+        let matchers = matchers.map_err(&mut report).unwrap_or_default();
+        let options = parent.child(config, &matchers).map_err(&mut report).ok();
+        if let Some(Err(error)) = options.as_ref().map(check_references) {
+            report(error.0);
+        }
+        let options = options.unwrap_or_else(|| parent.clone());
+
+        let mut children = Vec::new();
+        for (index, child) in config.routes.iter().enumerate() {
             let path = [path, &[index]].concat();
             match child {
-                Some(child) => Self::build(child, &options, &path, check_references),
-                None => Err(RouteError { path, message: "the route is empty".to_owned() }),
+                Some(child) => children.push(Self::build(child, &options, &path, check_references, errors)),
+                None => errors.push(RouteError { path, message: "the route is empty".to_owned() }),
             }
-        });
-        let children = children.collect::<Result<_, _>>()?;
+        }
         let should_continue = config.should_continue.unwrap_or(false);
-        Ok(Self { matchers, should_continue, options: Arc::new(options), children })
+        Self { matchers, should_continue, options: Arc::new(options), children }
     }
 
     /// Returns the routes that notify about an alert with `labels`, in the order of the file. The result is

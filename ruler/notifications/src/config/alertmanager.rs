@@ -3,8 +3,9 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::de::IgnoredAny;
@@ -15,6 +16,7 @@ use tricord_alert_routing::{
 };
 use tricord_model::HumanDuration;
 use tricord_receivers::{GlobalConfig, Receiver, ReceiverConfig, Templates};
+use tricord_yaml::InvalidSection;
 
 use super::ConfigSource;
 use super::validation::{FieldPath, redact_error, redact_urls};
@@ -22,6 +24,14 @@ use crate::error::Error;
 
 const REDACTED_TEXT_HEADER: &str =
     "# The settings of the receivers are omitted, because they contain secrets.\n";
+
+/// The settings that only Alertmanager has, and what to do instead.
+const UNSUPPORTED_SETTINGS: [(&str, &str); 4] = [
+    ("event_recorder", "remove it, and use `tricord on-call history`"),
+    ("labels", "remove it, and set the labels in the alerting rules"),
+    ("payload", "remove it, and convert Alertmanager's webhook body at the destination"),
+    ("threading", "remove it; mail clients group messages by their subject"),
+];
 
 /// A validated Alertmanager file. Every receiver and time interval that a route names is defined.
 pub struct AlertmanagerConfig {
@@ -68,38 +78,49 @@ struct RedactedFile<'a> {
     receivers: Vec<BTreeMap<&'a str, &'a str>>,
 }
 
+/// The sections of a file after all but the routes have been validated.
+struct CheckedSections {
+    file: AlertmanagerFile,
+    receivers: BTreeMap<String, Receiver>,
+    time_intervals: TimeIntervals,
+}
+
 impl AlertmanagerConfig {
+    /// Parses and validates a file. The error has a line for each problem.
     pub(super) fn parse(source: &ConfigSource, templates: &[(String, String)]) -> Result<Self, String> {
         let templates = Templates::new(templates).map_err(|error| format!("invalid template: {error}"))?;
-        Self::from_source(source, &Arc::new(templates)).map_err(|error| describe_error(&error))
+
+        Self::from_source(source, &Arc::new(templates)).map_err(|errors| match errors.as_slice() {
+            [error] => describe_error(error),
+            errors => describe_error(&format!("{} problems:\n  {}", errors.len(), errors.join("\n  "))),
+        })
     }
 
-    fn from_source(source: &ConfigSource, templates: &Arc<Templates>) -> Result<Self, String> {
-        let file: AlertmanagerFile =
-            tricord_yaml::from_str(&source.text).map_err(|error| redact_error(&error))?;
-        let root = FieldPath::root(&source.text);
-        let route = file.route.as_ref().ok_or("missing field `route`")?;
-        let time_intervals = collect_time_intervals(&root, &file)?;
-        let mut receivers = BTreeMap::new();
-        for (index, config) in file.receivers.into_iter().enumerate() {
-            let path = root.join("receivers").join(index);
-            let receiver = Receiver::new(config, &file.global, templates, &source.dir).map_err(|error| {
-                error
-                    .path
-                    .iter()
-                    .fold(path.clone(), |parent, segment| parent.join(segment))
-                    .error(error.message)
-            })?;
-            if let Some(previous) = receivers.insert(receiver.name.clone(), receiver) {
-                return Err(path.error(format!("duplicate receiver {:?}", previous.name)));
-            }
-        }
-        let check_references = |route: &RouteOptions| match receivers.contains_key(&route.receiver) {
-            true => time_intervals.check_route(route),
-            false => Err(ConfigError(format!("undefined receiver {:?}", redact_urls(&route.receiver)))),
+    fn from_source(source: &ConfigSource, templates: &Arc<Templates>) -> Result<Self, Vec<String>> {
+        // After an error, the file is read again without the invalid value. The routes are checked against
+        // what remains.
+        let mut sections = None;
+        let result = tricord_yaml::from_prometheus_str(&source.text, |file: AlertmanagerFile| {
+            sections = Some(CheckedSections::new(file, templates, &source.dir)?);
+            Ok(())
+        });
+        let mut errors: Vec<String> = result.err().unwrap_or_default().iter().map(explain_error).collect();
+
+        let Some(CheckedSections { file, receivers, time_intervals }) = sections else { return Err(errors) };
+        let Some(route) = &file.route else {
+            // An invalid `route` has been reported already.
+            return Err(if errors.is_empty() { vec!["missing field `route`".to_owned()] } else { errors });
         };
-        let routes =
-            RouteTree::new(route, &check_references).map_err(|error| locate_route_error(&root, error))?;
+        let routes = match build_routes(route, &receivers, &time_intervals) {
+            Ok(routes) if errors.is_empty() => routes,
+            result => {
+                let root = FieldPath::root(&source.text);
+                let route_errors = result.err().unwrap_or_default();
+                errors.extend(route_errors.into_iter().map(|error| locate_route_error(&root, error)));
+                return Err(errors);
+            }
+        };
+
         let resolve_timeout_ms = file.global.resolve_timeout_ms();
         let redacted = RedactedFile {
             global: [("resolve_timeout", HumanDuration::from_millis(resolve_timeout_ms.unsigned_abs()))]
@@ -109,7 +130,7 @@ impl AlertmanagerConfig {
             time_intervals: file.mute_time_intervals.iter().chain(&file.time_intervals).collect(),
             receivers: receivers.keys().map(|name| [("name", name.as_str())].into()).collect(),
         };
-        let redacted_yaml = serde_yaml_ng::to_string(&redacted).map_err(|error| error.to_string())?;
+        let redacted_yaml = serde_yaml_ng::to_string(&redacted).map_err(|error| vec![error.to_string()])?;
         Ok(Self {
             routes,
             inhibit_rules: file.inhibit_rules,
@@ -121,16 +142,77 @@ impl AlertmanagerConfig {
     }
 }
 
-fn collect_time_intervals(root: &FieldPath<'_>, file: &AlertmanagerFile) -> Result<TimeIntervals, String> {
+impl CheckedSections {
+    fn new(
+        mut file: AlertmanagerFile,
+        templates: &Arc<Templates>,
+        dir: &Path,
+    ) -> Result<Self, InvalidSection> {
+        let time_intervals = collect_time_intervals(&file)?;
+
+        let mut receivers = BTreeMap::new();
+        for (index, config) in std::mem::take(&mut file.receivers).into_iter().enumerate() {
+            let index = index.to_string();
+            let label = format!("receiver {:?}", config.name());
+            let receiver = Receiver::new(config, &file.global, templates, dir).map_err(|error| {
+                let mut path = vec!["receivers", index.as_str()];
+                path.extend(error.path.iter().map(String::as_str));
+                InvalidSection::new(&path, error.message).with_name(&label)
+            })?;
+            if receivers.insert(receiver.name.clone(), receiver).is_some() {
+                return Err(InvalidSection::new(
+                    &["receivers", index.as_str()],
+                    format!("duplicate {label}"),
+                ));
+            }
+        }
+        Ok(Self { file, receivers, time_intervals })
+    }
+}
+
+fn collect_time_intervals(file: &AlertmanagerFile) -> Result<TimeIntervals, InvalidSection> {
     let mut intervals = TimeIntervals::default();
     for (field, list) in
         [("mute_time_intervals", &file.mute_time_intervals), ("time_intervals", &file.time_intervals)]
     {
         for (index, interval) in list.iter().enumerate() {
-            intervals.insert(interval).map_err(|error| root.join(field).join(index).error(error))?;
+            intervals.insert(interval).map_err(|error| {
+                InvalidSection::new(&[field, index.to_string().as_str()], error.to_string())
+            })?;
         }
     }
     Ok(intervals)
+}
+
+/// Builds the route tree. An undefined receiver is reported once, because child routes inherit it.
+fn build_routes(
+    root: &RouteConfig,
+    receivers: &BTreeMap<String, Receiver>,
+    time_intervals: &TimeIntervals,
+) -> Result<RouteTree, Vec<RouteError>> {
+    let undefined = RefCell::new(BTreeSet::new());
+    let check_references = |route: &RouteOptions| {
+        // The tree itself reports a root without a receiver.
+        let is_undefined = !route.receiver.is_empty() && !receivers.contains_key(&route.receiver);
+        if is_undefined && undefined.borrow_mut().insert(route.receiver.clone()) {
+            let name = redact_urls(&route.receiver);
+            return Err(ConfigError(format!("undefined receiver {name:?}; add it to `receivers`")));
+        }
+        time_intervals.check_route(route)
+    };
+    RouteTree::new(root, &check_references)
+}
+
+/// Formats an error as one line, with what to do instead if it is about an unsupported setting.
+fn explain_error(error: &tricord_yaml::Error) -> String {
+    let message = redact_error(error).replace('\n', " ");
+    let unsupported = UNSUPPORTED_SETTINGS
+        .into_iter()
+        .find(|(name, _)| message.contains(&format!("unknown field `{name}`")));
+    match unsupported {
+        Some((name, advice)) => format!("{message}; {name} is not supported: {advice}"),
+        None => message,
+    }
 }
 
 fn locate_route_error(root: &FieldPath<'_>, error: RouteError) -> String {

@@ -24,7 +24,7 @@ routes:
 "#;
 
 fn build(text: &str) -> Result<RouteTree, RouteError> {
-    RouteTree::new(&tricord_yaml::from_str(text).unwrap(), &|_| Ok(()))
+    RouteTree::new(&tricord_yaml::from_str(text).unwrap(), &|_| Ok(())).map_err(|mut errors| errors.remove(0))
 }
 
 /// Checks the receiver and the group key of each route that matches.

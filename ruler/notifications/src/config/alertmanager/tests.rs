@@ -111,6 +111,7 @@ fn check_error(from: &str, to: &str, expected: &[&str]) {
 #[test]
 fn reads_anchors_nulls_and_unquoted_values() {
     check_behavior(&parse(FILE).unwrap());
+    check_behavior(&parse(&FILE.replace("name: 'null'", "name: null")).unwrap());
 }
 
 #[test]
@@ -153,4 +154,48 @@ fn errors_do_not_quote_misplaced_secrets() {
     check_error("password: *password", "password:hunter2", &["unknown field"]);
     check_error("url: http://", "url: ftp://", &["url"]);
     check_error("receiver: chat", "receiver: http://127.0.0.1:1/hunter2", &["undefined receiver"]);
+}
+
+#[test]
+fn all_problems_are_reported_in_one_error() {
+    let text = "\
+event_recorder: {}
+route:
+  receiver: nobody
+  routes:
+    - group_interval: 0s
+      routes:
+        - {receiver: nobody-else}
+    - {match: {team: shop}}
+receivers:
+  - name: team
+    sns_configs: [{topic_arn: hunter2}]
+    webhook_configs:
+      - {url: 'ftp://hunter2', payload: {}}
+    discord_configs:
+      - webhook_url_file: url
+        titel: a
+        title: '{{'
+        message: '{{'
+";
+    let expected = [
+        ("event_recorder is not supported: remove it", 1),
+        ("sns_configs is not supported; use webhook_configs", 11),
+        ("url must be an http or https URL", 13),
+        ("payload is not supported: remove it", 13),
+        ("unknown field `titel`", 16),
+        ("receiver \"team\": title: ", 17),
+        ("receiver \"team\": message: ", 18),
+        ("undefined receiver \"nobody\"", 2),
+        ("group_interval must be greater than 0", 5),
+        ("undefined receiver \"nobody-else\"", 7),
+    ];
+
+    let error = parse(text).err().unwrap();
+
+    let lines: Vec<&str> = error.lines().skip(1).collect();
+    assert!(lines.len() == expected.len() && !error.contains("hunter2"), "{error}");
+    for (line, (message, number)) in lines.iter().zip(expected) {
+        assert!(line.contains(message) && line.contains(&format!(" at line {number} ")), "{error}");
+    }
 }
