@@ -12,15 +12,16 @@ use crate::BINARY;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const SESSION_PATH: &str = "/api/v1/session";
 const QUERY_PATH: &str = "/api/v1/query?query=1";
-const UI_HEADER: (&str, &str) = ("X-Tricord-UI", "1");
+const UI_HEADER: (&str, &str) = ("X-Tricord-UI", "https");
 
 /// Starts a session, and returns the value of the `Cookie` header.
 async fn sign_in(address: &str, authorization: &str) -> Result<String> {
-    let headers = [("Authorization", authorization), ("Origin", &format!("https://{address}"))];
+    let headers = [("Authorization", authorization), UI_HEADER];
     let response = send(address, "POST", SESSION_PATH, &headers).await?.success()?;
 
     let (cookie, attributes) =
         response.headers["set-cookie"].to_str()?.split_once(';').context("no attributes")?;
+    ensure!(cookie.starts_with("__Host-"), "{cookie}");
     ensure!(attributes.ends_with("HttpOnly; SameSite=Strict; Secure"), "{attributes}");
     Ok(cookie.to_owned())
 }
@@ -94,7 +95,10 @@ async fn session_rejects_forged_requests_and_follows_its_credential() -> Result<
     let token = sign_in(address, "Bearer abc").await?;
 
     let cookie = ("Cookie", operator.as_str());
+    let repeated = format!("{reader}; {operator}");
     for (method, path, headers, expected) in [
+        ("GET", QUERY_PATH, vec![("Cookie", repeated.as_str()), UI_HEADER], 401),
+        ("GET", QUERY_PATH, vec![("Cookie", operator.trim_start_matches("__Host-")), UI_HEADER], 401),
         ("GET", QUERY_PATH, vec![cookie, UI_HEADER], 200),
         ("GET", QUERY_PATH, vec![cookie], 401),
         ("GET", QUERY_PATH, vec![cookie, UI_HEADER, ("Sec-Fetch-Site", "same-site")], 401),

@@ -26,8 +26,8 @@ pub(super) struct ProviderError(#[from] anyhow::Error);
 pub(super) struct ProviderClient(Client);
 
 impl ProviderClient {
-    pub(super) fn new() -> Result<Self, ProviderError> {
-        let builder = Client::builder().timeout(REQUEST_TIMEOUT).redirect(Policy::custom(redirect_policy));
+    pub(super) fn new(redirects: Policy) -> Result<Self, ProviderError> {
+        let builder = Client::builder().timeout(REQUEST_TIMEOUT).redirect(redirects);
         Ok(Self(builder.build().context("cannot create an HTTP client")?))
     }
 
@@ -80,7 +80,7 @@ pub(super) async fn fetch_keys(source: KeySource) -> Result<String, ProviderErro
         jwks_uri: String,
     }
 
-    let client = ProviderClient::new()?;
+    let client = ProviderClient::new(Policy::custom(redirect_policy))?;
     let url = match source.keys_url {
         Some(url) => url,
         None => client.discover::<KeyLocation>(&source.issuer).await?.jwks_uri,

@@ -15,13 +15,14 @@ const ALLOWED_ROLES: [(&str, &[&str]); 37] = [
     ("/tricord.metadata.v1.Metadata/Gone", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetLimits", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetWriteRules", &["proxy", "admin"]),
-    ("/tricord.metadata.v1.Metadata/SetCredential", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/SetCredential", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/SetRestoring", &["admin"]),
     ("/tricord.metadata.v1.Metadata/RuleGroups", &["querier", "proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/SetRuleGroup", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/LeaseRules", &["proxy"]),
     ("/tricord.metadata.v1.Metadata/LeaseScraper", &["ingester", "proxy"]),
-    ("/tricord.metadata.v1.Metadata/ReadRecords", &["querier", "proxy", "admin"]),
+    // Ingesters read the sessions of the web UI.
+    ("/tricord.metadata.v1.Metadata/ReadRecords", &["ingester", "querier", "proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/CommitRecords", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/ListRecordTenants", &["querier", "admin"]),
     ("/tricord.metadata.v1.Metadata/ImportRecords", &["admin"]),
@@ -90,6 +91,9 @@ mod tests {
                 .all(|role| is_authorized(role, watch))
         );
         assert!(!is_authorized("ingester", "/tricord.metadata.v1.Metadata/SetCredential"));
+        assert!(is_authorized("proxy", "/tricord.metadata.v1.Metadata/SetCredential"));
+        assert!(is_authorized("ingester", "/tricord.metadata.v1.Metadata/ReadRecords"));
+        assert!(!is_authorized("ingester", "/tricord.metadata.v1.Metadata/CommitRecords"));
     }
 
     #[test]

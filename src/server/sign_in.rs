@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Query, State};
-use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse, Response};
 use axum::{Extension, Json, Router};
 use tricord_api::parameters::{ParameterPair, Parameters};
 use tricord_api::routes::access as routes;
 use tricord_api::types::access::{OidcCallback, OidcStartParams, SignInMethod, SignInMethods};
 use tricord_api::{ApiError, BindEndpoint, Envelope};
-use tricord_auth::{Authenticator, OidcSignInConfig, Session, SessionCredential, audit_detail, cookies};
+use tricord_auth::{Authenticator, OidcSignInConfig, Session, SessionSource, find_cookie, set_cookie};
 
 use self::oidc_flow::{OidcFlow, PendingSignIn};
 pub(super) use self::session_store::SessionStore;
@@ -44,29 +44,11 @@ pub(super) fn routes(authenticator: Authenticator, sessions: Arc<SessionStore>) 
 }
 
 impl SignInApi {
-    /// Returns the header that sets a cookie, or deletes it if `max_age_s` is 0.
-    fn set_cookie(
-        &self,
-        headers: &HeaderMap,
-        name: &str,
-        value: &str,
-        max_age_s: i64,
-    ) -> (HeaderName, String) {
-        // The origin reveals HTTPS even if a reverse proxy terminates it.
-        let is_https = self.authenticator.has_tls()
-            || headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
-        let secure = if is_https { "; Secure" } else { "" };
-
-        let cookie =
-            format!("{name}={value}; Path=/; Max-Age={max_age_s}; HttpOnly; SameSite=Strict{secure}");
-        (header::SET_COOKIE, cookie)
-    }
-
     /// Stores a session, and returns the header that sets its cookie.
     async fn sign_in(&self, headers: &HeaderMap, session: Session) -> Result<(HeaderName, String), ApiError> {
         let max_age_s = session.remaining_s();
         let secret = self.sessions.create(session).await.map_err(store_error)?;
-        Ok(self.set_cookie(headers, &self.sessions.cookie_name(), &secret, max_age_s))
+        Ok(set_cookie(headers, &self.sessions.cookie_name(), &secret, max_age_s))
     }
 
     fn oidc_config(&self) -> Result<OidcSignInConfig, ApiError> {
@@ -107,7 +89,7 @@ async fn end_session(State(api): State<SignInApi>, headers: HeaderMap) -> Respon
     };
 
     // The browser deletes the cookie even if the metadata group is unavailable.
-    let cookie = api.set_cookie(&headers, &name, "", 0);
+    let cookie = set_cookie(&headers, &name, "", 0);
     ([cookie], result.map(|()| StatusCode::NO_CONTENT)).into_response()
 }
 
@@ -121,7 +103,7 @@ async fn start_oidc(
     let (redirect, pending) = flow.start();
 
     let name = format!("{PENDING_COOKIE_PREFIX}{}", redirect.state);
-    let cookie = api.set_cookie(&headers, &name, &pending.to_cookie(), PENDING_LIFETIME_S);
+    let cookie = set_cookie(&headers, &name, &pending.to_cookie(), PENDING_LIFETIME_S);
     Ok(([cookie], Envelope::new(redirect, Vec::from_iter(warning))).into_response())
 }
 
@@ -142,16 +124,9 @@ async fn finish_oidc(
     let response = flow.finish(callback.code, pending).await?;
     let session = api.authenticator.verify_oidc_sign_in(&response).await;
     let session = session.map_err(|error| ApiError::new(StatusCode::FORBIDDEN, error.to_string()))?;
-    if let SessionCredential::Oidc(user) = &session.credential {
-        audit_detail("user", user.name.as_deref().unwrap_or_default());
-    }
 
-    let cookies = [api.sign_in(&headers, session).await?, api.set_cookie(&headers, &name, "", 0)];
+    let cookies = [api.sign_in(&headers, session).await?, set_cookie(&headers, &name, "", 0)];
     Ok((StatusCode::NO_CONTENT, AppendHeaders(cookies)).into_response())
-}
-
-fn find_cookie<'a>(headers: &'a HeaderMap, wanted: &str) -> Option<&'a str> {
-    cookies(headers).find_map(|(name, value)| (name == wanted).then_some(value))
 }
 
 fn store_error(error: tricord_wire::Error) -> ApiError {

@@ -28,23 +28,23 @@ use crate::refresh::{RefreshCoalescer, RefreshFuture};
 use crate::rejection::{AuthRejection, RejectionMetrics};
 use crate::route::{Route, RouteAccess, RouteLookup, required_access};
 use crate::rules::WebRules;
-use crate::session::{self, SESSION_LIFETIME, Session, SessionCredential, SessionTable};
+use crate::session::{self, SESSION_LIFETIME, Session, SessionCredential, SessionSource, SessionTable};
 use crate::tls::{PeerRoles, ServerTls};
 use crate::users::AuthResult;
 
 /// The user name under which protocols other than HTTP send a token as the password.
 const TOKEN_USER: &str = "token";
 
-/// Fetches the latest tokens or sessions and passes them to the [`Authenticator`]. Returns whether it succeeded.
-pub type RefreshFn = Box<dyn Fn() -> RefreshFuture<bool> + Send + Sync>;
+/// Fetches the latest tokens and passes them to [`Authenticator::set_tokens`]. Returns whether it succeeded.
+pub type RefreshTokensFn = Box<dyn Fn() -> RefreshFuture<bool> + Send + Sync>;
 
 /// The remote sources that are consulted before an unknown credential is rejected.
 #[derive(Default)]
 struct CredentialSources {
     fetch_keys: OnceLock<FetchKeysFn>,
-    refresh_tokens: OnceLock<RefreshFn>,
+    refresh_tokens: OnceLock<RefreshTokensFn>,
     token_refresher: RefreshCoalescer,
-    refresh_sessions: OnceLock<RefreshFn>,
+    sessions: OnceLock<Arc<dyn SessionSource>>,
     session_refresher: RefreshCoalescer,
 }
 
@@ -226,7 +226,7 @@ impl Authenticator {
 
     /// Sets the callbacks that refresh tokens before an unknown token is rejected and that fetch OIDC keys.
     /// Only the first call has an effect.
-    pub fn set_credential_sources(&self, refresh_tokens: RefreshFn, fetch_keys: FetchKeysFn) {
+    pub fn set_credential_sources(&self, refresh_tokens: RefreshTokensFn, fetch_keys: FetchKeysFn) {
         let _ = (self.sources.refresh_tokens.set(refresh_tokens), self.sources.fetch_keys.set(fetch_keys));
     }
 
@@ -384,10 +384,11 @@ impl Authenticator {
             return config.authorize_user(None, request);
         }
 
-        let secrets = session::session_secrets(&request);
-        if !secrets.is_empty() {
+        if let Some(source) = self.sources.sessions.get()
+            && let Some(secret) = session::session_secret(&request, || source.cookie_name())
+        {
             // This future and the next two are boxed, because otherwise every request would copy their state.
-            return Box::pin(self.authorize_session(config, &secrets, request)).await;
+            return Box::pin(self.authorize_session(config, &secret, request)).await;
         }
 
         let authorization = request.headers().get(header::AUTHORIZATION).cloned();

@@ -12,6 +12,7 @@ mod authenticator;
 mod browser;
 mod browser_token;
 mod config;
+mod cookie;
 mod credentials;
 mod error;
 mod identity;
@@ -28,9 +29,10 @@ mod users;
 
 pub use access::AccessPolicy;
 pub use audit::audit_detail;
-pub use authenticator::{Authenticator, RefreshFn};
+pub use authenticator::{Authenticator, RefreshTokensFn};
 pub use browser::BrowserPolicy;
 pub use config::WebConfig;
+pub use cookie::{find_cookie, set_cookie};
 pub use credentials::CredentialLastUse;
 pub use error::WebConfigError;
 pub use identity::{ClientIdentity, ClientName};
@@ -38,7 +40,5 @@ pub use login::{Login, LoginError};
 pub use oidc::{FetchKeysFn, KeySource, OidcSignInConfig, OidcSignInResponse, OidcUser};
 pub use route::{Route, RouteAccess, RouteLookup, RouteOption};
 pub use rules::WebRules;
-pub use session::{
-    SESSION_COOKIE_PREFIX, Session, SessionCredential, SessionTable, cookies, generate_secret, hash_secret,
-};
+pub use session::{Session, SessionCredential, SessionSource, SessionTable, generate_secret, hash_secret};
 pub use tls::{PeerRoles, PeerStream, PeerTls, ServerTls, crypto_provider};

@@ -182,7 +182,7 @@ impl OidcValidator {
         let user = self.user_from_claims(&claims);
         self.authorize_user(&user, request)?;
 
-        if needs_identity(request) {
+        if needs_identity(request) && !user.claims.is_empty() {
             let mut session = Session::new(SessionCredential::Oidc(user), SESSION_LIFETIME);
             session.expires_s = session.expires_s.min(claims["exp"].as_f64().unwrap_or_default() as i64);
             request.extensions_mut().insert(session);

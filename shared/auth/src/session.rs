@@ -5,9 +5,10 @@
 //! takes effect on the next request. Only the hash of the secret is stored.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderValue, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
@@ -16,10 +17,10 @@ use tricord_model::HumanDuration;
 use tricord_runtime::now_ms;
 
 use crate::browser::{self, UI_HEADER};
+use crate::cookie::find_cookie;
 use crate::oidc::OidcUser;
+use crate::refresh::RefreshFuture;
 
-/// The start of the cookie's name. Browsers share cookies between the ports of a host, so each cluster adds a suffix.
-pub const SESSION_COOKIE_PREFIX: &str = "tricord_session_";
 /// The `Authorization` scheme with which a process passes a session on to a peer.
 const SESSION_SCHEME: &str = "Session ";
 /// The lifetime of a session for a password or an API token.
@@ -60,6 +61,16 @@ pub enum SessionCredential {
 /// The sessions by the hashes of their secrets.
 pub type SessionTable = HashMap<String, Session>;
 
+/// The store that has the sessions of all processes.
+pub trait SessionSource: Send + Sync {
+    /// Returns the name of the session cookie.
+    fn cookie_name(&self) -> String;
+
+    /// Fetches the latest sessions and passes them to [`crate::Authenticator::set_sessions`]. Returns whether it
+    /// succeeded.
+    fn refresh(self: Arc<Self>) -> RefreshFuture<bool>;
+}
+
 impl Session {
     pub(crate) fn new(credential: SessionCredential, lifetime: HumanDuration) -> Self {
         Self { credential, expires_s: now_ms().saturating_add_unsigned(lifetime.as_millis()) / 1000 }
@@ -84,30 +95,18 @@ pub fn hash_secret(secret: &str) -> String {
     hex::encode(Sha256::digest(secret))
 }
 
-/// Returns the names and values of a request's cookies.
-pub fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
-    // Other applications on the same host may have set cookies that are not ASCII.
-    let pairs =
-        headers.get_all(header::COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    pairs.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='))
-}
-
-/// Returns the session secrets in a request.
+/// Returns the session secret in a request.
 ///
-/// Cookies count only if the web UI sent the request from the server's own origin. This prevents cross-site request
-/// forgery (CSRF), also from the other ports and subdomains that `SameSite` treats as the same site.
-pub(crate) fn session_secrets(request: &Request) -> Vec<String> {
+/// The cookie counts only if the web UI sent the request from the server's own origin. This prevents cross-site
+/// request forgery (CSRF), also from the other ports and subdomains that `SameSite` treats as the same site.
+pub(crate) fn session_secret(request: &Request, cookie_name: impl FnOnce() -> String) -> Option<String> {
     let headers = request.headers();
-    if let Some(authorization) = headers.get(header::AUTHORIZATION) {
-        let secret = authorization.to_str().ok().and_then(|text| text.strip_prefix(SESSION_SCHEME));
-        return secret.map(str::to_owned).into_iter().collect();
-    }
-    if !headers.contains_key(UI_HEADER) || browser::is_cross_origin(request) {
-        return Vec::new();
-    }
-
-    let session_cookies = cookies(headers).filter(|(name, _)| name.starts_with(SESSION_COOKIE_PREFIX));
-    session_cookies.map(|(_, secret)| secret.to_owned()).collect()
+    let secret = match headers.get(header::AUTHORIZATION) {
+        Some(authorization) => authorization.to_str().ok()?.strip_prefix(SESSION_SCHEME),
+        None if !headers.contains_key(UI_HEADER) || browser::is_cross_origin(request) => None,
+        None => find_cookie(headers, &cookie_name()),
+    };
+    secret.map(str::to_owned)
 }
 
 /// Copies a session's secret into the `Authorization` header, which handlers forward to peers.

@@ -1,5 +1,7 @@
 //! The OAuth 2.0 authorization code flow with PKCE. The authenticator validates the resulting ID token.
 
+use std::time::{Duration, Instant};
+
 use axum::http::StatusCode;
 use oauth2::basic::{
     BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
@@ -9,6 +11,8 @@ use oauth2::{
     ExtraTokenFields, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RequestTokenError, Scope,
     StandardRevocableToken, StandardTokenResponse, TokenResponse, TokenUrl,
 };
+use parking_lot::Mutex;
+use reqwest::redirect::Policy;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -18,8 +22,9 @@ use tricord_auth::{KeySource, OidcSignInConfig, OidcSignInResponse, generate_sec
 
 use crate::server::identity_provider::{ProviderClient, ProviderError};
 
-/// Limits the concurrent requests to the provider, because anyone can start a sign-in.
-static FLOW_PERMITS: Semaphore = Semaphore::const_new(32);
+/// The age after which the provider's endpoints are discovered again.
+const DISCOVERY_TTL: Duration = Duration::from_secs(300);
+const MAX_CONCURRENT_REQUESTS: usize = 64;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct IdTokenField {
@@ -42,13 +47,45 @@ type OauthClient<Endpoint = EndpointSet> = oauth2::Client<
 >;
 
 /// The fields of the discovery document that a sign-in needs.
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 struct ProviderEndpoints {
     authorization_endpoint: AuthUrl,
     token_endpoint: TokenUrl,
     userinfo_endpoint: Option<String>,
     #[serde(default)]
     token_endpoint_auth_methods_supported: Vec<String>,
+}
+
+/// A provider's endpoints, and a client for them.
+#[derive(Clone)]
+struct Provider {
+    issuer: String,
+    discovered_at: Instant,
+    http: ProviderClient,
+    endpoints: ProviderEndpoints,
+}
+
+impl Provider {
+    /// Returns the cached provider, or discovers it. Anyone can start a sign-in, so that must not cause requests.
+    async fn get(issuer: &str) -> Result<Self, ApiError> {
+        static CACHE: Mutex<Option<Provider>> = Mutex::new(None);
+
+        let is_valid =
+            |cached: &Self| cached.issuer == issuer && cached.discovered_at.elapsed() < DISCOVERY_TTL;
+        if let Some(cached) = CACHE.lock().clone().filter(is_valid) {
+            return Ok(cached);
+        }
+
+        // A redirect would send the authorization code and the client's secret to another host.
+        let _permit = acquire_permit()?;
+        let http = ProviderClient::new(Policy::none()).map_err(provider_error)?;
+        let endpoints: ProviderEndpoints = http.discover(issuer).await.map_err(provider_error)?;
+        KeySource::check_url(&endpoints.authorization_endpoint).map_err(provider_error)?;
+
+        let provider = Self { issuer: issuer.to_owned(), discovered_at: Instant::now(), http, endpoints };
+        *CACHE.lock() = Some(provider.clone());
+        Ok(provider)
+    }
 }
 
 /// The secrets of a sign-in that waits for the provider's response.
@@ -74,7 +111,6 @@ pub(super) struct OidcFlow {
     oauth: OauthClient,
     scopes: Vec<String>,
     userinfo_url: Option<String>,
-    _permit: SemaphorePermit<'static>,
 }
 
 impl OidcFlow {
@@ -84,13 +120,7 @@ impl OidcFlow {
         let redirect_url = RedirectUrl::new(redirect_uri)
             .map_err(|error| ApiError::bad_request(format!("invalid redirect_uri: {error}")))?;
 
-        let too_many =
-            |_| ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too many concurrent sign-ins; retry later");
-        let permit = FLOW_PERMITS.try_acquire().map_err(too_many)?;
-
-        let http = ProviderClient::new().map_err(provider_error)?;
-        let endpoints: ProviderEndpoints = http.discover(&config.issuer).await.map_err(provider_error)?;
-        KeySource::check_url(&endpoints.authorization_endpoint).map_err(provider_error)?;
+        let Provider { http, endpoints, .. } = Provider::get(&config.issuer).await?;
 
         let methods = &endpoints.token_endpoint_auth_methods_supported;
         let accepts_basic_auth =
@@ -104,13 +134,7 @@ impl OidcFlow {
             oauth = oauth.set_client_secret(ClientSecret::new(secret));
         }
 
-        Ok(Self {
-            http,
-            oauth,
-            scopes: config.scopes,
-            userinfo_url: endpoints.userinfo_endpoint,
-            _permit: permit,
-        })
+        Ok(Self { http, oauth, scopes: config.scopes, userinfo_url: endpoints.userinfo_endpoint })
     }
 
     /// Returns the provider's sign-in page, and the secrets that [`Self::finish`] needs.
@@ -134,6 +158,7 @@ impl OidcFlow {
         code: String,
         pending: PendingSignIn,
     ) -> Result<OidcSignInResponse, ApiError> {
+        let _permit = acquire_permit()?;
         let exchange =
             self.oauth.exchange_code(AuthorizationCode::new(code)).set_pkce_verifier(pending.verifier);
         let http = self.http.clone();
@@ -164,6 +189,15 @@ impl OidcFlow {
             None => Ok(Value::Null),
         }
     }
+}
+
+/// Limits the concurrent requests to the provider.
+fn acquire_permit() -> Result<SemaphorePermit<'static>, ApiError> {
+    static PERMITS: Semaphore = Semaphore::const_new(MAX_CONCURRENT_REQUESTS);
+
+    let too_many =
+        |_| ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too many concurrent sign-ins; retry later");
+    PERMITS.try_acquire().map_err(too_many)
 }
 
 fn provider_error(error: impl std::fmt::Display) -> ApiError {

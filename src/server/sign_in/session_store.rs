@@ -4,12 +4,11 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
-use tricord_auth::{
-    Authenticator, SESSION_COOKIE_PREFIX, Session, SessionTable, generate_secret, hash_secret,
-};
+use tricord_auth::{Authenticator, Session, SessionSource, SessionTable, generate_secret, hash_secret};
 use tricord_metadata_client::namespaces::{Namespace, SESSIONS};
 use tricord_metadata_client::{ClusterHandle, ObjectCollection, Precondition, StoredObject};
 use tricord_model::Tenant;
@@ -40,6 +39,17 @@ pub(crate) struct SessionStore {
     records: Mutex<ObjectCollection<SessionRecord>>,
 }
 
+impl SessionSource for SessionStore {
+    /// Browsers share cookies between the ports of a host, so each cluster has its own name.
+    fn cookie_name(&self) -> String {
+        format!("tricord_session_{:.8}", hash_secret(&self.cluster.map().cluster_id))
+    }
+
+    fn refresh(self: Arc<Self>) -> BoxFuture<'static, bool> {
+        Box::pin(async move { with_timeout(self.fetch_changes()).await.is_ok() })
+    }
+}
+
 impl SessionStore {
     /// Keeps the sessions of the client ports up to date until shutdown.
     pub(crate) fn start(process: &mut ProcessContext, cluster: &ClusterHandle) -> Arc<Self> {
@@ -49,11 +59,7 @@ impl SessionStore {
             records: Mutex::new(ObjectCollection::new(cluster.clone(), &Tenant::default())),
         });
 
-        let shared = Arc::clone(&store);
-        process.client_auth.set_session_source(Box::new(move || {
-            let store = Arc::clone(&shared);
-            Box::pin(async move { with_timeout(store.refresh()).await.is_ok() })
-        }));
+        process.client_auth.set_session_source(store.clone());
 
         let watcher = Arc::clone(&store);
         let shutdown = process.frontend_shutdown.clone();
@@ -65,11 +71,6 @@ impl SessionStore {
             Ok(())
         });
         store
-    }
-
-    pub(super) fn cookie_name(&self) -> String {
-        let suffix = hash_secret(&self.cluster.map().cluster_id);
-        format!("{SESSION_COOKIE_PREFIX}{suffix:.8}")
     }
 
     /// Durably stores a session, and returns its secret.
@@ -95,7 +96,7 @@ impl SessionStore {
     /// Ends a session. Other processes reject it within about a second.
     pub(super) async fn delete(&self, secret: &str) -> Result<(), Error> {
         // Anyone can send this request, so an unknown secret must not cause a write.
-        if self.authenticator.find_session(&[secret.to_owned()]).await.is_none() {
+        if self.authenticator.find_session(secret).await.is_none() {
             return Ok(());
         }
 
@@ -113,7 +114,7 @@ impl SessionStore {
         let mut changes = self.cluster.subscribe_store();
         loop {
             let is_enabled = self.authenticator.has_basic_auth() || self.authenticator.has_access_policy();
-            if is_enabled && let Err(error) = self.refresh().await {
+            if is_enabled && let Err(error) = self.fetch_changes().await {
                 tracing::debug!(%error, "cannot read the sessions; will retry");
                 sleep(RETRY_INTERVAL).await;
             } else if changes.changed().await.is_err() {
@@ -122,7 +123,7 @@ impl SessionStore {
         }
     }
 
-    async fn refresh(&self) -> Result<(), Error> {
+    async fn fetch_changes(&self) -> Result<(), Error> {
         self.refresh_locked(&mut *self.records.lock().await).await
     }
 

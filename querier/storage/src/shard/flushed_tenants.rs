@@ -55,8 +55,10 @@ impl FlushedTenants {
             cache.scanned.insert(*generation);
         }
 
-        if cache.scanned.len() == live.len() {
+        // A delete may have removed only a tenant's newest data, so the older generations are read again.
+        if cache.scanned.len() == live.len() && cache.newest.values().any(|id| !live.contains_key(id)) {
             cache.newest.retain(|_, generation| live.contains_key(generation));
+            cache.scanned.clear();
         }
         *handle.flushed_tenants.lock() = cache;
     }

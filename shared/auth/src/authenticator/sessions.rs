@@ -5,17 +5,16 @@ use std::sync::Arc;
 use axum::extract::Request;
 use tokio::time::Instant;
 
-use super::{ActiveConfig, Authenticator, RefreshFn};
+use super::{ActiveConfig, Authenticator};
 use crate::login::LoginError;
 use crate::oidc::{OidcSignInConfig, OidcSignInResponse};
 use crate::rejection::AuthRejection;
-use crate::session::{self, Session, SessionCredential, SessionTable, hash_secret};
+use crate::session::{self, Session, SessionCredential, SessionSource, SessionTable, hash_secret};
 
 impl Authenticator {
-    /// Sets the callback that refreshes the sessions before an unknown session is rejected. Only the first call has
-    /// an effect.
-    pub fn set_session_source(&self, refresh: RefreshFn) {
-        let _ = self.sources.refresh_sessions.set(refresh);
+    /// Enables sessions. Only the first call has an effect.
+    pub fn set_session_source(&self, source: Arc<dyn SessionSource>) {
+        let _ = self.sources.sessions.set(source);
     }
 
     /// Replaces the sessions with the result of `load`, unless they already have this revision.
@@ -28,25 +27,22 @@ impl Authenticator {
         }
     }
 
-    /// Returns the first secret that has a valid session, with that session. Refreshes the sessions first if none is
-    /// known, because another process may have just created it.
-    pub async fn find_session<'a>(&self, secrets: &'a [String]) -> Option<(&'a str, Session)> {
-        let lookup = || {
-            let sessions = Arc::clone(&self.active.read().sessions);
-            secrets.iter().find_map(|secret| {
-                let session =
-                    sessions.get(&hash_secret(secret)).filter(|session| session.remaining_s() > 0)?;
-                Some((secret.as_str(), session.clone()))
-            })
-        };
+    /// Returns the valid session with this secret. Refreshes the sessions first if it is unknown, because another
+    /// process may have just created it.
+    pub async fn find_session(&self, secret: &str) -> Option<Session> {
+        let hash = hash_secret(secret);
+        let lookup =
+            || self.active.read().sessions.get(&hash).filter(|session| session.remaining_s() > 0).cloned();
         if let Some(found) = lookup() {
             return Some(found);
         }
 
         // A failed refresh leads to the sign-in form, where passwords and tokens work without the metadata group.
-        let refresh = self.sources.refresh_sessions.get()?;
+        let source = Arc::clone(self.sources.sessions.get()?);
         let refresher = &self.sources.session_refresher;
-        refresher.ensure_fresh(Instant::now(), || lookup().is_some(), async || refresh().await).await;
+        refresher
+            .ensure_fresh(Instant::now(), || lookup().is_some(), async move || source.refresh().await)
+            .await;
         lookup()
     }
 
@@ -82,10 +78,10 @@ impl Authenticator {
     pub(super) async fn authorize_session(
         &self,
         config: &ActiveConfig,
-        secrets: &[String],
+        secret: &str,
         mut request: Request,
     ) -> Result<Request, AuthRejection> {
-        let (secret, session) = self.find_session(secrets).await.ok_or(AuthRejection::Unauthenticated)?;
+        let session = self.find_session(secret).await.ok_or(AuthRejection::Unauthenticated)?;
         session::set_authorization(&mut request, secret);
         request.extensions_mut().insert(session.credential.clone());
 

@@ -7,6 +7,7 @@ use serde_json::Value;
 use tricord_model::HumanDuration;
 
 use super::{FetchKeysFn, OidcValidator};
+use crate::audit;
 use crate::error::{WebConfigError, invalid_config};
 use crate::rejection::AuthRejection;
 use crate::session::{Session, SessionCredential};
@@ -114,8 +115,10 @@ impl OidcValidator {
             }
         }
 
-        // A public provider has any number of users, whose sessions would otherwise fill the store.
         let user = self.user_from_claims(&claims);
+        audit::record_client(user.name.as_deref().unwrap_or_default());
+
+        // A public provider has any number of users, whose sessions would otherwise fill the store.
         if user.claims.is_empty() {
             return Err(AuthRejection::Forbidden(format!(
                 "no OIDC grant matches the claims of {}; an administrator must add one to the access file",

@@ -77,7 +77,7 @@ export async function sendRequest(request: ApiRequest, options: RequestOptions):
   const headers = {
     // The server accepts the session cookie only with this header. It also keeps a 401 response from opening the
     // browser's password dialog.
-    "X-Tricord-UI": "1",
+    "X-Tricord-UI": location.protocol.slice(0, -1),
     Accept: "application/json",
     ...(request.json && { "Content-Type": "application/json" }),
     ...(request.isCreateOnly && { "If-None-Match": "*" }),

@@ -2,7 +2,7 @@
 
 import { createPersistentStore, createStore } from "../lib/store";
 import { openHref } from "../state/url";
-import { ApiError, fetchApi, sendRequest } from "./client";
+import { fetchApi, sendRequest } from "./client";
 import { authorization, isSignInRequired, requireSignIn } from "./credentials";
 import type { OidcRedirect } from "./generated";
 
@@ -31,16 +31,11 @@ export async function signIn(credentials: string): Promise<void> {
 }
 
 export async function signOut(): Promise<void> {
-  try {
-    await sendRequest({ path: SESSION_PATH, method: "DELETE" }, {});
-  } catch (error) {
-    // Any response of the server deletes the cookie.
-    if (!(error instanceof ApiError && error.status === 503)) {
-      signInFailure.set(
-        "Signing out failed, so your session may still be active. Reload the page and try again.",
-      );
-    }
-  }
+  await sendRequest({ path: SESSION_PATH, method: "DELETE" }, {}).catch(() =>
+    signInFailure.set(
+      "Signing out failed, so your session may still be active. Reload the page and try again.",
+    ),
+  );
   requireSignIn();
 }
 
