@@ -208,6 +208,10 @@ fn run_blocking(cli: Cli, overrides: &CliOverrides) -> Result<ExitCode> {
 
 async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitCode> {
     match command {
+        CliCommand::Check(arguments) if arguments.is_config_file() => {
+            init_command_logging()?;
+            check::check_config_file(&arguments)?;
+        }
         CliCommand::Check(arguments) => return Ok(check::run(&arguments).await),
         CliCommand::CheckLogRules(arguments) => check_log_rules::run(&arguments)?,
         CliCommand::CheckScrapeConfig(arguments) => {

@@ -7,7 +7,8 @@ use anyhow::{Result, ensure};
 use crate::BINARY;
 
 /// The command that checks each kind of file, and a valid file of two lines.
-const FILES: [(&[&str], &str); 6] = [
+const FILES: [(&[&str], &str); 7] = [
+    (&["check"], "route: {receiver: a}\nreceivers: [{name: a}]\n"),
     (&["config", "--config"], "zone: east\nshards: 4\n"),
     (&["check-web-config"], "http_server_config:\n  <<: {http2: false}\n"),
     (&["check-log-rules"], "rules:\n- {name: noise, <<: {action: drop}}\n"),
@@ -56,6 +57,25 @@ fn invalid_settings_are_reported_with_their_position() -> Result<()> {
         let output = run(&["config", "--config"], text.as_bytes())?;
         let error = String::from_utf8_lossy(&output.stderr);
         ensure!(!output.status.success() && error.contains("line 2 column 1"), "{text}: {error}");
+    }
+    Ok(())
+}
+
+#[test]
+fn check_recognizes_a_file_and_lists_all_of_its_problems() -> Result<()> {
+    let prometheus = "scrape_configs:\n- {job_name: a, azure_sd_configs: [{}]}\n- {job_name: b, port: 1}\n";
+    let alertmanager =
+        "route: {receiver: a}\nreceivers:\n- {name: a, sns_configs: [{}]}\n- {name: b, jira_configs: [{}]}\n";
+
+    for (text, expected) in
+        [(prometheus, ["http_sd_configs", "`port`"]), (alertmanager, ["sns_configs", "jira_configs"])]
+    {
+        let output = run(&["check"], text.as_bytes())?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        ensure!(
+            output.status.code() == Some(1) && expected.iter().all(|part| error.contains(part)),
+            "{error}"
+        );
     }
     Ok(())
 }

@@ -1,6 +1,8 @@
-//! `tricord check DIR`: checks backups, or the data directory of a stopped process, for corruption.
+//! `tricord check PATH`: checks backups, or the data directory of a stopped process, for corruption. A file is validated
+//! as a configuration of Prometheus or Alertmanager.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -8,12 +10,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use serde::de::IgnoredAny;
 use serde_json::json;
 use tricord_backup::{BackupFinding, CheckSummary, check_backups, is_backup};
 use tricord_querier::{CheckFinding, CheckProgress, CheckReport};
 use tricord_wire::ErrorKind;
 
-use crate::cli::{backup, stderr, table};
+use crate::cli::{backup, check_scrape_config, on_call, stderr, table};
+use crate::config::file;
 use crate::server::data_dir;
 
 /// Minimum interval between progress messages.
@@ -25,25 +29,48 @@ const EXIT_CHECK_FAILED: u8 = 2;
 
 const HELP: &str = "\
 The check is read-only. Exit codes: 0 if no corruption is found, 1 if data is corrupt or a backup is missing shards, \
-2 if the directory cannot be checked.
+2 if the directory cannot be checked. For a prometheus.yml or alertmanager.yml, the command lists all invalid and \
+unsupported parts, and exits with 1 if there are any.
 
 Examples:
+  tricord check /etc/prometheus/prometheus.yml
   tricord check ./tricord-data
   tricord check --json /srv/tricord
   tricord check s3://bucket/tricord         (all backups in this location)";
 
-/// Checks the data directory of a stopped process, or backups, for corruption
+/// Checks a prometheus.yml or alertmanager.yml, the data directory of a stopped process, or backups
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct CheckArguments {
-    /// Data directory (--data-dir) or backup location: a directory, s3://…, gs://… or az://…
+    /// Configuration file, data directory (--data-dir) or backup location: a directory, s3://…, gs://… or az://…
+    #[arg(value_name = "PATH")]
     dir: PathBuf,
     /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
-/// Runs the command. The exit code is 0 if the data is intact, 1 if it is corrupt, and 2 if the check could
+impl CheckArguments {
+    /// Returns whether the path is a configuration file instead of stored data.
+    pub(crate) fn is_config_file(&self) -> bool {
+        self.dir.is_file() && !self.json
+    }
+}
+
+/// Validates a file as Alertmanager's if it has routes or receivers, and otherwise as Prometheus'.
+pub(crate) fn check_config_file(arguments: &CheckArguments) -> Result<()> {
+    let path = &arguments.dir;
+    let text = file::read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let sections: BTreeMap<String, IgnoredAny> = tricord_yaml::from_str(&text).unwrap_or_default();
+
+    if sections.contains_key("route") || sections.contains_key("receivers") {
+        on_call::check_config::check_files(path, None)
+    } else {
+        check_scrape_config::check_file(path)
+    }
+}
+
+/// Checks stored data. The exit code is 0 if the data is intact, 1 if it is corrupt, and 2 if the check could
 /// not run.
 pub(crate) async fn run(arguments: &CheckArguments) -> ExitCode {
     let dir = &arguments.dir;

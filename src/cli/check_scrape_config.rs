@@ -1,6 +1,6 @@
 //! `tricord check-scrape-config FILE`: validates a `prometheus.yml` and the files that it lists.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::Args;
@@ -17,7 +17,10 @@ pub(crate) struct CheckScrapeConfigArguments {
 
 /// Runs the command. Ignored keys and missing files are logged as warnings.
 pub(crate) fn run(arguments: &CheckScrapeConfigArguments) -> Result<()> {
-    let path = &arguments.file;
+    check_file(&arguments.file)
+}
+
+pub(super) fn check_file(path: &Path) -> Result<()> {
     let summary = check_prometheus_file(path)?;
     let jobs = table::format_count(summary.jobs as u64, "job");
     let groups = table::format_count(summary.rule_groups as u64, "rule group");

@@ -1,6 +1,6 @@
 //! `tricord on-call`: responds to pages, and manages schedules, silences and feedback.
 
-mod check_config;
+pub(super) mod check_config;
 mod history;
 mod overrides;
 mod pages;

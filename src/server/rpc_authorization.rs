@@ -23,7 +23,8 @@ const ALLOWED_ROLES: [(&str, &[&str]); 37] = [
     ("/tricord.metadata.v1.Metadata/LeaseScraper", &["ingester", "proxy"]),
     // Ingesters read the sessions of the web UI.
     ("/tricord.metadata.v1.Metadata/ReadRecords", &["ingester", "querier", "proxy", "admin"]),
-    ("/tricord.metadata.v1.Metadata/CommitRecords", &["proxy", "admin"]),
+    // Data nodes store the cutoff of `retention_size`.
+    ("/tricord.metadata.v1.Metadata/CommitRecords", &["querier", "proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/ListRecordTenants", &["querier", "admin"]),
     ("/tricord.metadata.v1.Metadata/ImportRecords", &["admin"]),
     ("/tricord.datanode.v1.DataNode/ReadMirror", &["admin"]),

@@ -35,7 +35,7 @@ with_http_client_fields! {
     #[derive(Debug, Default, Deserialize)]
     #[serde(default, deny_unknown_fields)]
     pub struct ConsulSdConfig {
-        #[serde(deserialize_with = "null::as_some_zero")]
+        #[serde(deserialize_with = "tricord_yaml::null_as_zero")]
         server: Option<String>,
         scheme: Option<String>,
         path_prefix: Option<String>,
@@ -53,9 +53,9 @@ with_http_client_fields! {
         node_meta: BTreeMap<String, String>,
         filter: Option<String>,
         health_filter: Option<String>,
-        #[serde(deserialize_with = "null::as_some_zero")]
+        #[serde(deserialize_with = "tricord_yaml::null_as_zero")]
         tag_separator: Option<String>,
-        #[serde(deserialize_with = "null::as_some_zero")]
+        #[serde(deserialize_with = "tricord_yaml::null_as_zero")]
         allow_stale: Option<bool>,
         refresh_interval: Option<HumanDuration>,
     }

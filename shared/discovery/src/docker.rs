@@ -30,11 +30,11 @@ with_http_client_fields! {
     #[serde(default, deny_unknown_fields)]
     pub struct DockerSdConfig {
         host: Option<String>,
-        #[serde(deserialize_with = "null::as_some_zero")]
+        #[serde(deserialize_with = "tricord_yaml::null_as_zero")]
         port: Option<u16>,
-        #[serde(deserialize_with = "null::as_some_zero")]
+        #[serde(deserialize_with = "tricord_yaml::null_as_zero")]
         host_networking_host: Option<String>,
-        #[serde(deserialize_with = "null::as_some_zero")]
+        #[serde(deserialize_with = "tricord_yaml::null_as_zero")]
         match_first_network: Option<bool>,
         filters: Vec<ApiFilter>,
         refresh_interval: Option<HumanDuration>,

@@ -45,7 +45,7 @@ with_http_client_fields! {
         profile: Option<String>,
         role_arn: Option<String>,
         external_id: Option<String>,
-        #[serde(deserialize_with = "null::as_some_zero")]
+        #[serde(deserialize_with = "tricord_yaml::null_as_zero")]
         port: Option<u16>,
         filters: Vec<ApiFilter>,
         refresh_interval: Option<HumanDuration>,

@@ -13,13 +13,6 @@ pub(crate) fn as_zero<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     Option::<T>::deserialize(input).map(Option::unwrap_or_default)
 }
 
-/// Like [`as_zero`], for a setting whose default is not zero. Only a missing key is `None`.
-pub(crate) fn as_some_zero<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
-    input: D,
-) -> Result<Option<T>, D::Error> {
-    as_zero(input).map(Some)
-}
-
 /// Returns `None` for an empty string, which Prometheus treats like a missing setting.
 pub(crate) fn non_empty(text: Option<String>) -> Option<String> {
     text.filter(|text| !text.is_empty())

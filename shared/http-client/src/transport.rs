@@ -105,7 +105,14 @@ impl TransportSettings {
             return Err("proxy_connect_header requires proxy_url or proxy_from_environment".to_owned());
         }
 
-        Ok(Self { tls, proxy, connect_headers, enable_http2: false, idle_timeout: DEFAULT_IDLE_TIMEOUT, unix_socket: None })
+        Ok(Self {
+            tls,
+            proxy,
+            connect_headers,
+            enable_http2: false,
+            idle_timeout: DEFAULT_IDLE_TIMEOUT,
+            unix_socket: None,
+        })
     }
 
     fn build_clients(&self, material: &TlsMaterial, use_system_roots: bool) -> Result<Clients, String> {

@@ -23,8 +23,11 @@ pub(super) struct CheckConfigArguments {
 
 /// Runs the command. Gaps in the schedules are logged as warnings.
 pub(super) fn run(arguments: &CheckConfigArguments) -> Result<()> {
-    let CheckConfigArguments { alertmanager_file, on_call_file } = arguments;
-    let config = load_tenant_config(alertmanager_file, on_call_file.as_deref())?;
+    check_files(&arguments.alertmanager_file, arguments.on_call_file.as_deref())
+}
+
+pub(crate) fn check_files(alertmanager_file: &Path, on_call_file: Option<&Path>) -> Result<()> {
+    let config = load_tenant_config(alertmanager_file, on_call_file)?;
     let (alertmanager, on_call) = (&config.alertmanager, &config.on_call);
     let counts =
         [(alertmanager.receivers.len(), "receiver"), (alertmanager.inhibit_rules.len(), "inhibit rule")];

@@ -155,7 +155,7 @@ async fn refreshes_reuse_the_assumed_role_and_the_zones() {
 #[tokio::test]
 async fn the_region_can_come_from_the_metadata_service() {
     // The binary installs the provider at startup.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = tricord_auth::crypto_provider().install_default();
     let (mut source, _) = start("port: 9100").await;
     source.api.region = RegionSource::InstanceMetadata(source.api.endpoint.clone().unwrap());
 
