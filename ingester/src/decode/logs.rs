@@ -31,7 +31,7 @@ pub(crate) fn parse_utc_offset(zone: &str) -> Option<i64> {
 }
 
 /// Labels from which a missing `service_name` is derived, in order of precedence.
-const SERVICE_NAME_FALLBACKS: [&str; 19] = [
+const SERVICE_NAME_FALLBACKS: [&str; 15] = [
     "service",
     "app",
     "application",
@@ -48,10 +48,6 @@ const SERVICE_NAME_FALLBACKS: [&str; 19] = [
     // Names used by Elasticsearch shippers.
     "kubernetes_labels_app",
     "kubernetes_container_name",
-    "PROGRAM",
-    "programname",
-    "appname",
-    "SYSLOG_IDENTIFIER",
 ];
 pub(crate) const SERVICE_NAME: &str = "service_name";
 /// The `service_name` of a stream that has none of the fallback labels.
@@ -176,6 +172,16 @@ impl<'a> LogStream<'a> {
         ensure_service_name(&mut labels);
         let level = level::level_from_fields(&labels);
         Ok(Self { labels, level })
+    }
+
+    /// Replaces an unknown service with the value of the first of `names` that is a label.
+    pub(crate) fn derive_service_name(&mut self, names: &[&str]) {
+        let find = |name: &&str| self.labels.iter().find(|(label, _)| label == name);
+        let Some(&(_, service)) = names.iter().find_map(find) else { return };
+
+        if let Some(label) = self.labels.iter_mut().find(|label| **label == (SERVICE_NAME, UNKNOWN_SERVICE)) {
+            label.1 = service;
+        }
     }
 }
 

@@ -130,6 +130,7 @@ impl<'a> DocumentDecoder<'a> {
             Ok(stream) => stream,
             Err(reason) => return Ok(Err(reason)),
         };
+        stream.derive_service_name(&["PROGRAM", "programname", "appname", "SYSLOG_IDENTIFIER"]);
         if stream.level.is_none() {
             stream.level = level_from_priority(pairs);
         }

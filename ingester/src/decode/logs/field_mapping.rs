@@ -10,8 +10,8 @@ use super::{LabelPairs, RecordFields, is_field_or_duplicate, truncate_for_messag
 
 /// The time fields of Vector, rsyslog (two) and syslog-ng.
 const SHIPPER_TIME_FIELDS: [&str; 4] = ["timestamp", "timereported", "timegenerated", "ISODATE"];
-/// A fallback time before September 2001 is more likely a duration, a counter or an unset clock.
-const MIN_FALLBACK_TIME_NS: i64 = 1_000_000_000_000_000_000;
+/// An older fallback time may be a business date, a duration or an unset clock, for which retention would reject the record.
+const MAX_FALLBACK_AGE_NS: i64 = 24 * 3_600 * 1_000_000_000;
 
 /// Assigns roles to the fields of a document, by their flattened names.
 #[derive(Clone, Debug)]
@@ -158,7 +158,7 @@ impl FieldMapping {
     }
 
     fn take_fallback_time(&self, fields: &mut LabelPairs<'_>, now_ns: i64) -> Option<i64> {
-        let plausible = MIN_FALLBACK_TIME_NS..=now_ns.saturating_add(MAX_FUTURE_NS);
+        let plausible = now_ns.saturating_sub(MAX_FALLBACK_AGE_NS)..=now_ns.saturating_add(MAX_FUTURE_NS);
         let (index, time_ns) = self.fallback_time.iter().find_map(|name| {
             let index = field_index(fields, name)?;
             let time_ns = parse_unambiguous_time(fields[index].1)?;
