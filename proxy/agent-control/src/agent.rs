@@ -57,6 +57,8 @@ impl AgentState {
         self.accepts_config = message.accepts_config.unwrap_or(self.accepts_config);
         self.is_disconnected = message.is_disconnecting;
         match &message.health {
+            // A supervisor reports bad health when it shuts down, and the downtime is no failure.
+            _ if message.is_disconnecting => self.unhealthy_since_ms = None,
             Some(Ok(())) => self.unhealthy_since_ms = None,
             Some(Err(error)) => {
                 if self.unhealthy_since_ms.is_none() {

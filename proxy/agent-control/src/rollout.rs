@@ -34,9 +34,10 @@ pub(crate) fn halt_reason(
     };
 
     let silent_count = targeted.iter().filter(|agent| is_silent(agent)).count();
-    let counts_silence = match targeted.as_slice() {
+    let connected: Vec<_> = targeted.iter().filter(|agent| !agent.state.is_disconnected).collect();
+    let counts_silence = match connected.as_slice() {
         [only] => only.state.config_status() != ConfigStatus::Applied,
-        _ => 2 * silent_count > targeted.len(),
+        _ => 2 * silent_count > connected.len(),
     };
 
     let mut failures = targeted.iter().filter_map(|agent| {
