@@ -130,7 +130,7 @@ impl TryFrom<RelabelConfig> for RelabelRule {
         let name = config.action.as_deref().unwrap_or("replace").to_ascii_lowercase();
         let action =
             RelabelAction::from_name(&name).ok_or_else(|| format!("unknown relabel action {name:?}"))?;
-        // An unused field may be empty, so that stored write relabeling rules with such a key stay valid.
+        // An empty value in an unused field has no effect.
         let is_overridden = |field: &Option<String>, default: &str| {
             field.as_ref().is_some_and(|text| !text.is_empty() && text != default)
         };

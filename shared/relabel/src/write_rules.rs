@@ -1,9 +1,10 @@
 //! A tenant's write relabeling rules. Unlike other relabeling rules, they come from API clients and their
 //! results are stored, so their cost is bounded and they must keep series well-formed.
 
+use serde::Deserialize;
 use tricord_model::{METRIC_NAME, with_regex_budget};
 
-use crate::{LabelSet, RelabelAction, RelabelRule};
+use crate::{LabelSet, RelabelAction, RelabelConfig, RelabelRule};
 
 const MAX_RULES: usize = 100;
 /// Maximum number of source labels of a rule, and of capture group references in one of its fields.
@@ -14,6 +15,36 @@ const MAX_FIELD_BYTES: usize = 1024;
 const MAX_LABEL_SET_BYTES: usize = 128 << 10;
 /// The labels that distinguish the series of one histogram or summary.
 const BOUND_LABELS: [&str; 2] = ["le", "quantile"];
+
+/// A write relabeling rule before validation. Unlike in a Prometheus file, a key without a value has its default, because
+/// stored rules must keep their meaning.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct WriteRuleConfig {
+    source_labels: Vec<String>,
+    separator: Option<String>,
+    regex: Option<String>,
+    modulus: u64,
+    target_label: String,
+    replacement: Option<String>,
+    action: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(try_from = "WriteRuleConfig")]
+struct WriteRule(RelabelRule);
+
+impl TryFrom<WriteRuleConfig> for WriteRule {
+    type Error = <RelabelRule as TryFrom<RelabelConfig>>::Error;
+
+    fn try_from(config: WriteRuleConfig) -> Result<Self, Self::Error> {
+        let WriteRuleConfig { source_labels, separator, regex, modulus, target_label, replacement, action } =
+            config;
+        RelabelConfig { source_labels, separator, regex, modulus, target_label, replacement, action }
+            .try_into()
+            .map(Self)
+    }
+}
 
 /// An invalid list of write relabeling rules.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -58,9 +89,11 @@ impl WriteRules {
                 "expected a YAML list of relabeling rules, but the text is empty".to_owned(),
             ));
         }
-        let rules = with_regex_budget(|| tricord_yaml::from_str::<Vec<RelabelRule>>(text))
+        let rules = with_regex_budget(|| tricord_yaml::from_str::<Vec<WriteRule>>(text))
             .map_err(|error| WriteRulesError(error.to_string()))?
             .map_err(|error| WriteRulesError(format!("invalid list of relabeling rules: {error}")))?;
+        let rules: Vec<RelabelRule> = rules.into_iter().map(|rule| rule.0).collect();
+
         if rules.len() > MAX_RULES {
             return Err(WriteRulesError(format!(
                 "there are {} rules, which exceeds the limit of {MAX_RULES}",
@@ -152,6 +185,14 @@ fn check_protected_labels(rule: &RelabelRule) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn key_without_a_value_keeps_its_default() {
+        let parse = |keys: &str| {
+            WriteRules::parse(&format!("[{{source_labels: [a], target_label: b{keys}}}]")).unwrap().0
+        };
+        assert!(parse(", regex: null, replacement: ~, separator: ~") == parse(""));
+    }
 
     #[test]
     fn rejects_rules_that_corrupt_series() {
