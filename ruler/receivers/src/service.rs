@@ -148,7 +148,7 @@ impl ServiceSender {
 
     pub(crate) fn rate_limiter(&self) -> Arc<RateLimiter> {
         let mut address: Vec<&InlineOrFile> = vec![self.settings.endpoint.url()];
-        address.extend(self.settings.credentials.values());
+        address.extend(self.settings.credentials.values().chain(&self.settings.bearer_token));
         RateLimiter::shared(self.service.name, &address, self.service.rate_windows)
     }
 

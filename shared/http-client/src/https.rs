@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tower::Service;
 
 use crate::response::{describe_causes, error_message};
-use crate::transport::{TransportSettings, USER_AGENT};
+use crate::transport::{CONNECT_TIMEOUT, TransportSettings, USER_AGENT};
 
 /// Idle time before the first TCP keepalive probe, and the time between probes. reqwest uses the same value.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
@@ -40,6 +40,7 @@ impl HttpsClient {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         tcp.set_keepalive(Some(KEEPALIVE_INTERVAL));
         tcp.set_keepalive_interval(Some(KEEPALIVE_INTERVAL));
 

@@ -21,6 +21,8 @@ use crate::tls::{TlsMaterial, TlsSettings};
 pub(crate) const USER_AGENT: &str = concat!("tricord/", env!("CARGO_PKG_VERSION"));
 /// Longer than common scrape intervals, so that scrapes reuse their connections.
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// Timeout for opening a connection. It lets a caller with a long timeout retry a request that was never sent.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ProxySettings {
@@ -128,6 +130,7 @@ impl TransportSettings {
         let mut builder = Client::builder()
             .tls_backend_preconfigured(tls)
             .user_agent(USER_AGENT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .pool_idle_timeout(self.idle_timeout)
             // `HttpClient` follows redirects. reqwest would forward configured headers to other hosts, and turn
             // a POST into a GET, which succeeds without delivering the body.

@@ -18,7 +18,7 @@ use tricord_http_client::{InlineOrFile, TlsSettings};
 use tricord_runtime::blocking;
 
 use super::config::{EmailConfig, own_or_global};
-use crate::endpoint::SLOW_SERVER_TIMEOUT;
+use crate::endpoint::{API_TIMEOUT, SLOW_SERVER_TIMEOUT};
 use crate::error::{DeliveryError, ReplyScrubber};
 use crate::global::{ConfigScope, validate_timeout};
 
@@ -90,7 +90,9 @@ impl SmtpClient {
         mut scrubber: ReplyScrubber,
     ) -> Result<(), DeliveryError> {
         let attempt = async {
-            let mut connection = self.connect(&mut scrubber).await?;
+            // Nothing has been submitted yet, so an early retry cannot repeat the message.
+            let connecting = tokio::time::timeout(API_TIMEOUT, self.connect(&mut scrubber)).await;
+            let mut connection = connecting.unwrap_or_else(|_| Err(DeliveryError::timeout(API_TIMEOUT)))?;
             let result = submit(&mut connection, message, &scrubber).await;
             Ok((connection, result))
         };

@@ -108,6 +108,8 @@ pub(crate) struct ServiceConfig {
 pub(super) struct ServiceSettings {
     pub(super) endpoint: WebhookEndpoint,
     pub(super) credentials: BTreeMap<&'static str, InlineOrFile>,
+    /// The token in `http_config`, which identifies the account of some services.
+    pub(super) bearer_token: Option<InlineOrFile>,
     /// An object with the other settings.
     pub(super) values: Value,
 }
@@ -134,7 +136,11 @@ impl ServiceConfig {
                 credentials.insert(name, self.credential(name, global, scope)?);
             }
         }
-        Ok(ServiceSettings { endpoint, credentials, values })
+
+        let authorization = scope.http_config(self.http_config.clone()).authorization.unwrap_or_default();
+        let bearer_token =
+            scope.secret("credentials", &authorization.credentials, &authorization.credentials_file)?;
+        Ok(ServiceSettings { endpoint, credentials, bearer_token, values })
     }
 
     fn endpoint(&self, scope: &ConfigScope<'_>) -> Result<WebhookEndpoint, String> {

@@ -50,6 +50,11 @@ fn build_requests(message: &mut MessageBuilder<'_>) -> Vec<ServiceRequest> {
         field.entry("short").or_insert(Value::Bool(message.is_enabled("short_fields")));
     }
 
+    let mut actions = message.nested("actions", Escaping::None);
+    for action in actions.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
+        action.insert("type".to_owned(), "button".into());
+    }
+
     let mut body = without_empty_fields(json!({
         "channel": message.short("channel"),
         "emoji": message.short("emoji"),
@@ -62,7 +67,7 @@ fn build_requests(message: &mut MessageBuilder<'_>) -> Vec<ServiceRequest> {
         "image_url": message.url("image_url"),
         "thumb_url": message.url("thumb_url"),
         "fields": fields,
-        "actions": message.nested("actions", Escaping::None),
+        "actions": actions,
         "text": message.body("text", Markup::Markdown, TEXT_LIMIT),
     }));
     body["attachments"] = json!([attachment]);
