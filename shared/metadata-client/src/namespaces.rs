@@ -66,7 +66,8 @@ pub const RETENTION: Namespace = Namespace {
     max_tenant_bytes: 1 << 20,
     max_total_bytes: 4 << 20,
     quota_advice: "retry later",
-    backup_prefixes: None,
+    // The size cutoff applies only to the disks of the cluster that computed it.
+    backup_prefixes: Some(&["period"]),
 };
 
 /// Dashboards with their previous versions.
