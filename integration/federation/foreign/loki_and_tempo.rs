@@ -156,10 +156,14 @@ async fn a_tempo_member_gives_the_results_of_a_tricord_member() -> Result<()> {
     }
     servers.check_rejected(QUERY_RANGE, &[("q", "{} | avg_over_time(duration)")], "avg_over_time").await?;
 
-    // This range reaches into Tempo's end cutoff.
+    // Only Tempo 3 omits the newest spans, and this member reports another version.
     let [start, end] = [servers.base_s, servers.base_s + 3600].map(|time_s| time_s.to_string());
     let params = [("q", "{} | rate()"), ("start", start.as_str()), ("end", end.as_str()), ("step", "60")];
     let recent = servers.foreign.client().get(QUERY_RANGE, &params).await?;
-    ensure!(recent.headers.contains_key("x-tricord-missing-clusters"), "{}", recent.text());
+    ensure!(
+        recent.status == 200 && !recent.headers.contains_key("x-tricord-missing-clusters"),
+        "{}",
+        recent.text()
+    );
     Ok(())
 }

@@ -10,6 +10,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use reqwest::Url;
 use tricord_foreign_backends::{BackendKind, BackendOptions};
 use tricord_http_client::HttpClient;
+use tricord_model::HumanDuration;
 use tricord_proxy_engine::ClusterName;
 use tricord_proxy_engine::federation::{
     MemberClient, MemberError, MemberKind, MemberRequest, MemberResponse,
@@ -34,7 +35,7 @@ pub(crate) struct RemoteSettings {
     pub(crate) http: HttpClient,
     pub(crate) timeout: Duration,
     pub(crate) pushdown: bool,
-    pub(crate) query_end_cutoff: Duration,
+    pub(crate) query_end_cutoff: Option<HumanDuration>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]

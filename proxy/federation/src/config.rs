@@ -18,8 +18,6 @@ use crate::client::{RemoteMember, RemoteSettings};
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of addresses of one member.
 const MAX_URLS: usize = 16;
-/// The default of the setting with this name in Tempo 3.
-const DEFAULT_QUERY_END_CUTOFF: Duration = Duration::from_secs(30);
 
 /// An invalid federation file. The message contains no credentials.
 #[derive(Debug, thiserror::Error)]
@@ -144,7 +142,7 @@ impl MemberEntry {
         let http = HttpClient::new(http.into_settings(dir)?);
         http.check_files(urls.iter().any(|url| url.scheme() == "https"))?;
         let pushdown = self.pushdown.unwrap_or(true);
-        let query_end_cutoff = self.query_end_cutoff.map_or(DEFAULT_QUERY_END_CUTOFF, Duration::from);
+        let query_end_cutoff = self.query_end_cutoff;
         let remote = RemoteSettings { urls, http, timeout, pushdown, query_end_cutoff };
         Ok(MemberConfig { name, kind, tenants, remote: Some(remote) })
     }

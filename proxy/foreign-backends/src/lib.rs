@@ -20,9 +20,10 @@ mod tempo;
 mod tests;
 mod transport;
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tricord_fragment::{Fragment, FragmentBody, Partial};
+use tricord_model::HumanDuration;
 
 pub use error::Error;
 use session::BackendSession;
@@ -47,8 +48,9 @@ pub struct BackendOptions {
     /// Whether a Prometheus backend evaluates PromQL. If not, it only supplies raw samples. Loki and Tempo
     /// backends ignore this setting.
     pub pushdown: bool,
-    /// The most recent period, whose spans a Tempo backend omits from searches and metrics.
-    pub query_end_cutoff: Duration,
+    /// The most recent period, whose spans a Tempo backend omits from searches and metrics. `None` selects the
+    /// default of its version.
+    pub query_end_cutoff: Option<HumanDuration>,
 }
 
 /// A backend's result for one fragment.

@@ -8,8 +8,8 @@ mod tags;
 mod trace;
 
 use std::ops::Range;
-use std::time::Duration;
 
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tricord_fragment::trace::TraceqlValues;
 use tricord_fragment::{FragmentBody, Partial};
@@ -26,9 +26,17 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 pub(crate) async fn execute(
     session: &mut BackendSession<'_>,
     body: &FragmentBody,
-    query_end_cutoff: Duration,
+    query_end_cutoff: Option<HumanDuration>,
 ) -> Result<Option<Partial>, Error> {
-    let cutoff = EndCutoff(HumanDuration::from_millis(query_end_cutoff.as_millis() as u64));
+    let has_cutoff = matches!(
+        body,
+        FragmentBody::Traceql(_) | FragmentBody::TraceSearch(_) | FragmentBody::TraceqlSeries(_)
+    );
+    let cutoff = match query_end_cutoff {
+        None if has_cutoff => EndCutoff::detect(session).await?,
+        configured => EndCutoff(configured.unwrap_or_default()),
+    };
+
     let partial = match body {
         FragmentBody::TraceById(query) => trace::execute(session, query).await?,
         FragmentBody::Traceql(query) => search::search_traceql(session, query, cutoff).await?,
@@ -63,6 +71,20 @@ pub(crate) async fn execute(
 struct EndCutoff(HumanDuration);
 
 impl EndCutoff {
+    /// Returns the default of the server's version, or 0 if the version is unknown.
+    async fn detect(session: &mut BackendSession<'_>) -> Result<Self, Error> {
+        #[derive(Default, Deserialize)]
+        struct BuildInfo {
+            version: String,
+        }
+
+        let response = session.send(ApiRequest::get("/api/status/buildinfo")).await?;
+        let BuildInfo { version } = serde_json::from_slice(&response.body).unwrap_or_default();
+        let major =
+            version.trim_start_matches('v').split('.').next().and_then(|major| major.parse::<u32>().ok());
+        Ok(Self(HumanDuration::from_secs(if major >= Some(3) { 30 } else { 0 })))
+    }
+
     /// Returns how far Tempo reads a range that ends at `end_ns`. If that is less, marks the result as incomplete.
     fn clamp_end_ns(self, session: &mut BackendSession<'_>, end_ns: i64) -> i64 {
         let Self(cutoff) = self;

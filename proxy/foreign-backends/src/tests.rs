@@ -63,7 +63,7 @@ impl FakeBackend {
         kind: BackendKind,
         respond: impl Fn(&SeenRequest) -> FakeResponse + Send + Sync + 'static,
     ) -> Self {
-        let options = BackendOptions { kind, pushdown: true, query_end_cutoff: Duration::ZERO };
+        let options = BackendOptions { kind, pushdown: true, query_end_cutoff: Some(HumanDuration::ZERO) };
         Self {
             options,
             limits: QueryLimits::default(),

@@ -15,7 +15,7 @@ use crate::backend_limits::RangeSplitter;
 use crate::envelope::{ResultSeries, fetch_result, parse_data, to_labels};
 use crate::error::Error;
 use crate::request::{ApiRequest, is_legacy_label_name};
-use crate::session::{BackendSession, check_series};
+use crate::session::{BackendSession, check_bytes, check_series};
 
 /// Loki's default for `volume_max_series`.
 const MAX_VOLUMES: usize = 1000;
@@ -71,8 +71,8 @@ fn with_range(request: ApiRequest, range_ns: Range<i64>) -> ApiRequest {
     request.param("start", format_time(range_ns.start)).param("end", format_time(range_ns.end))
 }
 
-/// Fetches a list for the query's time range. If the range has to be split, items can occur more than once.
-async fn fetch_list<T: DeserializeOwned + Send + 'static>(
+/// Fetches the distinct items of a list for the query's time range.
+async fn fetch_list<T: DeserializeOwned + Ord + Send + 'static>(
     session: &mut BackendSession<'_>,
     query: &LogStreamsQuery,
     request: ApiRequest,
@@ -81,12 +81,13 @@ async fn fetch_list<T: DeserializeOwned + Send + 'static>(
     let mut splitter = RangeSplitter::newest_first(start_ns..query.end_ns.max(start_ns.saturating_add(1)));
     let request = |slice: Range<i64>| with_range(request.clone(), slice);
 
-    let mut items = Vec::new();
+    let mut items = BTreeSet::new();
     while let Some((_, response)) = splitter.send_next(session, request).await? {
         // Loki omits the data of an empty list.
         items.extend(parse_data::<Vec<T>>(session, response).await?.unwrap_or_default());
+        check_bytes(&session.limits, session.received_bytes)?;
     }
-    Ok(items)
+    Ok(Vec::from_iter(items))
 }
 
 /// Returns the only selector, for the endpoints whose results cannot be added up without counting a stream

@@ -248,7 +248,7 @@ async fn metrics_of_a_long_range_equal_those_of_one_request() {
 async fn results_that_reach_into_the_end_cutoff_are_incomplete() {
     const QUERY: &str = "{ true } | count_over_time()";
     let mut backend = counting_backend();
-    backend.options.query_end_cutoff = Duration::from_secs(30);
+    backend.options.query_end_cutoff = Some(HumanDuration::from_secs(30));
     let warning = vec!["Tempo omits the spans of the last 30s (query_end_cutoff)".to_owned()];
 
     // The whole range is within the cutoff, which Tempo would reject or replace.
@@ -261,6 +261,21 @@ async fn results_that_reach_into_the_end_cutoff_are_incomplete() {
     assert_eq!(evaluate(&backend, QUERY, recent_grid(0, 60, 1)).await.1, warning);
     assert_eq!(evaluate(&backend, QUERY, recent_grid(0, 60, 3)).await, (vec![60.0, 60.0, 0.0], warning));
     assert_eq!(evaluate(&backend, QUERY, recent_grid(30, 10, 2)).await, (vec![10.0, 10.0], vec![]));
+}
+
+#[tokio::test]
+async fn default_end_cutoff_depends_on_the_version() {
+    for (version, has_cutoff) in [("v3.0.1", true), ("2.9.0", false), ("main-1a2b3c", false)] {
+        let count = counting_backend().respond;
+        let mut backend = FakeBackend::new(KIND, move |request| match request.path.as_str() {
+            "/api/status/buildinfo" => ok(&json!({ "version": version })),
+            _ => count(request),
+        });
+        backend.options.query_end_cutoff = None;
+
+        let (_, warnings) = evaluate(&backend, "{ true } | count_over_time()", recent_grid(0, 60, 1)).await;
+        assert_eq!(warnings.len(), usize::from(has_cutoff), "{version}");
+    }
 }
 
 #[tokio::test]
