@@ -53,12 +53,16 @@ pub(crate) struct CheckArguments {
 impl CheckArguments {
     /// Returns whether the path is a configuration file instead of stored data.
     pub(crate) fn is_config_file(&self) -> bool {
-        self.dir.is_file() && !self.json
+        self.dir.is_file()
     }
 }
 
 /// Validates a file as Alertmanager's if it has routes or receivers, and otherwise as Prometheus'.
 pub(crate) fn check_config_file(arguments: &CheckArguments) -> Result<()> {
+    if arguments.json {
+        bail!("--json is not available for configuration files");
+    }
+
     let path = &arguments.dir;
     let text = file::read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
     let sections: BTreeMap<String, IgnoredAny> = tricord_yaml::from_str(&text).unwrap_or_default();

@@ -49,7 +49,7 @@ spec:
   podSelector:
     matchLabels: {{- $own | nindent 6 }}
     matchExpressions:
-      - {key: app.kubernetes.io/component, operator: NotIn, values: [ingester, proxy]}
+      - {key: app.kubernetes.io/component, operator: NotIn, values: [ingester, proxy, single]}
   policyTypes: [Egress]
   egress:
     - to:

@@ -88,7 +88,7 @@ spec:
     matchLabels:
       app.kubernetes.io/name: tricord
     matchExpressions:
-      - {key: app.kubernetes.io/component, operator: NotIn, values: [ingester, proxy]}
+      - {key: app.kubernetes.io/component, operator: NotIn, values: [ingester, proxy, single]}
   policyTypes: [Egress]
   egress:
     - to:

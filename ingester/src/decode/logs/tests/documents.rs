@@ -40,7 +40,9 @@ fn default_field_names_of_shippers_are_recognized() {
 
 #[test]
 fn unsuitable_fallback_time_is_kept_as_metadata() {
-    for value in ["soon", "42", "2025-12-31", "2025-12-31 18:59:00", "2025-12-01T00:00:00Z", "2026-01-01T08:00:00Z"] {
+    for value in
+        ["soon", "42", "2025-12-31", "2025-12-31 18:59:00", "2025-12-01T00:00:00Z", "2026-01-01T08:00:00Z"]
+    {
         let (_, time_ns, _, metadata) =
             decode_document(&format!(r#"{{"msg":"m","timestamp":"{value}"}}"#), &[]);
         assert_eq!((time_ns, metadata), (NOW, format!("detected_level=unknown timestamp={value}")));
