@@ -52,7 +52,8 @@ async fn moved_series_have_no_gap_and_rewritten_series_end() -> Result<()> {
         "{job_name: j, scrape_interval: 1s, honor_labels: true, file_sd_configs: [{files: [targets.json]}]}";
     std::fs::write(&config, format!("scrape_configs: [{job}]"))?;
     let flag = format!("--scrape-config={}", config.display());
-    let tricord = SingleProcess::builder(BINARY).flags([flag]).start().await?;
+    let tricord =
+        SingleProcess::builder(BINARY).flags([flag.as_str(), "--proxy-enable-admin-api"]).start().await?;
     let client = tricord.client();
 
     wait_for_count(&client, "moved", TARGET_COUNT).await?;

@@ -37,8 +37,10 @@ pub use credentials::CredentialLastUse;
 pub use error::WebConfigError;
 pub use identity::{ClientIdentity, ClientName};
 pub use login::{Login, LoginError};
-pub use oidc::{FetchKeysFn, KeySource, OidcSignInConfig, OidcSignInResponse, OidcUser};
+pub use oidc::{FetchKeysFn, KeySource, OidcSignInConfig, OidcSignInResponse};
 pub use route::{Route, RouteAccess, RouteLookup, RouteOption};
 pub use rules::WebRules;
-pub use session::{Session, SessionCredential, SessionSource, SessionTable, generate_secret, hash_secret};
+pub use session::{
+    OidcUser, Session, SessionCredential, SessionSource, SessionTable, generate_secret, hash_secret,
+};
 pub use tls::{PeerRoles, PeerStream, PeerTls, ServerTls, crypto_provider};

@@ -13,7 +13,7 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use parking_lot::RwLock;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
 use tricord_model::Permission;
@@ -26,7 +26,7 @@ use crate::identity::{ClientIdentity, ClientName, needs_identity};
 use crate::permissions::Permissions;
 use crate::refresh::{RefreshCoalescer, RefreshFuture, spawn_background};
 use crate::rejection::AuthRejection;
-use crate::session::{SESSION_LIFETIME, Session, SessionCredential};
+use crate::session::{OidcUser, SESSION_LIFETIME, Session, SessionCredential};
 
 /// The age after which cached keys are refreshed.
 const JWKS_TTL: Duration = Duration::from_secs(300);
@@ -66,16 +66,6 @@ pub(crate) struct OidcConfig {
     #[serde(default)]
     sign_in: Option<SignInSection>,
     grants: Vec<OidcGrant>,
-}
-
-/// A user whose token was valid. Its JSON form is a storage format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OidcUser {
-    issuer: String,
-    /// The first of the claims `preferred_username`, `email` and `sub` that the token has.
-    pub name: Option<String>,
-    /// The name and value of each claim that matched a grant.
-    claims: BTreeSet<(String, String)>,
 }
 
 /// The permissions for tokens that have a given claim value.

@@ -4,7 +4,7 @@
 //! A session names its credential and holds no permissions, so revoking the credential or editing the access file
 //! takes effect on the next request. Only the hash of the secret is stored.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use axum::extract::Request;
@@ -18,7 +18,6 @@ use tricord_runtime::now_ms;
 
 use crate::browser::{self, UI_HEADER};
 use crate::cookie::find_cookie;
-use crate::oidc::OidcUser;
 use crate::refresh::RefreshFuture;
 
 /// The `Authorization` scheme with which a process passes a session on to a peer.
@@ -56,6 +55,16 @@ pub enum SessionCredential {
     },
     /// A token from the OIDC provider.
     Oidc(OidcUser),
+}
+
+/// A user whose OIDC token was valid. Its JSON form is a storage format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OidcUser {
+    pub(crate) issuer: String,
+    /// The first of the claims `preferred_username`, `email` and `sub` that the token has.
+    pub(crate) name: Option<String>,
+    /// The name and value of each claim that matched a grant.
+    pub(crate) claims: BTreeSet<(String, String)>,
 }
 
 /// The sessions by the hashes of their secrets.

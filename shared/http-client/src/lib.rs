@@ -11,7 +11,6 @@
 mod client;
 mod config;
 mod error;
-mod https;
 mod oauth2;
 mod response;
 mod secret;

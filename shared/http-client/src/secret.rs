@@ -3,12 +3,21 @@
 use std::fmt::{self, Debug, Formatter};
 use std::path::{Path, PathBuf};
 
+use reqwest::header::HeaderValue;
 use serde::{Deserialize, Deserializer, de};
 use tricord_runtime::blocking;
 
 use crate::error::HttpError;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// Returns a header value that is hidden from debug output.
+pub(crate) fn sensitive_header(name: &str, text: &str) -> Result<HeaderValue, String> {
+    let mut value = HeaderValue::from_str(text)
+        .map_err(|_| format!("the {name} header contains a line break or another invalid character"))?;
+    value.set_sensitive(true);
+    Ok(value)
+}
 
 /// A password or key that is redacted in `Debug` output.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]

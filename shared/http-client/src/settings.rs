@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName};
 
 use crate::oauth2::OAuth2Settings;
-use crate::secret::InlineOrFile;
+use crate::secret::{InlineOrFile, sensitive_header};
 use crate::transport::TransportSettings;
 
 /// Validated HTTP client settings. Equal settings produce the same requests.
@@ -96,11 +96,4 @@ impl HttpSettings {
         }
         Ok(resolved)
     }
-}
-
-pub(crate) fn sensitive_header(name: &str, text: &str) -> Result<HeaderValue, String> {
-    let mut value = HeaderValue::from_str(text)
-        .map_err(|_| format!("the {name} header contains a line break or another invalid character"))?;
-    value.set_sensitive(true);
-    Ok(value)
 }

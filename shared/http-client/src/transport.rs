@@ -1,5 +1,7 @@
 //! Connection pools, with their proxy and TLS settings.
 
+mod https;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,10 +14,9 @@ use reqwest::{Client, Method, NoProxy, Proxy, RequestBuilder, Response, Url};
 use tokio::sync::OnceCell;
 use tricord_runtime::blocking;
 
-use crate::https::HttpsClient;
+use self::https::HttpsClient;
 use crate::response::error_message;
-use crate::secret::Secret;
-use crate::settings::sensitive_header;
+use crate::secret::{Secret, sensitive_header};
 use crate::tls::{TlsMaterial, TlsSettings};
 
 pub(crate) const USER_AGENT: &str = concat!("tricord/", env!("CARGO_PKG_VERSION"));

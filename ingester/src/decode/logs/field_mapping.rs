@@ -23,6 +23,8 @@ pub struct FieldMapping {
     /// Candidates for the timestamp of a document that has none of `time`. Applications also use these names
     /// for other data, so an unsuitable value is kept as metadata instead of failing the document.
     fallback_time: Vec<&'static str>,
+    /// The age up to which a value in `fallback_time` is suitable.
+    max_fallback_age_ns: i64,
     /// Fields that become stream labels.
     stream: Vec<String>,
     /// Whether the client set `_stream_fields`. If so, those fields become labels even if they match
@@ -39,6 +41,7 @@ impl Default for FieldMapping {
             message: names(&["message", "log", "msg", "MESSAGE"]),
             time: names(&["@timestamp"]),
             fallback_time: SHIPPER_TIME_FIELDS.to_vec(),
+            max_fallback_age_ns: MAX_FALLBACK_AGE_NS,
             // These identify the application, not its instance. Otherwise each pod would be a separate
             // stream.
             stream: names(&[
@@ -94,10 +97,11 @@ fn ignored_names(entry: &str) -> [String; 3] {
 }
 
 impl FieldMapping {
-    /// Returns the defaults for newline-delimited JSON, in which Fluent Bit names the timestamp `date`.
+    /// Returns the defaults for newline-delimited JSON, in which Fluent Bit names the timestamp `date`. Scripts use
+    /// this format to send old logs, whose times must not be replaced.
     #[must_use]
     pub fn with_date_field() -> Self {
-        let mut mapping = Self::default();
+        let mut mapping = Self { max_fallback_age_ns: 20 * 365 * MAX_FALLBACK_AGE_NS, ..Self::default() };
         mapping.fallback_time.push("date");
         mapping
     }
@@ -158,7 +162,8 @@ impl FieldMapping {
     }
 
     fn take_fallback_time(&self, fields: &mut LabelPairs<'_>, now_ns: i64) -> Option<i64> {
-        let plausible = now_ns.saturating_sub(MAX_FALLBACK_AGE_NS)..=now_ns.saturating_add(MAX_FUTURE_NS);
+        let plausible =
+            now_ns.saturating_sub(self.max_fallback_age_ns)..=now_ns.saturating_add(MAX_FUTURE_NS);
         let (index, time_ns) = self.fallback_time.iter().find_map(|name| {
             let index = field_index(fields, name)?;
             let time_ns = parse_unambiguous_time(fields[index].1)?;

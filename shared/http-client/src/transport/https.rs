@@ -22,8 +22,8 @@ use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tower::Service;
 
+use super::{CONNECT_TIMEOUT, TransportSettings, USER_AGENT};
 use crate::response::{describe_causes, error_message};
-use crate::transport::{CONNECT_TIMEOUT, TransportSettings, USER_AGENT};
 
 /// Idle time before the first TCP keepalive probe, and the time between probes. reqwest uses the same value.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
