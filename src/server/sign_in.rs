@@ -48,7 +48,12 @@ impl SignInApi {
     async fn sign_in(&self, headers: &HeaderMap, session: Session) -> Result<(HeaderName, String), ApiError> {
         let max_age_s = session.remaining_s();
         let secret = self.sessions.create(session).await.map_err(store_error)?;
-        Ok(set_cookie(headers, &self.sessions.cookie_name(), &secret, max_age_s))
+        Ok(set_cookie(headers, &self.cookie_name()?, &secret, max_age_s))
+    }
+
+    fn cookie_name(&self) -> Result<String, ApiError> {
+        let message = "this process has not joined its cluster yet; retry later";
+        self.sessions.cookie_name().ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message))
     }
 
     fn oidc_config(&self) -> Result<OidcSignInConfig, ApiError> {
@@ -81,8 +86,8 @@ async fn start_session(
     Ok((StatusCode::NO_CONTENT, [cookie]).into_response())
 }
 
-async fn end_session(State(api): State<SignInApi>, headers: HeaderMap) -> Response {
-    let name = api.sessions.cookie_name();
+async fn end_session(State(api): State<SignInApi>, headers: HeaderMap) -> Result<Response, ApiError> {
+    let name = api.cookie_name()?;
     let result = match find_cookie(&headers, &name) {
         Some(secret) => api.sessions.delete(secret).await.map_err(store_error),
         None => Ok(()),
@@ -90,7 +95,7 @@ async fn end_session(State(api): State<SignInApi>, headers: HeaderMap) -> Respon
 
     // The browser deletes the cookie even if the metadata group is unavailable.
     let cookie = set_cookie(&headers, &name, "", 0);
-    ([cookie], result.map(|()| StatusCode::NO_CONTENT)).into_response()
+    Ok(([cookie], result.map(|()| StatusCode::NO_CONTENT)).into_response())
 }
 
 async fn start_oidc(

@@ -158,6 +158,13 @@ async fn agent_listener_replaces_the_tenant_before_authorization() {
     assert_eq!(send(&secured, "POST /api/traces", &headers).await.status(), 403);
 }
 
+#[tokio::test]
+async fn session_cookie_gets_a_retryable_error_while_the_process_starts() {
+    let headers = [("x-tricord-ui", "http"), ("cookie", "tricord_session_1=secret")];
+    assert_eq!(send(&authenticator(), "GET /api/v1/whoami", &headers).await.status(), 503);
+    assert_eq!(send(&authenticator(), "GET /api/v1/whoami", &headers[..1]).await.status(), 401);
+}
+
 #[derive(Debug)]
 struct SameOriginPolicy;
 

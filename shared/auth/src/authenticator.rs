@@ -384,9 +384,7 @@ impl Authenticator {
             return config.authorize_user(None, request);
         }
 
-        if let Some(source) = self.sources.sessions.get()
-            && let Some(secret) = session::session_secret(&request, || source.cookie_name())
-        {
+        if let Some(secret) = session::session_secret(&request, self.sources.sessions.get())? {
             // This future and the next two are boxed, because otherwise every request would copy their state.
             return Box::pin(self.authorize_session(config, &secret, request)).await;
         }

@@ -19,6 +19,7 @@ use tricord_runtime::now_ms;
 use crate::browser::{self, UI_HEADER};
 use crate::cookie::find_cookie;
 use crate::refresh::RefreshFuture;
+use crate::rejection::AuthRejection;
 
 /// The `Authorization` scheme with which a process passes a session on to a peer.
 const SESSION_SCHEME: &str = "Session ";
@@ -72,8 +73,8 @@ pub type SessionTable = HashMap<String, Session>;
 
 /// The store that has the sessions of all processes.
 pub trait SessionSource: Send + Sync {
-    /// Returns the name of the session cookie.
-    fn cookie_name(&self) -> String;
+    /// Returns the name of the session cookie, or `None` until the process has joined its cluster.
+    fn cookie_name(&self) -> Option<String>;
 
     /// Fetches the latest sessions and passes them to [`crate::Authenticator::set_sessions`]. Returns whether it
     /// succeeded.
@@ -108,14 +109,25 @@ pub fn hash_secret(secret: &str) -> String {
 ///
 /// The cookie counts only if the web UI sent the request from the server's own origin. This prevents cross-site
 /// request forgery (CSRF), also from the other ports and subdomains that `SameSite` treats as the same site.
-pub(crate) fn session_secret(request: &Request, cookie_name: impl FnOnce() -> String) -> Option<String> {
+///
+/// While the process starts, a cookie cannot be verified. A 401 response would send the user to the sign-in form.
+pub(crate) fn session_secret(
+    request: &Request,
+    source: Option<&Arc<dyn SessionSource>>,
+) -> Result<Option<String>, AuthRejection> {
     let headers = request.headers();
-    let secret = match headers.get(header::AUTHORIZATION) {
-        Some(authorization) => authorization.to_str().ok()?.strip_prefix(SESSION_SCHEME),
-        None if !headers.contains_key(UI_HEADER) || browser::is_cross_origin(request) => None,
-        None => find_cookie(headers, &cookie_name()),
-    };
-    secret.map(str::to_owned)
+    if let Some(authorization) = headers.get(header::AUTHORIZATION) {
+        let secret = authorization.to_str().ok().and_then(|text| text.strip_prefix(SESSION_SCHEME));
+        return Ok(secret.map(str::to_owned));
+    }
+
+    let has_ui_cookie = headers.contains_key(UI_HEADER) && headers.contains_key(header::COOKIE);
+    if !has_ui_cookie || browser::is_cross_origin(request) {
+        return Ok(None);
+    }
+
+    let name = source.and_then(|source| source.cookie_name()).ok_or(AuthRejection::Unverifiable)?;
+    Ok(find_cookie(headers, &name).map(str::to_owned))
 }
 
 /// Copies a session's secret into the `Authorization` header, which handlers forward to peers.

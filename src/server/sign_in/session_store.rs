@@ -41,8 +41,9 @@ pub(crate) struct SessionStore {
 
 impl SessionSource for SessionStore {
     /// Browsers share cookies between the ports of a host, so each cluster has its own name.
-    fn cookie_name(&self) -> String {
-        format!("tricord_session_{:.8}", hash_secret(&self.cluster.map().cluster_id))
+    fn cookie_name(&self) -> Option<String> {
+        let map = self.cluster.map();
+        (!map.cluster_id.is_empty()).then(|| format!("tricord_session_{:.8}", hash_secret(&map.cluster_id)))
     }
 
     fn refresh(self: Arc<Self>) -> BoxFuture<'static, bool> {
