@@ -11,6 +11,7 @@ mod primary;
 mod sampling;
 pub(crate) mod snapshot;
 mod span_metrics;
+mod tenant_scan;
 pub(crate) mod tiering;
 
 use std::collections::BTreeMap;

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use super::tenant_scan::refresh_flushed_tenants;
 use super::tiering::retire_tiering_entries;
 use crate::compactor::retention::apply_retention;
 use crate::compactor::tombstones::retire_tombstones;
@@ -12,7 +13,6 @@ use crate::generation::ThrottleFn;
 use crate::metrics::idle::IdleThresholds;
 use crate::parallel::parallel_map;
 use crate::segments::MaintenanceMode;
-use crate::shard::flushed_tenants::FlushedTenants;
 use crate::store::Store;
 use crate::store_core::{StoreCore, checkpoint};
 
@@ -41,7 +41,7 @@ impl Store {
         retire_tombstones(core, now_ms)?;
         retire_tiering_entries(core)?;
         find_idle_series(core, now_ms);
-        core.handles().iter().for_each(|handle| FlushedTenants::refresh(core, handle));
+        core.handles().iter().for_each(|handle| refresh_flushed_tenants(core, handle));
         self.ledger.refresh()?;
         self.recovery.repair_if_lossless();
         checkpoint::remove_expired(core)?;
