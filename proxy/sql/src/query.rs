@@ -19,6 +19,8 @@ pub struct SqlQuery {
     pub pushdown: bool,
     /// Makes the query repeatable: sets `now()`, in Unix nanoseconds, and rejects volatile functions.
     pub fixed_now_ns: Option<i64>,
+    /// The time zone of times without one, such as `Asia/Tokyo`. `None` is UTC.
+    pub time_zone: Option<String>,
     /// Additional functions and tables.
     pub extension: Option<Arc<dyn SessionExtension>>,
 }
@@ -32,6 +34,7 @@ impl SqlQuery {
             parameters: HashMap::new(),
             pushdown: true,
             fixed_now_ns: None,
+            time_zone: None,
             extension: None,
         }
     }

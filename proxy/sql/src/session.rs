@@ -15,6 +15,7 @@ use tricord_fragment::sql::StoredTable;
 use tricord_proxy_engine::Error as EngineError;
 use tricord_runtime::MemoryBudget;
 use tricord_sql::functions;
+use tricord_sql::postgres::zone::set_session_zone;
 use tricord_sql::session::{CATALOG, session_config};
 
 use crate::error::SqlError;
@@ -22,7 +23,7 @@ use crate::physical::DistributionRule;
 use crate::query::SqlQuery;
 use crate::scope::QueryScope;
 use crate::stored_table::StoredTableProvider;
-use crate::{scheduled, statement, tables};
+use crate::{dialect, scheduled, statement, tables};
 
 /// Each partition of a sort reserves at most the query budget divided by this value for merging spill files.
 const SORT_RESERVATION_DIVISOR: usize = 64;
@@ -38,7 +39,8 @@ pub(crate) fn template(partitions: usize, memory: &MemoryBudget) -> SessionState
         .with_aggregate_functions(functions::aggregate_functions())
         .with_window_functions(functions::window_functions())
         .with_table_function_list(functions::table_functions())
-        .with_expr_planners(functions::expr_planners())
+        .with_expr_planners(dialect::expr_planners())
+        .with_analyzer_rules(dialect::analyzer_rules())
         .with_physical_optimizer_rule(Arc::new(DistributionRule))
         .build()
 }
@@ -50,6 +52,10 @@ pub(crate) async fn open(
     query: &SqlQuery,
 ) -> Result<(SessionState, Statement), SqlError> {
     let statement = statement::parse(&query.text)?;
+    if let Some(time_zone) = &query.time_zone {
+        set_session_zone(state.config_mut().options_mut(), time_zone);
+    }
+
     let schema = MemorySchemaProvider::new();
     for table in StoredTable::ALL {
         schema.register_table(table.name().to_owned(), Arc::new(StoredTableProvider::new(table, scope)))?;
@@ -77,6 +83,7 @@ pub(crate) async fn open(
         extension.register(&session)?;
     }
     let mut state = session.state();
+    state.mark_start_execution();
     state.execution_props_mut().query_execution_start_time =
         timestamp_ns_to_datetime(scope.now_ns()).map(|time| time.and_utc());
     Ok((state, statement))

@@ -11,6 +11,7 @@ use datafusion::sql::sqlparser::ast::{
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
+use crate::dialect;
 use crate::error::SqlError;
 
 const MAX_QUERY_BYTES: usize = 256 << 10;
@@ -56,6 +57,7 @@ pub(crate) fn parse(text: &str) -> Result<Statement, SqlError> {
         ControlFlow::Continue(()) => name_columns(&mut query.body),
         ControlFlow::Break(error) => return Err(error),
     }
+    dialect::rewrite_syntax(query)?;
     Ok(statement)
 }
 

@@ -26,6 +26,9 @@ pub struct SerializedPlan {
     pub version: String,
     /// The protobuf encoding of the plan.
     pub bytes: Vec<u8>,
+    /// The time zone of the session. The empty string is UTC.
+    #[serde(default)]
+    pub time_zone: String,
 }
 
 /// The result of a [`SqlFragment`].

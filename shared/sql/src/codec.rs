@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::Schema;
 use datafusion::common::{internal_datafusion_err, not_impl_err};
+use datafusion::config::ConfigOptions;
 use datafusion::error::Result;
 use datafusion::execution::TaskContext;
 use datafusion::logical_expr::ColumnarValue;
@@ -26,10 +27,11 @@ use prost::Message;
 use tricord_fragment::sql::SerializedPlan;
 
 use crate::functions;
+use crate::postgres::zone::{session_zone_name, set_session_zone};
 use crate::session::session_config;
 
 /// Increment this when the result or the aggregation state of one of Tricord's functions changes.
-const FUNCTIONS_VERSION: u32 = 1;
+const FUNCTIONS_VERSION: u32 = 2;
 
 fn plan_version() -> String {
     format!("{}/{FUNCTIONS_VERSION}", datafusion::DATAFUSION_VERSION)
@@ -39,9 +41,10 @@ fn plan_version() -> String {
 ///
 /// # Errors
 /// Fails if the plan has an operator or expression without an encoding.
-pub fn encode_plan(plan: Arc<dyn ExecutionPlan>) -> Result<SerializedPlan> {
+pub fn encode_plan(plan: Arc<dyn ExecutionPlan>, config: &ConfigOptions) -> Result<SerializedPlan> {
     let bytes = physical_plan_to_bytes_with_proto_converter(plan, &ScanCodec(None), &PlanConverter)?;
-    Ok(SerializedPlan { version: plan_version(), bytes: bytes.into() })
+    let time_zone = session_zone_name(config).to_owned();
+    Ok(SerializedPlan { version: plan_version(), bytes: bytes.into(), time_zone })
 }
 
 /// Creates the operator that replaces the table scan, given the scan's schema.
@@ -49,28 +52,39 @@ pub(crate) type ScanFactory = fn(Schema) -> Arc<dyn ExecutionPlan>;
 
 /// Decodes the output of [`encode_plan`].
 pub(crate) fn decode_plan(plan: &SerializedPlan, scan: ScanFactory) -> Result<Arc<dyn ExecutionPlan>> {
-    static FUNCTIONS: LazyLock<TaskContext> = LazyLock::new(|| {
-        let scalar = functions::scalar_functions().into_iter().map(|udf| (udf.name().to_owned(), udf));
-        let aggregate = functions::aggregate_functions().into_iter().map(|udf| (udf.name().to_owned(), udf));
-        TaskContext::new(
-            None,
-            String::new(),
-            session_config(1),
-            scalar.collect(),
-            HashMap::new(),
-            aggregate.collect(),
-            HashMap::new(),
-            Arc::default(),
-        )
-    });
+    static UTC_CONTEXT: LazyLock<TaskContext> = LazyLock::new(|| decoding_context(""));
+
     if plan.version != plan_version() {
         return not_impl_err!("the plan has version {}, but this node has {}", plan.version, plan_version());
     }
+    let context = match plan.time_zone.as_str() {
+        "" => &*UTC_CONTEXT,
+        time_zone => &decoding_context(time_zone),
+    };
     physical_plan_from_bytes_with_proto_converter(
         &plan.bytes,
-        &FUNCTIONS,
+        context,
         &ScanCodec(Some(scan)),
         &PlanConverter,
+    )
+}
+
+/// Returns the functions and the settings that decoded expressions use.
+fn decoding_context(time_zone: &str) -> TaskContext {
+    let mut config = session_config(1);
+    set_session_zone(config.options_mut(), time_zone);
+
+    let scalar = functions::scalar_functions().into_iter().map(|udf| (udf.name().to_owned(), udf));
+    let aggregate = functions::aggregate_functions().into_iter().map(|udf| (udf.name().to_owned(), udf));
+    TaskContext::new(
+        None,
+        String::new(),
+        config,
+        scalar.collect(),
+        HashMap::new(),
+        aggregate.collect(),
+        HashMap::new(),
+        Arc::default(),
     )
 }
 
@@ -170,7 +184,7 @@ mod tests {
     #[test]
     fn other_versions_and_operators_are_rejected() {
         let scan: ScanFactory = |schema| Arc::new(EmptyExec::new(Arc::new(schema)));
-        let mut plan = encode_plan(scan(Schema::empty())).unwrap();
+        let mut plan = encode_plan(scan(Schema::empty()), &ConfigOptions::new()).unwrap();
         assert!(decode_plan(&plan, scan).unwrap_err().to_string().contains("data nodes do not run"));
         plan.version = "55.0.0/1".to_owned();
         assert!(decode_plan(&plan, scan).unwrap_err().to_string().contains("version 55.0.0/1"));

@@ -19,13 +19,16 @@ mod series;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use datafusion::catalog::TableFunction;
+use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::execution::SessionStateDefaults;
 use datafusion::logical_expr::planner::ExprPlanner;
 use datafusion::logical_expr::{AggregateUDF, ScalarUDF, WindowUDF};
 
+use crate::postgres;
 pub(crate) use cost::logical_size;
 
 /// The name of the function behind `json ->> key`. It returns `Utf8View`.
@@ -73,15 +76,26 @@ fn is_listed(list: &str, name: &str) -> bool {
 
 /// Returns the allowed scalar functions.
 pub fn scalar_functions() -> Vec<Arc<ScalarUDF>> {
-    static FUNCTIONS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
-        let mut functions = SessionStateDefaults::default_scalar_functions();
-        functions.retain(|function| is_listed(SCALAR_FUNCTIONS, function.name()));
-        functions.extend(json::JsonOperation::ALL.map(json::JsonOperation::function));
-        functions.push(planner::size_check());
-        functions.into_iter().map(capped::with_cap).collect()
-    });
-    FUNCTIONS.clone()
+    SCALAR_FUNCTIONS_BY_NAME.values().cloned().collect()
 }
+
+/// Returns the allowed scalar function with this name.
+///
+/// # Errors
+/// Fails if there is none.
+pub fn scalar_function(name: &str) -> Result<Arc<ScalarUDF>> {
+    let function = SCALAR_FUNCTIONS_BY_NAME.get(name).cloned();
+    function.ok_or_else(|| internal_datafusion_err!("the function {name} is not registered"))
+}
+
+static SCALAR_FUNCTIONS_BY_NAME: LazyLock<BTreeMap<String, Arc<ScalarUDF>>> = LazyLock::new(|| {
+    let mut functions = SessionStateDefaults::default_scalar_functions();
+    functions.retain(|function| is_listed(SCALAR_FUNCTIONS, function.name()));
+    functions.extend(json::JsonOperation::ALL.map(json::JsonOperation::function));
+    functions.push(planner::size_check());
+    postgres::add_functions(&mut functions);
+    functions.into_iter().map(|function| (function.name().to_owned(), capped::with_cap(function))).collect()
+});
 
 /// Returns the allowed aggregate functions.
 pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {

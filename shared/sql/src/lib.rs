@@ -13,6 +13,8 @@ pub mod memory;
 pub mod memory_guard;
 pub mod operators;
 pub mod pipeline;
+pub mod postgres;
+mod result_size;
 pub mod rows;
 pub mod schema;
 pub mod session;

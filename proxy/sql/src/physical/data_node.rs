@@ -39,8 +39,8 @@ impl DataNodeExec {
         Self { input, scan, rows: Arc::default(), properties }
     }
 
-    fn fragment(&self) -> Option<SqlFragment> {
-        let plan = encode_plan(Arc::clone(&self.input));
+    fn fragment(&self, context: &TaskContext) -> Option<SqlFragment> {
+        let plan = encode_plan(Arc::clone(&self.input), context.session_config().options());
         let plan = plan.inspect_err(|error| tracing::debug!(%error, "cannot encode a SQL plan")).ok()?;
         Some(self.scan.fragment(Some(plan)))
     }
@@ -61,7 +61,7 @@ impl ExecutionPlan for DataNodeExec {
             let partitions = (partition, exec.properties.partitioning.partition_count());
             match exec
                 .rows
-                .partition(exec.scan.scope(), || exec.fragment(), exec.schema(), partitions)
+                .partition(exec.scan.scope(), || exec.fragment(&context), exec.schema(), partitions)
                 .await?
             {
                 Some(rows) => Ok(rows),

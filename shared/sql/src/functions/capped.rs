@@ -7,7 +7,7 @@ use std::sync::Arc;
 use datafusion::arrow::array::Array;
 use datafusion::arrow::compute::concat;
 use datafusion::arrow::datatypes::{DataType, FieldRef};
-use datafusion::common::{DataFusionError, Result, ScalarValue};
+use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
     ColumnarValue, Documentation, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
     Signature,
@@ -15,12 +15,10 @@ use datafusion::logical_expr::{
 
 use super::cost::{Argument, ArgumentRow, Cost, SIZE_CHECK, function_cost, logical_size};
 use crate::memory::charge;
+use crate::result_size::{
+    MAX_BATCH_BYTES, MAX_CONSTANT_BYTES, MAX_VALUE_BYTES, check_batch_size, check_value_size, limit_error,
+};
 
-const MIB: f64 = 1024.0 * 1024.0;
-const MAX_VALUE_BYTES: f64 = 16.0 * MIB;
-/// The limit per value if all arguments are constant. The planner may keep one such result for each call.
-const MAX_CONSTANT_BYTES: f64 = MIB;
-const MAX_BATCH_BYTES: f64 = 128.0 * MIB;
 const MAX_BATCH_COMPARISONS: f64 = 1e9;
 /// A call with a larger result is not folded into a literal, because a literal is copied to every row without a
 /// check. DataFusion still folds a constant expression that contains the call.
@@ -28,10 +26,12 @@ const MAX_FOLDED_BYTES: f64 = MAX_BATCH_BYTES / 8192.0;
 
 /// Adds the caps to a function that needs them. Returns other functions unchanged.
 pub(super) fn with_cap(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
-    match function_cost(function.name()) {
-        Some(cost) => Arc::new(ScalarUDF::new_from_impl(CappedFunction { inner: function, cost })),
-        None => function,
-    }
+    let Some(cost) = function_cost(function.name()) else { return function };
+    let subject = match function.name() {
+        SIZE_CHECK => "the || operator".to_owned(),
+        name => format!("{name}()"),
+    };
+    Arc::new(ScalarUDF::new_from_impl(CappedFunction { inner: function, cost, subject }))
 }
 
 /// A function with caps. It does not forward `simplify`, which would replace it with the uncapped function.
@@ -39,6 +39,8 @@ pub(super) fn with_cap(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
 struct CappedFunction {
     inner: Arc<ScalarUDF>,
     cost: Cost,
+    /// The name of the function in error messages.
+    subject: String,
 }
 
 impl PartialEq for CappedFunction {
@@ -56,23 +58,6 @@ impl Hash for CappedFunction {
 }
 
 impl CappedFunction {
-    fn limit_error(&self, limit: f64, unit: &str) -> DataFusionError {
-        let name = match self.inner.name() {
-            SIZE_CHECK => "the || operator".to_owned(),
-            name => format!("{name}()"),
-        };
-        DataFusionError::ResourcesExhausted(format!(
-            "{name} would exceed the limit of {limit} {unit}; use smaller arguments"
-        ))
-    }
-
-    fn check_batch_size(&self, bytes: f64) -> Result<()> {
-        if bytes > MAX_BATCH_BYTES {
-            return Err(self.limit_error(MAX_BATCH_BYTES / MIB, "MiB per batch of rows"));
-        }
-        Ok(())
-    }
-
     /// Calls the function on one slice of the batch at a time and checks the actual size of the results. This
     /// keeps a pessimistic bound from failing a batch that fits.
     fn invoke_in_slices(&self, args: &ScalarFunctionArgs, slices: &[Range<usize>]) -> Result<ColumnarValue> {
@@ -89,7 +74,7 @@ impl CappedFunction {
             charge(MAX_VALUE_BYTES)?;
             let result = self.inner.invoke_with_args(slice_args)?.into_array(rows.len())?;
             bytes += logical_size(result.as_ref(), 0..result.len());
-            self.check_batch_size(bytes)?;
+            check_batch_size(&self.subject, bytes)?;
             results.push(result);
         }
 
@@ -115,7 +100,11 @@ impl ScalarUDFImpl for CappedFunction {
             }
             Cost::Comparisons(comparisons) => {
                 if rows.map(|row| comparisons(&row)).sum::<f64>() > MAX_BATCH_COMPARISONS {
-                    return Err(self.limit_error(MAX_BATCH_COMPARISONS, "comparisons per batch of rows"));
+                    return Err(limit_error(
+                        &self.subject,
+                        MAX_BATCH_COMPARISONS,
+                        "comparisons per batch of rows",
+                    ));
                 }
                 return self.inner.invoke_with_args(args);
             }
@@ -124,12 +113,7 @@ impl ScalarUDFImpl for CappedFunction {
         let (mut slice_start, mut slice_bytes, mut batch_bytes) = (0, 0.0, 0.0);
         for row in rows {
             let bytes = max_bytes(&row);
-            if is_constant && bytes > MAX_CONSTANT_BYTES {
-                return Err(self.limit_error(MAX_CONSTANT_BYTES / MIB, "MiB per constant value"));
-            }
-            if bytes > MAX_VALUE_BYTES {
-                return Err(self.limit_error(MAX_VALUE_BYTES / MIB, "MiB per value"));
-            }
+            check_value_size(&self.subject, bytes, is_constant)?;
             if slice_bytes + bytes > MAX_VALUE_BYTES {
                 slices.push(slice_start..row.row);
                 (slice_start, slice_bytes) = (row.row, 0.0);
@@ -140,7 +124,7 @@ impl ScalarUDFImpl for CappedFunction {
         if is_constant {
             // The caller may copy the result to every row.
             batch_bytes *= args.number_rows as f64;
-            self.check_batch_size(batch_bytes)?;
+            check_batch_size(&self.subject, batch_bytes)?;
         } else if !slices.is_empty() {
             slices.push(slice_start..row_count);
             return self.invoke_in_slices(&args, &slices);

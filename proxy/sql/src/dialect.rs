@@ -1,0 +1,126 @@
+//! The rewrites that give a query PostgreSQL's meaning where DataFusion differs or has none.
+//!
+//! A rewrite runs in one of three phases. Each area has a module with its rewrites for all phases, and the
+//! functions that they call are in [`tricord_sql::postgres`].
+//!
+//! 1. [`rewrite_syntax`] changes the syntax tree, for constructs that DataFusion's planner rejects.
+//! 2. [`expr_planners`] plan the operators whose result has another type than in DataFusion.
+//! 3. [`analyzer_rules`] change the plan. After type coercion, all casts are explicit and the operands of an
+//!    operator have their final types, so [`TYPED_REWRITES`] replace expressions with others of the same type.
+
+mod casts;
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::{DFSchema, Result};
+use datafusion::config::ConfigOptions;
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::planner::ExprPlanner;
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::optimizer::{Analyzer, AnalyzerRule};
+use datafusion::sql::sqlparser::ast::{self, Query, visit_expressions_mut};
+use tricord_sql::functions;
+
+use crate::error::SqlError;
+
+/// Changes an expression of the syntax tree, after its parts have been changed.
+type SyntaxRewrite = fn(&mut ast::Expr) -> Result<(), SqlError>;
+/// Returns the replacement of an expression, after its parts have been replaced. It must have the same type.
+type TypedRewrite = fn(&Expr, &RewriteContext<'_>) -> Result<Option<Expr>>;
+
+const SYNTAX_REWRITES: &[SyntaxRewrite] = &[];
+
+/// The first rewrite that returns a replacement wins.
+const TYPED_REWRITES: &[TypedRewrite] = &[casts::replace_cast];
+
+/// The information that a [`TypedRewrite`] needs about the query.
+struct RewriteContext<'a> {
+    /// The columns that the expression can refer to.
+    schema: &'a DFSchema,
+    config: &'a ConfigOptions,
+}
+
+/// Rewrites the syntax tree of a query.
+pub(crate) fn rewrite_syntax(query: &mut Query) -> Result<(), SqlError> {
+    let rewrite = |expr: &mut ast::Expr| match SYNTAX_REWRITES.iter().try_for_each(|rewrite| rewrite(expr)) {
+        Ok(()) => ControlFlow::Continue(()),
+        Err(error) => ControlFlow::Break(error),
+    };
+    visit_expressions_mut(query, rewrite).break_value().map_or(Ok(()), Err)
+}
+
+/// Returns all expression planners, in the order in which they must be tried.
+pub(crate) fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
+    let mut planners: Vec<Arc<dyn ExprPlanner>> = vec![];
+    planners.extend(functions::expr_planners());
+    planners
+}
+
+/// Returns all analyzer rules, in the order in which they run.
+pub(crate) fn analyzer_rules() -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
+    let mut rules = Analyzer::new().rules;
+    rules.push(Arc::new(TypedRewriteRule));
+    rules
+}
+
+/// Returns a call of one of Tricord's functions.
+fn call(name: &str, arguments: Vec<Expr>) -> Result<Expr> {
+    Ok(functions::scalar_function(name)?.call(arguments))
+}
+
+/// Returns the syntax tree of a function call.
+fn call_syntax(name: &str, arguments: Vec<ast::Expr>) -> ast::Expr {
+    let argument = |expr| ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr));
+    ast::Expr::Function(ast::Function {
+        name: ast::Ident::new(name).into(),
+        uses_odbc_syntax: false,
+        parameters: ast::FunctionArguments::None,
+        args: ast::FunctionArguments::List(ast::FunctionArgumentList {
+            duplicate_treatment: None,
+            args: arguments.into_iter().map(argument).collect(),
+            clauses: Vec::new(),
+        }),
+        filter: None,
+        null_treatment: None,
+        over: None,
+        within_group: Vec::new(),
+    })
+}
+
+/// Applies [`TYPED_REWRITES`] to all expressions of a plan.
+#[derive(Debug)]
+struct TypedRewriteRule;
+
+impl AnalyzerRule for TypedRewriteRule {
+    fn analyze(&self, plan: LogicalPlan, config: &ConfigOptions) -> Result<LogicalPlan> {
+        let rewrite_node = |node: LogicalPlan| {
+            let schema = merge_schema(&node.inputs());
+            let context = RewriteContext { schema: &schema, config };
+            let names = NamePreserver::new(&node);
+            let node = node.map_expressions(|expr| {
+                let name = names.save(&expr);
+                let expr = expr.transform_up(|part| rewrite_typed(part, &context))?;
+                Ok(expr.update_data(|expr| name.restore(expr)))
+            })?;
+            // A function's result is nullable even if the expression that it replaces was not.
+            node.map_data(LogicalPlan::recompute_schema)
+        };
+        plan.transform_up_with_subqueries(rewrite_node).data()
+    }
+
+    fn name(&self) -> &str {
+        "postgres_expressions"
+    }
+}
+
+fn rewrite_typed(expr: Expr, context: &RewriteContext<'_>) -> Result<Transformed<Expr>> {
+    for rewrite in TYPED_REWRITES {
+        if let Some(replacement) = rewrite(&expr, context)? {
+            return Ok(Transformed::yes(replacement));
+        }
+    }
+    Ok(Transformed::no(expr))
+}

@@ -1,0 +1,79 @@
+//! The functions, operators and casts for which DataFusion has no implementation or differs from PostgreSQL.
+//!
+//! Each area lists its [`Overload`]s in a table. The overloads with the same name form one SQL function, which
+//! falls back to DataFusion's function of that name for other argument types. The planner's `dialect` module
+//! turns operators and casts into calls of these functions.
+//!
+//! The overloads named `cast_to_TYPE` replace Arrow's cast from their argument's type to `TYPE`.
+
+mod function;
+mod overload;
+mod types;
+mod value;
+pub mod zone;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::logical_expr::ScalarUDF;
+
+use function::OverloadedFunction;
+pub use overload::{BatchKernel, CallContext, Overload, RowKernel};
+pub use types::SqlType;
+pub use value::{Input, ListInput, Output};
+
+const CAST_PREFIX: &str = "cast_to_";
+/// The prefix of the variant of a cast that returns NULL instead of an error.
+const TRY_PREFIX: &str = "try_";
+
+const TABLES: &[&[Overload]] = &[zone::FUNCTIONS];
+
+/// The overloads of each function.
+static OVERLOADS: LazyLock<BTreeMap<&str, Vec<&Overload>>> =
+    LazyLock::new(|| group_by_name(TABLES.iter().copied().flatten()));
+
+fn group_by_name(
+    overloads: impl Iterator<Item = &'static Overload>,
+) -> BTreeMap<&'static str, Vec<&'static Overload>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for overload in overloads {
+        groups.entry(overload.name).or_default().push(overload);
+    }
+    groups
+}
+
+/// Adds this module's functions to DataFusion's `functions`, and replaces those with the same names.
+pub(crate) fn add_functions(functions: &mut Vec<Arc<ScalarUDF>>) {
+    for (name, overloads) in OVERLOADS.iter() {
+        let position = functions.iter().position(|function| function.name() == *name);
+        let fallback = position.map(|position| functions.swap_remove(position));
+        functions.push(OverloadedFunction::new(name, overloads, fallback).into_udf());
+
+        if name.starts_with(CAST_PREFIX) {
+            let function = OverloadedFunction::new(&format!("{TRY_PREFIX}{name}"), overloads, None);
+            functions.push(function.ignoring_errors().into_udf());
+        }
+    }
+}
+
+/// Returns the functions of a table that only the proxy evaluates.
+pub fn functions_from(table: &'static [Overload]) -> impl Iterator<Item = Arc<ScalarUDF>> {
+    let groups = group_by_name(table.iter()).into_iter();
+    groups.map(|(name, overloads)| OverloadedFunction::new(name, &overloads, None).into_udf())
+}
+
+/// Returns the overload of a function that takes these types with at most a change of width or unit.
+#[must_use]
+pub fn find_overload(name: &str, types: &[DataType]) -> Option<&'static Overload> {
+    let accepts = |overload: &&Overload| overload.accepts_without_conversion(types);
+    OVERLOADS.get(name)?.iter().copied().find(accepts)
+}
+
+/// Returns the name of the function that replaces a cast, and its overload.
+#[must_use]
+pub fn find_cast(from: &DataType, to: &DataType, is_try: bool) -> Option<(String, &'static Overload)> {
+    let name = format!("{CAST_PREFIX}{}", SqlType::from_arrow(to)?.name());
+    let overload = find_overload(&name, std::slice::from_ref(from))?;
+    Some((if is_try { format!("{TRY_PREFIX}{name}") } else { name }, overload))
+}
