@@ -7,6 +7,7 @@
 //! The overloads named `cast_to_TYPE` replace Arrow's cast from their argument's type to `TYPE`.
 
 mod function;
+pub mod number;
 mod overload;
 mod types;
 mod value;
