@@ -32,7 +32,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("auth", &["model", "runtime", "yaml"]),
     ("api", &["model", "auth", "cluster-status"]),
     ("http-server", &["model", "platform", "runtime", "auth", "telemetry"]),
-    ("http-client", &["auth", "file-io", "runtime"]),
+    ("http-client", &["auth", "file-io", "runtime", "yaml"]),
     ("discovery", &["file-io", "http-client", "model", "relabel", "runtime", "yaml"]),
     ("metadata-client", &["file-io", "model", "routing", "wire", "cluster-status", "runtime", "auth"]),
     ("sql", &["model", "series", "fragment", "wire", "runtime"]),

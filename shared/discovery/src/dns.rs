@@ -37,7 +37,7 @@ pub struct DnsSdConfig {
     refresh_interval: Option<HumanDuration>,
     #[serde(rename = "type")]
     kind: Option<String>,
-    #[serde(deserialize_with = "null::as_zero")]
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
     port: u16,
 }
 

@@ -21,7 +21,7 @@ const MAX_REASON_CHARS: usize = 200;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ApiFilter {
-    #[serde(deserialize_with = "null::as_zero")]
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
     pub(crate) name: String,
     #[serde(deserialize_with = "null::string_list")]
     pub(crate) values: Vec<String>,

@@ -14,7 +14,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use self::verifier::{NoVerifier, ServerVerifier};
@@ -46,16 +46,12 @@ pub struct TlsConfig {
     /// The name that is sent as SNI and that the server's certificate must have, instead of the URL's host.
     pub server_name: Option<String>,
     /// Whether to accept any server certificate.
-    #[serde(deserialize_with = "deserialize_nullable_bool")]
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
     pub insecure_skip_verify: bool,
     /// `TLS10`, `TLS11`, `TLS12` or `TLS13`. Versions before TLS 1.2 are never negotiated.
     pub min_version: Option<String>,
     /// `TLS12` or `TLS13`.
     pub max_version: Option<String>,
-}
-
-fn deserialize_nullable_bool<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
-    Option::<bool>::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// A validated [`TlsConfig`].

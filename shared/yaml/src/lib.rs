@@ -22,7 +22,7 @@ pub use deserializer::from_str;
 pub use encoding::decode;
 pub use error::Error;
 pub use fields::{FieldReader, MapFields};
-pub use prometheus::{InvalidSection, from_prometheus_str, null_as_zero};
+pub use prometheus::{InvalidSection, from_prometheus_str, null_as_default, null_as_zero};
 pub use tree::{NodeKind, YamlDocument, YamlNode, parse_documents, parse_first_document};
 
 use std::fmt;

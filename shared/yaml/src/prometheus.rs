@@ -89,7 +89,17 @@ pub fn from_prometheus_str<T: DeserializeOwned, U>(
 pub fn null_as_zero<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     input: D,
 ) -> Result<Option<T>, D::Error> {
-    Option::<T>::deserialize(input).map(|value| Some(value.unwrap_or_default()))
+    null_as_default(input).map(Some)
+}
+
+/// Deserializes a null as `T::default()`, for `#[serde(deserialize_with)]`.
+///
+/// # Errors
+/// If the value is neither null nor a `T`.
+pub fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    input: D,
+) -> Result<T, D::Error> {
+    Option::<T>::deserialize(input).map(Option::unwrap_or_default)
 }
 
 /// The result of a failed attempt.

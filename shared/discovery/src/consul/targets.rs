@@ -17,7 +17,7 @@ const STATUSES: [&str; 4] = ["passing", "warning", "critical", "maintenance"];
 pub(super) struct ServiceInstance {
     node: Node,
     service: Service,
-    #[serde(default, deserialize_with = "null::as_zero")]
+    #[serde(default, deserialize_with = "tricord_yaml::null_as_default")]
     checks: Vec<HealthCheck>,
 }
 

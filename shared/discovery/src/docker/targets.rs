@@ -34,11 +34,11 @@ pub(super) struct Container {
     image_id: String,
     #[serde(deserialize_with = "null::string_map")]
     labels: BTreeMap<String, String>,
-    #[serde(deserialize_with = "null::as_zero")]
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
     ports: Vec<Port>,
-    #[serde(deserialize_with = "null::as_zero")]
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
     host_config: HostConfig,
-    #[serde(deserialize_with = "null::as_zero")]
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
     network_settings: NetworkSettings,
 }
 
@@ -62,7 +62,7 @@ struct HostConfig {
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct NetworkSettings {
-    #[serde(deserialize_with = "null::as_zero")]
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
     networks: BTreeMap<String, Option<NetworkEndpoint>>,
 }
 

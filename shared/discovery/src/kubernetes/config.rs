@@ -38,7 +38,7 @@ pub(super) enum Role {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct NamespacesConfig {
-    #[serde(deserialize_with = "null::as_zero")]
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
     own_namespace: bool,
     #[serde(deserialize_with = "null::string_list")]
     names: Vec<String>,
@@ -56,15 +56,15 @@ struct SelectorConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct AttachMetadata {
-    #[serde(deserialize_with = "null::as_zero")]
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
     pub(super) node: bool,
-    #[serde(deserialize_with = "null::as_zero")]
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
     pub(super) namespace: bool,
-    #[serde(deserialize_with = "null::as_zero")]
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
     pub(super) deployment: bool,
-    #[serde(deserialize_with = "null::as_zero")]
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
     pub(super) job: bool,
-    #[serde(deserialize_with = "null::as_zero")]
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
     pub(super) cronjob: bool,
 }
 
