@@ -86,35 +86,24 @@ impl HttpClient {
     ///
     /// # Errors
     /// If the credentials are unavailable, the connection fails, or there are too many redirects.
-    #[tricord_runtime::boxed_future]
     pub async fn get(&self, url: &Url, headers: HeaderMap) -> Result<Response, HttpError> {
-        let session = self.cached_session().await?;
-        let credentials = session.credential_headers().await?;
-        self.send(&session.transport, url, &headers, &credentials, None).await.map_err(HttpError)
+        self.request(url, headers, None).await
     }
 
     /// Like [`HttpClient::get`], for a POST request. It follows only the redirects that preserve the method.
     ///
     /// # Errors
     /// Same as [`HttpClient::get`].
-    #[tricord_runtime::boxed_future]
     pub async fn post(&self, url: &Url, headers: HeaderMap, body: Bytes) -> Result<Response, HttpError> {
-        let session = self.cached_session().await?;
-        let credentials = session.credential_headers().await?;
-        let content = Some((Method::POST, body));
-        self.send(&session.transport, url, &headers, &credentials, content).await.map_err(HttpError)
+        self.request(url, headers, Some((Method::POST, body))).await
     }
 
     /// Like [`HttpClient::post`], for a PUT request.
     ///
     /// # Errors
     /// Same as [`HttpClient::get`].
-    #[tricord_runtime::boxed_future]
     pub async fn put(&self, url: &Url, headers: HeaderMap, body: Bytes) -> Result<Response, HttpError> {
-        let session = self.cached_session().await?;
-        let credentials = session.credential_headers().await?;
-        let content = Some((Method::PUT, body));
-        self.send(&session.transport, url, &headers, &credentials, content).await.map_err(HttpError)
+        self.request(url, headers, Some((Method::PUT, body))).await
     }
 
     /// Returns whether `text` contains a password or header value that the client sends, or, with OAuth 2.0,
@@ -151,6 +140,19 @@ impl HttpClient {
         let token = credentials.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
         sensitive_values.extend(token.map(|(_, token)| token.to_owned()));
         Err(HttpError(describe_rejection(response, &sensitive_values).await))
+    }
+
+    /// Like [`HttpClient::send`], with the cached session and its credentials.
+    #[tricord_runtime::boxed_future]
+    async fn request(
+        &self,
+        url: &Url,
+        headers: HeaderMap,
+        body: Option<(Method, Bytes)>,
+    ) -> Result<Response, HttpError> {
+        let session = self.cached_session().await?;
+        let credentials = session.credential_headers().await?;
+        self.send(&session.transport, url, &headers, &credentials, body).await.map_err(HttpError)
     }
 
     /// Sends a request with the given method and body, or else a GET request.
