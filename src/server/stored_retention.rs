@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use tricord_metadata_client::{ClusterHandle, StoredRetention, read_size_cutoff};
+use tricord_metadata_client::{ClusterHandle, ObjectCollection, StoredRetention};
+use tricord_model::Tenant;
 use tricord_proxy::Proxy;
 use tricord_routing::STORE_FORMAT_LEVEL;
 
@@ -89,13 +90,15 @@ async fn write_and_follow(
     }
 
     let mut changes = cluster.subscribe_store();
+    let mut objects = ObjectCollection::<StoredRetention>::new(cluster.clone(), &Tenant::default());
     loop {
+        objects.refresh().await?;
         if follows_period {
-            let stored = StoredRetention::read(cluster).await?;
-            settings.set_stored_retention(stored.map_or(0, StoredRetention::age_ms));
+            let stored = objects.get(StoredRetention::KEY)?;
+            settings.set_stored_retention(stored.map_or(0, |(retention, _)| retention.age_ms()));
         }
 
-        let size_cutoff = read_size_cutoff(cluster).await?;
+        let size_cutoff = objects.size_cutoff()?;
         settings.set_size_cutoff(size_cutoff.map_or(i64::MIN, |cutoff| cutoff.before_ms));
         changes.changed().await?;
     }

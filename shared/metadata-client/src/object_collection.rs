@@ -67,6 +67,11 @@ impl<T: StoredObject> ObjectCollection<T> {
     /// # Errors
     /// `Corrupt` if the object cannot be parsed.
     pub fn get(&self, name: &str) -> Result<Option<(T, ETag)>, Error> {
+        self.get_as(name)
+    }
+
+    /// Like [`Self::get`], for an object of another type in the same namespace.
+    pub(crate) fn get_as<U: StoredObject>(&self, name: &str) -> Result<Option<(U, ETag)>, Error> {
         let Some(json) = self.copy.records.get(name) else { return Ok(None) };
         let object = serde_json::from_str(json)
             .map_err(|error| Error::new(ErrorKind::Corrupt, format!("corrupt object {name:?}: {error}")))?;

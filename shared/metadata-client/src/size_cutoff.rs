@@ -8,12 +8,23 @@ use crate::cluster::ClusterHandle;
 use crate::namespaces::{Namespace, RETENTION};
 use crate::object_collection::{ObjectCollection, StoredObject};
 use crate::precondition::Precondition;
+use crate::stored_retention::StoredRetention;
 
 /// The key of the object in the default tenant's collection.
 const KEY: &str = "size";
 
 impl StoredObject for SizeCutoff {
     const NAMESPACE: &'static Namespace = &RETENTION;
+}
+
+impl ObjectCollection<StoredRetention> {
+    /// Returns the cutoff, which is in the same collection as the retention period.
+    ///
+    /// # Errors
+    /// Same as [`ObjectCollection::get`].
+    pub fn size_cutoff(&self) -> Result<Option<SizeCutoff>, Error> {
+        Ok(self.get_as::<SizeCutoff>(KEY)?.map(|(cutoff, _)| cutoff))
+    }
 }
 
 /// Replaces the stored cutoff with the result of `update`, and returns that result. Writes nothing if the two are
