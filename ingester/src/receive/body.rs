@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::in_flight::InFlightReservation;
+use crate::ingester::Ingester;
 
 /// The compression of a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +35,11 @@ impl ContentEncoding {
             name if name.eq_ignore_ascii_case("zstd") => Some(Self::Zstd),
             _ => None,
         }
+    }
+
+    /// Estimates the size of `body` after decompression, assuming a compression ratio of 8.
+    pub(super) fn estimate_size(self, body: &[u8]) -> usize {
+        body.len().saturating_mul(if self == Self::None { 1 } else { 8 })
     }
 }
 
@@ -68,6 +74,16 @@ pub(super) fn with_header_hint(
         Error::Invalid(reason) => Error::Invalid(format!("{reason}; the body looks like {hint}")),
         other => other,
     }
+}
+
+/// Reads a complete body within the configured size limit and timeout. Returns it with the reservation of its
+/// memory.
+pub(super) async fn receive(ingester: &Ingester, body: Body) -> Result<(Bytes, InFlightReservation), Error> {
+    let config = ingester.config();
+    let mut reservation = ingester.in_flight.begin();
+    let limit = config.max_body_bytes.as_usize();
+    let body = read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+    Ok((body, reservation))
 }
 
 /// Reads a complete body. Fails if it exceeds `limit` bytes or does not arrive within `timeout`.

@@ -55,12 +55,10 @@ where
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant_from_headers(&parts.headers)?;
 
-    let mut reservation = ingester.in_flight.begin();
     let limit = config.max_body_bytes.as_usize();
     let decoded_limit = config.max_decoded_bytes.as_usize();
-    let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
-    let estimated_bytes =
-        body.len().saturating_mul(if compression == body::ContentEncoding::None { 1 } else { 8 });
+    let (body, reservation) = body::receive(ingester, body).await?;
+    let estimated_bytes = compression.estimate_size(&body);
 
     let route = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         let body = body::decompress(compression, body.clone(), limit, reservation)?;

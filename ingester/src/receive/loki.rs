@@ -32,10 +32,9 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING), is_json)?;
     let tenant = tenant_from_headers(&parts.headers)?;
 
-    let mut reservation = ingester.in_flight.begin();
     let limit = config.max_body_bytes.as_usize();
     let decoded_limit = config.max_decoded_bytes.as_usize();
-    let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+    let (body, reservation) = body::receive(ingester, body).await?;
     let estimated_bytes =
         body.len().saturating_mul(if is_json && compression == ContentEncoding::None { 1 } else { 8 });
 

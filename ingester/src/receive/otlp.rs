@@ -52,10 +52,7 @@ async fn ingest(
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant_from_headers(&parts.headers)?;
 
-    let mut reservation = ingester.in_flight.begin();
-    let config = &ingester.config;
-    let limit = config.max_body_bytes.as_usize();
-    let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+    let (body, reservation) = body::receive(ingester, body).await?;
 
     let result =
         write(metrics_guard, &tenant, signal, encoding, compression, body.clone(), reservation).await;
@@ -167,9 +164,7 @@ async fn write_without_repair(
     let decoded_limit = config.max_decoded_bytes.as_usize();
     let translation = config.otlp.clone();
 
-    let size = body.len();
-    // Estimate the decompressed size, assuming a compression ratio of 8.
-    let estimated_bytes = if compression == ContentEncoding::None { size } else { size.saturating_mul(8) };
+    let estimated_bytes = compression.estimate_size(&body);
 
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         let body = body::decompress(compression, body.clone(), limit, reservation)?;

@@ -42,13 +42,10 @@ pub(super) async fn export(ingester: Arc<Ingester>, request: Request) -> Respons
 
 async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Result<WriteOutcome, Error> {
     let ingester = metrics_guard.ingester;
-    let config = ingester.config();
     let (parts, body) = request.into_parts();
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant_from_headers(&parts.headers)?;
-    let mut reservation = ingester.in_flight.begin();
-    let limit = config.max_body_bytes.as_usize();
-    let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+    let (body, reservation) = body::receive(ingester, body).await?;
     let result = write(metrics_guard, &tenant, compression, body.clone(), reservation).await;
     // JSON is not supported, so the hint must not recommend it.
     result.map_err(|error| body::with_header_hint(error, &body, compression, true))
@@ -66,7 +63,7 @@ pub(super) async fn write(
     let limits = config.profile_limits();
     let arrival_ms = now_ms();
     let limit = limits.max_bytes.min(config.max_body_bytes.as_usize());
-    let estimated_bytes = body.len().saturating_mul(if compression == ContentEncoding::None { 1 } else { 8 });
+    let estimated_bytes = compression.estimate_size(&body);
 
     let decode =
         move |reservation: &mut InFlightReservation, sink: &mut dyn ProfileSink| -> Result<usize, Error> {

@@ -181,11 +181,10 @@ where
     let compression = content_encoding(&parts.headers)?;
     let tenant = tenant_from_headers(&parts.headers)?;
 
-    let mut reservation = ingester.in_flight.begin();
     let limit = config.max_body_bytes.as_usize();
     let limits = config.profile_limits();
     let decoded_limit = config.max_decoded_bytes.as_usize();
-    let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+    let (body, reservation) = body::receive(ingester, body).await?;
 
     // Most uploads are compressed, with or without a header that declares it.
     let estimated_bytes = body.len().saturating_mul(4);

@@ -8,10 +8,9 @@ use http::StatusCode;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use tricord_runtime::now_ms;
 
-use super::body::{self, ContentEncoding};
 use super::otlp::parse_content_encoding;
 use super::pipeline::{self, RoutingContext};
-use super::{RequestMetricsGuard, error_response, header_value, tenant_from_headers};
+use super::{RequestMetricsGuard, body, error_response, header_value, tenant_from_headers};
 use crate::decode::DecodeBudget;
 use crate::decode::zipkin::{decode_json, decode_protobuf};
 use crate::error::Error;
@@ -58,12 +57,11 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant_from_headers(&parts.headers)?;
 
-    let mut reservation = ingester.in_flight.begin();
     let limit = config.max_body_bytes.as_usize();
     let decoded_limit = config.max_decoded_bytes.as_usize();
-    let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+    let (body, reservation) = body::receive(ingester, body).await?;
 
-    let cost = body.len().saturating_mul(if compression == ContentEncoding::None { 1 } else { 8 });
+    let cost = compression.estimate_size(&body);
     let arrival_ns = now_ms().unsigned_abs().saturating_mul(1_000_000);
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         let body = body::decompress(compression, body.clone(), limit, reservation)?;

@@ -55,8 +55,7 @@ async fn write_http_batch(context: &AgentContext, request: Request) -> Result<Wr
     let context = context.for_request(&parts.headers)?;
     let ingester = &context.ingester;
     let limit = ingester.config.max_body_bytes.as_usize();
-    let mut reservation = ingester.in_flight.begin();
-    let body = body::read(body, limit, ingester.config.body_timeout.into(), &mut reservation).await?;
+    let (body, mut reservation) = body::receive(ingester, body).await?;
     let cost = body.len().saturating_mul(DECODE_COST_FACTOR);
     let decompress = move || (body::decompress(compression, body, limit, &mut reservation), reservation);
     let (batch, _reservation) = ingester.run_cpu_work(&context.tenant, cost, decompress).await;
