@@ -17,6 +17,9 @@ pub struct SqlFragment {
     pub scan: TableScan,
     /// The operators to apply to the rows. A node that cannot run them says so in its result.
     pub plan: Option<SerializedPlan>,
+    /// The name of the federation member, which the rows get as their cluster label. It is empty if they get none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cluster: String,
 }
 
 /// A DataFusion physical plan whose only scan is that of its fragment.

@@ -51,6 +51,11 @@ impl MergedProfile {
         self.tree.memory_bytes() + self.series.len() * SERIES_BYTES
     }
 
+    pub(crate) fn mix_fingerprints(&mut self, hash: u128) {
+        self.series =
+            self.series.iter().map(|(fingerprint, uploads)| (fingerprint ^ hash, *uploads)).collect();
+    }
+
     pub(crate) fn has_history(&self) -> bool {
         self.series.values().any(SeriesUploads::has_history)
     }

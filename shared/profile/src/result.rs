@@ -73,6 +73,26 @@ impl ProfileResult {
         Some(merged)
     }
 
+    /// Makes the series of one source distinct from those of other sources. `relabel` adds the label that names the
+    /// source, and `source_hash` identifies the source where the result has only fingerprints.
+    pub fn label_source(&mut self, relabel: impl Fn(&mut Labels), source_hash: u128) {
+        let relabeled = |mut labels: Labels| {
+            relabel(&mut labels);
+            labels
+        };
+        match self {
+            Self::Series(series) => *series = std::mem::take(series).into_iter().map(relabeled).collect(),
+            Self::LabelNames(_) => {}
+            Self::Headers(headers) => headers.iter_mut().for_each(|header| relabel(&mut header.labels)),
+            Self::Totals(totals) => *totals = std::mem::take(totals).map_labels(relabeled),
+            Self::Merge(profile) => profile.mix_fingerprints(source_hash),
+            Self::Raw(chunks) => {
+                let profiles = chunks.iter_mut().flat_map(|chunk| &mut chunk.profiles);
+                profiles.for_each(|profile| relabel(&mut profile.header.labels));
+            }
+        }
+    }
+
     /// Returns the estimated memory usage in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {

@@ -87,6 +87,12 @@ impl ProfileTotals {
         other.groups.into_iter().for_each(|(labels, steps)| self.add_steps(labels, steps));
     }
 
+    pub(crate) fn map_labels(self, map: impl Fn(Labels) -> Labels) -> Self {
+        let mut mapped = Self::default();
+        self.groups.into_iter().for_each(|(labels, steps)| mapped.add_steps(map(labels), steps));
+        mapped
+    }
+
     /// Returns the number of groups, or for levels the number of series.
     #[must_use]
     pub fn series_count(&self) -> usize {
