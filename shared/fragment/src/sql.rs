@@ -20,6 +20,9 @@ pub struct SqlFragment {
     /// The name of the federation member, which the rows get as their cluster label. It is empty if they get none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster: String,
+    /// Whether rows that store a cluster label keep it. Otherwise, the stored label is renamed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_stored_cluster: bool,
 }
 
 /// A DataFusion physical plan whose only scan is that of its fragment.

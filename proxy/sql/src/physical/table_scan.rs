@@ -75,7 +75,7 @@ impl TableScanExec {
             let condition = |keys| ScanCondition { column: column.clone(), test: ValueTest::OneOf(keys) };
             scan.conditions.extend(keys.get().cloned().map(condition));
         }
-        SqlFragment { scan, plan, cluster: String::new() }
+        SqlFragment { scan, plan, cluster: String::new(), keeps_stored_cluster: false }
     }
 
     fn with_columns(&self, columns: Vec<ScanColumn>, schema: SchemaRef) -> Arc<dyn ExecutionPlan> {
