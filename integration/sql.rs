@@ -5,6 +5,7 @@ mod differential;
 mod faults;
 mod http;
 pub(crate) mod postgres;
+mod results;
 mod safety;
 mod scheduled;
 mod storage;

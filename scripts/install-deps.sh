@@ -76,6 +76,7 @@ test_packages() {
     command -v ps >/dev/null 2>&1 || want procps
     command -v ip >/dev/null 2>&1 || want iproute2
     command -v psql >/dev/null 2>&1 || want postgresql-client
+    command -v pg_ctl >/dev/null 2>&1 || any_exists /usr/lib/postgresql/*/bin/pg_ctl || want postgresql
     command -v javac >/dev/null 2>&1 || want default-jdk-headless
     [ -r /usr/share/java/postgresql.jar ] || want libpostgresql-jdbc-java
     python_packages
@@ -118,7 +119,7 @@ install_packages() {
     # shellcheck disable=SC2086
     $root env DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install --yes -qq --no-install-recommends $missing >&2
     for package in $missing; do
-        case "$package" in nginx-light | victoria-metrics | prometheus*) disable_service "${package%-light}" ;; esac
+        case "$package" in nginx-light | victoria-metrics | postgresql | prometheus*) disable_service "${package%-light}" ;; esac
     done
 }
 

@@ -1,8 +1,8 @@
-//! Compares SQL results with DuckDB's, on one process and on three data nodes. The data, the queries and the
-//! comparison are in `integration/clients/sql_differential`.
+//! Compares SQL results with DuckDB's, on one process and on three data nodes, and generated expressions with
+//! PostgreSQL's. The scripts are `sql_differential` and `postgres_differential` in `integration/clients`.
 
 use anyhow::{Result, ensure};
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, env_number, free_ports};
 
 use super::support::BINARY;
 use crate::api::otel_sdk::run_script;
@@ -20,5 +20,20 @@ async fn results_equal_duckdb_with_and_without_pushdown() -> Result<()> {
     let cluster_urls = format!("{},{}", cluster.proxy()?.url(""), cluster.ingester()?.url(""));
     let summary = run_script("sql_differential/run.py", &["load,check", &single_url, &cluster_urls])?;
     ensure!(summary["queries"].as_u64() >= Some(110), "{summary}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL and the Python clients"]
+async fn generated_expressions_equal_postgres() -> Result<()> {
+    let [port] = free_ports::<1>()?;
+    let flags = [format!("--postgres-listen=127.0.0.1:{port}")];
+    let _tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+
+    let url = format!("--tricord=postgresql://postgres@127.0.0.1:{port}/default");
+    let seed = format!("--seed={}", env_number("SQL_EXPRESSION_SEED", 1_u64));
+    let count = format!("--count={}", env_number("SQL_EXPRESSION_COUNT", 10_000_u64));
+    let summary = run_script("postgres_differential/run.py", &[&url, &seed, &count])?;
+    ensure!(summary["entry_equal"].as_u64() > Some(0), "{summary}");
     Ok(())
 }
