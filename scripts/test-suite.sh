@@ -57,8 +57,10 @@ select_ignored_tests() {
     done <<<"$ignored"
 }
 
+run_rust_tests() { scripts/test.sh --recorded "$report" "$@"; }
+
 run_default_stages() {
-    stage "Rust tests" scripts/test.sh
+    stage "Rust tests" run_rust_tests
     stage "web UI unit tests" npm --prefix proxy/ui/web test
 }
 
@@ -66,6 +68,7 @@ run_default_stages() {
 scripts/install-deps.sh nextest ui &
 scripts/test.sh --cargo --no-run
 wait $!
+scripts/test.sh --record "$report"
 select_ignored_tests
 
 [ "$suite" = test ] || export DEMO_SCENARIOS=5 LEASE_SEEDS=${LEASE_SEEDS:-60}
@@ -80,15 +83,15 @@ case "$suite" in
     test-all)
         run_default_stages
         # Other programs have timeouts that the tests cannot raise, so fewer of these tests run concurrently.
-        stage "Rust tests with other programs" scripts/test.sh --test-threads 3 --run-ignored only --filterset "$selected"
+        stage "Rust tests with other programs" run_rust_tests --test-threads 3 --run-ignored only --filterset "$selected"
         stage "web UI walks" npm --prefix proxy/ui/web run walks
         stage "deployment checks" deploy/check.sh
         ;;
     soak)
         export SOAK_NOTIFIER_KILLS=${SOAK_NOTIFIER_KILLS:-100} SOAK_SQL_KILLS=${SOAK_SQL_KILLS:-20} PROPTEST_CASES=${PROPTEST_CASES:-1024}
         export DAMAGE_ROUNDS=${DAMAGE_ROUNDS:-600} INCIDENT_SEEDS=${INCIDENT_SEEDS:-3} COLD_SEEDS=${COLD_SEEDS:-6}
-        stage "Rust tests with all repetitions" scripts/test.sh --profile soak
-        stage "soak tests" scripts/test.sh --profile soak --run-ignored only --filterset "$selected" --no-capture
+        stage "Rust tests with all repetitions" run_rust_tests --profile soak
+        stage "soak tests" run_rust_tests --profile soak --run-ignored only --filterset "$selected" --no-capture
         ;;
     *) fail "unknown suite $suite" ;;
 esac
