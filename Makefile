@@ -56,8 +56,8 @@ test: rocksdb ## runs the unit and end-to-end tests that need only the build too
 test-all: rocksdb test-deps browser-deps ## runs `make test`, then the tests that need peers, SDKs, a browser, object storage and Kubernetes
 	@scripts/test-suite.sh test-all
 
-test-build: rocksdb test-deps browser-deps ## installs what `make test-all` needs and compiles the Rust tests
-	$(CARGO_TEST) --no-run
+test-build: rocksdb ## compiles the binary and the integration tests
+	$(CARGO_TEST) --no-run --test integration
 
 test-ui: browser-deps build ## runs the web UI's unit tests and its acceptance walks in Chromium
 	$(UI_NPM) test

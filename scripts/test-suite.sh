@@ -3,6 +3,8 @@
 #
 # The reason in a Rust test's `#[ignore]` attribute assigns it to a suite: `make test-all` runs the tests with "needs …", and
 # `make soak` those with "soak test". Tests with any other reason are run by hand.
+#
+# With WITH_LINT=1, `make lint` runs beside the tests and is part of the summary.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/environment.sh
@@ -59,33 +61,54 @@ select_ignored_tests() {
 
 run_rust_tests() { scripts/test.sh --recorded "$report" "$@"; }
 
-run_default_stages() {
-    stage "Rust tests" run_rust_tests
-    stage "web UI unit tests" npm --prefix proxy/ui/web test
+run_ui_unit_tests() { npm --prefix proxy/ui/web test; }
+
+print_lint_result() {
+    cat "$report/lint"
+    return "$lint_status"
 }
 
 # Installing the test runners is mostly serial, so it overlaps with the compilation.
 scripts/install-deps.sh nextest ui &
-scripts/test.sh --cargo --no-run
-wait $!
+if [ "$suite" = test-all ]; then
+    scripts/test.sh --cargo --no-run --test integration
+    wait $!
+
+    # These stages need only the binary and leave much of the CPU idle, so the remaining tests are compiled beside them.
+    nice -n 19 scripts/test.sh --cargo --no-run &
+    compiler_pid=$!
+    stage "deployment checks" deploy/check.sh
+    stage "web UI unit tests" run_ui_unit_tests
+    wait "$compiler_pid"
+else
+    scripts/test.sh --cargo --no-run
+    wait $!
+fi
 scripts/test.sh --record "$report"
 select_ignored_tests
+
+# Most end-to-end tests wait for timers, so the linters get the remaining CPU time. Clippy locks the target directory, so no
+# later stage may build with Cargo.
+if [ -n "${WITH_LINT:-}" ]; then
+    nice -n 19 make lint >"$report/lint" 2>&1 &
+    lint_pid=$!
+fi
 
 [ "$suite" = test ] || export DEMO_SCENARIOS=5 LEASE_SEEDS=${LEASE_SEEDS:-60}
 
 case "$suite" in
     test)
         export SIMULATE_SEEDS=${SIMULATE_SEEDS:-0..300}
-        run_default_stages
+        stage "Rust tests" run_rust_tests
+        stage "web UI unit tests" run_ui_unit_tests
         skip expected "the web UI's walks need Chromium (make test-all)"
         skip expected "the deployment checks need Kubernetes and packaging tools (make test-all)"
         ;;
     test-all)
-        run_default_stages
+        stage "Rust tests" run_rust_tests
         # Other programs have timeouts that the tests cannot raise, so fewer of these tests run concurrently.
         stage "Rust tests with other programs" run_rust_tests --test-threads 3 --run-ignored only --filterset "$selected"
         stage "web UI walks" npm --prefix proxy/ui/web run walks
-        stage "deployment checks" deploy/check.sh
         ;;
     soak)
         export SOAK_NOTIFIER_KILLS=${SOAK_NOTIFIER_KILLS:-100} SOAK_SQL_KILLS=${SOAK_SQL_KILLS:-20} PROPTEST_CASES=${PROPTEST_CASES:-1024}
@@ -95,4 +118,10 @@ case "$suite" in
         ;;
     *) fail "unknown suite $suite" ;;
 esac
+
+if [ -n "${WITH_LINT:-}" ]; then
+    lint_status=0
+    wait "$lint_pid" || lint_status=$?
+    stage "make lint" print_lint_result
+fi
 summarize
