@@ -5,8 +5,9 @@
 //! (`identity`), joins it with the records of the same target, pod or name (`joins`), and fills in a missing
 //! environment or namespace if only one is possible (`scopes`).
 //!
-//! Resolution is a pure function of the merged records, so its result does not depend on sharding. Entries
-//! keep their original labels, from which [`build_selectors`] derives queries for any set of resources.
+//! Resolution is a pure function of the merged records, so its result does not depend on sharding, or on the
+//! member of a federation that stores them. Entries keep their original labels, from which [`build_selectors`]
+//! derives queries for any set of resources.
 
 mod identity;
 mod joins;
@@ -56,9 +57,8 @@ pub(crate) async fn fetch_resources(
     context: &QueryContext,
     query: CatalogQuery,
 ) -> Result<LookupResult<Vec<CatalogEntry>>, Error> {
-    let context = context.clone().without_federation();
     let LookupResult { value: records, missing, mut resources } =
-        records::fetch_records(engine, &context, query).await?;
+        records::fetch_records(engine, context, query).await?;
     let mut memory = QueryResources::default();
     memory.resize(records.len() as u64 * ENTRY_BYTES, engine.memory())?;
     resources.join(memory);

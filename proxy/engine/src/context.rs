@@ -7,7 +7,7 @@ use tricord_fragment::QueryLimits;
 use tricord_model::Tenant;
 
 use crate::error::Error;
-use crate::federation::{FederatedQuery, LOCAL_ONLY_WARNING};
+use crate::federation::{FederatedQuery, Member};
 use crate::limits::TenantQueryLimits;
 use crate::plan::virtual_label::{CLUSTER_LABEL, TENANT_LABEL, VirtualLabel};
 use crate::scatter::{MissingShard, describe_missing};
@@ -106,11 +106,46 @@ impl QueryContext {
         self
     }
 
-    /// Returns the warning that an API must report if it runs this query only on the local cluster. Returns `None`
-    /// if the query selects no remote member.
+    /// Makes the query skip the members that run other products, without reporting them.
     #[must_use]
-    pub fn local_only_warning(&self) -> Option<String> {
-        self.federation.as_ref()?.has_remote_members(&self.tenants).then(|| LOCAL_ONLY_WARNING.to_owned())
+    pub fn without_foreign_members(self) -> Self {
+        self.with_forked_federation(|query| query.skips_foreign_members = true)
+    }
+
+    /// Allows a result to lack the data of remote members, but not that of local shards.
+    #[must_use]
+    pub fn with_missing_members(mut self) -> Self {
+        self.allows_partial = self.has_remote_members();
+        self.with_forked_federation(|query| query.requires_local_shards = true)
+    }
+
+    /// Returns the context for one of several queries of a request. If that query uses tags, only it skips the remote
+    /// members.
+    #[must_use]
+    pub fn for_subquery(&self) -> Self {
+        self.clone().with_forked_federation(|_| {})
+    }
+
+    fn with_forked_federation(mut self, change: impl FnOnce(&mut FederatedQuery)) -> Self {
+        if let Some(query) = &mut self.federation {
+            let mut forked = query.fork();
+            change(&mut forked);
+            *query = Arc::new(forked);
+        }
+        self
+    }
+
+    /// Returns the members of the federation that the query reads.
+    pub fn members(&self) -> impl Iterator<Item = &Member> {
+        self.federation.iter().flat_map(move |query| {
+            query.federation().members_for_any(&self.tenants).filter(move |member| query.reads(member))
+        })
+    }
+
+    /// Returns whether the query reads other clusters, so that a trace can be stored in several places.
+    #[must_use]
+    pub fn has_remote_members(&self) -> bool {
+        self.members().any(|member| member.client.is_some())
     }
 
     /// Checks the members to which the query is restricted.
@@ -122,7 +157,8 @@ impl QueryContext {
     }
 
     /// Returns the warnings about members of a federation so far, other than missing members.
-    pub(crate) fn federation_warnings(&self) -> Vec<String> {
+    #[must_use]
+    pub fn federation_warnings(&self) -> Vec<String> {
         self.federation.as_ref().map(|query| query.warnings()).unwrap_or_default()
     }
 

@@ -16,6 +16,7 @@ use std::time::Instant;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use tricord_fragment::sql::StoredTable;
 use tricord_fragment::{Fragment, FragmentBody, Partial};
 use tricord_model::Tenant;
 pub use tricord_model::{LOCAL_ONLY_WARNING, MemberKind};
@@ -39,7 +40,7 @@ pub(crate) fn has_signal(kind: MemberKind, body: &FragmentBody) -> bool {
     kind == MemberKind::Tricord || foreign_kind(body) == Some(kind)
 }
 
-/// Returns the other product that stores the signal of `body`, or `None` if `body` is not federated.
+/// Returns the other product that stores the signal of `body`, if there is one.
 fn foreign_kind(body: &FragmentBody) -> Option<MemberKind> {
     use FragmentBody as B;
     match body {
@@ -61,19 +62,29 @@ fn foreign_kind(body: &FragmentBody) -> Option<MemberKind> {
         | B::Traceql(_)
         | B::TraceqlSeries(_)
         | B::TraceqlValues(_) => Some(MemberKind::Tempo),
+        B::Sql(fragment) => Some(match fragment.scan.table {
+            StoredTable::Samples => MemberKind::Prometheus,
+            StoredTable::Logs => MemberKind::Loki,
+            StoredTable::Spans => MemberKind::Tempo,
+        }),
         B::Tagged { .. }
         | B::Downsampled { .. }
         | B::Catalog(_)
         | B::Changes(_)
         | B::OperationStats(_)
-        | B::Sql(_)
         | B::Profiles(_) => None,
     }
 }
 
 /// Returns whether fragments of this kind are sent to members.
 pub(crate) fn is_federated(body: &FragmentBody) -> bool {
-    foreign_kind(body).is_some()
+    foreign_kind(body).is_some() || needs_tricord(body)
+}
+
+/// Returns whether only Tricord members can run `body`. Members of earlier releases reject these fragments.
+pub(crate) fn needs_tricord(body: &FragmentBody) -> bool {
+    use FragmentBody as B;
+    matches!(body, B::Sql(_) | B::Profiles(_) | B::Catalog(_) | B::OperationStats(_))
 }
 
 /// A fragment to run on a remote member.
@@ -175,8 +186,12 @@ pub(crate) struct FederatedQuery {
     federation: Arc<Federation>,
     /// The names of the members to read. If it is empty, all members are read.
     selection: BTreeSet<String>,
+    /// Whether the members that run other products count as not selected.
+    pub(crate) skips_foreign_members: bool,
+    /// Whether a missing shard of the local cluster is an error, even if the result may be partial.
+    pub(crate) requires_local_shards: bool,
     skips_remote_members: AtomicBool,
-    warnings: Mutex<BTreeSet<String>>,
+    warnings: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl FederatedQuery {
@@ -199,9 +214,22 @@ impl FederatedQuery {
         is_federated.then(|| Self {
             federation,
             selection,
+            skips_foreign_members: false,
+            requires_local_shards: false,
             skips_remote_members: AtomicBool::new(false),
-            warnings: Mutex::default(),
+            warnings: Arc::default(),
         })
+    }
+
+    /// Returns the state of a query that is part of this one. The two share their warnings.
+    pub(crate) fn fork(&self) -> Self {
+        Self {
+            federation: Arc::clone(&self.federation),
+            selection: self.selection.clone(),
+            skips_remote_members: AtomicBool::new(false),
+            warnings: Arc::clone(&self.warnings),
+            ..*self
+        }
     }
 
     pub(crate) fn federation(&self) -> &Federation {
@@ -229,10 +257,9 @@ impl FederatedQuery {
         self.selection.is_empty() || self.selection.contains(name)
     }
 
-    pub(crate) fn has_remote_members(&self, tenants: &TenantSet) -> bool {
-        self.federation
-            .members_for_any(tenants)
-            .any(|member| member.client.is_some() && self.is_selected(member.name.as_str()))
+    pub(crate) fn reads(&self, member: &Member) -> bool {
+        self.is_selected(member.name.as_str())
+            && (member.kind == MemberKind::Tricord || !self.skips_foreign_members)
     }
 
     /// Makes later fragments report the remote members as missing. Tags are resolved with the local resource

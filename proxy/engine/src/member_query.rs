@@ -1,7 +1,8 @@
 //! Runs a fragment for the entry point of a federation.
 //!
 //! The fragment comes from a client, so only its operation is used. The tenant, the time, the retention and
-//! the shards are this cluster's own, and the client can only lower the limits.
+//! the shards are this cluster's own, and the client can only lower the limits. The caller must have checked the plan of
+//! a SQL fragment, which this crate cannot decode.
 
 use std::num::NonZeroUsize;
 
@@ -10,6 +11,7 @@ use tricord_model::TraceId;
 use tricord_promql::parser::parse;
 use tricord_series::step_count;
 
+use crate::cluster_name::ClusterName;
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::Error;
@@ -17,12 +19,15 @@ use crate::federation::{MemberResponse, is_federated};
 use crate::plan::target::ScrapeTarget;
 use crate::scatter::{ReplicaSelection, ShardSelection};
 use crate::tenant_fanout::fetch;
+use crate::{profiles, sql};
 
 // These limits are above those of the query APIs, which fragments bypass.
 const MAX_STEPS: u64 = 20_000;
 const MAX_LINES: u64 = 1_000_000;
 const MAX_TRACES: u64 = 100_000;
 const MAX_EXEMPLARS: u64 = 10_000;
+const MAX_COLUMNS: u64 = 1_000;
+const MAX_CONDITIONS: u64 = 10_000;
 
 /// Runs `fragment` on the local data of the context's tenant, and returns its partials without merging them.
 /// With `shard_stride`, only every n-th shard is read.
@@ -53,6 +58,9 @@ pub async fn execute(
     validate(&body, context.limits)?;
     let shards = match &body {
         FragmentBody::TraceById(query) => ShardSelection::Trace(TraceId(query.trace_id)),
+        FragmentBody::Sql(fragment) => {
+            sql::single_trace(&fragment.scan).map_or(ShardSelection::All, ShardSelection::Trace)
+        }
         FragmentBody::Promql(fragment) => {
             let expr = parse(&fragment.expr, &engine.settings().parser_options());
             let expr = expr.map_err(|error| Error::BadData(error.to_string()))?;
@@ -62,9 +70,12 @@ pub async fn execute(
     };
 
     let mut resources = engine.admit(&context).await?;
-    let result = fetch(engine, &context, shards, select_replicas(&body), body).await?;
+    let mut result = fetch(engine, &context, shards, select_replicas(&body), body).await?;
     resources.join(result.resources);
     engine.metrics().samples.inc_by(result.calls.iter().map(|call| call.stats.samples).sum());
+
+    let cluster_shards = engine.scatter().cluster().map().shards.len();
+    result.calls.iter_mut().for_each(|call| call.cluster_shards = cluster_shards);
 
     Ok(MemberResponse {
         partials: result.partials,
@@ -91,7 +102,7 @@ fn validate(body: &FragmentBody, limits: QueryLimits) -> Result<(), Error> {
 
     match body {
         _ if !is_federated(body) => {
-            Err(Error::BadData("only fragments that read metrics, logs or traces are federated".to_owned()))
+            Err(Error::BadData("this kind of fragment is not federated".to_owned()))
         }
         B::Promql(fragment) => {
             let query = fragment.query_grid;
@@ -109,6 +120,15 @@ fn validate(body: &FragmentBody, limits: QueryLimits) -> Result<(), Error> {
             check("steps", query.points.into(), MAX_STEPS)?;
             check("exemplars", query.exemplars.into(), MAX_EXEMPLARS)
         }
+        B::Sql(fragment) => {
+            if !fragment.cluster.is_empty() {
+                ClusterName::new(&fragment.cluster)?;
+            }
+            check("columns", fragment.scan.columns.len() as u64, MAX_COLUMNS)?;
+            check("conditions", fragment.scan.conditions.len() as u64, MAX_CONDITIONS)
+        }
+        B::Profiles(query) => profiles::validate(query),
+        B::OperationStats(query) => check("attributes", query.attributes.len() as u64, MAX_COLUMNS),
         _ => Ok(()),
     }
 }
@@ -124,6 +144,7 @@ fn select_replicas(body: &FragmentBody) -> ReplicaSelection {
         | B::Metadata { .. }
         | B::Cardinality { .. }
         | B::LogStreams(_)
+        | B::Catalog(_)
         | B::TraceById(_) => ReplicaSelection::Few,
         _ => ReplicaSelection::Even,
     }

@@ -1,36 +1,40 @@
 //! Reads the requests and calls of services from spans, at a bounded cost.
 //!
 //! Spans are sharded by trace ID, so some of the shards hold a uniform sample of whole traces. The spans of a few
-//! shards are counted first, which determines how many shards fit the budget.
+//! shards are counted first, which determines how many shards fit the budget. The members of a federation have
+//! different numbers of shards, so each cluster has its own sample.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
-use tricord_fragment::FragmentBody;
+use tricord_fragment::{FragmentBody, Partial};
 use tricord_fragment::operation_stats::{OperationStats, OperationStatsQuery};
 use tricord_routing::OPERATION_STATS_FORMAT_LEVEL;
 
+use crate::cluster_name::ClusterName;
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::lookup::LookupResult;
 use crate::merge::trace::merge_operation_stats;
-use crate::scatter::{ReplicaSelection, ShardSelection};
+use crate::scatter::{CallReport, ReplicaSelection, ShardSelection};
 use crate::tenant_fanout::fetch;
 
 /// The number of shards whose spans are counted to estimate the total.
 const ESTIMATE_SHARDS: usize = 4;
 
-/// The operations of a sample of traces.
+/// The operations of a sample of one cluster's traces.
 #[derive(Debug)]
 pub struct SampledOperations {
     /// The operations of the shards that were read.
     pub stats: OperationStats,
     /// The number of all shards divided by the number of shards that were read.
     pub scale: f64,
+    shard_count: usize,
 }
 
-/// Returns the operations of all traces, or of a sample if they have more than about `max_spans` spans. The
-/// result holds no permit.
+/// Returns the operations of each cluster: of all traces, or of a sample if they have more than about `max_spans`
+/// spans in total. The result holds no permit.
 ///
 /// # Errors
 /// [`Error::Execution`] if the query exceeds a limit or a data node does not support it. Also fails if it times
@@ -41,7 +45,7 @@ pub async fn read_operations(
     context: &QueryContext,
     query: OperationStatsQuery,
     max_spans: u64,
-) -> Result<LookupResult<SampledOperations>, Error> {
+) -> Result<LookupResult<Vec<SampledOperations>>, Error> {
     let map = engine.scatter().cluster().map();
     if map.format_level < OPERATION_STATS_FORMAT_LEVEL {
         return Err(Error::Execution("not all data nodes have been upgraded yet".to_owned()));
@@ -55,19 +59,38 @@ pub async fn read_operations(
         let scattered = fetch(engine, context, shards, ReplicaSelection::Even, body).await?;
         let missing = context.check_missing(scattered.missing)?;
 
-        let partials = scattered.partials;
-        let stats =
-            tricord_runtime::blocking_when(partials.len() > 1, || merge_operation_stats(partials)).await?;
-        let scale = shard_count as f64 / shard_count.div_ceil(stride) as f64;
-        Ok::<_, Error>(LookupResult {
-            value: SampledOperations { stats, scale },
-            missing,
-            resources: scattered.resources,
-        })
+        let is_heavy = scattered.partials.len() > 1;
+        let responses = scattered.calls.into_iter().zip(scattered.partials);
+        let merge = move || merge_by_cluster(responses, shard_count, stride);
+        let value = tricord_runtime::blocking_when(is_heavy, merge).await?;
+        Ok::<_, Error>(LookupResult { value, missing, resources: scattered.resources })
     };
 
-    let estimate = read(shard_count.div_ceil(ESTIMATE_SHARDS), true).await?.value;
-    let estimated_spans = estimate.stats.spans as f64 * estimate.scale;
+    // A remote member can have many more shards than this cluster.
+    let min_stride = if context.has_remote_members() { ESTIMATE_SHARDS } else { 1 };
+    let estimates = read(shard_count.div_ceil(ESTIMATE_SHARDS).max(min_stride), true).await?.value;
+    let estimated_spans: f64 = estimates.iter().map(|estimate| estimate.stats.spans as f64 * estimate.scale).sum();
+
+    let max_stride = estimates.iter().map(|estimate| estimate.shard_count).max().unwrap_or(1);
     let stride = (estimated_spans / max_spans.max(1) as f64).ceil() as usize;
-    read(stride.clamp(1, shard_count), false).await
+    read(stride.clamp(1, max_stride), false).await
+}
+
+/// Merges the partials of each cluster, of which every `stride`-th shard was read.
+fn merge_by_cluster(
+    responses: impl Iterator<Item = (CallReport, Partial)>,
+    local_shard_count: usize,
+    stride: usize,
+) -> Result<Vec<SampledOperations>, Error> {
+    let mut clusters: BTreeMap<Option<ClusterName>, (usize, Vec<Partial>)> = BTreeMap::new();
+    for (call, partial) in responses {
+        let shard_count = if call.cluster.is_some() { call.cluster_shards.max(1) } else { local_shard_count };
+        clusters.entry(call.cluster).or_insert((shard_count, Vec::new())).1.push(partial);
+    }
+
+    let merge = |(shard_count, partials): (usize, Vec<Partial>)| -> Result<SampledOperations, Error> {
+        let scale = shard_count as f64 / shard_count.div_ceil(stride) as f64;
+        Ok(SampledOperations { stats: merge_operation_stats(partials)?, scale, shard_count })
+    };
+    clusters.into_values().map(merge).collect()
 }

@@ -1,12 +1,14 @@
 //! Queries of profiles: series, labels, single profiles, totals over time and merged call trees.
 //!
-//! Every query reads all shards of one tenant. The data nodes return unpruned sums, so a result does not
+//! Every query reads all shards of one tenant, in every cluster. The data nodes return unpruned sums, so a result does not
 //! depend on sharding. Levels are averaged here, after the last merge, and only the caller prunes.
 //!
 //! A result holds its permit. Call [`release_permit`](crate::resources::QueryResources::release_permit)
 //! before a second query, or a tenant with a single permit waits for itself.
 
 mod parse;
+
+use std::collections::BTreeSet;
 
 use tricord_fragment::{FragmentBody, PartialBody};
 use tricord_model::Labels;
@@ -51,10 +53,14 @@ pub async fn list_series(
     selector: ProfileSelector,
     label_names: Vec<String>,
 ) -> Result<LookupResult<Vec<Labels>>, Error> {
-    let query = ProfileQuery { selector, operation: ProfileOperation::Series { label_names } };
-    run_query(engine, context, query, |result| match result {
-        ProfileResult::Series(series) => Some(series.into_iter().collect()),
-        _ => None,
+    let operation = ProfileOperation::Series { label_names: label_names.clone() };
+    run_query(engine, context, ProfileQuery { selector, operation }, move |result| {
+        let ProfileResult::Series(series) = result else { return None };
+
+        // The series of a federation have their cluster, even if it was not requested.
+        let is_kept = |name: &str| label_names.is_empty() || label_names.iter().any(|kept| kept == name);
+        let reduced: BTreeSet<Labels> = series.iter().map(|labels| labels.filtered(is_kept)).collect();
+        Some(reduced.into_iter().filter(|labels| !labels.is_empty()).collect())
     })
     .await
 }
@@ -94,6 +100,7 @@ pub async fn list_label_values(
         let mut values: Vec<String> =
             series.iter().filter_map(|labels| labels.get(&name)).map(str::to_owned).collect();
         values.sort_unstable();
+        values.dedup();
         Some(values)
     })
     .await
@@ -232,7 +239,7 @@ async fn run_query<T: Send + 'static>(
     Ok(LookupResult { value, missing, resources })
 }
 
-fn validate(ProfileQuery { selector, operation }: &ProfileQuery) -> Result<(), Error> {
+pub(crate) fn validate(ProfileQuery { selector, operation }: &ProfileQuery) -> Result<(), Error> {
     let id_count = selector.profile_ids.len() + selector.span_ids.len() + selector.trace_ids.len();
     let message = match operation {
         _ if selector.end_ms < selector.start_ms => "end timestamp must not be before start time".to_owned(),

@@ -80,6 +80,9 @@ pub struct CallReport {
     pub node: NodeId,
     /// The shards that the response covers.
     pub shards: Vec<ShardId>,
+    /// The number of shards in the node's cluster. Only a remote member sets it.
+    #[serde(default)]
+    pub cluster_shards: usize,
     /// The statistics that the node reported.
     pub stats: FragmentStats,
     /// Time from request to last byte, in microseconds.
@@ -95,7 +98,7 @@ pub struct ScatterResult {
     pub partials: Vec<Partial>,
     /// Shards that have no live replica, are corrupt on all live replicas, or are possibly stale.
     pub missing: Vec<MissingShard>,
-    /// The cost of each successful call.
+    /// The cost of each successful call. For Tricord clusters, the order is that of the partials.
     pub calls: Vec<CallReport>,
     /// The memory reservation of the partials.
     pub(crate) resources: QueryResources,

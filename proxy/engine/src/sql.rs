@@ -24,8 +24,7 @@ pub async fn admit(
     context.single_tenant()?;
     let permit = engine.admit(&context).await?;
     context.is_admitted = true;
-    // Table functions read the same data as table scans, which are not federated.
-    Ok((context.without_federation(), permit))
+    Ok((context, permit))
 }
 
 /// Waits for `work` until the deadline of the query.
@@ -60,7 +59,7 @@ pub async fn run_fragment(
 }
 
 /// Returns the trace to which a scan of spans is restricted.
-fn single_trace(scan: &TableScan) -> Option<TraceId> {
+pub(crate) fn single_trace(scan: &TableScan) -> Option<TraceId> {
     let column = ScanColumn::Table(TableColumn::TraceId);
     let ids = scan.allowed_values(&column).find(|ids| ids.len() == 1 && scan.table == StoredTable::Spans)?;
     let id = ids.first().filter(|id| id.len() == 32)?;

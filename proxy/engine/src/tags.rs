@@ -99,7 +99,8 @@ impl QueryTags {
 
         let start_ms = range.start_ms.clamp(0, MAX_TIME_MS);
         let range = CatalogQuery { start_ms, end_ms: range.end_ms.clamp(start_ms, MAX_TIME_MS) };
-        let catalog = fetch_resources(engine, context, range).await?;
+        let local_context = context.clone().without_federation();
+        let catalog = fetch_resources(engine, &local_context, range).await?;
         let mut entries = catalog.value;
         let missing = catalog.missing;
         let mut resources = catalog.resources;

@@ -11,6 +11,7 @@ use tricord_fragment::trace::{SpanSet, TraceSummary};
 use tricord_fragment::{Partial, PartialBody};
 use tricord_model::protobuf::{attribute_text, put};
 use tricord_model::{Labels, SpanRecord};
+use tricord_profile::ProfileResult;
 use tricord_traceql::metric::PartialSeries as SpanSeries;
 use tricord_traceql::value::Value;
 
@@ -28,6 +29,9 @@ pub fn add_label(partial: &mut Partial, source: &LabeledSource, labeling: &Label
             *labels = relabeled;
         }
     };
+
+    // The streams and series of different sources must count separately even if their labels are equal.
+    let source_hash = || Labels::from_pairs([(label.name, value)]).fingerprint();
 
     match &mut partial.body {
         _ if *labeling == Labeling::Unchanged => {}
@@ -64,13 +68,17 @@ pub fn add_label(partial: &mut Partial, source: &LabeledSource, labeling: &Label
             *states = std::mem::take(states).map_labels(|labels| set_pair(labels, source));
         }
         PartialBody::LogTotals(totals) => {
-            // Streams of different sources must count separately even if their labels are equal.
-            let source_hash = Labels::from_pairs([(label.name, value)]).fingerprint() as u64;
+            let source_hash = source_hash() as u64;
             totals.streams = totals.streams.iter().map(|stream| stream ^ source_hash).collect();
         }
         PartialBody::Cardinality(counts) if counts.series > 0 => {
             counts.by_pair.push((format!("{}={value}", label.name), counts.series));
         }
+        PartialBody::Profiles(ProfileResult::LabelNames(names)) if !names.is_empty() => {
+            let is_stored = names.contains(label.name);
+            names.insert(if is_stored { label.stored_name } else { label.name }.to_owned());
+        }
+        PartialBody::Profiles(result) => result.label_source(relabel, source_hash()),
         PartialBody::Spans(spans) => label_resources(spans, source),
         PartialBody::Traces(traces) => {
             let attribute = encode_attribute(source);

@@ -5,7 +5,9 @@
 //! `merge::virtual_label` adds it to partials. A federated query of several tenants is rewritten twice.
 
 mod logs;
+mod profiles;
 mod spans;
+mod sql;
 pub mod stored;
 
 use tricord_fragment::{FragmentBody, LabelQuery, PromqlFragment};
@@ -16,6 +18,7 @@ use tricord_promql::parser::{ParserOptions, parse};
 use crate::error::Error;
 
 pub use spans::needs_whole_traces;
+pub use sql::cluster_column;
 
 /// A label that identifies the source of a series, stream or span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,11 +105,14 @@ pub fn rewrite_fragment(source: &LabeledSource, body: FragmentBody) -> Result<Op
     Ok(match body {
         B::Tagged { .. } => return Err(invalid_fragment("tags apply to a single tenant")),
         B::Downsampled { .. } => return Err(invalid_fragment("downsampling rules apply to a single tenant")),
-        B::Sql(_) => return Err(invalid_fragment("SQL reads a single tenant")),
-        B::Profiles(_) => return Err(invalid_fragment("profile queries read a single tenant")),
+        B::Sql(_) | B::Profiles(_) if label == TENANT_LABEL => {
+            return Err(invalid_fragment("SQL and profile queries read a single tenant"));
+        }
+        B::Sql(fragment) => sql::rewrite_scan(source, fragment),
         B::LogLines(query) => logs::rewrite_lines(source, query)?,
         _ if source.value.is_empty() => labeled(body, Labeling::Unchanged),
         B::Promql(fragment) => rewrite_promql(source, fragment)?,
+        B::Profiles(query) => profiles::rewrite_query(source, query),
         // Adding the label can change the order of the series, so the limit is not pushed down.
         B::Raw(query) => {
             let [set] = query.matchers.as_slice() else {

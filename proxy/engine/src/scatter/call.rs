@@ -112,6 +112,7 @@ impl ScatterExecutor {
             latency_micros,
             bytes,
             cluster: None,
+            cluster_shards: 0,
         }
     }
 

@@ -15,6 +15,8 @@ pub enum MemberGap {
     Incomplete,
     /// The query uses tags, which apply only to the local cluster.
     Skipped,
+    /// The member runs another product or an earlier release, which cannot compute this kind of result.
+    Unsupported,
 }
 
 /// Describes what is missing from a member. `shards` describes its missing shards, and may be empty.
@@ -24,6 +26,9 @@ pub(super) fn describe_member(name: ClusterName, gaps: BTreeSet<MemberGap>, shar
         MemberGap::Incomplete => format!("cluster {name} returned an incomplete result"),
         MemberGap::Skipped => {
             format!("cluster {name} was not queried because tag tables apply only to the local cluster")
+        }
+        MemberGap::Unsupported => {
+            format!("cluster {name} does not support this query, which needs a current release of Tricord")
         }
     };
     let shards = (!shards.is_empty()).then(|| format!("in cluster {name}, {shards}"));

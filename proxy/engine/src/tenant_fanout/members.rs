@@ -7,13 +7,13 @@ use tricord_model::Tenant;
 use super::{TenantFanout, combine_results, label_result};
 use crate::error::Error;
 use crate::federation::{
-    FederatedQuery, Member, MemberClient, MemberError, MemberKind, MemberRequest, has_signal,
+    FederatedQuery, Member, MemberClient, MemberError, MemberKind, MemberRequest, has_signal, needs_tricord,
 };
 use crate::plan::virtual_label::stored::split_by_stored_label;
 use crate::plan::virtual_label::{
     CLUSTER_LABEL, LabeledSource, SourceFragment, needs_whole_traces, rewrite_fragment,
 };
-use crate::scatter::{MemberGap, MissingShard, ScatterResult, ShardSelection};
+use crate::scatter::{MemberGap, MissingShard, ScatterResult, ShardSelection, describe_missing};
 
 const SPLIT_TRACES_WARNING: &str = "each cluster evaluates structural operators, spanset aggregates and \
     trace-level conditions on its own part of a trace, so the result can be wrong for traces that cross clusters";
@@ -37,6 +37,9 @@ pub(super) async fn fetch_members(
     for (source, fragment) in split_by_stored_label(local, body.clone(), query.selection())? {
         local_runs.push(async move {
             let result = fanout.fetch_local(tenant, fragment.body).await?;
+            if query.requires_local_shards && !result.missing.is_empty() {
+                return Err(Error::Unavailable(describe_missing(&result.missing)));
+            }
             Ok::<_, Error>(label_result(result, source, fragment.labeling).await)
         });
     }
@@ -45,7 +48,7 @@ pub(super) async fn fetch_members(
     let mut clusters_with_traces = usize::from(!local_name.is_empty() && query.is_selected(local_name));
     for (position, member) in members().enumerate() {
         let Some(client) = member.client.as_deref() else { continue };
-        if !query.is_selected(member.name.as_str()) || !has_signal(member.kind, &body) {
+        if !query.reads(member) || !has_signal(member.kind, &body) {
             continue;
         }
         clusters_with_traces += usize::from(matches!(member.kind, MemberKind::Tricord | MemberKind::Tempo));
@@ -98,6 +101,10 @@ async fn fetch_remote(
     if query.skips_remote_members() {
         return Ok(without_data(MemberGap::Skipped));
     }
+    let needs_tricord = needs_tricord(&body);
+    if needs_tricord && member.kind != MemberKind::Tricord {
+        return Ok(without_data(MemberGap::Unsupported));
+    }
 
     let Some(remote_tenant) = member.tenants.get(tenant) else { return Ok(ScatterResult::default()) };
     let request = MemberRequest {
@@ -121,6 +128,11 @@ async fn fetch_remote(
     let mut response = match client.execute(request).await {
         Ok(response) => response,
         Err(MemberError::Unavailable(_)) => return Ok(without_data(MemberGap::Unavailable)),
+        // The entry point has validated the fragment, so the member does not know its kind.
+        Err(MemberError::Query(Error::BadData(reason))) if needs_tricord => {
+            tracing::debug!(member = %name, reason, "federation member does not support a fragment");
+            return Ok(without_data(MemberGap::Unsupported));
+        }
         Err(MemberError::Query(Error::BadData(reason))) => {
             return Err(Error::BadData(format!("cluster {name}: {reason}")));
         }

@@ -104,6 +104,7 @@ mod tests {
             FragmentStats { lines: 5, skipped_lines: 1995, micros: 7, bytes: 9, ..FragmentStats::default() };
         let call = CallReport {
             cluster: None,
+            cluster_shards: 0,
             node: NodeId(3),
             shards: vec![ShardId(1)],
             stats: stats.clone(),
