@@ -62,12 +62,8 @@ impl Proxy {
     /// Returns the proxy's and the ruler's routes, with compression and panic handling. Unknown paths are left
     /// to the caller's fallback handler, which can respond with [`not_found`].
     pub fn router(&self, rules: RuleRoutes) -> Router {
-        let local_routes = Router::new()
-            .bind_typed(&routes::sql::QUERY, sql::query)
-            .merge(correlation::routes())
-            .merge(pyroscope::routes());
-
         let router = Router::new()
+            .bind_typed(&routes::sql::QUERY, sql::query)
             .bind_typed(&routes::signals::EXPORT_LOGS, loki::export)
             .bind_typed(&routes::signals::TAIL_LOGS, loki::tail_over_http)
             .bind_typed(&routes::signals::ANALYZE_TRACE, analysis::analyze_trace)
@@ -77,7 +73,8 @@ impl Proxy {
             .merge(grafana::routes())
             .merge(views::routes())
             .merge(federation::routes())
-            .merge(federation::local_only(self, local_routes))
+            .merge(correlation::routes())
+            .merge(pyroscope::routes())
             .merge(tempo::routes())
             .merge(jaeger::routes())
             .merge(loki::routes())

@@ -17,7 +17,7 @@ use axum::extract::{Query, State};
 use axum::http::HeaderMap;
 use serde_json::{Value, json};
 use tricord_api::{ApiError, BindEndpoint, Envelope, routes};
-use tricord_model::{LOCAL_ONLY_WARNING, Tenant};
+use tricord_model::Tenant;
 
 use crate::context::RulerContext;
 use crate::enrichment::AlertEnricher;
@@ -74,9 +74,6 @@ async fn list_alerts(
     if includes_incidents {
         listing.warnings.extend(state::unknown_alerts_warning(&listing.groups));
         let tenants: Vec<Tenant> = tenants.into_iter().collect();
-        if context.queries.is_federated(&tenants) {
-            listing.warnings.push(LOCAL_ONLY_WARNING.to_owned());
-        }
         add_incidents(&enricher, &tenants, &mut alerts, tricord_runtime::now_ms()).await;
     }
     Ok(Envelope::new(json!({ "alerts": alerts }), listing.warnings))

@@ -207,7 +207,9 @@ impl ScheduledGroupRunner<'_> {
             tracing::warn!(group = %self.evaluator.key, rule = id, warning, "scheduled rule ignored some input");
         }
         status.warnings = output.warnings;
-        if self.evaluator.context.queries.is_federated(std::slice::from_ref(self.tenant())) {
+        if rule.rollup().is_some()
+            && self.evaluator.context.queries.is_federated(std::slice::from_ref(self.tenant()))
+        {
             status.warnings.push(tricord_model::LOCAL_ONLY_WARNING.to_owned());
         }
         if completed_until_ms < progress_ms {

@@ -143,8 +143,8 @@ fn frozen_baseline(incidents: &[Incident], time_s: i64) -> Option<Period> {
     lasting.min_by_key(|incident| incident.onset_s).map(|incident| incident.baseline)
 }
 
-/// Inspects a time, updates the incidents with the findings, and returns the open incidents. The session must not allow
-/// partial results, because missing data would open and resolve incidents.
+/// Inspects a time, updates the incidents with the findings, and returns the open incidents. The session must come from
+/// [`CorrelationSession::for_all_clusters`]. While a member of the federation is missing, no incident recovers.
 ///
 /// # Errors
 /// The errors of [`inspect`], and of writing documents.
@@ -159,7 +159,7 @@ pub async fn update(
     let time_s = report.window.end_ms / 1000;
 
     let track = |incidents: &mut Vec<Incident>| {
-        if let Some(warning) = tracker::track(incidents, &report) {
+        if let Some(warning) = tracker::track(incidents, &report, session.has_outage()) {
             session.warn(warning);
         }
     };

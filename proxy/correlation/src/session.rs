@@ -17,14 +17,15 @@ use tricord_fragment::log::LogLines;
 use tricord_fragment::trace::{TraceSummary, TraceqlSearch, TraceqlSeries};
 use tricord_logql::ast::Expr as LogqlExpr;
 use tricord_logql::metric::{MetricSeries, MetricValue};
-use tricord_model::{SpanRecord, TraceId};
+use tricord_model::{SpanRecord, Tenant, TraceId};
 use tricord_promql::parser::ParserOptions;
 use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn};
+use tricord_proxy_engine::federation::MemberKind;
 use tricord_proxy_engine::logql::LogQueryExecutor;
 use tricord_proxy_engine::plan::logql::{LogRange, build_lines_query};
 use tricord_proxy_engine::promql::{QueryRequest, execute};
 use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::scatter::MissingShard;
+use tricord_proxy_engine::scatter::{MemberGap, MissingReason, MissingShard};
 use tricord_proxy_engine::traceql::TraceQueryExecutor;
 use tricord_proxy_engine::{Engine, Error, QueryContext};
 use tricord_series::StepGrid;
@@ -60,14 +61,22 @@ pub struct SessionOutcome {
 }
 
 impl<'a> CorrelationSession<'a> {
-    /// Creates a session whose queries run with `context`. They read only the local cluster, because the
-    /// resource catalog is not federated.
+    /// Creates a session whose queries run with `context`. In a federation, they read only the Tricord members,
+    /// because other products have no resource catalog.
     #[must_use]
     pub fn new(engine: &'a Engine, context: QueryContext) -> Self {
         let mut outcome = SessionOutcome::default();
-        outcome.warnings.extend(context.local_only_warning());
-        let context = context.without_federation();
+        outcome.warnings.extend(foreign_members_warning(&context));
+        let context = context.without_foreign_members();
         Self { engine, context, outcome: Mutex::new(outcome), memory: Mutex::default() }
+    }
+
+    /// Creates a session for background work, which must continue while a member of the federation is unavailable. A
+    /// missing shard of the local cluster is an error.
+    #[must_use]
+    pub fn for_all_clusters(engine: &'a Engine, tenant: Tenant, now_ms: i64) -> Self {
+        let context = engine.federated_context(tenant.into(), now_ms, "");
+        Self::new(engine, context.without_foreign_members().with_missing_members())
     }
 
     /// Releases the session's memory and returns its warnings.
@@ -83,6 +92,18 @@ impl<'a> CorrelationSession<'a> {
     /// Returns whether any query so far was missing a shard.
     pub(crate) fn is_partial(&self) -> bool {
         !self.outcome.lock().missing.is_empty()
+    }
+
+    /// Returns whether data was missing that a later query may return.
+    pub(crate) fn has_outage(&self) -> bool {
+        let is_permanent =
+            |reason| matches!(reason, MissingReason::Member(MemberGap::Unsupported | MemberGap::Skipped));
+        self.outcome.lock().missing.iter().any(|missing| !is_permanent(missing.reason))
+    }
+
+    /// Returns whether the spans of a trace can be stored in several clusters.
+    pub(crate) fn has_remote_members(&self) -> bool {
+        self.context.has_remote_members()
     }
 
     /// Turns an exceeded query limit into a warning that `what` was skipped. Other errors are returned.
@@ -117,7 +138,7 @@ impl<'a> CorrelationSession<'a> {
 
     /// Returns the context of the next query. Once a shard is missing, queries no longer wait for it.
     fn next_context(&self) -> QueryContext {
-        let context = self.context.clone();
+        let context = self.context.for_subquery();
         if self.is_partial() { context.without_shard_wait() } else { context }
     }
 
@@ -315,6 +336,15 @@ impl<'a> CorrelationSession<'a> {
             _ => Vec::new(),
         })
     }
+}
+
+/// Returns the warning that names the members of a federation which a session does not read.
+#[must_use]
+pub fn foreign_members_warning(context: &QueryContext) -> Option<String> {
+    let foreign = context.members().filter(|member| member.kind != MemberKind::Tricord);
+    let names: Vec<&str> = foreign.map(|member| member.name.as_str()).collect();
+    (!names.is_empty())
+        .then(|| format!("this result omits the members that are not Tricord clusters: {}", names.join(", ")))
 }
 
 /// Validates a TraceQL metrics function, and returns the request for its states in `period`.

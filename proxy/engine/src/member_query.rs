@@ -101,9 +101,7 @@ fn validate(body: &FragmentBody, limits: QueryLimits) -> Result<(), Error> {
     };
 
     match body {
-        _ if !is_federated(body) => {
-            Err(Error::BadData("this kind of fragment is not federated".to_owned()))
-        }
+        _ if !is_federated(body) => Err(Error::BadData("this kind of fragment is not federated".to_owned())),
         B::Promql(fragment) => {
             let query = fragment.query_grid;
             let grid = fragment.grid;

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
-use tricord_fragment::{FragmentBody, Partial};
 use tricord_fragment::operation_stats::{OperationStats, OperationStatsQuery};
+use tricord_fragment::{FragmentBody, Partial};
 use tricord_routing::OPERATION_STATS_FORMAT_LEVEL;
 
 use crate::cluster_name::ClusterName;
@@ -69,7 +69,8 @@ pub async fn read_operations(
     // A remote member can have many more shards than this cluster.
     let min_stride = if context.has_remote_members() { ESTIMATE_SHARDS } else { 1 };
     let estimates = read(shard_count.div_ceil(ESTIMATE_SHARDS).max(min_stride), true).await?.value;
-    let estimated_spans: f64 = estimates.iter().map(|estimate| estimate.stats.spans as f64 * estimate.scale).sum();
+    let estimated_spans: f64 =
+        estimates.iter().map(|estimate| estimate.stats.spans as f64 * estimate.scale).sum();
 
     let max_stride = estimates.iter().map(|estimate| estimate.shard_count).max().unwrap_or(1);
     let stride = (estimated_spans / max_spans.max(1) as f64).ceil() as usize;

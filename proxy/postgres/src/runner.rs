@@ -49,7 +49,6 @@ impl QueryRunner {
     /// Checks the client's credentials against the current configuration, and returns a query's context.
     async fn authorize(&self, settings: &SessionSettings) -> Result<QueryContext> {
         let tenant = self.authenticator.authorize_read(&self.client.login, Some(&self.client.tenant)).await?;
-        // SQL reads only the local cluster, but needs the members to warn that it omits them.
         let context = self.sql.engine().federated_context(tenant.into(), now_ms(), "");
         let context = context.with_partial_results(settings.is_on(PARTIAL_RESPONSE));
         Ok(match settings.statement_timeout() {

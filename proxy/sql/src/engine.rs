@@ -12,6 +12,7 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
+use tricord_fragment::sql::SerializedPlan;
 use tricord_model::allocation;
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::sql::{admit, within_deadline};
@@ -103,6 +104,13 @@ impl SqlEngine {
         &self.engine
     }
 
+    /// Checks a plan that the entry point of a federation has sent for a scan with `scan_width` columns. Returns
+    /// `None` if the data nodes must not run it.
+    pub async fn sanitize_plan(&self, plan: SerializedPlan, scan_width: usize) -> Option<SerializedPlan> {
+        let check = async move { tricord_sql::codec::sanitize_plan(plan, scan_width) };
+        AbortOnDropHandle::new(self.spawner.spawn(check)).await.ok()?
+    }
+
     /// Plans a query without running it.
     ///
     /// # Errors
@@ -138,12 +146,8 @@ impl SqlEngine {
     }
 
     async fn start_query(&self, context: QueryContext, query: SqlQuery) -> Result<SqlResult, SqlError> {
-        let local_only_warning = context.local_only_warning();
         let (context, permit) = admit(&self.engine, context).await?;
         let scope = Arc::new(QueryScope::new(Arc::clone(&self.engine), context, &query));
-        if let Some(warning) = local_only_warning {
-            scope.warn(warning);
-        }
 
         // The reservation of the memory pool must belong to the query.
         let memory = self.engine.memory().query();

@@ -12,6 +12,7 @@
 //! The crate is a client of the query engine, so admission, limits, retries, hedging and missing shards work
 //! as they do for the other query languages.
 
+mod cluster_condition;
 mod dialect;
 mod engine;
 mod error;

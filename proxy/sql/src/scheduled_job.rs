@@ -11,6 +11,7 @@ use datafusion::scalar::ScalarValue;
 use tricord_model::{Labels, Sample};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::scheduled_jobs::{JOURNAL_RETENTION_MS, JobStore, MAX_PAYLOAD_BYTES, PeriodResult};
+use tricord_runtime::now_ms;
 use tricord_sql::schema::{NANOS_PER_MS, TIME_ZONE};
 
 use self::samples::to_samples;
@@ -100,7 +101,8 @@ impl ScheduledJob<'_> {
             query.parameters.insert(name.to_owned(), value);
         }
         query.fixed_now_ns = Some(period.end.saturating_mul(NANOS_PER_MS));
-        let result = self.sql.execute(self.store.context(), query).await?;
+        let context = self.sql.engine().federated_context(self.store.tenant.clone().into(), now_ms(), "");
+        let result = self.sql.execute(context, query).await?;
         encode_result(self.sql.engine(), result, max_bytes).await
     }
 

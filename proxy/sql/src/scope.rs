@@ -63,7 +63,7 @@ impl QueryScope {
         T: Send + 'static,
         F: Future<Output = Result<T, EngineError>> + Send + 'static,
     {
-        let call = call(Arc::clone(&self.engine), self.context.clone()).instrument(self.span.clone());
+        let call = call(Arc::clone(&self.engine), self.context.for_subquery()).instrument(self.span.clone());
         let joined = AbortOnDropHandle::new(self.io_runtime.spawn(MeteredFuture::new(call))).await;
         let result = joined.unwrap_or_else(|error| Err(EngineError::Internal(error.to_string())));
         Ok(result.map_err(SqlError::Engine)?)
@@ -92,6 +92,8 @@ impl QueryScope {
     }
 
     pub(crate) fn report(&self) -> QueryReport {
+        self.context.federation_warnings().into_iter().for_each(|warning| self.warn(warning));
+
         let mut report = self.report.lock().clone();
         if report.stats.resolution_ms > 0 {
             report

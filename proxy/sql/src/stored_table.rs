@@ -11,6 +11,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use tricord_fragment::sql::{ScanColumn, StoredTable, TableScan};
 use tricord_sql::schema::{scan_schema, table_columns};
 
+use crate::cluster_condition::cluster_condition;
 use crate::physical::TableScanExec;
 use crate::predicates::{exact_time_range, scan_conditions, time_range};
 use crate::scope::QueryScope;
@@ -42,18 +43,21 @@ impl StoredTableProvider {
         &self,
         projection: Option<&[usize]>,
         filters: &[Expr],
-        partitions: usize,
+        session: &dyn Session,
     ) -> Arc<dyn ExecutionPlan> {
         let project = |indexes: &[usize]| indexes.iter().map(|index| self.columns[*index].clone()).collect();
         let (start_ns, end_ns) = time_range(filters, TIME_COLUMNS);
+        let mut conditions = scan_conditions(self.table, filters);
+        conditions.extend(cluster_condition(session, self.scope.context(), self.table, filters));
+
         let scan = TableScan {
             table: self.table,
             columns: projection.map_or_else(|| self.columns.clone(), project),
             start_ns,
             end_ns,
-            conditions: scan_conditions(self.table, filters),
+            conditions,
         };
-        Arc::new(TableScanExec::new(scan, partitions, Arc::clone(&self.scope)))
+        Arc::new(TableScanExec::new(scan, session.config().target_partitions(), Arc::clone(&self.scope)))
     }
 }
 
@@ -83,6 +87,6 @@ impl TableProvider for StoredTableProvider {
         filters: &[Expr],
         _limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        Ok(self.plan_scan(projection, filters, session.config().target_partitions()))
+        Ok(self.plan_scan(projection, filters, session))
     }
 }

@@ -6,21 +6,21 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::HeaderMap;
-use axum::middleware::map_response_with_state;
-use axum::response::Response;
 use tricord_api::types::admin::{FederationMember, FederationStatus};
 use tricord_api::{BindEndpoint, routes};
 use tricord_federation::protocol::{CONTENT_TYPE, SHARD_STRIDE_PARAMETER, encode_response};
-use tricord_fragment::Fragment;
-use tricord_proxy_engine::federation::Member;
+use tricord_fragment::sql::SqlRows;
+use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
+use tricord_proxy_engine::federation::{Member, MemberResponse};
 use tricord_proxy_engine::plan::virtual_label::CLUSTER_LABEL;
 use tricord_proxy_engine::{Error, member_query};
 
 use super::context::{RequestContext, read_tenants};
-use super::reply::{ErrorReply, set_warning_headers};
+use super::reply::ErrorReply;
 use super::request_body::read_request_body;
 use super::response::ApiResponse;
 use super::session::context_with_timeout;
+use super::sql::sanitize_plan;
 use super::typed_handler::{ApiResult, BindTyped, TypedReply};
 use crate::response_body::bytes_writer;
 use crate::state::Proxy;
@@ -34,24 +34,6 @@ pub(super) fn routes() -> Router<Proxy> {
     Router::new()
         .bind_cluster(&routes::federation::MEMBERS, list_members)
         .bind(&routes::federation::FRAGMENT, run_fragment)
-}
-
-/// Marks `routes` as not federated. Their responses get a warning header if the tenant has remote members.
-/// Few clients read the header, so a handler must also put the warning in the body if the format allows it.
-pub(super) fn local_only(proxy: &Proxy, routes: Router<Proxy>) -> Router<Proxy> {
-    routes.route_layer(map_response_with_state(proxy.clone(), warn_if_federated))
-}
-
-async fn warn_if_federated(
-    State(proxy): State<Proxy>,
-    headers: HeaderMap,
-    mut response: Response,
-) -> Response {
-    let federation = proxy.engine().federation();
-    let warning =
-        read_tenants(&headers).ok().and_then(|tenants| federation.local_only_warning(tenants.all()));
-    set_warning_headers(response.headers_mut(), &warning);
-    response
 }
 
 /// `GET /api/v1/status/federation`
@@ -69,6 +51,15 @@ async fn list_members(proxy: Proxy, headers: HeaderMap) -> ApiResult<FederationS
     TypedReply::new(&FederationStatus { label: CLUSTER_LABEL.name, members })
 }
 
+/// Sanitizes the plan of a SQL fragment. Returns `false` if the entry point must request only the scan.
+async fn accept_plan(proxy: &Proxy, fragment: &mut Fragment) -> bool {
+    let FragmentBody::Sql(sql) = &mut fragment.body else { return true };
+    let Some(plan) = sql.plan.take() else { return true };
+
+    sql.plan = sanitize_plan(proxy, plan, sql.scan.columns.len()).await;
+    sql.plan.is_some()
+}
+
 /// `POST /api/v1/federation/fragment`: runs a fragment on the local data of the request's tenant.
 async fn run_fragment(State(proxy): State<Proxy>, request: Request) -> Result<ApiResponse, ErrorReply> {
     let handler = async {
@@ -78,11 +69,20 @@ async fn run_fragment(State(proxy): State<Proxy>, request: Request) -> Result<Ap
         let body = read_request_body(&parts.headers, body, MAX_FRAGMENT_BYTES).await;
         let body =
             body.map_err(|reason| Error::BadData(format!("cannot read the request body: {reason}")))?;
-        let fragment = Fragment::decode(&body).map_err(|error| Error::BadData(error.to_string()))?;
+        let mut fragment = Fragment::decode(&body).map_err(|error| Error::BadData(error.to_string()))?;
         let stride = usize::try_from(context.params.count(SHARD_STRIDE_PARAMETER)?).unwrap_or(usize::MAX);
         let query_context = context_with_timeout(&proxy, &context)?;
-        let response =
-            member_query::execute(proxy.engine(), query_context, fragment, NonZeroUsize::new(stride)).await?;
+
+        let response = if accept_plan(&proxy, &mut fragment).await {
+            member_query::execute(proxy.engine(), query_context, fragment, NonZeroUsize::new(stride)).await?
+        } else {
+            let rows = SqlRows { is_plan_rejected: true, streams: Vec::new() };
+            MemberResponse {
+                partials: vec![Partial::new(PartialBody::Sql(rows))],
+                ..MemberResponse::default()
+            }
+        };
+
         let is_heavy = response.calls.iter().map(|call| call.bytes).sum::<u64>() > MAX_INLINE_ENCODE_BYTES;
         let encode = move || {
             let response = response;

@@ -8,6 +8,6 @@ mod query;
 mod upload;
 
 #[cfg(not(feature = "sql"))]
-pub(super) use self::disabled::{query, read_parquet};
+pub(super) use self::disabled::{query, read_parquet, sanitize_plan};
 #[cfg(feature = "sql")]
-pub(super) use self::{query::query, upload::read_parquet};
+pub(super) use self::{query::query, query::sanitize_plan, upload::read_parquet};

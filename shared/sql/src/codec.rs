@@ -1,5 +1,7 @@
 //! Serializes the operators that run on data nodes.
 
+mod untrusted;
+
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
@@ -29,6 +31,8 @@ use tricord_fragment::sql::SerializedPlan;
 use crate::functions;
 use crate::postgres::zone::{session_zone_name, set_session_zone};
 use crate::session::session_config;
+
+pub use untrusted::sanitize_plan;
 
 /// Increment this when the result or the aggregation state of one of Tricord's functions changes.
 const FUNCTIONS_VERSION: u32 = 2;

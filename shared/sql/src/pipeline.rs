@@ -8,6 +8,7 @@
 //! The filter directly above the scan and the first key of a top-k sort are applied before the other columns
 //! are built (`selection`), so that JSON is rendered only for rows that can be part of the result.
 
+mod cluster_label;
 mod input;
 mod selection;
 
@@ -39,7 +40,8 @@ use crate::memory_guard::with_memory_guards;
 use crate::rows::{RowBlock, RowSink};
 use crate::schema::scan_schema;
 use crate::session::{runtime_environment, session_config};
-use input::ScanInputExec;
+use cluster_label::{ClusterLabel, LabeledBlock};
+pub(crate) use input::ScanInputExec;
 use selection::RowSelector;
 
 /// The decoded plan of a fragment, shared by the threads that scan its shards.
@@ -47,6 +49,7 @@ pub struct FragmentPipeline {
     plan: Arc<dyn ExecutionPlan>,
     input: Arc<ScanInputExec>,
     selector: RowSelector,
+    cluster: Option<ClusterLabel>,
     context: Arc<TaskContext>,
     limits: QueryLimits,
     cancelled: Arc<AtomicBool>,
@@ -83,6 +86,7 @@ impl FragmentPipeline {
             plan,
             input,
             selector,
+            cluster: ClusterLabel::from_fragment(fragment),
             context: Arc::new(context),
             limits,
             cancelled,
@@ -189,7 +193,11 @@ impl PartitionRun<'_> {
 impl RowSink for PartitionRun<'_> {
     fn push(&mut self, block: &mut dyn RowBlock) -> Result<ControlFlow<()>, Error> {
         self.pipeline.count_scanned(block.row_count() as u64)?;
-        if let Some(batch) = self.pipeline.selector.select(block)? {
+        let selected = match &self.pipeline.cluster {
+            Some(label) => self.pipeline.selector.select(&mut LabeledBlock { block, label })?,
+            None => self.pipeline.selector.select(block)?,
+        };
+        if let Some(batch) = selected {
             // The receiver is gone if the plan needs no more rows.
             let _ = self.input.unbounded_send(batch);
             while !self.is_done

@@ -14,7 +14,7 @@ use tricord_correlation::incidents::{self, Incident};
 use tricord_correlation::{CorrelationSession, Period, changes};
 use tricord_model::{Labels, Tenant};
 use tricord_proxy::Proxy;
-use tricord_proxy_engine::TenantSet;
+use tricord_proxy_engine::scatter::describe_missing;
 use tricord_ruler::{
     AlertIdentity, BackendError, CallEdge, CorrelationBackend, ErrorLogs, RankedCause, ResolvedService,
     ServiceCandidate, ServiceCatalog, ServiceChange, ServiceHints, ServiceId,
@@ -29,13 +29,9 @@ const WINDOW_MS: i64 = 5 * 60_000;
 pub(super) struct ProxyCorrelationBackend(pub(super) Proxy);
 
 impl ProxyCorrelationBackend {
-    /// Returns a session in which a missing shard is an error.
+    /// Returns a session in which a missing local shard is an error.
     fn session(&self, tenant: &Tenant) -> CorrelationSession<'_> {
-        let engine = self.0.engine();
-        CorrelationSession::new(
-            engine,
-            engine.context(TenantSet::from(tenant.clone()), tricord_runtime::now_ms()),
-        )
+        CorrelationSession::for_all_clusters(self.0.engine(), tenant.clone(), tricord_runtime::now_ms())
     }
 }
 
@@ -138,7 +134,13 @@ impl CorrelationBackend for ProxyCorrelationBackend {
 
         let mut hints = ServiceHints::default();
         for tenant in tenants {
-            let found = alerts::find_hints(&self.session(tenant), &request).await;
+            let session = self.session(tenant);
+            let found = alerts::find_hints(&session, &request).await;
+            let missing = Vec::from_iter(session.finish().missing);
+            if !missing.is_empty() {
+                hints.annotations.insert("enrichment_warning", describe_missing(&missing));
+            }
+
             for error in found.errors {
                 tracing::debug!(%error, "hint lookup failed; sending the alert without this hint");
             }
@@ -153,10 +155,6 @@ impl CorrelationBackend for ProxyCorrelationBackend {
             for (name, text) in found.annotations {
                 hints.annotations.entry(name).or_insert(text);
             }
-        }
-
-        if let Some(warning) = self.0.engine().federation().local_only_warning(tenants) {
-            hints.annotations.insert("enrichment_warning", warning);
         }
         hints
     }

@@ -19,6 +19,7 @@ use tricord_correlation::snapshots::SnapshotQuota;
 use tricord_model::Tenant;
 use tricord_proxy::Proxy;
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::federation::{Federation, MemberKind};
 use tricord_ruler::{IncidentAlerts, Ruler};
 use tricord_runtime::{Metrics, now_ms};
 use xxhash_rust::xxh3::xxh3_64;
@@ -118,7 +119,7 @@ impl Inspector {
             if let Ok(status) = self.proxy.scatter().cluster().status(STATUS_TIMEOUT).await {
                 let view = ClusterView::new(&status);
                 inspectors = list_inspectors(&view).into_iter().map(str::to_owned).collect();
-                track_active_tenants(&mut tenants, &view);
+                track_active_tenants(&mut tenants, &view, &self.proxy.engine().federation());
             }
 
             let mut inspections = Vec::new();
@@ -151,8 +152,7 @@ impl Inspector {
         has_warnings: &mut bool,
     ) -> Result<Vec<Incident>, Error> {
         let now_ms = now_ms();
-        let engine = self.proxy.engine();
-        let session = CorrelationSession::new(engine, engine.context(tenant.clone().into(), now_ms));
+        let session = CorrelationSession::for_all_clusters(self.proxy.engine(), tenant.clone(), now_ms);
 
         let definitions = self.proxy.entity_definitions();
         let request = InspectionRequest { time_ms: now_ms, now_ms, baseline: None, definitions };
@@ -206,13 +206,23 @@ impl Inspector {
 }
 
 /// Marks the tenants that send data as active, and forgets those that have long been idle.
-fn track_active_tenants(tenants: &mut BTreeMap<Tenant, InspectedTenant>, view: &ClusterView) {
+fn track_active_tenants(
+    tenants: &mut BTreeMap<Tenant, InspectedTenant>,
+    view: &ClusterView,
+    federation: &Federation,
+) {
     tenants.retain(|_, state| {
         state.last_active.is_none() || state.was_active_within(IDLE_TENANT_TTL) || !state.open.is_empty()
     });
 
     let active = view.tenants.iter().filter(|usage| usage.items_per_s > 0.0);
-    for tenant in active.filter_map(|usage| Tenant::new(&usage.tenant).ok()) {
+    // The entry point of a federation does not know when its members receive data.
+    let remote = federation
+        .members
+        .iter()
+        .filter(|member| member.client.is_some() && member.kind == MemberKind::Tricord);
+    let federated = remote.flat_map(|member| member.tenants.keys().cloned());
+    for tenant in active.filter_map(|usage| Tenant::new(&usage.tenant).ok()).chain(federated) {
         let state = tenants.entry(tenant).or_default();
         state.last_active = Some(Instant::now());
         state.is_dormant = false;

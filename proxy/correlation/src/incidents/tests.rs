@@ -47,7 +47,7 @@ impl History {
                 findings: findings.to_vec(),
                 checked: Vec::new(),
             };
-            assert_eq!(tracker::track(&mut self.0, &report), None);
+            assert_eq!(tracker::track(&mut self.0, &report, false), None);
         }
     }
 

@@ -197,7 +197,11 @@ fn deserves_incident(finding: &Finding, incidents: &[Incident], time_s: i64) -> 
 }
 
 /// Applies the findings of an inspection. Returns a warning if some of them got no incident.
-pub(super) fn track(incidents: &mut Vec<Incident>, report: &InspectionReport) -> Option<String> {
+pub(super) fn track(
+    incidents: &mut Vec<Incident>,
+    report: &InspectionReport,
+    is_partial: bool,
+) -> Option<String> {
     let time_s = report.window.end_ms / 1000;
     let is_relevant = |finding: &&Finding| {
         finding.severity > Severity::Info
@@ -240,7 +244,7 @@ pub(super) fn track(incidents: &mut Vec<Incident>, report: &InspectionReport) ->
     for (incident, mut findings) in incidents.iter_mut().zip(assigned) {
         findings.retain(|finding| is_sustaining(incident, finding));
         // Without data, nothing is known about the other problems.
-        let is_unknown = lacks_data && findings.is_empty();
+        let is_unknown = (lacks_data || is_partial) && findings.is_empty();
         if !is_unknown && !is_newer(incident, time_s) {
             update_status(incident, &findings, time_s);
         }

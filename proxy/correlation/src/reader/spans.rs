@@ -1,7 +1,8 @@
 //! Reads operations from spans, and identifies the system that each call goes to.
 //!
 //! A call whose trace has the callee's span needs no guess. The other calls, such as those to a service that is
-//! down, go where the same calls went at other times. If they never had a callee, their address names them.
+//! down, go where the same calls went at other times. If they never had a callee, their address names them. Calls to
+//! another cluster of a federation go where their [examples](crate::remote_calls) went.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use super::{
     CallTarget, Operation, OperationOptions, OperationSet, OperationSource, PeerSystem, StepCell,
     SystemReader, TimelineSegment,
 };
+use crate::remote_calls::RemoteCallees;
 use crate::resource::{ResourceId, ServiceId};
 
 /// The cells of a key in all segments, and its example in the last segment.
@@ -37,11 +39,16 @@ pub(super) async fn read(
     let segments = &reader.timeline.segments;
     let results = try_join_all(segments.iter().map(|segment| read_segment(reader, segment, options))).await;
     let Some(results) = reader.session.skip_over_limit("spans", results)? else { return Ok(set) };
-    set.is_sampled = results.last().is_some_and(|result| result.scale > 1.0);
+    set.is_sampled = results.last().is_some_and(|samples| samples.iter().any(|sample| sample.scale > 1.0));
+
+    let remote = match options.service {
+        None => RemoteCallees::load(reader.session, results.iter().flatten().collect()).await?,
+        Some(_) => RemoteCallees::default(),
+    };
 
     let segments = segments.clone();
     let series = tricord_runtime::blocking_when(true, move || join_segments(&segments, results)).await;
-    set.operations = build_operations(reader, series);
+    set.operations = build_operations(reader, series, &remote);
     Ok(set)
 }
 
@@ -49,7 +56,7 @@ async fn read_segment(
     reader: &SystemReader<'_>,
     segment: &TimelineSegment,
     options: OperationOptions<'_>,
-) -> Result<SampledOperations, Error> {
+) -> Result<Vec<SampledOperations>, Error> {
     let query = OperationStatsQuery {
         start_ns: segment.period.start_ns().unsigned_abs(),
         step_ns: segment.step_ms.unsigned_abs() * 1_000_000,
@@ -64,10 +71,13 @@ async fn read_segment(
 
 fn join_segments(
     segments: &[TimelineSegment],
-    results: Vec<SampledOperations>,
+    results: Vec<Vec<SampledOperations>>,
 ) -> BTreeMap<OperationKey, KeySeries> {
     let mut series: BTreeMap<OperationKey, KeySeries> = BTreeMap::new();
-    for (index, SampledOperations { stats, scale }) in results.into_iter().enumerate() {
+    let samples = results.into_iter().enumerate();
+    let samples =
+        samples.flat_map(|(index, clusters)| clusters.into_iter().map(move |sample| (index, sample)));
+    for (index, SampledOperations { stats, scale, .. }) in samples {
         let first_step = segments[index].steps.start as u16;
         let samples_per_count = stats.spans as f64 / stats.weighted_spans.max(1) as f64;
 
@@ -82,7 +92,7 @@ fn join_segments(
                 self_seconds: cell.self_ns as f64 * scale / 1e9,
             }));
             if index + 1 == segments.len() {
-                *example = Some(operation.example);
+                *example = Some(operation.example).max(*example);
             }
         }
     }
@@ -101,6 +111,7 @@ type CallSite<'a> = (&'a ServiceId, (&'a str, &'a str), Option<[&'a str; 2]>);
 /// Finds the targets of calls.
 struct TargetResolver<'a> {
     reader: &'a SystemReader<'a>,
+    remote: &'a RemoteCallees,
     /// The number of calls that reached each callee.
     callees: HashMap<CallSite<'a>, BTreeMap<&'a Callee, f64>>,
     /// The ports of each host in each environment.
@@ -115,8 +126,12 @@ impl<'a> TargetResolver<'a> {
         [(service, address, Some([&*key.endpoint, &*key.name])), (service, address, None)]
     }
 
+    fn callee(&self, key: &'a OperationKey) -> Option<&'a Callee> {
+        key.callee.as_ref().or_else(|| Some(&self.remote.get(key)?.callee))
+    }
+
     fn add(&mut self, service: &'a ServiceId, key: &'a OperationKey, count: f64) {
-        if let Some(callee) = key.callee.as_ref().filter(|_| key.role == OperationRole::Call) {
+        if let Some(callee) = self.callee(key).filter(|_| key.role == OperationRole::Call) {
             for site in Self::call_sites(service, key) {
                 *self.callees.entry(site).or_default().entry(callee).or_default() += count;
             }
@@ -179,7 +194,7 @@ impl<'a> TargetResolver<'a> {
             None
         } else if key.role != OperationRole::Call || !broker.is_empty() {
             peer(EntityKind::Queue, broker, &[key.text(Destination), &address, broker]).map(CallTarget::Peer)
-        } else if let Some(callee) = &key.callee {
+        } else if let Some(callee) = self.callee(key) {
             Some(self.callee_target(callee, callee.endpoint.clone()))
         } else if !database.is_empty() {
             let definitions = self.reader.definitions;
@@ -218,7 +233,11 @@ fn describe_failure(key: &OperationKey) -> Arc<str> {
     }
 }
 
-fn build_operations(reader: &SystemReader<'_>, series: BTreeMap<OperationKey, KeySeries>) -> Vec<Operation> {
+fn build_operations(
+    reader: &SystemReader<'_>,
+    series: BTreeMap<OperationKey, KeySeries>,
+    remote: &RemoteCallees,
+) -> Vec<Operation> {
     let mut processes: HashMap<Labels, Arc<ResourceId>> = HashMap::new();
     for key in series.keys() {
         let resolve = || Arc::new(reader.directory.span_process(&key.resource));
@@ -226,8 +245,13 @@ fn build_operations(reader: &SystemReader<'_>, series: BTreeMap<OperationKey, Ke
     }
     let service_of = |key: &OperationKey| &processes[&key.resource].service;
 
-    let mut resolver =
-        TargetResolver { reader, callees: HashMap::new(), ports: HashMap::new(), scopes: HashMap::new() };
+    let mut resolver = TargetResolver {
+        reader,
+        remote,
+        callees: HashMap::new(),
+        ports: HashMap::new(),
+        scopes: HashMap::new(),
+    };
     for (key, (cells, _)) in series.iter().filter(|(key, _)| !key.role.is_inbound()) {
         resolver.add(service_of(key), key, cells.iter().map(|cell| cell.count).sum());
     }
@@ -238,6 +262,8 @@ fn build_operations(reader: &SystemReader<'_>, series: BTreeMap<OperationKey, Ke
 
     let operations = series.into_iter().zip(targets).filter_map(|((key, (cells, example)), target)| {
         let consumer = key.callee.as_ref().filter(|_| key.role == OperationRole::Produce);
+        let is_inherited = key.outcome == OperationOutcome::OwnFailure
+            && remote.get(&key).is_some_and(|callee| callee.has_failed);
         Some(Operation {
             process: processes[&key.resource].clone(),
             role: key.role,
@@ -245,7 +271,7 @@ fn build_operations(reader: &SystemReader<'_>, series: BTreeMap<OperationKey, Ke
             name: key.field(OperationField::Statement).map_or(&key.name, |statement| &statement.text).clone(),
             target: target?,
             consumer: consumer.map(|callee| reader.directory.span_service(&callee.service)),
-            outcome: key.outcome,
+            outcome: if is_inherited { OperationOutcome::InheritedFailure } else { key.outcome },
             failure: describe_failure(&key),
             cells,
             source: OperationSource::Spans { key, example },

@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join;
+use tricord_fragment::operation_stats::{OperationField, OperationOutcome, OperationStatsQuery};
 use tricord_model::{Labels, Signal};
 use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, resolve_labels};
 
 use crate::period::Period;
+use crate::remote_calls::RemoteCallees;
 use crate::resource::ServiceId;
 use crate::service_graph::{
-    EDGE_LABELS, FAILED_REQUESTS_METRIC, REQUESTS_METRIC, finite_values, read_endpoints,
+    EDGE_LABELS, FAILED_REQUESTS_METRIC, REQUESTS_METRIC, edge_labels, finite_values, read_endpoints,
 };
 use crate::session::CorrelationSession;
 
@@ -20,6 +22,17 @@ pub(super) const MESSAGING_SYSTEM: &str = "messaging_system";
 const VIRTUAL_NODE: &str = "virtual_node";
 /// The maximum age of the sample that gives a counter's value at the start of the period.
 const LOOKBACK_MS: i64 = 5 * 60_000;
+/// With more spans than this, the calls between clusters are extrapolated from a sample.
+const MAX_REMOTE_CALL_SPANS: u64 = 1_000_000;
+/// The span attributes from which the service graph takes the name of a peer.
+const PEER_ATTRIBUTES: [(OperationField, &str); 6] = [
+    (OperationField::PeerService, "peer.service"),
+    (OperationField::PeerService, "service.peer.name"),
+    (OperationField::Address, "server.address"),
+    (OperationField::Address, "net.peer.name"),
+    (OperationField::DatabaseSystem, "db.system"),
+    (OperationField::DatabaseSystem, "db.system.name"),
+];
 
 /// The calls from one service to another service, a database or a peer that sends no spans.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,24 +57,28 @@ pub(crate) struct CallCounts {
 }
 
 /// The increase of the service graph counters in a period.
+#[derive(Default)]
 pub(crate) struct EdgeCounters {
     requests: Vec<(Labels, f64)>,
     errors: Vec<(Labels, f64)>,
+    /// The client and the server name of the virtual edges that are calls to another cluster.
+    replaced: BTreeSet<(ServiceId, String)>,
 }
 
 pub(super) async fn query_counters(
     session: &CorrelationSession<'_>,
     period: Period,
 ) -> Result<EdgeCounters, Error> {
-    let (counters, errors) = try_join(
+    let (mut counters, errors) = try_join(
         query_request_counters(session, period),
         query_increase(session, FAILED_REQUESTS_METRIC, period),
     )
     .await?;
-    Ok(EdgeCounters { errors, ..counters })
+    counters.errors.extend(errors.into_iter().filter(|(labels, _)| !is_replaced(labels, &counters.replaced)));
+    Ok(counters)
 }
 
-/// Like [`query_counters`], without the errors.
+/// Like [`query_counters`], without the errors within a cluster.
 pub(crate) async fn query_request_counters(
     session: &CorrelationSession<'_>,
     period: Period,
@@ -73,7 +90,55 @@ pub(crate) async fn query_request_counters(
                 .to_owned(),
         );
     }
-    Ok(EdgeCounters { requests, errors: Vec::new() })
+
+    let mut counters = EdgeCounters::default();
+    if session.has_remote_members() {
+        let remote = count_remote_calls(session, period).await;
+        counters = session.skip_over_limit("calls between clusters", remote)?.unwrap_or_default();
+    }
+    counters
+        .requests
+        .extend(requests.into_iter().filter(|(labels, _)| !is_replaced(labels, &counters.replaced)));
+    Ok(counters)
+}
+
+/// Counts the calls between the clusters of a federation in their spans. The service graph of the caller's cluster has
+/// at most a virtual edge for them, because it never receives their server spans.
+async fn count_remote_calls(session: &CorrelationSession<'_>, period: Period) -> Result<EdgeCounters, Error> {
+    let query = OperationStatsQuery {
+        start_ns: period.start_ns().unsigned_abs(),
+        step_ns: period.end_ns().abs_diff(period.start_ns()),
+        steps: 1,
+        attributes: PEER_ATTRIBUTES.map(|(field, name)| (field, name.to_owned())).into(),
+        service: None,
+        buckets_self_time: false,
+        is_estimate: false,
+    };
+    let samples = session.read_operations(query, MAX_REMOTE_CALL_SPANS).await?;
+    let callees = RemoteCallees::load(session, samples.iter().collect()).await?;
+
+    let mut counters = EdgeCounters::default();
+    for sample in &samples {
+        for (key, operation) in &sample.stats.operations {
+            let Some(remote) = callees.get(key) else { continue };
+            let identify = |resource: &Labels| ServiceId::from(&resolve_labels(Signal::Traces, resource));
+            let client = identify(&key.resource);
+            let labels = edge_labels(&client, &identify(&remote.callee.service));
+
+            let count = operation.cells.iter().map(|cell| cell.count as f64 * sample.scale).sum();
+            if key.outcome != OperationOutcome::Success {
+                counters.errors.push((labels.clone(), count));
+            }
+            counters.requests.push((labels, count));
+            counters.replaced.extend(key.fields.iter().map(|peer| (client.clone(), peer.text.to_string())));
+        }
+    }
+    Ok(counters)
+}
+
+fn is_replaced(labels: &Labels, replaced: &BTreeSet<(ServiceId, String)>) -> bool {
+    labels.get("connection_type") == Some(VIRTUAL_NODE)
+        && read_endpoints(labels).is_some_and(|(client, server)| replaced.contains(&(client, server.name)))
 }
 
 async fn query_increase(
@@ -188,7 +253,7 @@ mod tests {
     fn check(labels: &[(&str, &str)], expected: &[&str]) {
         let entries = [entry("web", "prod"), entry("cart", "prod"), entry("cart", "test")];
         let requests = vec![(Labels::from_pairs(labels.iter().copied()), 1.0)];
-        let edges = resolve_edges(&entries, &EdgeCounters { requests, errors: Vec::new() });
+        let edges = resolve_edges(&entries, &EdgeCounters { requests, ..EdgeCounters::default() });
         let ends = edges.iter().flat_map(|edge| [&edge.client, &edge.server]);
         let actual: Vec<String> = ends.map(|end| format!("{end}@{}", end.environment)).collect();
         assert_eq!(actual, expected, "{labels:?}");

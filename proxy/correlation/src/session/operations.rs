@@ -10,16 +10,17 @@ use super::CorrelationSession;
 use crate::period::Period;
 
 impl CorrelationSession<'_> {
-    /// Returns the operations of about `max_spans` spans at most. Their memory stays reserved until the session ends.
+    /// Returns the operations of each cluster, from about `max_spans` spans at most. Their memory stays reserved until
+    /// the session ends.
     pub(crate) async fn read_operations(
         &self,
         query: OperationStatsQuery,
         max_spans: u64,
-    ) -> Result<SampledOperations, Error> {
+    ) -> Result<Vec<SampledOperations>, Error> {
         let result = read_operations(self.engine, &self.next_context(), query, max_spans).await?;
         self.record_missing(result.missing);
         drop(result.resources);
-        self.reserve(result.value.stats.memory_bytes())?;
+        self.reserve(result.value.iter().map(|sample| sample.stats.memory_bytes()).sum())?;
         Ok(result.value)
     }
 

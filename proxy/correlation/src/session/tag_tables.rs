@@ -41,12 +41,13 @@ impl CorrelationSession<'_> {
         table::store_table(self.engine, &self.context, tag_table).await
     }
 
-    /// Returns the catalog entries of the last `duration_ms`. Fails without waiting if a shard is missing.
+    /// Returns the local catalog entries of the last `duration_ms`. Fails without waiting if a shard is missing.
     pub(crate) async fn list_recent_resources(
         &self,
         duration_ms: i64,
     ) -> Result<LookupResult<Vec<CatalogEntry>>, Error> {
-        let context = self.context.clone().without_shard_wait().with_partial_results(false);
+        let context =
+            self.context.clone().without_federation().without_shard_wait().with_partial_results(false);
         let end_ms = tricord_runtime::now_ms();
         let query = CatalogQuery { start_ms: end_ms - duration_ms, end_ms };
         catalog::list_resources(self.engine, &context, query).await

@@ -55,10 +55,13 @@ pub(super) fn move_to_data_nodes(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn
 fn fragment_scan(plan: &dyn ExecutionPlan) -> Option<&TableScanExec> {
     let ends_fragment = has_mode(plan, AggregateMode::Partial) || is_top_k(plan);
     let mut node = if ends_fragment && is_shallow(plan) { plan.children().pop()?.as_ref() } else { plan };
+    let mut has_join = false;
     for _ in 0..MAX_PUSHED_DEPTH {
         if let Some(scan) = node.downcast_ref::<TableScanExec>() {
-            return Some(scan);
+            // The members of a federation do not accept plans with embedded tables.
+            return (!has_join || !scan.scope().context().has_remote_members()).then_some(scan);
         }
+        has_join |= node.is::<HashJoinExec>();
         let is_movable = is_row_operator(node)
             || node.is::<LocalLimitExec>()
             || has_mode(node, AggregateMode::SinglePartitioned)

@@ -53,9 +53,11 @@ impl TableScanExec {
     }
 
     /// Returns this scan as partitioned by column `index`, if that is the shard key. A partition consists of
-    /// whole shards. This is not DataFusion's hash partitioning, so it is valid only for aggregations.
+    /// whole shards. This is not DataFusion's hash partitioning, so it is valid only for aggregations. In a
+    /// federation, each cluster can have a part of a trace.
     pub(super) fn partitioned_by(&self, index: usize) -> Option<Self> {
         let is_shard_key = self.scan.table == StoredTable::Spans
+            && !self.scope.context().has_remote_members()
             && self.scan.columns[index] == ScanColumn::Table(TableColumn::TraceId);
         let key = Arc::new(Column::new(self.schema().field(index).name(), index));
         let partitioning = Partitioning::Hash(vec![key], self.partitions());

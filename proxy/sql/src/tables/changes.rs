@@ -10,7 +10,7 @@ use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::error::Result;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use tricord_correlation::changes::{Change, list_changes};
-use tricord_correlation::{CorrelationSession, Period};
+use tricord_correlation::{CorrelationSession, Period, foreign_members_warning};
 use tricord_model::format_timestamp;
 use tricord_model::time_units::DAY_MS;
 use tricord_proxy_engine::Error;
@@ -57,6 +57,10 @@ pub(super) async fn fetch(request: ScanRequest) -> Result<BatchStream> {
     if range.start_ms > range.end_ms {
         return Ok(Box::pin(stream::empty()));
     }
+    foreign_members_warning(request.scope.context())
+        .into_iter()
+        .for_each(|warning| request.scope.warn(warning));
+
     let lookup = request.scope.call(move |engine, context| async move {
         let result = catalog::list_resources(&engine, &context, range).await?;
         Ok((days_with_data(&result.value, range), result.missing))
@@ -81,7 +85,7 @@ async fn read_next_day(mut reader: DayReader) -> Result<Option<(BatchStream, Day
     let (start_ms, is_partial) = (day * DAY_MS, reader.is_partial);
     let list = reader.request.scope.call(move |engine, context| async move {
         let context = if is_partial { context.without_shard_wait() } else { context };
-        let session = CorrelationSession::new(&engine, context);
+        let session = CorrelationSession::new(&engine, context.without_foreign_members());
         let period = Period::new("time range", start_ms, start_ms + DAY_MS - 1)?;
         let changes = list_changes(&session, period).await?;
         let outcome = session.finish();

@@ -66,10 +66,9 @@ pub(super) async fn list(call: ApiCall, params: IncidentsParams) -> ApiResult<In
 
 pub(super) async fn update(call: ApiCall, params: InspectParams) -> ApiResult<IncidentList> {
     let query = async {
-        // Incidents describe the local cluster, and a partial result must not open or resolve them.
-        let engine = call.proxy.engine();
+        // Incidents describe all clusters, whichever the request selects.
         let tenant = call.context.tenants.single()?.clone();
-        let session = CorrelationSession::new(engine, engine.context(tenant.into(), call.context.now_ms));
+        let session = CorrelationSession::for_all_clusters(call.proxy.engine(), tenant, call.context.now_ms);
         let incidents = incidents::update(&session, &inspection_request(&call, &params)).await?;
 
         let list = IncidentList { incidents, inspection_enabled: call.proxy.is_inspection_enabled() };

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use tricord_proxy_engine::{Error, ErrorKind, QueryContext};
 
-use crate::api::context::{RequestContext, header_text};
+use crate::api::context::{RequestContext, header_text, read_clusters};
 use crate::api::params::decode_pairs;
 use crate::api::reply::{error_response_with_body, to_json};
 use crate::api::request_body::read_request_body;
@@ -95,7 +95,9 @@ impl FromRequest<Proxy> for ConnectCall {
         let params = decode_pairs(parts.uri.query().unwrap_or_default().as_bytes()).collect();
         let request = RequestContext::from_headers_and_params(&parts.headers, params)?;
         let tenants = resolve_tenants(proxy, &parts, &request.params, request.tenants).await?;
-        let mut context = proxy.engine().context(tenants, request.now_ms);
+        let mut context =
+            proxy.engine().federated_context(tenants, request.now_ms, &read_clusters(&request.params));
+        context.check_clusters()?;
         if let Ok(timeout_ms) = header_text(&parts.headers, "connect-timeout-ms").parse::<u64>() {
             context = context.with_timeout(Duration::from_millis(timeout_ms));
         }

@@ -91,7 +91,7 @@ pub(super) async fn types(call: ApiCall, params: ProfileParams) -> ApiResult<Vec
         let names = vec![PROFILE_TYPE_LABEL.to_owned(), SERVICE_LABEL.to_owned()];
         let result =
             profiles::list_series(call.proxy.engine(), &query_context(&call)?, selector, names).await?;
-        render_body(&call.proxy, result, |series, _| write_types(&series)).await?.into_reply(&call)
+        render_body(&call.proxy, result, |series, _| write_types(&series)).await?.into_reply()
     };
     call.proxy.observe(LOOKUP_KIND, execute).await
 }
@@ -120,7 +120,7 @@ pub(super) async fn label_names(call: ApiCall, params: ProfileParams) -> ApiResu
         let selector = parse_selector(&params, call.context.now_ms)?;
         let result =
             profiles::list_label_names(call.proxy.engine(), &query_context(&call)?, selector).await?;
-        render_body(&call.proxy, result, |names, _| to_json(&names)).await?.into_reply(&call)
+        render_body(&call.proxy, result, |names, _| to_json(&names)).await?.into_reply()
     };
     call.proxy.observe(LOOKUP_KIND, execute).await
 }
@@ -131,7 +131,7 @@ pub(super) async fn label_values(call: ApiCall, params: ProfileParams) -> ApiRes
         let context = query_context(&call)?;
         let result =
             profiles::list_label_values(call.proxy.engine(), &context, selector, call.name.clone()).await?;
-        render_body(&call.proxy, result, |values, _| to_json(&values)).await?.into_reply(&call)
+        render_body(&call.proxy, result, |values, _| to_json(&values)).await?.into_reply()
     };
     call.proxy.observe(LOOKUP_KIND, execute).await
 }
@@ -142,7 +142,7 @@ pub(super) async fn list(call: ApiCall, params: ProfileListParams) -> ApiResult<
         let limit = count_or(params.limit, DEFAULT_LIST_LIMIT);
         let result =
             profiles::list_profiles(call.proxy.engine(), &query_context(&call)?, selector, limit).await?;
-        render_body(&call.proxy, result, |headers, _| write_headers(&headers)).await?.into_reply(&call)
+        render_body(&call.proxy, result, |headers, _| write_headers(&headers)).await?.into_reply()
     };
     call.proxy.observe(QUERY_KIND, execute).await
 }
@@ -174,7 +174,7 @@ pub(super) async fn totals(call: ApiCall, params: ProfileTotalsParams) -> ApiRes
             profiles::query_totals(call.proxy.engine(), &context, selector, group_by, step_ms).await?;
         let body =
             render_body(&call.proxy, result, move |groups, _| write_totals(&profile_type, step_ms, &groups));
-        body.await?.into_reply(&call)
+        body.await?.into_reply()
     };
     call.proxy.observe(QUERY_KIND, execute).await
 }
@@ -206,7 +206,7 @@ pub(super) async fn flame_graph(call: ApiCall, params: FlameGraphParams) -> ApiR
         let query = GraphQuery { main: selector.into(), baseline, detail: FrameDetail::Line };
         let body = query
             .render(&call.proxy, &context, move |sides, _| write_report(sides, max_nodes, max_functions));
-        body.await?.into_reply(&call)
+        body.await?.into_reply()
     };
     call.proxy.observe(QUERY_KIND, execute).await
 }

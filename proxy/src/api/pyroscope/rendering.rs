@@ -7,7 +7,7 @@ use tricord_runtime::MemoryBudget;
 
 use crate::api::reply::JsonReply;
 use crate::api::response::ApiResponse;
-use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
+use crate::api::typed_handler::{ApiResult, TypedReply};
 use crate::response_body::bytes_writer;
 use crate::state::Proxy;
 
@@ -36,10 +36,9 @@ pub(super) struct RenderedBody(LookupResult<Vec<u8>>);
 
 impl RenderedBody {
     /// Returns the body as the `data` of the Prometheus envelope, with warnings about missing data.
-    pub(super) fn into_reply<R>(self, call: &ApiCall) -> ApiResult<R> {
+    pub(super) fn into_reply<R>(self) -> ApiResult<R> {
         let LookupResult { value, missing, resources } = self.0;
-        let warning = call.proxy.query_context(&call.context).local_only_warning();
-        let reply = JsonReply::streamed(bytes_writer(value), resources).with_warning(warning);
+        let reply = JsonReply::streamed(bytes_writer(value), resources);
         reply.with_missing_shards(missing, false).map(TypedReply::from_rendered)
     }
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use tricord_api::types::sql::{SqlParams, SqlResult};
 use tricord_correlation::tags::UploadCells;
+use tricord_fragment::sql::SerializedPlan;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
 
@@ -18,6 +19,10 @@ pub(in crate::api) async fn read_parquet(
     _: Bytes,
 ) -> Result<(UploadCells, QueryResources), Error> {
     Err(unsupported("Parquet"))
+}
+
+pub(in crate::api) async fn sanitize_plan(_: &Proxy, _: SerializedPlan, _: usize) -> Option<SerializedPlan> {
+    None
 }
 
 fn unsupported(subject: &str) -> Error {

@@ -15,6 +15,7 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tricord_api::types::sql::{SqlParams, SqlResult};
+use tricord_fragment::sql::SerializedPlan;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::scatter::describe_missing;
 use tricord_proxy_sql::output::OutputFormat;
@@ -50,6 +51,15 @@ pub(in crate::api) async fn query(call: ApiCall, params: SqlParams) -> ApiResult
         stream_body(result, first, recorder)
     };
     Ok(TypedReply::from_response((headers, body).into_response()))
+}
+
+/// Returns the plan that the data nodes may run for the entry point of a federation, if any.
+pub(in crate::api) async fn sanitize_plan(
+    proxy: &Proxy,
+    plan: SerializedPlan,
+    scan_width: usize,
+) -> Option<SerializedPlan> {
+    proxy.sql().sanitize_plan(plan, scan_width).await
 }
 
 /// Starts the query and returns it with the beginning of the body.

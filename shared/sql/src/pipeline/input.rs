@@ -20,13 +20,13 @@ use crate::operators::source_properties;
 /// Produces the batches that a scan queues for each partition. The scan drains the plan after each batch, so
 /// the queues stay short.
 #[derive(Debug)]
-pub(super) struct ScanInputExec {
+pub(crate) struct ScanInputExec {
     properties: Arc<PlanProperties>,
     queues: Mutex<HashMap<usize, UnboundedReceiver<RecordBatch>>>,
 }
 
 impl ScanInputExec {
-    pub(super) fn new(schema: SchemaRef, partitions: usize) -> Self {
+    pub(crate) fn new(schema: SchemaRef, partitions: usize) -> Self {
         Self { properties: source_properties(schema, partitions), queues: Mutex::default() }
     }
 

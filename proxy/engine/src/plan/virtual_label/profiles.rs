@@ -11,8 +11,8 @@ pub(super) fn rewrite_query(source: &LabeledSource, mut query: ProfileQuery) -> 
     let label = source.label;
     query.selector.matchers = rewrite_selectors(source, &query.selector.matchers)?;
 
-    if let ProfileOperation::Series { label_names: names } | ProfileOperation::Totals { group_by: names, .. } =
-        &mut query.operation
+    if let ProfileOperation::Series { label_names: names }
+    | ProfileOperation::Totals { group_by: names, .. } = &mut query.operation
     {
         for name in names {
             if *name == label.name {

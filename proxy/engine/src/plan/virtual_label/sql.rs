@@ -30,8 +30,9 @@ pub(super) fn rewrite_scan(source: &LabeledSource, mut fragment: SqlFragment) ->
     // As in PromQL, the series that rules have recorded in the local cluster keep the label of their input.
     let is_local = source.index == 0;
     let keeps_stored = source.value.is_empty() || (is_local && scan.table == StoredTable::Samples);
-    let excludes_source =
-        |condition: &ScanCondition| condition.column == cluster && !condition.test.accepts(Some(source.value.as_str()));
+    let excludes_source = |condition: &ScanCondition| {
+        condition.column == cluster && !condition.test.accepts(Some(source.value.as_str()))
+    };
     if !keeps_stored && scan.conditions.iter().any(excludes_source) {
         return None;
     }
@@ -43,7 +44,9 @@ pub(super) fn rewrite_scan(source: &LabeledSource, mut fragment: SqlFragment) ->
         {
             total_bytes += values.iter().map(|value| value.len() + size_of::<u32>()).sum::<usize>();
         }
-        condition.column != cluster && condition.column != renamed && total_bytes <= MAX_REMOTE_CONDITION_BYTES
+        condition.column != cluster
+            && condition.column != renamed
+            && total_bytes <= MAX_REMOTE_CONDITION_BYTES
     });
 
     fragment.cluster.clone_from(&source.value);
