@@ -5,6 +5,7 @@
 //! storage into [`rows::RowBlock`]s and pushes them through those operators ([`pipeline`]).
 
 pub mod codec;
+pub mod dictionary;
 pub mod functions;
 pub mod ipc;
 pub mod json;

@@ -6,9 +6,12 @@
 //! work is scheduled like that of any other fragment. Each batch of shards is one partition of the plan.
 //!
 //! The filter directly above the scan and the first key of a top-k sort are applied before the other columns
-//! are built (`selection`), so that JSON is rendered only for rows that can be part of the result.
+//! are built (`selection`), so that JSON is rendered only for rows that can be part of the result. A grouped
+//! `aggregation` above them also runs outside the plan, on dictionary codes instead of text.
 
+mod aggregation;
 mod cluster_label;
+mod expression;
 mod input;
 mod selection;
 
@@ -18,9 +21,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use datafusion::arrow::ipc::writer::StreamWriter;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::internal_datafusion_err;
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::error::{DataFusionError, Result as DataFusionResult};
 use datafusion::execution::disk_manager::DiskManagerMode;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
@@ -34,12 +38,13 @@ use tricord_runtime::{MemoryBudget, MemoryReservation};
 use tricord_wire::{Error, ErrorKind};
 
 use crate::codec::decode_plan;
-use crate::ipc;
+use crate::{dictionary, ipc};
 use crate::memory::{charge, with_memory_budget};
 use crate::memory_guard::with_memory_guards;
-use crate::rows::{RowBlock, RowSink};
+use crate::rows::{RowBlock, RowSink, TARGET_BLOCK_ROWS};
 use crate::schema::scan_schema;
 use crate::session::{runtime_environment, session_config};
+use aggregation::{BlockAggregation, GroupTable};
 use cluster_label::{ClusterLabel, LabeledBlock};
 pub(crate) use input::ScanInputExec;
 use selection::RowSelector;
@@ -50,6 +55,7 @@ pub struct FragmentPipeline {
     input: Arc<ScanInputExec>,
     selector: RowSelector,
     cluster: Option<ClusterLabel>,
+    aggregation: Option<BlockAggregation>,
     context: Arc<TaskContext>,
     limits: QueryLimits,
     cancelled: Arc<AtomicBool>,
@@ -75,18 +81,31 @@ impl FragmentPipeline {
             Some(plan) => decode_plan(plan, |schema| Arc::new(ScanInputExec::new(Arc::new(schema), 1)))?,
             None => Arc::new(ScanInputExec::new(scan_schema(&fragment.scan.columns), 1)),
         };
-        let (plan, input, selector) = RowSelector::extract(plan, &fragment.scan.columns, partitions)?;
+        let (plan, selector) = RowSelector::extract(plan, &fragment.scan.columns)?;
         let plan = plan.transform_up(|operator| with_memory_guards(operator).map(Transformed::yes))?.data;
+
+        let mut leaf = None;
+        let plan = plan.transform_down(|operator| {
+            let aggregation = BlockAggregation::from_plan(operator.as_ref());
+            if aggregation.is_none() && !operator.is::<ScanInputExec>() {
+                return Ok(Transformed::no(operator));
+            }
+            let input = Arc::new(ScanInputExec::new(operator.schema(), partitions));
+            leaf = Some((Arc::clone(&input), aggregation));
+            Ok(Transformed::new(input as Arc<dyn ExecutionPlan>, true, TreeNodeRecursion::Jump))
+        })?;
+        let (input, aggregation) = leaf.ok_or_else(|| internal_datafusion_err!("the plan has no scan"))?;
 
         // Partial aggregations emit their groups early instead of spilling.
         let environment =
             with_memory_budget(runtime_environment(DiskManagerMode::Disabled)?.as_ref(), memory, partitions);
         let context = TaskContext::default().with_session_config(session_config(1)).with_runtime(environment);
         Ok(Self {
-            plan,
+            plan: plan.data,
             input,
             selector,
             cluster: ClusterLabel::from_fragment(fragment),
+            aggregation,
             context: Arc::new(context),
             limits,
             cancelled,
@@ -104,7 +123,7 @@ impl FragmentPipeline {
         let partition = self.next_partition.fetch_add(1, Ordering::Relaxed);
         let input = self.input.open(partition);
         let output = self.plan.execute(partition, Arc::clone(&self.context)).map_err(execution_error)?;
-        Ok(PartitionRun { pipeline: self, input, output, writer: None, is_done: false })
+        Ok(PartitionRun { pipeline: self, groups: None, input, output, writer: None, is_done: false })
     }
 
     fn count_scanned(&self, rows: u64) -> Result<(), Error> {
@@ -145,6 +164,8 @@ impl FragmentPipeline {
 /// One partition of a pipeline, which consumes the rows of one scan.
 pub struct PartitionRun<'a> {
     pipeline: &'a FragmentPipeline,
+    /// The groups of the pipeline's aggregation. Created for the first selected row.
+    groups: Option<GroupTable<'a>>,
     input: UnboundedSender<RecordBatch>,
     output: SendableRecordBatchStream,
     /// Created for the first output row.
@@ -159,6 +180,7 @@ impl PartitionRun<'_> {
     /// # Errors
     /// Fails if an operator fails or a limit is exceeded.
     pub fn finish(mut self) -> Result<Option<Bytes>, Error> {
+        self.send_groups()?;
         self.input.close_channel();
         while !self.is_done {
             // This blocks only while another partition builds the hash table of a join.
@@ -166,6 +188,43 @@ impl PartitionRun<'_> {
             self.write(batch)?;
         }
         self.writer.map(|writer| writer.into_inner().map(Bytes::from).map_err(Error::internal)).transpose()
+    }
+
+    /// Passes selected rows to the aggregation, or else to the plan.
+    fn consume(&mut self, columns: Vec<ArrayRef>, row_count: usize) -> Result<(), Error> {
+        let pipeline = self.pipeline;
+        let Some(aggregation) = &pipeline.aggregation else {
+            let columns = columns.iter().map(dictionary::decode).collect::<Result<_, _>>().map_err(execution_error)?;
+            return self.send(ipc::record_batch(&pipeline.input.schema(), columns, row_count).map_err(Error::internal)?);
+        };
+
+        let groups = match &mut self.groups {
+            Some(groups) => groups,
+            none => none.insert(aggregation.new_table(&pipeline.context).map_err(execution_error)?),
+        };
+        let is_full = groups.add(columns, row_count).map_err(execution_error)?;
+        if is_full { self.send_groups() } else { Ok(()) }
+    }
+
+    fn send_groups(&mut self) -> Result<(), Error> {
+        let groups = self.groups.take().map(GroupTable::finish).transpose().map_err(execution_error)?;
+        let Some(groups) = groups.flatten() else { return Ok(()) };
+        for offset in (0..groups.num_rows()).step_by(TARGET_BLOCK_ROWS) {
+            self.send(groups.slice(offset, TARGET_BLOCK_ROWS.min(groups.num_rows() - offset)))?;
+        }
+        Ok(())
+    }
+
+    /// Queues a batch for the plan's leaf, and polls the plan until it needs more input.
+    fn send(&mut self, batch: RecordBatch) -> Result<(), Error> {
+        // The receiver is gone if the plan needs no more rows.
+        let _ = self.input.unbounded_send(batch);
+        while !self.is_done
+            && let Poll::Ready(batch) = self.output.poll_next_unpin(&mut Context::from_waker(Waker::noop()))
+        {
+            self.write(batch)?;
+        }
+        Ok(())
     }
 
     fn write(&mut self, batch: Option<DataFusionResult<RecordBatch>>) -> Result<(), Error> {
@@ -197,15 +256,8 @@ impl RowSink for PartitionRun<'_> {
             Some(label) => self.pipeline.selector.select(&mut LabeledBlock { block, label })?,
             None => self.pipeline.selector.select(block)?,
         };
-        if let Some(batch) = selected {
-            // The receiver is gone if the plan needs no more rows.
-            let _ = self.input.unbounded_send(batch);
-            while !self.is_done
-                && let Poll::Ready(batch) =
-                    self.output.poll_next_unpin(&mut Context::from_waker(Waker::noop()))
-            {
-                self.write(batch)?;
-            }
+        if let Some((columns, row_count)) = selected {
+            self.consume(columns, row_count)?;
         }
         Ok(if self.is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     }

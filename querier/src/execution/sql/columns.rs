@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use tricord_fragment::sql::{ScanColumn, TableColumn, TableScan};
-use tricord_sql::datafusion::arrow::array::{Array, ArrayRef, Int64Array, StringViewBuilder, UInt32Array};
-use tricord_sql::datafusion::arrow::compute::take;
+use tricord_sql::datafusion::arrow::array::{ArrayRef, Int64Array, StringViewBuilder};
+use tricord_sql::dictionary;
 use tricord_sql::rows::RowSink;
 use tricord_sql::schema::timestamp_array;
 use tricord_wire::{Error, ErrorKind};
@@ -24,12 +24,6 @@ pub(super) fn row_indexes(rows: Option<&[u32]>, row_count: usize) -> Cow<'_, [u3
 /// Returns the values at the given rows.
 pub(super) fn gather<T: Copy>(values: &[T], rows: &[u32]) -> Vec<T> {
     rows.iter().map(|row| values[*row as usize]).collect()
-}
-
-/// Returns the values of an array at the given rows.
-pub(super) fn gather_array(array: &dyn Array, rows: Vec<u32>) -> Result<ArrayRef, Error> {
-    take(array, &UInt32Array::from(rows), None)
-        .map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))
 }
 
 pub(super) fn integer_array(values: Vec<i64>) -> ArrayRef {
@@ -51,7 +45,7 @@ pub(super) fn text_array<T: AsRef<str>>(values: impl Iterator<Item = Option<T>>)
 }
 
 /// Builds a string column from dictionary codes, which must be below `code_count`. Calls `value` once for each
-/// code that occurs. Rows with the same code share their string.
+/// code that occurs.
 pub(super) fn dictionary_array<T: AsRef<str>>(
     mut codes: Vec<u32>,
     code_count: usize,
@@ -72,7 +66,7 @@ pub(super) fn dictionary_array<T: AsRef<str>>(
         *code = *index;
     }
 
-    gather_array(&values.finish(), codes)
+    dictionary::encode(codes, Arc::new(values.finish())).map_err(Error::internal)
 }
 
 /// Returns the error for a column that the scanned table does not have.

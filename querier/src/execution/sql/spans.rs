@@ -139,9 +139,6 @@ impl DistinctSpansVisitor for SpanScan<'_> {
             DistinctSpans::Block(block, rows) => {
                 self.spans += rows.len() as u64;
                 let mut rows = BlockRows::new(block, rows);
-                if self.scan.columns.contains(&ScanColumn::RowCount) {
-                    rows.combine_equal_rows(&self.scan.columns)?;
-                }
                 let flow = self.push(&mut rows);
                 // Storage must see the error, so that it can record which generation is corrupt.
                 rows.into_storage_error().map_or(Ok(flow), Err)

@@ -3,15 +3,14 @@
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, BooleanArray, new_null_array};
-use datafusion::arrow::compute::{FilterBuilder, prep_null_mask_filter};
-use datafusion::arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef, TimestampNanosecondType};
-use datafusion::arrow::record_batch::RecordBatch;
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
+use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::compute::FilterBuilder;
+use datafusion::arrow::datatypes::{Int64Type, TimestampNanosecondType};
 use datafusion::common::internal_err;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::error::Result as DataFusionResult;
-use datafusion::physical_expr::utils::collect_columns;
-use datafusion::physical_expr::{PhysicalExpr, split_conjunction};
+use datafusion::physical_expr::split_conjunction;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::projection::ProjectionExec;
@@ -21,8 +20,8 @@ use tricord_fragment::sql::{ScanColumn, TableColumn};
 use tricord_wire::Error;
 
 use super::execution_error;
+use super::expression::BlockExpression;
 use super::input::ScanInputExec;
-use crate::ipc::record_batch;
 use crate::operators::{column_index, input_column};
 use crate::rows::RowBlock;
 
@@ -32,18 +31,11 @@ const MAX_TOP_K_ROWS: usize = 100_000;
 /// Applies the filter above a scan, and builds the columns that the rest of the plan reads.
 pub(super) struct RowSelector {
     columns: Vec<ScanColumn>,
-    conjuncts: Vec<Conjunct>,
+    /// The conditions that the filter joins with `AND`.
+    conjuncts: Vec<BlockExpression>,
     top_k: Option<TopKThreshold>,
     /// The index in `columns` of each output column.
     output_columns: Vec<usize>,
-    output_schema: SchemaRef,
-}
-
-/// One of the conditions that the filter joins with `AND`.
-struct Conjunct {
-    expr: Arc<dyn PhysicalExpr>,
-    /// The schema of the scan, with the type `Null` for the columns that the condition does not read.
-    schema: SchemaRef,
 }
 
 /// Tracks the k best values of the first sort key over all partitions. Rows with a worse value cannot be part
@@ -58,12 +50,11 @@ struct TopKThreshold {
 }
 
 impl RowSelector {
-    /// Takes the filter above the scan out of `plan`. Returns the remaining plan and its new leaf.
+    /// Takes the filter above the scan out of `plan`, and returns the remaining plan.
     pub(super) fn extract(
         plan: Arc<dyn ExecutionPlan>,
         columns: &[ScanColumn],
-        partitions: usize,
-    ) -> DataFusionResult<(Arc<dyn ExecutionPlan>, Arc<ScanInputExec>, Self)> {
+    ) -> DataFusionResult<(Arc<dyn ExecutionPlan>, Self)> {
         let top_k = TopKThreshold::for_plan(plan.as_ref(), columns);
         let mut found = None;
         let plan = plan.transform_down(|node| {
@@ -75,34 +66,32 @@ impl RowSelector {
                 let schema = filter.input().schema();
                 split_conjunction(filter.predicate())
                     .into_iter()
-                    .map(move |expr| Conjunct::new(expr, &schema))
+                    .map(move |expr| BlockExpression::new(expr, &schema))
             });
             let projection = filter.and_then(|filter| filter.projection().as_deref());
             let output_columns = projection.map_or_else(|| (0..columns.len()).collect(), <[usize]>::to_vec);
-            let input = Arc::new(ScanInputExec::new(node.schema(), partitions));
-            found = Some((Arc::clone(&input), conjuncts.collect(), output_columns));
-            Ok(Transformed::new(input as Arc<dyn ExecutionPlan>, true, TreeNodeRecursion::Jump))
+            found = Some((conjuncts.collect(), output_columns));
+            let input: Arc<dyn ExecutionPlan> = Arc::new(ScanInputExec::new(node.schema(), 1));
+            Ok(Transformed::new(input, true, TreeNodeRecursion::Jump))
         })?;
-        let Some((input, conjuncts, output_columns)) = found else {
+        let Some((conjuncts, output_columns)) = found else {
             return internal_err!("the plan has no scan");
         };
-        let output_schema = input.schema();
-        Ok((
-            plan.data,
-            input,
-            Self { columns: columns.to_vec(), conjuncts, top_k, output_columns, output_schema },
-        ))
+        Ok((plan.data, Self { columns: columns.to_vec(), conjuncts, top_k, output_columns }))
     }
 
-    /// Returns the selected rows of a block, or `None` if there are none.
-    pub(super) fn select(&self, block: &mut dyn RowBlock) -> Result<Option<RecordBatch>, Error> {
+    /// Returns the columns and the number of the selected rows of a block, or `None` if there are none.
+    pub(super) fn select(&self, block: &mut dyn RowBlock) -> Result<Option<(Vec<ArrayRef>, usize)>, Error> {
         let mut rows =
             SelectedRows { block, columns: &self.columns, rows: None, built: vec![None; self.columns.len()] };
         for conjunct in &self.conjuncts {
             if rows.len() == 0 {
                 return Ok(None);
             }
-            let mask = conjunct.evaluate(&mut rows)?;
+            for index in conjunct.columns() {
+                rows.column(*index)?;
+            }
+            let mask = conjunct.evaluate_mask(&rows.built, rows.len()).map_err(execution_error)?;
             rows.retain(&mask)?;
         }
         if let Some(top_k) = self.top_k.as_ref().filter(|_| rows.len() > 0) {
@@ -114,7 +103,7 @@ impl RowSelector {
         }
         let columns =
             self.output_columns.iter().map(|index| rows.column(*index)).collect::<Result<_, _>>()?;
-        record_batch(&self.output_schema, columns, rows.len()).map(Some).map_err(Error::internal)
+        Ok(Some((columns, rows.len())))
     }
 
     fn top_k_by_time(&self) -> Option<&TopKThreshold> {
@@ -138,37 +127,6 @@ impl RowSelector {
 fn scan_filter(plan: &dyn ExecutionPlan) -> Option<&FilterExec> {
     plan.downcast_ref::<FilterExec>()
         .filter(|filter| filter.input().is::<ScanInputExec>() && filter.fetch().is_none())
-}
-
-impl Conjunct {
-    fn new(expr: &Arc<dyn PhysicalExpr>, scan_schema: &Schema) -> Self {
-        let mut fields = vec![Field::new("", DataType::Null, true); scan_schema.fields().len()];
-        for column in collect_columns(expr) {
-            fields[column.index()] = scan_schema.field(column.index()).clone();
-        }
-        Self { expr: Arc::clone(expr), schema: Arc::new(Schema::new(fields)) }
-    }
-
-    fn evaluate(&self, rows: &mut SelectedRows<'_>) -> Result<BooleanArray, Error> {
-        let count = rows.len();
-        let columns = self.schema.fields().iter().enumerate().map(|(index, field)| match field.data_type() {
-            DataType::Null => Ok(new_null_array(&DataType::Null, count)),
-            _ => rows.column(index),
-        });
-        let batch =
-            record_batch(&self.schema, columns.collect::<Result<_, _>>()?, count).map_err(Error::internal)?;
-        let result = self
-            .expr
-            .evaluate(&batch)
-            .and_then(|result| result.into_array(count))
-            .map_err(execution_error)?;
-        Ok(match result.as_boolean_opt() {
-            Some(mask) if mask.null_count() > 0 => prep_null_mask_filter(mask),
-            Some(mask) => mask.clone(),
-            // The condition is an untyped NULL.
-            None => BooleanArray::from(vec![false; count]),
-        })
-    }
 }
 
 impl TopKThreshold {
@@ -222,7 +180,7 @@ impl TopKThreshold {
             }
         }
         drop(best);
-        BooleanArray::from(values.iter().map(|value| self.rank(*value) <= worst).collect::<Vec<_>>())
+        BooleanBuffer::collect_bool(values.len(), |row| self.rank(values[row]) <= worst).into()
     }
 }
 
@@ -255,7 +213,7 @@ impl SelectedRows<'_> {
         }
         let block_row = |index: usize| self.rows.as_ref().map_or(index as u32, |rows| rows[index]);
         self.rows = Some(mask.values().set_indices().map(block_row).collect());
-        let filter = FilterBuilder::new(mask).build();
+        let filter = FilterBuilder::new(mask).optimize().build();
         for column in self.built.iter_mut().flatten() {
             *column = filter.filter(column).map_err(Error::internal)?;
         }

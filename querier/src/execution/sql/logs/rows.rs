@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use tricord_fragment::sql::{ScanColumn, TableColumn};
 use tricord_model::{Labels, LogRow};
-use tricord_sql::datafusion::arrow::array::{ArrayRef, StringViewBuilder};
-use tricord_sql::json;
+use tricord_sql::datafusion::arrow::array::{Array, ArrayRef, StringViewBuilder};
+use tricord_sql::{dictionary, json};
 use tricord_sql::rows::RowBlock;
 use tricord_wire::Error;
 
 use super::super::columns::{
-    dictionary_array, gather, gather_array, integer_array, row_indexes, time_array, unknown_column,
+    dictionary_array, gather, integer_array, row_indexes, time_array, unknown_column,
 };
 use super::LogField;
 
@@ -23,15 +23,19 @@ struct RecordColumn<'a> {
     array: Option<ArrayRef>,
 }
 
-/// A block of log records. Columns that depend only on the stream are built on demand.
+/// A block of log records. Rows that differ only in their time can share an entry, which holds their text. Columns
+/// that depend only on the stream are built on demand.
 #[derive(Default)]
 pub(super) struct LogRows<'a> {
     streams: Vec<Labels>,
-    /// For each row, an index into `streams`.
+    /// For each entry, an index into `streams`.
     stream_indexes: Vec<u32>,
+    /// For each row, its entry.
+    entries: Vec<u32>,
     times_ns: Vec<i64>,
     /// The number of records that each row represents.
     counts: Vec<i64>,
+    /// The text of the entries.
     columns: Vec<RecordColumn<'a>>,
     /// The size of the strings in `columns`.
     text_bytes: usize,
@@ -59,14 +63,14 @@ impl<'a> LogRows<'a> {
         self.text_bytes
     }
 
-    /// Appends a record. `is_same_stream` indicates that the previous record has the same labels.
+    /// Appends a row with a new entry. `is_same_stream` indicates that the previous entry has the same labels.
     pub(super) fn push(&mut self, labels: &Labels, is_same_stream: bool, record: &LogRow<'_>) {
         if !is_same_stream || self.streams.is_empty() {
             self.streams.push(labels.clone());
         }
+        self.push_row(self.stream_indexes.len() as u32, record.time_ns);
         self.stream_indexes.push(self.streams.len() as u32 - 1);
-        self.times_ns.push(record.time_ns);
-        self.counts.push(1);
+
         for column in &mut self.columns {
             let value: Option<Cow<'_, str>> = match column.field {
                 LogField::Line => Some(Cow::Borrowed(record.line)),
@@ -76,6 +80,17 @@ impl<'a> LogRows<'a> {
             self.text_bytes += value.as_deref().map_or(0, str::len);
             column.builder.append_option(value);
         }
+    }
+
+    /// Appends a row that has the text of an earlier row.
+    pub(super) fn repeat(&mut self, row: usize, time_ns: i64) {
+        self.push_row(self.entries[row], time_ns);
+    }
+
+    fn push_row(&mut self, entry: u32, time_ns: i64) {
+        self.entries.push(entry);
+        self.times_ns.push(time_ns);
+        self.counts.push(1);
     }
 
     /// Adds to the number of records that a row represents.
@@ -90,17 +105,19 @@ impl RowBlock for LogRows<'_> {
     }
 
     fn column(&mut self, column: &ScanColumn, rows: Option<&[u32]>) -> Result<ArrayRef, Error> {
+        let rows = row_indexes(rows, self.row_count());
         let field = LogField::from_column(column);
         if let Some(index) = self.columns.iter().position(|candidate| Some(candidate.field) == field) {
             let RecordColumn { builder, array, .. } = &mut self.columns[index];
-            let array: &ArrayRef = array.get_or_insert_with(|| Arc::new(builder.finish()) as ArrayRef);
-            return rows
-                .map_or_else(|| Ok(Arc::clone(array)), |rows| gather_array(array.as_ref(), rows.to_vec()));
+            let array = Arc::clone(array.get_or_insert_with(|| Arc::new(builder.finish()) as ArrayRef));
+            return match array.len() == self.entries.len() && rows.len() == array.len() {
+                true => Ok(array),
+                false => dictionary::encode(gather(&self.entries, &rows), array).map_err(Error::internal),
+            };
         }
 
-        let rows = row_indexes(rows, self.row_count());
         let streams = self.streams.as_slice();
-        let stream_indexes = || gather(&self.stream_indexes, &rows);
+        let stream_indexes = || gather(&self.stream_indexes, &gather(&self.entries, &rows));
         match (field, column) {
             (Some(LogField::Label(name)), _) => {
                 dictionary_array(stream_indexes(), streams.len(), |index| streams[index].get(name))

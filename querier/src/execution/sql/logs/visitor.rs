@@ -25,6 +25,7 @@ pub(super) struct RowCollector<'a> {
     sink: &'a mut dyn RowSink,
     fields: Vec<LogField<'a>>,
     metadata_tests: Vec<(LogField<'a>, &'a ValueTest)>,
+    reads_lines: bool,
     counts_rows: bool,
     rows: LogRows<'a>,
     max_block_rows: usize,
@@ -33,8 +34,10 @@ pub(super) struct RowCollector<'a> {
     stream: Labels,
     /// Whether the last row belongs to `stream`.
     is_same_stream: bool,
-    /// For each run key of the current stream, the row that counts its records.
-    rows_by_run_key: HashMap<u64, usize>,
+    /// For each run key of the current stream, its first row, or `None` if its records violate the conditions.
+    rows_by_run_key: HashMap<u64, Option<usize>>,
+    /// The run key of the record that storage is visiting.
+    offered_run_key: Option<u64>,
     wanted_times: (i64, i64),
     lines_read: u64,
     /// Set once the sink has failed or needs no further rows.
@@ -60,11 +63,13 @@ impl<'a> RowCollector<'a> {
             Some((field, &condition.test))
         });
         let wanted_times = sink.wanted_times();
+        let reads_lines = fields.contains(&LogField::Line);
 
         Ok(Self {
             sink,
             metadata_tests: metadata_tests.collect(),
-            counts_rows: counts_rows && !has_time && !fields.contains(&LogField::Line),
+            reads_lines,
+            counts_rows: counts_rows && !has_time && !reads_lines,
             rows: LogRows::new(&fields),
             fields,
             max_block_rows: FIRST_BLOCK_ROWS,
@@ -72,6 +77,7 @@ impl<'a> RowCollector<'a> {
             stream: Labels::empty(),
             is_same_stream: false,
             rows_by_run_key: HashMap::default(),
+            offered_run_key: None,
             wanted_times,
             lines_read: 0,
             outcome: None,
@@ -109,20 +115,25 @@ impl<'a> RowCollector<'a> {
             if self.outcome.is_some() { (i64::MAX, i64::MIN) } else { self.sink.wanted_times() };
     }
 
-    /// Returns the key under which a record is counted. Without per-record columns, all records of a stream
-    /// are equivalent.
-    fn count_key(&self, run_key: Option<u64>) -> Option<u64> {
-        match self.counts_rows {
+    /// Returns the key that equivalent records share. Without per-record columns, all records of a stream are
+    /// equivalent.
+    fn equivalence_key(&self, run_key: Option<u64>) -> Option<u64> {
+        match self.supports_runs() {
             true if self.rows.has_record_columns() => run_key,
             true => Some(0),
             false => None,
         }
     }
 
-    /// Adds records to the row with the given key, and returns whether there is such a row.
-    fn count(&mut self, key: Option<u64>, records: u64) -> bool {
-        let Some(row) = key.and_then(|key| self.rows_by_run_key.get(&key).copied()) else { return false };
-        self.rows.add_records(row, records);
+    /// Adds records that are equivalent to an earlier one with the same key, and returns whether there is one.
+    fn add_run(&mut self, key: Option<u64>, time_ns: i64, records: u64) -> bool {
+        match key.and_then(|key| self.rows_by_run_key.get(&key).copied()) {
+            None => return false,
+            Some(None) => {}
+            Some(Some(row)) if self.counts_rows => self.rows.add_records(row, records),
+            Some(Some(_)) if self.rows.row_count() >= self.max_block_rows => return false,
+            Some(Some(row)) => self.rows.repeat(row, time_ns),
+        }
         true
     }
 }
@@ -139,6 +150,7 @@ impl LogsVisitor for RowCollector<'_> {
     fn start_stream(&mut self, labels: &Labels) {
         (self.stream, self.is_same_stream) = (labels.clone(), false);
         self.rows_by_run_key.clear();
+        self.offered_run_key = None;
     }
 
     fn is_equivalent_stream(&mut self, labels: &Labels) -> bool {
@@ -150,27 +162,33 @@ impl LogsVisitor for RowCollector<'_> {
 
     fn accepts(&mut self, time_ns: i64, _order: u64) -> bool {
         self.lines_read += 1;
+        self.offered_run_key = None;
         (self.wanted_times.0..=self.wanted_times.1).contains(&time_ns)
     }
 
     fn matches_metadata(&mut self, metadata: &[(&str, &str)]) -> bool {
-        self.metadata_tests.iter().all(|(field, test)| test.accepts(field.value(&self.stream, metadata)))
+        let is_match =
+            self.metadata_tests.iter().all(|(field, test)| test.accepts(field.value(&self.stream, metadata)));
+        if let Some(key) = self.offered_run_key.filter(|_| !is_match && self.rows.has_record_columns()) {
+            self.rows_by_run_key.insert(key, None);
+        }
+        is_match
     }
 
     fn supports_runs(&self) -> bool {
-        self.counts_rows
+        !self.reads_lines
     }
 
     fn visit_run(&mut self, run_key: u64, run: RecordRun) -> bool {
         // Storage offers a run before it tests the metadata, so a record that only shares the stream of an
         // earlier row may violate the conditions. A scan is allowed to return such records.
-        let key = self.count_key(Some(run_key));
-        self.count(key, run.records)
+        self.offered_run_key = Some(run_key);
+        self.add_run(self.equivalence_key(Some(run_key)), run.time_ns, run.records)
     }
 
     fn visit_row(&mut self, record: &LogRow<'_>, info: RecordInfo) -> Result<(), storage::Error> {
-        let key = self.count_key(info.run_key);
-        if self.count(key, 1) {
+        let key = self.equivalence_key(info.run_key);
+        if self.add_run(key, record.time_ns, 1) {
             return Ok(());
         }
         // Flush before appending, because storage relies on the next run with this key being accepted.
@@ -181,7 +199,7 @@ impl LogsVisitor for RowCollector<'_> {
             return Err(storage::Error::Cancelled);
         }
         if let Some(key) = key {
-            self.rows_by_run_key.insert(key, self.rows.row_count());
+            self.rows_by_run_key.insert(key, Some(self.rows.row_count()));
         }
         self.rows.push(&self.stream, self.is_same_stream, record);
         self.is_same_stream = true;

@@ -33,7 +33,7 @@ const RESOURCE_ATTRIBUTES: u32 = 1;
 
 /// The part of a span from which a column is computed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ColumnSource {
+enum ColumnSource {
     /// The resource or scope. See [`context_text`].
     Context,
     /// A field or attribute of the span message. See [`span_text`].
@@ -43,7 +43,7 @@ pub(super) enum ColumnSource {
 }
 
 impl ColumnSource {
-    pub(super) fn from_column(column: &ScanColumn) -> Self {
+    fn from_column(column: &ScanColumn) -> Self {
         use TableColumn as C;
         match column {
             ScanColumn::Table(C::ServiceName | C::Resource | C::Scope)

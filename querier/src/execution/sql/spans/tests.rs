@@ -33,7 +33,8 @@ impl RowSink for CountingSink<'_> {
         let mut rows: Vec<(Vec<Option<String>>, i64)> = vec![(Vec::new(), 1); block.row_count()];
         let odd_rows: Vec<u32> = (1..rows.len() as u32).step_by(2).collect();
         for column in self.columns {
-            let (all, odd) = (block.column(column, None)?, block.column(column, Some(&odd_rows))?);
+            let all = tricord_sql::dictionary::decode(&block.column(column, None)?).unwrap();
+            let odd = tricord_sql::dictionary::decode(&block.column(column, Some(&odd_rows))?).unwrap();
             assert_eq!(*all.data_type(), column_type(column));
             for (index, (values, count)) in rows.iter_mut().enumerate() {
                 let text = array_value_to_string(all.as_ref(), index).unwrap();

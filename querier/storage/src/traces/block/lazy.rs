@@ -1,6 +1,6 @@
-//! Reads single columns of a span block, for scans that need neither span IDs nor complete spans of most
-//! blocks.
+//! Reads single columns of a span block, for scans that do not need complete spans of most blocks.
 
+use std::cell::OnceCell;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use tricord_model::{SpanRecord, TraceId};
 
 use super::super::spans::{StartTimeBounds, StoredBlock, bounds};
 use super::layout::{HeaderLayout, malformed_block, read_preamble};
+use super::write::{PARENT_NONE, PARENT_NOT_IN_BLOCK};
 use super::{SpanBlock, SpanContext};
 use crate::Error;
 use crate::block::integers::zigzag_decode;
@@ -30,6 +31,8 @@ pub struct LazySpanBlock<'a> {
     id_input: Reader<'a>,
     context_input: Reader<'a>,
     column_input: Reader<'a>,
+    /// The content of the ID frame.
+    ids: OnceCell<Vec<u8>>,
     columns: Option<MetadataReader<'a>>,
     decoded: Option<SpanBlock<'a>>,
 }
@@ -57,6 +60,7 @@ impl<'a> LazySpanBlock<'a> {
             id_input,
             context_input,
             column_input: input,
+            ids: OnceCell::new(),
             columns: None,
             decoded: None,
         })
@@ -81,10 +85,43 @@ impl<'a> LazySpanBlock<'a> {
 
     /// Returns the ID and row range of each trace.
     pub fn traces(&self) -> Result<Vec<(TraceId, Range<usize>)>, Error> {
-        let content = frame::read(&mut self.id_input.clone())?;
-        let (ids, _) = content.as_chunks::<16>();
+        let (ids, _) = self.id_frame()?.as_chunks::<16>();
         let ids = ids.get(..self.layout.trace_count()).ok_or_else(malformed_block)?;
         Ok((0..).zip(ids).map(|(trace, id)| (TraceId(*id), self.layout.trace_rows(trace))).collect())
+    }
+
+    /// Returns the ID of each span.
+    pub fn span_ids(&self) -> Result<&[[u8; 8]], Error> {
+        self.span_and_parent_ids()?.get(..self.rows()).ok_or_else(malformed_block)
+    }
+
+    /// Returns the parent ID of each span, as the client sent it.
+    pub fn parent_ids(&self) -> Result<Vec<Option<[u8; 8]>>, Error> {
+        let ids = self.span_and_parent_ids()?;
+        let mut outside_parents = ids.iter().skip(self.rows());
+
+        let parent_id = |(row, parent): (usize, u64)| {
+            let id = match parent {
+                PARENT_NONE => return Ok(None),
+                PARENT_NOT_IN_BLOCK => outside_parents.next(),
+                distance => row.checked_sub(distance as usize - 1).and_then(|parent| ids.get(parent)),
+            };
+            id.map(|id| Some(*id)).ok_or_else(malformed_block)
+        };
+        self.layout.parents.to_vec(&self.headers).into_iter().enumerate().map(parent_id).collect()
+    }
+
+    fn span_and_parent_ids(&self) -> Result<&[[u8; 8]], Error> {
+        let ids = self.id_frame()?.get(self.layout.trace_count() * 16..).ok_or_else(malformed_block)?;
+        Ok(ids.as_chunks().0)
+    }
+
+    fn id_frame(&self) -> Result<&[u8], Error> {
+        if let Some(content) = self.ids.get() {
+            return Ok(content);
+        }
+        let content = frame::read(&mut self.id_input.clone())?;
+        Ok(self.ids.get_or_init(|| content))
     }
 
     /// Returns the start time of each span, in nanoseconds.
@@ -125,6 +162,11 @@ impl<'a> LazySpanBlock<'a> {
     pub fn column(&mut self, name: &str) -> Result<Option<DictionaryColumn>, Error> {
         let rows = self.rows();
         self.column_reader()?.column(name, 0..rows)
+    }
+
+    /// Like [`LazySpanBlock::column`], with one code for each of the ascending `rows`.
+    pub fn column_in_rows(&mut self, name: &str, rows: &[u32]) -> Result<Option<DictionaryColumn>, Error> {
+        self.column_reader()?.column(name, rows.iter().map(|row| *row as usize))
     }
 
     /// Like [`SpanBlock::verbatim_rows`].
