@@ -101,9 +101,9 @@ bench-blocks: rocksdb ## measures the size of log blocks, and their encoding and
 bench-promql: rocksdb ## benchmarks the PromQL engine on in-memory data (ARGS=range/1000/ filters, ARGS=--quick runs each once)
 	cargo bench --profile release --locked --package tricord-bench --bench promql -- $(ARGS)
 
-bench-sql: build ## compares SQL with LogQL, TraceQL and DuckDB (ARGS="--spans 1000000 --dir DIRECTORY --only count")
-	@scripts/install-deps.sh test
-	$(TRICORD_CACHE)/venv/bin/python -m bench.sql.run --tricord $(TRICORD) $(ARGS)
+bench-sql: build ## compares SQL with ClickHouse (ARGS="--spans 1000000 --recent --dir DIRECTORY --only lines")
+	@scripts/install-deps.sh clickhouse
+	$(TRICORD_CACHE)/clickhouse/bin/python -m bench.sql.run --tricord $(TRICORD) $(ARGS)
 
 bench-migration: build ## compares scraping with Prometheus, and importing with vmctl (ARGS="--parts scrape --targets 100")
 	@scripts/install-deps.sh test

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs what is missing on Debian and Ubuntu: `build` (a C++ compiler, libclang, Node.js, …), `test` (prometheus, faketime, a
 # Python environment with the SDKs that tests drive), `nextest` (cargo-nextest), `lint` (cargo-deny), `package` (debhelper), `bench`
-# (the servers that Tricord is compared with), `kube` (Kubernetes' API server and Helm), `s3` (a server for object storage), `ui` (the
+# and `clickhouse` (the peers in benchmarks), `kube` (Kubernetes' API server and Helm), `s3` (a server for object storage), `ui` (the
 # web UI's development tools), `browser` (Chromium and nginx), `profilers` (Go for its pprof, and the Node.js test clients) and `ruff`
 # (the Python linter). Some come from conda-forge, if micromamba is installed. Nothing is changed if everything is present.
 set -eu
@@ -209,7 +209,7 @@ for part in "$@"; do
         package) package_packages ;;
         bench) bench_packages ;;
         ui) node_packages ;;
-        ruff) python_packages ;;
+        ruff | clickhouse) python_packages ;;
         browser) browser_packages ;;
         profilers) profiler_packages ;;
         kube | s3 | nextest) ;;
@@ -227,6 +227,7 @@ case " $* " in *" ui "*) ui_tools ;; esac
 case " $* " in *" test "*) python_environment venv scripts/test-requirements.txt ;; esac
 case " $* " in *" test "*) python_environment legacy-venv scripts/legacy-test-requirements.txt ;; esac
 case " $* " in *" profilers "*) node_clients ;; esac
+case " $* " in *" clickhouse "*) python_environment clickhouse bench/sql/requirements.txt ;; esac
 case " $* " in *" ruff "*) python_environment ruff scripts/lint-requirements.txt ;; esac
 case " $* " in *" nextest "*) nextest ;; esac
 case " $* " in *" kube "*) conda_environment kube kube-apiserver kubernetes-server etcd kubernetes-helm ;; esac

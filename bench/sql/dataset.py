@@ -10,18 +10,24 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from sql_client import SECOND_NS, length_delimited, varint
 
-DURATION_S = 6 * 3600
 SPANS_PER_TRACE = 10
 SPANS_PER_LOG = 5
 RECORDS_PER_REQUEST = 20_000
 KINDS = {"server": 2, "client": 3}
+# The resource attributes, with `{}` for the name of the service.
+RESOURCE = {
+    "service.name": "{}",
+    "service.version": "{}-1.4.0",
+    "k8s.deployment.name": "{}",
+    "k8s.pod.name": "{}-7d9c6b5f4-x2k8q",
+}
 
 # The rows are in time order, and consecutive spans form a trace. The columns are those of Tricord's `spans`.
 SPANS = """
 WITH numbered AS (
     SELECT i, i // {per_trace} AS trace, i % {per_trace} AS position, hash(i, 1) AS a, hash(i, 2) AS b, hash(i, 3) AS c,
-           {start_ns} + trace * {interval_ns} + position * 1000000 + (c % 1000000)::BIGINT AS time_ns
-    FROM range({count}) AS numbers (i))
+           {start_ns} + (i - {first}) // {per_trace} * {interval_ns} + position * 1000000 + (c % 1000000)::BIGINT AS time_ns
+    FROM range({first}, {first} + {count}) AS numbers (i))
 SELECT make_timestamp_ns(time_ns) AS time, md5(trace::VARCHAR) AS trace_id, printf('%016x', hash(i + 1)) AS span_id,
        CASE WHEN position > 0 THEN printf('%016x', hash(i + 1 - position + (position - 1) // 2)) END AS parent_span_id,
        'service-' || (a % 20) AS service_name, 'operation-' || (a // 20 % 50) AS name,
@@ -51,23 +57,24 @@ LOG_COLUMNS = "SELECT * REPLACE (unhex(trace_id) AS trace_id, unhex(span_id) AS 
 
 
 def write_parquet(
-    database: duckdb.DuckDBPyConnection, path: Path, count: int, start_s: int
+    database: duckdb.DuckDBPyConnection,
+    directory: Path,
+    numbers: range,
+    times_s: range,
 ) -> None:
-    """Writes the spans with DuckDB's default Parquet settings.
-
-    The queried attributes also get columns of their own, which is the layout that DuckDB reads fastest.
-    """
-    interval_ns = DURATION_S * SECOND_NS * SPANS_PER_TRACE // count
+    """Writes the spans with the given numbers, spread over a time range, and their logs."""
     query = SPANS.format(
         per_trace=SPANS_PER_TRACE,
-        start_ns=start_s * SECOND_NS,
-        interval_ns=interval_ns,
-        count=count,
+        start_ns=times_s.start * SECOND_NS,
+        interval_ns=len(times_s) * SECOND_NS * SPANS_PER_TRACE // len(numbers),
+        first=numbers.start,
+        count=len(numbers),
     )
-    members = ", ".join(
-        f"attributes->>'{key}' AS \"{key}\"" for key in ["http.route", "user.id"]
-    )
-    database.sql(f"SELECT *, {members} FROM ({query})").write_parquet(str(path))
+    directory.mkdir(parents=True, exist_ok=True)
+    for table, rows in [("spans", query), ("logs", LOGS)]:
+        path = str(directory / f"{table}.parquet")
+        database.sql(rows).write_parquet(path)
+        database.read_parquet(path).create_view(table)
 
 
 def encode_distinct(column: pa.Array, encode: Callable[[Any], bytes]) -> pa.Array:
@@ -156,7 +163,10 @@ def export_request(services: pa.Array, records: pa.Array) -> bytes:
     """Groups encoded spans or log records by service. Both signals use the same field numbers."""
     records, groups = bytes_field(2, records), []
     for service in services.unique().to_pylist():
-        resource = length_delimited(1, key_value("service.name", service))
+        resource = b"".join(
+            length_delimited(1, key_value(key, value.format(service)))
+            for key, value in RESOURCE.items()
+        )
         scope = b"".join(records.filter(pc.equal(services, service)).to_pylist())
         groups.append(
             length_delimited(

@@ -38,12 +38,12 @@ use tricord_runtime::{MemoryBudget, MemoryReservation};
 use tricord_wire::{Error, ErrorKind};
 
 use crate::codec::decode_plan;
-use crate::{dictionary, ipc};
 use crate::memory::{charge, with_memory_budget};
 use crate::memory_guard::with_memory_guards;
 use crate::rows::{RowBlock, RowSink, TARGET_BLOCK_ROWS};
 use crate::schema::scan_schema;
 use crate::session::{runtime_environment, session_config};
+use crate::{dictionary, ipc};
 use aggregation::{BlockAggregation, GroupTable};
 use cluster_label::{ClusterLabel, LabeledBlock};
 pub(crate) use input::ScanInputExec;
@@ -194,8 +194,11 @@ impl PartitionRun<'_> {
     fn consume(&mut self, columns: Vec<ArrayRef>, row_count: usize) -> Result<(), Error> {
         let pipeline = self.pipeline;
         let Some(aggregation) = &pipeline.aggregation else {
-            let columns = columns.iter().map(dictionary::decode).collect::<Result<_, _>>().map_err(execution_error)?;
-            return self.send(ipc::record_batch(&pipeline.input.schema(), columns, row_count).map_err(Error::internal)?);
+            let columns =
+                columns.iter().map(dictionary::decode).collect::<Result<_, _>>().map_err(execution_error)?;
+            return self.send(
+                ipc::record_batch(&pipeline.input.schema(), columns, row_count).map_err(Error::internal)?,
+            );
         };
 
         let groups = match &mut self.groups {

@@ -59,22 +59,40 @@ impl BlockAggregation {
             && aggregate.group_expr().is_single()
             && !aggregate.group_expr().expr().is_empty()
             && aggregate.limit_options().is_none()
-            && aggregate.aggr_expr().iter().all(|call| call.groups_accumulator_supported() && call.order_bys().is_empty());
+            && aggregate
+                .aggr_expr()
+                .iter()
+                .all(|call| call.groups_accumulator_supported() && call.order_bys().is_empty());
         if !is_supported {
             return None;
         }
 
         let input = aggregate.input().schema();
-        let calls = aggregate.aggr_expr().iter().zip(aggregate.filter_expr()).map(|(function, filter)| AggregateCall {
-            function: Arc::clone(function),
-            arguments: function.expressions().iter().map(|expr| BlockExpression::new(expr, &input)).collect(),
-            filter: filter.as_ref().map(|expr| BlockExpression::new(expr, &input)),
+        let calls = aggregate.aggr_expr().iter().zip(aggregate.filter_expr()).map(|(function, filter)| {
+            AggregateCall {
+                function: Arc::clone(function),
+                arguments: function
+                    .expressions()
+                    .iter()
+                    .map(|expr| BlockExpression::new(expr, &input))
+                    .collect(),
+                filter: filter.as_ref().map(|expr| BlockExpression::new(expr, &input)),
+            }
         });
         Some(Self {
             projection: projection.map(|projection| {
-                projection.expr().iter().map(|output| BlockExpression::new(&output.expr, &scan.schema())).collect()
+                projection
+                    .expr()
+                    .iter()
+                    .map(|output| BlockExpression::new(&output.expr, &scan.schema()))
+                    .collect()
             }),
-            keys: aggregate.group_expr().expr().iter().map(|(expr, _)| BlockExpression::new(expr, &input)).collect(),
+            keys: aggregate
+                .group_expr()
+                .expr()
+                .iter()
+                .map(|(expr, _)| BlockExpression::new(expr, &input))
+                .collect(),
             calls: calls.collect(),
             is_partial: *aggregate.mode() == AggregateMode::Partial,
             key_schema: aggregate.group_expr().group_schema(&input).ok()?,
@@ -120,8 +138,10 @@ impl GroupTable<'_> {
         self.find_groups(&keys.collect::<Result<Vec<_>>>()?, row_count)?;
 
         for (call, accumulator) in aggregation.calls.iter().zip(&mut self.accumulators) {
-            let mask = call.filter.as_ref().map(|filter| filter.evaluate_mask(&input, row_count)).transpose()?;
-            let evaluate = |expr: &BlockExpression| Ok(decode(&expr.evaluate(&input, row_count, mask.as_ref())?)?);
+            let mask =
+                call.filter.as_ref().map(|filter| filter.evaluate_mask(&input, row_count)).transpose()?;
+            let evaluate =
+                |expr: &BlockExpression| Ok(decode(&expr.evaluate(&input, row_count, mask.as_ref())?)?);
             let arguments = call.arguments.iter().map(evaluate).collect::<Result<Vec<_>>>()?;
             accumulator.update_batch(&arguments, &self.row_groups, mask.as_ref(), self.keys.len())?;
         }
@@ -183,9 +203,13 @@ impl RowCombinations {
         let mut combined = Self { codes: vec![0; row_count], first_rows: vec![0] };
         for key in keys {
             let (key_codes, code_count) = match as_dictionary(key) {
-                Some(dictionary) => (Cow::Borrowed(&dictionary.keys().values()[..]), dictionary.values().len()),
+                Some(dictionary) => {
+                    (Cow::Borrowed(&dictionary.keys().values()[..]), dictionary.values().len())
+                }
                 // For a single number, the hash table is as fast.
-                None if keys.len() > 1 => number_codes(key).map(|(codes, count)| (Cow::Owned(codes), count))?,
+                None if keys.len() > 1 => {
+                    number_codes(key).map(|(codes, count)| (Cow::Owned(codes), count))?
+                }
                 None => return None,
             };
             let table_len = combined.first_rows.len().checked_mul(code_count)?;

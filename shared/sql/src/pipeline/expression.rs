@@ -51,7 +51,8 @@ impl BlockExpression {
         row_count: usize,
         selection: Option<&BooleanArray>,
     ) -> Result<ArrayRef> {
-        let arguments: Vec<&ArrayRef> = self.columns.iter().filter_map(|index| input.get(*index)?.as_ref()).collect();
+        let arguments: Vec<&ArrayRef> =
+            self.columns.iter().filter_map(|index| input.get(*index)?.as_ref()).collect();
         if let [column] = arguments.as_slice() {
             if column_index(&self.expr).is_some() {
                 return Ok(Arc::clone(column));

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use tricord_fragment::sql::{ScanColumn, TableColumn};
 use tricord_model::{Labels, LogRow};
 use tricord_sql::datafusion::arrow::array::{Array, ArrayRef, StringViewBuilder};
-use tricord_sql::{dictionary, json};
 use tricord_sql::rows::RowBlock;
+use tricord_sql::{dictionary, json};
 use tricord_wire::Error;
 
 use super::super::columns::{

@@ -6,20 +6,17 @@ use std::borrow::Cow;
 use tricord_fragment::sql::{ScanColumn, TableColumn};
 use tricord_model::HeadSampling;
 use tricord_sql::datafusion::arrow::array::ArrayRef;
-use tricord_sql::{dictionary, json};
 use tricord_sql::rows::RowBlock;
+use tricord_sql::{dictionary, json};
 use tricord_storage as storage;
 use tricord_storage::traces::{LazySpanBlock, column as stored};
 use tricord_traceql::value::{Kind, Status};
 use tricord_wire::Error;
 
 use super::super::columns::{
-    dictionary_array, gather, integer_array, text_array, time_array,
-    unknown_column,
+    dictionary_array, gather, integer_array, text_array, time_array, unknown_column,
 };
-use super::records::{
-    context_text, head_weight, id_array, span_text, to_integer, valid_parent,
-};
+use super::records::{context_text, head_weight, id_array, span_text, to_integer, valid_parent};
 
 /// A string column of the selected rows.
 struct TextDictionary {
@@ -61,7 +58,8 @@ impl RowBlock for BlockRows<'_> {
     }
 
     fn column(&mut self, column: &ScanColumn, rows: Option<&[u32]>) -> Result<ArrayRef, Error> {
-        let rows = rows.map_or(Cow::Borrowed(self.rows.as_slice()), |rows| Cow::Owned(gather(&self.rows, rows)));
+        let rows =
+            rows.map_or(Cow::Borrowed(self.rows.as_slice()), |rows| Cow::Owned(gather(&self.rows, rows)));
         match ColumnBuilder(&mut self.block).build(column, &rows) {
             Ok(array) => Ok(array),
             Err(ColumnError::Other(error)) => Err(error),
@@ -186,7 +184,11 @@ impl ColumnBuilder<'_, '_> {
     }
 
     /// Returns a field or attribute of the span messages, or `None` if the column is not stored as strings.
-    fn dictionary(&mut self, column: &ScanColumn, rows: &[u32]) -> Result<Option<TextDictionary>, storage::Error> {
+    fn dictionary(
+        &mut self,
+        column: &ScanColumn,
+        rows: &[u32],
+    ) -> Result<Option<TextDictionary>, storage::Error> {
         let number = |text: String| text.parse::<u64>().unwrap_or(0);
         let mut undecided_rows = Vec::new();
         let mut dictionary = match column {
@@ -194,17 +196,19 @@ impl ColumnBuilder<'_, '_> {
             ScanColumn::Table(TableColumn::Kind) => {
                 self.field(stored::KIND, rows, |text| Some(Kind::of_number(number(text)).name().to_owned()))?
             }
-            ScanColumn::Table(TableColumn::Status) => {
-                self.field(stored::CODE, rows, |text| Some(Status::of_number(number(text)).name().to_owned()))?
-            }
+            ScanColumn::Table(TableColumn::Status) => self
+                .field(stored::CODE, rows, |text| Some(Status::of_number(number(text)).name().to_owned()))?,
             ScanColumn::Table(TableColumn::StatusMessage) => {
                 self.field(stored::MESSAGE, rows, |text| (!text.is_empty()).then_some(text))?
             }
-            ScanColumn::Member(TableColumn::Attributes, key) => self.attribute(key, rows, &mut undecided_rows)?,
+            ScanColumn::Member(TableColumn::Attributes, key) => {
+                self.attribute(key, rows, &mut undecided_rows)?
+            }
             _ => return Ok(None),
         };
 
-        undecided_rows.extend(self.0.verbatim_rows()?.into_iter().filter(|row| rows.binary_search(row).is_ok()));
+        undecided_rows
+            .extend(self.0.verbatim_rows()?.into_iter().filter(|row| rows.binary_search(row).is_ok()));
         undecided_rows.sort_unstable();
         undecided_rows.dedup();
         for (row, span) in undecided_rows.iter().zip(self.0.spans(&undecided_rows)?) {
