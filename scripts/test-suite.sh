@@ -4,7 +4,7 @@
 # The reason in a Rust test's `#[ignore]` attribute assigns it to a suite: `make test-all` runs the tests with "needs …", and
 # `make soak` those with "soak test". Tests with any other reason are run by hand.
 #
-# With WITH_LINT=1, `make lint` runs beside the tests and is part of the summary.
+# With WITH_LINT=1, `make lint` runs concurrently with the tests and is part of the summary.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/environment.sh
@@ -74,7 +74,7 @@ if [ "$suite" = test-all ]; then
     scripts/test.sh --cargo --no-run --test integration
     wait $!
 
-    # These stages need only the binary and leave much of the CPU idle, so the remaining tests are compiled beside them.
+    # These stages need only the binary and leave much of the CPU idle, so the remaining tests are compiled meanwhile.
     nice -n 19 scripts/test.sh --cargo --no-run &
     compiler_pid=$!
     stage "deployment checks" deploy/check.sh
