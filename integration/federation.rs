@@ -1,6 +1,7 @@
 //! Tests of federation: queries and rules over several Tricord clusters and other servers.
 
 mod access;
+mod causes;
 mod equivalence;
 mod failures;
 mod foreign;

@@ -100,7 +100,7 @@ async fn member_applies_its_own_limits_and_reads_only_its_own_data() -> Result<(
         body: tagged,
     };
     for (tenant, body, expected) in [
-        ("default", fragment.encode()?, "only fragments that read metrics, logs or traces"),
+        ("default", fragment.encode()?, "this kind of fragment is not federated"),
         ("default/documents", fragment.encode()?, "is not valid"),
         ("default", b"\x01garbage".to_vec(), "cannot read a fragment"),
     ] {

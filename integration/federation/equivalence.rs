@@ -6,11 +6,12 @@ use std::fmt::Write as _;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::remote_read::{ReadQuery, SAMPLES, remote_read_body};
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, TestClient, TestProfile};
 
 use super::{BINARY, EntryPoint, header, local_member, remote_member};
 
 const QUERIES: &str = include_str!("queries.txt");
+const SQL_QUERIES: &str = include_str!("queries.sql");
 const CLUSTERS: [&str; 3] = ["hq", "eu", "us"];
 const DURATION_S: u64 = 300;
 const NANOS: u64 = 1_000_000_000;
@@ -29,6 +30,14 @@ impl ClusterData {
         client.import(&self.metrics()).await?;
         client.post("/loki/api/v1/push", &JSON, self.logs().to_string()).await?.success()?;
         client.post("/v1/traces", &JSON, self.traces().to_string()).await?.success()?;
+
+        let mut labels = vec![("service_name", "shop")];
+        labels.extend(self.label.map(|name| ("__cluster__", name)));
+        let time_ms = (self.start_s + 10) as i64 * 1000;
+        let stacks = format!("main;sort {}\nmain;step{} 7", 10 + self.index, self.index);
+        for profile in [TestProfile::cpu(time_ms), TestProfile::heap(time_ms)] {
+            client.push_profile(&labels, &profile.with_stacks(&stacks)).await?;
+        }
         Ok(())
     }
 
@@ -113,6 +122,9 @@ async fn federation_returns_the_same_bytes_as_one_server_with_the_label() -> Res
     }
     let (federated, single) = (entry.client(), single.client());
     compare_queries(&federated, &single, start_s).await?;
+    if cfg!(feature = "sql") {
+        compare_sql(&federated, &single).await?;
+    }
 
     let query =
         ReadQuery::for_metric("load", 0, tricord_runtime::now_ms()).with_matcher(1, "__cluster__", "eu");
@@ -132,13 +144,23 @@ async fn federation_returns_the_same_bytes_as_one_server_with_the_label() -> Res
     let explain = [("query", "sum(load)"), ("time", end.as_str())];
     let text = federated.get("/api/v1/explain", &explain).await?.success()?.text();
     ensure!(text.contains(r#""cluster":"eu""#) && text.contains("cluster us, node"), "{text}");
+    Ok(())
+}
 
-    let services = federated.get("/api/v1/services", &[]).await?.success()?;
-    ensure!(
-        header(&services, "x-tricord-warning").contains("only the local cluster"),
-        "{:?}",
-        services.headers
-    );
+async fn compare_sql(federated: &TestClient, single: &TestClient) -> Result<()> {
+    for query in SQL_QUERIES.lines().filter(|line| !line.is_empty() && !line.starts_with("--")) {
+        let expected = single.api("/api/v1/sql", &[("query", query)]).await?;
+        ensure!(expected["rows"] != json!([]), "{query} has no rows");
+
+        for pushdown in ["true", "false"] {
+            let parameters = [("query", query), ("pushdown", pushdown), ("partial_response", "deny")];
+            let actual = federated.api("/api/v1/sql", &parameters).await?;
+            ensure!(
+                actual["rows"] == expected["rows"],
+                "{query}, pushdown={pushdown}:\n{actual}\n{expected}"
+            );
+        }
+    }
     Ok(())
 }
 

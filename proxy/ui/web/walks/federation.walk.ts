@@ -74,13 +74,13 @@ test("the keyboard selects clusters, and the selection follows to other screens"
     await page.getByRole("button", { name: "Clusters: eu, us" }).waitFor();
     await page.getByRole("table", { name: "Log lines" }).getByText("order 2").waitFor();
     assert.equal(await page.getByText("order 0").count(), 0);
-    await page.getByRole("link", { name: "SQL", exact: true }).click();
-    await page.getByText("SQL results come only from the local cluster (hq).").waitFor();
     const traffic = page.waitForRequest(/metrics\/query_range/);
     await page.getByRole("link", { name: "Services", exact: true }).click();
     await page.getByRole("table", { name: "Services" }).getByText("shop").waitFor();
-    assert.equal(await (await traffic).headerValue("X-Tricord-Clusters"), "hq");
-    assert.equal(await page.getByText("local cluster").count(), 1, "panels do not repeat the notice");
+    assert.equal(await (await traffic).headerValue("X-Tricord-Clusters"), "eu,us");
+    assert.equal(await page.getByText("local cluster").count(), 0);
+    await page.getByRole("link", { name: "Alerts", exact: true }).click();
+    await page.getByText("Alerts and rules come only from the local cluster (hq).").waitFor();
   }));
 
 test("log lines show their cluster, which the sidebar filters by", () =>

@@ -24,8 +24,6 @@ export interface ApiRequest {
   ifMatch?: string;
   /** Separates the cached responses of a custom loader from those of the plain request. It is not sent. */
   variant?: string;
-  /** The clusters to read instead of the selected ones. */
-  clusters?: string;
 }
 
 export interface ApiResponse<T> {
@@ -73,7 +71,7 @@ export function requestUrl({ path, params = {} }: ApiRequest): string {
 /** Sends a request and returns the successful response with an unread body. */
 export async function sendRequest(request: ApiRequest, options: RequestOptions): Promise<Response> {
   const credentials = options.authorization ?? authorization.get();
-  const clusters = request.clusters ?? options.clusters;
+  const { clusters } = options;
   const headers = {
     // The server accepts the session cookie only with this header. It also keeps a 401 response from opening the
     // browser's password dialog.
@@ -133,7 +131,8 @@ export async function fetchApi<T>(request: ApiRequest, options: RequestOptions):
 
 /** Returns a curl command for a request. Credentials appear as variables, never as their values. */
 export function toCurl(request: ApiRequest, scope: QueryScope): string {
-  const { path, params = {}, isForm, clusters = scope.clusters } = request;
+  const { path, params = {}, isForm } = request;
+  const { clusters } = scope;
   const parts = [
     `curl ${isForm ? "" : "-G "}${quoteShell(requestUrl({ path }))}`,
     ...curlSessionFlags(scope.tenant),

@@ -2,9 +2,8 @@
 
 import { type UseQueryResult, useQuery } from "@tanstack/react-query";
 import { useTenant } from "../state/session";
-import { type ApiRequest, fetchApi } from "./client";
+import { fetchApi } from "./client";
 import type { FederationMember, FederationStatus } from "./generated";
-import { type ApiQuery, useApi } from "./useApi";
 
 /** The label that names the cluster of a series or a log stream. */
 export const CLUSTER_LABEL = "__cluster__";
@@ -30,15 +29,6 @@ export function useMembers({ isPolling = false } = {}): UseQueryResult<Federatio
 /** Returns the name of the cluster that serves the UI, if the federation has one for it. */
 export function useLocalCluster(): string | undefined {
   return useMembers().data?.find(({ local }) => local)?.name;
-}
-
-/**
- * Like `useApi`, but reads only the local cluster if it has a name. Use it for a result that must agree with the service
- * catalog, which is not federated.
- */
-export function useLocalApi<T>(request: ApiRequest | undefined, load = fetchApi<T>): ApiQuery<T> {
-  const clusters = useLocalCluster();
-  return useApi(request && { ...request, clusters }, load);
 }
 
 export function useIsFederated(): boolean {

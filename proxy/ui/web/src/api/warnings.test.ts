@@ -60,12 +60,6 @@ test("the warning header counts only if the body has no warnings", () => {
   check({ warning: "first" }, ["first", "second"], ["first", "second"]);
 });
 
-test("the warning that an API is not federated is left to the screen", () => {
-  const warning = "this result covers only the local cluster, not the other members of the federation";
-  check({ warning }, [], []);
-  check({ warning }, [warning, "other"], ["other"]);
-});
-
 test("a missing cluster makes a result incomplete, and a limit does not", () => {
   const headers = new Headers({ "X-Tricord-Missing-Clusters": "eu" });
   const warnings = collectWarnings(headers, ["results truncated due to limit"]);

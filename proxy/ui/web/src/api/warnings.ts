@@ -1,8 +1,6 @@
 // Collects the warnings of a response. Depending on the API, they are in the body, in headers or in both.
 
 const INCOMPLETE_PREFIX = "Incomplete result: ";
-/** The warning of the APIs that are not federated. `LocalDataNotice` replaces it, once per screen. */
-const LOCAL_ONLY_PREFIX = "this result covers only the local cluster";
 
 /** Returns whether a warning reports missing or possibly stale data, which a later request may return. */
 export function isIncompleteWarning(text: string): boolean {
@@ -60,8 +58,7 @@ export function collectWarnings(headers: Headers, bodyWarnings: readonly string[
     const values = keyword ? [read(header)] : read(header).split(",");
     return values.filter(Boolean).map((value) => before + value + after);
   });
-  const texts = (bodyWarnings.length > 0 ? bodyWarnings : [read("Warning")])
-    .filter((text) => text && !text.startsWith(LOCAL_ONLY_PREFIX))
-    .map(normalizeWarning);
+  const reported = bodyWarnings.length > 0 ? bodyWarnings : [read("Warning")];
+  const texts = reported.filter(Boolean).map(normalizeWarning);
   return deduplicateWarnings([...implied, ...texts]);
 }

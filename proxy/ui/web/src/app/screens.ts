@@ -53,7 +53,6 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
-    localData: "Incidents, alerts, changes and services",
   },
   incidents: {
     label: "Incidents",
@@ -63,7 +62,6 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: false,
     hasEnvironment: true,
-    localData: "Incidents and findings",
   },
   incident: {
     label: "Incident",
@@ -72,7 +70,6 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     parent: "incidents",
     isLive: true,
     hasTimeRange: false,
-    localData: "Incidents",
   },
   alerts: {
     label: "Alerts",
@@ -91,7 +88,6 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
-    localData: "Causes and changes",
   },
   slos: {
     label: "SLOs",
@@ -101,7 +97,6 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     // The figures cover weeks of data, so they reload only on request.
     isLive: false,
     hasTimeRange: false,
-    localData: "SLOs",
   },
   slo: {
     label: "SLO",
@@ -110,7 +105,6 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     parent: "slos",
     isLive: false,
     hasTimeRange: false,
-    localData: "SLOs",
   },
   "on-call": {
     label: "On-call",
@@ -129,7 +123,6 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
-    localData: "Services",
   },
   service: {
     label: "Service",
@@ -139,7 +132,6 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
-    localData: "Service details",
   },
   map: {
     label: "Service map",
@@ -149,7 +141,6 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
-    localData: "Services and their calls",
   },
   entities: {
     label: "Entities",
@@ -159,7 +150,6 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
-    localData: "Entities",
   },
   entity: {
     label: "Entity",
@@ -169,7 +159,6 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
-    localData: "Entity details",
   },
   dashboards: {
     label: "Dashboards",
@@ -226,7 +215,6 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     component: lazyComponent(() => import("../screens/profiles/ProfilesScreen")),
     isLive: false,
     hasTimeRange: true,
-    localData: "Profiles",
   },
   sql: {
     label: "SQL",
@@ -235,7 +223,6 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     component: lazyComponent(() => import("../screens/sql/SqlScreen")),
     isLive: false,
     hasTimeRange: true,
-    localData: "SQL results",
   },
   targets: {
     label: "Targets",

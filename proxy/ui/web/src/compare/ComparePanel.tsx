@@ -4,7 +4,6 @@ import { Equal, Scale } from "lucide-react";
 import type { ReactElement } from "react";
 import type { CompareFinding, CompareReport } from "../api/generated";
 import { filterWarnings, useApi } from "../api/useApi";
-import { LocalDataNotice } from "../components/LocalDataNotice";
 import { QueryResult, RequestMenu } from "../components/Panel";
 import { FilterButtons } from "../components/PropertyList";
 import { EmptyState, ShareBar, Swatch } from "../components/status";
@@ -47,7 +46,6 @@ export function ComparePanel({ params, ...handlers }: FilterHandlers & { params:
     <QueryResult query={result} skeletonHeight={320}>
       {(report) => (
         <div className="stack">
-          <LocalDataNotice subject="Comparisons" />
           <Legend report={report} />
           <div className="row">
             <h3>More frequent in the selection</h3>

@@ -17,7 +17,6 @@ import { useApiOnce } from "../api/useApi";
 import { toChangeMarker } from "../charts/changeMarkers";
 import { SegmentedControl } from "../components/inputs";
 import { Link } from "../components/Link";
-import { LocalDataNotice } from "../components/LocalDataNotice";
 import { QueryResult, RequestMenu } from "../components/Panel";
 import { PropertyList } from "../components/PropertyList";
 import { Section } from "../components/Section";
@@ -61,7 +60,6 @@ export default function RelatedPanel(): ReactElement {
   );
   return (
     <SidePanel label="Related" actions={actions} onClose={() => setParams({ related: undefined })}>
-      <LocalDataNotice subject="Related results" />
       {content}
     </SidePanel>
   );

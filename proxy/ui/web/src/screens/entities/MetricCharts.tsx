@@ -2,9 +2,9 @@
 
 import { ChartLine } from "lucide-react";
 import { type ReactElement, type ReactNode, useMemo } from "react";
-import { useLocalApi } from "../../api/federation";
 import type { EntityMetric } from "../../api/generated";
 import { type MatrixData, rangeQueryRequest, toTimeSeries } from "../../api/series";
+import { useApi } from "../../api/useApi";
 import type { ChartSeries } from "../../charts/chartTypes";
 import { TimeChart } from "../../charts/TimeChart";
 import { EntityMetricValue, metricFormatter } from "../../components/EntityMetricValue";
@@ -46,7 +46,7 @@ function MetricChart({ metric }: { metric: EntityMetric }): ReactElement {
   const title = capitalize(metric.title);
   const range = useTimeRange();
   const stepMs = chooseStepMs(range, CHART_POINTS);
-  const query = useLocalApi<MatrixData>(rangeQueryRequest("promql", metric.query, range, stepMs));
+  const query = useApi<MatrixData>(rangeQueryRequest("promql", metric.query, range, stepMs));
   const data = query.response?.data;
   const series = useMemo(() => toChartSeries(data, title), [data, title]);
 

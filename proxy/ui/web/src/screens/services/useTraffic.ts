@@ -1,10 +1,9 @@
 // Loads the rate, error and latency series of services.
 
 import { useMemo } from "react";
-import { useLocalApi } from "../../api/federation";
 import { type RangeQueryData, rangeQueryRequest, toTimeSeries } from "../../api/series";
 import { serviceKey } from "../../api/serviceId";
-import type { ApiQuery } from "../../api/useApi";
+import { type ApiQuery, useApi } from "../../api/useApi";
 import { useTimeRange } from "../../state/timeRange";
 import { fetchLatency } from "./fetchLatency";
 import { groupTraffic, type TrafficSeries, toServiceId, trafficQueries } from "./traffic";
@@ -24,10 +23,8 @@ export function useTraffic(
 ): TrafficResult {
   const range = useTimeRange();
   const queries = condition === undefined ? undefined : trafficQueries(condition, groupBy);
-  const rate = useLocalApi<RangeQueryData>(
-    queries && rangeQueryRequest("traceql", queries.rate, range, stepMs),
-  );
-  const p95 = useLocalApi<RangeQueryData>(
+  const rate = useApi<RangeQueryData>(queries && rangeQueryRequest("traceql", queries.rate, range, stepMs));
+  const p95 = useApi<RangeQueryData>(
     queries && rangeQueryRequest("traceql", queries.p95, range, stepMs),
     fetchLatency,
   );

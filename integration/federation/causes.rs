@@ -1,0 +1,86 @@
+//! An incident whose symptom and cause are in different clusters has one cause at the entry point.
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use tricord_testkit::{SingleProcess, TestClient};
+
+use super::{BINARY, EntryPoint, local_member, remote_member};
+
+const BASELINE_S: i64 = 900;
+const WINDOW_S: i64 = 300;
+
+/// Returns the spans of `web` and of `payments`, with one request per second. Every other request fails after `onset_s`.
+/// Only the traces show that the address of the call belongs to `payments`.
+fn build_spans(onset_s: i64) -> [Vec<Value>; 2] {
+    let mut web = Vec::new();
+    let mut payments = Vec::new();
+    for time_s in onset_s - BASELINE_S..onset_s + WINDOW_S {
+        let status = if time_s >= onset_s && time_s % 2 == 0 { 2 } else { 0 };
+        let span = |id: i64, name: &str, kind: u8| {
+            let start_ns = time_s * 1_000_000_000 + id * 1_000_000;
+            let parent_id = if id == 1 { String::new() } else { format!("{:016x}", id - 1) };
+            json!({
+                "traceId": format!("{time_s:032x}"),
+                "spanId": format!("{id:016x}"),
+                "parentSpanId": parent_id,
+                "name": name,
+                "kind": kind,
+                "startTimeUnixNano": start_ns.to_string(),
+                "endTimeUnixNano": (start_ns + (20 - 2 * id) * 1_000_000).to_string(),
+                "status": { "code": status },
+            })
+        };
+
+        let mut call = span(2, "POST", 3);
+        call["attributes"] =
+            json!([{ "key": "server.address", "value": { "stringValue": "gateway.example" } }]);
+        web.extend([span(1, "POST /order", 2), call]);
+        payments.push(span(3, "POST /charge", 2));
+    }
+    [web, payments]
+}
+
+async fn write_spans(client: &TestClient, service: &str, spans: Vec<Value>) -> Result<()> {
+    let resource = json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": service } }] });
+    let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": spans }] }] });
+    client.post_json("/v1/traces", &body).await?.success().map(drop)
+}
+
+/// Returns the values at `pointer` in the items of a list.
+fn pluck(list: &Value, pointer: &str) -> Value {
+    list.as_array().into_iter().flatten().filter_map(|item| item.pointer(pointer)).cloned().collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failures_that_cross_clusters_have_one_cause() -> Result<()> {
+    let mut eu = SingleProcess::start(BINARY).await?;
+    let entry = EntryPoint::start(&[local_member("hq"), remote_member("eu", &[&eu])], &[]).await?;
+    let client = entry.client();
+
+    let onset_s = tricord_runtime::now_ms() / 60_000 * 60 - 2 * WINDOW_S;
+    let [web, payments] = build_spans(onset_s);
+    write_spans(&client, "web", web).await?;
+    write_spans(&eu.client(), "payments", payments).await?;
+
+    let end = (onset_s + WINDOW_S).to_string();
+    let time = [("time", end.as_str())];
+    let report = client.api("/api/v1/causes", &time).await?;
+    ensure!(pluck(&report["causes"], "/service") == json!(["payments"]), "{report}");
+    ensure!(pluck(&report["causes"][0]["path"], "/name") == json!(["web", "payments"]), "{report}");
+
+    let map = client.api("/api/v1/service_map", &time).await?;
+    ensure!(pluck(&map["edges"], "/server/service") == json!(["payments"]), "{map}");
+
+    let updated = client.post_form("/api/v1/incidents", &time).await?.success()?.json()?;
+    let incidents = &updated["data"]["incidents"];
+    ensure!(pluck(incidents, "/cause/entity/name") == json!(["payments"]), "{updated}");
+
+    // Without the member, nothing shows whether its service has recovered.
+    eu.kill().await?;
+    let later = (onset_s + WINDOW_S + 240).to_string();
+    let partial =
+        client.post_form("/api/v1/incidents", &[("time", later.as_str())]).await?.success()?.json()?;
+    ensure!(partial["warnings"].to_string().contains("cluster eu is unavailable"), "{partial}");
+    ensure!(!partial.to_string().contains(r#""recovered""#), "{partial}");
+    Ok(())
+}
