@@ -9,6 +9,7 @@
 //!    operator have their final types, so [`TYPED_REWRITES`] replace expressions with others of the same type.
 
 mod casts;
+mod time;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -18,8 +19,10 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::config::ConfigOptions;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::planner::ExprPlanner;
+use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::optimizer::{Analyzer, AnalyzerRule};
 use datafusion::sql::sqlparser::ast::{self, Query, visit_expressions_mut};
 use tricord_sql::functions;
@@ -31,10 +34,11 @@ type SyntaxRewrite = fn(&mut ast::Expr) -> Result<(), SqlError>;
 /// Returns the replacement of an expression, after its parts have been replaced. It must have the same type.
 type TypedRewrite = fn(&Expr, &RewriteContext<'_>) -> Result<Option<Expr>>;
 
-const SYNTAX_REWRITES: &[SyntaxRewrite] = &[];
+const SYNTAX_REWRITES: &[SyntaxRewrite] = &[time::rewrite_syntax];
 
 /// The first rewrite that returns a replacement wins.
-const TYPED_REWRITES: &[TypedRewrite] = &[casts::replace_cast];
+const TYPED_REWRITES: &[TypedRewrite] =
+    &[time::replace_cast, time::subtract_parameter, time::compare_by_length, casts::replace_cast];
 
 /// The information that a [`TypedRewrite`] needs about the query.
 struct RewriteContext<'a> {
@@ -54,7 +58,7 @@ pub(crate) fn rewrite_syntax(query: &mut Query) -> Result<(), SqlError> {
 
 /// Returns all expression planners, in the order in which they must be tried.
 pub(crate) fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
-    let mut planners: Vec<Arc<dyn ExprPlanner>> = vec![];
+    let mut planners: Vec<Arc<dyn ExprPlanner>> = vec![Arc::new(time::TimePlanner)];
     planners.extend(functions::expr_planners());
     planners
 }
@@ -63,7 +67,16 @@ pub(crate) fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
 pub(crate) fn analyzer_rules() -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
     let mut rules = Analyzer::new().rules;
     rules.push(Arc::new(TypedRewriteRule));
+    rules.push(Arc::new(time::IntervalOrderRule));
     rules
+}
+
+/// Rewrites an argument of a table function, which is evaluated before the analyzer rules run.
+pub(crate) fn rewrite_argument(argument: Expr, config: &ConfigOptions) -> Result<Expr> {
+    let schema = DFSchema::empty();
+    let settings = SimplifyContext::builder().with_config_options(Arc::new(config.clone())).build();
+    let coerced = ExprSimplifier::new(settings).coerce(argument, &schema)?;
+    coerced.transform_up(|part| rewrite_typed(part, &RewriteContext { schema: &schema, config })).data()
 }
 
 /// Returns a call of one of Tricord's functions.

@@ -9,6 +9,7 @@
 mod function;
 pub mod number;
 mod overload;
+pub mod time;
 mod types;
 mod value;
 pub mod zone;
@@ -28,7 +29,8 @@ const CAST_PREFIX: &str = "cast_to_";
 /// The prefix of the variant of a cast that returns NULL instead of an error.
 const TRY_PREFIX: &str = "try_";
 
-const TABLES: &[&[Overload]] = &[zone::FUNCTIONS];
+const TABLES: &[&[Overload]] =
+    &[time::CASTS, time::OPERATORS, time::FUNCTIONS, time::EXTRACT, time::DATE_PART];
 
 /// The overloads of each function.
 static OVERLOADS: LazyLock<BTreeMap<&str, Vec<&Overload>>> =

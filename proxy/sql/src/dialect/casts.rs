@@ -23,7 +23,7 @@ pub(super) fn replace_cast(expr: &Expr, context: &RewriteContext<'_>) -> Result<
     };
 
     let argument = match overload.arguments[0] {
-        SqlType::Any => (**value).clone(),
+        SqlType::Any | SqlType::Interval => (**value).clone(),
         declared => arrow_cast((**value).clone(), &source, &declared.arrow_type()),
     };
     Ok(Some(arrow_cast(call(&name, vec![argument])?, &overload.result.arrow_type(), target)))

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
-use datafusion::arrow::datatypes::{DataType, IntervalUnit};
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ParamValues;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::execution::SessionState;
@@ -14,6 +14,9 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{self, TableFactor, Value, VisitMut, VisitorMut};
 use tricord_sql::pipeline::error_message;
+use tricord_sql::postgres::SqlType;
+use tricord_sql::postgres::time::parse_value;
+use tricord_sql::postgres::zone::{TimeZone, session_zone};
 use tricord_sql::schema::{TEXT, timestamp_type};
 
 use crate::error::SqlError;
@@ -39,7 +42,8 @@ pub(super) async fn plan_with_parameters(
     values: &HashMap<String, ScalarValue>,
     unbound: UnboundParameters,
 ) -> Result<BoundPlan, SqlError> {
-    let mut arguments = TableArgumentBinder { values, open_calls: Vec::new(), names: Vec::new() };
+    let zone = &session_zone(state.config_options())?;
+    let mut arguments = TableArgumentBinder { values, zone, open_calls: Vec::new(), names: Vec::new() };
     if let Some(query) = query_mut(&mut statement) {
         let ControlFlow::Continue(()) = query.visit(&mut arguments);
     }
@@ -55,7 +59,7 @@ pub(super) async fn plan_with_parameters(
     let mut bound = HashMap::new();
     for (name, inferred) in placeholder_types(&plan)? {
         check_bound(&name)?;
-        let value = convert(values.get(&name).unwrap_or(&ScalarValue::Null), inferred.as_ref());
+        let value = convert(values.get(&name).unwrap_or(&ScalarValue::Null), inferred.as_ref(), zone);
         let value = value
             .map_err(|error| SqlError::Invalid(format!("parameter ${name}: {}", error_message(&error))))?;
         bound.insert(name.clone(), value);
@@ -89,23 +93,32 @@ fn placeholder_types(plan: &LogicalPlan) -> datafusion::error::Result<HashMap<St
 
 /// Converts text and untyped NULLs to the type of their placeholder. Other values keep their type, because a
 /// conversion could lose precision.
-fn convert(value: &ScalarValue, inferred: Option<&DataType>) -> datafusion::error::Result<ScalarValue> {
+fn convert(
+    value: &ScalarValue,
+    inferred: Option<&DataType>,
+    zone: &TimeZone,
+) -> datafusion::error::Result<ScalarValue> {
     if value.try_as_str().is_none() && !value.data_type().is_null() {
         return Ok(value.clone());
     }
-    match (value.cast_to(inferred.unwrap_or(&TEXT)), inferred) {
-        // DataFusion infers the type of the other operand in `$start - interval '1 hour'` and `now() - $age`.
-        (Err(error), Some(DataType::Interval(_))) => value.cast_to(&timestamp_type()).map_err(|_| error),
-        (Err(error), Some(DataType::Timestamp(..))) => {
-            value.cast_to(&DataType::Interval(IntervalUnit::MonthDayNano)).map_err(|_| error)
-        }
-        (converted, _) => converted,
-    }
+    let time_type = inferred.filter(|inferred| inferred.is_temporal()).and_then(SqlType::from_arrow);
+    let (Some(text), Some(time_type)) = (value.try_as_str().flatten(), time_type) else {
+        return value.cast_to(inferred.unwrap_or(&TEXT));
+    };
+
+    // The inferred type is that of the other operand in `$start - interval '1 hour'` and `now() - $age`.
+    let other_type = match time_type {
+        SqlType::Interval => SqlType::TimestampTz,
+        SqlType::Timestamp | SqlType::TimestampTz => SqlType::Interval,
+        same => same,
+    };
+    parse_value(text, time_type, zone).or_else(|error| parse_value(text, other_type, zone).map_err(|_| error))
 }
 
 /// Binds the placeholders in the arguments of table functions, which are evaluated while the query is planned.
 struct TableArgumentBinder<'a> {
     values: &'a HashMap<String, ScalarValue>,
+    zone: &'a TimeZone,
     /// For each enclosing table, its name if it is a function call.
     open_calls: Vec<Option<String>>,
     /// The placeholders that have been replaced.
@@ -150,7 +163,7 @@ impl TableArgumentBinder<'_> {
         let Value::Placeholder(placeholder) = &literal.value else { return };
         let name = placeholder.trim_start_matches('$').to_owned();
         let value = self.values.get(&name).unwrap_or(&ScalarValue::Null);
-        *expr = literal_expr(convert(value, expected.as_ref()).as_ref().unwrap_or(value));
+        *expr = literal_expr(convert(value, expected.as_ref(), self.zone).as_ref().unwrap_or(value));
         self.names.push(name);
     }
 }

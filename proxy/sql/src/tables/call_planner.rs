@@ -15,6 +15,8 @@ use datafusion::sql::sqlparser::ast::{FunctionArg, FunctionArgExpr, TableFactor}
 use parking_lot::Mutex;
 use tricord_sql::schema::TIME_ZONE;
 
+use crate::dialect;
+
 /// The planner of one query's table function calls.
 #[derive(Debug)]
 pub(super) struct TableCallPlanner {
@@ -70,8 +72,9 @@ impl RelationPlanner for TableCallPlanner {
                 let message = format!("{function}() accepts only positional arguments, but got {argument}");
                 return Err(DataFusionError::Plan(message));
             };
-            arguments
-                .push(self.replace_now(context.sql_expr_to_logical_expr(expr.clone(), &DFSchema::empty())?)?);
+            let planned = context.sql_expr_to_logical_expr(expr.clone(), &DFSchema::empty())?;
+            let rewritten = dialect::rewrite_argument(planned, context.context_provider().options())?;
+            arguments.push(self.replace_now(rewritten)?);
         }
         let table = TableReference::bare(self.table_name(&function, &arguments));
         let source = context.context_provider().get_table_function_source(&function, arguments)?;

@@ -6,6 +6,7 @@
 mod accumulator;
 mod distinct;
 mod histogram;
+mod interval;
 mod state;
 mod sum;
 mod variance;
@@ -27,6 +28,7 @@ use datafusion::logical_expr::{
 use self::accumulator::{GroupedAccumulator, SingleAccumulator};
 use self::distinct::DistinctValues;
 use self::histogram::ExponentialHistogram;
+use self::interval::IntervalSum;
 use self::state::{AggregateState, ResultSpec, Statistic};
 use self::sum::{DecimalSum, FloatSum, IntegerSum};
 use self::variance::{FloatMoments, IntegerMoments};
@@ -93,6 +95,7 @@ impl ExactAggregate {
             (Variance { .. } | Deviation { .. }, _) => AccumulatorFactory::for_call::<IntegerMoments>,
             (_, DataType::Float64) => AccumulatorFactory::for_call::<FloatSum>,
             (_, DataType::Decimal128(..)) => AccumulatorFactory::for_call::<DecimalSum>,
+            (_, DataType::Interval(_)) => AccumulatorFactory::for_call::<IntervalSum>,
             _ => AccumulatorFactory::for_call::<IntegerSum>,
         };
         factory(args)
@@ -148,6 +151,9 @@ impl AggregateUDFImpl for ExactAggregate {
             }
             other if other.is_numeric() && self.statistic != Statistic::RowCount => DataType::Float64,
             DataType::Duration(unit) if allows_intervals => DataType::Duration(*unit),
+            DataType::Interval(unit) if matches!(self.statistic, Statistic::Sum | Statistic::Mean) => {
+                DataType::Interval(*unit)
+            }
             DataType::Interval(_) if allows_intervals => DataType::Duration(TimeUnit::Nanosecond),
             other => return plan_err!("{}() expects a number, got {other}; add a cast", self.name),
         };
@@ -157,7 +163,8 @@ impl AggregateUDFImpl for ExactAggregate {
     fn return_type(&self, arg_types: &[DataType]) -> Result<DataType> {
         let value_type = self.coerce_types(arg_types)?.swap_remove(0);
         Ok(match (self.statistic, &value_type) {
-            (Statistic::Sum | Statistic::RowCount, _) | (_, DataType::Duration(_)) => value_type,
+            (Statistic::Sum | Statistic::RowCount, _)
+            | (_, DataType::Duration(_) | DataType::Interval(_)) => value_type,
             _ => DataType::Float64,
         })
     }

@@ -2,9 +2,13 @@
 
 use std::sync::Arc;
 
-use datafusion::catalog::{TableFunction, TableFunctionArgs, TableFunctionImpl, TableProvider};
+use datafusion::arrow::array::RecordBatch;
+use datafusion::catalog::{MemTable, TableFunction, TableFunctionArgs, TableFunctionImpl, TableProvider};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::Expr;
+
+use crate::postgres::time::{calendar_series, series_arguments};
+use crate::postgres::zone::session_zone;
 
 const MAX_SERIES_ROWS: u64 = 10_000_000;
 const DAY_NS: i128 = 86_400_000_000_000;
@@ -57,15 +61,29 @@ struct LimitedSeries(Arc<TableFunction>);
 
 impl TableFunctionImpl for LimitedSeries {
     fn call_with_args(&self, args: TableFunctionArgs) -> Result<Arc<dyn TableProvider>> {
-        let literals: Vec<_> = args.exprs().iter().filter_map(Expr::as_literal).cloned().collect();
+        let zone = session_zone(args.session().config_options())?;
+        let mut exprs = args.exprs().to_vec();
+        let mut literals: Vec<_> = exprs.iter().filter_map(Expr::as_literal).cloned().collect();
+        if exprs.len() == literals.len()
+            && let Some(times) = series_arguments(&literals, &zone)?
+        {
+            literals = times.to_vec();
+            exprs = times.map(|time| Expr::Literal(time, None)).to_vec();
+        }
+
         // This validates the arguments. Rows are generated only during the scan.
-        let table = self.0.create_table_provider_with_args(args)?;
+        let table = self.0.create_table_provider_with_args(TableFunctionArgs::new(&exprs, args.session()))?;
         let name = self.0.name();
         if series_length(&literals, name == "generate_series") > MAX_SERIES_ROWS as f64 {
             return Err(DataFusionError::ResourcesExhausted(format!(
                 "{name}() would exceed the limit of {MAX_SERIES_ROWS} rows; use a shorter range or a larger step"
             )));
         }
-        Ok(table)
+
+        let Some(times) = calendar_series(&literals, name == "generate_series", &zone) else {
+            return Ok(table);
+        };
+        let batch = RecordBatch::try_new(table.schema(), vec![Arc::new(times)])?;
+        Ok(Arc::new(MemTable::try_new(table.schema(), vec![vec![batch]])?))
     }
 }

@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{DataFusionError, Result, ScalarValue, internal_err, plan_datafusion_err};
+use datafusion::logical_expr::preimage::PreimageResult;
+use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
 use datafusion::logical_expr::{
-    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 
 use super::overload::{CallContext, Overload};
@@ -148,6 +150,7 @@ impl ScalarUDFImpl for OverloadedFunction {
         {
             let target = |(declared, actual): (SqlType, &DataType)| match declared {
                 SqlType::Any => actual.clone(),
+                SqlType::Interval if matches!(actual, DataType::Duration(_)) => actual.clone(),
                 _ => declared.arrow_type(),
             };
             return Ok(declared.zip(types).map(target).collect());
@@ -168,6 +171,10 @@ impl ScalarUDFImpl for OverloadedFunction {
             Some(overload) => Ok(Arc::new(Field::new(&self.name, overload.result.arrow_type(), true))),
             None => self.fallback(&field_types(args.arg_fields))?.return_field_from_args(args),
         }
+    }
+
+    fn preimage(&self, args: &[Expr], result: &Expr, context: &SimplifyContext) -> Result<PreimageResult> {
+        Ok(super::time::preimage(&self.name, args, result, context).unwrap_or(PreimageResult::None))
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {

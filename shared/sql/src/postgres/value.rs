@@ -12,6 +12,7 @@ use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::{DataType, Field, IntervalMonthDayNano};
 use datafusion::common::{Result, exec_datafusion_err};
 
+use super::time::justify_hours;
 use super::types::SqlType;
 
 /// An argument. Dates and times are integers, with the units that [`SqlType`] documents.
@@ -82,6 +83,7 @@ impl InputColumn {
         }
 
         let sql_type = SqlType::from_arrow(array.data_type()).unwrap_or(SqlType::Text);
+        let is_duration = matches!(array.data_type(), DataType::Duration(_));
         let array = cast(array, &sql_type.arrow_type())?;
         let values = match sql_type {
             SqlType::Bool => ColumnValues::Bool(array.as_boolean().clone()),
@@ -90,6 +92,10 @@ impl InputColumn {
             }
             SqlType::Text => ColumnValues::Text(array.as_string_view().clone()),
             SqlType::Bytea => ColumnValues::Bytes(array.as_binary().clone()),
+            SqlType::Interval if is_duration => {
+                let durations: &IntervalMonthDayNanoArray = array.as_primitive();
+                ColumnValues::Interval(durations.try_unary(justify_hours)?)
+            }
             SqlType::Interval => ColumnValues::Interval(array.as_primitive().clone()),
             SqlType::TextArray | SqlType::Int8Array => return Self::new(&array),
             _ => ColumnValues::Int(cast(&array, &DataType::Int64)?.as_primitive().clone()),

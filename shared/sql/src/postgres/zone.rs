@@ -5,14 +5,30 @@
 
 use datafusion::common::config::{ConfigExtension, ConfigOptions};
 use datafusion::common::{Result, exec_datafusion_err, extensions_options};
-use jiff::tz::TimeZone;
+use jiff::tz::Offset;
+pub use jiff::tz::TimeZone;
 
-use super::Overload;
-use crate::overloads;
-
-pub(super) const FUNCTIONS: &[Overload] = overloads! {
-    "session_time_zone"[context]() -> Text = context.zone.iana_name().map(str::to_owned);
-};
+/// The common abbreviations in PostgreSQL's default set, by their hours east of UTC.
+const ABBREVIATIONS: &[(i8, &[&str])] = &[
+    (0, &["utc", "z", "gmt", "ut", "uct", "zulu", "wet"]),
+    (1, &["cet", "met", "bst", "wat"]),
+    (2, &["cest", "mest", "eet", "ist", "sast"]),
+    (3, &["eest", "eat"]),
+    (8, &["hkt", "awst"]),
+    (9, &["jst", "kst"]),
+    (10, &["aest"]),
+    (11, &["aedt"]),
+    (12, &["nzst"]),
+    (13, &["nzdt"]),
+    (-3, &["adt", "brt"]),
+    (-4, &["edt", "ast"]),
+    (-5, &["est", "cdt"]),
+    (-6, &["cst", "mdt"]),
+    (-7, &["mst", "pdt"]),
+    (-8, &["pst", "akdt"]),
+    (-9, &["akst"]),
+    (-10, &["hst"]),
+];
 
 extensions_options! {
     /// Tricord's own settings of a session.
@@ -48,10 +64,47 @@ pub fn session_zone(config: &ConfigOptions) -> Result<TimeZone> {
     }
 }
 
-/// Parses the name of a time zone, as `SET TIME ZONE` accepts it.
+/// Parses a time zone as `SET TIME ZONE` accepts it: hours east of UTC, a name in any case, or a POSIX
+/// specification such as `GMT+09:00`, whose offset is west of UTC.
 ///
 /// # Errors
 /// Fails if the time zone is unknown.
 pub fn parse_zone(name: &str) -> Result<TimeZone> {
-    TimeZone::get(name).map_err(|_| exec_datafusion_err!("time zone \"{name}\" is not recognized"))
+    match name.parse::<f64>() {
+        Ok(hours) if hours.abs() < 24.0 => fixed_zone((hours * 3_600.0) as i64),
+        _ => parse_zone_name(name),
+    }
+}
+
+/// Parses a time zone as `AT TIME ZONE` accepts it. Abbreviations take precedence, and `+02` is west of UTC.
+pub(super) fn parse_zone_argument(name: &str) -> Result<TimeZone> {
+    let is_name = |abbreviation: &&str| abbreviation.eq_ignore_ascii_case(name);
+    match ABBREVIATIONS.iter().find(|(_, names)| names.iter().any(is_name)) {
+        Some((hours, _)) => fixed_zone(i64::from(*hours) * 3_600),
+        None => parse_zone_name(name),
+    }
+}
+
+fn parse_zone_name(name: &str) -> Result<TimeZone> {
+    let named = TimeZone::get(name).or_else(|_| TimeZone::posix(&name.to_ascii_uppercase())).ok();
+    let offset = name.trim_start_matches(|character: char| character.is_ascii_alphabetic());
+    let zone = named.filter(|zone| !zone.is_unknown()).or_else(|| fixed_zone(-parse_offset(offset)?).ok());
+    zone.ok_or_else(|| exec_datafusion_err!("time zone \"{name}\" is not recognized"))
+}
+
+/// Parses `[+-]hours[:minutes[:seconds]]` as seconds.
+pub(super) fn parse_offset(text: &str) -> Option<i64> {
+    let mut parts = text.strip_prefix(['+', '-']).unwrap_or(text).splitn(3, ':');
+    let mut seconds = 0;
+    for _ in 0..3 {
+        let part = parts.next().unwrap_or("0").parse::<u8>().ok().filter(|part| *part < 60)?;
+        seconds = seconds * 60 + i64::from(part);
+    }
+    Some(if text.starts_with('-') { -seconds } else { seconds })
+}
+
+/// Returns the time zone that is always `seconds` east of UTC.
+pub(super) fn fixed_zone(seconds: i64) -> Result<TimeZone> {
+    let offset = i32::try_from(seconds).ok().and_then(|seconds| Offset::from_seconds(seconds).ok());
+    offset.map(TimeZone::fixed).ok_or_else(|| exec_datafusion_err!("the time zone offset is out of range"))
 }
