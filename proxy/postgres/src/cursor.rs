@@ -3,9 +3,8 @@
 use std::ops::Range;
 
 use bytes::BytesMut;
+use jiff::tz::TimeZone;
 use pgwire::messages::data::{DataRow, FieldDescription, RowDescription};
-use pgwire::messages::extendedquery::PortalSuspended;
-use pgwire::messages::response::CommandComplete;
 use tricord_proxy_engine::scatter::describe_missing;
 use tricord_proxy_sql::SqlResult;
 use tricord_proxy_sql::datafusion::arrow::datatypes::Schema;
@@ -21,15 +20,15 @@ use crate::types::encode::ColumnEncoder;
 const MAX_COLUMNS: usize = 1_664;
 
 /// A result column as it is described to the client.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct ResultColumn {
     pub(crate) name: String,
     pub(crate) pg_type: PgType,
     pub(crate) is_binary: bool,
 }
 
-/// Returns the columns of a result in text format.
-pub(crate) fn result_columns(schema: &Schema) -> Result<Vec<ResultColumn>> {
+/// Returns the columns of a result.
+pub(crate) fn result_columns(schema: &Schema, is_binary: bool) -> Result<Vec<ResultColumn>> {
     if schema.fields().len() > MAX_COLUMNS {
         let message = format!("a result can have at most {MAX_COLUMNS} columns");
         return Err(Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
@@ -37,7 +36,7 @@ pub(crate) fn result_columns(schema: &Schema) -> Result<Vec<ResultColumn>> {
     let columns = schema.fields().iter().map(|field| ResultColumn {
         name: field.name().replace('\0', "\u{fffd}"),
         pg_type: PgType::from_arrow(field.data_type()),
-        is_binary: false,
+        is_binary,
     });
     Ok(columns.collect())
 }
@@ -54,6 +53,8 @@ pub(crate) fn row_description(columns: &[ResultColumn]) -> RowDescription {
 pub(crate) struct Cursor {
     result: SqlResult,
     columns: Vec<ResultColumn>,
+    zone: TimeZone,
+    batch: Option<RecordBatch>,
     encoders: Vec<ColumnEncoder>,
     unsent_rows: Range<usize>,
     sent_warnings: Vec<String>,
@@ -61,55 +62,76 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     /// Creates a cursor that converts the result to `columns`, which the client may have received earlier.
-    pub(crate) fn new(result: SqlResult, columns: Vec<ResultColumn>) -> Result<Self> {
-        if result.schema().fields().len() != columns.len() {
+    pub(crate) fn new(result: SqlResult, columns: Vec<ResultColumn>, zone: TimeZone) -> Result<Self> {
+        let mut cursor = Self {
+            result,
+            columns: Vec::new(),
+            zone,
+            batch: None,
+            encoders: Vec::new(),
+            unsent_rows: 0..0,
+            sent_warnings: Vec::new(),
+        };
+        cursor.set_columns(columns)?;
+        Ok(cursor)
+    }
+
+    pub(crate) fn columns(&self) -> &[ResultColumn] {
+        &self.columns
+    }
+
+    /// Sets the types and formats of the following rows.
+    pub(crate) fn set_columns(&mut self, columns: Vec<ResultColumn>) -> Result<()> {
+        if self.result.schema().fields().len() != columns.len() {
             // Drivers match this text and prepare the statement again.
             return Err(Error::new(
                 sqlstate::FEATURE_NOT_SUPPORTED,
                 "cached plan must not change result type",
             ));
         }
-        Ok(Self { result, columns, encoders: Vec::new(), unsent_rows: 0..0, sent_warnings: Vec::new() })
+        if self.columns == columns {
+            return Ok(());
+        }
+        self.columns = columns;
+        self.create_encoders()
     }
 
-    /// Sends up to `max_rows` rows and the message that ends them. Returns the cursor if it is suspended.
+    /// Passes up to `max_rows` rows to `send`, and returns their number. Fewer rows mean that the result has ended.
     pub(crate) async fn fetch(
-        mut self,
+        &mut self,
         max_rows: usize,
         transport: &mut Transport,
         cancel: &mut CancelReceiver,
-    ) -> Result<Option<Self>> {
+        mut send: impl FnMut(DataRow, &mut Transport) -> Result<()>,
+    ) -> Result<usize> {
         let mut sent = 0;
         while sent < max_rows {
             if let Some(row) = self.unsent_rows.next() {
-                transport.send(data_row(&self.encoders, row)?)?;
+                send(data_row(&self.encoders, row)?, transport)?;
                 transport.flush_if_full().await?;
                 sent += 1;
                 continue;
             }
 
-            // The encoders refer to the previous batch.
+            // The result must hold the last reference to the previous batch.
             self.encoders.clear();
+            self.batch = None;
             let result = &mut self.result;
             let next_batch = async move { result.next_batch().await.map_err(Error::from) };
-            let Some(batch) = transport.run_interruptibly(cancel, next_batch).await? else {
-                self.send_warnings(transport)?;
-                transport.send(CommandComplete::new(format!("SELECT {sent}")))?;
-                return Ok(None);
-            };
-            self.load(&batch)?;
+            let Some(batch) = transport.run_interruptibly(cancel, next_batch).await? else { break };
+            self.unsent_rows = 0..batch.num_rows();
+            self.batch = Some(batch);
+            self.create_encoders()?;
         }
         self.send_warnings(transport)?;
-        transport.send(PortalSuspended::new())?;
-        Ok(Some(self))
+        Ok(sent)
     }
 
-    fn load(&mut self, batch: &RecordBatch) -> Result<()> {
-        let columns = batch.columns().iter().zip(&self.columns);
+    fn create_encoders(&mut self) -> Result<()> {
+        let columns = self.batch.iter().flat_map(RecordBatch::columns).zip(&self.columns);
         self.encoders = columns
-            .map(|(array, column)| ColumnEncoder::new(array, column.pg_type, column.is_binary))
+            .map(|(array, column)| ColumnEncoder::new(array, column.pg_type, column.is_binary, self.zone.clone()))
             .collect::<Result<Vec<_>>>()?;
-        self.unsent_rows = 0..batch.num_rows();
         Ok(())
     }
 
@@ -125,6 +147,18 @@ impl Cursor {
         }
         Ok(())
     }
+}
+
+/// Returns the encoded values of a row, with `None` for NULL.
+pub(crate) fn row_fields(row: &DataRow) -> impl Iterator<Item = Option<&[u8]>> {
+    let mut rest: &[u8] = &row.data;
+    std::iter::from_fn(move || {
+        let (length, after) = rest.split_first_chunk::<4>()?;
+        let length = usize::try_from(i32::from_be_bytes(*length)).ok();
+        let (value, after) = after.split_at_checked(length.unwrap_or(0))?;
+        rest = after;
+        Some(length.map(|_| value))
+    })
 }
 
 pub(crate) fn data_row(encoders: &[ColumnEncoder], row: usize) -> Result<DataRow> {

@@ -34,6 +34,7 @@ pub(crate) mod sqlstate {
     pub(crate) const INSUFFICIENT_RESOURCES: &str = "53000";
     pub(crate) const TOO_MANY_CONNECTIONS: &str = "53300";
     pub(crate) const PROGRAM_LIMIT_EXCEEDED: &str = "54000";
+    pub(crate) const OBJECT_NOT_IN_PREREQUISITE_STATE: &str = "55000";
     pub(crate) const QUERY_CANCELED: &str = "57014";
     pub(crate) const ADMIN_SHUTDOWN: &str = "57P01";
     pub(crate) const IDLE_SESSION_TIMEOUT: &str = "57P05";

@@ -36,6 +36,37 @@ impl<'a> Iterator for Tokens<'a> {
     }
 }
 
+impl<'a> Tokens<'a> {
+    /// Returns the text that has not been read yet.
+    pub(crate) fn rest(&self) -> &'a str {
+        self.rest
+    }
+
+    /// Skips the next token if it is `word` in any case, and returns whether it was.
+    pub(crate) fn accept(&mut self, word: &str) -> bool {
+        let mut ahead = self.clone();
+        let is_match = ahead.next().is_some_and(|token| token.eq_ignore_ascii_case(word));
+        if is_match {
+            *self = ahead;
+        }
+        is_match
+    }
+
+    /// If the next token opens a parenthesis, skips past its end and returns the text inside.
+    pub(crate) fn parenthesized(&mut self) -> Option<&'a str> {
+        let inside = self.accept("(").then_some(self.rest)?;
+        let mut depth = 1;
+        while depth > 0 {
+            match self.next()? {
+                "(" => depth += 1,
+                ")" => depth -= 1,
+                _ => {}
+            }
+        }
+        inside.get(..inside.len() - self.rest.len() - 1)
+    }
+}
+
 fn word_length(text: &str) -> usize {
     text.find(|c: char| c.is_ascii() && !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len())
 }
@@ -92,6 +123,10 @@ pub(crate) fn split_statements(text: &str) -> Vec<&str> {
 
 /// Returns the content of a quoted token, or any other token in lowercase.
 pub(crate) fn unquote(token: &str) -> String {
+    if let Some(escaped) = token.strip_prefix(['e', 'E']).filter(|rest| rest.starts_with('\'')) {
+        let unescape = |part: &str| part.replace("\\t", "\t").replace("\\n", "\n").replace("\\'", "'");
+        return unquote(escaped).split("\\\\").map(unescape).collect::<Vec<_>>().join("\\");
+    }
     for quote in ["'", "\""] {
         if let Some(content) = token.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote)) {
             return content.replace(&quote.repeat(2), quote);

@@ -2,18 +2,17 @@
 //!
 //! A connection passes through `startup` (TLS, authentication and the choice of a tenant) and then belongs to
 //! a `session`, which keeps its settings, prepared statements and portals. The session runs commands such as
-//! `SET` and `BEGIN` itself and passes queries to the SQL engine. There is no `pg_catalog`: `catalog`
-//! recognizes the statements with which common clients inspect it, and replaces them.
+//! `SET` and `BEGIN` itself and passes queries to the SQL engine. That includes the queries
+//! inside `COPY`, `DECLARE` and `PREPARE`, and those on `pg_catalog`.
 //!
 //! `pgwire` encodes and decodes the messages. Its connection handler is not used, because it buffers messages
 //! of up to 1 GiB before authentication.
 
 mod cancel;
-mod catalog;
 mod command;
+mod copy;
 mod cursor;
 mod error;
-mod functions;
 mod lexer;
 mod parameters;
 mod runner;

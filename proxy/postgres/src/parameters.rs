@@ -1,19 +1,15 @@
 //! Determines the parameter types that are known before a statement is planned.
 
-use crate::catalog;
 use crate::error::{Error, Result, sqlstate};
 use crate::lexer::tokens;
 use crate::types::{BaseType, PgType, is_unspecified};
 
-/// Enough tokens for `::timestamp(6) with time zone[]`.
-const MAX_CAST_TOKENS: usize = 11;
+/// Enough tokens for `::pg_catalog.timestamp(6) with time zone[]`.
+const MAX_CAST_TOKENS: usize = 13;
 
 /// Returns the type OID of each parameter, or 0 if only the planner can infer it. A type that the client has
 /// not declared is taken from a cast such as `$1::bigint`, which DataFusion does not consider.
 pub(crate) fn declared_oids(text: &str, declared: &[u32]) -> Result<Vec<u32>> {
-    if catalog::is_type_lookup(text) {
-        return Ok(vec![PgType { base: BaseType::Oid, is_array: true }.oid()]);
-    }
     let (mut oids, mut cursor, mut previous) = (declared.to_vec(), tokens(text), ["", ""]);
     while let Some(token) = cursor.next() {
         let is_in_cast = previous[0].eq_ignore_ascii_case("cast") && previous[1] == "(";
@@ -39,8 +35,21 @@ pub(crate) fn declared_oids(text: &str, declared: &[u32]) -> Result<Vec<u32>> {
     Ok(oids)
 }
 
+/// Returns the OIDs of a list of types such as `int, numeric(9, 2)`, with 0 for an unknown type.
+pub(crate) fn parse_type_list(text: &str) -> Vec<u32> {
+    let words: Vec<String> = tokens(text).map(str::to_ascii_lowercase).collect();
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let mut is_nested = false;
+    let types = words.split(|word| {
+        is_nested = *word == "(" || (is_nested && *word != ")");
+        *word == "," && !is_nested
+    });
+    types.map(|name| parse_type(name).map_or(0, PgType::oid)).collect()
+}
+
 /// Parses the type name at the start of `words`.
 fn parse_type(words: &[&str]) -> Option<PgType> {
+    let words = words.strip_prefix(&["pg_catalog", "."]).unwrap_or(words);
     let rest = match words.get(1..)? {
         ["precision", rest @ ..] | ["(", _, ")", rest @ ..] | ["(", _, ",", _, ")", rest @ ..] => rest,
         rest => rest,
@@ -55,6 +64,7 @@ fn parse_type(words: &[&str]) -> Option<PgType> {
         "int2" | "smallint" => BaseType::Int2,
         "int4" | "int" | "integer" => BaseType::Int4,
         "int8" | "bigint" => BaseType::Int8,
+        "oid" => BaseType::Oid,
         "float4" | "real" => BaseType::Float4,
         "float8" | "float" | "double" => BaseType::Float8,
         "numeric" | "decimal" => BaseType::Numeric,

@@ -15,6 +15,7 @@ use crate::cancel::CancelRegistry;
 use crate::error::{Error, Result, sqlstate};
 use crate::runner::QueryRunner;
 use crate::session::Session;
+use crate::settings::SharedSettings;
 use crate::startup;
 use crate::transport::Transport;
 
@@ -126,8 +127,13 @@ async fn serve_client(
     let cancel = state.cancellations.register();
     let settings = startup::finish(transport, &request, &client, cancel.key)?;
     let tenant = deps.scheduler.context(client.tenant.as_str());
-    let runner =
-        QueryRunner { sql: Arc::clone(&deps.sql), authenticator: deps.authenticator.clone(), client };
-    let session = Session::new(transport, cancel, runner, settings);
+    let runner = QueryRunner {
+        sql: Arc::clone(&deps.sql),
+        authenticator: deps.authenticator.clone(),
+        client,
+        process_id: cancel.key.0,
+        settings: Arc::new(SharedSettings::new(settings)),
+    };
+    let session = Session::new(transport, cancel, runner);
     fair_scheduler::with_tenant(tenant, session.run(&deps.shutdown)).await
 }

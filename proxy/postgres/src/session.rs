@@ -3,33 +3,31 @@
 //! All statements are reads, and two of them never share a snapshot. A transaction therefore only determines
 //! the status that the client sees and the lifetime of portals and settings.
 
-use std::sync::Arc;
+mod execution;
+
 use std::time::Duration;
 
+use jiff::tz::TimeZone;
 use pgwire::messages::PgWireFrontendMessage;
 use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{
     BindComplete, Close, CloseComplete, Describe, Execute, Parse, ParseComplete, TARGET_TYPE_BYTE_STATEMENT,
 };
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus};
+use pgwire::messages::startup::ParameterStatus;
 use tokio::time::{Instant, sleep_until};
-use tricord_proxy_sql::SqlResult;
-use tricord_proxy_sql::datafusion::arrow::array::{ArrayRef, StringArray};
 use tricord_runtime::Shutdown;
 
 use crate::cancel::CancelReceiver;
 use crate::command::Command;
-use crate::cursor::{Cursor, ResultColumn, data_row, result_columns, row_description};
+use crate::cursor::row_description;
 use crate::error::{Error, Result, sqlstate};
 use crate::lexer::split_statements;
-use crate::parameters::declared_oids;
 use crate::runner::{Parameters, QueryRunner};
-use crate::settings::SessionSettings;
-use crate::statement::{Portal, PortalState, PreparedStatement, StatementStore};
-use crate::transport::{STALL_TIMEOUT, Transport};
-use crate::types::decode::decode_parameter;
-use crate::types::encode::ColumnEncoder;
-use crate::types::{PgType, is_unspecified};
+use crate::settings::TIME_ZONE;
+use crate::statement::{Portal, PortalKind, PortalState, StatementStore};
+use crate::transport::Transport;
+use execution::expired;
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
@@ -38,9 +36,10 @@ pub(crate) struct Session<'a> {
     transport: &'a mut Transport,
     cancel: CancelReceiver,
     runner: QueryRunner,
-    settings: SessionSettings,
     store: StatementStore,
     status: TransactionStatus,
+    /// The time zone that the client was last notified of.
+    reported_zone: String,
 }
 
 impl<'a> Session<'a> {
@@ -48,15 +47,14 @@ impl<'a> Session<'a> {
         transport: &'a mut Transport,
         cancel: CancelReceiver,
         runner: QueryRunner,
-        settings: SessionSettings,
     ) -> Self {
         Self {
             transport,
             cancel,
             runner,
-            settings,
             store: StatementStore::default(),
             status: TransactionStatus::Idle,
+            reported_zone: String::new(),
         }
     }
 
@@ -65,6 +63,7 @@ impl<'a> Session<'a> {
         // After an error in an extended query, the protocol skips all messages up to the next Sync.
         let mut is_skipping = false;
         loop {
+            self.report_time_zone()?;
             self.transport.send(ReadyForQuery::new(self.status))?;
             self.transport.flush().await?;
             let mut message = self.read(shutdown).await?;
@@ -91,9 +90,22 @@ impl<'a> Session<'a> {
             }
             is_skipping = false;
             if self.status == TransactionStatus::Idle {
-                self.store.portals.clear();
+                self.store.end_transaction(true);
             }
         }
+    }
+
+    fn report_time_zone(&mut self) -> Result<()> {
+        let settings = self.runner.settings.lock();
+        if settings.time_zone_name() == self.reported_zone {
+            return Ok(());
+        }
+        self.reported_zone = settings.time_zone_name().to_owned();
+        self.transport.send(ParameterStatus::new(TIME_ZONE.to_owned(), self.reported_zone.clone()))
+    }
+
+    fn time_zone(&self) -> TimeZone {
+        self.runner.settings.lock().time_zone()
     }
 
     /// Waits for the next message, and drops the queries of portals that expire before it arrives.
@@ -118,7 +130,7 @@ impl<'a> Session<'a> {
         if error.is_fatal {
             return Err(error);
         }
-        self.store.portals.clear();
+        self.store.portals.retain(|_, portal| portal.kind != PortalKind::Protocol);
         if self.status == TransactionStatus::Transaction {
             self.status = TransactionStatus::Error;
         }
@@ -133,7 +145,7 @@ impl<'a> Session<'a> {
             PgWireFrontendMessage::Bind(bind) => {
                 let statement = self.store.statement(bind.statement_name.as_deref().unwrap_or_default())?;
                 self.check_transaction(&statement.command)?;
-                let portal = Portal::new(statement, &bind)?;
+                let portal = Portal::new(statement, &bind, &self.time_zone())?;
                 self.store.add_portal(bind.portal_name.unwrap_or_default(), portal)?;
                 self.transport.send(BindComplete::new())
             }
@@ -162,26 +174,10 @@ impl<'a> Session<'a> {
         for statement in statements {
             let command = Command::parse(statement)?;
             self.check_transaction(&command)?;
-            if let Command::Query(text) | Command::Catalog(text) = &command {
-                let result = self.start_query(text, Parameters::new()).await?;
-                let columns = result_columns(result.schema())?;
-                self.transport.send(row_description(&columns))?;
-                let cursor = Cursor::new(result, columns)?;
-                cursor.fetch(usize::MAX, self.transport, &mut self.cancel).await?;
-            } else {
-                if let Some(columns) = command_columns(&command) {
-                    self.transport.send(row_description(&columns))?;
-                }
-                self.run_command(&command)?;
-            }
+            self.run_statement(&command, Parameters::new(), None, usize::MAX).await?;
             self.transport.flush_if_full().await?;
         }
         Ok(())
-    }
-
-    async fn start_query(&mut self, text: &str, parameters: Parameters) -> Result<SqlResult> {
-        let started = self.runner.execute(text, parameters, &self.settings);
-        self.transport.run_interruptibly(&mut self.cancel, started).await
     }
 
     async fn parse(&mut self, parse: Parse) -> Result<()> {
@@ -195,23 +191,7 @@ impl<'a> Session<'a> {
         let text = statements.first().copied().unwrap_or_default();
         let command = Command::parse(text)?;
         self.check_transaction(&command)?;
-        let mut oids = declared_oids(text, &parse.type_oids)?;
-        let mut columns = command_columns(&command);
-        if let Command::Query(query) | Command::Catalog(query) = &command {
-            let declared =
-                if matches!(command, Command::Query(_)) { typed_nulls(&oids) } else { Parameters::new() };
-            let described = self.runner.describe(query, declared, &self.settings);
-            let description = self.transport.run_interruptibly(&mut self.cancel, described).await?;
-            columns = Some(result_columns(&description.schema)?);
-            for (index, oid) in oids.iter_mut().enumerate().filter(|(_, oid)| is_unspecified(**oid)) {
-                let inferred = description.parameter_types.get(&(index + 1).to_string());
-                *oid = inferred.and_then(Option::as_ref).map_or(PgType::TEXT, PgType::from_arrow).oid();
-            }
-        }
-        let name = parse.name.clone().unwrap_or_default();
-        let text_bytes = name.len() + text.len();
-        self.store
-            .add_statement(name, PreparedStatement { command, parameter_oids: oids, columns, text_bytes })?;
+        self.prepare(parse.name.clone().unwrap_or_default(), command, text, &parse.type_oids).await?;
         self.transport.send(ParseComplete::new())
     }
 
@@ -222,10 +202,7 @@ impl<'a> Session<'a> {
             self.transport.send(ParameterDescription::new(statement.parameter_oids.clone()))?;
             statement.columns.as_deref().map(row_description)
         } else {
-            let portal = self.store.take_portal(&name)?;
-            let description = portal.columns.as_deref().map(row_description);
-            self.store.portals.insert(name, portal);
-            description
+            self.store.portal_columns(&name)?.as_deref().map(row_description)
         };
         match description {
             Some(description) => self.transport.send(description),
@@ -235,34 +212,21 @@ impl<'a> Session<'a> {
 
     async fn execute(&mut self, execute: Execute) -> Result<()> {
         let name = execute.name.unwrap_or_default();
-        let Portal { statement, columns, state } = self.store.take_portal(&name)?;
-        self.check_transaction(&statement.command)?;
-        let mut cursor = None;
-        match (state, &statement.command) {
-            (PortalState::Bound(mut parameters), Command::Query(text) | Command::Catalog(text)) => {
-                if matches!(statement.command, Command::Catalog(_)) {
-                    parameters.clear();
-                }
-                let result = self.start_query(text, parameters).await?;
-                cursor = Some(Cursor::new(result, columns.clone().unwrap_or_default())?);
+        let Portal { kind, columns, state } = self.store.take_portal(&name)?;
+        let max_rows = if execute.max_rows > 0 { execute.max_rows as usize } else { usize::MAX };
+        let state = match state {
+            PortalState::Bound(statement, parameters) => {
+                self.check_transaction(&statement.command)?;
+                self.run_statement(&statement.command, parameters, columns.clone(), max_rows).await?
             }
-            (PortalState::Bound(_), command) => self.run_command(command)?,
-            (PortalState::Suspended(suspended, _), _) => cursor = Some(*suspended),
-            (PortalState::Complete, _) => self.transport.send(CommandComplete::new("SELECT 0".to_owned()))?,
-            (PortalState::Expired, _) => {
-                let message =
-                    format!("timeout: no rows were fetched for {} seconds", STALL_TIMEOUT.as_secs());
-                return Err(Error::new(sqlstate::QUERY_CANCELED, message));
+            PortalState::Suspended(cursor, _) => self.send_rows(*cursor, max_rows).await?,
+            PortalState::Complete => {
+                self.transport.send(CommandComplete::new("SELECT 0".to_owned()))?;
+                PortalState::Complete
             }
-        }
-        let mut state = PortalState::Complete;
-        if let Some(cursor) = cursor {
-            let max_rows = if execute.max_rows > 0 { execute.max_rows as usize } else { usize::MAX };
-            if let Some(suspended) = cursor.fetch(max_rows, self.transport, &mut self.cancel).await? {
-                state = PortalState::Suspended(Box::new(suspended), Instant::now() + STALL_TIMEOUT);
-            }
-        }
-        self.store.portals.insert(name, Portal { statement, columns, state });
+            PortalState::Expired => return Err(expired()),
+        };
+        self.store.portals.insert(name, Portal { kind, columns, state });
         Ok(())
     }
 
@@ -275,90 +239,4 @@ impl<'a> Session<'a> {
         }
         self.transport.send(CloseComplete::new())
     }
-
-    /// Runs a command that does not need the SQL engine.
-    fn run_command(&mut self, command: &Command) -> Result<()> {
-        let tag = match command {
-            Command::Empty | Command::Query(_) | Command::Catalog(_) => {
-                return self.transport.send(EmptyQueryResponse::new());
-            }
-            Command::Show(name) => {
-                // The text and binary formats of a text value are the same.
-                let value: ArrayRef = Arc::new(StringArray::from(vec![self.settings.get(name)?]));
-                self.transport.send(data_row(&[ColumnEncoder::new(&value, PgType::TEXT, false)?], 0)?)?;
-                "SHOW"
-            }
-            Command::Set { name, value, is_local, tag } => {
-                if let Some(warning) = self.settings.set(name, value.as_deref(), *is_local)? {
-                    self.transport.send_warning(&warning)?;
-                }
-                *tag
-            }
-            Command::ResetAll => {
-                self.settings.reset_all();
-                "RESET"
-            }
-            Command::Begin => {
-                self.settings.begin_transaction();
-                self.status = TransactionStatus::Transaction;
-                "BEGIN"
-            }
-            Command::Commit => self.end_transaction(self.status != TransactionStatus::Error),
-            Command::Rollback => self.end_transaction(false),
-            Command::Savepoint(_) | Command::RollbackToSavepoint
-                if self.status == TransactionStatus::Idle =>
-            {
-                return Err(Error::new(
-                    sqlstate::NO_ACTIVE_SQL_TRANSACTION,
-                    "savepoints require a transaction",
-                ));
-            }
-            Command::RollbackToSavepoint => {
-                self.status = TransactionStatus::Transaction;
-                "ROLLBACK"
-            }
-            Command::Deallocate(Some(name)) => {
-                self.store.statement(name)?;
-                self.store.statements.remove(name);
-                "DEALLOCATE"
-            }
-            Command::Deallocate(None) => {
-                self.store.statements.clear();
-                "DEALLOCATE ALL"
-            }
-            Command::CloseAll => {
-                self.store.portals.clear();
-                "CLOSE CURSOR ALL"
-            }
-            Command::DiscardAll => {
-                self.store = StatementStore::default();
-                self.settings.reset_all();
-                "DISCARD ALL"
-            }
-            Command::Savepoint(tag) | Command::Ignored(tag) => *tag,
-        };
-        self.transport.send(CommandComplete::new(tag.to_owned()))
-    }
-
-    /// Ends the transaction and returns the command tag.
-    fn end_transaction(&mut self, is_committed: bool) -> &'static str {
-        self.settings.end_transaction(is_committed);
-        self.store.portals.clear();
-        self.status = TransactionStatus::Idle;
-        if is_committed { "COMMIT" } else { "ROLLBACK" }
-    }
-}
-
-/// Returns the columns of a session command that returns a row.
-fn command_columns(command: &Command) -> Option<Vec<ResultColumn>> {
-    let Command::Show(name) = command else { return None };
-    Some(vec![ResultColumn { name: name.clone(), pg_type: PgType::TEXT, is_binary: false }])
-}
-
-/// Returns a NULL of the declared type for each parameter that has one.
-fn typed_nulls(oids: &[u32]) -> Parameters {
-    let declared = oids.iter().enumerate().filter(|(_, oid)| !is_unspecified(**oid));
-    declared
-        .filter_map(|(index, oid)| Some(((index + 1).to_string(), decode_parameter(*oid, false, None).ok()?)))
-        .collect()
 }

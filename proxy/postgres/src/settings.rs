@@ -3,10 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use jiff::tz::TimeZone;
+use parking_lot::{Mutex, MutexGuard};
+use tricord_proxy_sql::SettingStore;
+use tricord_sql::postgres::zone::parse_zone;
+
 use crate::error::{Error, Result, sqlstate};
 
 pub(crate) const PARTIAL_RESPONSE: &str = "tricord.partial_response";
 pub(crate) const PUSHDOWN: &str = "tricord.pushdown";
+pub(crate) const TIME_ZONE: &str = "TimeZone";
+pub(crate) const DEFAULT_TIME_ZONE: &str = "UTC";
 const STATEMENT_TIMEOUT: &str = "statement_timeout";
 const MAX_VALUE_BYTES: usize = 256;
 
@@ -20,6 +27,7 @@ enum SettingKind {
     Ignored,
     Boolean,
     Timeout,
+    TimeZone,
 }
 
 /// The name, default and kind of every parameter.
@@ -35,10 +43,13 @@ const SETTINGS: &[(&str, &str, SettingKind)] = &[
     ("server_encoding", "UTF8", SettingKind::Reported),
     ("server_version", "16.0", SettingKind::Reported),
     ("standard_conforming_strings", "on", SettingKind::Reported),
-    ("TimeZone", "UTC", SettingKind::Reported),
+    (TIME_ZONE, DEFAULT_TIME_ZONE, SettingKind::TimeZone),
     ("bytea_output", "hex", SettingKind::Fixed),
+    ("default_table_access_method", "heap", SettingKind::Fixed),
+    ("default_transaction_isolation", "read committed", SettingKind::Fixed),
     ("default_transaction_read_only", "on", SettingKind::Fixed),
     ("max_identifier_length", "63", SettingKind::Fixed),
+    ("max_index_keys", "32", SettingKind::Fixed),
     ("search_path", "public", SettingKind::Fixed),
     ("server_version_num", "160000", SettingKind::Fixed),
     ("transaction_isolation", "read committed", SettingKind::Fixed),
@@ -54,7 +65,7 @@ const SETTINGS: &[(&str, &str, SettingKind)] = &[
 type SettingValues = BTreeMap<&'static str, String>;
 
 /// The parameters of one session. Each map overrides the one before it.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(crate) struct SessionSettings {
     /// The values from the startup message, to which `RESET` returns.
     initial: SettingValues,
@@ -66,21 +77,32 @@ pub(crate) struct SessionSettings {
 }
 
 impl SessionSettings {
-    /// Creates the settings from a startup message. Skips unknown parameters, except Tricord's own.
-    pub(crate) fn new<'a>(parameters: impl Iterator<Item = (&'a str, &'a str)>) -> Result<Self> {
+    /// Creates the settings from a startup message. Skips unknown parameters, except Tricord's own. Returns a
+    /// warning for an unknown time zone, because drivers send their host's zone without being configured to.
+    pub(crate) fn new<'a>(parameters: impl Iterator<Item = (&'a str, &'a str)>) -> Result<(Self, Option<String>)> {
         let mut settings = Self::default();
-        for (name, value) in parameters {
-            if find(name).is_ok() || name.starts_with("tricord.") {
-                settings.set(name, Some(value), false)?;
+        let mut warning = None;
+        for (name, value) in parameters.filter(|(name, _)| find(name).is_ok() || name.starts_with("tricord.")) {
+            match settings.set(name, Some(value), false) {
+                Err(error) if name.eq_ignore_ascii_case(TIME_ZONE) => warning = Some(format!("{error}; using UTC")),
+                result => drop(result?),
             }
         }
-        Ok(Self { initial: settings.session, ..Self::default() })
+        Ok((Self { initial: settings.session, ..Self::default() }, warning))
     }
 
-    /// Returns the parameters that the client receives at startup.
-    pub(crate) fn reported(&self) -> Vec<(&'static str, &'static str)> {
+    /// Returns the fixed parameters that the client receives at startup.
+    pub(crate) fn reported() -> impl Iterator<Item = (&'static str, &'static str)> {
         let reported = SETTINGS.iter().filter(|(_, _, kind)| *kind == SettingKind::Reported);
-        reported.map(|(name, value, _)| (*name, *value)).collect()
+        reported.map(|(name, value, _)| (*name, *value))
+    }
+
+    pub(crate) fn time_zone_name(&self) -> &str {
+        self.get(TIME_ZONE).unwrap_or(DEFAULT_TIME_ZONE)
+    }
+
+    pub(crate) fn time_zone(&self) -> TimeZone {
+        parse_zone(self.time_zone_name()).unwrap_or(TimeZone::UTC)
     }
 
     pub(crate) fn get(&self, name: &str) -> Result<&str> {
@@ -106,12 +128,14 @@ impl SessionSettings {
             let message = format!("invalid value {value:?} for parameter {name}; expected {expected}");
             Error::new(sqlstate::INVALID_PARAMETER_VALUE, message)
         };
+        let zone;
         let value = match kind {
             _ if value.len() > MAX_VALUE_BYTES => {
                 return Err(invalid(&format!("at most {MAX_VALUE_BYTES} bytes")));
             }
             SettingKind::Reported | SettingKind::Fixed => {
-                let is_changed = !value.eq_ignore_ascii_case(default);
+                let is_default = |part: &str| default.split(", ").any(|known| known.eq_ignore_ascii_case(part.trim()));
+                let is_changed = !value.replace('-', "").split(',').all(is_default);
                 return Ok(is_changed.then(|| format!("parameter {name} cannot be changed from {default:?}")));
             }
             SettingKind::Boolean => match value.to_ascii_lowercase().as_str() {
@@ -123,6 +147,10 @@ impl SessionSettings {
                 return Err(invalid("milliseconds or a duration such as '30s'"));
             }
             SettingKind::Timeout | SettingKind::Ignored => value,
+            SettingKind::TimeZone => {
+                zone = parse_zone(value).map_err(|_| invalid("a time zone such as 'Europe/Paris'"))?;
+                zone.iana_name().unwrap_or(value)
+            }
         }
         .to_owned();
         if !is_local {
@@ -156,6 +184,30 @@ impl SessionSettings {
     }
 }
 
+/// The settings of a session, which its queries read and change through `current_setting` and `set_config`.
+pub(crate) struct SharedSettings(Mutex<SessionSettings>);
+
+impl SharedSettings {
+    pub(crate) fn new(settings: SessionSettings) -> Self {
+        Self(Mutex::new(settings))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, SessionSettings> {
+        self.0.lock()
+    }
+}
+
+impl SettingStore for SharedSettings {
+    fn list(&self) -> Vec<(&'static str, String)> {
+        let settings = self.lock();
+        SETTINGS.iter().map(|(name, ..)| (*name, settings.get(name).unwrap_or_default().to_owned())).collect()
+    }
+
+    fn change(&self, name: &str, value: &str, is_local: bool) -> Result<(), String> {
+        self.lock().set(name, Some(value), is_local).map(drop).map_err(|error| error.message)
+    }
+}
+
 fn find(name: &str) -> Result<(&'static str, &'static str, SettingKind)> {
     SETTINGS.iter().copied().find(|(known, ..)| known.eq_ignore_ascii_case(name)).ok_or_else(|| {
         Error::new(sqlstate::UNDEFINED_OBJECT, format!("unrecognized configuration parameter {name:?}"))
@@ -182,7 +234,7 @@ mod tests {
 
     #[test]
     fn changes_follow_the_transaction() {
-        let mut settings = SessionSettings::new([(STATEMENT_TIMEOUT, "2s")].into_iter()).unwrap();
+        let (mut settings, _) = SessionSettings::new([(STATEMENT_TIMEOUT, "2s")].into_iter()).unwrap();
         for (is_local, is_committed, expected_s) in [(true, true, 2), (false, false, 2), (false, true, 60)] {
             settings.begin_transaction();
             settings.set(STATEMENT_TIMEOUT, Some("1min"), is_local).unwrap();

@@ -115,15 +115,18 @@ pub(crate) fn finish(
         option.strip_prefix("--").or_else(|| option.strip_prefix("-c")).unwrap_or(option).split_once('=')
     });
     let parameters = request.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    let settings = SessionSettings::new(options.chain(parameters))?;
+    let (settings, warning) = SessionSettings::new(options.chain(parameters))?;
     transport.allow_large_messages();
     transport.send(Authentication::Ok)?;
-    for (name, value) in settings.reported() {
+    for (name, value) in SessionSettings::reported() {
         transport.send(ParameterStatus::new(name.to_owned(), value.to_owned()))?;
     }
     transport.send(BackendKeyData::new(process_id, SecretKey::I32(secret)))?;
     if !parameter(request, "database").ends_with(client.tenant.as_str()) {
         transport.send_notice(&format!("connected to tenant {:?}", client.tenant.as_str()))?;
+    }
+    if let Some(warning) = warning {
+        transport.send_warning(&warning)?;
     }
     Ok(settings)
 }

@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use jiff::tz::TimeZone;
 use pgwire::messages::extendedquery::Bind;
 use tokio::time::Instant;
 
@@ -10,6 +12,7 @@ use crate::command::Command;
 use crate::cursor::{Cursor, ResultColumn};
 use crate::error::{Error, Result, sqlstate};
 use crate::runner::Parameters;
+use crate::transport::STALL_TIMEOUT;
 use crate::types::decode::decode_parameter;
 
 const MAX_STATEMENTS: usize = 1_000;
@@ -30,40 +33,17 @@ pub(crate) struct PreparedStatement {
 }
 
 impl PreparedStatement {
-    fn size_bytes(&self) -> usize {
-        let columns =
-            self.columns.iter().flatten().map(|column| size_of::<ResultColumn>() + column.name.len());
-        self.text_bytes + size_of_val(self.parameter_oids.as_slice()) + columns.sum::<usize>()
-    }
-}
-
-/// The progress of a portal.
-pub(crate) enum PortalState {
-    Bound(Parameters),
-    /// The client has fetched some rows. The query is dropped unless it continues before the given time.
-    Suspended(Box<Cursor>, Instant),
-    Expired,
-    Complete,
-}
-
-/// A prepared statement with parameter values and result formats.
-pub(crate) struct Portal {
-    pub(crate) statement: Arc<PreparedStatement>,
-    pub(crate) columns: Option<Vec<ResultColumn>>,
-    pub(crate) state: PortalState,
-}
-
-impl Portal {
-    pub(crate) fn new(statement: Arc<PreparedStatement>, bind: &Bind) -> Result<Self> {
-        let (given, required) = (bind.parameters.len(), statement.parameter_oids.len());
+    /// Decodes the values of the statement's parameters.
+    pub(crate) fn decode_parameters(&self, values: &[Option<Bytes>], formats: &[i16], zone: &TimeZone) -> Result<Parameters> {
+        let (given, required) = (values.len(), self.parameter_oids.len());
         if given != required {
             let message = format!("the statement requires {required} parameters, but {given} were bound");
             return Err(Error::new(sqlstate::PROTOCOL_VIOLATION, message));
         }
         let (mut parameters, mut total_bytes) = (Parameters::new(), 0);
-        for (index, (value, oid)) in bind.parameters.iter().zip(&statement.parameter_oids).enumerate() {
-            let (number, is_binary) = (index + 1, is_binary(&bind.parameter_format_codes, index)?);
-            let value = decode_parameter(*oid, is_binary, value.as_deref()).map_err(|reason| {
+        for (index, (value, oid)) in values.iter().zip(&self.parameter_oids).enumerate() {
+            let (number, is_binary) = (index + 1, is_binary(formats, index)?);
+            let value = decode_parameter(*oid, is_binary, value.as_deref(), zone).map_err(|reason| {
                 Error::new(
                     sqlstate::INVALID_PARAMETER_VALUE,
                     format!("invalid parameter ${number}: {reason}"),
@@ -77,11 +57,59 @@ impl Portal {
             }
             parameters.insert(number.to_string(), value);
         }
+        Ok(parameters)
+    }
+
+    fn size_bytes(&self) -> usize {
+        let columns =
+            self.columns.iter().flatten().map(|column| size_of::<ResultColumn>() + column.name.len());
+        self.text_bytes + size_of_val(self.parameter_oids.as_slice()) + columns.sum::<usize>()
+    }
+}
+
+/// The progress of a portal.
+pub(crate) enum PortalState {
+    Bound(Arc<PreparedStatement>, Parameters),
+    /// The client has fetched some rows. The query is dropped unless it continues before the given time.
+    Suspended(Box<Cursor>, Instant),
+    Expired,
+    Complete,
+}
+
+impl PortalState {
+    /// Returns the state of a query that waits for the client to fetch more rows.
+    pub(crate) fn suspended(cursor: Cursor) -> Self {
+        Self::Suspended(Box::new(cursor), Instant::now() + STALL_TIMEOUT)
+    }
+}
+
+/// The origin of a portal, which determines how long it exists.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum PortalKind {
+    /// A portal of the extended protocol, which also ends with an error.
+    Protocol,
+    /// A cursor, which ends with its transaction.
+    Cursor,
+    /// A cursor `WITH HOLD`, which ends if the transaction that declared it is rolled back.
+    UncommittedHeldCursor,
+    HeldCursor,
+}
+
+/// A statement with parameter values and result formats, or a cursor.
+pub(crate) struct Portal {
+    pub(crate) kind: PortalKind,
+    pub(crate) columns: Option<Vec<ResultColumn>>,
+    pub(crate) state: PortalState,
+}
+
+impl Portal {
+    pub(crate) fn new(statement: Arc<PreparedStatement>, bind: &Bind, zone: &TimeZone) -> Result<Self> {
+        let parameters = statement.decode_parameters(&bind.parameters, &bind.parameter_format_codes, zone)?;
         let mut columns = statement.columns.clone();
         for (index, column) in columns.iter_mut().flatten().enumerate() {
             column.is_binary = is_binary(&bind.result_column_format_codes, index)?;
         }
-        Ok(Self { statement, columns, state: PortalState::Bound(parameters) })
+        Ok(Self { kind: PortalKind::Protocol, columns, state: PortalState::Bound(statement, parameters) })
     }
 
     fn expiry(&self) -> Option<Instant> {
@@ -148,7 +176,7 @@ impl StatementStore {
                 ));
             }
             if self.portals.len() >= MAX_PORTALS {
-                self.portals.retain(|_, portal| !matches!(portal.state, PortalState::Complete));
+                self.portals.retain(|_, portal| portal.kind != PortalKind::Protocol || !matches!(portal.state, PortalState::Complete));
             }
             if self.portals.len() >= MAX_PORTALS {
                 let message =
@@ -164,6 +192,26 @@ impl StatementStore {
     pub(crate) fn take_portal(&mut self, name: &str) -> Result<Portal> {
         let missing = || Error::new(sqlstate::INVALID_CURSOR_NAME, format!("portal {name:?} does not exist"));
         self.portals.remove(name).ok_or_else(missing)
+    }
+
+    /// Returns the columns of a portal's rows.
+    pub(crate) fn portal_columns(&mut self, name: &str) -> Result<Option<Vec<ResultColumn>>> {
+        let portal = self.take_portal(name)?;
+        let columns = portal.columns.clone();
+        self.portals.insert(name.to_owned(), portal);
+        Ok(columns)
+    }
+
+    pub(crate) fn cursor_names(&self) -> Vec<String> {
+        let cursors = self.portals.iter().filter(|(_, portal)| portal.kind != PortalKind::Protocol);
+        cursors.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Closes the portals that do not outlive a transaction.
+    pub(crate) fn end_transaction(&mut self, is_committed: bool) {
+        let first_kept = if is_committed { PortalKind::UncommittedHeldCursor } else { PortalKind::HeldCursor };
+        self.portals.retain(|_, portal| portal.kind >= first_kept);
+        self.portals.values_mut().for_each(|portal| portal.kind = PortalKind::HeldCursor);
     }
 
     /// Drops the queries of the portals that have expired by `now`, and returns the next expiry.

@@ -33,11 +33,11 @@ pub(crate) enum BaseType {
 }
 
 /// A type's entry in PostgreSQL's catalog.
-pub(crate) struct TypeInfo {
+struct TypeInfo {
     base: BaseType,
-    pub(crate) name: &'static str,
-    pub(crate) oid: u32,
-    pub(crate) array_oid: u32,
+    name: &'static str,
+    oid: u32,
+    array_oid: u32,
     /// The size of a value in bytes, or -1 if it varies.
     size: i16,
 }
@@ -46,7 +46,7 @@ const fn info(base: BaseType, name: &'static str, oid: u32, array_oid: u32, size
     TypeInfo { base, name, oid, array_oid, size }
 }
 
-pub(crate) static BASE_TYPES: [TypeInfo; 15] = [
+static BASE_TYPES: [TypeInfo; 15] = [
     info(BaseType::Bool, "boolean", 16, 1000, 1),
     info(BaseType::Bytea, "bytea", 17, 1001, -1),
     info(BaseType::Int2, "smallint", 21, 1005, 2),
@@ -88,7 +88,8 @@ impl BaseType {
             | DataType::FixedSizeBinary(_) => Self::Bytea,
             DataType::Int8 | DataType::UInt8 | DataType::Int16 => Self::Int2,
             DataType::UInt16 | DataType::Int32 => Self::Int4,
-            DataType::UInt32 | DataType::Int64 | DataType::UInt64 => Self::Int8,
+            DataType::UInt32 => Self::Oid,
+            DataType::Int64 | DataType::UInt64 => Self::Int8,
             DataType::Float16 | DataType::Float32 => Self::Float4,
             DataType::Float64 => Self::Float8,
             DataType::Decimal32(..)
@@ -160,10 +161,6 @@ impl PgType {
 
     pub(crate) fn size(self) -> i16 {
         if self.is_array { -1 } else { self.base.info().size }
-    }
-
-    pub(crate) fn name(self) -> String {
-        format!("{}{}", self.base.info().name, if self.is_array { "[]" } else { "" })
     }
 }
 

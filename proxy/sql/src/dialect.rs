@@ -85,7 +85,7 @@ fn call(name: &str, arguments: Vec<Expr>) -> Result<Expr> {
 }
 
 /// Returns the syntax tree of a function call.
-fn call_syntax(name: &str, arguments: Vec<ast::Expr>) -> ast::Expr {
+pub(crate) fn call_syntax(name: &str, arguments: Vec<ast::Expr>) -> ast::Expr {
     let argument = |expr| ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr));
     ast::Expr::Function(ast::Function {
         name: ast::Ident::new(name).into(),

@@ -4,7 +4,7 @@
 //!
 //! 1. `statement` parses the text, and rejects everything but a query of limited size.
 //! 2. `session` creates a session that contains only the caller's tenant: the `stored_table`s, the other
-//!    `tables`, and those that `scheduled` queries write.
+//!    `tables`, those that `scheduled` queries write, and the `catalog` for PostgreSQL clients.
 //! 3. `logical` binds the parameters and makes the order of rows deterministic.
 //! 4. `physical` moves the operators above each table scan to the data nodes, and passes join keys to scans.
 //! 5. The plan runs on a runtime of its own, and the caller reads a [`SqlResult`] and encodes it ([`output`]).
@@ -12,6 +12,7 @@
 //! The crate is a client of the query engine, so admission, limits, retries, hedging and missing shards work
 //! as they do for the other query languages.
 
+mod catalog;
 mod cluster_condition;
 mod dialect;
 mod engine;
@@ -35,7 +36,7 @@ mod tables;
 pub use datafusion;
 pub use engine::{SqlEngine, SqlSettings};
 pub use error::SqlError;
-pub use query::{QueryDescription, SessionExtension, SqlQuery};
+pub use query::{PostgresSession, QueryDescription, SettingStore, SqlQuery};
 pub use result::SqlResult;
 pub use scheduled_job::ScheduledJob;
 pub use scope::QueryReport;

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
-use datafusion::prelude::SessionContext;
 use datafusion::scalar::ScalarValue;
 
 /// The text of a query, with its parameters and options.
@@ -21,8 +20,8 @@ pub struct SqlQuery {
     pub fixed_now_ns: Option<i64>,
     /// The time zone of times without one, such as `Asia/Tokyo`. `None` is UTC.
     pub time_zone: Option<String>,
-    /// Additional functions and tables.
-    pub extension: Option<Arc<dyn SessionExtension>>,
+    /// The session of a PostgreSQL client, whose queries can also read `pg_catalog`.
+    pub session: Option<Arc<PostgresSession>>,
 }
 
 impl SqlQuery {
@@ -35,18 +34,37 @@ impl SqlQuery {
             pushdown: true,
             fixed_now_ns: None,
             time_zone: None,
-            extension: None,
+            session: None,
         }
     }
 }
 
-/// Adds the functions and tables that only one front end provides.
-pub trait SessionExtension: Send + Sync {
-    /// Registers them in the new session of a query.
+/// The state of a PostgreSQL connection that its queries can read.
+pub struct PostgresSession {
+    /// The name with which the client logged in.
+    pub user: String,
+    /// The name of the tenant.
+    pub database: String,
+    /// The number that identifies the session in cancel requests.
+    pub process_id: i32,
+    /// The names of the open cursors.
+    pub cursors: Vec<String>,
+    /// The run-time parameters.
+    pub settings: Arc<dyn SettingStore>,
+    /// Returns the OID of the type as which the client receives a column.
+    pub type_oid: fn(&DataType) -> u32,
+}
+
+/// The run-time parameters of a PostgreSQL connection.
+pub trait SettingStore: Send + Sync {
+    /// Returns the name and the value of each parameter.
+    fn list(&self) -> Vec<(&'static str, String)>;
+
+    /// Changes a parameter, until the end of the transaction if `is_local` is set.
     ///
     /// # Errors
-    /// An error fails the query.
-    fn register(&self, session: &SessionContext) -> datafusion::error::Result<()>;
+    /// Returns a message if the parameter is unknown or the value is invalid.
+    fn change(&self, name: &str, value: &str, is_local: bool) -> Result<(), String>;
 }
 
 /// The types of a query's result and parameters.

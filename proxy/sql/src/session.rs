@@ -18,6 +18,7 @@ use tricord_sql::functions;
 use tricord_sql::postgres::zone::set_session_zone;
 use tricord_sql::session::{CATALOG, session_config};
 
+use crate::catalog::{self, CatalogUsage};
 use crate::error::SqlError;
 use crate::physical::DistributionRule;
 use crate::query::SqlQuery;
@@ -51,7 +52,13 @@ pub(crate) async fn open(
     scope: &Arc<QueryScope>,
     query: &SqlQuery,
 ) -> Result<(SessionState, Statement), SqlError> {
-    let statement = statement::parse(&query.text)?;
+    let mut usage = CatalogUsage::default();
+    let statement = match &query.session {
+        Some(client) => {
+            statement::parse_with(&query.text, &mut |tree| usage = catalog::rewrite(tree, &client.database))?
+        }
+        None => statement::parse(&query.text)?,
+    };
     if let Some(time_zone) = &query.time_zone {
         set_session_zone(state.config_mut().options_mut(), time_zone);
     }
@@ -75,12 +82,12 @@ pub(crate) async fn open(
     let session = SessionContext::new_with_state(state);
     tables::register(&session, scope)?;
     scheduled::register(&session, scope)?;
-    if references.iter().any(|table| table.schema() == Some("information_schema")) {
+    if usage.needs_table_list() || references.iter().any(|table| table.schema() == Some("information_schema")) {
         skip_if_unavailable(scope, "uploaded", tables::list_uploaded(&session, scope).await)?;
         skip_if_unavailable(scope, "scheduled", scheduled::list_tables(&session, scope).await)?;
     }
-    if let Some(extension) = &query.extension {
-        extension.register(&session)?;
+    if let Some(client) = &query.session {
+        catalog::register(&session, client, usage).await?;
     }
     let mut state = session.state();
     state.mark_start_execution();

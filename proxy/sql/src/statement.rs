@@ -25,6 +25,11 @@ const MAX_RELATIONS: usize = 300;
 
 /// Parses one query, or `EXPLAIN` of one.
 pub(crate) fn parse(text: &str) -> Result<Statement, SqlError> {
+    parse_with(text, &mut |_| {})
+}
+
+/// Parses like [`parse`], and calls `resolve_names` before the rewrites of the dialect.
+pub(crate) fn parse_with(text: &str, resolve_names: &mut dyn FnMut(&mut Query)) -> Result<Statement, SqlError> {
     if text.len() > MAX_QUERY_BYTES {
         return Err(SqlError::Invalid(format!(
             "the query is too long: the limit is {MAX_QUERY_BYTES} bytes"
@@ -57,6 +62,7 @@ pub(crate) fn parse(text: &str) -> Result<Statement, SqlError> {
         ControlFlow::Continue(()) => name_columns(&mut query.body),
         ControlFlow::Break(error) => return Err(error),
     }
+    resolve_names(query);
     dialect::rewrite_syntax(query)?;
     Ok(statement)
 }

@@ -1,7 +1,10 @@
 //! Decodes bound parameters from PostgreSQL's text and binary formats. Errors are the reason as text.
 
+use jiff::tz::TimeZone;
 use tricord_proxy_sql::datafusion::arrow::datatypes::{DataType, IntervalMonthDayNano, TimeUnit};
 use tricord_proxy_sql::datafusion::scalar::ScalarValue;
+use tricord_sql::postgres::SqlType;
+use tricord_sql::postgres::time::parse_value;
 
 use super::{BaseType, EPOCH_OFFSET_DAYS, EPOCH_OFFSET_US, PgType, UTC, numeric};
 
@@ -11,11 +14,13 @@ const MAX_DECIMAL_DIGITS: u8 = 38;
 /// The encoded elements of an array, with `None` for NULL.
 type ArrayElements = Vec<Option<Vec<u8>>>;
 
-/// Decodes a parameter of the type `oid`. A text value of an unknown type stays text.
+/// Decodes a parameter of the type `oid`. A text value of an unknown type stays text, and a
+/// `timestamptz` without a time zone is in `zone`.
 pub(crate) fn decode_parameter(
     oid: u32,
     is_binary: bool,
     bytes: Option<&[u8]>,
+    zone: &TimeZone,
 ) -> Result<ScalarValue, String> {
     let PgType { base, is_array } = match PgType::from_oid(oid) {
         Some(pg_type) => pg_type,
@@ -25,7 +30,7 @@ pub(crate) fn decode_parameter(
         None => PgType::TEXT,
     };
     if !is_array {
-        return decode_value(base, is_binary, bytes);
+        return decode_value(base, is_binary, bytes, zone);
     }
     let element_type = base.to_arrow(TimeUnit::Nanosecond);
     let Some(bytes) = bytes else { return cast(&ScalarValue::Null, &DataType::new_list(element_type, true)) };
@@ -35,7 +40,7 @@ pub(crate) fn decode_parameter(
     })?;
     let mut values = Vec::with_capacity(elements.len());
     for element in &elements {
-        values.push(cast(&decode_value(base, is_binary, element.as_deref())?, &element_type)?);
+        values.push(cast(&decode_value(base, is_binary, element.as_deref(), zone)?, &element_type)?);
     }
     Ok(ScalarValue::List(ScalarValue::new_list_nullable(&values, &element_type)))
 }
@@ -49,7 +54,7 @@ fn cast(value: &ScalarValue, data_type: &DataType) -> Result<ScalarValue, String
     result.map_err(|error| error.strip_backtrace())
 }
 
-fn decode_value(base: BaseType, is_binary: bool, bytes: Option<&[u8]>) -> Result<ScalarValue, String> {
+fn decode_value(base: BaseType, is_binary: bool, bytes: Option<&[u8]>, zone: &TimeZone) -> Result<ScalarValue, String> {
     let data_type = base.to_arrow(TimeUnit::Nanosecond);
     let malformed = || format!("malformed or out-of-range value of type {}", base.info().name);
     let Some(bytes) = bytes else { return cast(&ScalarValue::Null, &data_type) };
@@ -57,6 +62,7 @@ fn decode_value(base: BaseType, is_binary: bool, bytes: Option<&[u8]>) -> Result
         return decode_binary(base, bytes).ok_or_else(malformed);
     }
     let text = std::str::from_utf8(bytes).map_err(|_| "the text is not valid UTF-8".to_owned())?;
+    let parse = |sql_type| parse_value(text, sql_type, zone).map_err(|error| error.message().into_owned());
     let value = match base {
         BaseType::Bytea => match text.strip_prefix("\\x") {
             Some(digits) => hex::decode(digits).ok().map(|bytes| ScalarValue::Binary(Some(bytes))),
@@ -68,6 +74,9 @@ fn decode_value(base: BaseType, is_binary: bool, bytes: Option<&[u8]>) -> Result
         BaseType::Time => {
             return cast(&text_value(text.split(['+', '-']).next().unwrap_or(text)), &data_type);
         }
+        BaseType::Timestamp => return parse(SqlType::Timestamp),
+        BaseType::TimestampTz => return parse(SqlType::TimestampTz),
+        BaseType::Interval => return parse(SqlType::Interval),
         _ => return cast(&text_value(text), &data_type),
     };
     value.ok_or_else(malformed)

@@ -1,9 +1,10 @@
 //! Encodes Arrow columns in PostgreSQL's text and binary formats.
 
-use std::fmt::{Display, LowerExp, Write};
+use std::fmt::Write;
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
+use jiff::tz::TimeZone;
 use tricord_proxy_sql::datafusion::arrow::array::{Array, ArrayRef, AsArray, ListArray, StringViewArray};
 use tricord_proxy_sql::datafusion::arrow::compute::{CastOptions, cast_with_options};
 use tricord_proxy_sql::datafusion::arrow::datatypes::{
@@ -12,9 +13,11 @@ use tricord_proxy_sql::datafusion::arrow::datatypes::{
 };
 use tricord_proxy_sql::datafusion::arrow::error::ArrowError;
 use tricord_proxy_sql::datafusion::arrow::temporal_conversions::{
-    date32_to_datetime, time64us_to_time, timestamp_us_to_datetime,
+    date32_to_datetime, timestamp_us_to_datetime,
 };
 use tricord_proxy_sql::datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
+use tricord_sql::postgres::number::{float_text, real_text};
+use tricord_sql::postgres::time::{format_interval, format_time, format_timestamp};
 
 use super::{BaseType, EPOCH_OFFSET_DAYS, EPOCH_OFFSET_US, PgType, numeric};
 use crate::error::{Error, Result, sqlstate};
@@ -24,6 +27,8 @@ use crate::error::{Error, Result, sqlstate};
 pub(crate) struct ColumnEncoder {
     base: BaseType,
     is_binary: bool,
+    /// The time zone of `timestamptz` values in text format.
+    zone: TimeZone,
     /// The values or array elements, in the Arrow type that [`convert`] returns for `base`.
     values: ArrayRef,
     /// For a column of arrays, the ranges of `values` that form them.
@@ -31,10 +36,10 @@ pub(crate) struct ColumnEncoder {
 }
 
 impl ColumnEncoder {
-    pub(crate) fn new(array: &ArrayRef, pg_type: PgType, is_binary: bool) -> Result<Self> {
+    pub(crate) fn new(array: &ArrayRef, pg_type: PgType, is_binary: bool, zone: TimeZone) -> Result<Self> {
         let PgType { base, is_array } = pg_type;
         if !is_array {
-            return Ok(Self { base, is_binary, values: convert(array, base)?, lists: None });
+            return Ok(Self { base, is_binary, zone, values: convert(array, base)?, lists: None });
         }
         let list_type = match array.data_type() {
             DataType::List(element) | DataType::LargeList(element) | DataType::FixedSizeList(element, _) => {
@@ -43,7 +48,7 @@ impl ColumnEncoder {
             _ => DataType::new_list(base.to_arrow(TimeUnit::Microsecond), true),
         };
         let lists = cast(array, &list_type)?.as_list::<i32>().clone();
-        Ok(Self { base, is_binary, values: convert(lists.values(), base)?, lists: Some(lists) })
+        Ok(Self { base, is_binary, zone, values: convert(lists.values(), base)?, lists: Some(lists) })
     }
 
     /// Writes the length and the value of a row's field.
@@ -109,8 +114,8 @@ impl ColumnEncoder {
             BaseType::Int4 => write!(out, "{}", values.as_primitive::<Int32Type>().value(index)),
             BaseType::Int8 => write!(out, "{}", values.as_primitive::<Int64Type>().value(index)),
             BaseType::Oid => write!(out, "{}", values.as_primitive::<UInt32Type>().value(index)),
-            BaseType::Float4 => write_float(values.as_primitive::<Float32Type>().value(index), out),
-            BaseType::Float8 => write_float(values.as_primitive::<Float64Type>().value(index), out),
+            BaseType::Float4 => out.write_str(&real_text(values.as_primitive::<Float32Type>().value(index))),
+            BaseType::Float8 => out.write_str(&float_text(values.as_primitive::<Float64Type>().value(index))),
             // PostgreSQL's text cannot contain NUL, and libpq would truncate the value there.
             BaseType::Numeric | BaseType::Text => match values.as_string_view().value(index) {
                 text if text.contains('\0') => out.write_str(&text.replace('\0', "\u{fffd}")),
@@ -124,19 +129,21 @@ impl ColumnEncoder {
                 )
             }
             BaseType::Time => {
-                write!(
-                    out,
-                    "{}",
-                    time64us_to_time(values.as_primitive::<Time64MicrosecondType>().value(index))?
-                )
+                let time_us = values.as_primitive::<Time64MicrosecondType>().value(index);
+                out.write_str(&format_time(time_us.checked_mul(1_000)?))
             }
             BaseType::Timestamp | BaseType::TimestampTz => {
-                let time =
-                    timestamp_us_to_datetime(values.as_primitive::<TimestampMicrosecondType>().value(index))?;
-                write!(out, "{time}{}", if self.base == BaseType::TimestampTz { "+00" } else { "" })
+                let time_us = values.as_primitive::<TimestampMicrosecondType>().value(index);
+                let zone = (self.base == BaseType::TimestampTz).then_some(&self.zone);
+                match time_us.checked_mul(1_000) {
+                    Some(time_ns) => out.write_str(&format_timestamp(time_ns, zone).ok()?),
+                    None => write!(out, "{}{}", timestamp_us_to_datetime(time_us)?, zone.map_or("", |_| "+00")),
+                }
             }
             BaseType::Interval => {
-                write_interval(values.as_primitive::<IntervalMonthDayNanoType>().value(index), out)
+                let interval = values.as_primitive::<IntervalMonthDayNanoType>().value(index);
+                let nanoseconds = interval.nanoseconds / 1_000 * 1_000;
+                out.write_str(&format_interval(IntervalMonthDayNano { nanoseconds, ..interval }))
             }
         };
         written.ok()
@@ -228,29 +235,4 @@ fn write_array_element(element: &[u8], out: &mut BytesMut) {
         out.put_u8(*byte);
     }
     out.put_u8(b'"');
-}
-
-fn write_float<F: Copy + Display + LowerExp + Into<f64>>(value: F, out: &mut BytesMut) -> std::fmt::Result {
-    let wide: f64 = value.into();
-    if wide.is_infinite() {
-        out.write_str(if wide > 0.0 { "Infinity" } else { "-Infinity" })
-    } else if wide == 0.0 || (1e-4..1e15).contains(&wide.abs()) {
-        write!(out, "{value}")
-    } else {
-        write!(out, "{value:e}")
-    }
-}
-
-/// Writes an interval such as `2 mons 3 days -04:05:06.000007`.
-fn write_interval(interval: IntervalMonthDayNano, out: &mut BytesMut) -> std::fmt::Result {
-    for (count, unit) in [(interval.months, "mon"), (interval.days, "day")] {
-        if count != 0 {
-            write!(out, "{count} {unit}{} ", if count == 1 { "" } else { "s" })?;
-        }
-    }
-    let total_us = interval.nanoseconds.unsigned_abs() / 1_000;
-    let (seconds, fraction_us) = (total_us / 1_000_000, total_us % 1_000_000);
-    let sign = if interval.nanoseconds < 0 { "-" } else { "" };
-    write!(out, "{sign}{:02}:{:02}:{:02}", seconds / 3_600, seconds / 60 % 60, seconds % 60)?;
-    if fraction_us > 0 { write!(out, ".{fraction_us:06}") } else { Ok(()) }
 }
