@@ -79,6 +79,8 @@ test_packages() {
     command -v pg_ctl >/dev/null 2>&1 || any_exists /usr/lib/postgresql/*/bin/pg_ctl || want postgresql
     command -v javac >/dev/null 2>&1 || want default-jdk-headless
     [ -r /usr/share/java/postgresql.jar ] || want libpostgresql-jdbc-java
+    any_exists /usr/lib/*/odbc/psqlodbcw.so || want odbc-postgresql
+    any_exists /usr/lib/*/libodbc.so.2 || want unixodbc
     python_packages
     package_packages
     command -v mmdebstrap >/dev/null 2>&1 || want mmdebstrap

@@ -28,10 +28,29 @@ public class PostgresJdbc {
         }
     }
 
+    static List<String> column(ResultSet rows, String name) throws SQLException {
+        List<String> values = new ArrayList<>();
+        while (rows.next()) {
+            values.add(rows.getString(name));
+        }
+        return values;
+    }
+
+    static void checkMetadata(DatabaseMetaData metadata) throws SQLException {
+        check(column(metadata.getSchemas(), "TABLE_SCHEM").contains("public"), true);
+        check(column(metadata.getTables(null, "public", "sp%", new String[] {"TABLE"}), "TABLE_NAME"), List.of("spans"));
+        check(column(metadata.getColumns(null, "public", "spans", "time%"), "TYPE_NAME"), List.of("timestamptz", "int8"));
+        check(column(metadata.getTypeInfo(), "TYPE_NAME").contains("float8"), true);
+        check(metadata.getPrimaryKeys(null, "public", "spans").next(), false);
+        check(metadata.getIndexInfo(null, "public", "spans", false, false).next(), false);
+        check(metadata.getImportedKeys(null, "public", "spans").next(), false);
+    }
+
     public static void main(String[] args) throws SQLException {
         String url = "jdbc:postgresql://127.0.0.1:" + args[0] + "/pay?user=ann&prepareThreshold=1";
         try (Connection connection = DriverManager.getConnection(url)) {
             check(connection.isValid(30), true);
+            checkMetadata(connection.getMetaData());
             checkType(connection, "boolean", true);
             checkType(connection, "integer", -7);
             checkType(connection, "bigint", 9007199254740993L);

@@ -15,8 +15,10 @@ PSQL = [
     "ON_ERROR_STOP=1",
     f"postgresql://ann@127.0.0.1:{sys.argv[1]}/shop",
 ]
-SEARCH_PATH = (
-    "(SELECT trim(s[i]) FROM string_to_array(current_setting('search_path'), ',') s)"
+SEARCH_PATH = "string_to_array(current_setting('search_path'), ',')"
+VISIBLE_SCHEMA = (
+    "quote_ident(table_schema) IN (SELECT CASE WHEN trim(s[i]) = '\"$user\"' THEN user ELSE trim(s[i]) END"
+    f" FROM generate_series(array_lower({SEARCH_PATH}, 1), array_upper({SEARCH_PATH}, 1)) AS i, {SEARCH_PATH} s)"
 )
 
 
@@ -38,11 +40,23 @@ for script, line in [
     (r"\d", "public|logs|table|tricord"),
     (r"\d spans", "time|timestamp with time zone|||"),
     (r"\dn", "public|tricord"),
-    (r"\l", "shop|tricord|UTF8"),
+    (r"\d+ tables.owners", "team|text||||extended|||"),
+    (r"\l", "shop|tricord|UTF8|C|C.UTF-8||libc|"),
+    (r"\du ann", "ann||{}"),
+    ("SELECT 'tables.owners'::regclass, 20::regtype", "tables.owners|bigint"),
+    ("SELECT count(*) FROM pg_index", "0"),
+    (r"COPY (SELECT E'a\tb\\', NULL) TO STDOUT", r"a\tb\\" + "\t" + r"\N"),
+    ("COPY (SELECT 'a\"b', '', NULL) TO STDOUT CSV DELIMITER ';'", '"a""b";"";'),
+    ("COPY samples (job, value) TO STDOUT (FORMAT csv, HEADER)", "job,value"),
+    ("PREPARE twice(int) AS SELECT $1 * 2; EXECUTE twice(20 + 1)", "42"),
+    (
+        "SET TIME ZONE 'asia/tokyo'; SELECT '2026-01-02T00:00:00Z'::timestamptz",
+        "2026-01-02 09:00:00+09",
+    ),
     ("SELECT current_user, current_database(), current_schema()", "ann|shop|public"),
     (
         "SELECT true, 1.5::real, 1e300::float8, 'ab'::bytea, ARRAY['a b', NULL]",
-        r't|1.5|1e300|\x6162|{"a b",NULL}',
+        r't|1.5|1e+300|\x6162|{"a b",NULL}',
     ),
     (
         "SELECT '2026-01-02T03:04:05.123456789Z'::timestamptz",
@@ -53,15 +67,17 @@ for script, line in [
     ("SELECT current_setting('server_version_num')::int/100 as version", "1600"),
     (
         (
-            'SELECT quote_ident(table_name) AS "table" FROM information_schema.tables'
-            f" WHERE quote_ident(table_schema) IN {SEARCH_PATH}"
+            f"SELECT CASE WHEN {VISIBLE_SCHEMA} THEN quote_ident(table_name) END"
+            f" FROM information_schema.tables ORDER BY CASE WHEN {VISIBLE_SCHEMA} THEN 0 ELSE 1 END, 1"
         ),
         "samples",
     ),
     (
         (
             'SELECT quote_ident(column_name) AS "column", data_type AS "type" FROM information_schema.columns'
-            " WHERE CASE WHEN array_length(parse_ident('public.samples'),1) = 2 THEN true ELSE false END"
+            " WHERE CASE WHEN array_length(parse_ident('samples'), 1) = 2"
+            " THEN quote_ident(table_name) = (parse_ident('samples'))[2]"
+            f" ELSE quote_ident(table_name) = 'samples' AND {VISIBLE_SCHEMA} END"
         ),
         "value|double precision",
     ),
@@ -71,6 +87,7 @@ for script, line in [
 
 check(psql("SELECT extversion FROM pg_extension WHERE extname = 'timescaledb'"), [])
 check(psql("", "-c", "-- ping"), [])
+check(psql(r"\df"), [])
 check(
     psql(
         "", "-c", "SELECT ';'; SET statement_timeout = '1min'; SHOW statement_timeout"

@@ -1,10 +1,10 @@
-"""Tests psycopg and SQLAlchemy against the PostgreSQL port in the first argument."""
+"""Tests psycopg against the PostgreSQL port in the first argument."""
 
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 
 import psycopg
-import sqlalchemy
 from postgres_cases import LONG_QUERY, TYPES, check, eventually
 from psycopg.pq import TransactionStatus
 
@@ -42,6 +42,13 @@ for query, expected in [
     ("SELECT 1 +", "42601"),
     ("SELECT * FROM unknown", "42000"),
     ("DELETE FROM logs", "25006"),
+    ("COPY logs FROM STDIN", "25006"),
+    ("COPY logs TO 'logs.csv'", "25006"),
+    ("COPY (DELETE FROM logs) TO STDOUT", "25006"),
+    ("COPY logs TO STDOUT (FORMAT binary, HEADER)", "22023"),
+    ("FETCH unknown", "34000"),
+    ("FETCH PRIOR FROM unknown", "55000"),
+    ("SET TIME ZONE 'Mars/Olympus'", "22023"),
     ("SET tricord.unknown = 1", "42704"),
     ("SET tricord.pushdown = maybe", "22023"),
     ("DEALLOCATE unknown", "26000"),
@@ -75,14 +82,25 @@ with ThreadPoolExecutor() as pool:
     check(running.result(), "57014")
 check(connection.execute("SELECT 1").fetchone(), (1,))
 
-with sqlalchemy.create_engine(
-    f"postgresql+psycopg://{ADDRESS}/pay"
-).connect() as alchemy:
-    check(
-        alchemy.scalar(
-            sqlalchemy.text("SELECT value FROM samples WHERE job = :job"),
-            {"job": "web"},
-        ),
-        3.0,
-    )
+query = "SELECT x FROM generate_series(1, 9) AS a(x) WHERE x > %s ORDER BY x"
+with connection.transaction():
+    held = connection.cursor("held", binary=True, withhold=True).execute(query, [2])
+    connection.cursor("plain").execute(query, [2]).close()
+    check(held.fetchmany(2), [(3,), (4,)])
+    connection.execute("DECLARE dropped CURSOR FOR SELECT 1")
+check(sqlstate("FETCH dropped"), "34000")
+held.scroll(3)
+check((held.fetchall(), held.fetchall()), ([(8,), (9,)], []))
+held.close()
+
+with connection.transaction():
+    connection.execute("SELECT set_config('timezone', 'Asia/Tokyo', true)")
+    check(connection.info.parameter_status("TimeZone"), "Asia/Tokyo")
+    row = connection.execute("SELECT %s::timestamptz", ["2026-01-02 09:00"]).fetchone()
+    check(row, (datetime(2026, 1, 2, tzinfo=UTC),))
+check(connection.info.parameter_status("TimeZone"), "UTC")
+for zone, expected in [("Europe/Paris", "Europe/Paris"), ("Mars/Olympus", "UTC")]:
+    options = f"-c timezone={zone}"
+    with psycopg.connect(f"postgresql://{ADDRESS}", options=options) as other:
+        check(other.info.parameter_status("TimeZone"), expected)
 print("{}")

@@ -1,4 +1,4 @@
-//! Tests of the PostgreSQL protocol with real clients: psql, psycopg, asyncpg, SQLAlchemy and the JDBC driver.
+//! Tests of the PostgreSQL protocol with real clients: psql, psycopg, asyncpg, SQLAlchemy, pandas, ADBC, ODBC and JDBC.
 
 use std::fs;
 use std::path::Path;
@@ -56,14 +56,18 @@ pub(crate) async fn exchange(port: &str, bytes: &[u8]) -> Result<String> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Java and the Python clients"]
 async fn real_clients_bind_parameters_read_types_and_cancel() -> Result<()> {
-    let (_tricord, port) = start_server().await?;
-    let (psql, psycopg, asyncpg, jdbc) = tokio::join!(
+    let (tricord, port) = start_server().await?;
+    let shop = tricord.client().with_tenant("shop");
+    shop.request("PUT", "/api/v1/tags/owners", "service,team\nweb,pay\n").await?.success()?;
+
+    let (psql, psycopg, asyncpg, dataframes, jdbc) = tokio::join!(
         run_python("postgres_psql.py", vec![port.clone()]),
         run_python("postgres_psycopg.py", vec![port.clone()]),
         run_python("postgres_asyncpg.py", vec![port.clone()]),
+        run_python("postgres_dataframes.py", vec![port.clone()]),
         run_jdbc(&port),
     );
-    let failures: Vec<String> = [psql, psycopg, asyncpg, jdbc]
+    let failures: Vec<String> = [psql, psycopg, asyncpg, dataframes, jdbc]
         .into_iter()
         .filter_map(Result::err)
         .map(|error| format!("{error:#}"))

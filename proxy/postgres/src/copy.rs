@@ -69,7 +69,9 @@ impl CopyOut {
         };
         let character = |text: String| match text.as_bytes() {
             [byte] if !b"\r\n".contains(byte) => Ok(Some(*byte)),
-            _ => Err(invalid(format!("the COPY {name} must be a single one-byte character, and not a newline"))),
+            _ => Err(invalid(format!(
+                "the COPY {name} must be a single one-byte character, and not a newline"
+            ))),
         };
         match name {
             "with" | "(" | ")" | "," => {}
@@ -105,13 +107,18 @@ impl CopyOut {
     }
 
     fn check_options(&self) -> Result<()> {
-        let has_csv_options = self.quote.is_some() || self.escape.is_some() || !self.quoted_columns.is_empty();
+        let has_csv_options =
+            self.quote.is_some() || self.escape.is_some() || !self.quoted_columns.is_empty();
         let has_text_options = self.has_header || self.delimiter.is_some() || self.null.is_some();
         let is_escape_letter = matches!(self.delimiter(), b'\\' | b'.' | b'a'..=b'z' | b'0'..=b'9');
         let reason = match self.format {
-            CopyFormat::Text | CopyFormat::Binary if has_csv_options => "QUOTE, ESCAPE and FORCE_QUOTE require CSV",
+            CopyFormat::Text | CopyFormat::Binary if has_csv_options => {
+                "QUOTE, ESCAPE and FORCE_QUOTE require CSV"
+            }
             CopyFormat::Binary if has_text_options => "HEADER, DELIMITER and NULL require text or CSV",
-            CopyFormat::Text if is_escape_letter => "the delimiter cannot be a character of an escape sequence",
+            CopyFormat::Text if is_escape_letter => {
+                "the delimiter cannot be a character of an escape sequence"
+            }
             CopyFormat::Csv if self.delimiter() == self.quote() => "the delimiter and the quote must differ",
             _ if self.null().contains(&self.delimiter()) => "the text for NULL cannot contain the delimiter",
             _ => return Ok(()),
@@ -146,7 +153,8 @@ impl CopyOut {
         if let Some(unknown) = self.quoted_columns.iter().find(|name| *name != "*" && !names.contains(name)) {
             return Err(invalid(format!("the FORCE_QUOTE column {unknown:?} is not in the result")));
         }
-        let is_quoted = |name: &String| self.quoted_columns.iter().any(|quoted| quoted == "*" || quoted == name);
+        let is_quoted =
+            |name: &String| self.quoted_columns.iter().any(|quoted| quoted == "*" || quoted == name);
         let quoted: Vec<bool> = names.iter().map(is_quoted).collect();
         let formats = vec![i16::from(self.is_binary()); names.len()];
         transport.send(CopyOutResponse::new(i8::from(self.is_binary()), names.len() as i16, formats))?;
@@ -179,7 +187,12 @@ impl CopyOut {
         Ok(count)
     }
 
-    fn write_line<'a>(&self, fields: impl Iterator<Item = Option<&'a [u8]>>, quoted: &[bool], out: &mut BytesMut) {
+    fn write_line<'a>(
+        &self,
+        fields: impl Iterator<Item = Option<&'a [u8]>>,
+        quoted: &[bool],
+        out: &mut BytesMut,
+    ) {
         for (index, field) in fields.enumerate() {
             if index > 0 {
                 out.put_u8(self.delimiter());
@@ -208,7 +221,8 @@ impl CopyOut {
         let quote = self.quote();
         let special = [quote, self.delimiter(), b'\n', b'\r'];
         // A line with only `\.` would end the data.
-        let is_ambiguous = text == self.null() || text == b"\\." || text.iter().any(|byte| special.contains(byte));
+        let is_ambiguous =
+            text == self.null() || text == b"\\." || text.iter().any(|byte| special.contains(byte));
         if !is_always_quoted && !is_ambiguous {
             return out.put_slice(text);
         }

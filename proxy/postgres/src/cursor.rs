@@ -130,7 +130,9 @@ impl Cursor {
     fn create_encoders(&mut self) -> Result<()> {
         let columns = self.batch.iter().flat_map(RecordBatch::columns).zip(&self.columns);
         self.encoders = columns
-            .map(|(array, column)| ColumnEncoder::new(array, column.pg_type, column.is_binary, self.zone.clone()))
+            .map(|(array, column)| {
+                ColumnEncoder::new(array, column.pg_type, column.is_binary, self.zone.clone())
+            })
             .collect::<Result<Vec<_>>>()?;
         Ok(())
     }

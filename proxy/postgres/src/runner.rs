@@ -34,7 +34,12 @@ impl QueryRunner {
     }
 
     /// Starts a query. `cursors` has the names of the session's open cursors.
-    pub(crate) async fn execute(&self, text: &str, parameters: Parameters, cursors: Vec<String>) -> Result<SqlResult> {
+    pub(crate) async fn execute(
+        &self,
+        text: &str,
+        parameters: Parameters,
+        cursors: Vec<String>,
+    ) -> Result<SqlResult> {
         let context = self.authorize().await?;
         Ok(self.sql.execute(context, self.query(text, parameters, cursors)).await?)
     }
@@ -56,7 +61,8 @@ impl QueryRunner {
         let mut query = SqlQuery::new(text);
         query.parameters = parameters;
         query.pushdown = settings.is_on(PUSHDOWN);
-        query.time_zone = Some(settings.time_zone_name()).filter(|name| *name != DEFAULT_TIME_ZONE).map(str::to_owned);
+        query.time_zone =
+            Some(settings.time_zone_name()).filter(|name| *name != DEFAULT_TIME_ZONE).map(str::to_owned);
         query.session = Some(Arc::new(PostgresSession {
             user: self.client.user.clone(),
             database: self.client.tenant.as_str().to_owned(),

@@ -43,11 +43,7 @@ pub(crate) struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub(crate) fn new(
-        transport: &'a mut Transport,
-        cancel: CancelReceiver,
-        runner: QueryRunner,
-    ) -> Self {
+    pub(crate) fn new(transport: &'a mut Transport, cancel: CancelReceiver, runner: QueryRunner) -> Self {
         Self {
             transport,
             cancel,

@@ -79,12 +79,17 @@ pub(crate) struct SessionSettings {
 impl SessionSettings {
     /// Creates the settings from a startup message. Skips unknown parameters, except Tricord's own. Returns a
     /// warning for an unknown time zone, because drivers send their host's zone without being configured to.
-    pub(crate) fn new<'a>(parameters: impl Iterator<Item = (&'a str, &'a str)>) -> Result<(Self, Option<String>)> {
+    pub(crate) fn new<'a>(
+        parameters: impl Iterator<Item = (&'a str, &'a str)>,
+    ) -> Result<(Self, Option<String>)> {
         let mut settings = Self::default();
         let mut warning = None;
-        for (name, value) in parameters.filter(|(name, _)| find(name).is_ok() || name.starts_with("tricord.")) {
+        for (name, value) in parameters.filter(|(name, _)| find(name).is_ok() || name.starts_with("tricord."))
+        {
             match settings.set(name, Some(value), false) {
-                Err(error) if name.eq_ignore_ascii_case(TIME_ZONE) => warning = Some(format!("{error}; using UTC")),
+                Err(error) if name.eq_ignore_ascii_case(TIME_ZONE) => {
+                    warning = Some(format!("{error}; using UTC"))
+                }
                 result => drop(result?),
             }
         }
@@ -134,7 +139,8 @@ impl SessionSettings {
                 return Err(invalid(&format!("at most {MAX_VALUE_BYTES} bytes")));
             }
             SettingKind::Reported | SettingKind::Fixed => {
-                let is_default = |part: &str| default.split(", ").any(|known| known.eq_ignore_ascii_case(part.trim()));
+                let is_default =
+                    |part: &str| default.split(", ").any(|known| known.eq_ignore_ascii_case(part.trim()));
                 let is_changed = !value.replace('-', "").split(',').all(is_default);
                 return Ok(is_changed.then(|| format!("parameter {name} cannot be changed from {default:?}")));
             }

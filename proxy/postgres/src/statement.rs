@@ -34,7 +34,12 @@ pub(crate) struct PreparedStatement {
 
 impl PreparedStatement {
     /// Decodes the values of the statement's parameters.
-    pub(crate) fn decode_parameters(&self, values: &[Option<Bytes>], formats: &[i16], zone: &TimeZone) -> Result<Parameters> {
+    pub(crate) fn decode_parameters(
+        &self,
+        values: &[Option<Bytes>],
+        formats: &[i16],
+        zone: &TimeZone,
+    ) -> Result<Parameters> {
         let (given, required) = (values.len(), self.parameter_oids.len());
         if given != required {
             let message = format!("the statement requires {required} parameters, but {given} were bound");
@@ -176,7 +181,9 @@ impl StatementStore {
                 ));
             }
             if self.portals.len() >= MAX_PORTALS {
-                self.portals.retain(|_, portal| portal.kind != PortalKind::Protocol || !matches!(portal.state, PortalState::Complete));
+                self.portals.retain(|_, portal| {
+                    portal.kind != PortalKind::Protocol || !matches!(portal.state, PortalState::Complete)
+                });
             }
             if self.portals.len() >= MAX_PORTALS {
                 let message =
@@ -209,7 +216,8 @@ impl StatementStore {
 
     /// Closes the portals that do not outlive a transaction.
     pub(crate) fn end_transaction(&mut self, is_committed: bool) {
-        let first_kept = if is_committed { PortalKind::UncommittedHeldCursor } else { PortalKind::HeldCursor };
+        let first_kept =
+            if is_committed { PortalKind::UncommittedHeldCursor } else { PortalKind::HeldCursor };
         self.portals.retain(|_, portal| portal.kind >= first_kept);
         self.portals.values_mut().for_each(|portal| portal.kind = PortalKind::HeldCursor);
     }

@@ -47,7 +47,8 @@ pub(crate) async fn register(
     client: &Arc<PostgresSession>,
     usage: CatalogUsage,
 ) -> Result<()> {
-    let relations = if usage.needs_table_list() { list_relations(session, client).await? } else { Vec::new() };
+    let relations =
+        if usage.needs_table_list() { list_relations(session, client).await? } else { Vec::new() };
     let catalog = Arc::new(Catalog { session: Arc::clone(client), relations });
     for name in usage.functions {
         functions::create(name, &catalog).into_iter().for_each(|function| session.register_udf(function));

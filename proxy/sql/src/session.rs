@@ -82,7 +82,8 @@ pub(crate) async fn open(
     let session = SessionContext::new_with_state(state);
     tables::register(&session, scope)?;
     scheduled::register(&session, scope)?;
-    if usage.needs_table_list() || references.iter().any(|table| table.schema() == Some("information_schema")) {
+    if usage.needs_table_list() || references.iter().any(|table| table.schema() == Some("information_schema"))
+    {
         skip_if_unavailable(scope, "uploaded", tables::list_uploaded(&session, scope).await)?;
         skip_if_unavailable(scope, "scheduled", scheduled::list_tables(&session, scope).await)?;
     }

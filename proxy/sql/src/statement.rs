@@ -29,7 +29,10 @@ pub(crate) fn parse(text: &str) -> Result<Statement, SqlError> {
 }
 
 /// Parses like [`parse`], and calls `resolve_names` before the rewrites of the dialect.
-pub(crate) fn parse_with(text: &str, resolve_names: &mut dyn FnMut(&mut Query)) -> Result<Statement, SqlError> {
+pub(crate) fn parse_with(
+    text: &str,
+    resolve_names: &mut dyn FnMut(&mut Query),
+) -> Result<Statement, SqlError> {
     if text.len() > MAX_QUERY_BYTES {
         return Err(SqlError::Invalid(format!(
             "the query is too long: the limit is {MAX_QUERY_BYTES} bytes"

@@ -78,7 +78,11 @@ impl Session<'_> {
     }
 
     /// Returns the columns of a command, and sends their description unless the client already has it.
-    fn describe_rows(&mut self, command: &Command, known: Option<Vec<ResultColumn>>) -> Result<Option<Vec<ResultColumn>>> {
+    fn describe_rows(
+        &mut self,
+        command: &Command,
+        known: Option<Vec<ResultColumn>>,
+    ) -> Result<Option<Vec<ResultColumn>>> {
         if known.is_some() {
             return Ok(known);
         }
@@ -120,7 +124,11 @@ impl Session<'_> {
     }
 
     /// Returns the text of each value in the argument list of `EXECUTE`.
-    async fn evaluate_arguments(&mut self, list: Option<&str>, parameters: Parameters) -> Result<Vec<Option<Bytes>>> {
+    async fn evaluate_arguments(
+        &mut self,
+        list: Option<&str>,
+        parameters: Parameters,
+    ) -> Result<Vec<Option<Bytes>>> {
         let mut values = Vec::new();
         if let Some(list) = list {
             let mut cursor = self.start_query(&format!("VALUES ({list})"), parameters, false).await?;
@@ -151,7 +159,9 @@ impl Session<'_> {
             PortalState::Suspended(mut cursor, _) => {
                 let is_sent = columns.is_some();
                 columns.map_or(Ok(()), |columns| cursor.set_columns(columns))?;
-                let send = |row: DataRow, transport: &mut Transport| if is_sent { transport.send(row) } else { Ok(()) };
+                let send = |row: DataRow, transport: &mut Transport| {
+                    if is_sent { transport.send(row) } else { Ok(()) }
+                };
                 fetched = cursor.fetch(count, self.transport, &mut self.cancel, send).await?;
                 if fetched == count {
                     portal.state = PortalState::suspended(*cursor);
@@ -160,7 +170,10 @@ impl Session<'_> {
             PortalState::Complete => {}
             PortalState::Expired => return Err(expired()),
             PortalState::Bound(..) => {
-                return Err(Error::new(sqlstate::INVALID_CURSOR_NAME, format!("portal {name:?} is not a cursor")));
+                return Err(Error::new(
+                    sqlstate::INVALID_CURSOR_NAME,
+                    format!("portal {name:?} is not a cursor"),
+                ));
             }
         }
         self.store.portals.insert(name.to_owned(), portal);
@@ -168,9 +181,19 @@ impl Session<'_> {
     }
 
     /// Determines the types of a statement's parameters and rows, and stores it.
-    pub(super) async fn prepare(&mut self, name: String, command: Command, text: &str, declared: &[u32]) -> Result<()> {
+    pub(super) async fn prepare(
+        &mut self,
+        name: String,
+        command: Command,
+        text: &str,
+        declared: &[u32],
+    ) -> Result<()> {
         // The placeholders in `PREPARE` belong to the statement that it creates.
-        let mut oids = if matches!(command, Command::Prepare { .. }) { Vec::new() } else { declared_oids(text, declared)? };
+        let mut oids = if matches!(command, Command::Prepare { .. }) {
+            Vec::new()
+        } else {
+            declared_oids(text, declared)?
+        };
         let mut columns = self.command_columns(&command)?;
         if let Command::Query(query) | Command::Declare(CursorDeclaration { query, .. }) = &command {
             let described = self.runner.describe(query, typed_nulls(&oids));
@@ -184,7 +207,8 @@ impl Session<'_> {
             }
         }
         let text_bytes = name.len() + text.len();
-        self.store.add_statement(name, PreparedStatement { command, parameter_oids: oids, columns, text_bytes })
+        self.store
+            .add_statement(name, PreparedStatement { command, parameter_oids: oids, columns, text_bytes })
     }
 
     /// Runs a command that does not need the SQL engine.
@@ -192,8 +216,10 @@ impl Session<'_> {
         let tag = match command {
             Command::Show(name) => {
                 // The text and binary formats of a text value are the same.
-                let value: ArrayRef = Arc::new(StringArray::from(vec![self.runner.settings.lock().get(name)?]));
-                self.transport.send(data_row(&[ColumnEncoder::new(&value, PgType::TEXT, false, TimeZone::UTC)?], 0)?)?;
+                let value: ArrayRef =
+                    Arc::new(StringArray::from(vec![self.runner.settings.lock().get(name)?]));
+                self.transport
+                    .send(data_row(&[ColumnEncoder::new(&value, PgType::TEXT, false, TimeZone::UTC)?], 0)?)?;
                 "SHOW"
             }
             Command::Set { name, value, is_local, tag } => {
@@ -271,6 +297,8 @@ pub(super) fn expired() -> Error {
 fn typed_nulls(oids: &[u32]) -> Parameters {
     let declared = oids.iter().enumerate().filter(|(_, oid)| !is_unspecified(**oid));
     declared
-        .filter_map(|(index, oid)| Some(((index + 1).to_string(), decode_parameter(*oid, false, None, &TimeZone::UTC).ok()?)))
+        .filter_map(|(index, oid)| {
+            Some(((index + 1).to_string(), decode_parameter(*oid, false, None, &TimeZone::UTC).ok()?))
+        })
         .collect()
 }

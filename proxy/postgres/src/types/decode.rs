@@ -54,7 +54,12 @@ fn cast(value: &ScalarValue, data_type: &DataType) -> Result<ScalarValue, String
     result.map_err(|error| error.strip_backtrace())
 }
 
-fn decode_value(base: BaseType, is_binary: bool, bytes: Option<&[u8]>, zone: &TimeZone) -> Result<ScalarValue, String> {
+fn decode_value(
+    base: BaseType,
+    is_binary: bool,
+    bytes: Option<&[u8]>,
+    zone: &TimeZone,
+) -> Result<ScalarValue, String> {
     let data_type = base.to_arrow(TimeUnit::Nanosecond);
     let malformed = || format!("malformed or out-of-range value of type {}", base.info().name);
     let Some(bytes) = bytes else { return cast(&ScalarValue::Null, &data_type) };

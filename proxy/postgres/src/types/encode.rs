@@ -137,7 +137,9 @@ impl ColumnEncoder {
                 let zone = (self.base == BaseType::TimestampTz).then_some(&self.zone);
                 match time_us.checked_mul(1_000) {
                     Some(time_ns) => out.write_str(&format_timestamp(time_ns, zone).ok()?),
-                    None => write!(out, "{}{}", timestamp_us_to_datetime(time_us)?, zone.map_or("", |_| "+00")),
+                    None => {
+                        write!(out, "{}{}", timestamp_us_to_datetime(time_us)?, zone.map_or("", |_| "+00"))
+                    }
                 }
             }
             BaseType::Interval => {

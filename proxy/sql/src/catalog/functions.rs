@@ -59,7 +59,9 @@ const FUNCTIONS: &[(&str, &str, Kernel)] = &[
         text(name.as_deref().unwrap_or("???"))
     }),
     ("regclass regtype regnamespace regrole regproc", "text", |call| match object_name(call, call.name) {
-        None => Err(exec_datafusion_err!("{} \"{}\" does not exist", object_kind(call.name), call.argument(0))),
+        None => {
+            Err(exec_datafusion_err!("{} \"{}\" does not exist", object_kind(call.name), call.argument(0)))
+        }
         name => Ok(name),
     }),
     ("to_regclass to_regtype to_regnamespace to_regrole to_regproc", "text", |call| {
@@ -68,7 +70,9 @@ const FUNCTIONS: &[(&str, &str, Kernel)] = &[
     ("regclass_oid regtype_oid regnamespace_oid regrole_oid regproc_oid", "oid", |call| {
         Ok(call.oid(call.name.trim_end_matches("_oid")).map(|oid| oid.to_string()))
     }),
-    ("parse_ident", "_text", |call| text(TableReference::parse_str(call.argument(0)).to_vec().join(ELEMENT_SEPARATOR))),
+    ("parse_ident", "_text", |call| {
+        text(TableReference::parse_str(call.argument(0)).to_vec().join(ELEMENT_SEPARATOR))
+    }),
     ("pg_size_pretty", "text", |call| format_size(call.argument(0))),
     // Tricord has no comments, defaults, indexes or other such objects, and does not know the size of a table.
     (
@@ -79,7 +83,11 @@ const FUNCTIONS: &[(&str, &str, Kernel)] = &[
         "text",
         |_| Ok(None),
     ),
-    ("pg_table_size pg_relation_size pg_total_relation_size pg_indexes_size pg_database_size", "int8", |_| Ok(None)),
+    (
+        "pg_table_size pg_relation_size pg_total_relation_size pg_indexes_size pg_database_size",
+        "int8",
+        |_| Ok(None),
+    ),
 ];
 
 /// One row of a call. The result is NULL if the first argument is, and other NULLs are empty text.
@@ -110,7 +118,8 @@ fn text(value: impl ToString) -> Result<Option<String>> {
 
 fn current_setting(call: &Call<'_>, may_be_missing: bool) -> Result<Option<String>> {
     let name = call.argument(0);
-    match call.catalog.session.settings.list().into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
+    match call.catalog.session.settings.list().into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name))
+    {
         None if !may_be_missing => Err(exec_datafusion_err!("unrecognized configuration parameter {name:?}")),
         setting => Ok(setting.map(|(_, value)| value)),
     }
@@ -118,7 +127,9 @@ fn current_setting(call: &Call<'_>, may_be_missing: bool) -> Result<Option<Strin
 
 fn set_config(call: &Call<'_>) -> Result<Option<String>> {
     let settings = &call.catalog.session.settings;
-    settings.change(call.argument(0), call.argument(1), call.is_true(2)).map_err(DataFusionError::Execution)?;
+    settings
+        .change(call.argument(0), call.argument(1), call.is_true(2))
+        .map_err(DataFusionError::Execution)?;
     current_setting(call, false)
 }
 
@@ -170,8 +181,15 @@ pub(super) fn find(name: &str) -> Option<&'static str> {
 /// Creates one of the catalog's functions.
 pub(super) fn create(name: &str, catalog: &Arc<Catalog>) -> Option<ScalarUDF> {
     let (name, type_name, kernel) = definition(name)?;
-    let signature = Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], Volatility::Stable);
-    Some(ScalarUDF::new_from_impl(CatalogFunction { name, type_name, kernel, catalog: Arc::clone(catalog), signature }))
+    let signature =
+        Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], Volatility::Stable);
+    Some(ScalarUDF::new_from_impl(CatalogFunction {
+        name,
+        type_name,
+        kernel,
+        catalog: Arc::clone(catalog),
+        signature,
+    }))
 }
 
 /// A function that converts its arguments to text, and its result from text.
@@ -228,7 +246,8 @@ impl ScalarUDFImpl for CatalogFunction {
             if columns.first().is_some_and(|column| column.is_null(row)) {
                 return Ok(None);
             }
-            let arguments = columns.iter().map(|column| if column.is_null(row) { "" } else { column.value(row) });
+            let arguments =
+                columns.iter().map(|column| if column.is_null(row) { "" } else { column.value(row) });
             (self.kernel)(&Call { name: self.name, catalog: &self.catalog, arguments: arguments.collect() })
         };
         let results = typed_array((0..row_count).map(evaluate).collect::<Result<_>>()?, self.type_name)?;

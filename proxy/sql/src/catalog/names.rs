@@ -57,7 +57,9 @@ impl NameResolver<'_> {
         self.convert_to_oid(left);
         for other in others {
             match (left_type, &*other) {
-                (Some(type_name), Expr::Value(_)) => *other = call_syntax(&format!("{type_name}_oid"), vec![take(other)]),
+                (Some(type_name), Expr::Value(_)) => {
+                    *other = call_syntax(&format!("{type_name}_oid"), vec![take(other)])
+                }
                 _ => self.convert_to_oid(other),
             }
         }
@@ -67,7 +69,9 @@ impl NameResolver<'_> {
     fn resolve(&mut self, expr: &mut Expr) -> Option<Expr> {
         match expr {
             Expr::Identifier(name) if name.quote_style.is_none() => {
-                let is_call = ["current_schema", "current_role"].iter().any(|known| name.value.eq_ignore_ascii_case(known));
+                let is_call = ["current_schema", "current_role"]
+                    .iter()
+                    .any(|known| name.value.eq_ignore_ascii_case(known));
                 return is_call.then(|| call_syntax(&normalize(name), Vec::new()));
             }
             Expr::Function(call) => {
@@ -226,7 +230,8 @@ fn parser(text: &str) -> Option<Parser<'static>> {
 fn resolve_operator(op: &mut BinaryOperator) {
     let BinaryOperator::PGCustomBinaryOperator(parts) = &*op else { return };
     let text = parts.last().map(|symbol| format!("a {symbol} b")).unwrap_or_default();
-    if let Some(Ok(Expr::BinaryOp { op: resolved, .. })) = parser(&text).map(|mut parser| parser.parse_expr()) {
+    if let Some(Ok(Expr::BinaryOp { op: resolved, .. })) = parser(&text).map(|mut parser| parser.parse_expr())
+    {
         *op = resolved;
     }
 }

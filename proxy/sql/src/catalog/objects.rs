@@ -10,8 +10,13 @@ use super::schema::{INFORMATION_SCHEMA, PG_CATALOG, SystemTable, TYPES};
 use crate::query::PostgresSession;
 
 pub(super) const USER_SCHEMAS: [&str; 3] = ["public", "tables", "scheduled"];
-pub(super) const SCHEMAS: [(u32, &str); 5] =
-    [(11, PG_CATALOG), (13_000, INFORMATION_SCHEMA), (2_200, "public"), (16_384, "tables"), (16_385, "scheduled")];
+pub(super) const SCHEMAS: [(u32, &str); 5] = [
+    (11, PG_CATALOG),
+    (13_000, INFORMATION_SCHEMA),
+    (2_200, "public"),
+    (16_384, "tables"),
+    (16_385, "scheduled"),
+];
 /// The suffixes of the functions that read and write a type's text and binary formats.
 pub(super) const IO_FUNCTIONS: [&str; 4] = ["in", "out", "recv", "send"];
 
@@ -23,7 +28,8 @@ const FIRST_TABLE_OID: u32 = 20_000;
 
 /// The names of the types' I/O functions, by which drivers recognize the types.
 static FUNCTION_NAMES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
-    let names = TYPES.iter().flat_map(|info| IO_FUNCTIONS.map(|suffix| [info.function_prefix, suffix].concat()));
+    let names =
+        TYPES.iter().flat_map(|info| IO_FUNCTIONS.map(|suffix| [info.function_prefix, suffix].concat()));
     names.collect()
 });
 
@@ -77,7 +83,9 @@ impl Catalog {
     pub(super) fn objects(&self, kind: &str) -> Vec<(u32, &str)> {
         match kind {
             "regnamespace" => SCHEMAS.to_vec(),
-            "regrole" => BTreeSet::from([OWNER, (self.user_oid(), self.session.user.as_str())]).into_iter().collect(),
+            "regrole" => {
+                BTreeSet::from([OWNER, (self.user_oid(), self.session.user.as_str())]).into_iter().collect()
+            }
             _ => (FIRST_FUNCTION_OID..).zip(FUNCTION_NAMES.iter().map(String::as_str)).collect(),
         }
     }
@@ -99,9 +107,11 @@ impl Catalog {
         if kind != "regclass" {
             return self.objects(kind).iter().find(|object| object.1 == name.table()).map(|object| object.0);
         }
-        let is_in_schema =
-            |relation: &Relation| name.schema().map_or(relation.is_visible(), |schema| schema == relation.schema);
-        let found = self.relations.iter().find(|relation| relation.name == name.table() && is_in_schema(relation));
+        let is_in_schema = |relation: &Relation| {
+            name.schema().map_or(relation.is_visible(), |schema| schema == relation.schema)
+        };
+        let found =
+            self.relations.iter().find(|relation| relation.name == name.table() && is_in_schema(relation));
         found.map(|relation| relation.oid)
     }
 

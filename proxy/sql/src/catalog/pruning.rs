@@ -9,8 +9,8 @@ use std::ops::ControlFlow;
 use datafusion::common::TableReference;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, FunctionArg, FunctionArgExpr, GroupByExpr, Ident, JoinOperator, ObjectName, Query, Select,
-    SelectItem, SetExpr, SetOperator, TableFactor, TableWithJoins, Value, Visit, Visitor,
+    BinaryOperator, Expr, FunctionArg, FunctionArgExpr, GroupByExpr, Ident, JoinOperator, ObjectName, Query,
+    Select, SelectItem, SetExpr, SetOperator, TableFactor, TableWithJoins, Value, Visit, Visitor,
 };
 use tricord_sql::functions::aggregate_functions;
 
@@ -61,18 +61,26 @@ impl Scopes {
     }
 
     fn add_entries(&self, tables: &TableWithJoins, entries: &mut Vec<ScopeEntry>) {
-        for factor in std::iter::once(&tables.relation).chain(tables.joins.iter().map(|join| &join.relation)) {
+        for factor in std::iter::once(&tables.relation).chain(tables.joins.iter().map(|join| &join.relation))
+        {
             match factor {
                 TableFactor::Table { name, alias, .. } => {
                     let keeps_columns = alias.as_ref().is_none_or(|alias| alias.columns.is_empty());
                     let table = self.system_table(name).filter(|_| keeps_columns).map(|(_, table)| table);
-                    entries.push((alias.as_ref().map_or_else(|| base_name(name), |alias| normalize(&alias.name)), table));
+                    entries.push((
+                        alias.as_ref().map_or_else(|| base_name(name), |alias| normalize(&alias.name)),
+                        table,
+                    ));
                 }
-                TableFactor::NestedJoin { table_with_joins, alias: None } => self.add_entries(table_with_joins, entries),
+                TableFactor::NestedJoin { table_with_joins, alias: None } => {
+                    self.add_entries(table_with_joins, entries)
+                }
                 TableFactor::NestedJoin { alias: Some(alias), .. }
                 | TableFactor::Derived { alias: Some(alias), .. }
                 | TableFactor::Function { alias: Some(alias), .. }
-                | TableFactor::UNNEST { alias: Some(alias), .. } => entries.push((normalize(&alias.name), None)),
+                | TableFactor::UNNEST { alias: Some(alias), .. } => {
+                    entries.push((normalize(&alias.name), None))
+                }
                 _ => {}
             }
         }
@@ -129,7 +137,9 @@ impl Scopes {
                 let Expr::Value(literal) = &**right else { return false };
                 matches!(&literal.value, Value::SingleQuotedString(text) if (text == constant) != (*op == BinaryOperator::Eq))
             }
-            _ => self.system_column(condition).is_some_and(|column| column.type_name == "bool" && column.value == Some("f")),
+            _ => self
+                .system_column(condition)
+                .is_some_and(|column| column.type_name == "bool" && column.value == Some("f")),
         }
     }
 
@@ -177,13 +187,15 @@ impl Scopes {
 
     fn is_empty_table(&mut self, factor: &TableFactor) -> bool {
         match factor {
-            TableFactor::Table { name, args: None, .. } => {
-                self.cte(name).unwrap_or_else(|| self.system_table(name).is_some_and(|(_, table)| table.is_empty()))
-            }
+            TableFactor::Table { name, args: None, .. } => self
+                .cte(name)
+                .unwrap_or_else(|| self.system_table(name).is_some_and(|(_, table)| table.is_empty())),
             TableFactor::Table { name, args: Some(call), .. } if base_name(name) == "unnest" => {
                 matches!(&call.args[..], [FunctionArg::Unnamed(FunctionArgExpr::Expr(array))] if self.is_always_null(array))
             }
-            TableFactor::UNNEST { array_exprs, .. } => array_exprs.iter().all(|array| self.is_always_null(array)),
+            TableFactor::UNNEST { array_exprs, .. } => {
+                array_exprs.iter().all(|array| self.is_always_null(array))
+            }
             TableFactor::Derived { subquery, .. } => self.is_empty_query(subquery),
             TableFactor::NestedJoin { table_with_joins, .. } => self.is_empty_join(table_with_joins),
             _ => false,
@@ -195,7 +207,9 @@ impl Scopes {
 fn may_aggregate_all_rows(select: &Select) -> bool {
     let GroupByExpr::Expressions(keys, _) = &select.group_by else { return true };
     if !keys.is_empty() {
-        let is_set = |key: &Expr| matches!(key, Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_) | Expr::Tuple(_));
+        let is_set = |key: &Expr| {
+            matches!(key, Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_) | Expr::Tuple(_))
+        };
         return keys.iter().any(is_set);
     }
 
@@ -228,7 +242,9 @@ impl Visitor for AggregateFinder {
         let is_aggregate = name.ends_with("_agg")
             || name == "every"
             || !call.within_group.is_empty()
-            || aggregate_functions().iter().any(|known| known.name() == name || known.aliases().contains(&name));
+            || aggregate_functions()
+                .iter()
+                .any(|known| known.name() == name || known.aliases().contains(&name));
         if is_aggregate { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 }

@@ -33,7 +33,8 @@ enum RowObject<'a> {
 /// Returns the content of a system table.
 pub(super) fn build_table(table: &SystemTable, catalog: &Catalog) -> Result<MemTable> {
     let settings = catalog.session.settings.list();
-    let named = |kind| catalog.objects(kind).into_iter().map(|(oid, name)| RowObject::Named(oid, name)).collect();
+    let named =
+        |kind| catalog.objects(kind).into_iter().map(|(oid, name)| RowObject::Named(oid, name)).collect();
     let relations = catalog.relations.iter();
     let rows: Vec<RowObject<'_>> = match table.source {
         "inline" | "session" => {
@@ -55,7 +56,8 @@ pub(super) fn build_table(table: &SystemTable, catalog: &Catalog) -> Result<MemT
     let mut fields = Vec::new();
     let mut arrays = Vec::new();
     for column in &table.columns {
-        let array = typed_array(rows.iter().map(|row| cell(column, row, catalog)).collect(), column.type_name)?;
+        let array =
+            typed_array(rows.iter().map(|row| cell(column, row, catalog)).collect(), column.type_name)?;
         fields.push(Field::new(column.name, array.data_type().clone(), true));
         arrays.push(array);
     }
@@ -144,7 +146,9 @@ pub(super) fn arrow_type(type_name: &str) -> DataType {
         "oid" => DataType::UInt32,
         "float4" => DataType::Float32,
         "timestamptz" => timestamp_type(),
-        _ => type_name.strip_prefix('_').map_or(TEXT, |element| DataType::new_list(arrow_type(element), true)),
+        _ => {
+            type_name.strip_prefix('_').map_or(TEXT, |element| DataType::new_list(arrow_type(element), true))
+        }
     }
 }
 

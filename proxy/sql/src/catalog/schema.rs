@@ -65,7 +65,8 @@ pub(super) struct SystemColumn {
 
 impl SystemColumn {
     fn parse(text: &'static str) -> Self {
-        let (declaration, value) = text.split_once('=').map_or((text, None), |(left, right)| (left, Some(right)));
+        let (declaration, value) =
+            text.split_once('=').map_or((text, None), |(left, right)| (left, Some(right)));
         let (name, type_name) = declaration.split_once(':').unwrap_or((declaration, "text"));
         Self { name, type_name, value }
     }
@@ -95,7 +96,9 @@ pub(super) struct CatalogType {
 impl CatalogType {
     fn parse(line: &'static str) -> Option<[Self; 2]> {
         let fields: Vec<&str> = line.splitn(7, ' ').collect();
-        let [oid, array_oid, name, size, category, function_prefix, sql_name] = fields[..] else { return None };
+        let [oid, array_oid, name, size, category, function_prefix, sql_name] = fields[..] else {
+            return None;
+        };
         let element = Self {
             oid: oid.parse().ok()?,
             name: name.to_owned(),
