@@ -9,6 +9,7 @@
 //!    operator have their final types, so [`TYPED_REWRITES`] replace expressions with others of the same type.
 
 mod casts;
+mod numbers;
 mod time;
 
 use std::ops::ControlFlow;
@@ -34,11 +35,16 @@ type SyntaxRewrite = fn(&mut ast::Expr) -> Result<(), SqlError>;
 /// Returns the replacement of an expression, after its parts have been replaced. It must have the same type.
 type TypedRewrite = fn(&Expr, &RewriteContext<'_>) -> Result<Option<Expr>>;
 
-const SYNTAX_REWRITES: &[SyntaxRewrite] = &[time::rewrite_syntax];
+const SYNTAX_REWRITES: &[SyntaxRewrite] = &[time::rewrite_syntax, numbers::rewrite_syntax];
 
 /// The first rewrite that returns a replacement wins.
-const TYPED_REWRITES: &[TypedRewrite] =
-    &[time::replace_cast, time::subtract_parameter, time::compare_by_length, casts::replace_cast];
+const TYPED_REWRITES: &[TypedRewrite] = &[
+    time::replace_cast,
+    time::subtract_parameter,
+    time::compare_by_length,
+    numbers::replace_float_cast,
+    casts::replace_cast,
+];
 
 /// The information that a [`TypedRewrite`] needs about the query.
 struct RewriteContext<'a> {
@@ -66,6 +72,7 @@ pub(crate) fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
 /// Returns all analyzer rules, in the order in which they run.
 pub(crate) fn analyzer_rules() -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
     let mut rules = Analyzer::new().rules;
+    rules.insert(0, Arc::new(numbers::NumberRule));
     rules.push(Arc::new(TypedRewriteRule));
     rules.push(Arc::new(time::IntervalOrderRule));
     rules
@@ -75,7 +82,7 @@ pub(crate) fn analyzer_rules() -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
 pub(crate) fn rewrite_argument(argument: Expr, config: &ConfigOptions) -> Result<Expr> {
     let schema = DFSchema::empty();
     let settings = SimplifyContext::builder().with_config_options(Arc::new(config.clone())).build();
-    let coerced = ExprSimplifier::new(settings).coerce(argument, &schema)?;
+    let coerced = ExprSimplifier::new(settings).coerce(numbers::rewrite_constant(argument)?, &schema)?;
     coerced.transform_up(|part| rewrite_typed(part, &RewriteContext { schema: &schema, config })).data()
 }
 

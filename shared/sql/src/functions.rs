@@ -3,7 +3,7 @@
 //! The proxy and the data nodes register the same lists, because an encoded plan refers to functions by name.
 //! DataFusion's functions are selected by name, so an upgrade never adds one unreviewed. The lists leave out
 //! functions that reveal the environment (`version`), allocate by type (`arrow_cast`), or return results that
-//! depend on the order of rows (`any_value`, `corr`, `regr_*`).
+//! depend on the order of rows (`any_value`).
 //!
 //! - `aggregate` replaces the aggregates whose results would depend on how rows are spread over data nodes.
 //! - `capped` and `cost` limit the functions that amplify their input, and charge their results to the query
@@ -65,7 +65,7 @@ const SCALAR_FUNCTIONS: &str = "
 
 /// The allowed aggregates of DataFusion, in addition to [`ORDER_DEPENDENT_AGGREGATES`].
 const AGGREGATE_FUNCTIONS: &str =
-    "approx_distinct bit_and bit_or bit_xor bool_and bool_or count grouping max median min percentile_cont";
+    "approx_distinct bit_and bit_or bit_xor bool_and bool_or count grouping max median min";
 
 const WINDOW_FUNCTIONS: &str =
     "cume_dist dense_rank first_value lag last_value lead nth_value ntile percent_rank rank row_number";

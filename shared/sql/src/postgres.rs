@@ -29,8 +29,17 @@ const CAST_PREFIX: &str = "cast_to_";
 /// The prefix of the variant of a cast that returns NULL instead of an error.
 const TRY_PREFIX: &str = "try_";
 
-const TABLES: &[&[Overload]] =
-    &[time::CASTS, time::OPERATORS, time::FUNCTIONS, time::EXTRACT, time::DATE_PART];
+const TABLES: &[&[Overload]] = &[
+    time::CASTS,
+    time::OPERATORS,
+    time::FUNCTIONS,
+    time::EXTRACT,
+    time::DATE_PART,
+    number::OPERATORS,
+    number::CASTS,
+    number::FUNCTIONS,
+    number::NULL_COUNTS,
+];
 
 /// The overloads of each function.
 static OVERLOADS: LazyLock<BTreeMap<&str, Vec<&Overload>>> =

@@ -154,6 +154,22 @@ impl VisitorMut for TableArgumentBinder<'_> {
         }
         ControlFlow::Continue(())
     }
+
+    /// Casts a placeholder whose value is a float. Otherwise, it would become a literal, which is `numeric`.
+    fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<Infallible> {
+        if let ast::Expr::Value(ast::ValueWithSpan { value: Value::Placeholder(name), .. }) = &*expr
+            && matches!(self.values.get(name.trim_start_matches('$')), Some(ScalarValue::Float64(_)))
+        {
+            let data_type = ast::DataType::DoublePrecision;
+            *expr = ast::Expr::Cast {
+                kind: ast::CastKind::Cast,
+                expr: Box::new(expr.clone()),
+                data_type,
+                format: None,
+            };
+        }
+        ControlFlow::Continue(())
+    }
 }
 
 impl TableArgumentBinder<'_> {

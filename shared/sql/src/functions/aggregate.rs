@@ -7,6 +7,9 @@ mod accumulator;
 mod distinct;
 mod histogram;
 mod interval;
+mod percentile;
+mod regression;
+mod selection;
 mod state;
 mod sum;
 mod variance;
@@ -29,22 +32,32 @@ use self::accumulator::{GroupedAccumulator, SingleAccumulator};
 use self::distinct::DistinctValues;
 use self::histogram::ExponentialHistogram;
 use self::interval::IntervalSum;
+use self::percentile::AllValues;
+use self::regression::{PairMoments, REGRESSIONS, Regression};
 use self::state::{AggregateState, ResultSpec, Statistic};
 use self::sum::{DecimalSum, FloatSum, IntegerSum};
 use self::variance::{FloatMoments, IntegerMoments};
 
 /// Returns the aggregates that replace DataFusion's functions of the same names.
 pub(super) fn exact_aggregates() -> Vec<Arc<AggregateUDF>> {
-    vec![
+    let approximate = Statistic::Percentile { is_exact: false };
+    let mut functions = vec![
         function("sum", &[], Statistic::Sum),
         function("avg", &["mean"], Statistic::Mean),
+        function("numeric_sum", &[], Statistic::NumericSum),
+        function("numeric_avg", &[], Statistic::NumericMean),
         function("var_samp", &["var", "var_sample", "variance"], Statistic::Variance { is_sample: true }),
         function("var_pop", &["var_population"], Statistic::Variance { is_sample: false }),
         function("stddev", &["stddev_samp"], Statistic::Deviation { is_sample: true }),
         function("stddev_pop", &[], Statistic::Deviation { is_sample: false }),
-        function("approx_percentile", &["approx_percentile_cont", "approx_quantile"], Statistic::Percentile),
+        function("approx_percentile", &["approx_percentile_cont", "approx_quantile"], approximate),
         function("approx_median", &[], Statistic::Median),
-    ]
+        function("percentile_cont", &["quantile_cont"], Statistic::Percentile { is_exact: true }),
+    ];
+    functions
+        .extend(REGRESSIONS.map(|(name, regression)| function(name, &[], Statistic::Regression(regression))));
+    functions.extend(selection::selections());
+    functions
 }
 
 pub(super) fn sum_row_counts() -> Arc<AggregateUDF> {
@@ -88,7 +101,9 @@ impl ExactAggregate {
     fn factory(&self, args: &AccumulatorArgs<'_>) -> AccumulatorFactory {
         use Statistic::{Deviation, Median, Percentile, Variance};
         let factory = match (self.statistic, args.expr_fields[0].data_type()) {
-            (Percentile | Median, _) => AccumulatorFactory::for_call::<ExponentialHistogram>,
+            (Statistic::Regression(_), _) => AccumulatorFactory::for_call::<PairMoments>,
+            (Percentile { is_exact: true }, _) => AccumulatorFactory::for_call::<AllValues>,
+            (Percentile { .. } | Median, _) => AccumulatorFactory::for_call::<ExponentialHistogram>,
             (Variance { .. } | Deviation { .. }, DataType::Float64) => {
                 AccumulatorFactory::for_call::<FloatMoments>
             }
@@ -102,17 +117,25 @@ impl ExactAggregate {
     }
 
     fn result_spec(&self, args: &AccumulatorArgs<'_>) -> Result<ResultSpec> {
-        let no_columns = RecordBatch::new_empty(Arc::new(Schema::empty()));
-        let quantile = match args.exprs.get(1).map(|quantile| quantile.evaluate(&no_columns)) {
-            None => 0.5,
-            Some(Ok(ColumnarValue::Scalar(ScalarValue::Float64(Some(quantile)))))
-                if (0.0..=1.0).contains(&quantile) =>
-            {
-                quantile
-            }
-            Some(_) => return plan_err!("the percentile of {}() must be a constant from 0 to 1", self.name),
+        let quantile = match self.statistic {
+            Statistic::Percentile { .. } => constant_quantile(self.name, args)?.unwrap_or(0.5),
+            _ => 0.5,
         };
         Ok(ResultSpec { statistic: self.statistic, quantile, data_type: args.return_type().clone() })
+    }
+}
+
+/// Returns the second argument of a percentile, if there is one.
+fn constant_quantile(name: &str, args: &AccumulatorArgs<'_>) -> Result<Option<f64>> {
+    let no_columns = RecordBatch::new_empty(Arc::new(Schema::empty()));
+    match args.exprs.get(1).map(|quantile| quantile.evaluate(&no_columns)) {
+        None => Ok(None),
+        Some(Ok(ColumnarValue::Scalar(ScalarValue::Float64(Some(quantile)))))
+            if (0.0..=1.0).contains(&quantile) =>
+        {
+            Ok(Some(quantile))
+        }
+        Some(_) => plan_err!("the percentile of {name}() must be a constant from 0 to 1"),
     }
 }
 
@@ -130,7 +153,8 @@ impl AggregateUDFImpl for ExactAggregate {
     }
 
     fn coerce_types(&self, arg_types: &[DataType]) -> Result<Vec<DataType>> {
-        let argument_count = if self.statistic == Statistic::Percentile { 2 } else { 1 };
+        let is_regression = matches!(self.statistic, Statistic::Regression(_));
+        let argument_count = if is_regression || self.supports_within_group_clause() { 2 } else { 1 };
         if arg_types.len() != argument_count {
             return plan_err!(
                 "{}() expects {argument_count} argument(s), got {}",
@@ -138,7 +162,8 @@ impl AggregateUDFImpl for ExactAggregate {
                 arg_types.len()
             );
         }
-        let allows_intervals = !matches!(self.statistic, Statistic::Variance { .. } | Statistic::RowCount);
+        let allows_intervals =
+            !is_regression && !matches!(self.statistic, Statistic::Variance { .. } | Statistic::RowCount);
         let value_type = match &arg_types[0] {
             other if other.is_integer() || other.is_null() => DataType::Int64,
             DataType::Decimal32(_, scale)
@@ -163,6 +188,7 @@ impl AggregateUDFImpl for ExactAggregate {
     fn return_type(&self, arg_types: &[DataType]) -> Result<DataType> {
         let value_type = self.coerce_types(arg_types)?.swap_remove(0);
         Ok(match (self.statistic, &value_type) {
+            (Statistic::Regression(Regression::Count), _) => DataType::Int64,
             (Statistic::Sum | Statistic::RowCount, _)
             | (_, DataType::Duration(_) | DataType::Interval(_)) => value_type,
             _ => DataType::Float64,
@@ -177,7 +203,7 @@ impl AggregateUDFImpl for ExactAggregate {
 
     fn default_value(&self, data_type: &DataType) -> Result<ScalarValue> {
         match self.statistic {
-            Statistic::RowCount => Ok(ScalarValue::Int64(Some(0))),
+            Statistic::RowCount | Statistic::Regression(Regression::Count) => Ok(ScalarValue::Int64(Some(0))),
             _ => ScalarValue::try_from(data_type),
         }
     }
@@ -207,13 +233,13 @@ impl AggregateUDFImpl for ExactAggregate {
     }
 
     fn supports_within_group_clause(&self) -> bool {
-        self.statistic == Statistic::Percentile
+        matches!(self.statistic, Statistic::Percentile { .. })
     }
 
     fn simplify(&self) -> Option<AggregateFunctionSimplification> {
         match self.statistic {
             Statistic::Sum => Some(Box::new(prevent_nested_sum)),
-            Statistic::Percentile => Some(Box::new(remove_within_group)),
+            Statistic::Percentile { .. } => Some(Box::new(remove_within_group)),
             _ => None,
         }
     }

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, BooleanArray, LargeBinaryBuilder, PrimitiveArray, new_empty_array,
+    Array, ArrayRef, BooleanArray, LargeBinaryBuilder, PrimitiveArray, new_empty_array,
 };
 use datafusion::arrow::buffer::NullBuffer;
 use datafusion::arrow::compute::cast;
-use datafusion::arrow::datatypes::ArrowPrimitiveType;
 use datafusion::common::cast::as_large_binary_array;
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
@@ -15,15 +14,12 @@ use tricord_model::codec::{Reader, Writer};
 
 use super::state::{AggregateState, ResultSpec};
 
-/// Returns the values as type `T`. Rows that fail the filter become NULL.
-fn input_values<T: ArrowPrimitiveType>(
-    values: &ArrayRef,
+/// Returns the values for the state `S`. Rows that fail the filter become NULL.
+fn input_values<S: AggregateState>(
+    arguments: &[ArrayRef],
     filter: Option<&BooleanArray>,
-) -> Result<PrimitiveArray<T>> {
-    let values = match values.as_primitive_opt::<T>() {
-        Some(values) => values.clone(),
-        None => cast(values.as_ref(), &T::DATA_TYPE)?.as_primitive::<T>().clone(),
-    };
+) -> Result<PrimitiveArray<S::Input>> {
+    let values = S::read_arguments(arguments)?;
     let Some(filter) = filter else { return Ok(values) };
     let selected = NullBuffer::union(Some(&NullBuffer::new(filter.values().clone())), filter.nulls());
     Ok(PrimitiveArray::new(values.values().clone(), NullBuffer::union(values.nulls(), selected.as_ref())))
@@ -64,8 +60,8 @@ impl<S: AggregateState> SingleAccumulator<S> {
         Box::new(Self { state: S::default(), spec })
     }
 
-    fn update(&mut self, values: &ArrayRef, sign: i64) -> Result<()> {
-        let values = input_values::<S::Input>(values, None)?;
+    fn update(&mut self, values: &[ArrayRef], sign: i64) -> Result<()> {
+        let values = input_values::<S>(values, None)?;
         if values.null_count() == 0 {
             values.values().iter().for_each(|value| self.state.update(*value, sign));
         } else {
@@ -77,11 +73,11 @@ impl<S: AggregateState> SingleAccumulator<S> {
 
 impl<S: AggregateState> Accumulator for SingleAccumulator<S> {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        self.update(&values[0], 1)
+        self.update(values, 1)
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        self.update(&values[0], -1)
+        self.update(values, -1)
     }
 
     fn supports_retract_batch(&self) -> bool {
@@ -152,7 +148,7 @@ impl<S: AggregateState> GroupsAccumulator for GroupedAccumulator<S> {
         total_num_groups: usize,
     ) -> Result<()> {
         self.states.resize_with(total_num_groups, S::default);
-        let values = input_values::<S::Input>(&values[0], opt_filter)?;
+        let values = input_values::<S>(values, opt_filter)?;
         if let Some(nulls) = values.nulls().filter(|nulls| nulls.null_count() > 0) {
             for row in nulls.valid_indices() {
                 self.modify(group_indices[row], |state| state.update(values.value(row), 1));
@@ -187,7 +183,7 @@ impl<S: AggregateState> GroupsAccumulator for GroupedAccumulator<S> {
         values: &[ArrayRef],
         opt_filter: Option<&BooleanArray>,
     ) -> Result<Vec<ArrayRef>> {
-        let values = input_values::<S::Input>(&values[0], opt_filter)?;
+        let values = input_values::<S>(values, opt_filter)?;
         Ok(encode_states(values.iter().map(|value| {
             let mut state = S::default();
             state.update(value?, 1);

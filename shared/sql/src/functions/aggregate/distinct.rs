@@ -1,5 +1,6 @@
 //! The state of an aggregate with `DISTINCT`.
 
+use datafusion::arrow::array::{ArrayRef, PrimitiveArray};
 use datafusion::common::{HashMap, Result, ScalarValue};
 use tricord_model::codec::{CodecError, Reader, Writer};
 
@@ -30,6 +31,10 @@ impl<S: AggregateState> DistinctValues<S> {
 
 impl<S: AggregateState> AggregateState for DistinctValues<S> {
     type Input = S::Input;
+
+    fn read_arguments(arguments: &[ArrayRef]) -> Result<PrimitiveArray<S::Input>> {
+        S::read_arguments(arguments)
+    }
 
     fn update(&mut self, value: InputValue<Self>, sign: i64) {
         self.update_key(value.into_key(), sign);

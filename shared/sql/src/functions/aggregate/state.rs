@@ -2,9 +2,13 @@
 
 use std::fmt::Debug;
 
+use datafusion::arrow::array::{ArrayRef, AsArray, PrimitiveArray};
+use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{ArrowPrimitiveType, DataType};
 use datafusion::common::{Result, ScalarValue};
 use tricord_model::codec::{CodecError, Reader, Writer};
+
+use super::regression::Regression;
 
 /// The quantity that an aggregate returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -13,14 +17,20 @@ pub(super) enum Statistic {
     /// A sum that is 0 for no rows.
     RowCount,
     Mean,
+    /// A sum of floats that stand for decimal numbers.
+    NumericSum,
+    NumericMean,
     Variance {
         is_sample: bool,
     },
     Deviation {
         is_sample: bool,
     },
-    Percentile,
+    Percentile {
+        is_exact: bool,
+    },
     Median,
+    Regression(Regression),
 }
 
 /// Describes the result of one aggregate call.
@@ -43,6 +53,11 @@ pub(super) trait AggregateState: Debug + Default + Send + Sync + 'static {
     /// The type to which the argument is cast.
     type Input: ArrowPrimitiveType<Native: HashableNumber>;
 
+    /// Returns the value of each row.
+    fn read_arguments(arguments: &[ArrayRef]) -> Result<PrimitiveArray<Self::Input>> {
+        cast_values(&arguments[0])
+    }
+
     /// Adds a value if `sign` is 1. Removes a value that was added earlier if `sign` is -1.
     fn update(&mut self, value: InputValue<Self>, sign: i64);
 
@@ -57,6 +72,13 @@ pub(super) trait AggregateState: Debug + Default + Send + Sync + 'static {
     fn heap_bytes(&self) -> usize {
         0
     }
+}
+
+pub(super) fn cast_values<T: ArrowPrimitiveType>(values: &ArrayRef) -> Result<PrimitiveArray<T>> {
+    Ok(match values.as_primitive_opt::<T>() {
+        Some(values) => values.clone(),
+        None => cast(values.as_ref(), &T::DATA_TYPE)?.as_primitive::<T>().clone(),
+    })
 }
 
 /// A number that converts to and from a hash key. Numbers that SQL considers equal have the same key.

@@ -6,6 +6,7 @@ use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_series::ExactSum;
 
 use super::state::{AggregateState, ResultSpec, Statistic};
+use crate::postgres::number::nearest_numeric;
 
 /// A sum that is wide enough for any number of rows, so only the final result can overflow.
 #[derive(Debug, Default)]
@@ -36,7 +37,7 @@ impl AggregateState for IntegerSum {
 
     fn finish(&self, spec: &ResultSpec) -> Result<ScalarValue> {
         let has_result = self.count > 0 || spec.statistic == Statistic::RowCount;
-        if spec.statistic == Statistic::Mean {
+        if matches!(spec.statistic, Statistic::Mean | Statistic::NumericMean) {
             return Ok(ScalarValue::Float64(has_result.then(|| self.sum as f64 / self.count as f64)));
         }
         match i64::try_from(self.sum) {
@@ -117,6 +118,14 @@ impl FloatSum {
         }
     }
 
+    fn total(&self) -> f64 {
+        self.non_finite_value().unwrap_or_else(|| self.finite.value())
+    }
+
+    pub(super) fn mean(&self) -> f64 {
+        self.non_finite_value().unwrap_or_else(|| self.finite.mean(self.count as u64))
+    }
+
     /// Returns floats that add up to exactly the sum and depend only on its value, or `None` if the sum is not
     /// finite.
     pub(super) fn terms(&self) -> Option<Vec<f64>> {
@@ -167,10 +176,12 @@ impl AggregateState for FloatSum {
     }
 
     fn finish(&self, spec: &ResultSpec) -> Result<ScalarValue> {
-        let value = self.non_finite_value().unwrap_or_else(|| match spec.statistic {
-            Statistic::Mean => self.finite.mean(self.count as u64),
-            _ => self.finite.value(),
-        });
+        let value = match spec.statistic {
+            Statistic::Mean => self.mean(),
+            Statistic::NumericMean => nearest_numeric(self.mean()),
+            Statistic::NumericSum => nearest_numeric(self.total()),
+            _ => self.total(),
+        };
         // Adding zero turns negative zero into zero. Otherwise the sign would depend on removed values.
         Ok(ScalarValue::Float64((self.count > 0).then_some(value + 0.0)))
     }

@@ -63,28 +63,34 @@ impl AggregateState for IntegerMoments {
 
 #[derive(Debug, Default)]
 pub(super) struct FloatMoments {
-    values: FloatSum,
+    pub(super) values: FloatSum,
     squares: FloatSum,
 }
 
 /// Returns the rounded product and its rounding error.
 #[inline]
-fn exact_product(a: f64, b: f64) -> [f64; 2] {
+pub(super) fn exact_product(a: f64, b: f64) -> [f64; 2] {
     let product = a * b;
     [product, a.mul_add(b, -product)]
 }
 
+/// Returns `n·Σxy − Σx·Σy`, or `None` if a value is not finite or a product overflows.
+pub(super) fn comoment(x: &FloatSum, y: &FloatSum, products: &FloatSum) -> Option<f64> {
+    let (x_terms, y_terms, products) = (x.terms()?, y.terms()?, products.terms()?);
+    let positive = products.iter().flat_map(|product| exact_product(x.count as f64, *product));
+    let negative = x_terms.iter().flat_map(|a| y_terms.iter().flat_map(move |b| exact_product(-*a, *b)));
+
+    let mut sum = ExactSum::default();
+    positive.chain(negative).for_each(|term| sum.add(term));
+    Some(sum.value()).filter(|value| value.is_finite())
+}
+
 impl FloatMoments {
     /// Returns `n·Σx² − (Σx)²`, or `None` if a value is not finite or a product overflows.
-    fn numerator(&self) -> Option<f64> {
-        let (values, squares) = (self.values.terms()?, self.squares.terms()?);
-        let positive = squares.iter().flat_map(|square| exact_product(self.values.count as f64, *square));
-        let negative = values.iter().flat_map(|a| values.iter().flat_map(move |b| exact_product(-*a, *b)));
-        let mut sum = ExactSum::default();
-        positive.chain(negative).for_each(|term| sum.add(term));
-        let numerator = sum.value();
+    pub(super) fn numerator(&self) -> Option<f64> {
+        let numerator = comoment(&self.values, &self.values, &self.squares)?;
         // Squares that underflow can make the difference negative.
-        numerator.is_finite().then_some(if numerator > 0.0 { numerator } else { 0.0 })
+        Some(if numerator > 0.0 { numerator } else { 0.0 })
     }
 }
 
