@@ -8,8 +8,14 @@
 //! 3. [`analyzer_rules`] change the plan. After type coercion, all casts are explicit and the operands of an
 //!    operator have their final types, so [`TYPED_REWRITES`] replace expressions with others of the same type.
 
+mod arrays;
+mod calls;
 mod casts;
+mod json;
 mod numbers;
+mod rows;
+mod set_functions;
+mod text;
 mod time;
 
 use std::ops::ControlFlow;
@@ -19,7 +25,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{DFSchema, Result};
 use datafusion::config::ConfigOptions;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::planner::ExprPlanner;
+use datafusion::logical_expr::planner::{ExprPlanner, RelationPlanner};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, LogicalPlan};
@@ -35,7 +41,14 @@ type SyntaxRewrite = fn(&mut ast::Expr) -> Result<(), SqlError>;
 /// Returns the replacement of an expression, after its parts have been replaced. It must have the same type.
 type TypedRewrite = fn(&Expr, &RewriteContext<'_>) -> Result<Option<Expr>>;
 
-const SYNTAX_REWRITES: &[SyntaxRewrite] = &[time::rewrite_syntax, numbers::rewrite_syntax];
+const SYNTAX_REWRITES: &[SyntaxRewrite] = &[
+    text::rewrite_syntax,
+    json::rewrite_syntax,
+    arrays::rewrite_syntax,
+    rows::rewrite_syntax,
+    time::rewrite_syntax,
+    numbers::rewrite_syntax,
+];
 
 /// The first rewrite that returns a replacement wins.
 const TYPED_REWRITES: &[TypedRewrite] = &[
@@ -43,6 +56,8 @@ const TYPED_REWRITES: &[TypedRewrite] = &[
     time::subtract_parameter,
     time::compare_by_length,
     numbers::replace_float_cast,
+    text::replace_regex,
+    arrays::replace_cast,
     casts::replace_cast,
 ];
 
@@ -59,20 +74,34 @@ pub(crate) fn rewrite_syntax(query: &mut Query) -> Result<(), SqlError> {
         Ok(()) => ControlFlow::Continue(()),
         Err(error) => ControlFlow::Break(error),
     };
-    visit_expressions_mut(query, rewrite).break_value().map_or(Ok(()), Err)
+    visit_expressions_mut(query, rewrite).break_value().map_or(Ok(()), Err)?;
+
+    set_functions::rewrite_query(query);
+    Ok(())
 }
 
 /// Returns all expression planners, in the order in which they must be tried.
 pub(crate) fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
-    let mut planners: Vec<Arc<dyn ExprPlanner>> = vec![Arc::new(time::TimePlanner)];
+    let mut planners: Vec<Arc<dyn ExprPlanner>> = vec![
+        Arc::new(text::TextPlanner),
+        Arc::new(arrays::ArrayPlanner),
+        Arc::new(json::JsonPlanner),
+        Arc::new(time::TimePlanner),
+    ];
     planners.extend(functions::expr_planners());
     planners
+}
+
+/// Returns the planners of the tables that [`rewrite_syntax`] prepares.
+pub(crate) fn relation_planners() -> Vec<Arc<dyn RelationPlanner>> {
+    vec![Arc::new(set_functions::UnnestPlanner)]
 }
 
 /// Returns all analyzer rules, in the order in which they run.
 pub(crate) fn analyzer_rules() -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
     let mut rules = Analyzer::new().rules;
     rules.insert(0, Arc::new(numbers::NumberRule));
+    rules.insert(0, Arc::new(json::JsonRule));
     rules.push(Arc::new(TypedRewriteRule));
     rules.push(Arc::new(time::IntervalOrderRule));
     rules

@@ -41,6 +41,7 @@ pub(crate) fn template(partitions: usize, memory: &MemoryBudget) -> SessionState
         .with_window_functions(functions::window_functions())
         .with_table_function_list(functions::table_functions())
         .with_expr_planners(dialect::expr_planners())
+        .with_relation_planners(dialect::relation_planners())
         .with_analyzer_rules(dialect::analyzer_rules())
         .with_physical_optimizer_rule(Arc::new(DistributionRule))
         .build()

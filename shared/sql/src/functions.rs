@@ -8,7 +8,7 @@
 //! - `aggregate` replaces the aggregates whose results would depend on how rows are spread over data nodes.
 //! - `capped` and `cost` limit the functions that amplify their input, and charge their results to the query
 //!   before they are allocated.
-//! - `json` reads the JSON columns, and `planner` maps operators to these functions.
+//! - `json` reads the JSON columns, and `planner` applies the caps to operators.
 
 mod aggregate;
 mod capped;

@@ -6,9 +6,13 @@
 //!
 //! The overloads named `cast_to_TYPE` replace Arrow's cast from their argument's type to `TYPE`.
 
+pub mod array;
 mod function;
+pub(crate) mod json;
 pub mod number;
 mod overload;
+mod regex;
+mod text;
 pub mod time;
 mod types;
 mod value;
@@ -30,6 +34,11 @@ const CAST_PREFIX: &str = "cast_to_";
 const TRY_PREFIX: &str = "try_";
 
 const TABLES: &[&[Overload]] = &[
+    array::FUNCTIONS,
+    json::FUNCTIONS,
+    regex::FUNCTIONS,
+    text::FORMAT,
+    text::FUNCTIONS,
     time::CASTS,
     time::OPERATORS,
     time::FUNCTIONS,
@@ -57,6 +66,8 @@ fn group_by_name(
 
 /// Adds this module's functions to DataFusion's `functions`, and replaces those with the same names.
 pub(crate) fn add_functions(functions: &mut Vec<Arc<ScalarUDF>>) {
+    functions.extend(array::any_functions());
+
     for (name, overloads) in OVERLOADS.iter() {
         let position = functions.iter().position(|function| function.name() == *name);
         let fallback = position.map(|position| functions.swap_remove(position));

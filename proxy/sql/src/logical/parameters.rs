@@ -101,6 +101,10 @@ fn convert(
     if value.try_as_str().is_none() && !value.data_type().is_null() {
         return Ok(value.clone());
     }
+    // Type coercion parses an array in text form.
+    if !value.is_null() && inferred.is_some_and(DataType::is_list) {
+        return Ok(value.clone());
+    }
     let time_type = inferred.filter(|inferred| inferred.is_temporal()).and_then(SqlType::from_arrow);
     let (Some(text), Some(time_type)) = (value.try_as_str().flatten(), time_type) else {
         return value.cast_to(inferred.unwrap_or(&TEXT));

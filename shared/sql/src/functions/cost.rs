@@ -50,7 +50,7 @@ pub(super) fn function_cost(name: &str) -> Option<Cost> {
         "regexp_replace" => Cost::Bytes(|row| {
             let matches = if row.text(3).contains('g') { row.size(0) + 1.0 } else { 1.0 };
             // Matches do not overlap, so each group reference copies the input at most once.
-            let references = row.occurrences(2, "$") + row.occurrences(2, "\\");
+            let references = row.occurrences(2, "\\");
             row.size(0) * (1.0 + references) + matches * row.size(2)
         }),
         "regexp_match" => Cost::Bytes(|row| row.occurrences(1, "(").max(1.0) * (row.size(0) + ELEMENT_BYTES)),
@@ -58,7 +58,7 @@ pub(super) fn function_cost(name: &str) -> Option<Cost> {
         "string_to_array" => {
             Cost::Bytes(|row| row.size(0) + (row.occurrences(0, row.text(1)) + 1.0) * ELEMENT_BYTES)
         }
-        "json_keys" | "json_array_elements" => {
+        "json_keys" | "json_values" | "json_value_texts" | "json_array_elements" | "json_array_texts" => {
             Cost::Bytes(|row| row.size(0) + (row.occurrences(0, ",") + 1.0) * ELEMENT_BYTES)
         }
         "array_to_string" => {
@@ -74,6 +74,10 @@ pub(super) fn function_cost(name: &str) -> Option<Cost> {
         "generate_series" => Cost::Bytes(|row| series_length(&row.values(), true) * ELEMENT_BYTES),
         "levenshtein" | "btrim" | "ltrim" | "rtrim" => Cost::Comparisons(|row| row.size(0) * row.size(1)),
         "array_has_all" | "array_has_any" => Cost::Comparisons(|row| row.elements(0) * row.elements(1)),
+        "jsonb_contains" => Cost::Comparisons(|row| row.occurrences(0, ",") * row.occurrences(1, ",")),
+        "jsonb_delete" | "jsonb_exists_all" | "jsonb_exists_any" => {
+            Cost::Comparisons(|row| row.occurrences(0, ",") * row.elements(1))
+        }
         "initcap" | "lower" | "reverse" | "translate" | "upper" | "array_reverse" | "array_sort" => {
             Cost::Copy
         }

@@ -1,13 +1,9 @@
-//! Scalar functions on JSON text. Invalid JSON gives NULL, so they can be applied to any log line.
-
-mod scan;
+//! The functions behind `->` and `->>`, which the optimizer moves toward the scan. Invalid JSON gives NULL.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, Int64Array, ListBuilder, StringViewArray, StringViewBuilder,
-};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, StringViewArray, StringViewBuilder};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Int64Type};
 use datafusion::common::{Result, ScalarValue, plan_err};
@@ -18,33 +14,21 @@ use datafusion::logical_expr::{
 
 use super::JSON_AS_TEXT;
 use super::cost::SIZE_CHECK;
+use crate::postgres::json::scan;
 use crate::schema::TEXT;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum JsonOperation {
     AsText,
     Get,
-    Keys,
-    ArrayElements,
-    ArrayLength,
 }
 
 impl JsonOperation {
-    pub(super) const ALL: [Self; 5] =
-        [Self::AsText, Self::Get, Self::Keys, Self::ArrayElements, Self::ArrayLength];
+    pub(super) const ALL: [Self; 2] = [Self::AsText, Self::Get];
 
     pub(super) fn function(self) -> Arc<ScalarUDF> {
         let signature = Signature::user_defined(Volatility::Immutable);
         Arc::new(ScalarUDF::new_from_impl(JsonFunction { operation: self, signature }))
-    }
-
-    /// Returns the SQL operator of an operation that takes a key.
-    fn operator(self) -> Option<&'static str> {
-        match self {
-            Self::AsText => Some("->>"),
-            Self::Get => Some("->"),
-            Self::Keys | Self::ArrayElements | Self::ArrayLength => None,
-        }
     }
 }
 
@@ -59,15 +43,12 @@ impl ScalarUDFImpl for JsonFunction {
         match self.operation {
             JsonOperation::AsText => JSON_AS_TEXT,
             JsonOperation::Get => "json_get",
-            JsonOperation::Keys => "json_keys",
-            JsonOperation::ArrayElements => "json_array_elements",
-            JsonOperation::ArrayLength => "json_array_length",
         }
     }
 
     /// DataFusion identifies expressions by this name, so different calls must get different names.
     fn schema_name(&self, args: &[Expr]) -> Result<String> {
-        let (Some(operator), [json, key]) = (self.operation.operator(), args) else {
+        let [json, key] = args else {
             let names: Vec<_> = args.iter().map(|arg| arg.schema_name().to_string()).collect();
             return Ok(format!("{}({})", self.name(), names.join(",")));
         };
@@ -82,6 +63,7 @@ impl ScalarUDFImpl for JsonFunction {
                 None => format!("({})", key.schema_name()),
             },
         };
+        let operator = if self.operation == JsonOperation::AsText { "->>" } else { "->" };
         Ok(format!("{json} {operator} {key}"))
     }
 
@@ -95,21 +77,15 @@ impl ScalarUDFImpl for JsonFunction {
             DataType::Null => Ok(TEXT),
             other => plan_err!("{}() expects text, got {other}", self.name()),
         };
-        match (self.operation.operator(), arg_types) {
-            (Some(_), [json, index]) if index.is_integer() => Ok(vec![text(json)?, DataType::Int64]),
-            (Some(_), [json, key]) => Ok(vec![text(json)?, text(key)?]),
-            (None, [json]) => Ok(vec![text(json)?]),
-            (Some(_), _) => plan_err!("{}() expects JSON text and a key or array index", self.name()),
-            (None, _) => plan_err!("{}() expects one argument", self.name()),
+        match arg_types {
+            [json, index] if index.is_integer() => Ok(vec![text(json)?, DataType::Int64]),
+            [json, key] => Ok(vec![text(json)?, text(key)?]),
+            _ => plan_err!("{}() expects JSON text and a key or array index", self.name()),
         }
     }
 
     fn return_type(&self, _arg_types: &[DataType]) -> Result<DataType> {
-        Ok(match self.operation {
-            JsonOperation::AsText | JsonOperation::Get => TEXT,
-            JsonOperation::Keys | JsonOperation::ArrayElements => DataType::new_list(TEXT, true),
-            JsonOperation::ArrayLength => DataType::Int64,
-        })
+        Ok(TEXT)
     }
 
     fn placement(&self, args: &[ExpressionPlacement]) -> ExpressionPlacement {
@@ -129,12 +105,6 @@ impl ScalarUDFImpl for JsonFunction {
         let result: ArrayRef = match self.operation {
             JsonOperation::AsText => lookup(json, &args.args[1], scan::value_text)?,
             JsonOperation::Get => lookup(json, &args.args[1], |value| Some(Cow::Borrowed(value)))?,
-            JsonOperation::Keys => text_lists(json.iter().map(|json| scan::keys(json?))),
-            JsonOperation::ArrayElements => text_lists(json.iter().map(|json| scan::elements(json?))),
-            JsonOperation::ArrayLength => {
-                let lengths = json.iter().map(|json| Some(scan::elements(json?)?.len() as i64));
-                Arc::new(lengths.collect::<Int64Array>())
-            }
         };
         if is_constant {
             return ScalarValue::try_from_array(result.as_ref(), 0).map(ColumnarValue::Scalar);
@@ -165,15 +135,4 @@ fn lookup(
         result.append_option(value.and_then(convert));
     }
     Ok(Arc::new(result.finish()))
-}
-
-fn text_lists<T: AsRef<str>>(rows: impl Iterator<Item = Option<Vec<T>>>) -> ArrayRef {
-    let mut lists = ListBuilder::new(StringViewBuilder::new());
-    for row in rows {
-        for text in row.iter().flatten() {
-            lists.values().append_value(text);
-        }
-        lists.append(row.is_some());
-    }
-    Arc::new(lists.finish())
 }

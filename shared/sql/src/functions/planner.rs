@@ -1,4 +1,4 @@
-//! Plans the JSON operators, and the syntax for which DataFusion would insert functions without their caps.
+//! Plans the syntax for which DataFusion would insert functions without their caps.
 
 use std::sync::Arc;
 
@@ -15,7 +15,6 @@ use datafusion::sql::sqlparser::ast::BinaryOperator;
 
 use super::capped::with_cap;
 use super::cost::SIZE_CHECK;
-use super::json::JsonOperation;
 
 /// Must run before DataFusion's own planners.
 #[derive(Debug)]
@@ -23,25 +22,13 @@ pub(super) struct OperatorPlanner;
 
 impl ExprPlanner for OperatorPlanner {
     fn plan_binary_op(&self, expr: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
-        let operation = match expr.op {
-            BinaryOperator::LongArrow => JsonOperation::AsText,
-            BinaryOperator::Arrow => JsonOperation::Get,
-            BinaryOperator::StringConcat | BinaryOperator::AtArrow | BinaryOperator::ArrowAt => {
-                return Ok(match NestedFunctionPlanner.plan_binary_op(expr, schema)? {
-                    PlannerResult::Original(RawBinaryExpr {
-                        op: BinaryOperator::StringConcat,
-                        left,
-                        right,
-                    }) => {
-                        let text = binary_expr(left, Operator::StringConcat, right);
-                        PlannerResult::Planned(with_cap(size_check()).call(vec![text]))
-                    }
-                    other => add_cap(other),
-                });
+        Ok(match NestedFunctionPlanner.plan_binary_op(expr, schema)? {
+            PlannerResult::Original(RawBinaryExpr { op: BinaryOperator::StringConcat, left, right }) => {
+                let text = binary_expr(left, Operator::StringConcat, right);
+                PlannerResult::Planned(with_cap(size_check()).call(vec![text]))
             }
-            _ => return Ok(PlannerResult::Original(expr)),
-        };
-        Ok(PlannerResult::Planned(operation.function().call(vec![expr.left, expr.right])))
+            other => add_cap(other),
+        })
     }
 
     fn plan_array_literal(&self, exprs: Vec<Expr>, schema: &DFSchema) -> Result<PlannerResult<Vec<Expr>>> {

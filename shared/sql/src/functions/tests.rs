@@ -119,29 +119,6 @@ async fn percentiles_are_within_one_percent() {
 }
 
 #[tokio::test]
-async fn json_operators_read_members() {
-    let json = r#" {"k": "x\n", "k": 2, "n": 1.50, "z": null, "\u0061": {"b": [1, "y", {}]}} "#;
-    for (expression, expected) in [
-        ("j->>'k', j->'k'", "x\n,\"x\\n\""),
-        ("j->>'n' = '1.50', j->>'k' LIKE 'x%', j->>'z' IS NULL, j->'z'", "true,true,true,null"),
-        ("j->'a'->'b'->>1, j->'a'->'b'->>(-1), j->'a'->'b'->>3, j->>0", "y,{},,"),
-        ("json_keys(j), json_array_length(j->'a'->'b'), json_array_length(j)", "[k, k, n, z, a],3,"),
-        ("unnest(json_array_elements(j->'a'->'b'))", "1; \"y\"; {}"),
-    ] {
-        check(&format!("SELECT {expression} FROM (VALUES ('{json}')) t(j)"), expected).await;
-    }
-    for invalid in
-        ["", "text", r#"{"k":1"#, r#"{"k":1,}"#, r#"{"k":1} x"#, r#"{"k":1,"l":tru}"#, r#"{"k":1,2:3}"#]
-    {
-        check(&format!("SELECT '{invalid}'->>'k' IS NULL"), "true").await;
-    }
-    let arguments =
-        vec![datafusion::prelude::col("spans.attributes"), datafusion::prelude::lit("http.route")];
-    let name = json::JsonOperation::AsText.function().call(arguments).schema_name().to_string();
-    assert_eq!(name, "spans.attributes ->> 'http.route'");
-}
-
-#[tokio::test]
 async fn amplifying_functions_are_capped() {
     for expression in [
         "repeat('x', 2000000000)",

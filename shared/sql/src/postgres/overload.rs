@@ -12,6 +12,9 @@ use jiff::tz::TimeZone;
 use super::types::{SAME_TYPE_COST, SqlType};
 use super::value::{Input, Output};
 
+/// The number of distinct patterns that [`CallContext::parse_once`] keeps.
+const MAX_PARSED_TEXTS: usize = 64;
+
 /// Computes the result of one row.
 pub type RowKernel = for<'a> fn(&[Input<'a>], &CallContext<'_>) -> Result<Output<'a>>;
 /// Computes the results of a whole batch, or returns `None` to leave the batch to the [`RowKernel`].
@@ -62,27 +65,31 @@ pub struct CallContext<'a> {
     pub zone: TimeZone,
     /// The arguments' types, which a function needs for arguments of type [`SqlType::Any`].
     pub argument_fields: &'a [FieldRef],
-    pub(super) last_parsed: RefCell<Option<(String, Rc<dyn Any>)>>,
+    pub(super) last_parsed: RefCell<Vec<(String, Rc<dyn Any>)>>,
 }
 
 impl CallContext<'_> {
-    /// Returns `parse(text)`. The result is reused while the rows have the same text, such as a pattern.
+    /// Returns the type of the argument at `index`, or `Null` if there is none.
+    #[must_use]
+    pub fn argument_type(&self, index: usize) -> &DataType {
+        self.argument_fields.get(index).map_or(&DataType::Null, |field| field.data_type())
+    }
+
+    /// Returns `parse(text)`. The result is reused for other rows with the same text, such as a pattern.
     ///
     /// # Errors
     /// Returns the error of `parse`.
     pub fn parse_once<T: 'static>(&self, text: &str, parse: impl FnOnce(&str) -> Result<T>) -> Result<Rc<T>> {
-        let cached = self
-            .last_parsed
-            .borrow()
-            .as_ref()
-            .filter(|(key, _)| key == text)
-            .map(|(_, value)| Rc::clone(value));
+        let cached =
+            self.last_parsed.borrow().iter().rfind(|(key, _)| key == text).map(|(_, value)| Rc::clone(value));
         if let Some(value) = cached.and_then(|value| value.downcast().ok()) {
             return Ok(value);
         }
 
         let value = Rc::new(parse(text)?);
-        *self.last_parsed.borrow_mut() = Some((text.to_owned(), Rc::clone(&value) as Rc<dyn Any>));
+        let mut parsed = self.last_parsed.borrow_mut();
+        parsed.truncate(MAX_PARSED_TEXTS - 1);
+        parsed.push((text.to_owned(), Rc::clone(&value) as Rc<dyn Any>));
         Ok(value)
     }
 }

@@ -40,6 +40,8 @@ pub enum SqlType {
     TextArray,
     /// `bigint[]`.
     Int8Array,
+    /// An array of `text[]` values, as a result.
+    TextArrays,
     /// An argument that keeps its type, and that the function also receives if it is NULL.
     Any,
 }
@@ -92,6 +94,7 @@ impl SqlType {
             Self::Interval => DataType::Interval(IntervalUnit::MonthDayNano),
             Self::TextArray => DataType::new_list(TEXT, true),
             Self::Int8Array => DataType::new_list(DataType::Int64, true),
+            Self::TextArrays => DataType::new_list(Self::TextArray.arrow_type(), true),
             Self::Any => DataType::Null,
         }
     }
@@ -113,7 +116,7 @@ impl SqlType {
             Self::Timestamp => "timestamp",
             Self::TimestampTz => "timestamptz",
             Self::Interval => "interval",
-            Self::TextArray => "_text",
+            Self::TextArray | Self::TextArrays => "_text",
             Self::Int8Array => "_int8",
             Self::Any => "any",
         }

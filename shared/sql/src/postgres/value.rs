@@ -209,6 +209,7 @@ pub(super) fn output_array(rows: Vec<Output<'_>>, sql_type: SqlType) -> Result<A
         SqlType::Interval => collect!(Interval, IntervalMonthDayNanoArray),
         SqlType::TextArray => list_array(rows, SqlType::Text)?,
         SqlType::Int8Array => list_array(rows, SqlType::Int8)?,
+        SqlType::TextArrays => list_array(rows, SqlType::TextArray)?,
         SqlType::Any => new_null_array(&DataType::Null, rows.len()),
         _ => collect!(Int, Int64Array),
     };

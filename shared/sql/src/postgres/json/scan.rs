@@ -19,6 +19,11 @@ fn split_value(text: &str) -> Option<(&str, &str)> {
     Some((value, skip_whitespace(rest)))
 }
 
+/// Returns a JSON value of any type without the surrounding whitespace.
+pub(super) fn value(json: &str) -> Option<&str> {
+    split_value(json).filter(|(_, rest)| rest.is_empty()).map(|(value, _)| value)
+}
+
 /// Walks a comma-separated sequence. `read_item` consumes one item and returns the remaining text.
 fn visit_items<'a>(
     json: &'a str,
@@ -46,7 +51,7 @@ fn visit_members<'a>(json: &'a str, mut visit: impl FnMut(Cow<'a, str>, &'a str)
 }
 
 /// Returns the text of a valid JSON string, or `None` for another JSON value.
-fn unquote(value: &str) -> Option<Cow<'_, str>> {
+pub(super) fn unquote(value: &str) -> Option<Cow<'_, str>> {
     let text = value.strip_prefix('"')?.strip_suffix('"')?;
     if text.contains('\\') {
         serde_json::from_str::<String>(value).ok().map(Cow::Owned)
@@ -56,12 +61,12 @@ fn unquote(value: &str) -> Option<Cow<'_, str>> {
 }
 
 /// Converts a valid JSON value to the result of `->>`.
-pub(super) fn value_text(value: &str) -> Option<Cow<'_, str>> {
+pub(crate) fn value_text(value: &str) -> Option<Cow<'_, str>> {
     if value.starts_with('"') { unquote(value) } else { (value != "null").then_some(Cow::Borrowed(value)) }
 }
 
 /// Returns the JSON text of the first member with this key.
-pub(super) fn member<'a>(json: &'a str, key: &str) -> Option<&'a str> {
+pub(crate) fn member<'a>(json: &'a str, key: &str) -> Option<&'a str> {
     let mut found = None;
     visit_members(json, |name, value| {
         if found.is_none() && name == key {
@@ -71,11 +76,11 @@ pub(super) fn member<'a>(json: &'a str, key: &str) -> Option<&'a str> {
     found
 }
 
-/// Returns the keys of an object in the order of the input.
-pub(super) fn keys(json: &str) -> Option<Vec<Cow<'_, str>>> {
-    let mut keys = Vec::new();
-    visit_members(json, |key, _| keys.push(key))?;
-    Some(keys)
+/// Returns the keys and the JSON text of the values of an object, in the order of the input.
+pub(super) fn members(json: &str) -> Option<Vec<(Cow<'_, str>, &str)>> {
+    let mut members = Vec::new();
+    visit_members(json, |key, value| members.push((key, value)))?;
+    Some(members)
 }
 
 /// Returns the JSON text of each element of an array.
@@ -90,7 +95,7 @@ pub(super) fn elements(json: &str) -> Option<Vec<&str>> {
 }
 
 /// Returns the JSON text of an array element. Index 0 is the first element and -1 the last.
-pub(super) fn element(json: &str, index: i64) -> Option<&str> {
+pub(crate) fn element(json: &str, index: i64) -> Option<&str> {
     let elements = elements(json)?;
     let index = if index < 0 { index + elements.len() as i64 } else { index };
     elements.get(usize::try_from(index).ok()?).copied()

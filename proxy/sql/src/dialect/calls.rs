@@ -1,0 +1,39 @@
+//! Reads and builds the function calls of a syntax tree.
+
+use datafusion::sql::sqlparser::ast::{
+    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectName, Value,
+};
+
+/// Moves an expression out of the tree.
+pub(super) fn take(expr: &mut Expr) -> Expr {
+    std::mem::replace(expr, Expr::value(Value::Null))
+}
+
+pub(super) fn text_syntax(text: &str) -> Expr {
+    Expr::value(Value::SingleQuotedString(text.to_owned()))
+}
+
+pub(super) fn number_syntax(number: u64) -> Expr {
+    Expr::value(Value::Number(number.to_string(), false))
+}
+
+/// Returns a name in lowercase and without its schema.
+pub(super) fn base_name(name: &ObjectName) -> String {
+    name.0.last().and_then(|part| part.as_ident()).map(|name| name.value.to_lowercase()).unwrap_or_default()
+}
+
+/// Returns the name and the positional arguments of a function call.
+pub(super) fn as_call(expr: &mut Expr) -> Option<(String, Vec<&mut Expr>)> {
+    let Expr::Function(call) = expr else { return None };
+    let FunctionArguments::List(list) = &mut call.args else { return None };
+    Some((base_name(&call.name), positional(&mut list.args)?))
+}
+
+/// Returns the arguments if all are positional.
+pub(super) fn positional(arguments: &mut [FunctionArg]) -> Option<Vec<&mut Expr>> {
+    let exprs = arguments.iter_mut().map(|argument| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
+        _ => None,
+    });
+    exprs.collect()
+}

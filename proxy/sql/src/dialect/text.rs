@@ -1,0 +1,231 @@
+//! Rewrites pattern matching, casts to text types, and text functions.
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawScalarExpr};
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, binary_expr, cast, lit};
+use datafusion::sql::sqlparser::ast::{
+    self, BinaryOperator, CastKind, CharacterLength, UnaryOperator, Value,
+};
+use tricord_sql::schema::TEXT;
+
+use super::calls::{as_call, base_name, number_syntax, take, text_syntax};
+use super::{RewriteContext, call, call_syntax};
+use crate::error::SqlError;
+
+/// The collations that sort by code point.
+const COLLATIONS: [&str; 6] = ["c", "c.utf8", "c.utf-8", "default", "posix", "ucs_basic"];
+
+pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
+    use ast::Expr as E;
+    if let E::Like { pattern, escape_char, .. } | E::ILike { pattern, escape_char, .. } = expr
+        && let Some(escape) = escape_char.take()
+    {
+        **pattern = call_syntax("like_escape", vec![take(pattern), *escape]);
+    }
+
+    *expr = match expr {
+        E::Like { negated, any, expr: text, pattern, .. } => {
+            let operator =
+                if *negated { BinaryOperator::PGNotLikeMatch } else { BinaryOperator::PGLikeMatch };
+            let Some(quantified) = quantified_like(text, operator, *any, pattern) else { return Ok(()) };
+            quantified
+        }
+        E::ILike { negated, any, expr: text, pattern, .. } => {
+            let operator =
+                if *negated { BinaryOperator::PGNotILikeMatch } else { BinaryOperator::PGILikeMatch };
+            let Some(quantified) = quantified_like(text, operator, *any, pattern) else { return Ok(()) };
+            quantified
+        }
+        E::BinaryOp {
+            left,
+            op: op @ (BinaryOperator::PGLikeMatch | BinaryOperator::PGNotLikeMatch),
+            right,
+        } => {
+            let negated = *op == BinaryOperator::PGNotLikeMatch;
+            E::Like {
+                negated,
+                any: false,
+                expr: take(left).into(),
+                pattern: take(right).into(),
+                escape_char: None,
+            }
+        }
+        E::BinaryOp {
+            left,
+            op: op @ (BinaryOperator::PGILikeMatch | BinaryOperator::PGNotILikeMatch),
+            right,
+        } => {
+            let negated = *op == BinaryOperator::PGNotILikeMatch;
+            E::ILike {
+                negated,
+                any: false,
+                expr: take(left).into(),
+                pattern: take(right).into(),
+                escape_char: None,
+            }
+        }
+        E::BinaryOp { left, op: BinaryOperator::PGStartsWith, right } => {
+            call_syntax("starts_with", vec![take(left), take(right)])
+        }
+        E::SimilarTo { negated, expr: text, pattern, escape_char } => {
+            let escape = escape_char.take().map_or_else(|| text_syntax("\\"), |escape| *escape);
+            let regex = call_syntax("similar_to_escape", vec![take(pattern), escape]);
+            let is_match = call_syntax("regexp_like", vec![take(text), regex]);
+            if *negated { E::UnaryOp { op: UnaryOperator::Not, expr: is_match.into() } } else { is_match }
+        }
+        E::Substring {
+            expr: text,
+            substring_from: Some(from),
+            substring_for: None,
+            shorthand: false,
+            ..
+        } if !matches!(&**from, E::Value(literal) if matches!(literal.value, Value::Number(..))) => {
+            call_syntax("substring_from", vec![take(text), take(from)])
+        }
+        E::Collate { expr: text, collation } if COLLATIONS.contains(&base_name(collation).as_str()) => {
+            take(text)
+        }
+        E::Collate { collation, .. } => {
+            return Err(SqlError::Invalid(format!("the collation {collation} is not supported; use \"C\"")));
+        }
+        E::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr: value, data_type, .. } => {
+            let Some(converted) = text_cast(value, data_type) else { return Ok(()) };
+            converted
+        }
+        E::TypedString(literal) => {
+            let Some(converted) = text_cast(&mut E::Value(literal.value.clone()), &literal.data_type) else {
+                return Ok(());
+            };
+            converted
+        }
+        E::Value(ast::ValueWithSpan { value: Value::UnicodeStringLiteral(text), .. }) => text_syntax(text),
+        _ => return Ok(()),
+    };
+    Ok(())
+}
+
+/// Converts `LIKE ANY` and `LIKE ALL` to the form that other operators have. The parser takes `ALL` for a function.
+fn quantified_like(
+    text: &mut ast::Expr,
+    compare_op: BinaryOperator,
+    is_any: bool,
+    pattern: &mut ast::Expr,
+) -> Option<ast::Expr> {
+    let (quantifier, mut arguments) =
+        if is_any { ("some".to_owned(), vec![pattern]) } else { as_call(pattern)? };
+    let ([patterns], "all" | "some") = (arguments.as_mut_slice(), quantifier.as_str()) else { return None };
+
+    let left = Box::new(take(text));
+    let right = Box::new(take(patterns));
+    Some(match quantifier == "all" {
+        true => ast::Expr::AllOp { left, compare_op, right },
+        false => ast::Expr::AnyOp { left, compare_op, right, is_some: false },
+    })
+}
+
+/// Returns the conversion to a type that is stored as text.
+fn text_cast(value: &mut ast::Expr, data_type: &ast::DataType) -> Option<ast::Expr> {
+    use ast::DataType as T;
+    let prefix = |value: &mut ast::Expr, length: u64| {
+        let text = ast::Expr::Cast {
+            kind: CastKind::Cast,
+            expr: take(value).into(),
+            data_type: T::Text,
+            format: None,
+        };
+        call_syntax("left", vec![text, number_syntax(length)])
+    };
+
+    Some(match data_type {
+        T::Uuid => call_syntax("uuid", vec![take(value)]),
+        T::JSON => call_syntax("json", vec![take(value)]),
+        T::JSONB => call_syntax("jsonb", vec![take(value)]),
+        T::Varchar(Some(CharacterLength::IntegerLength { length, .. }))
+        | T::CharacterVarying(Some(CharacterLength::IntegerLength { length, .. })) => prefix(value, *length),
+        // The padding of `char(n)` has no effect on comparisons or functions.
+        T::Char(length) | T::Character(length) => {
+            let length =
+                if let Some(CharacterLength::IntegerLength { length, .. }) = length { *length } else { 1 };
+            call_syntax("rtrim", vec![prefix(value, length)])
+        }
+        _ => return None,
+    })
+}
+
+/// Gives the booleans in `concat` and `concat_ws` the text `t` or `f`.
+#[derive(Debug)]
+pub(super) struct TextPlanner;
+
+impl ExprPlanner for TextPlanner {
+    fn plan_scalar(
+        &self,
+        mut expr: RawScalarExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawScalarExpr>> {
+        if matches!(expr.func.name(), "concat" | "concat_ws") {
+            for argument in &mut expr.args {
+                if matches!(argument.get_type(schema), Ok(DataType::Boolean)) {
+                    *argument = call("output_text", vec![std::mem::take(argument)])?;
+                }
+            }
+        }
+        Ok(PlannerResult::Original(expr))
+    }
+}
+
+/// Leaves a regular expression to DataFusion's operators only if it is plain text. The optimizer turns those into
+/// `LIKE`, `=` or `IN`, which narrow a scan, but it does not escape backslashes.
+pub(super) fn replace_regex(expr: &Expr, _: &RewriteContext<'_>) -> Result<Option<Expr>> {
+    match expr {
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
+            let flags = match op {
+                Operator::RegexMatch | Operator::RegexNotMatch => "",
+                Operator::RegexIMatch | Operator::RegexNotIMatch => "i",
+                _ => return Ok(None),
+            };
+            if is_plain_text(right) {
+                return Ok(None);
+            }
+
+            let arguments = [(**left).clone(), (**right).clone(), lit(flags)].map(|text| cast(text, TEXT));
+            let is_match = call("regexp_like", arguments.into())?;
+            Ok(Some(if matches!(op, Operator::RegexMatch | Operator::RegexIMatch) {
+                is_match
+            } else {
+                !is_match
+            }))
+        }
+        Expr::ScalarFunction(function) if function.name() == "regexp_like" => {
+            Ok(match function.args.as_slice() {
+                [text, pattern] if is_plain_text(pattern) => {
+                    Some(binary_expr(text.clone(), Operator::RegexMatch, pattern.clone()))
+                }
+                _ => None,
+            })
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Returns whether a pattern is a constant with only text, anchors, groups and alternatives.
+fn is_plain_text(pattern: &Expr) -> bool {
+    if let Expr::Cast(coercion) = pattern {
+        return coercion.field.data_type().is_string() && is_plain_text(&coercion.expr);
+    }
+    let Some(pattern) = pattern.as_literal().and_then(|value| value.try_as_str().flatten()) else {
+        return false;
+    };
+
+    let mut characters = pattern.chars();
+    while let Some(character) = characters.next() {
+        let is_plain = match character {
+            '\\' => characters.next().is_some_and(|escaped| ".[]{}()?*+|^$-/".contains(escaped)),
+            _ => !".[{?*+".contains(character),
+        };
+        if !is_plain {
+            return false;
+        }
+    }
+    true
+}
