@@ -4,6 +4,7 @@
 //! functions that they call are in [`tricord_sql::postgres`].
 //!
 //! 1. [`rewrite_syntax`] changes the syntax tree, for constructs that DataFusion's planner rejects.
+//!    [`name_columns`] runs before it, and [`resolve_names`] after it, when the tables are known.
 //! 2. [`expr_planners`] plan the operators whose result has another type than in DataFusion.
 //! 3. [`analyzer_rules`] change the plan. After type coercion, all casts are explicit and the operands of an
 //!    operator have their final types, so [`TYPED_REWRITES`] replace expressions with others of the same type.
@@ -11,10 +12,20 @@
 mod arrays;
 mod calls;
 mod casts;
+mod clauses;
+mod collisions;
+mod ctes;
+mod joins;
 mod json;
+mod names;
 mod numbers;
+mod plans;
+pub(crate) mod row_order;
 mod rows;
+mod scopes;
 mod set_functions;
+mod subqueries;
+mod syntax;
 mod text;
 mod time;
 
@@ -31,10 +42,14 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::optimizer::{Analyzer, AnalyzerRule};
-use datafusion::sql::sqlparser::ast::{self, Query, visit_expressions_mut};
+use datafusion::sql::sqlparser::ast::{self, Query, VisitMut, visit_expressions_mut};
 use tricord_sql::functions;
 
 use crate::error::SqlError;
+pub(crate) use clauses::count_duplicates;
+pub(crate) use names::{name_columns, remove_suffixes};
+pub(crate) use scopes::resolve_names;
+pub(crate) use subqueries::share_outer_rows;
 
 /// Changes an expression of the syntax tree, after its parts have been changed.
 type SyntaxRewrite = fn(&mut ast::Expr) -> Result<(), SqlError>;
@@ -77,12 +92,13 @@ pub(crate) fn rewrite_syntax(query: &mut Query) -> Result<(), SqlError> {
     visit_expressions_mut(query, rewrite).break_value().map_or(Ok(()), Err)?;
 
     set_functions::rewrite_query(query);
-    Ok(())
+    query.visit(&mut clauses::ClauseRewriter).break_value().map_or(Ok(()), Err)
 }
 
 /// Returns all expression planners, in the order in which they must be tried.
 pub(crate) fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
     let mut planners: Vec<Arc<dyn ExprPlanner>> = vec![
+        Arc::new(collisions::CastNamePlanner),
         Arc::new(text::TextPlanner),
         Arc::new(arrays::ArrayPlanner),
         Arc::new(json::JsonPlanner),
@@ -94,7 +110,7 @@ pub(crate) fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
 
 /// Returns the planners of the tables that [`rewrite_syntax`] prepares.
 pub(crate) fn relation_planners() -> Vec<Arc<dyn RelationPlanner>> {
-    vec![Arc::new(set_functions::UnnestPlanner)]
+    vec![Arc::new(set_functions::UnnestPlanner), Arc::new(ctes::RecursiveTermPlanner)]
 }
 
 /// Returns all analyzer rules, in the order in which they run.
@@ -104,6 +120,7 @@ pub(crate) fn analyzer_rules() -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
     rules.insert(0, Arc::new(json::JsonRule));
     rules.push(Arc::new(TypedRewriteRule));
     rules.push(Arc::new(time::IntervalOrderRule));
+    rules.push(Arc::new(subqueries::SubqueryRule));
     rules
 }
 

@@ -15,6 +15,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::prelude::SQLOptions;
 use datafusion::sql::parser::Statement;
 
+use crate::dialect;
 use crate::error::SqlError;
 use crate::query::{QueryDescription, SqlQuery};
 use crate::statement::not_a_query;
@@ -27,13 +28,15 @@ pub(crate) async fn plan(
     query: &SqlQuery,
 ) -> Result<LogicalPlan, SqlError> {
     let BoundPlan { mut plan, .. } = bind(state, statement, query, UnboundParameters::Reject).await?;
-    plan = tie_breakers::order_rows(plan)?;
+    plan = dialect::count_duplicates(tie_breakers::order_rows(plan)?)?;
     if query.pushdown {
         plan = row_counts::count_in_scans(plan)?;
     }
     let plan = state.optimize(&plan)?;
     limits::check_constants(&plan)?;
-    Ok(tie_breakers::order_function_inputs(plan)?)
+
+    let plan = dialect::share_outer_rows(tie_breakers::order_function_inputs(plan)?)?;
+    Ok(dialect::remove_suffixes(plan)?)
 }
 
 /// Returns the types of a query's result and parameters.
@@ -46,6 +49,7 @@ pub(crate) async fn describe(
         bind(state, statement, query, UnboundParameters::UseNull).await?;
     // Type coercion can change the types of the result.
     let plan = state.analyzer().execute_and_check(plan, state.config_options(), |_, _| {})?;
+    let plan = dialect::remove_suffixes(plan)?;
     Ok(QueryDescription { schema: Arc::clone(plan.schema().inner()), parameter_types })
 }
 

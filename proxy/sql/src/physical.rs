@@ -6,6 +6,7 @@ mod join_keys;
 mod lineage;
 mod members;
 mod pushdown;
+mod recursion;
 mod remote_rows;
 mod table_scan;
 
@@ -17,6 +18,7 @@ use datafusion::error::Result;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::ExecutionPlan;
 
 pub(crate) use guards::CancelOnDrop;
@@ -31,9 +33,17 @@ pub(crate) async fn plan(
     guards::add_guards(state.query_planner().create_physical_plan(plan, state).await?, is_cancelled)
 }
 
+/// Returns all physical optimizer rules, in the order in which they run.
+pub(crate) fn optimizer_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
+    let mut rules = PhysicalOptimizer::new().rules;
+    rules.insert(0, Arc::new(recursion::RecursionRule));
+    rules.push(Arc::new(DistributionRule));
+    rules
+}
+
 /// The last physical optimizer rule, which moves work to the data nodes.
 #[derive(Debug)]
-pub(crate) struct DistributionRule;
+struct DistributionRule;
 
 impl PhysicalOptimizerRule for DistributionRule {
     fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {

@@ -20,7 +20,7 @@ use tricord_sql::session::{CATALOG, session_config};
 
 use crate::catalog::{self, CatalogUsage};
 use crate::error::SqlError;
-use crate::physical::DistributionRule;
+use crate::physical;
 use crate::query::SqlQuery;
 use crate::scope::QueryScope;
 use crate::stored_table::StoredTableProvider;
@@ -43,7 +43,7 @@ pub(crate) fn template(partitions: usize, memory: &MemoryBudget) -> SessionState
         .with_expr_planners(dialect::expr_planners())
         .with_relation_planners(dialect::relation_planners())
         .with_analyzer_rules(dialect::analyzer_rules())
-        .with_physical_optimizer_rule(Arc::new(DistributionRule))
+        .with_physical_optimizer_rules(physical::optimizer_rules())
         .build()
 }
 

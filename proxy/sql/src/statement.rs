@@ -5,8 +5,7 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::parser::{DFParserBuilder, Statement};
 use datafusion::sql::sqlparser::ast::{
-    self, Expr, Ident, ObjectName, Query, Select, SelectItem, SetExpr, SetOperator, SetQuantifier,
-    TableFactor, Visit, Visitor,
+    self, Expr, ObjectName, Query, Select, SetExpr, TableFactor, Visit, Visitor,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
@@ -62,37 +61,12 @@ pub(crate) fn parse_with(
     };
     let query = query_mut(&mut statement).ok_or_else(not_a_query)?;
     match Visit::visit(&*query, &mut QueryChecker::default()) {
-        ControlFlow::Continue(()) => name_columns(&mut query.body),
+        ControlFlow::Continue(()) => dialect::name_columns(query),
         ControlFlow::Break(error) => return Err(error),
     }
     resolve_names(query);
     dialect::rewrite_syntax(query)?;
     Ok(statement)
-}
-
-/// Names each computed column of the result after its SQL text. DataFusion's own names contain its type names.
-fn name_columns(body: &mut SetExpr) {
-    fn is_column(expr: &Expr) -> bool {
-        match expr {
-            Expr::Cast { expr, .. } | Expr::Nested(expr) => is_column(expr),
-            _ => matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_)),
-        }
-    }
-    match body {
-        SetExpr::Select(select) => {
-            for item in &mut select.projection {
-                if let SelectItem::UnnamedExpr(expr) = item
-                    && !is_column(expr)
-                {
-                    let alias = Ident::with_quote('"', expr.to_string());
-                    *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias };
-                }
-            }
-        }
-        SetExpr::SetOperation { left, .. } => name_columns(left),
-        SetExpr::Query(query) => name_columns(&mut query.body),
-        _ => {}
-    }
 }
 
 /// Returns the query that a statement runs or explains.
@@ -115,14 +89,6 @@ pub(crate) fn too_complex(limit: &str) -> SqlError {
 
 fn unsupported(feature: &str) -> ControlFlow<SqlError> {
     ControlFlow::Break(SqlError::Invalid(format!("{feature} is not supported")))
-}
-
-/// Returns whether a query has `INTERSECT ALL` or `EXCEPT ALL`, for which DataFusion miscounts duplicates.
-fn counts_duplicates(body: &SetExpr) -> bool {
-    let SetExpr::SetOperation { op, set_quantifier, left, right } = body else { return false };
-    (*op != SetOperator::Union && *set_quantifier == SetQuantifier::All)
-        || counts_duplicates(left)
-        || counts_duplicates(right)
 }
 
 /// Checks the size of a query, that it does not write, and that it has no syntax which DataFusion gets wrong.
@@ -154,9 +120,6 @@ impl Visitor for QueryChecker {
     fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<SqlError> {
         for cte in query.with.iter().flat_map(|with| &with.cte_tables) {
             self.cte_names.insert(&raw const *cte.query, cte.alias.name.value.to_lowercase());
-        }
-        if counts_duplicates(&query.body) {
-            return unsupported("ALL after INTERSECT or EXCEPT");
         }
         self.open_queries.push(0);
         self.add_relations(usize::from(matches!(*query.body, SetExpr::Values(_))))
@@ -196,16 +159,8 @@ impl Visitor for QueryChecker {
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<SqlError> {
-        match expr {
-            Expr::Cube(groups) if groups.len() > MAX_CUBE_COLUMNS => {
-                return ControlFlow::Break(too_complex(&format!("{MAX_CUBE_COLUMNS} columns in CUBE")));
-            }
-            Expr::Cube(groups) | Expr::Rollup(groups) | Expr::GroupingSets(groups)
-                if groups.iter().flatten().any(|key| matches!(key, Expr::Value(_))) =>
-            {
-                return unsupported("a column number in ROLLUP, CUBE or GROUPING SETS");
-            }
-            _ => {}
+        if matches!(expr, Expr::Cube(groups) if groups.len() > MAX_CUBE_COLUMNS) {
+            return ControlFlow::Break(too_complex(&format!("{MAX_CUBE_COLUMNS} columns in CUBE")));
         }
         self.depth += 1;
         match self.depth > MAX_EXPRESSION_DEPTH {

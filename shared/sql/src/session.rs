@@ -31,7 +31,6 @@ pub fn session_config(partitions: usize) -> SessionConfig {
     options.sql_parser.dialect = Dialect::PostgreSQL;
     options.sql_parser.enable_subquery_sort_elimination = false;
     options.execution.time_zone = TIME_ZONE.parse().ok();
-    options.execution.enable_recursive_ctes = false;
     // Dynamic filters are shared state within one process, so they cannot reach a scan on another node.
     options.optimizer.enable_dynamic_filter_pushdown = false;
     options.optimizer.enable_topk_dynamic_filter_pushdown = false;

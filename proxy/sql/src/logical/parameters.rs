@@ -19,6 +19,7 @@ use tricord_sql::postgres::time::parse_value;
 use tricord_sql::postgres::zone::{TimeZone, session_zone};
 use tricord_sql::schema::{TEXT, timestamp_type};
 
+use crate::dialect;
 use crate::error::SqlError;
 use crate::statement::query_mut;
 
@@ -46,6 +47,7 @@ pub(super) async fn plan_with_parameters(
     let mut arguments = TableArgumentBinder { values, zone, open_calls: Vec::new(), names: Vec::new() };
     if let Some(query) = query_mut(&mut statement) {
         let ControlFlow::Continue(()) = query.visit(&mut arguments);
+        dialect::resolve_names(state, query).await?;
     }
     let mut parameter_types: HashMap<_, _> = arguments.names.into_iter().map(|name| (name, None)).collect();
     let check_bound = |name: &String| match values.contains_key(name) || unbound == UnboundParameters::UseNull

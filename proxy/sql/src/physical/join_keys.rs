@@ -16,6 +16,7 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::execution_plan::replace_children_if_necessary;
 use datafusion::physical_plan::joins::{HashJoinExec, PartitionMode};
+use datafusion::physical_plan::recursive_query::RecursiveQueryExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 use futures::{StreamExt, stream};
@@ -25,6 +26,7 @@ use tricord_sql::schema::TEXT;
 
 use super::data_node::DataNodeExec;
 use super::lineage::source_column;
+use super::recursion::keeps_values;
 use super::table_scan::JoinKeys;
 
 /// If the distinct keys are larger than this, which is about 100,000 trace IDs, the scan returns all rows.
@@ -34,17 +36,39 @@ const KEY_OVERHEAD_BYTES: usize = 10;
 
 /// Connects each hash join in the proxy with the scans that can use its keys.
 pub(super) fn pass_keys_to_scans(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    connect_joins(plan, &[])
+}
+
+/// `recursions` has the recursive queries that run `plan` in each iteration.
+fn connect_joins(
+    plan: Arc<dyn ExecutionPlan>,
+    recursions: &[&dyn ExecutionPlan],
+) -> Result<Arc<dyn ExecutionPlan>> {
     let connect = |node: Arc<dyn ExecutionPlan>| {
         if node.is::<DataNodeExec>() {
             return Ok(Transformed::new(node, false, TreeNodeRecursion::Jump));
+        }
+        if let Some(query) = node.downcast_ref::<RecursiveQueryExec>() {
+            let enclosing = [recursions, &[node.as_ref()]].concat();
+            let first = connect_joins(Arc::clone(query.static_term()), recursions)?;
+            let repeated = connect_joins(Arc::clone(query.recursive_term()), &enclosing)?;
+            let node = replace_children_if_necessary(Arc::clone(&node), vec![first, repeated])?;
+            return Ok(Transformed::new(node, true, TreeNodeRecursion::Jump));
         }
         let Some(join) = node.downcast_ref::<HashJoinExec>().filter(|join| needs_only_matches(join)) else {
             return Ok(Transformed::no(node));
         };
         let (mut build, probe) = (Arc::clone(join.left()), Arc::clone(join.right()));
         for (build_key, probe_key) in join.on() {
+            let is_complete = match recursions {
+                [] => true,
+                [query] => column_index(build_key)
+                    .is_some_and(|index| keeps_values(*query, join.left().as_ref(), index)),
+                _ => false,
+            };
             if let Some((scan, column)) =
                 column_index(probe_key).and_then(|index| source_column(probe.as_ref(), index))
+                && is_complete
                 && scan.scope().pushdown()
                 && *scan.schema().field(column).data_type() == TEXT
             {

@@ -1,0 +1,151 @@
+//! Separates the expressions of a `SELECT` that would have the same name in DataFusion's plan.
+
+use std::collections::{HashMap, HashSet};
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Expr, Select, SelectItem, Value, visit_expressions, visit_expressions_mut,
+};
+
+use super::syntax::{
+    SUFFIX_MARK, cast_column_name, collision_key, column_name, distinct_keys, group_keys, item_expr,
+    item_name, normalize, quoted, set_alias,
+};
+
+/// The operator that makes the type of a cast part of its name.
+const NAME_CAST: &str = "<name cast>";
+
+/// Adds a suffix to the aliases that hide an input column from an expression in `ORDER BY`. In PostgreSQL, only a
+/// key that is nothing but a name refers to the result first.
+pub(super) fn uncover_input_columns(
+    select: &mut Select,
+    order: &mut [&mut Expr],
+    mut is_input: impl FnMut(&str) -> bool,
+) {
+    let mut references: HashSet<String> = HashSet::new();
+    for key in order.iter().filter(|key| !matches!(***key, Expr::Identifier(_))) {
+        for_each_part(key, |part| references.extend(column_name(part)));
+    }
+
+    for item in &mut select.projection {
+        let Some(name) = item_name(item).filter(|name| references.remove(name)) else { continue };
+        if item_expr(item).and_then(column_name).as_ref() == Some(&name) || !is_input(&name) {
+            continue;
+        }
+
+        let alias = format!("{name}{SUFFIX_MARK}");
+        for key in order.iter_mut().map(|key| &mut **key).chain(distinct_keys(&mut select.distinct)) {
+            if matches!(&*key, Expr::Identifier(reference) if normalize(reference) == name) {
+                *key = Expr::Identifier(quoted(&alias));
+            }
+        }
+        set_alias(item, alias);
+    }
+}
+
+/// Adds a suffix to each name that an earlier column has, or that is in `taken`.
+pub(super) fn number_duplicates(select: &mut Select, mut taken: HashSet<String>) {
+    for (position, item) in select.projection.iter_mut().enumerate() {
+        if let Some(name) = item_name(item).filter(|name| !taken.insert(name.clone())) {
+            set_alias(item, format!("{name}{SUFFIX_MARK}{position}"));
+        }
+    }
+}
+
+/// Includes the type in the names of casts if two calls or keys differ only in a cast.
+pub(super) fn name_casts(select: &mut Select, order: &mut [&mut Expr]) {
+    let mut keys = group_keys(&mut select.group_by);
+    keys.extend(distinct_keys(&mut select.distinct));
+    let mut key_count = keys.len();
+
+    // A key can be the position or the alias of a column.
+    for item in &mut select.projection {
+        if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
+            keys.push(expr);
+        }
+    }
+    if key_count > 0 {
+        key_count = keys.len();
+    }
+    let mut exprs = keys;
+    exprs.extend(select.having.iter_mut().chain(&mut select.qualify));
+    exprs.extend(order.iter_mut().map(|key| &mut **key));
+    if !has_collision(&exprs, key_count) {
+        return;
+    }
+
+    for expr in exprs {
+        let ControlFlow::<Infallible>::Continue(()) = visit_expressions_mut(expr, |part| {
+            if matches!(&*part, Expr::Cast { expr, .. } if !matches!(**expr, Expr::Value(_))) {
+                let left = Box::new(std::mem::replace(part, Expr::value(Value::Null)));
+                let op = BinaryOperator::Custom(NAME_CAST.to_owned());
+                *part = Expr::BinaryOp { left, op, right: Box::new(Expr::value(Value::Null)) };
+            }
+            ControlFlow::Continue(())
+        });
+    }
+    for item in &mut select.projection {
+        if let SelectItem::UnnamedExpr(Expr::BinaryOp { left, op: BinaryOperator::Custom(_), .. }) = &*item
+            && let Some(name) = cast_column_name(left)
+        {
+            set_alias(item, name);
+        }
+    }
+}
+
+/// Returns whether the first `key_count` expressions, or the calls in any, collide.
+fn has_collision(exprs: &[&mut Expr], key_count: usize) -> bool {
+    let casts = |expr: &Expr| {
+        let mut types = Vec::new();
+        for_each_part(expr, |part| match part {
+            Expr::Cast { data_type, .. } => types.push(Some(data_type.clone())),
+            _ => types.extend(column_name(part).map(|_| None)),
+        });
+        types
+    };
+    if !exprs.iter().any(|expr| casts(expr).iter().any(Option::is_some)) {
+        return false;
+    }
+
+    let mut known = HashMap::new();
+    let mut collides = false;
+    let mut add = |expr: &Expr| {
+        let types = casts(expr);
+        collides |= *known.entry(collision_key(expr)).or_insert_with(|| types.clone()) != types;
+    };
+    for (position, expr) in exprs.iter().enumerate() {
+        if position < key_count && !matches!(**expr, Expr::Value(_)) {
+            add(expr);
+        }
+        for_each_part(expr, |part| {
+            if matches!(part, Expr::Function(_)) {
+                add(part);
+            }
+        });
+    }
+    collides
+}
+
+fn for_each_part(expr: &Expr, mut visit: impl FnMut(&Expr)) {
+    let ControlFlow::<Infallible>::Continue(()) = visit_expressions(expr, |part| {
+        visit(part);
+        ControlFlow::Continue(())
+    });
+}
+
+/// Plans the operator [`NAME_CAST`].
+#[derive(Debug)]
+pub(super) struct CastNamePlanner;
+
+impl ExprPlanner for CastNamePlanner {
+    fn plan_binary_op(&self, expr: RawBinaryExpr, _: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+        if !matches!(&expr.op, BinaryOperator::Custom(name) if name == NAME_CAST) {
+            return Ok(PlannerResult::Original(expr));
+        }
+        let name = expr.left.to_string();
+        Ok(PlannerResult::Planned(expr.left.alias(name)))
+    }
+}

@@ -1,0 +1,71 @@
+//! Finds and replaces the references of a subquery to the queries around it.
+
+use std::sync::Arc;
+
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::{Column, DFSchemaRef, Result};
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::{Expr, LogicalPlan};
+
+/// Returns the columns that `plan` refers to and does not define.
+pub(super) fn outer_columns(plan: &LogicalPlan) -> Result<Vec<Column>> {
+    let mut columns = Vec::new();
+    map_outer_columns(plan.clone(), &[], &mut |column| {
+        if !columns.contains(&column) {
+            columns.push(column.clone());
+        }
+        column
+    })?;
+    Ok(columns)
+}
+
+/// Replaces the columns that `plan` refers to, unless it or one of `inner_scopes` defines them.
+pub(super) fn map_outer_columns(
+    plan: LogicalPlan,
+    inner_scopes: &[DFSchemaRef],
+    replace: &mut dyn FnMut(Column) -> Column,
+) -> Result<LogicalPlan> {
+    let inputs: Vec<DFSchemaRef> =
+        plan.inputs().into_iter().map(|input| Arc::clone(input.schema())).collect();
+    let scopes = |count: usize| -> Vec<DFSchemaRef> {
+        inner_scopes.iter().chain(inputs.iter().take(count)).cloned().collect()
+    };
+
+    // The right side of a join can refer to its left side.
+    let step = usize::from(matches!(plan, LogicalPlan::Join(_)));
+    let mut visible_inputs = 0;
+    let plan = plan.map_children(|input| {
+        let input = map_outer_columns(input, &scopes(visible_inputs), replace)?;
+        visible_inputs += step;
+        Ok(Transformed::yes(input))
+    })?;
+    let plan = plan.data.map_subqueries(|subquery| {
+        map_outer_columns(subquery, &scopes(inputs.len()), replace).map(Transformed::yes)
+    })?;
+
+    let plan = map_parts(plan.data, |part| match part {
+        Expr::OuterReferenceColumn(field, column)
+            if !inner_scopes.iter().any(|scope| scope.has_column(&column)) =>
+        {
+            Ok(Transformed::yes(Expr::OuterReferenceColumn(field, replace(column))))
+        }
+        other => Ok(Transformed::no(other)),
+    });
+    let mut plan = plan.data()?;
+    if let LogicalPlan::Subquery(subquery) = &mut plan {
+        subquery.outer_ref_columns = subquery.subquery.all_out_ref_exprs();
+    }
+    Ok(plan)
+}
+
+/// Applies `change` to all parts of a node's own expressions, and keeps the names of its columns.
+pub(super) fn map_parts(
+    node: LogicalPlan,
+    mut change: impl FnMut(Expr) -> Result<Transformed<Expr>>,
+) -> Result<Transformed<LogicalPlan>> {
+    let names = NamePreserver::new(&node);
+    node.map_expressions(|expr| {
+        let name = names.save(&expr);
+        Ok(expr.transform_up(&mut change)?.update_data(|expr| name.restore(expr)))
+    })
+}
