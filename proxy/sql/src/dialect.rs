@@ -10,7 +10,7 @@
 //!    operator have their final types, so [`TYPED_REWRITES`] replace expressions with others of the same type.
 
 mod arrays;
-mod calls;
+pub(crate) mod calls;
 mod casts;
 mod clauses;
 mod collisions;
@@ -25,7 +25,7 @@ mod rows;
 mod scopes;
 mod set_functions;
 mod subqueries;
-mod syntax;
+pub(crate) mod syntax;
 mod text;
 mod time;
 

@@ -13,10 +13,12 @@ use datafusion::sql::sqlparser::ast::{
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
 
-use super::pruning::{Scopes, base_name, clear_select, column_name, normalize};
+use super::pruning::{Scopes, base_name, clear_select};
 use super::schema::PG_CATALOG;
 use super::{CatalogUsage, functions};
 use crate::dialect::call_syntax;
+use crate::dialect::calls::take;
+use crate::dialect::syntax::{cast_column_name, normalize, set_alias};
 
 const IDENTIFIER_TYPES: [&str; 5] = ["regclass", "regtype", "regnamespace", "regrole", "regproc"];
 
@@ -88,9 +90,6 @@ impl NameResolver<'_> {
                 conditions.retain(|branch| !self.scopes.is_never_true(&branch.condition));
                 return conditions.is_empty().then(|| else_result.as_deref_mut().map_or_else(null, take));
             }
-            Expr::Collate { expr, collation } if matches!(base_name(collation).as_str(), "default" | "C") => {
-                return Some(take(expr));
-            }
             Expr::BinaryOp { left, op, right } => {
                 resolve_operator(op);
                 if is_comparison(op) {
@@ -145,13 +144,11 @@ impl VisitorMut for NameResolver<'_> {
 
         // A cast that becomes a function call keeps the name of its column.
         for item in &mut select.projection {
-            let SelectItem::UnnamedExpr(expr) = item else { continue };
-            let mut casts = std::iter::successors(Some(&*expr), |cast| match cast {
-                Expr::Cast { expr, .. } => Some(&**expr),
-                _ => None,
-            });
-            if casts.any(|cast| matches!(cast, Expr::Cast { data_type, .. } if as_identifier_type(data_type).is_some())) {
-                *item = SelectItem::ExprWithAlias { alias: column_name(expr), expr: take(expr) };
+            if let SelectItem::UnnamedExpr(expr) = &*item
+                && has_identifier_cast(expr)
+                && let Some(name) = cast_column_name(expr)
+            {
+                set_alias(item, name);
             }
         }
         ControlFlow::Continue(())
@@ -193,10 +190,6 @@ fn null() -> Expr {
     Expr::value(Value::Null)
 }
 
-fn take(expr: &mut Expr) -> Expr {
-    std::mem::replace(expr, null())
-}
-
 /// Removes `qualifier` from the start of a name that has `part_count` parts.
 fn remove_qualifier(name: &mut ObjectName, qualifier: &str, part_count: usize) {
     let first = name.0.first().and_then(|part| part.as_ident());
@@ -215,6 +208,10 @@ fn as_identifier_type(data_type: &DataType) -> Option<&'static str> {
         DataType::Custom(name, _) => find_identifier_type(&base_name(name)),
         _ => None,
     }
+}
+
+fn has_identifier_cast(expr: &Expr) -> bool {
+    matches!(expr, Expr::Cast { expr, data_type, .. } if as_identifier_type(data_type).is_some() || has_identifier_cast(expr))
 }
 
 fn is_comparison(op: &BinaryOperator) -> bool {

@@ -15,6 +15,7 @@ use datafusion::sql::sqlparser::ast::{
 use tricord_sql::functions::aggregate_functions;
 
 use super::schema::{SystemColumn, SystemTable};
+use crate::dialect::syntax::{cast_column_name, item_expr, item_name, normalize, set_alias};
 
 /// The name or alias of a table in `FROM`, and the table if it is a system table.
 type ScopeEntry = (String, Option<&'static SystemTable>);
@@ -25,11 +26,6 @@ pub(super) struct Scopes {
     /// The name of each common table expression, and whether it is empty.
     ctes: Vec<(String, bool)>,
     selects: Vec<Vec<ScopeEntry>>,
-}
-
-/// Returns the name that an identifier stands for.
-pub(super) fn normalize(ident: &Ident) -> String {
-    if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_ascii_lowercase() }
 }
 
 /// Returns the last part of a name.
@@ -253,15 +249,13 @@ impl Visitor for AggregateFinder {
 pub(super) fn clear_select(select: &mut Select) {
     let mut has_wildcard = false;
     for item in &mut select.projection {
-        let alias = match item {
-            SelectItem::ExprWithAlias { alias, .. } => alias.clone(),
-            SelectItem::UnnamedExpr(expr) => column_name(expr),
-            _ => {
-                has_wildcard = true;
-                continue;
-            }
+        let Some(expr) = item_expr(item) else {
+            has_wildcard = true;
+            continue;
         };
-        *item = SelectItem::ExprWithAlias { expr: Expr::value(Value::Null), alias };
+        let name = item_name(item).or_else(|| cast_column_name(expr)).unwrap_or_else(|| expr.to_string());
+        *item = SelectItem::UnnamedExpr(Expr::value(Value::Null));
+        set_alias(item, name);
     }
 
     if !has_wildcard {
@@ -272,16 +266,4 @@ pub(super) fn clear_select(select: &mut Select) {
     select.having = None;
     select.distinct = None;
     select.named_window.clear();
-}
-
-/// Returns the name of a result column that has no alias.
-pub(super) fn column_name(expr: &Expr) -> Ident {
-    let name = match expr {
-        Expr::Cast { expr, .. } | Expr::Nested(expr) => return column_name(expr),
-        Expr::Identifier(name) => normalize(name),
-        Expr::CompoundIdentifier(parts) => parts.last().map(normalize).unwrap_or_default(),
-        Expr::Function(call) => base_name(&call.name),
-        _ => expr.to_string(),
-    };
-    Ident::with_quote('"', name)
 }

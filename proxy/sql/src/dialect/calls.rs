@@ -5,7 +5,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 /// Moves an expression out of the tree.
-pub(super) fn take(expr: &mut Expr) -> Expr {
+pub(crate) fn take(expr: &mut Expr) -> Expr {
     std::mem::replace(expr, Expr::value(Value::Null))
 }
 

@@ -10,6 +10,7 @@ use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Ident, Join, JoinConstraint, JoinOperator, Query, Select, SelectItem, TableAlias,
     TableAliasColumnDef, TableFactor, TableWithJoins, VisitMut, VisitorMut, visit_expressions,
 };
+use tricord_sql::functions::scalar_function;
 
 use super::call_syntax;
 use super::calls::{as_call, base_name, positional, take};
@@ -114,7 +115,13 @@ impl SetFunctionRewriter {
             _ => return None,
         };
         let unnested = vec![("", ""); arguments.len()];
-        let columns = if name == "unnest" { unnested.as_slice() } else { function_columns(&name)? };
+        let columns = match function_columns(&name) {
+            Some(columns) => columns,
+            None if name == "unnest" => unnested.as_slice(),
+            // A scalar function is a table with one row.
+            None if name != "range" && scalar_function(&name).is_ok() => &[("", "")],
+            None => return None,
+        };
 
         let default = TableAlias { explicit: true, name: Ident::new(&name), columns: Vec::new(), at: None };
         let mut new_alias = alias.clone().unwrap_or(default);
@@ -134,6 +141,9 @@ impl SetFunctionRewriter {
         let arguments: Vec<Expr> = arguments.into_iter().map(take).collect();
         let array_exprs = match name.as_str() {
             "unnest" => arguments,
+            _ if columns == [("", "")] => {
+                vec![call_syntax("make_array", vec![call_syntax(&name, arguments)])]
+            }
             _ => columns.iter().map(|(_, function)| call_syntax(function, arguments.clone())).collect(),
         };
         let alias = Some(new_alias);

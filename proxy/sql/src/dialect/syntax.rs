@@ -15,7 +15,7 @@ use datafusion::sql::sqlparser::parser::Parser;
 pub(super) const SUFFIX_MARK: char = '\u{2063}';
 
 /// Returns the name that an identifier refers to.
-pub(super) fn normalize(name: &Ident) -> String {
+pub(crate) fn normalize(name: &Ident) -> String {
     if name.quote_style.is_some() { name.value.clone() } else { name.value.to_ascii_lowercase() }
 }
 
@@ -38,7 +38,7 @@ pub(super) fn column_name(expr: &Expr) -> Option<String> {
 }
 
 /// Returns the name of the column that `expr` is or casts.
-pub(super) fn cast_column_name(expr: &Expr) -> Option<String> {
+pub(crate) fn cast_column_name(expr: &Expr) -> Option<String> {
     match expr {
         Expr::Cast { expr, .. } | Expr::Nested(expr) => cast_column_name(expr),
         _ => column_name(expr),
@@ -46,7 +46,7 @@ pub(super) fn cast_column_name(expr: &Expr) -> Option<String> {
 }
 
 /// Returns the alias of an item, or the name of the column that it is.
-pub(super) fn item_name(item: &SelectItem) -> Option<String> {
+pub(crate) fn item_name(item: &SelectItem) -> Option<String> {
     match item {
         SelectItem::ExprWithAlias { alias, .. } => Some(normalize(alias)),
         SelectItem::UnnamedExpr(expr) => column_name(expr),
@@ -54,14 +54,14 @@ pub(super) fn item_name(item: &SelectItem) -> Option<String> {
     }
 }
 
-pub(super) fn item_expr(item: &SelectItem) -> Option<&Expr> {
+pub(crate) fn item_expr(item: &SelectItem) -> Option<&Expr> {
     match item {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
         _ => None,
     }
 }
 
-pub(super) fn set_alias(item: &mut SelectItem, name: String) {
+pub(crate) fn set_alias(item: &mut SelectItem, name: String) {
     if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
         let expr = std::mem::replace(expr, Expr::Tuple(Vec::new()));
         *item = SelectItem::ExprWithAlias { expr, alias: quoted(name) };
