@@ -4,6 +4,7 @@
 //! of a roll-up count (`counts`). All three give the same column values.
 
 mod block;
+mod contexts;
 mod counts;
 mod records;
 #[cfg(test)]
@@ -23,6 +24,7 @@ use tricord_wire::Error;
 
 use super::columns::wanted_range;
 use block::BlockRows;
+use contexts::ContextTexts;
 use counts::RollupRows;
 use records::RecordRows;
 
@@ -36,7 +38,7 @@ pub(super) fn scan(
     _limits: &QueryLimits,
     sink: &mut dyn RowSink,
 ) -> Result<FragmentStats, Error> {
-    let mut visitor = SpanScan { scan, sink, spans: 0, error: None };
+    let mut visitor = SpanScan { scan, sink, context_texts: ContextTexts::default(), spans: 0, error: None };
     reader.scan_distinct_spans(&block_predicate(scan), &mut visitor)?;
     match visitor.error {
         Some(error) => Err(error),
@@ -93,6 +95,7 @@ fn parse_trace_id(text: &str) -> Option<TraceId> {
 struct SpanScan<'s> {
     scan: &'s TableScan,
     sink: &'s mut dyn RowSink,
+    context_texts: ContextTexts,
     spans: u64,
     /// The sink's error, which ended the scan.
     error: Option<Error>,
@@ -138,10 +141,14 @@ impl DistinctSpansVisitor for SpanScan<'_> {
             }
             DistinctSpans::Block(block, rows) => {
                 self.spans += rows.len() as u64;
-                let mut rows = BlockRows::new(block, rows);
+                let mut context_texts = std::mem::take(&mut self.context_texts);
+                let mut rows = BlockRows::new(block, rows, &mut context_texts);
                 let flow = self.push(&mut rows);
+
                 // Storage must see the error, so that it can record which generation is corrupt.
-                rows.into_storage_error().map_or(Ok(flow), Err)
+                let result = rows.into_storage_error().map_or(Ok(flow), Err);
+                self.context_texts = context_texts;
+                result
             }
         }
     }

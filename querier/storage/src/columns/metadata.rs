@@ -171,27 +171,13 @@ impl<'a> MetadataReader<'a> {
         self.row_index.seek(rows);
     }
 
-    /// Returns the first value for a name in each of the ascending `rows`, or `None` if the block does not have the
-    /// name.
-    ///
-    /// # Errors
-    /// Same as [`MetadataReader::load`].
-    pub(crate) fn column(
-        &mut self,
-        name: &str,
-        rows: impl ExactSizeIterator<Item = usize>,
-    ) -> Result<Option<DictionaryColumn>, Error> {
-        let name_index = self.names.iter().position(|candidate| candidate == name);
-        name_index.map(|name_index| self.column_at(name_index, rows)).transpose()
-    }
-
     /// Returns whether a column has few enough distinct values that decoding all of them is cheap.
     pub(crate) fn has_few_values(&mut self, name_index: usize) -> Result<bool, Error> {
         let codes = self.columns[name_index].open()?.value_codes(0)?;
         Ok(codes.into_iter().max().is_some_and(|code| u64::from(code) <= MAX_INTEGER_CODE))
     }
 
-    /// Like [`MetadataReader::column`], for the index of a name.
+    /// Returns the first value for the index of a name in each of the ascending `rows`.
     pub(crate) fn column_at(
         &mut self,
         name_index: usize,
@@ -278,11 +264,6 @@ impl<'a> MetadataReader<'a> {
             position
         });
         Ok((read_column(&frame::read(&mut compressed.clone())?)?, positions.collect()))
-    }
-
-    /// Returns whether any row may have no metadata.
-    pub(crate) fn may_have_empty_row(&self) -> bool {
-        self.row_index.has_empty_shape()
     }
 
     /// Returns whether any row may have this name.

@@ -18,7 +18,7 @@ mod write;
 pub use context::SpanContext;
 pub use filter::BlockPredicate;
 pub(crate) use index::BlockIndex;
-pub(crate) use layout::{decode_contexts, may_continue_in_next};
+pub(crate) use layout::{decode_contexts, may_continue_in_next, span_count};
 pub use lazy::LazySpanBlock;
 pub use message::column;
 pub use read::{SpanBlock, SpanHeader};

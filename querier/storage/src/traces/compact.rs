@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tricord_model::codec::{Reader as ByteReader, Writer as ByteWriter};
 use tricord_model::{Tenant, TraceId};
 
-use super::block::{self, BoundaryFlags, EncodedBlock, LazySpanBlock};
+use super::block::{self, BoundaryFlags, EncodedBlock};
 use super::merge::MergedSources;
 use super::operations::OperationIndexBuilder;
 use super::operations::generation::read_stored_index;
@@ -210,7 +210,7 @@ impl CompactionWriter<'_, '_> {
         let mut append = |encoded: EncodedBlock| -> Result<(), Error> {
             let stored = spans::StoredBlock::from(encoded.block.as_slice());
             output.span_count += match source.is_indexed {
-                true => LazySpanBlock::read(stored)?.rows() as u64,
+                true => block::span_count(stored.bytes)? as u64,
                 false => output.operations.add_block(stored)?,
             };
             self.append_span_block(encoded, output)

@@ -14,9 +14,10 @@ use tricord_traceql::value::{Kind, Status};
 use tricord_wire::Error;
 
 use super::super::columns::{
-    dictionary_array, gather, integer_array, text_array, time_array, unknown_column,
+    gather, integer_array, text_array, time_array, unknown_column,
 };
-use super::records::{context_text, head_weight, id_array, span_text, to_integer, valid_parent};
+use super::contexts::ContextTexts;
+use super::records::{head_weight, id_array, span_text, to_integer, valid_parent};
 
 /// A string column of the selected rows.
 struct TextDictionary {
@@ -27,8 +28,8 @@ struct TextDictionary {
 }
 
 /// The selected rows of a span block.
-pub(super) struct BlockRows<'a> {
-    block: Box<LazySpanBlock<'a>>,
+pub(super) struct BlockRows<'b, 'a> {
+    builder: ColumnBuilder<'b, 'a>,
     /// The row of the block for each row of the table, in ascending order.
     rows: Vec<u32>,
     storage_error: Option<storage::Error>,
@@ -52,7 +53,7 @@ impl From<Error> for ColumnError {
     }
 }
 
-impl RowBlock for BlockRows<'_> {
+impl RowBlock for BlockRows<'_, '_> {
     fn row_count(&self) -> usize {
         self.rows.len()
     }
@@ -60,7 +61,7 @@ impl RowBlock for BlockRows<'_> {
     fn column(&mut self, column: &ScanColumn, rows: Option<&[u32]>) -> Result<ArrayRef, Error> {
         let rows =
             rows.map_or(Cow::Borrowed(self.rows.as_slice()), |rows| Cow::Owned(gather(&self.rows, rows)));
-        match ColumnBuilder(&mut self.block).build(column, &rows) {
+        match self.builder.build(column, &rows) {
             Ok(array) => Ok(array),
             Err(ColumnError::Other(error)) => Err(error),
             Err(ColumnError::Storage(error)) => {
@@ -72,9 +73,9 @@ impl RowBlock for BlockRows<'_> {
     }
 }
 
-impl<'a> BlockRows<'a> {
-    pub(super) fn new(block: Box<LazySpanBlock<'a>>, rows: Vec<u32>) -> Self {
-        Self { block, rows, storage_error: None }
+impl<'b, 'a> BlockRows<'b, 'a> {
+    pub(super) fn new(block: Box<LazySpanBlock<'a>>, rows: Vec<u32>, context_texts: &'b mut ContextTexts) -> Self {
+        Self { builder: ColumnBuilder { block, context_texts }, rows, storage_error: None }
     }
 
     /// Returns the error that storage reported while a column was built.
@@ -84,7 +85,10 @@ impl<'a> BlockRows<'a> {
 }
 
 /// Builds the columns of a block. Each method takes the wanted rows of the block, in ascending order.
-struct ColumnBuilder<'b, 'a>(&'b mut LazySpanBlock<'a>);
+struct ColumnBuilder<'b, 'a> {
+    block: Box<LazySpanBlock<'a>>,
+    context_texts: &'b mut ContextTexts,
+}
 
 impl ColumnBuilder<'_, '_> {
     fn build(&mut self, column: &ScanColumn, rows: &[u32]) -> Result<ArrayRef, ColumnError> {
@@ -103,32 +107,28 @@ impl ColumnBuilder<'_, '_> {
         };
         Ok(match table_column {
             TableColumn::Time | TableColumn::TimeNs => {
-                time_array(*table_column, integers(self.0.start_times()?))
+                time_array(*table_column, integers(self.block.start_times()?))
             }
-            TableColumn::DurationNs => integer_array(integers(self.0.durations()?)),
+            TableColumn::DurationNs => integer_array(self.block.durations(rows)?.into_iter().map(to_integer).collect()),
             TableColumn::Weight => integer_array(integers(self.weights()?)),
             TableColumn::TraceId => self.trace_ids(rows)?,
             TableColumn::SpanId => {
-                let ids = self.0.span_ids()?;
+                let ids = self.block.span_ids();
                 id_array(rows.iter().map(|row| Some(ids[*row as usize])))
             }
             TableColumn::ParentSpanId => {
-                let ids = self.0.parent_ids()?;
+                let ids = self.block.parent_ids();
                 id_array(rows.iter().map(|row| valid_parent(ids[*row as usize])))
             }
             TableColumn::ServiceName | TableColumn::Resource | TableColumn::Scope => {
-                let (contexts, codes) = self.0.contexts()?;
-                let contexts = contexts.as_slice();
-                dictionary_array(gather(&codes, rows), contexts.len(), |code| {
-                    context_text(column, &contexts[code].resource, &contexts[code].scope)
-                })?
+                self.context_texts.array(column, self.block.contexts(), self.block.context_indexes(rows))?
             }
             TableColumn::Attributes => {
-                let spans = self.0.spans(rows)?;
+                let spans = self.block.spans(rows)?;
                 text_array(spans.iter().map(|span| span_text(column, &span.span)))
             }
             TableColumn::Events | TableColumn::Links => {
-                let block = &*self.0.decoded()?;
+                let block = &*self.block.decoded()?;
                 let remainders = rows.iter().map(|row| block.remainder(*row as usize));
                 let remainders = remainders.collect::<Result<Vec<&[u8]>, storage::Error>>()?;
                 text_array(remainders.into_iter().map(|remainder| span_text(column, remainder)))
@@ -140,7 +140,7 @@ impl ColumnBuilder<'_, '_> {
     fn trace_ids(&self, rows: &[u32]) -> Result<ArrayRef, ColumnError> {
         let mut ids = Vec::new();
         let mut codes = Vec::with_capacity(rows.len());
-        for (id, trace_rows) in self.0.traces()? {
+        for (id, trace_rows) in self.block.traces() {
             let count =
                 rows[codes.len()..].iter().take_while(|row| (**row as usize) < trace_rows.end).count();
             if count > 0 {
@@ -153,12 +153,13 @@ impl ColumnBuilder<'_, '_> {
 
     /// Returns the product of the head and tail sampling weights of each row of the block.
     fn weights(&mut self) -> Result<Vec<u64>, storage::Error> {
-        let mut weights = vec![1u64; self.0.rows()];
-        let states = self.0.column(stored::STATE)?.unwrap_or_default();
+        let mut weights = vec![1u64; self.block.rows()];
+        let all_rows: Vec<u32> = (0..self.block.rows() as u32).collect();
+        let states = self.block.column(stored::STATE, &all_rows)?.unwrap_or_default();
         let sampling: Vec<HeadSampling> =
             states.values.iter().map(|state| HeadSampling::from_trace_state(state)).collect();
         if !sampling.iter().all(|sampling| sampling.keeps_all()) {
-            for (id, rows) in self.0.traces()? {
+            for (id, rows) in self.block.traces() {
                 // Code 0 means that the span has no trace state.
                 for row in rows.filter(|row| states.codes[*row] > 0) {
                     weights[row] = sampling[states.codes[row] as usize - 1].weight(&id);
@@ -166,13 +167,13 @@ impl ColumnBuilder<'_, '_> {
             }
         }
 
-        let verbatim_rows = self.0.verbatim_rows()?;
-        for (row, span) in verbatim_rows.iter().zip(self.0.spans(&verbatim_rows)?) {
+        let verbatim_rows = self.block.verbatim_rows()?;
+        for (row, span) in verbatim_rows.iter().zip(self.block.spans(&verbatim_rows)?) {
             weights[*row as usize] = head_weight(&span);
         }
 
-        if self.0.has_weights() {
-            let block = &*self.0.decoded()?;
+        if self.block.has_weights() {
+            let block = &*self.block.decoded()?;
             for ((_, rows), tail_weight) in block.traces().iter().zip(block.weights().unwrap_or_default()) {
                 for weight in &mut weights[rows.clone()] {
                     *weight = weight.saturating_mul(u64::from(*tail_weight));
@@ -208,10 +209,10 @@ impl ColumnBuilder<'_, '_> {
         };
 
         undecided_rows
-            .extend(self.0.verbatim_rows()?.into_iter().filter(|row| rows.binary_search(row).is_ok()));
+            .extend(self.block.verbatim_rows()?.into_iter().filter(|row| rows.binary_search(row).is_ok()));
         undecided_rows.sort_unstable();
         undecided_rows.dedup();
-        for (row, span) in undecided_rows.iter().zip(self.0.spans(&undecided_rows)?) {
+        for (row, span) in undecided_rows.iter().zip(self.block.spans(&undecided_rows)?) {
             dictionary.codes[rows.partition_point(|earlier| earlier < row)] = dictionary.values.len() as u32;
             dictionary.values.push(span_text(column, &span.span).map(Cow::into_owned));
         }
@@ -226,7 +227,7 @@ impl ColumnBuilder<'_, '_> {
         rows: &[u32],
         value: impl Fn(String) -> Option<String>,
     ) -> Result<TextDictionary, storage::Error> {
-        let (codes, strings) = match self.0.column_in_rows(name, rows)? {
+        let (codes, strings) = match self.block.column(name, rows)? {
             Some(strings) => (strings.codes, strings.values),
             None => (vec![0; rows.len()], Vec::new()),
         };
@@ -244,7 +245,7 @@ impl ColumnBuilder<'_, '_> {
         let mut merged = TextDictionary { codes: Vec::new(), values: vec![None] };
         for kind in [stored::TEXT, stored::INT, stored::FLOAT, stored::BOOL, stored::OTHER] {
             let name = format!("{}{key}", char::from(kind));
-            let Some(typed) = self.0.column_in_rows(&name, rows)? else { continue };
+            let Some(typed) = self.block.column(&name, rows)? else { continue };
             let offset = merged.values.len() as u32 - 1;
             merged.values.extend(typed.values.into_iter().map(|text| attribute_text(kind, text)));
             if merged.codes.is_empty() {

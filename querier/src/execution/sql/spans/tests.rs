@@ -148,6 +148,7 @@ fn scans() -> Vec<(TableScan, Option<i64>)> {
         start_ns: i64::MIN,
         end_ns: i64::MAX,
         conditions: Vec::new(),
+        line_substrings: Vec::new(),
     };
     let filtered = |column: ScanColumn, value: &str| TableScan {
         conditions: vec![ScanCondition {

@@ -5,7 +5,7 @@ use tricord_model::logs::PATTERN_LABEL;
 use tricord_model::{Labels, LogRow};
 
 use super::select::SelectedBlock;
-use crate::columns::metadata::{MetadataBuffer, MetadataReader, NameSet};
+use crate::columns::metadata::{MetadataBuffer, MetadataPairs, MetadataReader, NameSet};
 use crate::log_block::{
     BlockMatcher, BlockProjection, LineLengths, LineReader, MatchResult, PatternCache, ProjectionCache,
     RowTimes, StreamSummary, line_as_str, line_pattern,
@@ -256,8 +256,11 @@ impl<'a> BlockScanner<'a> {
             line = "";
         }
 
-        self.metadata.load(row, &self.read_names, &mut self.values)?;
-        let mut metadata = self.metadata.pairs(&self.values)?;
+        let mut metadata = MetadataPairs::new();
+        if !self.read_names.is_empty() {
+            self.metadata.load(row, &self.read_names, &mut self.values)?;
+            metadata = self.metadata.pairs(&self.values)?;
+        }
         metadata.extend(pattern.as_deref().map(|pattern| (PATTERN_LABEL, pattern)));
         let has_value = number_match.is_some();
         visitor.visit_row(

@@ -102,7 +102,7 @@ impl DistinctSpanScan<'_> {
             }
 
             let range = self.time_range();
-            reader.visit_span_blocks(source, range, predicate, false, &mut |block| {
+            reader.visit_span_blocks(source, range, predicate, true, &mut |block| {
                 self.visit_block(block, &mut duplicates)?;
                 Ok(!self.is_finished)
             })?;
@@ -134,20 +134,12 @@ impl DistinctSpanScan<'_> {
         }
 
         let mut block = LazySpanBlock::read(stored)?;
-        let trace_ids = self.predicate.trace_ids();
-        let mut rows: Vec<u32> = Vec::with_capacity(block.rows());
+        let mut rows = block.candidate_rows(self.predicate);
         let mut shared_rows: Vec<u32> = Vec::new();
-        if trace_ids.is_none() && !duplicates.is_enabled() {
-            rows.extend(0..block.rows() as u32);
-        } else {
-            for (id, trace_rows) in block.traces()? {
-                if trace_ids.is_none_or(|ids| ids.contains(&id)) {
-                    let trace_rows = trace_rows.start as u32..trace_rows.end as u32;
-                    if duplicates.may_have_duplicates(&id) {
-                        shared_rows.extend(trace_rows.clone());
-                    }
-                    rows.extend(trace_rows);
-                }
+        if duplicates.is_enabled() {
+            for (_, trace_rows) in block.traces().filter(|(id, _)| duplicates.may_have_duplicates(id)) {
+                let start = rows.partition_point(|row| (*row as usize) < trace_rows.start);
+                shared_rows.extend(rows[start..].iter().take_while(|row| (**row as usize) < trace_rows.end));
             }
         }
 
@@ -158,8 +150,7 @@ impl DistinctSpanScan<'_> {
             rows.retain(|row| copies.binary_search(row).is_err());
         }
 
-        let (min_ns, max_ns) = block.start_range();
-        if !rows.is_empty() && (min_ns < start_ns || max_ns > end_ns) {
+        if !rows.is_empty() && (bounds.min_ns < start_ns || bounds.max_ns > end_ns) {
             let times = block.start_times()?;
             rows.retain(|row| (start_ns..=end_ns).contains(&times[*row as usize]));
         }

@@ -75,10 +75,10 @@ fn is_counted_exactly(block: &mut LazySpanBlock<'_>) -> Result<bool, Error> {
     };
     let verbatim_rows = block.verbatim_rows()?;
     let verbatim_spans = block.spans(&verbatim_rows)?;
-    let states = block.column(column::STATE)?.unwrap_or_default().values;
-    let (contexts, _) = block.contexts()?;
+    let rows: Vec<u32> = (0..block.rows() as u32).collect();
+    let states = block.column(column::STATE, &rows)?.unwrap_or_default().values;
     Ok(!block.has_weights()
         && states.iter().all(|state| keeps_all(state.as_str()))
         && verbatim_spans.iter().all(|span| keeps_all(protobuf::text(&span.span, TRACE_STATE_FIELD)))
-        && contexts.iter().all(|context| has_plain_service(&context.resource[..])))
+        && block.contexts().iter().all(|context| has_plain_service(&context.resource[..])))
 }

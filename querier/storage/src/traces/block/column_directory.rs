@@ -6,9 +6,11 @@ use tricord_model::codec::Reader;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::partial_block::PartialBlock;
+use super::BlockIndex;
+use super::column_cache::MAX_CACHED_COLUMNS;
 use super::layout::malformed_block;
 use crate::Error;
-use crate::columns::metadata::{MetadataLayout, MetadataReader};
+use crate::columns::metadata::{DictionaryColumn, MetadataLayout, MetadataReader};
 
 /// The names and shapes of a block's columns. All queries on the block share it.
 pub(super) struct ColumnDirectory {
@@ -50,11 +52,35 @@ pub(super) struct LazyColumnReader<'a> {
     pub(super) directory: Arc<ColumnDirectory>,
     block: PartialBlock<'a>,
     reader: Option<MetadataReader<'a>>,
+    /// The number of columns that were loaded into the index's cache. It is limited, because a query that reads
+    /// all columns would only evict its own entries.
+    cache_loads: usize,
 }
 
 impl<'a> LazyColumnReader<'a> {
     pub(super) fn new(block: PartialBlock<'a>, directory: Arc<ColumnDirectory>) -> Self {
-        Self { directory, block, reader: None }
+        Self { directory, block, reader: None, cache_loads: 0 }
+    }
+
+    /// Returns the values of a column in the ascending `rows`, from the cache of `index` if possible.
+    pub(super) fn column(
+        &mut self,
+        index: &BlockIndex,
+        name_index: usize,
+        rows: &[u32],
+    ) -> Result<DictionaryColumn, Error> {
+        if let Some(cache) = &index.column_cache {
+            // A scan of all rows often covers more blocks than the read cache holds, so it does not fill the cache.
+            let is_selective = rows.len() < index.span_count();
+            if is_selective && self.cache_loads < MAX_CACHED_COLUMNS && !cache.contains(name_index) {
+                self.cache_loads += 1;
+                cache.load(self.open()?, name_index, index.span_count())?;
+            }
+            if let Some(column) = cache.select(name_index, rows) {
+                return Ok(column);
+            }
+        }
+        self.open()?.column_at(name_index, rows.iter().map(|row| *row as usize))
     }
 
     pub(super) fn open(&mut self) -> Result<&mut MetadataReader<'a>, Error> {

@@ -225,7 +225,11 @@ impl BlockIndex {
         &self.span_and_parent_ids(block)[self.layout.trace_rows(trace)]
     }
 
-    fn span_and_parent_ids<'a>(&'a self, block: &'a [u8]) -> &'a [[u8; 8]] {
+    pub(super) fn header_frame<'a>(&'a self, block: &'a [u8]) -> &'a [u8] {
+        self.headers.get(block)
+    }
+
+    pub(super) fn span_and_parent_ids<'a>(&'a self, block: &'a [u8]) -> &'a [[u8; 8]] {
         self.ids.get(block)[self.traces.len() * 16..].as_chunks().0
     }
 

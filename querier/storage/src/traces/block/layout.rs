@@ -54,6 +54,12 @@ pub(crate) fn decode_contexts(block: &[u8]) -> Result<Vec<Arc<SpanContext>>, Err
     SpanContext::intern_all(&frame::read(&mut input)?)
 }
 
+/// Returns the number of spans in a block.
+pub(crate) fn span_count(block: &[u8]) -> Result<usize, Error> {
+    let (_, mut input) = read_preamble(block)?;
+    Ok(HeaderLayout::read(&frame::read(&mut input)?)?.rows)
+}
+
 /// The fields of the header frame, and the locations of its integer columns.
 pub(super) struct HeaderLayout {
     /// The end row of each trace.

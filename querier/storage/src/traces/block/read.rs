@@ -10,7 +10,6 @@ use tricord_model::{SpanRecord, TraceId};
 
 use super::super::partial_block::PartialBlock;
 use super::super::spans::{StartTimeBounds, StoredBlock, bounds};
-use super::column_cache::MAX_CACHED_COLUMNS;
 use super::column_directory::LazyColumnReader;
 use super::context::{ServiceTag, SpanContext};
 use super::layout::malformed_block;
@@ -40,9 +39,6 @@ pub struct SpanBlock<'a> {
     /// The column that was read last, if it has few values. Queries often use a column twice,
     /// and locating its values costs more than copying them.
     last_column: Option<(usize, DictionaryColumn)>,
-    /// The number of columns that were loaded into the index's cache. It is limited, because a query that reads
-    /// all columns would only evict its own entries.
-    cache_loads: usize,
 }
 
 /// The span fields that are not in columns. Decompressed on first use, because most queries do not need them.
@@ -221,7 +217,6 @@ impl<'a> SpanBlock<'a> {
             },
             columns: LazyColumnReader::new(block, index.column_directory(block)?),
             last_column: None,
-            cache_loads: 0,
         })
     }
 
@@ -342,20 +337,7 @@ impl<'a> SpanBlock<'a> {
             return Ok(Some(column.clone()));
         }
 
-        if let Some(cache) = &self.index.column_cache {
-            // A scan of all rows often covers more blocks than the read cache holds, so it does not fill the cache.
-            let is_selective = self.headers.len() < self.index.span_count();
-            if is_selective && self.cache_loads < MAX_CACHED_COLUMNS && !cache.contains(name_index) {
-                self.cache_loads += 1;
-                cache.load(self.columns.open()?, name_index, self.index.span_count())?;
-            }
-            if let Some(column) = cache.select(name_index, &self.stored_rows) {
-                return Ok(Some(column));
-            }
-        }
-
-        let column =
-            self.columns.open()?.column_at(name_index, self.stored_rows.iter().map(|row| *row as usize))?;
+        let column = self.columns.column(&self.index, name_index, &self.stored_rows)?;
         if column.values.len() <= MAX_REUSED_VALUES {
             self.last_column = Some((name_index, column.clone()));
         }
