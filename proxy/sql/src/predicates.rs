@@ -6,7 +6,7 @@ use datafusion::logical_expr::expr::{Between, InList, Like};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 use datafusion::scalar::ScalarValue;
-use tricord_fragment::sql::{ScanColumn, ScanCondition, StoredTable, ValueTest};
+use tricord_fragment::sql::{ScanColumn, ScanCondition, StoredTable, TableColumn, ValueTest};
 use tricord_sql::functions::JSON_AS_TEXT;
 use tricord_sql::schema::{TEXT, column_type, has_members, table_columns};
 
@@ -64,6 +64,19 @@ pub(crate) fn scan_conditions(table: StoredTable, filters: &[Expr]) -> Vec<ScanC
         (column_type(&column) == TEXT).then_some(ScanCondition { column, test })
     };
     text_conditions(filters).into_iter().filter_map(resolve).collect()
+}
+
+/// Returns the strings that the column `line` must contain, if case is ignored, to pass the filters' `ILIKE`.
+pub(crate) fn line_substrings(filters: &[Expr]) -> Vec<String> {
+    let substrings = |filter: &Expr| match filter {
+        Expr::Like(Like { negated: false, case_insensitive: true, escape_char: None, expr, pattern })
+            if expr.try_as_col()?.name == TableColumn::Line.name() =>
+        {
+            text_literal(pattern).map(like_substrings)
+        }
+        _ => None,
+    };
+    filters.iter().flat_map(split_conjunction).filter_map(substrings).flatten().collect()
 }
 
 /// Returns conditions that every row which passes the filters satisfies.

@@ -13,7 +13,7 @@ use tricord_sql::schema::{scan_schema, table_columns};
 
 use crate::cluster_condition::cluster_condition;
 use crate::physical::TableScanExec;
-use crate::predicates::{exact_time_range, scan_conditions, time_range};
+use crate::predicates::{exact_time_range, line_substrings, scan_conditions, time_range};
 use crate::scope::QueryScope;
 
 const TIME_COLUMNS: &[&str] = &["time", "time_ns"];
@@ -55,6 +55,7 @@ impl StoredTableProvider {
             columns: projection.map_or_else(|| self.columns.clone(), project),
             start_ns,
             end_ns,
+            line_substrings: line_substrings(filters),
             conditions,
         };
         Arc::new(TableScanExec::new(scan, session.config().target_partitions(), Arc::clone(&self.scope)))

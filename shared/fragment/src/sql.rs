@@ -72,6 +72,9 @@ pub struct TableScan {
     /// Conditions that every row of the result satisfies. The scan uses them to skip data and may return
     /// rows that violate them, because the query's filter is applied afterwards.
     pub conditions: Vec<ScanCondition>,
+    /// Like `conditions`: strings that every log line of the result contains if case is ignored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub line_substrings: Vec<String>,
 }
 
 /// A column that a scan returns.

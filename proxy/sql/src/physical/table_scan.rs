@@ -112,7 +112,7 @@ pub(crate) fn estimated_statistics(schema: &SchemaRef, rows: usize) -> Arc<Stati
 
 impl DisplayAs for TableScanExec {
     fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let TableScan { table, columns, start_ns, end_ns, conditions } = &self.scan;
+        let TableScan { table, columns, start_ns, end_ns, conditions, line_substrings } = &self.scan;
         let columns: Vec<String> = columns.iter().map(ToString::to_string).collect();
         write!(f, "TableScanExec: {}, columns=[{}]", table.name(), columns.join(", "))?;
         for (name, time_ns, unbounded) in [("from", *start_ns, i64::MIN), ("until", *end_ns, i64::MAX)] {
@@ -121,6 +121,7 @@ impl DisplayAs for TableScanExec {
             }
         }
         let mut conditions: Vec<String> = conditions.iter().map(ToString::to_string).collect();
+        conditions.extend(line_substrings.iter().map(|text| format!("line contains {text:?} in any case")));
         conditions.extend(self.join_keys.lock().iter().map(|(column, keys)| match keys.get() {
             Some(keys) => format!("{column} in {} join keys", keys.len()),
             None => format!("{column} in join keys"),

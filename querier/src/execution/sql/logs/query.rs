@@ -14,6 +14,8 @@ use super::LogField;
 
 /// Bloom filters are not probed for longer lists of values, because that costs as much as reading a block.
 const MAX_PROBED_VALUES: usize = 16_384;
+/// The number of words from `ILIKE` patterns that storage searches for.
+const MAX_SEARCHED_WORDS: usize = 4;
 
 /// Returns the query for a scan, without a time range.
 pub(super) fn build(scan: &TableScan) -> LogsQuery {
@@ -38,6 +40,20 @@ pub(super) fn build(scan: &TableScan) -> LogsQuery {
                 query.required_strings.extend(required_strings(field, test));
             }
             LogField::AllLabels | LogField::AllMetadata => {}
+        }
+    }
+
+    // Only ASCII words are used, because they need no escaping and all engines agree on their case.
+    let words = scan.line_substrings.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric()));
+    for word in words.filter(|word| !word.is_empty()).take(MAX_SEARCHED_WORDS) {
+        let any = vec![LineNeedle::Text(format!("(?i){word}"))];
+        line_filters.push(Stage::Line(LineFilter { op: LineOp::Matches, any }));
+
+        let probe = FilterProbe::new(word, true);
+        if !probe.matches_every_filter() {
+            query
+                .required_strings
+                .push(RequiredStrings { any_of: vec![probe], is_in_labels: Arc::new(|_| false) });
         }
     }
 

@@ -13,9 +13,7 @@ use tricord_storage::traces::{LazySpanBlock, column as stored};
 use tricord_traceql::value::{Kind, Status};
 use tricord_wire::Error;
 
-use super::super::columns::{
-    gather, integer_array, text_array, time_array, unknown_column,
-};
+use super::super::columns::{gather, integer_array, text_array, time_array, unknown_column};
 use super::contexts::ContextTexts;
 use super::records::{head_weight, id_array, span_text, to_integer, valid_parent};
 
@@ -74,7 +72,11 @@ impl RowBlock for BlockRows<'_, '_> {
 }
 
 impl<'b, 'a> BlockRows<'b, 'a> {
-    pub(super) fn new(block: Box<LazySpanBlock<'a>>, rows: Vec<u32>, context_texts: &'b mut ContextTexts) -> Self {
+    pub(super) fn new(
+        block: Box<LazySpanBlock<'a>>,
+        rows: Vec<u32>,
+        context_texts: &'b mut ContextTexts,
+    ) -> Self {
         Self { builder: ColumnBuilder { block, context_texts }, rows, storage_error: None }
     }
 
@@ -109,7 +111,9 @@ impl ColumnBuilder<'_, '_> {
             TableColumn::Time | TableColumn::TimeNs => {
                 time_array(*table_column, integers(self.block.start_times()?))
             }
-            TableColumn::DurationNs => integer_array(self.block.durations(rows)?.into_iter().map(to_integer).collect()),
+            TableColumn::DurationNs => {
+                integer_array(self.block.durations(rows)?.into_iter().map(to_integer).collect())
+            }
             TableColumn::Weight => integer_array(integers(self.weights()?)),
             TableColumn::TraceId => self.trace_ids(rows)?,
             TableColumn::SpanId => {

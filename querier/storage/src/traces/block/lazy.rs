@@ -60,7 +60,11 @@ impl<'a> LazySpanBlock<'a> {
         let Some(service) = service else { return rows };
         let contexts = self.context_indexes(&rows);
         let is_candidate = |context: u32| self.index.context_services[context as usize].may_be(service);
-        rows.into_iter().zip(contexts).filter(|(_, context)| is_candidate(*context)).map(|(row, _)| row).collect()
+        rows.into_iter()
+            .zip(contexts)
+            .filter(|(_, context)| is_candidate(*context))
+            .map(|(row, _)| row)
+            .collect()
     }
 
     /// Returns whether the block has [`SpanBlock::weights`].
@@ -143,7 +147,11 @@ impl<'a> LazySpanBlock<'a> {
         }
 
         let values = planes.to_vec(headers);
-        if rows.len() == values.len() { values } else { rows.iter().map(|row| values[*row as usize]).collect() }
+        if rows.len() == values.len() {
+            values
+        } else {
+            rows.iter().map(|row| values[*row as usize]).collect()
+        }
     }
 
     /// Like [`SpanBlock::column`], with one code for each of `rows`.
