@@ -80,7 +80,6 @@ const TYPED_REWRITES: &[TypedRewrite] = &[
 struct RewriteContext<'a> {
     /// The columns that the expression can refer to.
     schema: &'a DFSchema,
-    config: &'a ConfigOptions,
 }
 
 /// Rewrites the syntax tree of a query.
@@ -129,7 +128,7 @@ pub(crate) fn rewrite_argument(argument: Expr, config: &ConfigOptions) -> Result
     let schema = DFSchema::empty();
     let settings = SimplifyContext::builder().with_config_options(Arc::new(config.clone())).build();
     let coerced = ExprSimplifier::new(settings).coerce(numbers::rewrite_constant(argument)?, &schema)?;
-    coerced.transform_up(|part| rewrite_typed(part, &RewriteContext { schema: &schema, config })).data()
+    coerced.transform_up(|part| rewrite_typed(part, &RewriteContext { schema: &schema })).data()
 }
 
 /// Returns a call of one of Tricord's functions.
@@ -161,10 +160,10 @@ pub(crate) fn call_syntax(name: &str, arguments: Vec<ast::Expr>) -> ast::Expr {
 struct TypedRewriteRule;
 
 impl AnalyzerRule for TypedRewriteRule {
-    fn analyze(&self, plan: LogicalPlan, config: &ConfigOptions) -> Result<LogicalPlan> {
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
         let rewrite_node = |node: LogicalPlan| {
             let schema = merge_schema(&node.inputs());
-            let context = RewriteContext { schema: &schema, config };
+            let context = RewriteContext { schema: &schema };
             let names = NamePreserver::new(&node);
             let node = node.map_expressions(|expr| {
                 let name = names.save(&expr);

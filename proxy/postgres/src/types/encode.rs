@@ -17,7 +17,7 @@ use tricord_proxy_sql::datafusion::arrow::temporal_conversions::{
 };
 use tricord_proxy_sql::datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 use tricord_sql::postgres::number::{float_text, real_text};
-use tricord_sql::postgres::time::{format_interval, format_time, format_timestamp};
+use tricord_sql::postgres::time::{format_interval, format_time, format_timestamp, justify_hours};
 
 use super::{BaseType, EPOCH_OFFSET_DAYS, EPOCH_OFFSET_US, PgType, numeric};
 use crate::error::{Error, Result, sqlstate};
@@ -190,6 +190,12 @@ fn cast(array: &ArrayRef, data_type: &DataType) -> Result<ArrayRef, ArrowError> 
 
 /// Converts text and numeric values to `Utf8View`, and all others to the Arrow type of `base`.
 fn convert(array: &ArrayRef, base: BaseType) -> Result<ArrayRef, ArrowError> {
+    if matches!(array.data_type(), DataType::Duration(_)) {
+        let hours = cast(array, &base.to_arrow(TimeUnit::Microsecond))?;
+        if let Some(hours) = hours.as_primitive_opt::<IntervalMonthDayNanoType>() {
+            return Ok(Arc::new(hours.try_unary::<_, IntervalMonthDayNanoType, _>(justify_hours)?));
+        }
+    }
     if !matches!(base, BaseType::Text | BaseType::Numeric) {
         return cast(array, &base.to_arrow(TimeUnit::Microsecond));
     }

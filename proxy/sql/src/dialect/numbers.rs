@@ -168,6 +168,8 @@ impl Rewriter {
             Some(kind) => kind,
             None => NumberKind::from_expr(&expr.data, &operands, schema)?,
         };
+        // This is the only pass over all expressions before type coercion, so times share it.
+        let expr = expr.transform_data(|expr| super::time::cast_operands(expr, schema))?;
         Ok((expr.transform_data(|expr| operations::rewrite(expr, kind, &operands, schema))?, kind))
     }
 

@@ -1,12 +1,13 @@
 //! Plans the operators and casts of dates, times and intervals.
 
 mod interval_order;
+mod operands;
 mod syntax;
 
 use datafusion::arrow::datatypes::{DataType, Field, TimeUnit};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::{Cast, Placeholder};
-use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawScalarExpr};
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, cast, lit};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use tricord_sql::postgres::SqlType::{
@@ -16,11 +17,15 @@ use tricord_sql::postgres::time::parse_interval;
 
 use super::{RewriteContext, call};
 pub(super) use interval_order::{IntervalOrderRule, compare_by_length};
+pub(super) use operands::cast_operands;
 pub(super) use syntax::rewrite_syntax;
 
 const DURATION: DataType = DataType::Duration(TimeUnit::Nanosecond);
+/// Wraps the operand of a minus sign. DataFusion cannot negate a duration, so this function converts it to an
+/// interval. The planner removes the call for other types.
+const NEGATED_OPERAND: &str = "negated_operand";
 
-/// Plans arithmetic on times, `extract` and `AT TIME ZONE`.
+/// Plans arithmetic on times, and `extract`.
 #[derive(Debug)]
 pub(super) struct TimePlanner;
 
@@ -40,8 +45,7 @@ impl ExprPlanner for TimePlanner {
         }
 
         // DataFusion's sum and difference of durations is a duration again.
-        let is_duration = |operand: &Expr| matches!(operand.get_type(schema), Ok(DataType::Duration(_)));
-        if is_duration(&raw.left) && is_duration(&raw.right) {
+        if is_duration(&raw.left, schema) && is_duration(&raw.right, schema) {
             return Ok(PlannerResult::Original(raw));
         }
 
@@ -93,13 +97,22 @@ impl ExprPlanner for TimePlanner {
         call("extract", arguments).map(PlannerResult::Planned)
     }
 
-    fn plan_at_time_zone(&self, arguments: Vec<Expr>) -> Result<PlannerResult<Vec<Expr>>> {
-        call("timezone", arguments).map(PlannerResult::Planned)
+    fn plan_scalar(&self, mut raw: RawScalarExpr, schema: &DFSchema) -> Result<PlannerResult<RawScalarExpr>> {
+        Ok(match raw.args.as_slice() {
+            [operand] if raw.func.name() == NEGATED_OPERAND && !is_duration(operand, schema) => {
+                PlannerResult::Planned(raw.args.swap_remove(0))
+            }
+            _ => PlannerResult::Original(raw),
+        })
     }
 }
 
 fn sql_type(expr: &Expr, schema: &DFSchema) -> Option<SqlType> {
     SqlType::from_arrow(&expr.get_type(schema).ok()?)
+}
+
+fn is_duration(expr: &Expr, schema: &DFSchema) -> bool {
+    matches!(expr.get_type(schema), Ok(DataType::Duration(_)))
 }
 
 fn add(time: Expr, addend: Expr, time_type: Option<SqlType>) -> Result<Expr> {

@@ -28,9 +28,9 @@ use crate::overloads;
 use calendar::{
     DAY, SECOND, add_interval, date_start, time_of_day, to_date, to_instant, to_local, to_timestamp,
 };
-use fields::{Moment, bin, extract, truncate};
+use fields::{Moment, bin, extract, truncate, unsupported_unit};
 use input::{parse_date, parse_time, parse_timestamp};
-use interval::{add_intervals, justify_days, multiply, multiply_exactly, saturate};
+use interval::{Unit, add_intervals, justify_days, multiply, multiply_exactly, saturate};
 
 pub use fields::truncate_interval;
 pub use input::parse_value;
@@ -82,6 +82,7 @@ pub(super) const OPERATORS: &[Overload] = overloads! {
     "add_time"(date: Date, days: Int8) -> Date = to_date(date_start(date) + date_start(days))?;
     "add_time"(date: Date, span: Interval) -> Timestamp
         = add_interval(to_timestamp(date_start(date))?, span, &UTC)?;
+    "add_time"(date: Date, time: Time) -> Timestamp = to_timestamp(date_start(date) + i128::from(time))?;
     "add_time"(time: Time, span: Interval) -> Time = time_of_day(time + span.nanoseconds % DAY);
     "add_time"(left: Interval, right: Interval) -> Interval = add_intervals(left, right)?;
 
@@ -96,6 +97,7 @@ pub(super) const OPERATORS: &[Overload] = overloads! {
     "subtract_time"(left: Time, right: Time) -> Interval = Interval::new(0, 0, left - right);
     "subtract_time"(left: Interval, right: Interval) -> Interval = add_intervals(left, negate(right)?)?;
 
+    "negated_operand"(span: Interval) -> Interval = span;
     "multiply_interval"(span: Interval, factor: Float8) -> Interval = multiply(span, factor)?;
     "multiply_interval"(span: Interval, factor: Int8) -> Interval = multiply_exactly(span, factor)?;
     "divide_interval"(span: Interval, divisor: Float8) -> Interval = divide(span, divisor)?;
@@ -115,8 +117,14 @@ macro_rules! field_functions {
                 = extract(field, &Moment::from_instant(time, &context.zone)?)?, batch = batch::extract;
             $name(field: Text, time: Timestamp) -> Float8
                 = extract(field, &Moment::from_local(time.into())?)?, batch = batch::extract;
-            $name(field: Text, date: Date) -> Float8 = extract(field, &Moment::from_local(date_start(date))?)?;
-            $name(field: Text, time: Time) -> Float8 = extract(field, &Moment::from_time(time))?;
+            $name(field: Text, date: Date) -> Float8 = match Unit::parse(field) {
+                Ok(Unit::Nanos(_)) if $name == "extract" => Err(unsupported_unit(field)),
+                _ => extract(field, &Moment::from_local(date_start(date))?),
+            }?;
+            $name(field: Text, time: Time) -> Float8 = match Unit::parse(field) {
+                Ok(Unit::Months(_) | Unit::Days(_)) => Err(unsupported_unit(field)),
+                _ => extract(field, &Moment::from_time(time)),
+            }?;
             $name(field: Text, span: Interval) -> Float8 = extract(field, &Moment::from_interval(span))?;
         }
     };

@@ -138,7 +138,7 @@ impl SqlType {
             (Self::Float4, Self::Float8) => SAME_TYPE_COST,
             (Self::Int2 | Self::Int4 | Self::Int8, Self::Float8) => 2,
             (Self::Date | Self::Timestamp, Self::TimestampTz) => 2,
-            (Self::Date, Self::Timestamp) | (Self::Time, Self::Interval) => 3,
+            (Self::Date, Self::Timestamp) => 3,
             // Only literals have the type `Utf8`. In PostgreSQL, their context determines their type.
             (Self::Text, _) if *from == DataType::Utf8 => 4,
             // Parameters without a declared type are text.

@@ -23,8 +23,17 @@ pub(in crate::dialect) fn rewrite_syntax(expr: &mut Expr) -> Result<(), SqlError
             Expr::Interval(literal) => {
                 interval_value(literal)?.map(negate).transpose()?.map(interval_literal)
             }
+            Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Function(_) => {
+                Some(negate_any_type(operand))
+            }
+            Expr::Nested(inner) if !matches!(**inner, Expr::Value(_) | Expr::UnaryOp { .. }) => {
+                Some(negate_any_type(operand))
+            }
             _ => None,
         },
+        Expr::AtTimeZone { timestamp, time_zone } => {
+            Some(call_syntax("timezone", vec![(**time_zone).clone(), (**timestamp).clone()]))
+        }
         Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr: value, data_type, .. } => {
             split_precision(data_type).map(|(to, digits)| round(cast((**value).clone(), to), number(digits)))
         }
@@ -37,6 +46,11 @@ pub(in crate::dialect) fn rewrite_syntax(expr: &mut Expr) -> Result<(), SqlError
         *expr = replacement;
     }
     Ok(())
+}
+
+fn negate_any_type(operand: &Expr) -> Expr {
+    let expr = Box::new(call_syntax(super::NEGATED_OPERAND, vec![operand.clone()]));
+    Expr::UnaryOp { op: UnaryOperator::Minus, expr }
 }
 
 /// Returns the value of an interval literal, or `None` to leave the literal to DataFusion.

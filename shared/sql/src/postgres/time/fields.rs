@@ -1,6 +1,6 @@
 //! `extract`, `date_trunc` and `date_bin`.
 
-use datafusion::common::{Result, exec_datafusion_err, exec_err};
+use datafusion::common::{DataFusionError, Result, exec_datafusion_err, exec_err};
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 
@@ -92,8 +92,12 @@ pub(super) fn clock_field(time: i64, unit: i64) -> f64 {
     }
 }
 
+pub(super) fn unsupported_unit(unit: &str) -> DataFusionError {
+    exec_datafusion_err!("the unit \"{unit}\" is not supported for this type")
+}
+
 pub(super) fn extract(field: &str, moment: &Moment<'_>) -> Result<f64> {
-    let unsupported = || exec_datafusion_err!("the unit \"{field}\" is not supported for this type");
+    let unsupported = || unsupported_unit(field);
     let date = || moment.date.ok_or_else(unsupported);
     let offset = || moment.zone.map(|_| moment.offset).ok_or_else(unsupported);
 
@@ -158,7 +162,7 @@ pub fn truncate_interval(unit: &str, span: Interval) -> Result<Interval> {
     Ok(match Unit::parse(unit)? {
         Unit::Months(months) => Interval::new(span.months - span.months % months as i32, 0, 0),
         Unit::Days(1) => Interval { nanoseconds: 0, ..span },
-        Unit::Days(_) => return exec_err!("the unit \"{unit}\" is not supported for type interval"),
+        Unit::Days(_) => return Err(unsupported_unit(unit)),
         Unit::Nanos(width) => Interval { nanoseconds: span.nanoseconds - span.nanoseconds % width, ..span },
     })
 }

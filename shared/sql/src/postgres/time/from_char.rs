@@ -38,7 +38,7 @@ fn read_fields(text: &str, tokens: &[Token]) -> Option<FieldValues> {
             Token::Field(field) if field.keyword == "FX" => {}
             Token::Field(field) => {
                 // A separator of the pattern may have consumed the sign of an offset.
-                let follows_minus = spare_spaces == 0 && text[..text.len() - rest.len()].ends_with('-');
+                let follows_minus = spare_spaces > 0 && text[..text.len() - rest.len()].ends_with('-');
                 let is_delimited = match tokens.get(index + 1) {
                     Some(Token::Field(next)) => number_width(next.keyword).is_none(),
                     Some(Token::Literal(next) | Token::Quoted(next)) => !next.is_ascii_digit(),

@@ -1,0 +1,76 @@
+//! Adds the casts of times and intervals that DataFusion's type coercion would omit or get wrong.
+
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
+use datafusion::logical_expr::{Expr, ExprSchemable, cast};
+use tricord_sql::postgres::SqlType::{Date, Interval, TimestampTz};
+
+use super::{literal_text, sql_type};
+
+/// Casts the operands of an expression. It must run before type coercion.
+pub(in crate::dialect) fn cast_operands(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    let mut is_changed = unify_types(alternatives(&mut expr), schema);
+    if let Expr::ScalarFunction(call) = &mut expr {
+        is_changed |= cast_literals(call, schema).unwrap_or(false);
+    }
+    Ok(Transformed::new_transformed(expr, is_changed))
+}
+
+/// Returns the operands that must have a common type.
+fn alternatives(expr: &mut Expr) -> Vec<&mut Expr> {
+    match expr {
+        Expr::Between(range) => vec![&mut *range.expr, &mut *range.low, &mut *range.high],
+        Expr::InList(test) => test.list.iter_mut().chain([&mut *test.expr]).collect(),
+        Expr::Case(case) => {
+            let results = case.when_then_expr.iter_mut().map(|(_, result)| &mut **result);
+            results.chain(case.else_expr.as_deref_mut()).collect()
+        }
+        Expr::ScalarFunction(call) => {
+            let has_common_type = matches!(call.name(), "coalesce" | "greatest" | "least");
+            call.args.iter_mut().filter(|_| has_common_type).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// DataFusion would convert a `timestamptz` and a date to `timestamp`, and reject text next to an interval.
+fn unify_types(operands: Vec<&mut Expr>, schema: &DFSchema) -> bool {
+    let types: Vec<_> = operands.iter().map(|operand| sql_type(operand, schema)).collect();
+    let Some(common) = [TimestampTz, Interval].into_iter().find(|common| types.contains(&Some(*common)))
+    else {
+        return false;
+    };
+
+    let mut is_changed = false;
+    for (operand, found) in operands.into_iter().zip(types) {
+        if found == Some(Date) || literal_text(operand).is_some() {
+            *operand = cast(std::mem::take(operand), common.arrow_type());
+            is_changed = true;
+        }
+    }
+    is_changed
+}
+
+/// DataFusion would convert a literal argument with Arrow's cast, which knows neither PostgreSQL's formats nor
+/// the session's time zone. Returns `None` if the call has no literals or is invalid.
+fn cast_literals(call: &mut ScalarFunction, schema: &DFSchema) -> Option<bool> {
+    call.args.iter().find_map(Expr::as_literal)?;
+    let fields = call.args.iter().map(|argument| Some(argument.to_field(schema).ok()?.1));
+    let fields = fields.collect::<Option<Vec<_>>>()?;
+    let targets = fields_with_udf(&fields, call.func.as_ref()).ok()?;
+
+    let mut is_changed = false;
+    for (argument, (source, target)) in call.args.iter_mut().zip(fields.iter().zip(&targets)) {
+        let [source, target] = [source.data_type(), target.data_type()];
+        if argument.as_literal().is_some()
+            && source != target
+            && (source.is_temporal() || target.is_temporal())
+        {
+            *argument = cast(std::mem::take(argument), target.clone());
+            is_changed = true;
+        }
+    }
+    Some(is_changed)
+}
