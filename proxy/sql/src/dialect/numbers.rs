@@ -18,7 +18,9 @@ use datafusion::config::ConfigOptions;
 use datafusion::logical_expr::expr::{Cast, Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::expr_rewriter::{NamePreserver, coerce_plan_expr_for_schema};
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, LogicalPlanBuilder, MaterializedCtePlan};
+use datafusion::logical_expr::{
+    Distinct, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, MaterializedCtePlan,
+};
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 
@@ -40,9 +42,15 @@ impl AnalyzerRule for NumberRule {
     }
 }
 
-/// Rewrites an expression that is not part of a plan.
+/// Rewrites an argument of a table function. DataFusion's table functions accept only `Int64` as an integer.
 pub(super) fn rewrite_constant(expr: Expr) -> Result<Expr> {
-    Ok(Rewriter::default().rewrite_expr(expr, &DFSchema::empty())?.0.data)
+    let schema = DFSchema::empty();
+    let expr = Rewriter::default().rewrite_expr(expr, &schema)?.0.data;
+    if expr.get_type(&schema)?.is_signed_integer() {
+        expr.cast_to(&DataType::Int64, &schema)
+    } else {
+        Ok(expr)
+    }
 }
 
 /// The columns of a rewritten plan.
@@ -101,16 +109,7 @@ impl Rewriter {
         let names = NamePreserver::new(&node);
 
         let mut rewrite = |expr: Expr| -> Result<(Transformed<Expr>, NumberKind)> {
-            // The planner has cast the numbers in VALUES to their column's type. Explicit casts have text instead.
-            let planned_kind = match &expr {
-                Expr::Cast(Cast { expr: value, field }) if is_values && field.data_type().is_floating() => {
-                    value
-                        .as_literal()
-                        .filter(|value| value.data_type().is_integer())
-                        .map(NumberKind::from_value)
-                }
-                _ => None,
-            };
+            let planned_kind = is_values.then(|| kind_before_planned_cast(&expr)).flatten();
             let name = (!is_values && expr.try_as_col().is_none()).then(|| names.save(&expr));
             let (expr, kind) = self.rewrite_expr(expr, &schema)?;
             let expr = match name.filter(|_| expr.transformed) {
@@ -241,6 +240,21 @@ impl Rewriter {
         });
         kinds.collect()
     }
+}
+
+/// Returns the kind of a number in VALUES, if the planner has cast it to the type of its column. The explicit
+/// casts of literals to floats and decimals have text as their operand.
+fn kind_before_planned_cast(expr: &Expr) -> Option<NumberKind> {
+    let Expr::Cast(Cast { expr: value, field }) = expr else { return None };
+    let target = field.data_type();
+    let is_planned = match value.as_ref() {
+        Expr::Literal(..) => target.is_floating() || target.is_decimal(),
+        Expr::Cast(inner) if inner.field.data_type().is_decimal() => target.is_decimal(),
+        Expr::Cast(inner) => inner.field.data_type().is_integer() && target.is_numeric(),
+        _ => false,
+    };
+    let kind = is_planned.then(|| NumberKind::from_expr(value, &[], &DFSchema::empty()))?.ok();
+    kind.filter(|kind| *kind != NumberKind::Other)
 }
 
 fn has_other_numbers(plan: &LogicalPlan, schema: &DFSchema) -> bool {

@@ -91,7 +91,9 @@ pub(super) const FUNCTIONS: &[Overload] = overloads! {
         width_bucket([x, low, high], count, Operation::numeric)?;
 
     "to_char"(x: Int8, pattern: Text) -> Text = format_number(pattern, |_| x.to_string())?;
-    "to_char"(x: Float8, pattern: Text) -> Text = format_number(pattern, |scale| format!("{x:.scale$}"))?;
+    "to_char"(x: Float8, pattern: Text) -> Text = format_number(pattern, |scale| {
+        if x.is_finite() { format!("{x:.scale$}") } else { float_text(x) }
+    })?;
     "numeric_to_char"(x: Float8, pattern: Text) -> Text =
         format_number(pattern, |scale| round_digits(x, scale as i64, f64::round).to_string())?;
 };

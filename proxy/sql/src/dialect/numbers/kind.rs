@@ -105,6 +105,9 @@ impl NumberKind {
                 },
             },
             Expr::AggregateFunction(call) => Self::from_aggregate(call.func.name(), first, expr, schema)?,
+            Expr::WindowFunction(call) if matches!(call.fun.name(), "lag" | "lead") => {
+                Self::common(operands.iter().copied().take(call.params.args.len()).step_by(2))
+            }
             Expr::WindowFunction(call) => Self::from_aggregate(call.fun.name(), first, expr, schema)?,
             _ => Other,
         };
@@ -157,7 +160,7 @@ impl NumberKind {
             ("sum" | "min" | "max" | "mode" | "percentile_disc" | "array_agg" | "bit_and" | "bit_or", _) => {
                 value
             }
-            ("lag" | "lead" | "first_value" | "last_value" | "nth_value", _) => value,
+            ("first_value" | "last_value" | "nth_value", _) => value,
             _ => Self::from_type(&expr.get_type(schema)?),
         })
     }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::DataType::{self, Decimal128, Float32, Float64, Int64, UInt64};
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::arrow::datatypes::DataType::{self, Decimal128, Float32, Float64, Int32, Int64};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::binary::binary_numeric_coercion;
 use datafusion::logical_expr::expr::{Cast, ScalarFunction, TryCast};
 use datafusion::logical_expr::{
     AggregateUDF, BinaryExpr, Expr, ExprSchemable, Operator, WindowFunctionDefinition, binary_expr, cast, lit,
@@ -57,21 +58,27 @@ pub(super) fn rewrite(
             return to_text(expr, operands, schema);
         }
         Expr::BinaryExpr(_) | Expr::Between(_) | Expr::InList(_) if greatest >= Numeric(0) => {
-            return align_comparison(expr, operands, schema);
+            return align_operands(expr, operands, schema);
         }
-        Expr::Case(_) if kind == Float => return align_comparison(expr, operands, schema),
+        Expr::Case(_) if kind == Float => return align_operands(expr, operands, schema),
         Expr::ScalarFunction(call) if COMMON_TYPE_FUNCTIONS.contains(&call.name()) => {
-            return if kind == Float {
-                align_comparison(expr, operands, schema)
-            } else {
-                Ok(Transformed::no(expr))
-            };
+            return align_operands(expr, operands, schema);
         }
         Expr::ScalarFunction(function) => rewrite_call(function, kind, operands, schema)?,
 
         Expr::AggregateFunction(call) if kind.is_numeric() => {
             let is_changed = use_numeric_aggregate(&mut call.func, &call.params.args, schema)?;
             return Ok(Transformed::new_transformed(expr, is_changed));
+        }
+        // DataFusion would convert the default value to the type of the first argument.
+        Expr::WindowFunction(call) if matches!(call.fun.name(), "lag" | "lead") => {
+            let [value, _, default] = call.params.args.as_mut_slice() else {
+                return Ok(Transformed::no(expr));
+            };
+            let (source, other) = (value.get_type(schema)?, default.get_type(schema)?);
+            let target = binary_numeric_coercion(&source, &other).filter(|_| !other.is_integer());
+            *value = convert(std::mem::take(value), &source, target.as_ref().unwrap_or(&source));
+            return Ok(Transformed::yes(expr));
         }
         Expr::WindowFunction(call) if kind.is_numeric() => {
             let call = call.as_mut();
@@ -160,45 +167,43 @@ fn prepare_cast(value: Expr, kind: NumberKind, source: &DataType, target: &DataT
     }
 }
 
-/// Replaces each child of an expression for which `replace` returns a result.
-fn replace_operands(
-    expr: Expr,
-    operands: &[NumberKind],
-    schema: &DFSchema,
-    replace: impl Fn(&Expr, NumberKind, &DataType) -> Result<Option<Expr>>,
-) -> Result<Transformed<Expr>> {
-    let mut kinds = operands.iter().copied();
-    expr.map_children(|operand| {
-        let replacement = match kinds.next() {
-            Some(kind) if kind >= Numeric(0) => replace(&operand, kind, &operand.get_type(schema)?)?,
-            _ => None,
-        };
-        Ok(replacement.map_or(Transformed::no(operand), Transformed::yes))
-    })
-}
-
 fn to_text(expr: Expr, operands: &[NumberKind], schema: &DFSchema) -> Result<Transformed<Expr>> {
-    replace_operands(expr, operands, schema, |operand, kind, data_type| {
-        let is_numeric = kind.is_numeric() && data_type.is_numeric();
-        is_numeric.then(|| call("numeric_text", vec![operand.clone(), lit(kind.scale())])).transpose()
+    let mut kinds = operands.iter();
+    expr.map_children(|operand| match kinds.next() {
+        Some(Numeric(scale)) if operand.get_type(schema)?.is_numeric() => {
+            call("numeric_text", vec![operand, lit(*scale)]).map(Transformed::yes)
+        }
+        _ => Ok(Transformed::no(operand)),
     })
 }
 
-/// Converts the operands that DataFusion would coerce to a less exact type than PostgreSQL.
-fn align_comparison(expr: Expr, operands: &[NumberKind], schema: &DFSchema) -> Result<Transformed<Expr>> {
+/// Converts the operands that DataFusion would coerce to another type than PostgreSQL.
+fn align_operands(expr: Expr, operands: &[NumberKind], schema: &DFSchema) -> Result<Transformed<Expr>> {
+    let mut has_decimal = false;
+    expr.apply_children(|operand| {
+        has_decimal |= operand.get_type(schema)?.is_decimal();
+        Ok(TreeNodeRecursion::Continue)
+    })?;
     let has_float = operands.contains(&Float);
-    let has_only_numbers = !operands.contains(&Other);
-    let is_comparison = !matches!(expr, Expr::Case(_) | Expr::ScalarFunction(_));
-    let widens_reals = is_comparison && has_only_numbers && operands.iter().any(|kind| *kind != Float);
+    let is_case = matches!(expr, Expr::Case(_));
+    let compares_numbers = !is_case && !matches!(expr, Expr::ScalarFunction(_)) && !operands.contains(&Other);
+    let widens_reals = compares_numbers && operands.iter().any(|kind| *kind != Float);
 
-    replace_operands(expr, operands, schema, |operand, _, data_type| {
-        Ok(match has_float {
-            true if data_type.is_decimal() || (widens_reals && matches!(data_type, Float32 | UInt64)) => {
-                Some(cast(operand.clone(), Float64))
+    expr.map_children(|operand| {
+        let data_type = operand.get_type(schema)?;
+        let target = match data_type {
+            Float32 if widens_reals => Float64,
+            Decimal128(..) if has_float => Float64,
+            _ if data_type.is_string() && has_decimal && !has_float && !is_case => {
+                let (precision, scale) = decimals::required_digits(&operand, &data_type);
+                Decimal128(precision, scale)
             }
-            false if has_only_numbers => integral_literal(operand),
-            _ => None,
-        })
+            _ => {
+                let integer = integral_literal(&operand).filter(|_| compares_numbers && !has_float);
+                return Ok(integer.map_or(Transformed::no(operand), Transformed::yes));
+            }
+        };
+        Ok(Transformed::yes(cast(operand, target)))
     })
 }
 
@@ -239,6 +244,12 @@ fn rewrite_call(
             if !data_type.is_integer() && NumberKind::common(operands.iter().copied()).is_numeric() =>
         {
             call(&format!("numeric_{name}"), args)?
+        }
+        // A negative `integer` has eight hexadecimal digits.
+        ("to_hex", _)
+            if operands == [NumberKind::Integer] && (data_type == Int32 || first.as_literal().is_some()) =>
+        {
+            function.func.call(vec![cast(first.clone(), Int64) & lit(i64::from(u32::MAX))])
         }
         // PostgreSQL's mathematical functions have no variants for `real`.
         _ if data_type == Float32 && args.len() == 1 && original().get_type(schema)? == Float32 => {

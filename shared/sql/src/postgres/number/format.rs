@@ -59,27 +59,26 @@ pub(super) fn format_number(pattern: &str, digits: impl FnOnce(usize) -> String)
     let places: Vec<&Token> = tokens.iter().filter(is_digit).collect();
     let width = tokens[..point].iter().filter(is_digit).count();
     let scale = places.len() - width;
+    if places.is_empty() {
+        return exec_err!("the number pattern \"{pattern}\" of to_char() has no digits");
+    }
 
     let text = digits(scale);
     let is_negative = text.starts_with('-');
     let unsigned = text.trim_start_matches('-');
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
-    let whole = if whole == "0" && scale > 0 { "" } else { whole };
-    if places.is_empty() || !whole.bytes().all(|byte| byte.is_ascii_digit()) {
-        return exec_err!("to_char() cannot format {text} with the pattern \"{pattern}\"");
-    }
+    let is_zero_place = |place: &&Token| **place == Token::Digit { keeps_zero: true };
+    let last_zero = places.iter().rposition(is_zero_place).map_or(0, |place| place + 1);
+    let shortest_end = last_zero.max(width + fraction.trim_end_matches('0').len());
+    let has_fraction = if is_compact { shortest_end > width } else { scale > 0 };
+    let whole = if whole == "0" && has_fraction && width > 0 { "" } else { whole };
 
     // The places from `first` to before `end` are written. The others are padding.
     let padded = format!("{whole:0>width$}{fraction:0<scale$}");
     let overflows = whole.len() > width;
     let mut digits = padded.chars().filter(|_| !overflows).chain(repeat('#'));
-    let is_zero_place = |place: &&Token| **place == Token::Digit { keeps_zero: true };
     let first = places.iter().position(is_zero_place).unwrap_or(width).min(width.saturating_sub(whole.len()));
-    let last_zero = places.iter().rposition(is_zero_place).map_or(0, |place| place + 1);
-    let end = match is_compact && !overflows {
-        true => last_zero.max(width + fraction.trim_end_matches('0').len()),
-        false => places.len(),
-    };
+    let end = if is_compact && !overflows { shortest_end } else { places.len() };
 
     let padding = if is_compact { "" } else { " " };
     let minus = if is_negative { "-" } else { padding };
@@ -108,7 +107,8 @@ pub(super) fn format_number(pattern: &str, digits: impl FnOnce(usize) -> String)
                 }
                 place += 1;
             }
-            Token::Point => result.push('.'),
+            Token::Point if whole.ends_with(char::is_alphabetic) && !overflows => break,
+            Token::Point => result.extend((scale > 0).then_some('.')),
             Token::Separator => result.push_str(if place > first { "," } else { padding }),
             Token::Sign => result.push_str(if place > 0 { plus_or_minus } else { "" }),
             Token::Minus => result.push_str(minus),
