@@ -10,7 +10,7 @@ from postgres_cases import TYPES, check
 
 PORT = sys.argv[1]
 ADDRESS = f"ann@127.0.0.1:{PORT}/shop"
-COLUMNS = ["time", "time_ns", "name", "job", "instance", "labels", "value", "histogram"]
+COLUMNS = ["time", "name", "job", "instance", "labels", "value", "histogram"]
 NUMBERS = "SELECT x FROM generate_series(1, 25) AS a(x) ORDER BY x"
 
 
@@ -26,7 +26,7 @@ def check_sqlalchemy():
     samples = sqlalchemy.Table("samples", sqlalchemy.MetaData(), autoload_with=engine)
     check(samples.columns.keys()[: len(COLUMNS)], COLUMNS)
     check((samples.c.time.type.timezone, samples.c.value.type.python_type), (True, float))
-    check(pandas.read_sql_table("owners", engine, "tables")["team"].tolist(), ["pay"])
+    check(pandas.read_sql_table("owners", engine, "tables")["tag_team"].tolist(), ["pay"])
 
     with engine.connect() as connection:
         query = sqlalchemy.select(samples.c.value).where(samples.c.job == "web")

@@ -34,7 +34,8 @@ for binary in (False, True):
                 (value,),
                 query,
             )
-check(connection.execute("SELECT %b::bytea::text", [b"a\0b"]).fetchone(), ("a\ufffdb",))
+query = "SELECT %s::json ->> 0"
+check(connection.execute(query, [r'["a\u0000b"]']).fetchone(), ("a\ufffdb",))
 query = "SELECT value FROM samples WHERE job = %s AND value < %s"
 check(connection.execute(query, ["web", 10], prepare=True).fetchall(), [(1.0,)])
 

@@ -7,6 +7,8 @@ use crate::parameters::parse_type_list;
 
 /// A statement with more tokens is not a session command.
 const MAX_COMMAND_TOKENS: usize = 64;
+const ALL_SETTINGS: &str =
+    "SELECT name, setting, short_desc AS description FROM pg_settings ORDER BY lower(name)";
 
 /// A classified statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +101,7 @@ impl Command {
             ["discard", "all"] => Self::DiscardAll,
             ["discard", "plans" | "sequences" | "temp" | "temporary"] => Self::Ignored("DISCARD"),
             ["unlisten", _] => Self::Ignored("UNLISTEN"),
+            ["show", "all"] => Self::Query(ALL_SETTINGS.to_owned()),
             ["show", name @ ..] => Self::Show(setting_name(name)),
             ["reset", "all"] => Self::ResetAll,
             ["reset", name @ ..] => {
@@ -168,6 +171,8 @@ fn parse_execute(mut tokens: Tokens<'_>) -> Result<Command> {
 fn setting_name(words: &[&str]) -> String {
     match words {
         ["transaction", "isolation", "level"] => "transaction_isolation".to_owned(),
+        ["names"] => "client_encoding".to_owned(),
+        ["schema"] => "search_path".to_owned(),
         _ => words.iter().map(|word| unquote(word)).collect(),
     }
 }
@@ -177,6 +182,7 @@ fn parse_set(words: &[&str], original: &[&str], is_local: bool) -> Result<Comman
     let (name_end, value_start) = match words.iter().position(|word| matches!(*word, "=" | "to")) {
         _ if words.starts_with(&["time", "zone"]) => (2, 2),
         Some(separator) => (separator, separator + 1),
+        None if matches!(words, ["names" | "schema", _]) => (1, 1),
         None => (0, words.len()),
     };
     let value = match &words[value_start..] {

@@ -48,6 +48,7 @@ const SETTINGS: &[(&str, &str, SettingKind)] = &[
     ("default_table_access_method", "heap", SettingKind::Fixed),
     ("default_transaction_isolation", "read committed", SettingKind::Fixed),
     ("default_transaction_read_only", "on", SettingKind::Fixed),
+    ("lc_collate", "C", SettingKind::Fixed),
     ("max_identifier_length", "63", SettingKind::Fixed),
     ("max_index_keys", "32", SettingKind::Fixed),
     ("search_path", "public", SettingKind::Fixed),
@@ -60,6 +61,7 @@ const SETTINGS: &[(&str, &str, SettingKind)] = &[
     ("idle_in_transaction_session_timeout", "0", SettingKind::Ignored),
     ("jit", "off", SettingKind::Ignored),
     ("lock_timeout", "0", SettingKind::Ignored),
+    ("row_security", "on", SettingKind::Ignored),
 ];
 
 type SettingValues = BTreeMap<&'static str, String>;

@@ -177,7 +177,7 @@ impl StatementStore {
             if self.portals.contains_key(&name) {
                 return Err(Error::new(
                     sqlstate::DUPLICATE_CURSOR,
-                    format!("portal {name:?} already exists"),
+                    format!("cursor or portal {name:?} already exists"),
                 ));
             }
             if self.portals.len() >= MAX_PORTALS {
@@ -197,7 +197,8 @@ impl StatementStore {
 
     /// Removes and returns a portal.
     pub(crate) fn take_portal(&mut self, name: &str) -> Result<Portal> {
-        let missing = || Error::new(sqlstate::INVALID_CURSOR_NAME, format!("portal {name:?} does not exist"));
+        let missing =
+            || Error::new(sqlstate::INVALID_CURSOR_NAME, format!("cursor or portal {name:?} does not exist"));
         self.portals.remove(name).ok_or_else(missing)
     }
 

@@ -36,7 +36,9 @@ pub(crate) struct CatalogUsage {
 impl CatalogUsage {
     /// Returns whether the uploaded and scheduled tables must be listed, which reads from the data nodes.
     pub(crate) fn needs_table_list(&self) -> bool {
-        self.tables.iter().any(|(_, table)| matches!(table.source, "relations" | "tables" | "columns"))
+        self.tables
+            .iter()
+            .any(|(_, table)| matches!(table.source, "relations" | "tables" | "user_tables" | "columns"))
             || self.functions.iter().any(|name| name.contains("regclass") || *name == "pg_table_is_visible")
     }
 }

@@ -61,6 +61,7 @@ const SYNTAX_REWRITES: &[SyntaxRewrite] = &[
     json::rewrite_syntax,
     arrays::rewrite_syntax,
     rows::rewrite_syntax,
+    clauses::fill_exists,
     time::rewrite_syntax,
     numbers::rewrite_syntax,
 ];

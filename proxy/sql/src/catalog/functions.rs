@@ -54,7 +54,7 @@ const FUNCTIONS: &[(&str, &str, Kernel)] = &[
         let role = roles.iter().find(|role| Some(role.0) == call.oid("regrole"));
         text(role.map_or("unknown", |role| role.1))
     }),
-    ("format_type", "text", |call| {
+    ("format_type pg_typeof", "text", |call| {
         let name = call.oid("regtype").and_then(|oid| call.catalog.find_name("regtype", oid));
         text(name.as_deref().unwrap_or("???"))
     }),
@@ -234,7 +234,11 @@ impl ScalarUDFImpl for CatalogFunction {
         Ok(arrow_type(self.type_name))
     }
 
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+    fn invoke_with_args(&self, mut args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        if let ("pg_typeof", [value]) = (self.name, &mut args.args[..]) {
+            *value = ColumnarValue::Scalar((self.catalog.session.type_oid)(&value.data_type()).into());
+        }
+
         let is_constant = args.args.iter().all(|argument| matches!(argument, ColumnarValue::Scalar(_)));
         let row_count = if is_constant { 1 } else { args.number_rows };
         let mut columns = Vec::new();

@@ -7,8 +7,8 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Array, ArrayElemTypeDef, BinaryOperator, DataType, Expr, FunctionArguments, ObjectName, Query, Select,
-    SelectItem, TableFactor, Value, VisitMut, VisitorMut,
+    Array, ArrayElemTypeDef, BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
+    Ident, ObjectName, Query, Select, SelectItem, TableFactor, Value, VisitMut, VisitorMut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
@@ -17,8 +17,8 @@ use super::pruning::{Scopes, base_name, clear_select};
 use super::schema::PG_CATALOG;
 use super::{CatalogUsage, functions};
 use crate::dialect::call_syntax;
-use crate::dialect::calls::take;
-use crate::dialect::syntax::{cast_column_name, normalize, set_alias};
+use crate::dialect::calls::{positional, take};
+use crate::dialect::syntax::{cast_column_name, normalize, set_alias, table_alias};
 
 const IDENTIFIER_TYPES: [&str; 5] = ["regclass", "regtype", "regnamespace", "regrole", "regproc"];
 
@@ -96,6 +96,11 @@ impl NameResolver<'_> {
                     self.convert_operands(left, std::slice::from_mut(&mut **right));
                 }
             }
+            Expr::AnyOp { right, .. } | Expr::AllOp { right, .. } => {
+                if let Expr::Array(array) = &mut **right {
+                    array.elem.iter_mut().for_each(|element| self.convert_to_oid(element));
+                }
+            }
             Expr::InList { expr, list, .. } => self.convert_operands(expr, list),
             Expr::Cast { expr, data_type, .. } => {
                 resolve_type(data_type);
@@ -161,15 +166,22 @@ impl VisitorMut for NameResolver<'_> {
 
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<Infallible> {
         match factor {
-            TableFactor::Table { name, args, .. } => {
+            TableFactor::Table { name, args, alias, .. } => {
                 remove_qualifier(name, self.database, 3);
                 if let Some(table) = self.scopes.system_table(name) {
                     // `pg_get_keywords()` is stored as a table.
                     *args = None;
                     self.usage.tables.push(table);
-                } else if args.is_some() {
+                } else if let Some(call) = args {
                     remove_qualifier(name, PG_CATALOG, 2);
-                    self.usage.functions.extend(functions::find(&base_name(name)));
+                    if let Some(function) = functions::find(&base_name(name)) {
+                        // A scalar function is a table with one row.
+                        let arguments = positional(&mut call.args).unwrap_or_default().into_iter().map(take);
+                        let row = call_syntax("make_array", vec![call_syntax(function, arguments.collect())]);
+                        call.args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(row))];
+                        *name = Ident::new("unnest").into();
+                        alias.get_or_insert_with(|| table_alias(function.to_owned()));
+                    }
                 }
             }
             TableFactor::Function { name, .. } => remove_qualifier(name, PG_CATALOG, 2),

@@ -11,7 +11,7 @@ use datafusion::common::Result;
 use datafusion::datasource::MemTable;
 use tricord_sql::schema::{TEXT, timestamp_type};
 
-use super::objects::{Catalog, IO_FUNCTIONS, Relation, SCHEMAS};
+use super::objects::{Catalog, IO_FUNCTIONS, Relation, SCHEMAS, USER_SCHEMAS};
 use super::schema::{CatalogType, SystemColumn, SystemTable, TYPES};
 
 /// Separates the elements in the text of an array. PostgreSQL's text cannot contain it.
@@ -49,6 +49,10 @@ pub(super) fn build_table(table: &SystemTable, catalog: &Catalog) -> Result<MemT
         "types" => TYPES.iter().map(RowObject::Type).collect(),
         "relations" => relations.map(RowObject::Relation).collect(),
         "tables" => relations.filter(|relation| !relation.is_view()).map(RowObject::Relation).collect(),
+        "user_tables" => relations
+            .filter(|relation| USER_SCHEMAS.contains(&relation.schema))
+            .map(RowObject::Relation)
+            .collect(),
         "columns" => relations.flat_map(column_rows).collect(),
         _ => Vec::new(),
     };

@@ -1,4 +1,4 @@
-//! Rewrites `FETCH`, column numbers in grouping sets, `INTERSECT ALL` and `EXCEPT ALL`.
+//! Rewrites `FETCH`, column numbers in grouping sets, `INTERSECT ALL`, `EXCEPT ALL` and empty select lists.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -6,7 +6,9 @@ use std::sync::Arc;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{JoinType, NullEquality, Result};
 use datafusion::logical_expr::{Distinct, Join, LogicalPlan, ident};
-use datafusion::sql::sqlparser::ast::{Expr, GroupByExpr, LimitClause, Query, Select, Value, VisitorMut};
+use datafusion::sql::sqlparser::ast::{
+    Expr, GroupByExpr, LimitClause, Query, Select, SelectItem, SetExpr, Value, VisitorMut,
+};
 
 use super::ctes;
 use super::plans::{internal_name, project, with_row_numbers};
@@ -87,4 +89,15 @@ pub(crate) fn count_duplicates(plan: LogicalPlan) -> Result<LogicalPlan> {
         other => Ok(Transformed::no(other)),
     };
     plan.transform_up_with_subqueries(rewrite).data()
+}
+
+/// Adds a column to `EXISTS (SELECT FROM …)`, which DataFusion cannot plan without one.
+pub(super) fn fill_exists(expr: &mut Expr) -> Result<(), SqlError> {
+    if let Expr::Exists { subquery, .. } = expr
+        && let SetExpr::Select(select) = &mut *subquery.body
+        && select.projection.is_empty()
+    {
+        select.projection.push(SelectItem::UnnamedExpr(super::calls::number_syntax(1)));
+    }
+    Ok(())
 }

@@ -135,7 +135,7 @@ pub(super) fn constraint(operator: &mut JoinOperator) -> Option<&mut JoinConstra
     }
 }
 
-pub(super) fn table_alias(name: String) -> TableAlias {
+pub(crate) fn table_alias(name: String) -> TableAlias {
     TableAlias { explicit: true, name: quoted(name), columns: Vec::new(), at: None }
 }
 

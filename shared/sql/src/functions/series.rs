@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::DataType;
 use datafusion::catalog::{MemTable, TableFunction, TableFunctionArgs, TableFunctionImpl, TableProvider};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::Expr;
@@ -62,7 +63,11 @@ struct LimitedSeries(Arc<TableFunction>);
 impl TableFunctionImpl for LimitedSeries {
     fn call_with_args(&self, args: TableFunctionArgs) -> Result<Arc<dyn TableProvider>> {
         let zone = session_zone(args.session().config_options())?;
-        let mut exprs = args.exprs().to_vec();
+        let widen = |expr: &Expr| match expr.as_literal().filter(|value| value.data_type().is_integer()) {
+            Some(value) => value.cast_to(&DataType::Int64).map(|value| Expr::Literal(value, None)),
+            None => Ok(expr.clone()),
+        };
+        let mut exprs = args.exprs().iter().map(widen).collect::<Result<Vec<_>>>()?;
         let mut literals: Vec<_> = exprs.iter().filter_map(Expr::as_literal).cloned().collect();
         if exprs.len() == literals.len()
             && let Some(times) = series_arguments(&literals, &zone)?
