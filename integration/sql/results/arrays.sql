@@ -15,6 +15,8 @@ SELECT '{ 1, NULL }'::int[], '{a,"b,\"c","NULL"}'::text[], ARRAY['a b', '', NULL
 -- rows: [[[1, null], ["a", "b,\"c", "NULL"], "{\"a b\",\"\",NULL,\"c\\\\\"}", "{t}", true]]
 SELECT l && ARRAY[2, 9], l @> '{1}', l <@ ARRAY[1], l || 4, l || '{4}', array_cat(l, l), array_remove(l, 2), array_position(l, 3) FROM (VALUES (ARRAY[1, 2, 3])) t(l)
 -- rows: [[true, true, false, [1, 2, 3, 4], [1, 2, 3, 4], [1, 2, 3, 1, 2, 3], [1, 3], 3]]
+SELECT array_remove(l, 1), array_remove(l, NULL), array_replace(l, 1, 2), l @> l, l[cardinality(l) - 1], ARRAY[0.5]::int[], ARRAY[l[1] * 1.0::float8]::text[] FROM (VALUES (ARRAY[1, 1, NULL])) t(l)
+-- rows: [[[null], [1, 1], [2, 2, null], false, 1, [1], ["1"]]]
 SELECT l[0], l[-1], l[1], l[4], l[-1:2], l[2:], l[:1], l[2:-1], l[3:9], l[4:5] FROM (VALUES (ARRAY[1, 2, 3])) t(l)
 -- rows: [[null, null, 1, null, [1, 2], [2, 3], [1], [], [3], []]]
 SELECT array_length(l, 1), array_length(l, 2), array_lower(l, 1), array_upper(l, 1), cardinality(l) FROM (VALUES (1, ARRAY[5, 6]), (2, '{}'::int[])) t(i, l) ORDER BY i
@@ -25,8 +27,8 @@ SELECT ARRAY(SELECT x FROM (VALUES (1, 'a'), (2, 'b')) t(i, x) ORDER BY i DESC),
 -- rows: [[["b", "a"], [], true]]
 
 -- Rows.
-SELECT (a, b) > (1, 2), (a, b) <= (1, 3), (a, b) = (1, 3), (a, b) <> (2, 3), (a + 0, b) IN ((1, 3), (2, 2)) FROM (VALUES (1, 3), (1, NULL), (2, NULL)) t(a, b) ORDER BY a, b
--- rows: [[true, true, true, true, true], [null, null, null, true, null], [true, false, false, null, null]]
+SELECT (a, b) > (1, 2), (a, b) <= (1, 3), (a, b) = (1, 3), (a, b) <> (2, 3), (a + 0, b) IN ((1, 3), (2, 2)), ROW(a, b) IS NOT NULL FROM (VALUES (1, 3), (1, NULL), (2, NULL)) t(a, b) ORDER BY a, b
+-- rows: [[true, true, true, true, true, true], [null, null, null, true, null, false], [true, false, false, null, null, false]]
 
 -- Functions that return rows.
 SELECT generate_series(1, 2) * 2 AS n ORDER BY 1
@@ -41,5 +43,7 @@ SELECT * FROM unnest(ARRAY['a', 'b'], ARRAY[1]) WITH ORDINALITY t(x, y, n) ORDER
 -- rows: [["a", 1, 1], ["b", null, 2]]
 SELECT x, s, u.name FROM (VALUES (ARRAY[5, 6])) t(l), (VALUES (1)) one(one), unnest(t.l) x JOIN (VALUES (6, 'six')) u(id, name) ON id = x, generate_subscripts(l, 1) s ORDER BY s
 -- rows: [[6, 1, "six"], [6, 2, "six"]]
+SELECT i, ARRAY(SELECT -x FROM unnest(l) x) FROM (VALUES (1, ARRAY[1, 2]), (2, ARRAY[3])) t(i, l) WHERE EXISTS (SELECT FROM unnest(l) x WHERE x = 2)
+-- rows: [[1, [-1, -2]]]
 SELECT i, w FROM (VALUES (1, 'a b'), (2, 'c')) t(i, line) JOIN regexp_split_to_table(line, '\s+') w ON w <> 'a' ORDER BY i
 -- rows: [[1, "b"], [2, "c"]]

@@ -37,9 +37,9 @@ SELECT upper('straße'), lower('İΑΣ'), initcap('o''neil foo_bar 9x'), upper(x
 -- rows: [["STRAßE", "iασ", "O'Neil Foo_Bar 9x", "AB", "ab"]]
 SELECT left('héllo', -1), right('héllo', -1), substr('héllo', 0, 3), substr('héllo', -5), split_part('a,b', ',', -1), split_part('a,b', '', 1), lpad('héllo', 2), lpad('a', 3, '')
 -- rows: [["héll", "éllo", "hé", "héllo", "b", "a,b", "hé", "a"]]
-SELECT replace('abc', '', 'x'), translate('abc', 'aab', 'xy'), overlay('abc' PLACING 'é' FROM 2 FOR 0), position('' IN 'a'), trim(LEADING 'xy' FROM 'yxa')
--- rows: [["abc", "xc", "aébc", 1, "a"]]
-SELECT concat(1, true, NULL, 1.5::float8), concat_ws('-', 'a', NULL, false), 'a' || true || 1, 'b' COLLATE "C" > 'B'
+SELECT replace('abc', '', 'x'), translate('abc', 'aab', 'xy'), overlay('abc' PLACING 'é' FROM 2 FOR 0), position('' IN 'a'), trim(LEADING 'xy' FROM 'yxa'), trim(BOTH FROM ' a '), rpad(' ', -9, NULL::text)
+-- rows: [["abc", "xc", "aébc", 1, "a", "a", null]]
+SELECT concat(1, true, NULL, 1.5::float8), concat_ws('-', 'a', NULL, false), 'a' || true || 1, 'b'::text COLLATE "C" > 'B'
 -- rows: [["1t1.5", "a-f", "atrue1", true]]
 SELECT format('%s: %s%%', 'a', 1), format('%2$3s|%1$-3s|%s', 'a', true), format('%I = %L, %L', 'A', 'it''s', NULL), quote_ident('user'), quote_ident('a_1'), quote_literal('a\b'), quote_nullable(NULL)
 -- rows: [["a: 1%", "  t|a  |t", "\"A\" = 'it''s', NULL", "\"user\"", "a_1", "E'a\\\\b'", "NULL"]]

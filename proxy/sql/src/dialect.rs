@@ -50,6 +50,7 @@ pub(crate) use clauses::count_duplicates;
 pub(crate) use names::{name_columns, remove_suffixes};
 pub(crate) use scopes::resolve_names;
 pub(crate) use subqueries::share_outer_rows;
+pub(crate) use text::rewrite_tokens;
 
 /// Changes an expression of the syntax tree, after its parts have been changed.
 type SyntaxRewrite = fn(&mut ast::Expr) -> Result<(), SqlError>;
@@ -85,14 +86,16 @@ struct RewriteContext<'a> {
 
 /// Rewrites the syntax tree of a query.
 pub(crate) fn rewrite_syntax(query: &mut Query) -> Result<(), SqlError> {
-    let rewrite = |expr: &mut ast::Expr| match SYNTAX_REWRITES.iter().try_for_each(|rewrite| rewrite(expr)) {
-        Ok(()) => ControlFlow::Continue(()),
-        Err(error) => ControlFlow::Break(error),
-    };
+    let rewrite =
+        |expr: &mut ast::Expr| rewrite_expr(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue);
     visit_expressions_mut(query, rewrite).break_value().map_or(Ok(()), Err)?;
 
     set_functions::rewrite_query(query);
     query.visit(&mut clauses::ClauseRewriter).break_value().map_or(Ok(()), Err)
+}
+
+fn rewrite_expr(expr: &mut ast::Expr) -> Result<(), SqlError> {
+    SYNTAX_REWRITES.iter().try_for_each(|rewrite| rewrite(expr))
 }
 
 /// Returns all expression planners, in the order in which they must be tried.

@@ -38,7 +38,7 @@ pub(crate) fn parse_with(
         )));
     }
     let dialect = PostgreSqlDialect {};
-    let tokens = Tokenizer::new(&dialect, text).tokenize();
+    let tokens = Tokenizer::new(&dialect, text).tokenize_with_location();
     let tokens = tokens.map_err(|error| SqlError::Syntax(format!("syntax error: {error}")))?;
     let is_structural = |token: &&Token| {
         !matches!(
@@ -46,11 +46,14 @@ pub(crate) fn parse_with(
             Token::Whitespace(_) | Token::Comma | Token::Number(..) | Token::SingleQuotedString(_)
         )
     };
-    if tokens.iter().filter(is_structural).count() > MAX_TOKENS {
+    if tokens.iter().map(|token| &token.token).filter(is_structural).count() > MAX_TOKENS {
         return Err(too_complex(&format!("{MAX_TOKENS} names and operators")));
     }
-    let parsed =
-        DFParserBuilder::new(text).with_dialect(&dialect).build().and_then(|mut sql| sql.parse_statements());
+    let tokens = dialect::rewrite_tokens(tokens)?;
+    let parsed = DFParserBuilder::new(tokens)
+        .with_dialect(&dialect)
+        .build()
+        .and_then(|mut sql| sql.parse_statements());
     let mut statements = parsed?;
     let mut statement = match (statements.pop_front(), statements.is_empty()) {
         (Some(statement), true) => statement,

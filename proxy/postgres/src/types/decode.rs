@@ -4,6 +4,7 @@ use jiff::tz::TimeZone;
 use tricord_proxy_sql::datafusion::arrow::datatypes::{DataType, IntervalMonthDayNano, TimeUnit};
 use tricord_proxy_sql::datafusion::scalar::ScalarValue;
 use tricord_sql::postgres::SqlType;
+use tricord_sql::postgres::array::parse_array;
 use tricord_sql::postgres::time::parse_value;
 
 use super::{BaseType, EPOCH_OFFSET_DAYS, EPOCH_OFFSET_US, PgType, UTC, numeric};
@@ -165,34 +166,9 @@ fn split_binary_array(mut bytes: &[u8]) -> Option<ArrayElements> {
 
 /// Splits text such as `{a,"b, c",NULL}`.
 fn split_text_array(bytes: &[u8]) -> Option<ArrayElements> {
-    let mut rest = bytes.trim_ascii().strip_prefix(b"{")?.strip_suffix(b"}")?.trim_ascii();
-    let mut elements = Vec::new();
-    while !rest.is_empty() {
-        if let Some(quoted) = rest.strip_prefix(b"\"") {
-            let (mut element, mut input) = (Vec::new(), quoted.iter());
-            loop {
-                match *input.next()? {
-                    b'"' => break,
-                    b'\\' => element.push(*input.next()?),
-                    byte => element.push(byte),
-                }
-            }
-            elements.push(Some(element));
-            rest = input.as_slice().trim_ascii_start();
-        } else {
-            let length = rest.iter().position(|byte| b",{\"\\".contains(byte)).unwrap_or(rest.len());
-            let element = rest[..length].trim_ascii();
-            elements.push((!element.eq_ignore_ascii_case(b"null")).then(|| element.to_vec()));
-            rest = &rest[length..];
-        }
-        if !rest.is_empty() {
-            rest = rest.strip_prefix(b",")?.trim_ascii_start();
-        }
-        if elements.len() > MAX_ARRAY_ELEMENTS {
-            return None;
-        }
-    }
-    Some(elements)
+    let elements = parse_array(std::str::from_utf8(bytes).ok()?).ok()?;
+    let is_allowed = elements.len() <= MAX_ARRAY_ELEMENTS;
+    is_allowed.then(|| elements.into_iter().map(|element| element.map(String::into_bytes)).collect())
 }
 
 #[cfg(test)]

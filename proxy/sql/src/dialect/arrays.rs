@@ -3,24 +3,28 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field};
-use datafusion::common::{DFSchema, DataFusionError, Result};
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
 use datafusion::logical_expr::expr::{Cast, Placeholder};
 use datafusion::logical_expr::planner::{
     ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr, RawScalarExpr,
 };
-use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, Operator, cast, lit, when};
+use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, Operator, cast, lit};
 use datafusion::sql::sqlparser::ast::{
-    self, AccessExpr, BinaryOperator, FunctionArguments, Ident, OrderByKind, SelectItem, SetExpr, Subscript,
-    TableFactor, UnaryOperator,
+    self, AccessExpr, ArrayElemTypeDef, BinaryOperator, FunctionArguments, Ident, SelectItem, SetExpr,
+    Subscript, TableAliasColumnDef, TableFactor, UnaryOperator,
 };
-use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
-use datafusion::sql::sqlparser::parser::Parser;
 use tricord_sql::postgres::array::{any_function_name, element_type};
+use tricord_sql::postgres::{SqlType, find_cast};
 use tricord_sql::schema::TEXT;
 
-use super::calls::{base_name, number_syntax, take};
+use super::calls::{base_name, number_syntax, reads_columns, take};
+use super::syntax::{select_all, table_alias};
 use super::{RewriteContext, call, call_syntax};
 use crate::error::SqlError;
+
+/// The maximum size of an array that `array_remove` evaluates twice.
+const MAX_REPEATED_EXPRESSIONS: usize = 1000;
 
 pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
     use ast::Expr as E;
@@ -39,11 +43,33 @@ pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
         {
             *expr = array_from_query(query.clone())?;
         }
+        // DataFusion cannot refer to an outer query in an array constructor.
+        E::Array(array) if array.elem.iter().any(reads_columns) => {
+            *expr = call_syntax("make_array", std::mem::take(&mut array.elem));
+        }
+        E::Cast {
+            kind,
+            expr: value,
+            data_type: ast::DataType::Array(ArrayElemTypeDef::SquareBracket(target, _)),
+            ..
+        } => {
+            if let E::Array(array) = &mut **value {
+                for element in array.elem.iter_mut().filter(|element| !matches!(element, E::Array(_))) {
+                    let data_type = (**target).clone();
+                    *element =
+                        E::Cast { kind: kind.clone(), expr: take(element).into(), data_type, format: None };
+                    super::rewrite_expr(element)?;
+                }
+            }
+            if matches!(**target, ast::DataType::Uuid | ast::DataType::JSON | ast::DataType::JSONB) {
+                **target = ast::DataType::Text;
+            }
+        }
         E::CompoundFieldAccess { access_chain, .. } => {
             for access in access_chain {
                 if let AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, .. }) = access {
                     lower_bound.get_or_insert_with(|| number_syntax(1));
-                    upper_bound.get_or_insert_with(|| number_syntax(u32::MAX.into()));
+                    upper_bound.get_or_insert_with(|| number_syntax(i32::MAX as u64));
                 }
             }
         }
@@ -83,46 +109,18 @@ fn any(value: ast::Expr, operator: Option<Operator>, array: ast::Expr) -> Result
     }
 }
 
-/// Rewrites `ARRAY(query)` onto `array_agg`, to which the sort keys of the query become additional columns.
-fn array_from_query(mut query: Box<ast::Query>) -> Result<ast::Expr, SqlError> {
-    let mut columns = String::from("element");
-    let mut order = Vec::new();
-    if let Some(ast::OrderBy { kind: OrderByKind::Expressions(keys), .. }) = &query.order_by {
-        for (index, key) in keys.iter().enumerate() {
-            match query.body.as_mut() {
-                SetExpr::Select(select) if !is_output_reference(&key.expr, &select.projection) => {
-                    let alias = Ident::new(format!("array_key_{index}"));
-                    columns.push_str(&format!(", {alias}"));
-                    order.push(format!("{alias}{}", key.options));
-                    select.projection.push(SelectItem::ExprWithAlias { expr: key.expr.clone(), alias });
-                }
-                _ => order.push(format!("element{}", key.options)),
-            }
-        }
-    }
-    if query.limit_clause.is_none() && query.fetch.is_none() {
-        query.order_by = None;
-    }
+/// Rewrites `ARRAY(query)` onto `array_agg`, which receives the rows in the order of the query.
+fn array_from_query(query: Box<ast::Query>) -> Result<ast::Expr, SqlError> {
+    let mut alias = table_alias("elements".to_owned());
+    alias.columns.push(TableAliasColumnDef::from_name("element"));
+    let elements = TableFactor::Derived { lateral: false, subquery: query, alias: Some(alias), sample: None };
 
-    let order = if order.is_empty() { String::new() } else { format!("ORDER BY {}", order.join(", ")) };
-    let text = format!("SELECT array_agg(element {order}) FROM (SELECT 1) AS elements({columns})");
-    let parsed =
-        Parser::new(&PostgreSqlDialect {}).try_with_sql(&text).and_then(|mut parser| parser.parse_query());
-    let mut outer = parsed.map_err(DataFusionError::from)?;
-    if let SetExpr::Select(select) = outer.body.as_mut()
-        && let [ast::TableWithJoins { relation: TableFactor::Derived { subquery, .. }, .. }] =
-            &mut select.from[..]
-    {
-        *subquery = query;
+    let mut outer = select_all(elements)?;
+    if let SetExpr::Select(select) = outer.body.as_mut() {
+        let array = call_syntax("array_agg", vec![ast::Expr::Identifier(Ident::new("element"))]);
+        select.projection = vec![SelectItem::UnnamedExpr(array)];
     }
     Ok(call_syntax("coalesce", vec![ast::Expr::Subquery(outer), call_syntax("make_array", Vec::new())]))
-}
-
-fn is_output_reference(key: &ast::Expr, outputs: &[SelectItem]) -> bool {
-    match (key, outputs.first()) {
-        (ast::Expr::Identifier(name), Some(SelectItem::ExprWithAlias { alias, .. })) => name == alias,
-        _ => matches!(key, ast::Expr::Value(_)),
-    }
 }
 
 /// Plans array operators and subscripts, and infers the types of the parameters in `ANY`.
@@ -139,12 +137,15 @@ impl ExprPlanner for ArrayPlanner {
         convert_to_array(&mut expr.left, &expr.right, is_concat, schema);
         convert_to_array(&mut expr.right, &expr.left, is_concat, schema);
 
-        match expr.op {
-            BinaryOperator::PGOverlap => {
-                call("array_has_any", vec![expr.left, expr.right]).map(PlannerResult::Planned)
-            }
-            _ => Ok(PlannerResult::Original(expr)),
-        }
+        // Unlike in DataFusion's functions, a NULL element matches nothing.
+        let is_list = |operand: &Expr| operand.get_type(schema).is_ok_and(|found| found.is_list());
+        let (function, array, part) = match expr.op {
+            BinaryOperator::PGOverlap => ("array_has_any", expr.left, expr.right),
+            BinaryOperator::AtArrow if is_list(&expr.left) => ("array_has_all", expr.left, expr.right),
+            BinaryOperator::ArrowAt if is_list(&expr.right) => ("array_has_all", expr.right, expr.left),
+            _ => return Ok(PlannerResult::Original(expr)),
+        };
+        call(function, vec![call("array_compact", vec![array])?, part]).map(PlannerResult::Planned)
     }
 
     /// DataFusion counts negative subscripts from the end. In PostgreSQL, they are out of range.
@@ -154,19 +155,17 @@ impl ExprPlanner for ArrayPlanner {
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawFieldAccessExpr>> {
         let raise_to = |index: &mut Expr, minimum: i64| {
-            if !index
-                .as_literal()
-                .is_some_and(|index| index.to_string().parse::<i64>().is_ok_and(|index| index > 0))
-            {
-                *index = when(index.clone().lt(lit(minimum)), lit(minimum)).otherwise(index.clone())?;
-            }
-            Ok::<(), DataFusionError>(())
+            call("array_bound", vec![std::mem::take(index), lit(minimum)]).map(|raised| *index = raised)
         };
 
         match &mut access.field_access {
             _ if !access.expr.get_type(schema).is_ok_and(|found| found.is_list()) => {}
-            GetFieldAccess::ListIndex { key } if !matches!(access.expr, Expr::AggregateFunction(_)) => {
-                **key = call("greatest", vec![std::mem::take(&mut **key), lit(0_i64)])?;
+            GetFieldAccess::ListIndex { key }
+                if !matches!(key.as_literal(), Some(ScalarValue::Int64(Some(1..)))) =>
+            {
+                raise_to(key, 0)?;
+                let index = std::mem::take(&mut **key);
+                return call("array_element", vec![access.expr, index]).map(PlannerResult::Planned);
             }
             GetFieldAccess::ListRange { start, stop, .. } => {
                 raise_to(start, 1)?;
@@ -183,9 +182,20 @@ impl ExprPlanner for ArrayPlanner {
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawScalarExpr>> {
         match (expr.func.name(), expr.args.as_mut_slice()) {
+            // Arithmetic on DataFusion's unsigned results would give decimals.
             ("array_length", [_, _]) => {
-                let length = expr.func.call(expr.args);
-                return call("nullif", vec![length, lit(0_u64)]).map(PlannerResult::Planned);
+                let length = cast(expr.func.call(expr.args), DataType::Int64);
+                return call("nullif", vec![length, lit(0_i64)]).map(PlannerResult::Planned);
+            }
+            ("array_length" | "array_position" | "cardinality", _) => {
+                return Ok(PlannerResult::Planned(cast(expr.func.call(expr.args), DataType::Int64)));
+            }
+            ("array_remove", [_, _]) => return remove_all(expr.args).map(PlannerResult::Planned),
+            ("array_replace", _) => return call("array_replace_all", expr.args).map(PlannerResult::Planned),
+            ("generate_series", [_, _, step])
+                if step.as_literal().is_some_and(|step| step.try_as_str().is_some()) =>
+            {
+                *step = cast(std::mem::take(step), SqlType::Interval.arrow_type());
             }
             (name, [value, array]) if name.ends_with(" any") => {
                 if let Expr::Placeholder(Placeholder { field: field @ None, .. }) = array {
@@ -203,6 +213,29 @@ impl ExprPlanner for ArrayPlanner {
         }
         Ok(PlannerResult::Original(expr))
     }
+}
+
+/// Plans `array_remove`. DataFusion removes only one element, and returns NULL instead of removing NULLs.
+fn remove_all(arguments: Vec<Expr>) -> Result<Expr> {
+    let [array, element] = arguments.as_slice() else {
+        return plan_err!("array_remove() takes two arguments");
+    };
+    let without_nulls = call("array_compact", vec![array.clone()])?;
+    match element.as_literal().map(ScalarValue::is_null) {
+        Some(true) => return Ok(without_nulls),
+        Some(false) => return call("array_remove_all", arguments),
+        None => {}
+    }
+
+    let mut size = 0;
+    array.apply(|_| {
+        size += 1;
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    if size > MAX_REPEATED_EXPRESSIONS {
+        return plan_err!("the array in array_remove() is too complex");
+    }
+    call("coalesce", vec![call("array_remove_all", arguments)?, without_nulls])
 }
 
 /// Gives an array in text form, or a parameter, the type of the other operand if that is an array.
@@ -223,18 +256,39 @@ fn convert_to_array(operand: &mut Expr, other: &Expr, is_concat: bool, schema: &
     }
 }
 
-/// Replaces the casts between text and arrays.
+/// Replaces the casts between text and arrays, and those whose elements need a replaced cast.
 pub(super) fn replace_cast(expr: &Expr, context: &RewriteContext<'_>) -> Result<Option<Expr>> {
     let Expr::Cast(Cast { expr: value, field }) = expr else { return Ok(None) };
     let target = field.data_type();
     let source = value.get_type(context.schema)?;
 
-    let (function, argument) = match (&source, target) {
-        (text, array) if text.is_string() && array.is_list() => {
-            ("array_from_text", cast((**value).clone(), TEXT))
+    let text_type = TEXT;
+    let (array, from) = match (&source, target) {
+        (array, text) if array.is_list() && text.is_string() => {
+            return Ok(Some(cast(call("output_text", vec![(**value).clone()])?, target.clone())));
         }
-        (array, text) if array.is_list() && text.is_string() => ("output_text", (**value).clone()),
+        (text, array) if text.is_string() && array.is_list() => {
+            (call("array_from_text", vec![cast((**value).clone(), TEXT)])?, &text_type)
+        }
+        (array, _) if array.is_list() && target.is_list() => ((**value).clone(), element_type(array)),
         _ => return Ok(None),
     };
-    Ok(Some(cast(call(function, vec![argument])?, target.clone())))
+
+    let to = element_type(target);
+    let converted = match find_cast(from, to, false).filter(|_| from != to).map(|(_, found)| found.result) {
+        Some(SqlType::Text) => call("array_cast_to_text", vec![array])?,
+        Some(
+            result @ (SqlType::Int2
+            | SqlType::Int4
+            | SqlType::Int8
+            | SqlType::Timestamp
+            | SqlType::TimestampTz),
+        ) => {
+            let example = lit(ScalarValue::try_new_null(&result.arrow_type())?);
+            let integers = call("array_cast_to_integer", vec![array, example])?;
+            cast(integers, DataType::new_list(result.arrow_type(), true))
+        }
+        _ => array,
+    };
+    Ok(Some(cast(converted, target.clone())))
 }

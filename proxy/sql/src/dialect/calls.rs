@@ -1,7 +1,9 @@
 //! Reads and builds the function calls of a syntax tree.
 
+use std::ops::ControlFlow;
+
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectName, Value,
+    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectName, Value, visit_expressions,
 };
 
 /// Moves an expression out of the tree.
@@ -36,4 +38,12 @@ pub(super) fn positional(arguments: &mut [FunctionArg]) -> Option<Vec<&mut Expr>
         _ => None,
     });
     exprs.collect()
+}
+
+pub(super) fn reads_columns(expr: &Expr) -> bool {
+    let find = |part: &Expr| match part {
+        Expr::Identifier(_) | Expr::CompoundIdentifier(_) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
+    visit_expressions(expr, find).is_break()
 }

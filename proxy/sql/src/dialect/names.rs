@@ -21,12 +21,13 @@ use super::syntax::{
     SUFFIX_MARK, cast_column_name, collision_key, column_name, distinct_keys, group_keys, has_merged_columns,
     item_expr, item_name, normalize, quoted, set_alias, sort_keys, without_suffix,
 };
+use super::text::is_text_cast;
 
 /// Returns the name that PostgreSQL gives to a column without an alias.
 fn implicit_name(expr: &Expr) -> Option<String> {
     let name = match expr {
         Expr::Function(call) => return call.name.0.last()?.as_ident().map(normalize),
-        Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => return implicit_name(inner),
+        Expr::Nested(inner) => return implicit_name(inner),
         Expr::Cast { expr, data_type, .. } => {
             let operand = implicit_name(expr).filter(|name| name != "case");
             return operand.or_else(|| Some(data_type.to_string().to_lowercase()));
@@ -97,7 +98,9 @@ fn name_result(body: &mut SetExpr, order: &mut [&mut Expr]) -> *const Select {
     for item in &mut select.projection {
         let SelectItem::UnnamedExpr(expr) = &*item else { continue };
         if let Some(name) = cast_column_name(expr) {
-            if column_name(expr).is_none() && (has_wildcard || uses.get(&name) > Some(&1)) {
+            if column_name(expr).is_none()
+                && (has_wildcard || uses.get(&name) > Some(&1) || is_text_cast(expr))
+            {
                 set_alias(item, name);
             }
             continue;

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, visit_expressions};
 
+use super::calls::as_call;
 use crate::error::SqlError;
 
 /// The maximum number of expressions in a row that the rewrite repeats.
@@ -15,45 +16,65 @@ pub(super) fn rewrite_syntax(expr: &mut Expr) -> Result<(), SqlError> {
     use BinaryOperator as B;
     match expr {
         Expr::BinaryOp { left, op: op @ (B::Eq | B::NotEq | B::Lt | B::LtEq | B::Gt | B::GtEq), right } => {
-            if let (Expr::Tuple(left), Expr::Tuple(right)) = (&**left, &**right) {
-                *expr = compare(left, op, right)?;
+            if let (Some(left), Some(right)) = (fields(left), fields(right)) {
+                *expr = compare(&left, op, &right)?;
             }
         }
         Expr::InList { expr: row, list, negated } if list.len() <= MAX_EXPANDED_ROWS => {
-            let Expr::Tuple(left) = &**row else { return Ok(()) };
+            let Some(left) = fields(row) else { return Ok(()) };
             let mut matches = Vec::new();
-            for item in list.iter() {
-                let Expr::Tuple(right) = item else { return Ok(()) };
-                matches.push(compare(left, &B::Eq, right)?);
+            for item in list.iter_mut() {
+                let Some(right) = fields(item) else { return Ok(()) };
+                matches.push(compare(&left, &B::Eq, &right)?);
             }
 
             let any = matches.into_iter().reduce(|left, right| binary(left, B::Or, right));
             let Some(any) = any else { return Ok(()) };
             *expr = if *negated { Expr::UnaryOp { op: UnaryOperator::Not, expr: any.into() } } else { any };
         }
+        Expr::IsNull(row) | Expr::IsNotNull(row) => {
+            let Some(fields) = fields(row) else { return Ok(()) };
+            let test = if matches!(expr, Expr::IsNull(_)) { Expr::IsNull } else { Expr::IsNotNull };
+            check_size(&fields)?;
+            let tests = fields.into_iter().map(|field| test(Box::new(field)));
+            if let Some(all) = tests.reduce(|left, right| binary(left, B::And, right)) {
+                *expr = all;
+            }
+        }
         _ => {}
     }
     Ok(())
+}
+
+/// Returns the fields of `(a, b)` or `ROW(a, b)`.
+fn fields(row: &mut Expr) -> Option<Vec<Expr>> {
+    if let Expr::Tuple(fields) = row {
+        return Some(fields.clone());
+    }
+    let (_, fields) = as_call(row).filter(|(name, _)| name == "row")?;
+    Some(fields.into_iter().map(|field| field.clone()).collect())
 }
 
 fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
     Expr::BinaryOp { left: left.into(), op, right: right.into() }
 }
 
+fn check_size(fields: &[Expr]) -> Result<(), SqlError> {
+    let mut size = 0;
+    let mut count = |_: &Expr| {
+        size += 1;
+        if size > MAX_REPEATED_EXPRESSIONS { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    };
+    match fields.iter().any(|field| visit_expressions(field, &mut count).is_break()) {
+        true => Err(SqlError::Invalid("the row is too complex to compare; compare its fields".to_owned())),
+        false => Ok(()),
+    }
+}
+
 fn compare(left: &[Expr], operator: &BinaryOperator, right: &[Expr]) -> Result<Expr, SqlError> {
     use BinaryOperator as B;
-    let mut size = 0;
-    for field in left.iter().chain(right) {
-        let _ = visit_expressions(field, |_| {
-            size += 1;
-            ControlFlow::<()>::Continue(())
-        });
-    }
-    if size > MAX_REPEATED_EXPRESSIONS {
-        return Err(SqlError::Invalid(
-            "the rows are too complex to compare; compare their fields".to_owned(),
-        ));
-    }
+    check_size(left)?;
+    check_size(right)?;
 
     let mut pairs = left.iter().zip(right).rev();
     let Some((last_left, last_right)) = pairs.next().filter(|_| left.len() == right.len()) else {

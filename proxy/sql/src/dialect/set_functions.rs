@@ -13,7 +13,8 @@ use datafusion::sql::sqlparser::ast::{
 use tricord_sql::functions::scalar_function;
 
 use super::call_syntax;
-use super::calls::{as_call, base_name, positional, take};
+use super::calls::{as_call, base_name, positional, reads_columns, take};
+use super::syntax::{column_name, group_keys, item_name};
 pub(super) use planner::UnnestPlanner;
 
 /// Returns the name of each column of a set-returning function, and the function that returns its values as an
@@ -47,6 +48,8 @@ struct UsedNames {
     /// The references to columns, with their table if they have one.
     columns: HashSet<String>,
     output_aliases: HashSet<String>,
+    /// The columns that are passed to functions of arrays.
+    arrays: HashSet<String>,
 }
 
 impl VisitorMut for UsedNames {
@@ -62,6 +65,10 @@ impl VisitorMut for UsedNames {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
+        if let Some((_, arguments)) = as_call(expr).filter(|(name, _)| takes_arrays(name)) {
+            self.arrays.extend(arguments.first().and_then(|array| column_name(array)));
+        }
+
         match expr {
             Expr::Identifier(name) => self.columns.insert(name.value.to_lowercase()),
             Expr::CompoundIdentifier(parts) => {
@@ -88,12 +95,15 @@ impl VisitorMut for SetFunctionRewriter {
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Infallible> {
         for item in &mut select.projection {
+            let is_used_as_array = item_name(item).is_some_and(|name| self.names.arrays.contains(&name));
             if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
-                && !is_released_list(expr)
+                && !is_released_list(expr, is_used_as_array)
             {
                 unnest_calls(expr);
             }
         }
+        group_keys(&mut select.group_by).into_iter().for_each(unnest_calls);
+
         select.from = nest_lateral_items(std::mem::take(&mut select.from));
         ControlFlow::Continue(())
     }
@@ -194,14 +204,6 @@ impl SetFunctionRewriter {
     }
 }
 
-fn reads_columns(expr: &Expr) -> bool {
-    let find = |part: &Expr| match part {
-        Expr::Identifier(_) | Expr::CompoundIdentifier(_) => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    };
-    visit_expressions(expr, find).is_break()
-}
-
 fn is_lateral_unnest(table: &TableFactor) -> bool {
     matches!(table, TableFactor::UNNEST { array_exprs, .. } if array_exprs.iter().any(reads_columns))
 }
@@ -241,9 +243,20 @@ fn nest_lateral_items(from: Vec<TableWithJoins>) -> Vec<TableWithJoins> {
     items
 }
 
-/// Returns whether a result column is `json_array_elements` of text without a cast, which is an array.
-fn is_released_list(expr: &mut Expr) -> bool {
+fn takes_arrays(function: &str) -> bool {
+    ["array_", "list_"].iter().any(|prefix| function.starts_with(prefix))
+        || function.ends_with(" any")
+        || ["unnest", "cardinality", "empty", "flatten", "make_array", "arrow_typeof"].contains(&function)
+}
+
+/// Returns whether a result column is a call that remains an array: one whose name the query uses as an array, or
+/// `json_array_elements` of text without a cast.
+fn is_released_list(expr: &mut Expr, is_used_as_array: bool) -> bool {
     let Some((name, arguments)) = as_call(expr) else { return false };
+    if is_used_as_array && ["generate_series", "json_array_elements"].contains(&name.as_str()) {
+        return true;
+    }
+
     let find_cast = |part: &Expr| match part {
         Expr::Function(call) if base_name(&call.name).starts_with("json") => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
@@ -276,11 +289,7 @@ fn unnest_calls(expr: &mut Expr) {
     }
 
     let Some((name, mut arguments)) = as_call(expr) else { return };
-    let takes_arrays = ["array_", "list_"].iter().any(|prefix| name.starts_with(prefix))
-        || name.ends_with(" any")
-        || ["unnest", "cardinality", "empty", "flatten", "make_array", "arrow_typeof"]
-            .contains(&name.as_str());
-    if !takes_arrays {
+    if !takes_arrays(&name) {
         arguments.iter_mut().for_each(|argument| unnest_calls(argument));
     }
 

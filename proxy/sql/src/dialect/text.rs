@@ -7,14 +7,58 @@ use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, binary
 use datafusion::sql::sqlparser::ast::{
     self, BinaryOperator, CastKind, CharacterLength, UnaryOperator, Value,
 };
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use tricord_sql::schema::TEXT;
 
-use super::calls::{as_call, base_name, number_syntax, take, text_syntax};
+use super::calls::{as_call, number_syntax, take, text_syntax};
 use super::{RewriteContext, call, call_syntax};
 use crate::error::SqlError;
 
 /// The collations that sort by code point.
 const COLLATIONS: [&str; 6] = ["c", "c.utf8", "c.utf-8", "default", "posix", "ucs_basic"];
+
+/// Removes `COLLATE`, and adds the default characters to `trim(BOTH FROM text)`. The parser accepts the former
+/// only in some places, and the latter not at all.
+pub(crate) fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>, SqlError> {
+    let keyword = |token: &TokenWithSpan| {
+        if let Token::Word(word) = &token.token { word.keyword } else { Keyword::NoKeyword }
+    };
+    if !tokens.iter().any(|token| matches!(keyword(token), Keyword::COLLATE | Keyword::TRIM)) {
+        return Ok(tokens);
+    }
+
+    let mut tokens =
+        tokens.into_iter().filter(|token| !matches!(token.token, Token::Whitespace(_))).peekable();
+    let mut result: Vec<TokenWithSpan> = Vec::new();
+
+    while let Some(token) = tokens.next() {
+        match (keyword(&token), result.as_slice()) {
+            (Keyword::COLLATE, _) => {
+                let mut name = tokens.next();
+                if tokens.next_if(|next| next.token == Token::Period).is_some() {
+                    name = tokens.next();
+                }
+                let name = name.map(|name| name.token.to_string()).unwrap_or_default();
+                if !COLLATIONS.contains(&name.trim_matches('"').to_lowercase().as_str()) {
+                    return Err(SqlError::Invalid(format!(
+                        "the collation {name} is not supported; use \"C\""
+                    )));
+                }
+                continue;
+            }
+            (Keyword::FROM, [.., trim, _, side])
+                if keyword(trim) == Keyword::TRIM
+                    && matches!(keyword(side), Keyword::BOTH | Keyword::LEADING | Keyword::TRAILING) =>
+            {
+                result.push(TokenWithSpan::wrap(Token::SingleQuotedString(" ".to_owned())));
+            }
+            _ => {}
+        }
+        result.push(token);
+    }
+    Ok(result)
+}
 
 pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
     use ast::Expr as E;
@@ -83,12 +127,6 @@ pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
         } if !matches!(&**from, E::Value(literal) if matches!(literal.value, Value::Number(..))) => {
             call_syntax("substring_from", vec![take(text), take(from)])
         }
-        E::Collate { expr: text, collation } if COLLATIONS.contains(&base_name(collation).as_str()) => {
-            take(text)
-        }
-        E::Collate { collation, .. } => {
-            return Err(SqlError::Invalid(format!("the collation {collation} is not supported; use \"C\"")));
-        }
         E::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr: value, data_type, .. } => {
             let Some(converted) = text_cast(value, data_type) else { return Ok(()) };
             converted
@@ -124,6 +162,11 @@ fn quantified_like(
     })
 }
 
+/// Returns whether [`rewrite_syntax`] turns a cast into a call.
+pub(super) fn is_text_cast(expr: &ast::Expr) -> bool {
+    matches!(expr, ast::Expr::Cast { data_type, .. } if text_cast(&mut text_syntax(""), data_type).is_some())
+}
+
 /// Returns the conversion to a type that is stored as text.
 fn text_cast(value: &mut ast::Expr, data_type: &ast::DataType) -> Option<ast::Expr> {
     use ast::DataType as T;
@@ -153,7 +196,7 @@ fn text_cast(value: &mut ast::Expr, data_type: &ast::DataType) -> Option<ast::Ex
     })
 }
 
-/// Gives the booleans in `concat` and `concat_ws` the text `t` or `f`.
+/// Gives the booleans in `concat` and `concat_ws` the text `t` or `f`, and makes `length` count the bytes of `bytea`.
 #[derive(Debug)]
 pub(super) struct TextPlanner;
 
@@ -163,6 +206,11 @@ impl ExprPlanner for TextPlanner {
         mut expr: RawScalarExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawScalarExpr>> {
+        if let ("character_length", [bytes]) = (expr.func.name(), expr.args.as_slice())
+            && matches!(bytes.get_type(schema), Ok(DataType::Binary))
+        {
+            return call("octet_length", expr.args).map(PlannerResult::Planned);
+        }
         if matches!(expr.func.name(), "concat" | "concat_ws") {
             for argument in &mut expr.args {
                 if matches!(argument.get_type(schema), Ok(DataType::Boolean)) {

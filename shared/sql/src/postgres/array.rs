@@ -8,13 +8,18 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, exec_datafusion_err, exec_err};
 
 use super::text::value_text;
-use super::{CallContext, Input, ListInput, Output, Overload};
+use super::{CallContext, Input, ListInput, Output, Overload, find_cast};
 use crate::result_size::check_value_size;
+use crate::schema::TEXT;
 pub use any::any_function_name;
 pub(super) use any::any_functions;
 
 pub(super) const FUNCTIONS: &[Overload] = crate::overloads! {
     "array_from_text"(text: Text) -> TextArray = Output::from_iter(parse_array(text)?);
+    "array_cast_to_text"[c](array: Any) -> TextArray = cast_elements(array, &TEXT, c)?;
+    // The second argument has the type of the elements, which may also be a timestamp.
+    "array_cast_to_integer"[c](array: Any, _example: Any) -> Int8Array = cast_elements(array, c.argument_type(1), c)?;
+    "array_bound"(index: Int8, minimum: Int8) -> Int8 = index.max(minimum).min(i32::MAX.into());
     "array_to_string"[c](array: Any, separator: Text) -> Text = join(array, separator, Input::Null, c)?;
     "array_to_string"[c](array: Any, separator: Text, null: Any) -> Text = join(array, separator, null, c)?;
     "array_lower"(array: Any, dimension: Int8) -> Int4 = length(array, dimension).map(|_| 1_i64);
@@ -48,6 +53,14 @@ pub fn element_type(array: &DataType) -> &DataType {
         }
         _ => &DataType::Null,
     }
+}
+
+fn cast_elements<'a>(array: Input<'a>, to: &DataType, context: &CallContext<'_>) -> Result<Output<'a>> {
+    let from = element_type(context.argument_type(0));
+    let (Input::List(list), Some((_, cast))) = (array, find_cast(from, to, false)) else {
+        return Ok(Output::Null);
+    };
+    list.iter().map(|element| (cast.row_kernel)(&[element], context)).collect()
 }
 
 /// Returns the length of a dimension, which counts from 1. An empty array has no dimensions.

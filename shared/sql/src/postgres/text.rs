@@ -26,6 +26,10 @@ pub(super) const FUNCTIONS: &[Overload] = crate::overloads! {
     "upper"(text: Text) -> Text = text.chars().map(upper).collect::<String>(),
         batch = |arguments, _| Ok(map_ascii(arguments, str::make_ascii_uppercase));
     "initcap"(text: Text) -> Text = initcap(text);
+    "lpad"(text: Text, length: Int8) -> Text = pad(text, length, " ", true);
+    "lpad"(text: Text, length: Int8, fill: Text) -> Text = pad(text, length, fill, true);
+    "rpad"(text: Text, length: Int8) -> Text = pad(text, length, " ", false);
+    "rpad"(text: Text, length: Int8, fill: Text) -> Text = pad(text, length, fill, false);
 
     "output_text"[c](value: Any) -> Text = value_text(value, c.argument_type(0), c)?;
     "quote_ident"(name: Text) -> Text = quote_ident(name);
@@ -80,6 +84,14 @@ fn initcap(text: &str) -> String {
         false => upper(character),
     };
     text.chars().map(change).collect()
+}
+
+/// Cuts or fills text to `length` characters. The function's cap has checked that length.
+fn pad(text: &str, length: i64, fill: &str, is_left: bool) -> String {
+    let length = usize::try_from(length).unwrap_or(0);
+    let kept = text.chars().take(length);
+    let padding = fill.chars().cycle().take(length - kept.clone().count());
+    if is_left { padding.chain(kept).collect() } else { kept.chain(padding).collect() }
 }
 
 /// Returns the standard form of a UUID.

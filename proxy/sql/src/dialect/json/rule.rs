@@ -91,6 +91,16 @@ fn sort_key(json: &Expr) -> Result<Expr> {
 fn rewrite_expr(expr: &Expr, node: &LogicalPlan) -> Result<Option<Expr>> {
     let function = match expr {
         Expr::BinaryExpr(operation) => return rewrite_operator(operation, node),
+        Expr::InList(test) if text_source(&test.expr, node).is_some() => {
+            let is_json = |item: &Expr| {
+                text_literal(item).is_some_and(is_valid_json) || json_source(item, node).is_some()
+            };
+            if !test.list.iter().all(is_json) {
+                return Ok(None);
+            }
+            let keys = test.list.iter().map(sort_key).collect::<Result<Vec<_>>>()?;
+            return Ok(Some(sort_key(&test.expr)?.in_list(keys, test.negated)));
+        }
         Expr::ScalarFunction(function) if function.name().starts_with("json") => function,
         _ => return Ok(None),
     };

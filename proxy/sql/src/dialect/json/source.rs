@@ -1,7 +1,7 @@
 //! Finds out whether an expression is JSON. JSON has the type text, so this follows the value through the plan.
 
 use datafusion::common::Column;
-use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::logical_expr::{Distinct, Expr, LogicalPlan};
 
 /// The origin of a JSON value, or of the elements of an array of JSON values.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,7 +22,8 @@ pub(super) fn json_source(expr: &Expr, node: &LogicalPlan) -> Option<JsonSource>
         Expr::Column(column) => return input_source(column, node),
         Expr::Alias(alias) => return json_source(&alias.expr, node),
         Expr::Case(case) => {
-            return json_source(&case.when_then_expr.first()?.1, node).map(|_| JsonSource::Computed);
+            let results = case.when_then_expr.iter().map(|(_, result)| &**result);
+            return alternatives_source(results.chain(case.else_expr.as_deref()), node);
         }
         Expr::ScalarSubquery(scalar) => return output_source(&scalar.subquery, 0),
         Expr::ScalarFunction(call) => (call.name(), &call.args),
@@ -39,9 +40,17 @@ pub(super) fn json_source(expr: &Expr, node: &LogicalPlan) -> Option<JsonSource>
             Some(_) => Some(JsonSource::Member),
         },
         "array_agg" | "array_element" | "check_size" | "coalesce" | "first_value" | "lag" | "last_value"
-        | "lead" | "make_array" | "nth_value" | "nullif" => first_argument().map(|_| JsonSource::Computed),
+        | "lead" | "make_array" | "nth_value" | "nullif" => alternatives_source(arguments.iter(), node),
         _ => None,
     }
+}
+
+/// Follows only the first value that is not a literal, so that the search does not branch.
+fn alternatives_source<'a>(
+    mut values: impl Iterator<Item = &'a Expr>,
+    node: &LogicalPlan,
+) -> Option<JsonSource> {
+    json_source(values.find(|value| value.as_literal().is_none())?, node).map(|_| JsonSource::Computed)
 }
 
 fn input_source(column: &Column, node: &LogicalPlan) -> Option<JsonSource> {
@@ -55,6 +64,7 @@ fn output_source(plan: &LogicalPlan, index: usize) -> Option<JsonSource> {
     let column = Column::from(plan.schema().iter().nth(index)?);
     match plan {
         LogicalPlan::Projection(projection) => json_source(projection.expr.get(index)?, plan),
+        LogicalPlan::Distinct(Distinct::On(distinct)) => json_source(distinct.select_expr.get(index)?, plan),
         LogicalPlan::Values(values) => {
             values.values.iter().find_map(|row| json_source(row.get(index)?, plan))
         }
