@@ -13,6 +13,8 @@ use super::{BINARY, EntryPoint, header, local_member, remote_member};
 const QUERIES: &str = include_str!("queries.txt");
 const SQL_QUERIES: &str = include_str!("queries.sql");
 const CLUSTERS: [&str; 3] = ["hq", "eu", "us"];
+/// Stands for the cluster label in the profiles of the single server, which cannot store a reserved name.
+const PROFILE_LABEL: &str = "Cluster";
 const DURATION_S: u64 = 300;
 const NANOS: u64 = 1_000_000_000;
 const JSON: [(&str, &str); 1] = [("Content-Type", "application/json")];
@@ -32,7 +34,7 @@ impl ClusterData {
         client.post("/v1/traces", &JSON, self.traces().to_string()).await?.success()?;
 
         let mut labels = vec![("service_name", "shop")];
-        labels.extend(self.label.map(|name| ("__cluster__", name)));
+        labels.extend(self.label.map(|name| (PROFILE_LABEL, name)));
         let time_ms = (self.start_s + 10) as i64 * 1000;
         let stacks = format!("main;sort {}\nmain;step{} 7", 10 + self.index, self.index);
         for profile in [TestProfile::cpu(time_ms), TestProfile::heap(time_ms)] {
@@ -147,9 +149,26 @@ async fn federation_returns_the_same_bytes_as_one_server_with_the_label() -> Res
     Ok(())
 }
 
+/// Returns the name of the cluster label in the data that a path or a query reads from the single server.
+fn stored_label(request: &str) -> &'static str {
+    if request.contains("profiles") { PROFILE_LABEL } else { "__cluster__" }
+}
+
+async fn query_single_server(single: &TestClient, path: &str, parameters: &[(&str, &str)]) -> Result<String> {
+    let label = stored_label(path);
+    let values: Vec<String> =
+        parameters.iter().map(|(_, value)| value.replace("__cluster__", label)).collect();
+    let renamed: Vec<(&str, &str)> =
+        parameters.iter().zip(&values).map(|(pair, value)| (pair.0, value.as_str())).collect();
+
+    let response = single.get(&path.replace("__cluster__", label), &renamed).await?.success()?;
+    Ok(response.text().replace(label, "__cluster__"))
+}
+
 async fn compare_sql(federated: &TestClient, single: &TestClient) -> Result<()> {
     for query in SQL_QUERIES.lines().filter(|line| !line.is_empty() && !line.starts_with("--")) {
-        let expected = single.api("/api/v1/sql", &[("query", query)]).await?;
+        let stored = query.replace("__cluster__", stored_label(query));
+        let expected = single.api("/api/v1/sql", &[("query", stored.as_str())]).await?;
         ensure!(expected["rows"] != json!([]), "{query} has no rows");
 
         for pushdown in ["true", "false"] {
@@ -178,7 +197,7 @@ async fn compare_queries(federated: &TestClient, single: &TestClient, start_s: u
             parameters.extend([("start", start.as_str()), ("end", end.as_str()), ("time", end.as_str())]);
             parameters.push(("step", "60"));
         }
-        let expected = single.get(path, &parameters).await?.success()?.text();
+        let expected = query_single_server(single, path, &parameters).await?;
         let should_be_empty = line.contains(r#"total{__cluster__="nowhere"}"#)
             || line.contains(r#"absent(load{__cluster__="eu"#);
         let is_empty = [r#""result":[]"#, r#""data":[]"#, r#""traces":[]"#, r#""series":[]"#]

@@ -33,7 +33,7 @@ const SKIPPED_GROUPS: [&str; 10] = [
 /// The routes that query no telemetry, and the live tails, whose responses do not end.
 const SKIPPED_ROUTES: &str = "FORMAT_QUERY PARSE_QUERY WAL_REPLAY BUILD_INFO RUNTIME_INFO CONFIG FEATURES TARGETS \
     SCRAPE_POOLS TARGETS_METADATA INDEX_SHARDS DRILLDOWN_LIMITS LIST_DELETES READY ECHO LIST_SNAPSHOTS \
-    GET_SNAPSHOT LIST_TAG_TABLES GET_TAG_TABLE TAIL TAIL_LOGS";
+    GET_SNAPSHOT LIST_TAG_TABLES GET_TAG_TABLE TAIL TAIL_LOGS GET_INCIDENT LIST_SLOS GET_SLO";
 
 /// Sends a valid request to a route.
 async fn send_request(client: &TestClient, group: &str, entry: &RouteEntry) -> Result<HttpResponse> {
@@ -59,6 +59,9 @@ async fn send_request(client: &TestClient, group: &str, entry: &RouteEntry) -> R
             ("query.startTimeMin", start.as_str()),
             ("query.startTimeMax", end.as_str()),
         ],
+        ("profiles", "RENDER_DIFF") => {
+            vec![("leftQuery", profiles.as_str()), ("rightQuery", profiles.as_str())]
+        }
         ("profiles", _) => vec![("query", profiles.as_str())],
         ("sql", _) => vec![("query", "SELECT count(*) FROM spans")],
         (_, "COMPARE") => vec![("signal", "logs"), ("selection", selector)],
@@ -84,17 +87,10 @@ fn reports_member(group: &str, route: &str, response: &HttpResponse) -> bool {
     match (group, route) {
         ("tempo", "SEARCH") => response.text().contains(r#""completedJobs":1,"totalJobs":2"#),
         ("tempo", "TRACE" | "TAGS" | "TAGS_V2" | "TAG_VALUES" | "TAG_VALUES_V2")
+        | ("profiles", "PPROF")
         | ("jaeger", "SERVICES_V3" | "OPERATIONS_V3" | "SUMMARIES_V3" | "TRACE_V3") => {
             header(response, "x-tricord-missing-clusters") == "us"
         }
-        ("profiles", "PPROF" | "RENDER" | "RENDER_DIFF") => {
-            header(response, "x-tricord-warning") == LOCAL_ONLY_WARNING
-        }
-        // An error, such as that for a service without deployments, has no field for warnings.
-        ("correlation" | "incidents", _) if response.status != 200 => {
-            header(response, "x-tricord-warning") == LOCAL_ONLY_WARNING
-        }
-        ("profiles" | "correlation" | "incidents" | "sql", _) => response.text().contains(LOCAL_ONLY_WARNING),
         _ => response.text().contains(MISSING_WARNING),
     }
 }
@@ -103,7 +99,8 @@ async fn check_routes(client: &TestClient) -> Result<()> {
     let mut failures = Vec::new();
     for group in routes::GROUPS.iter().filter(|group| !SKIPPED_GROUPS.contains(&group.name)) {
         for entry in group.entries {
-            let is_skipped = SKIPPED_ROUTES.split(' ').any(|name| name == entry.name);
+            let is_skipped = SKIPPED_ROUTES.split(' ').any(|name| name == entry.name)
+                || (group.name, entry.name) == ("incidents", "LIST");
             if is_skipped || !entry.route.methods.contains(&Method::GET) {
                 continue;
             }
@@ -121,6 +118,22 @@ async fn check_routes(client: &TestClient) -> Result<()> {
         }
     }
     ensure!(failures.is_empty(), "routes without a warning:\n{}", failures.join("\n"));
+    Ok(())
+}
+
+/// Checks that a missing member fails the queries that cannot warn, unless they exclude it.
+async fn check_sql(client: &TestClient) -> Result<()> {
+    let count = "SELECT count(*) FROM spans";
+    for (query, option, status) in [
+        (count, ("partial_response", "deny"), 503),
+        (count, ("format", "csv"), 503),
+        ("SELECT count(*) FROM spans WHERE resource->>'__cluster__' <> 'us'", ("format", "csv"), 200),
+        ("SELECT 1", ("format", "csv"), 200),
+    ] {
+        let response = client.get("/api/v1/sql", &[("query", query), option]).await?;
+        let is_named = response.text().contains(MISSING_WARNING);
+        ensure!(response.status == status && is_named == (status == 503), "{query}: {}", response.text());
+    }
     Ok(())
 }
 
@@ -155,18 +168,13 @@ async fn every_api_reports_the_members_that_it_omits() -> Result<()> {
 
     check_routes(&client).await?;
 
-    let local =
-        client.get("/api/v1/sql", &[("query", "SELECT 1"), ("clusters", "__local__")]).await?.success()?;
-    ensure!(!local.text().contains(LOCAL_ONLY_WARNING), "{}", local.text());
+    check_sql(&client).await?;
 
     let query = b"SELECT count(*) FROM spans\0";
     let length = u32::try_from(query.len() + 4)?.to_be_bytes();
     let messages = [b"Q".as_slice(), &length, query, b"X\0\0\0\x04"].concat();
     let response = exchange(&port.to_string(), &messages).await?;
-    ensure!(response.contains(LOCAL_ONLY_WARNING), "{response:?}");
-
-    let alerts = client.get("/api/v1/alerts", &[("incidents", "true")]).await?.text();
-    ensure!(alerts.contains(LOCAL_ONLY_WARNING), "{alerts}");
+    ensure!(response.contains(MISSING_WARNING), "{response:?}");
 
     eventually(TIMEOUT, || async {
         let rules = client.get("/api/v1/rules", &[]).await?.text();

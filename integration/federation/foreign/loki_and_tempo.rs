@@ -143,6 +143,14 @@ async fn a_tempo_member_gives_the_results_of_a_tricord_member() -> Result<()> {
     servers.check("/tempo/api/v2/search/tags", &[("clusters", "eu")], "code").await?;
     servers.check("/tempo/api/v2/search/tag/name/values", &[("q", "{ span.code = 200 }")], "op 2 1").await?;
     servers.check("/jaeger/api/services/shop/operations", &[], "op 2 1").await?;
+
+    let client = servers.foreign.client();
+    let services = client.get("/api/v1/services", &[]).await?.success()?.text();
+    ensure!(services.contains("members that are not Tricord clusters: eu"), "{services}");
+    if cfg!(feature = "sql") {
+        let rows = client.get("/api/v1/sql", &[("query", "SELECT count(*) FROM spans")]).await?.text();
+        ensure!(rows.contains("cluster eu does not support this query"), "{rows}");
+    }
     for query in [
         "{} | rate()",
         "{ span.code > 200 } | count_over_time() by (status, kind, span.code, span.missing)",

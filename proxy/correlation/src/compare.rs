@@ -71,6 +71,8 @@ pub async fn compare(
     let source = Source::new(session, request).await?;
     let comparison = Comparison { session, source, period, baseline_period };
     let (mut selection, baseline) = comparison.count_values().await?;
+    session.report_federation_warnings();
+
     let source = &comparison.source;
     for (name, counts) in [("selection", &selection), ("baseline", &baseline)] {
         if counts.total == 0 {

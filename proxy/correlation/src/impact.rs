@@ -52,6 +52,10 @@ pub async fn find_impact(
     request: &ImpactRequest,
 ) -> Result<ImpactReport, Error> {
     let group_by = attributes::parse(&request.attributes)?;
+    if session.has_remote_members() {
+        session.warn("requests that reach the service from another cluster are not counted".to_owned());
+    }
+
     let has_captures = session.has_captures(request.window).await?;
     let exclusion = if has_captures { format!(" && {NOT_CAPTURE_CONDITION}") } else { String::new() };
     let counter = SpanCounter { session, window: request.window, exclusion: &exclusion };

@@ -106,6 +106,11 @@ impl<'a> CorrelationSession<'a> {
         self.context.has_remote_members()
     }
 
+    /// Reports the warnings about queries that need whole traces. Only a user's queries can make them relevant.
+    pub(crate) fn report_federation_warnings(&self) {
+        self.outcome.lock().warnings.extend(self.context.federation_warnings());
+    }
+
     /// Turns an exceeded query limit into a warning that `what` was skipped. Other errors are returned.
     pub(crate) fn skip_over_limit<T>(
         &self,

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join;
-use tricord_fragment::operation_stats::{OperationField, OperationOutcome, OperationStatsQuery};
+use tricord_fragment::operation_stats::{
+    OperationField, OperationKey, OperationOutcome, OperationRole, OperationStatsQuery,
+};
 use tricord_model::{Labels, Signal};
 use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
@@ -61,8 +63,8 @@ pub(crate) struct CallCounts {
 pub(crate) struct EdgeCounters {
     requests: Vec<(Labels, f64)>,
     errors: Vec<(Labels, f64)>,
-    /// The client and the server name of the virtual edges that are calls to another cluster.
-    replaced: BTreeSet<(ServiceId, String)>,
+    /// The servers in other clusters, by the client and the peer name of the virtual edges that they replace.
+    replaced: BTreeMap<(ServiceId, String), ServiceId>,
 }
 
 pub(super) async fn query_counters(
@@ -117,28 +119,43 @@ async fn count_remote_calls(session: &CorrelationSession<'_>, period: Period) ->
     let samples = session.read_operations(query, MAX_REMOTE_CALL_SPANS).await?;
     let callees = RemoteCallees::load(session, samples.iter().collect()).await?;
 
+    let identify = |resource: &Labels| ServiceId::from(&resolve_labels(Signal::Traces, resource));
+    let peers = |key: &OperationKey| -> Vec<(ServiceId, String)> {
+        key.fields.iter().map(|peer| (identify(&key.resource), peer.text.to_string())).collect()
+    };
+    let remote_server = |key: &OperationKey| Some(identify(&callees.get(key)?.callee.service));
+
     let mut counters = EdgeCounters::default();
+    for (key, _) in samples.iter().flat_map(|sample| &sample.stats.operations) {
+        if let Some(server) = remote_server(key) {
+            counters.replaced.extend(peers(key).into_iter().map(|peer| (peer, server.clone())));
+        }
+    }
+
     for sample in &samples {
-        for (key, operation) in &sample.stats.operations {
-            let Some(remote) = callees.get(key) else { continue };
-            let identify = |resource: &Labels| ServiceId::from(&resolve_labels(Signal::Traces, resource));
-            let client = identify(&key.resource);
-            let labels = edge_labels(&client, &identify(&remote.callee.service));
+        let calls = sample.stats.operations.iter();
+        for (key, operation) in
+            calls.filter(|(key, _)| key.role == OperationRole::Call && key.callee.is_none())
+        {
+            // Calls to a service that is down have no server span in any cluster.
+            let usual_server = || peers(key).iter().find_map(|peer| counters.replaced.get(peer)).cloned();
+            let Some(server) = remote_server(key).or_else(usual_server) else { continue };
+            let labels = edge_labels(&identify(&key.resource), &server);
 
             let count = operation.cells.iter().map(|cell| cell.count as f64 * sample.scale).sum();
             if key.outcome != OperationOutcome::Success {
                 counters.errors.push((labels.clone(), count));
             }
             counters.requests.push((labels, count));
-            counters.replaced.extend(key.fields.iter().map(|peer| (client.clone(), peer.text.to_string())));
         }
     }
     Ok(counters)
 }
 
-fn is_replaced(labels: &Labels, replaced: &BTreeSet<(ServiceId, String)>) -> bool {
+fn is_replaced(labels: &Labels, replaced: &BTreeMap<(ServiceId, String), ServiceId>) -> bool {
     labels.get("connection_type") == Some(VIRTUAL_NODE)
-        && read_endpoints(labels).is_some_and(|(client, server)| replaced.contains(&(client, server.name)))
+        && read_endpoints(labels)
+            .is_some_and(|(client, server)| replaced.contains_key(&(client, server.name)))
 }
 
 async fn query_increase(

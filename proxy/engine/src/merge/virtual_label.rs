@@ -75,8 +75,7 @@ pub fn add_label(partial: &mut Partial, source: &LabeledSource, labeling: &Label
             counts.by_pair.push((format!("{}={value}", label.name), counts.series));
         }
         PartialBody::Profiles(ProfileResult::LabelNames(names)) if !names.is_empty() => {
-            let is_stored = names.contains(label.name);
-            names.insert(if is_stored { label.stored_name } else { label.name }.to_owned());
+            names.insert(label.name.to_owned());
         }
         PartialBody::Profiles(result) => result.label_source(relabel, source_hash()),
         PartialBody::Spans(spans) => label_resources(spans, source),

@@ -28,7 +28,9 @@ pub(super) fn describe_member(name: ClusterName, gaps: BTreeSet<MemberGap>, shar
             format!("cluster {name} was not queried because tag tables apply only to the local cluster")
         }
         MemberGap::Unsupported => {
-            format!("cluster {name} does not support this query, which needs a current release of Tricord")
+            format!(
+                "cluster {name} does not support this query, because it runs another product or an earlier release"
+            )
         }
     };
     let shards = (!shards.is_empty()).then(|| format!("in cluster {name}, {shards}"));
