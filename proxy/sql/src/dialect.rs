@@ -76,6 +76,7 @@ const TYPED_REWRITES: &[TypedRewrite] = &[
     text::replace_regex,
     arrays::replace_cast,
     casts::replace_cast,
+    clauses::replace_null_safe_comparison,
 ];
 
 /// The information that a [`TypedRewrite`] needs about the query.

@@ -1,18 +1,19 @@
-//! Rewrites `FETCH`, column numbers in grouping sets, `INTERSECT ALL`, `EXCEPT ALL` and empty select lists.
+//! Rewrites `FETCH`, the keys of `GROUP BY` and `DISTINCT ON`, `INTERSECT ALL`, `EXCEPT ALL`, empty select
+//! lists, and joins in which NULLs are equal.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{JoinType, NullEquality, Result};
-use datafusion::logical_expr::{Distinct, Join, LogicalPlan, ident};
+use datafusion::logical_expr::{self, BinaryExpr, Distinct, Join, LogicalPlan, Operator, ident};
 use datafusion::sql::sqlparser::ast::{
     Expr, GroupByExpr, LimitClause, Query, Select, SelectItem, SetExpr, Value, VisitorMut,
 };
 
-use super::ctes;
-use super::plans::{internal_name, project, with_row_numbers};
-use super::syntax::item_expr;
+use super::plans::{internal_name, keys_match, project, with_row_numbers};
+use super::syntax::{distinct_keys, item_expr, sort_keys};
+use super::{RewriteContext, call_syntax, ctes};
 use crate::error::SqlError;
 
 /// Rewrites the clauses of each query that it visits.
@@ -22,8 +23,19 @@ impl VisitorMut for ClauseRewriter {
     type Break = SqlError;
 
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
+        sort_distinct_keys(query);
         let outcome = replace_fetch(query).and_then(|()| ctes::rewrite_with(query));
         outcome.err().map_or(ControlFlow::Continue(()), ControlFlow::Break)
+    }
+
+    /// DataFusion plans the elements of `ARRAY[…]` without the columns of outer queries.
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        if let Expr::Array(array) = expr
+            && array.elem.iter().any(|element| !matches!(element, Expr::Value(_)))
+        {
+            *expr = call_syntax("make_array", std::mem::take(&mut array.elem));
+        }
+        ControlFlow::Continue(())
     }
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
@@ -48,22 +60,66 @@ fn replace_fetch(query: &mut Query) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// Replaces the column numbers in grouping sets, which DataFusion would take for constants.
+/// Replaces the column numbers in grouping sets and `DISTINCT ON`, which DataFusion would take for constants.
 fn replace_positions(select: &mut Select) -> Result<(), SqlError> {
-    let GroupByExpr::Expressions(groups, _) = &mut select.group_by else { return Ok(()) };
-    for group in groups {
-        let (Expr::Cube(sets) | Expr::Rollup(sets) | Expr::GroupingSets(sets)) = group else { continue };
-        for key in sets.iter_mut().flatten().filter(|key| matches!(key, Expr::Value(_))) {
-            // The position of a column after `*` is not known here.
-            let index = key.to_string().parse::<usize>().ok().and_then(|position| position.checked_sub(1));
-            let column = index.and_then(|index| select.projection.iter().map_while(item_expr).nth(index));
-            let Some(column) = column else {
-                return Err(SqlError::Invalid(format!("GROUP BY position {key} is not in the select list")));
-            };
-            *key = column.clone();
+    let mut keys: Vec<&mut Expr> = distinct_keys(&mut select.distinct).iter_mut().collect();
+    if let GroupByExpr::Expressions(groups, _) = &mut select.group_by {
+        for group in groups {
+            if let Expr::Cube(sets) | Expr::Rollup(sets) | Expr::GroupingSets(sets) = group {
+                keys.extend(sets.iter_mut().flatten());
+            }
         }
     }
+
+    for key in keys.into_iter().filter(|key| matches!(key, Expr::Value(_))) {
+        // The position of a column after `*` is not known here.
+        let index = key.to_string().parse::<usize>().ok().and_then(|position| position.checked_sub(1));
+        let column = index.and_then(|index| select.projection.iter().map_while(item_expr).nth(index));
+        let Some(column) = column else {
+            return Err(SqlError::Invalid(format!(
+                "position {key} is not in the select list, or is after *"
+            )));
+        };
+        *key = column.clone();
+    }
     Ok(())
+}
+
+/// Puts the keys of `DISTINCT ON` in the order of `ORDER BY`, as DataFusion requires.
+fn sort_distinct_keys(query: &mut Query) {
+    if let SetExpr::Select(select) = &mut *query.body {
+        let order = sort_keys(query.order_by.as_mut());
+        let keys = distinct_keys(&mut select.distinct);
+        if keys.iter().all(|key| order.iter().any(|sorted| **sorted == *key)) {
+            keys.sort_by_cached_key(|key| order.iter().position(|sorted| **sorted == *key));
+        }
+    }
+}
+
+/// Replaces `IS [NOT] DISTINCT FROM` if it compares different tables, and can therefore become the key of a join.
+pub(super) fn replace_null_safe_comparison(
+    expr: &logical_expr::Expr,
+    _: &RewriteContext<'_>,
+) -> Result<Option<logical_expr::Expr>> {
+    let logical_expr::Expr::BinaryExpr(BinaryExpr {
+        left,
+        op: op @ (Operator::IsNotDistinctFrom | Operator::IsDistinctFrom),
+        right,
+    }) = expr
+    else {
+        return Ok(None);
+    };
+    let columns = expr.column_refs();
+    let mut tables = columns.iter().map(|column| &column.relation);
+    let first = tables.next();
+    let is_join = tables.any(|table| Some(table) != first || table.is_none())
+        || (first.is_some() && expr.contains_outer());
+    if !is_join {
+        return Ok(None);
+    }
+
+    let is_equal = keys_match(vec![(**left).clone()], vec![(**right).clone()])?;
+    Ok(Some(if *op == Operator::IsDistinctFrom { !is_equal } else { is_equal }))
 }
 
 /// Makes `INTERSECT ALL` and `EXCEPT ALL` match each row at most once, by numbering the equal rows of each side.

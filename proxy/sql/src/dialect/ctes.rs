@@ -169,7 +169,8 @@ impl RelationPlanner for RecursiveTermPlanner {
 }
 
 fn is_same_kind(source: &DataType, target: &DataType) -> bool {
-    (discriminant(source) == discriminant(target) && !target.is_decimal())
+    // A `numeric` without a precision has 38 digits. A narrower one could lose its fraction.
+    (discriminant(source) == discriminant(target) && !matches!(target, DataType::Decimal128(..38, _)))
         || (source.is_numeric() && *target == DataType::Float64)
 }
 

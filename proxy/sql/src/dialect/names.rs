@@ -13,8 +13,8 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::logical_expr::{self, LogicalPlan, Projection};
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, Expr, Query, Select, SelectItem, SetExpr, TrimWhereField, Visit, VisitMut, Visitor,
-    VisitorMut, visit_expressions,
+    AccessExpr, Expr, Query, Select, SelectItem, SetExpr, TableFactor, TableWithJoins, TrimWhereField, Visit,
+    VisitMut, Visitor, VisitorMut, visit_expressions,
 };
 
 use super::syntax::{
@@ -90,7 +90,7 @@ fn name_result(body: &mut SetExpr, order: &mut [&mut Expr]) -> *const Select {
     let explicit: HashSet<String> = select.projection.iter().filter_map(item_name).collect();
     let has_wildcard = select.projection.iter().any(|item| item_expr(item).is_none());
 
-    // A cast of a column has the column's name in DataFusion, which is kept unless the query uses both.
+    // A cast of a column has the column's qualified name, as in DataFusion, unless the query uses both.
     let columns = select.projection.iter().filter_map(item_expr).filter_map(cast_column_name);
     let uses = count_values(columns.chain(order.iter().filter_map(|key| column_name(key))));
 
@@ -102,6 +102,9 @@ fn name_result(body: &mut SetExpr, order: &mut [&mut Expr]) -> *const Select {
                 && (has_wildcard || uses.get(&name) > Some(&1) || is_text_cast(expr))
             {
                 set_alias(item, name);
+            } else if let Some(table) = cast_table(expr, &select.from).filter(|_| column_name(expr).is_none())
+            {
+                set_alias(item, format!("{table}.{name}{SUFFIX_MARK}"));
             }
             continue;
         }
@@ -130,6 +133,23 @@ fn name_result(body: &mut SetExpr, order: &mut [&mut Expr]) -> *const Select {
         }
     }
     ptr::from_ref(select)
+}
+
+/// Returns the table of the column that `expr` casts, if the query's text shows it.
+fn cast_table(expr: &Expr, from: &[TableWithJoins]) -> Option<String> {
+    match (expr, from) {
+        (Expr::Cast { expr, .. } | Expr::Nested(expr), _) => cast_table(expr, from),
+        (_, [TableWithJoins { relation: TableFactor::Table { name, alias, args: None, .. }, joins }])
+            if joins.is_empty() =>
+        {
+            Some(alias.as_ref().map_or_else(
+                || name.to_string().to_lowercase().replace('"', ""),
+                |alias| normalize(&alias.name),
+            ))
+        }
+        (Expr::CompoundIdentifier(parts), _) if parts.len() == 2 => parts.first().map(normalize),
+        _ => None,
+    }
 }
 
 fn count_values(values: impl Iterator<Item = String>) -> HashMap<String, usize> {

@@ -9,6 +9,8 @@ use datafusion::functions_window::row_number::row_number_udwf;
 use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::{Expr, LogicalPlan, Projection, SortExpr, Window};
 
+use super::call;
+
 /// Returns a new name for a column that the query's text cannot refer to.
 pub(super) fn internal_name(kind: &str) -> String {
     static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
@@ -38,6 +40,12 @@ pub(super) fn add_columns(plan: &mut LogicalPlan, kind: &str, values: Vec<Expr>)
 /// Replaces the only input of `node`, and leaves the node's schema as it is.
 pub(super) fn replace_input(node: LogicalPlan, input: &LogicalPlan) -> Result<LogicalPlan> {
     node.map_children(|_| Ok(Transformed::yes(input.clone()))).data()
+}
+
+/// Returns the condition that two lists of keys are equal. Within a struct, NULL is equal to NULL. DataFusion would
+/// apply the NULL handling of `IS NOT DISTINCT FROM` to the neighboring joins as well.
+pub(super) fn keys_match(left: Vec<Expr>, right: Vec<Expr>) -> Result<Expr> {
+    Ok(call("struct", left)?.eq(call("struct", right)?))
 }
 
 /// Adds the column `name`, which numbers the rows of each partition.

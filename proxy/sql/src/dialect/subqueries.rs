@@ -6,16 +6,17 @@
 mod domain;
 mod outer_refs;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use datafusion::arrow::array::AsArray;
 use datafusion::arrow::datatypes::{DataType, Int64Type};
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{JoinType, Result, exec_err, plan_err};
 use datafusion::config::ConfigOptions;
 use datafusion::functions_aggregate::expr_fn::{count, first_value};
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
-use datafusion::logical_expr::expr_rewriter::strip_outer_reference;
+use datafusion::logical_expr::expr_rewriter::{NamePreserver, strip_outer_reference};
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Distinct, Expr, FetchType, Join, LogicalPlan, LogicalPlanBuilder, Operator,
@@ -23,11 +24,11 @@ use datafusion::logical_expr::{
 };
 use datafusion::optimizer::AnalyzerRule;
 
-use super::plans::{add_columns, internal_name, project, replace_input};
+use super::plans::{add_columns, internal_name, keys_match, project, replace_input};
 use super::row_order::has_subqueries;
+use domain::Domain;
 pub(crate) use domain::share_outer_rows;
-use domain::{Domain, keys_match};
-use outer_refs::{map_parts, outer_columns};
+use outer_refs::outer_columns;
 
 /// The last analyzer rule. The expressions that it adds need no type coercion.
 #[derive(Debug)]
@@ -68,8 +69,28 @@ fn rewrite_expressions(node: LogicalPlan) -> Result<LogicalPlan> {
     let columns = node.schema().columns();
     let allows_subqueries = matches!(node, LogicalPlan::Projection(_) | LogicalPlan::Filter(_));
 
-    let node = map_parts(node, |part| rewrite_subquery(part, &mut input, allows_subqueries))?.data;
-    let node = replace_input(node, &input)?.recompute_schema()?;
+    // `ORDER BY` can refer to columns that are not selected.
+    if matches!(node, LogicalPlan::Sort(_))
+        && let LogicalPlan::Projection(select) = &mut input
+    {
+        let mut missing = outer_columns(&node)?;
+        missing.retain(|column| select.input.schema().has_column(column));
+        select.expr.extend(missing.into_iter().map(Expr::Column));
+        input = input.recompute_schema()?;
+    }
+
+    // The new expressions are valid only for the new input.
+    let names = NamePreserver::new(&node);
+    let mut exprs = VecDeque::new();
+    node.apply_expressions(|expr| {
+        let rewritten =
+            expr.clone().transform_up(|part| rewrite_subquery(part, &mut input, allows_subqueries))?;
+        exprs.push_back(names.save(expr).restore(rewritten.data));
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    let node = replace_input(node, &input)?
+        .map_expressions(|expr| Ok(Transformed::yes(exprs.pop_front().unwrap_or(expr))))?;
+    let node = node.data.recompute_schema()?;
     if node.schema().fields().len() == columns.len() { Ok(node) } else { project(node, columns, Vec::new()) }
 }
 
@@ -285,9 +306,9 @@ fn rewrite_join_condition(mut join: Join) -> Result<LogicalPlan> {
             );
         }
     };
-    if plan.schema().fields().len() == columns.len() && !needs_both_sides {
-        Ok(plan)
-    } else {
+    if needs_both_sides || plan.schema().fields().len() > columns.len() {
         project(plan, columns, Vec::new())
+    } else {
+        Ok(plan)
     }
 }

@@ -18,9 +18,8 @@ use datafusion::logical_expr::{
 };
 
 use super::outer_refs::{map_outer_columns, map_parts, outer_columns};
-use crate::dialect::call;
 use crate::dialect::plans::{
-    add_columns, find_columns, internal_name, project, replace_input, with_row_numbers,
+    add_columns, find_columns, internal_name, keys_match, project, replace_input, with_row_numbers,
 };
 use crate::dialect::row_order::{is_order_key, with_order_keys};
 
@@ -38,12 +37,6 @@ impl KeyedPlan {
     pub(super) fn key_columns(&self) -> Result<Vec<Expr>> {
         find_columns(&self.plan, &self.keys)
     }
-}
-
-/// Returns the condition that two lists of keys are equal. Within a struct, NULL is equal to NULL. DataFusion would
-/// apply the NULL handling of `IS NOT DISTINCT FROM` to the neighboring joins as well.
-pub(super) fn keys_match(left: Vec<Expr>, right: Vec<Expr>) -> Result<Expr> {
-    Ok(call("struct", left)?.eq(call("struct", right)?))
 }
 
 /// The distinct values of the outer columns that a subquery uses.
