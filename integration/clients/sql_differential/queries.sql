@@ -259,7 +259,7 @@ SELECT attributes->>'http.route' AS route, sum((attributes->>'amount')::double p
 -- aggregate_text_and_time
 SELECT kind, min(name), max(name), min(time), max(time), max(status_message) FROM spans GROUP BY 1;
 -- aggregate_weight
-SELECT weight, count(*), sum(weight), sum(weight * duration_ns) / sum(weight) FROM spans GROUP BY 1;
+SELECT weight, count(*), sum(weight), sum(weight * duration_ns) /* duckdb: ::double */ / sum(weight) FROM spans GROUP BY 1;
 -- aggregate_filter
 SELECT service_name, count(*) FILTER (WHERE kind = 'server'), avg(duration_ns) FILTER (WHERE status = 'error'), count(*) FROM spans GROUP BY 1;
 -- aggregate_count_columns
@@ -274,6 +274,14 @@ SELECT job, sum(DISTINCT value), avg(DISTINCT value), count(*) FROM samples WHER
 SELECT name, bool_and(duration_ns > 0), bool_or(kind = 'server'), bit_or(weight), bit_and(weight), bit_xor(duration_ns) FROM spans GROUP BY 1;
 -- aggregate_median
 SELECT job, median(value), percentile_cont(0.75) WITHIN GROUP (ORDER BY value) FROM samples WHERE name = 'temperature' GROUP BY 1;
+-- aggregate_selections
+SELECT service_name, percentile_disc(0.9) WITHIN GROUP (ORDER BY duration_ns), percentile_disc(0.3) WITHIN GROUP (ORDER BY name DESC),
+       percentile_cont(0.95) WITHIN GROUP (ORDER BY duration_ns::double precision), mode() WITHIN GROUP (ORDER BY weight)
+FROM spans GROUP BY 1;
+-- aggregate_regression
+SELECT service_name, corr(duration_ns, time_ns % 1000), covar_samp(duration_ns, time_ns % 1000), regr_count(duration_ns, weight),
+       regr_slope(duration_ns / 1e6, time_ns % 1000), sum(duration_ns / 1e6 * 0.1), sum(-duration_ns + 1)
+FROM spans GROUP BY 1;
 -- aggregate_approximate
 SELECT abs(approx_percentile_cont(duration_ns, 0.6) / percentile_cont(0.6) WITHIN GROUP (ORDER BY duration_ns::double precision) - 1) < 0.05,
        abs(approx_median(duration_ns) / median(duration_ns::double precision) - 1) < 0.05,

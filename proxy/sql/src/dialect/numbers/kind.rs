@@ -121,10 +121,12 @@ impl NumberKind {
             _ if COMMON_TYPE_FUNCTIONS.contains(&name) => common,
             ("array_element" | "array_slice", [array, ..]) => *array,
             ("round" | "trunc", [Float, _]) => Float,
-            ("round" | "trunc", [_, _]) => match args[1].as_literal() {
-                Some(ScalarValue::Int64(Some(digits))) => Numeric((*digits).max(0)),
-                _ => Numeric(0),
-            },
+            ("round" | "trunc", [_, _]) => {
+                match args[1].as_literal().map(|digits| digits.cast_to(&DataType::Int64)) {
+                    Some(Ok(ScalarValue::Int64(Some(digits)))) => Numeric(digits.max(0)),
+                    _ => Numeric(0),
+                }
+            }
             ("div" | "factorial", _) | ("log", [_, _]) => Numeric(0),
             ("extract", _) => {
                 match constant.and_then(|field| field.try_as_str()?).map(str::to_lowercase).as_deref() {
