@@ -13,7 +13,7 @@ use super::{BINARY, EntryPoint, header, local_member, remote_member};
 const QUERIES: &str = include_str!("queries.txt");
 const SQL_QUERIES: &str = include_str!("queries.sql");
 const CLUSTERS: [&str; 3] = ["hq", "eu", "us"];
-/// Stands for the cluster label in the profiles of the single server, which cannot store a reserved name.
+/// Replaces the cluster label in the profiles of the single server, which cannot store a reserved name.
 const PROFILE_LABEL: &str = "Cluster";
 const DURATION_S: u64 = 300;
 const NANOS: u64 = 1_000_000_000;
