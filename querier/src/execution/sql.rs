@@ -13,12 +13,22 @@ use tricord_fragment::{Partial, PartialBody, QueryLimits};
 use tricord_runtime::MemoryBudget;
 use tricord_sql::pipeline::FragmentPipeline;
 use tricord_storage::StoreReader;
+use tricord_storage::logs::LogsQuery;
+use tricord_storage::traces::BlockPredicate;
 use tricord_wire::Error;
 
 /// A SQL fragment with its decoded plan.
 pub(crate) struct PreparedSql {
     /// `None` if this node cannot run the plan.
     pipeline: Option<FragmentPipeline>,
+    filter: StorageFilter,
+}
+
+/// The conditions of a scan as storage takes them. All batches share them, because a join can have many keys.
+enum StorageFilter {
+    Spans(BlockPredicate),
+    Logs(LogsQuery),
+    Samples,
 }
 
 impl PreparedSql {
@@ -31,7 +41,14 @@ impl PreparedSql {
         cancelled: &Arc<AtomicBool>,
     ) -> Self {
         let pipeline = FragmentPipeline::new(fragment, batches, limits, memory, Arc::clone(cancelled));
-        Self { pipeline: pipeline.inspect_err(|error| tracing::debug!(%error, "rejected a SQL plan")).ok() }
+        let pipeline = pipeline.inspect_err(|error| tracing::debug!(%error, "rejected a SQL plan")).ok();
+
+        let filter = match fragment.scan.table {
+            StoredTable::Spans => StorageFilter::Spans(spans::block_predicate(&fragment.scan)),
+            StoredTable::Logs => StorageFilter::Logs(logs::query::build(&fragment.scan)),
+            StoredTable::Samples => StorageFilter::Samples,
+        };
+        Self { pipeline, filter }
     }
 
     /// Evaluates the fragment over one batch of shards.
@@ -48,14 +65,14 @@ impl PreparedSql {
             })));
         };
 
-        let scan = match fragment.scan.table {
-            StoredTable::Spans => spans::scan,
-            StoredTable::Logs => logs::scan,
-            StoredTable::Samples => samples::scan,
-        };
-
         let mut partition = pipeline.start_partition()?;
-        let stats = scan(reader, &fragment.scan, limits, &mut partition)?;
+        let stats = match &self.filter {
+            StorageFilter::Spans(predicate) => {
+                spans::scan(reader, &fragment.scan, predicate, &mut partition)?
+            }
+            StorageFilter::Logs(query) => logs::scan(reader, &fragment.scan, query.clone(), &mut partition)?,
+            StorageFilter::Samples => samples::scan(reader, &fragment.scan, limits, &mut partition)?,
+        };
         let rows = SqlRows { is_plan_rejected: false, streams: partition.finish()?.into_iter().collect() };
         Ok(Partial { stats, ..Partial::new(PartialBody::Sql(rows)) })
     }

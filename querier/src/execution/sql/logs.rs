@@ -3,18 +3,19 @@
 //! `query` converts the scan to a storage query, and `visitor` collects the records that storage returns into
 //! blocks of `rows`.
 
-mod query;
+pub(super) mod query;
 mod rows;
 mod visitor;
 
+use tricord_fragment::FragmentStats;
 use tricord_fragment::sql::{ScanColumn, TableColumn, TableScan};
-use tricord_fragment::{FragmentStats, QueryLimits};
 use tricord_logql::pipeline::TextUsage;
 use tricord_model::Labels;
 use tricord_model::logs::DETECTED_LEVEL;
 use tricord_sql::rows::RowSink;
 use tricord_storage::StoreReader;
 use tricord_storage::log_block::MINUTE_NS;
+use tricord_storage::logs::LogsQuery;
 use tricord_wire::Error;
 
 use super::columns::wanted_range;
@@ -24,10 +25,9 @@ use visitor::RowCollector;
 pub(super) fn scan(
     reader: &StoreReader,
     scan: &TableScan,
-    _limits: &QueryLimits,
+    mut query: LogsQuery,
     sink: &mut dyn RowSink,
 ) -> Result<FragmentStats, Error> {
-    let mut query = query::build(scan);
     query.forward = sink.prefers_oldest();
     let (start_ns, last_ns) = wanted_range(scan, sink);
     let range = (start_ns.max(reader.horizon_ms().saturating_mul(1_000_000)), last_ns.saturating_add(1));

@@ -13,8 +13,8 @@ mod tests;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use tricord_fragment::FragmentStats;
 use tricord_fragment::sql::{ScanColumn, TableColumn, TableScan, ValueTest};
-use tricord_fragment::{FragmentStats, QueryLimits};
 use tricord_model::TraceId;
 use tricord_sql::rows::{RowBlock, RowSink, TARGET_BLOCK_ROWS};
 use tricord_storage::traces::{BlockPredicate, DistinctSpans, DistinctSpansVisitor};
@@ -35,11 +35,11 @@ const MAX_PROBED_VALUES: usize = 1024;
 pub(super) fn scan(
     reader: &StoreReader,
     scan: &TableScan,
-    _limits: &QueryLimits,
+    predicate: &BlockPredicate,
     sink: &mut dyn RowSink,
 ) -> Result<FragmentStats, Error> {
     let mut visitor = SpanScan { scan, sink, context_texts: ContextTexts::default(), spans: 0, error: None };
-    reader.scan_distinct_spans(&block_predicate(scan), &mut visitor)?;
+    reader.scan_distinct_spans(predicate, &mut visitor)?;
     match visitor.error {
         Some(error) => Err(error),
         None => {
@@ -49,7 +49,7 @@ pub(super) fn scan(
 }
 
 /// Converts the conditions of a scan into a predicate that skips blocks.
-fn block_predicate(scan: &TableScan) -> BlockPredicate {
+pub(super) fn block_predicate(scan: &TableScan) -> BlockPredicate {
     let mut predicate = BlockPredicate::default().span_local(true);
     let mut trace_ids: Option<BTreeSet<TraceId>> = None;
     for condition in &scan.conditions {

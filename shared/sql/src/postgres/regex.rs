@@ -3,6 +3,7 @@
 mod translate;
 
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,6 +21,13 @@ use crate::result_size::check_value_size;
 use translate::{like_pattern, similar_pattern, translate};
 
 const MAX_COMPILED_BYTES: usize = 10 << 20;
+const MAX_RECENT_PATTERNS: usize = 4;
+const MAX_RECENT_PATTERN_BYTES: usize = 256 << 10;
+
+thread_local! {
+    /// The patterns that this thread compiled last, because compiling one takes longer than matching a small block.
+    static RECENT_PATTERNS: RefCell<Vec<(String, Rc<Pattern>)>> = const { RefCell::new(Vec::new()) };
+}
 
 pub(super) const FUNCTIONS: &[Overload] = crate::overloads! {
     "like_escape"(pattern: Text, escape: Text) -> Text = like_pattern(pattern, escape)?;
@@ -85,15 +93,35 @@ struct Pattern {
 
 fn compile(context: &CallContext<'_>, pattern: &str, flags: &str) -> Result<Rc<Pattern>> {
     let key = if flags.is_empty() { Cow::Borrowed(pattern) } else { format!("{flags}\0{pattern}").into() };
-    context.parse_once(&key, |_| {
+    let compiled = context.parse_once(&key, |_| {
+        let recent =
+            RECENT_PATTERNS.with_borrow(|recent| recent.iter().find(|entry| entry.0 == key).cloned());
+        if let Some((_, compiled)) = recent {
+            return Ok(compiled);
+        }
+
+        let compiled = Rc::new(Pattern::new(pattern, flags)?);
+        if compiled.first.memory_usage() <= MAX_RECENT_PATTERN_BYTES {
+            RECENT_PATTERNS.with_borrow_mut(|recent| {
+                recent.truncate(MAX_RECENT_PATTERNS - 1);
+                recent.insert(0, (key.to_string(), Rc::clone(&compiled)));
+            });
+        }
+        Ok(compiled)
+    })?;
+    Ok(Rc::clone(&compiled))
+}
+
+impl Pattern {
+    fn new(pattern: &str, flags: &str) -> Result<Self> {
         let translated = translate(pattern, flags)?;
         let is_lazy = ["*?", "+?", "??", "}?"].iter().any(|quantifier| translated.contains(quantifier));
         let prefers_longest = translated.contains('|') && !is_lazy;
 
         let first = build(&translated, MatchKind::LeftmostFirst)?;
         let longest = prefers_longest.then(|| build(&translated, MatchKind::All)).transpose()?;
-        Ok(Pattern { first, longest })
-    })
+        Ok(Self { first, longest })
+    }
 }
 
 fn build(translated: &str, kind: MatchKind) -> Result<Regex> {

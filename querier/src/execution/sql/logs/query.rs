@@ -18,7 +18,7 @@ const MAX_PROBED_VALUES: usize = 16_384;
 const MAX_SEARCHED_WORDS: usize = 4;
 
 /// Returns the query for a scan, without a time range.
-pub(super) fn build(scan: &TableScan) -> LogsQuery {
+pub(crate) fn build(scan: &TableScan) -> LogsQuery {
     let mut query = LogsQuery::default();
     let mut label_tests: Vec<(String, ValueTest)> = Vec::new();
     let mut line_filters = Vec::new();

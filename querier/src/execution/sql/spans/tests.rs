@@ -132,7 +132,7 @@ fn open_store(dir: &tempfile::TempDir) -> Arc<Store> {
 /// Runs a scan and keeps the rows that satisfy its conditions, which must be on its first column.
 fn run(store: &Arc<Store>, table_scan: &TableScan) -> RowCounts {
     let mut sink = CountingSink { columns: &table_scan.columns, rows: RowCounts::new() };
-    scan(&store.reader(&[SHARD], &Tenant::default(), 0), table_scan, &QueryLimits::default(), &mut sink)
+    scan(&store.reader(&[SHARD], &Tenant::default(), 0), table_scan, &block_predicate(table_scan), &mut sink)
         .unwrap();
     for condition in &table_scan.conditions {
         sink.rows.retain(|values, _| condition.test.accepts(values[0].as_deref()));
