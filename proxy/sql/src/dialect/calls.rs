@@ -32,7 +32,7 @@ pub(super) fn as_call(expr: &mut Expr) -> Option<(String, Vec<&mut Expr>)> {
 }
 
 /// Returns the arguments if all are positional.
-pub(super) fn positional(arguments: &mut [FunctionArg]) -> Option<Vec<&mut Expr>> {
+pub(crate) fn positional(arguments: &mut [FunctionArg]) -> Option<Vec<&mut Expr>> {
     let exprs = arguments.iter_mut().map(|argument| match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
         _ => None,
