@@ -65,7 +65,6 @@ async fn check_only_queries_run(server: &SingleProcess) -> Result<()> {
         "PREPARE one AS SELECT 1",
         "SELECT 1; SELECT 2",
         "SELECT 1; DROP TABLE logs",
-        "WITH RECURSIVE numbers AS (SELECT 1 AS n UNION ALL SELECT n + 1 FROM numbers) SELECT max(n) FROM numbers",
         "SELECT * FROM information_schema.df_settings",
     ];
     let mut queries = Vec::new();

@@ -487,3 +487,24 @@ SELECT time, 'span' AS signal FROM spans ORDER BY time DESC LIMIT 3;
 SELECT DISTINCT ON (name) name, duration_ns FROM spans ORDER BY name DESC, duration_ns LIMIT 3;
 -- limit_after_sorted_subquery
 WITH counts AS (SELECT name, count(*) AS spans FROM spans GROUP BY 1 ORDER BY spans DESC, name) SELECT * FROM counts WHERE name <> '' LIMIT 2;
+
+-- Merged columns, subqueries for each row, and recursion.
+
+-- full_join_using
+SELECT * FROM (SELECT trace_id, count(*) AS spans FROM spans GROUP BY 1) s
+FULL JOIN (SELECT trace_id, count(*) AS lines FROM logs GROUP BY 1) l USING (trace_id);
+-- order_of_subquery
+SELECT row_number() OVER () AS place, span_id FROM (SELECT span_id FROM spans ORDER BY duration_ns DESC, span_id LIMIT 9) t;
+-- lateral_last_line
+SELECT s.span_id, l.line FROM spans s
+LEFT JOIN LATERAL (SELECT line FROM logs WHERE trace_id = s.trace_id ORDER BY time_ns DESC, line LIMIT 1) l ON true;
+-- correlated_count_with_range
+SELECT span_id, (SELECT count(*) FROM logs l WHERE l.trace_id = s.trace_id AND l.time_ns >= s.time_ns) AS lines FROM spans s;
+-- span_trees
+WITH RECURSIVE tree AS (
+  SELECT trace_id, span_id, 0 AS depth FROM spans WHERE parent_span_id IS NULL AND trace_id < '8'
+  UNION ALL
+  SELECT s.trace_id, s.span_id, t.depth + 1 FROM spans s JOIN tree t ON s.trace_id = t.trace_id AND s.parent_span_id = t.span_id
+) SELECT * FROM tree;
+-- except_all
+SELECT trace_id FROM spans EXCEPT ALL SELECT trace_id FROM logs;
