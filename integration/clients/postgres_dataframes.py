@@ -25,8 +25,12 @@ def check_sqlalchemy():
 
     samples = sqlalchemy.Table("samples", sqlalchemy.MetaData(), autoload_with=engine)
     check(samples.columns.keys()[: len(COLUMNS)], COLUMNS)
-    check((samples.c.time.type.timezone, samples.c.value.type.python_type), (True, float))
-    check(pandas.read_sql_table("owners", engine, "tables")["tag_team"].tolist(), ["pay"])
+    check(
+        (samples.c.time.type.timezone, samples.c.value.type.python_type), (True, float)
+    )
+    check(
+        pandas.read_sql_table("owners", engine, "tables")["tag_team"].tolist(), ["pay"]
+    )
 
     with engine.connect() as connection:
         query = sqlalchemy.select(samples.c.value).where(samples.c.job == "web")
