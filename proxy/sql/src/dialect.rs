@@ -70,7 +70,6 @@ const SYNTAX_REWRITES: &[SyntaxRewrite] = &[
 /// The first rewrite that returns a replacement wins.
 const TYPED_REWRITES: &[TypedRewrite] = &[
     time::replace_cast,
-    time::subtract_parameter,
     time::compare_by_length,
     numbers::replace_float_cast,
     text::replace_regex,

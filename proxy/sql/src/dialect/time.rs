@@ -8,7 +8,7 @@ use datafusion::arrow::datatypes::{DataType, Field, TimeUnit};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::{Cast, Placeholder};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawScalarExpr};
-use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, cast, lit};
+use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use tricord_sql::postgres::SqlType::{
     self, Date, Int2, Int4, Int8, Interval, Text, Time, Timestamp, TimestampTz,
@@ -98,12 +98,16 @@ impl ExprPlanner for TimePlanner {
     }
 
     fn plan_scalar(&self, mut raw: RawScalarExpr, schema: &DFSchema) -> Result<PlannerResult<RawScalarExpr>> {
-        Ok(match raw.args.as_slice() {
-            [operand] if raw.func.name() == NEGATED_OPERAND && !is_duration(operand, schema) => {
-                PlannerResult::Planned(raw.args.swap_remove(0))
+        match raw.func.name() {
+            NEGATED_OPERAND if raw.args.len() == 1 && !is_duration(&raw.args[0], schema) => {
+                return Ok(PlannerResult::Planned(raw.args.swap_remove(0)));
             }
-            _ => PlannerResult::Original(raw),
-        })
+            "coalesce" | "greatest" | "least" => {
+                operands::unify_types(raw.args.iter_mut().collect(), schema);
+            }
+            _ => {}
+        }
+        Ok(PlannerResult::Original(raw))
     }
 }
 
@@ -150,17 +154,6 @@ fn common_type(types: [Option<SqlType>; 2]) -> Option<SqlType> {
         [Some(Date), Some(Timestamp)] | [Some(Timestamp), Some(Date)] => Some(Timestamp),
         _ => None,
     }
-}
-
-/// Replaces `time - $1` if the parameter has turned out to be an interval.
-pub(super) fn subtract_parameter(expr: &Expr, context: &RewriteContext<'_>) -> Result<Option<Expr>> {
-    let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Minus, right }) = expr else { return Ok(None) };
-    if sql_type(right, context.schema) != Some(Interval)
-        || left.get_type(context.schema)? != TimestampTz.arrow_type()
-    {
-        return Ok(None);
-    }
-    call("subtract_time", vec![(**left).clone(), (**right).clone()]).map(Some)
 }
 
 /// Replaces the casts that `cast_to_TYPE` does not cover: to a duration, to a lower precision, and of the words

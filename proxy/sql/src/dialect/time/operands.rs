@@ -3,19 +3,44 @@
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
-use datafusion::logical_expr::{Expr, ExprSchemable, cast};
-use tricord_sql::postgres::SqlType::{Date, Interval, TimestampTz};
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, binary_expr, cast};
+use datafusion::sql::sqlparser::ast::BinaryOperator;
+use tricord_sql::postgres::SqlType::{Date, Interval, Time, Timestamp, TimestampTz};
 
-use super::{literal_text, sql_type};
+use super::{TimePlanner, literal_text, sql_type};
 
 /// Casts the operands of an expression. It must run before type coercion.
 pub(in crate::dialect) fn cast_operands(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    if let Some(planned) = plan_bound_parameters(&expr, schema)? {
+        return Ok(Transformed::yes(planned));
+    }
+
     let mut is_changed = unify_types(alternatives(&mut expr), schema);
     if let Expr::ScalarFunction(call) = &mut expr {
         is_changed |= cast_literals(call, schema).unwrap_or(false);
     }
     Ok(Transformed::new_transformed(expr, is_changed))
+}
+
+/// Plans a sum or difference again, because the types of its parameters were unknown the first time.
+fn plan_bound_parameters(expr: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
+    let Expr::BinaryExpr(BinaryExpr { left, op, right }) = expr else { return Ok(None) };
+    let is_time_value =
+        |operand: &Expr| operand.as_literal().is_some_and(|value| value.data_type().is_temporal());
+    let syntax = match op {
+        _ if !is_time_value(left) && !is_time_value(right) => return Ok(None),
+        Operator::Plus => BinaryOperator::Plus,
+        Operator::Minus => BinaryOperator::Minus,
+        _ => return Ok(None),
+    };
+
+    let raw = RawBinaryExpr { op: syntax, left: (**left).clone(), right: (**right).clone() };
+    Ok(Some(match TimePlanner.plan_binary_op(raw, schema)? {
+        PlannerResult::Planned(planned) => planned,
+        PlannerResult::Original(raw) => binary_expr(raw.left, *op, raw.right),
+    }))
 }
 
 /// Returns the operands that must have a common type.
@@ -31,21 +56,28 @@ fn alternatives(expr: &mut Expr) -> Vec<&mut Expr> {
             let has_common_type = matches!(call.name(), "coalesce" | "greatest" | "least");
             call.args.iter_mut().filter(|_| has_common_type).collect()
         }
+        Expr::WindowFunction(call) => {
+            // The third argument of `lag` and `lead` is the default value.
+            let has_default = matches!(call.fun.name(), "lag" | "lead");
+            call.params.args.iter_mut().step_by(2).filter(|_| has_default).collect()
+        }
         _ => Vec::new(),
     }
 }
 
-/// DataFusion would convert a `timestamptz` and a date to `timestamp`, and reject text next to an interval.
-fn unify_types(operands: Vec<&mut Expr>, schema: &DFSchema) -> bool {
+/// DataFusion would convert a `timestamptz` and a date to `timestamp`, and reject some text literals.
+pub(super) fn unify_types(operands: Vec<&mut Expr>, schema: &DFSchema) -> bool {
     let types: Vec<_> = operands.iter().map(|operand| sql_type(operand, schema)).collect();
-    let Some(common) = [TimestampTz, Interval].into_iter().find(|common| types.contains(&Some(*common)))
+    let Some(common) = [TimestampTz, Timestamp, Date, Time, Interval]
+        .into_iter()
+        .find(|common| types.contains(&Some(*common)))
     else {
         return false;
     };
 
     let mut is_changed = false;
     for (operand, found) in operands.into_iter().zip(types) {
-        if found == Some(Date) || literal_text(operand).is_some() {
+        if (found == Some(Date) && common == TimestampTz) || literal_text(operand).is_some() {
             *operand = cast(std::mem::take(operand), common.arrow_type());
             is_changed = true;
         }
