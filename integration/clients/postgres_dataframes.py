@@ -29,7 +29,7 @@ def check_sqlalchemy():
         (samples.c.time.type.timezone, samples.c.value.type.python_type), (True, float)
     )
     check(
-        pandas.read_sql_table("owners", engine, "tables")["tag_team"].tolist(), ["pay"]
+        pandas.read_sql_table("owners", engine, "tables")["team"].tolist(), ["pay"]
     )
 
     with engine.connect() as connection:

@@ -40,7 +40,7 @@ for script, line in [
     (r"\d", "public|logs|table|tricord"),
     (r"\d spans", "time|timestamp with time zone|||"),
     (r"\dn", "public|tricord"),
-    (r"\d+ tables.owners", "tag_team|text||||extended|||"),
+    (r"\d+ tables.owners", "team|text||||extended|||"),
     (r"\l", "shop|tricord|UTF8|C|C.UTF-8||libc|"),
     (r"\du ann", "ann||{}"),
     ("SELECT 'tables.owners'::regclass, 20::regtype", "tables.owners|bigint"),
