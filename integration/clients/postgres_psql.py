@@ -45,6 +45,7 @@ for script, line in [
     (r"\du ann", "ann||{}"),
     ("SELECT 'tables.owners'::regclass, 20::regtype", "tables.owners|bigint"),
     ("SELECT count(*) FROM pg_index", "0"),
+    ("\\t off\nSELECT attrelid::regclass FROM pg_attribute LIMIT 1", "attrelid"),
     (r"COPY (SELECT E'a\tb\\', NULL) TO STDOUT", r"a\tb\\" + "\t" + r"\N"),
     ("COPY (SELECT 'a\"b', '', NULL) TO STDOUT CSV DELIMITER ';'", '"a""b";"";'),
     ("COPY samples (job, value) TO STDOUT (FORMAT csv, HEADER)", "job,value"),

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     Array, ArrayElemTypeDef, BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
-    Ident, ObjectName, Query, Select, SelectItem, TableFactor, Value, VisitMut, VisitorMut,
+    Ident, ObjectName, Query, Select, TableFactor, Value, VisitMut, VisitorMut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
@@ -18,7 +18,9 @@ use super::schema::PG_CATALOG;
 use super::{CatalogUsage, functions};
 use crate::dialect::call_syntax;
 use crate::dialect::calls::{positional, take};
-use crate::dialect::syntax::{cast_column_name, normalize, set_alias, table_alias};
+use crate::dialect::syntax::{
+    SUFFIX_MARK, cast_column_name, item_expr, item_name, normalize, set_alias, table_alias,
+};
 
 const IDENTIFIER_TYPES: [&str; 5] = ["regclass", "regtype", "regnamespace", "regrole", "regproc"];
 
@@ -143,18 +145,18 @@ impl VisitorMut for NameResolver<'_> {
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Infallible> {
         self.scopes.enter_select(select);
-        if self.scopes.is_empty_select(select) {
-            clear_select(select);
-        }
 
-        // A cast that becomes a function call keeps the name of its column.
-        for item in &mut select.projection {
-            if let SelectItem::UnnamedExpr(expr) = &*item
-                && has_identifier_cast(expr)
-                && let Some(name) = cast_column_name(expr)
+        // Clients expect a cast of a column to have the column's name, without its table.
+        for item in select.projection.iter_mut().filter(|_| self.scopes.has_system_table()) {
+            if item_name(item).is_none_or(|name| name.ends_with(SUFFIX_MARK))
+                && let Some(name) = item_expr(item).and_then(cast_column_name)
             {
                 set_alias(item, name);
             }
+        }
+
+        if self.scopes.is_empty_select(select) {
+            clear_select(select);
         }
         ControlFlow::Continue(())
     }
@@ -220,10 +222,6 @@ fn as_identifier_type(data_type: &DataType) -> Option<&'static str> {
         DataType::Custom(name, _) => find_identifier_type(&base_name(name)),
         _ => None,
     }
-}
-
-fn has_identifier_cast(expr: &Expr) -> bool {
-    matches!(expr, Expr::Cast { expr, data_type, .. } if as_identifier_type(data_type).is_some() || has_identifier_cast(expr))
 }
 
 fn is_comparison(op: &BinaryOperator) -> bool {

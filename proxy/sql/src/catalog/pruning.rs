@@ -56,6 +56,11 @@ impl Scopes {
         self.selects.pop();
     }
 
+    /// Returns whether the innermost `SELECT` reads a system table.
+    pub(super) fn has_system_table(&self) -> bool {
+        self.selects.last().is_some_and(|entries| entries.iter().any(|entry| entry.1.is_some()))
+    }
+
     fn add_entries(&self, tables: &TableWithJoins, entries: &mut Vec<ScopeEntry>) {
         for factor in std::iter::once(&tables.relation).chain(tables.joins.iter().map(|join| &join.relation))
         {

@@ -12,7 +12,7 @@ use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
 
 /// An invisible character that starts the internal part of a name.
-pub(super) const SUFFIX_MARK: char = '\u{2063}';
+pub(crate) const SUFFIX_MARK: char = '\u{2063}';
 
 /// Returns the name that an identifier refers to.
 pub(crate) fn normalize(name: &Ident) -> String {
