@@ -28,6 +28,27 @@ def is_wider_integer(difference: Difference) -> bool:
     return is_overflow and is_wider
 
 
+def fails_only_in_postgres(message: str) -> Callable[[Difference], bool]:
+    return lambda difference: message in difference.postgres.error
+
+
+def has_template(*templates: str) -> Callable[[Difference], bool]:
+    return lambda difference: difference.expression.template in templates
+
+
+def is_other_json_type(difference: Difference) -> bool:
+    if not has_template("$json -> $small", "$json ->> $small")(difference):
+        return fails_only_in_postgres("cannot get array length")(difference)
+    document, _ = difference.operands[0]
+    return any(value[0] not in "[{" for value in document.values if value)
+
+
 DOCUMENTED: dict[str, Callable[[Difference], bool]] = {
     "Integer literals": is_wider_integer,
+    "`char(n)`": has_template("$text::char(2)"),
+    "`LIKE` with a final backslash": fails_only_in_postgres("must not end with escape"),
+    "Regular expressions": lambda difference: "\\bW" in difference.expression.render([]),
+    "Untyped literals": fails_only_in_postgres("input has type unknown"),
+    "JSON of another type": is_other_json_type,
+    "Nested arrays": has_template("array_ndims($ints)"),
 }

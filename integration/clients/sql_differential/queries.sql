@@ -199,6 +199,10 @@ SELECT count(*) FROM logs WHERE line LIKE '%注文 🛒%' OR line LIKE '%it''s%'
 SELECT time, service_name FROM logs WHERE line = 'user_id is missing';
 -- log_regex
 SELECT count(*) FROM logs WHERE regexp_like(line, 'took=4[0-9]{2}ms');
+-- log_any
+SELECT level, count(*) FROM logs WHERE level = ANY(string_to_array('error,warn', ',')) OR level > ALL(ARRAY['info']) GROUP BY 1;
+-- attribute_keys
+SELECT key, count(*) FROM spans, unnest(json_keys(attributes)) AS keys(key) GROUP BY 1;
 -- log_level
 SELECT service_name, level, count(*) FROM logs WHERE level IN ('error', 'warn', 'INFO') GROUP BY 1, 2;
 -- log_trace

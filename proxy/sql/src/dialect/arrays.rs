@@ -18,7 +18,7 @@ use tricord_sql::postgres::array::{any_function_name, element_type};
 use tricord_sql::postgres::{SqlType, find_cast};
 use tricord_sql::schema::TEXT;
 
-use super::calls::{base_name, number_syntax, reads_columns, take};
+use super::calls::{as_call, base_name, number_syntax, reads_columns, take};
 use super::syntax::{select_all, table_alias};
 use super::{RewriteContext, call, call_syntax};
 use crate::error::SqlError;
@@ -53,13 +53,20 @@ pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
             data_type: ast::DataType::Array(ArrayElemTypeDef::SquareBracket(target, _)),
             ..
         } => {
-            if let E::Array(array) = &mut **value {
-                for element in array.elem.iter_mut().filter(|element| !matches!(element, E::Array(_))) {
-                    let data_type = (**target).clone();
-                    *element =
-                        E::Cast { kind: kind.clone(), expr: take(element).into(), data_type, format: None };
-                    super::rewrite_expr(element)?;
+            let elements: Vec<&mut E> = match &mut **value {
+                E::Array(array) => array.elem.iter_mut().collect(),
+                other => as_call(other).filter(|(name, _)| name == "make_array").unwrap_or_default().1,
+            };
+            for element in elements {
+                if matches!(element, E::Array(_))
+                    || as_call(element).is_some_and(|(name, _)| name == "make_array")
+                {
+                    continue;
                 }
+                let data_type = (**target).clone();
+                *element =
+                    E::Cast { kind: kind.clone(), expr: take(element).into(), data_type, format: None };
+                super::rewrite_expr(element)?;
             }
             if matches!(**target, ast::DataType::Uuid | ast::DataType::JSON | ast::DataType::JSONB) {
                 **target = ast::DataType::Text;

@@ -3,6 +3,7 @@
 mod rule;
 mod source;
 
+use datafusion::arrow::datatypes::Field;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr};
 use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, lit};
@@ -10,6 +11,7 @@ use datafusion::sql::sqlparser::ast::{
     self, BinaryOperator, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Value,
 };
 use tricord_sql::functions::JSON_AS_TEXT;
+use tricord_sql::postgres::SqlType;
 use tricord_sql::postgres::array::parse_array;
 use tricord_sql::schema::TEXT;
 
@@ -121,7 +123,12 @@ impl ExprPlanner for JsonPlanner {
     fn plan_binary_op(&self, expr: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
         use BinaryOperator as B;
         let is_list = |operand: &Expr| operand.get_type(schema).is_ok_and(|found| found.is_list());
-        let RawBinaryExpr { op, left, right } = expr;
+        let RawBinaryExpr { op, left, mut right } = expr;
+        if let (B::HashArrow | B::HashLongArrow | B::QuestionPipe | B::QuestionAnd, Expr::Placeholder(keys)) =
+            (&op, &mut right)
+        {
+            keys.field = Some(Field::new("", SqlType::TextArray.arrow_type(), true).into());
+        }
 
         let planned = match op {
             B::Arrow => call("json_get", vec![left, right]),
@@ -147,13 +154,15 @@ impl ExprPlanner for JsonPlanner {
         access: RawFieldAccessExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawFieldAccessExpr>> {
-        let key = match &access.field_access {
+        let (function, key) = match &access.field_access {
             _ if !is_computed_text(&access.expr, schema) => return Ok(PlannerResult::Original(access)),
-            GetFieldAccess::NamedStructField { name } => lit(name.clone()),
-            GetFieldAccess::ListIndex { key } => (**key).clone(),
+            GetFieldAccess::NamedStructField { name } => {
+                ("json_path", call("make_array", vec![lit(name.clone())])?)
+            }
+            GetFieldAccess::ListIndex { key } => ("json_get", (**key).clone()),
             GetFieldAccess::ListRange { .. } => return Ok(PlannerResult::Original(access)),
         };
-        call("json_get", vec![access.expr, key]).map(PlannerResult::Planned)
+        call(function, vec![access.expr, key]).map(PlannerResult::Planned)
     }
 }
 

@@ -230,6 +230,11 @@ fn nest_lateral_items(from: Vec<TableWithJoins>) -> Vec<TableWithJoins> {
             joins = others.map(cross_join).chain(joins).collect();
         }
 
+        // DataFusion would wrap a bare `UNNEST` that refers to an outer query, which hides the order of its rows.
+        if is_lateral_unnest(&relation) {
+            relation = TableFactor::NestedJoin { table_with_joins: Box::new(single(relation)), alias: None };
+        }
+
         let mut item = single(relation);
         for join in joins {
             let is_lateral = is_lateral_unnest(&join.relation);

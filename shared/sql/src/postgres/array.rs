@@ -18,7 +18,8 @@ pub(super) const FUNCTIONS: &[Overload] = crate::overloads! {
     "array_from_text"(text: Text) -> TextArray = Output::from_iter(parse_array(text)?);
     "array_cast_to_text"[c](array: Any) -> TextArray = cast_elements(array, &TEXT, c)?;
     // The second argument has the type of the elements, which may also be a timestamp.
-    "array_cast_to_integer"[c](array: Any, _example: Any) -> Int8Array = cast_elements(array, c.argument_type(1), c)?;
+    "array_cast_to_integer"[c](array: Any, _example: Any) -> Int8Array
+        = cast_elements(array, c.argument_type(1), c)?;
     "array_bound"(index: Int8, minimum: Int8) -> Int8 = index.max(minimum).min(i32::MAX.into());
     "array_to_string"[c](array: Any, separator: Text) -> Text = join(array, separator, Input::Null, c)?;
     "array_to_string"[c](array: Any, separator: Text, null: Any) -> Text = join(array, separator, null, c)?;

@@ -1,5 +1,5 @@
-//! Functions on JSON text. Except for the casts, they return NULL for invalid JSON, so that they can be applied to
-//! any log line.
+//! Functions on JSON text. Except for the casts and `-`, they return NULL for invalid JSON, so that they can be
+//! applied to any log line.
 
 pub(crate) mod scan;
 mod tree;
@@ -40,10 +40,12 @@ pub(super) const FUNCTIONS: &[Overload] = crate::overloads! {
         = Json::parse(json).zip(Json::parse(part)).map(|(json, part)| json.contains(&part));
     "jsonb_concat"(left: Text, right: Text) -> Text
         = Json::parse(left).zip(Json::parse(right)).map(|(left, right)| left.concat(right).to_string());
-    "jsonb_delete"(json: Text, key: Text) -> Text = delete_keys(json, [key].into_iter());
-    "jsonb_delete"(json: Text, keys: TextArray) -> Text = delete_keys(json, keys.texts().flatten());
+    "jsonb_delete"(json: Text, key: Text) -> Text
+        = delete_keys(json, [key].into_iter()).ok_or_else(cannot_delete)?;
+    "jsonb_delete"(json: Text, keys: TextArray) -> Text
+        = delete_keys(json, keys.texts().flatten()).ok_or_else(cannot_delete)?;
     "jsonb_delete"(json: Text, index: Int8) -> Text
-        = Json::parse(json).and_then(|json| json.without_element(index)).map(|json| json.to_string());
+        = Json::parse(json).and_then(|json| json.without_element(index)).ok_or_else(cannot_delete)?.to_string();
 
     // With `is_json`, text is inserted as it is. `is_spaced` puts spaces into the outermost array.
     "json_encode"[c](value: Any, is_spaced: Bool, is_json: Bool) -> Text
@@ -57,6 +59,10 @@ pub(super) const FUNCTIONS: &[Overload] = crate::overloads! {
 
 fn invalid_json() -> DataFusionError {
     exec_datafusion_err!("invalid input syntax for type json, or more than {} levels", tree::MAX_DEPTH)
+}
+
+fn cannot_delete() -> DataFusionError {
+    exec_datafusion_err!("cannot delete from a scalar, or from an object by index")
 }
 
 fn quote(text: &str) -> String {

@@ -26,6 +26,10 @@ pub(super) const FUNCTIONS: &[Overload] = crate::overloads! {
     "upper"(text: Text) -> Text = text.chars().map(upper).collect::<String>(),
         batch = |arguments, _| Ok(map_ascii(arguments, str::make_ascii_uppercase));
     "initcap"(text: Text) -> Text = initcap(text);
+    "chr"(code: Int8) -> Text = match u32::try_from(code).ok().and_then(char::from_u32) {
+        Some(character) if code > 0 => character.to_string(),
+        _ => return exec_err!("chr() requires a valid code point other than 0, but got {code}"),
+    };
     "lpad"(text: Text, length: Int8) -> Text = pad(text, length, " ", true);
     "lpad"(text: Text, length: Int8, fill: Text) -> Text = pad(text, length, fill, true);
     "rpad"(text: Text, length: Int8) -> Text = pad(text, length, " ", false);

@@ -22,6 +22,11 @@ impl RelationPlanner for UnnestPlanner {
         context: &mut dyn RelationPlannerContext,
     ) -> Result<RelationPlanning> {
         let lateral = match &mut relation {
+            TableFactor::NestedJoin { table_with_joins: nested, alias: None }
+                if nested.joins.is_empty() && is_lateral_unnest(&nested.relation) =>
+            {
+                return self.plan_relation(nested.relation.clone(), context);
+            }
             TableFactor::NestedJoin { table_with_joins, alias: None } => {
                 table_with_joins.joins.pop_if(|join| is_lateral_unnest(&join.relation))
             }
