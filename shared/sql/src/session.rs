@@ -31,6 +31,8 @@ pub fn session_config(partitions: usize) -> SessionConfig {
     options.sql_parser.dialect = Dialect::PostgreSQL;
     options.sql_parser.enable_subquery_sort_elimination = false;
     options.execution.time_zone = TIME_ZONE.parse().ok();
+    // A rewrite can mark a column as nullable, and DataFusion does not update the schema of a union above it.
+    options.execution.skip_physical_aggregate_schema_check = true;
     // Dynamic filters are shared state within one process, so they cannot reach a scan on another node.
     options.optimizer.enable_dynamic_filter_pushdown = false;
     options.optimizer.enable_topk_dynamic_filter_pushdown = false;

@@ -8,7 +8,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{JoinType, NullEquality, Result};
 use datafusion::logical_expr::{self, BinaryExpr, Distinct, Join, LogicalPlan, Operator, ident};
 use datafusion::sql::sqlparser::ast::{
-    Expr, GroupByExpr, LimitClause, Query, Select, SelectItem, SetExpr, Value, VisitorMut,
+    self, Expr, GroupByExpr, LimitClause, Query, Select, SelectItem, SetExpr, Value, VisitorMut,
 };
 
 use super::plans::{internal_name, keys_match, project, with_row_numbers};
@@ -23,7 +23,7 @@ impl VisitorMut for ClauseRewriter {
     type Break = SqlError;
 
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
-        sort_distinct_keys(query);
+        align_distinct(query);
         let outcome = replace_fetch(query).and_then(|()| ctes::rewrite_with(query));
         outcome.err().map_or(ControlFlow::Continue(()), ControlFlow::Break)
     }
@@ -64,6 +64,12 @@ fn replace_fetch(query: &mut Query) -> Result<(), SqlError> {
 fn replace_positions(select: &mut Select) -> Result<(), SqlError> {
     let mut keys: Vec<&mut Expr> = distinct_keys(&mut select.distinct).iter_mut().collect();
     if let GroupByExpr::Expressions(groups, _) = &mut select.group_by {
+        let unwrap_list = |group: Expr| match group {
+            Expr::Tuple(list) if !list.is_empty() => list,
+            other => vec![other],
+        };
+        *groups = std::mem::take(groups).into_iter().flat_map(unwrap_list).collect();
+
         for group in groups {
             if let Expr::Cube(sets) | Expr::Rollup(sets) | Expr::GroupingSets(sets) = group {
                 keys.extend(sets.iter_mut().flatten());
@@ -85,14 +91,29 @@ fn replace_positions(select: &mut Select) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// Puts the keys of `DISTINCT ON` in the order of `ORDER BY`, as DataFusion requires.
-fn sort_distinct_keys(query: &mut Query) {
-    if let SetExpr::Select(select) = &mut *query.body {
-        let order = sort_keys(query.order_by.as_mut());
-        let keys = distinct_keys(&mut select.distinct);
-        if keys.iter().all(|key| order.iter().any(|sorted| **sorted == *key)) {
-            keys.sort_by_cached_key(|key| order.iter().position(|sorted| **sorted == *key));
+/// Makes the keys of `DISTINCT` and `ORDER BY` correspond in the way that DataFusion requires.
+fn align_distinct(query: &mut Query) {
+    let SetExpr::Select(select) = &mut *query.body else { return };
+    let select = &mut **select;
+    let order = sort_keys(query.order_by.as_mut());
+
+    match &mut select.distinct {
+        Some(ast::Distinct::On(keys)) => {
+            let position = |key: &Expr| order.iter().position(|sorted| **sorted == *key);
+            if keys.iter().all(|key| position(key).is_some()) {
+                keys.sort_by_cached_key(position);
+            }
         }
+        Some(ast::Distinct::Distinct) => {
+            for key in order.into_iter().filter(|key| !matches!(key, Expr::Identifier(_) | Expr::Value(_))) {
+                if let Some(index) =
+                    select.projection.iter().map_while(item_expr).position(|item| *item == *key)
+                {
+                    *key = Expr::value(Value::Number((index + 1).to_string(), false));
+                }
+            }
+        }
+        _ => {}
     }
 }
 

@@ -32,10 +32,15 @@ pub(super) fn has_subqueries(node: &LogicalPlan) -> bool {
 /// Returns the input of `node` if its rows are in the same order.
 fn ordered_input(node: &LogicalPlan) -> Option<&LogicalPlan> {
     let keeps_order = match node {
-        LogicalPlan::Projection(_) | LogicalPlan::Filter(_) | LogicalPlan::SubqueryAlias(_) | LogicalPlan::Limit(_) => true,
+        LogicalPlan::Projection(_)
+        | LogicalPlan::Filter(_)
+        | LogicalPlan::Subquery(_)
+        | LogicalPlan::SubqueryAlias(_)
+        | LogicalPlan::Limit(_) => true,
         LogicalPlan::Window(window) => window.window_expr.iter().all(|expr| {
-            matches!(expr.clone().unalias(), Expr::WindowFunction(call)
-                if call.params.partition_by.is_empty() && call.params.order_by.iter().all(|key| is_order_key(&key.expr)))
+            let Expr::WindowFunction(call) = expr.clone().unalias() else { return false };
+            let is_input_order = call.params.order_by.iter().all(|key| is_order_key(&key.expr));
+            is_input_order && call.params.partition_by.is_empty()
         }),
         _ => false,
     };

@@ -120,14 +120,14 @@ fn rewrite_subquery(
         subquery.subquery = Arc::new(without_limit(&subquery.subquery).clone());
         subquery.outer_ref_columns = subquery.subquery.all_out_ref_exprs();
     }
-    let plan = (*subquery.subquery).clone();
+    let mut plan = (*subquery.subquery).clone();
     let outer = outer_columns(&plan)?;
     if is_scalar && outer.is_empty() {
         return Ok(Transformed::no(expr));
     }
 
     if !outer.is_empty() && !is_simple(&plan, is_scalar)? {
-        let domain = Domain::new(input, outer)?;
+        let domain = Domain::new(input, &mut plan)?;
         if is_scalar {
             return join_scalar(plan, input, &domain).map(Transformed::yes);
         }
@@ -236,11 +236,10 @@ fn check_row_count(row_count: Expr) -> Expr {
 
 fn rewrite_join(mut join: Join) -> Result<LogicalPlan> {
     let columns = join.schema.columns();
-    let mut lateral = outer_columns(&join.right)?;
-    lateral.retain(|column| join.left.schema().has_column(column));
+    let is_lateral = outer_columns(&join.right)?.iter().any(|column| join.left.schema().has_column(column));
     let is_plain = !has_subqueries(&LogicalPlan::Join(join.clone()));
 
-    if lateral.is_empty() {
+    if !is_lateral {
         return if is_plain { Ok(LogicalPlan::Join(join)) } else { rewrite_join_condition(join) };
     }
 
@@ -266,7 +265,7 @@ fn rewrite_join(mut join: Join) -> Result<LogicalPlan> {
         }
     }
 
-    let domain = Domain::new(Arc::make_mut(&mut join.left), lateral)?;
+    let domain = Domain::new(Arc::make_mut(&mut join.left), Arc::make_mut(&mut join.right))?;
     let rows = domain.evaluate((*join.right).clone())?;
     let condition = keys_match(domain.outer_keys(false), rows.key_columns()?)?;
     join.filter = conjunction([condition].into_iter().chain(join.filter));

@@ -110,7 +110,10 @@ pub(super) fn collision_key(expr: &Expr) -> String {
 
 /// Returns whether a table is a join with `USING` or `NATURAL`.
 pub(super) fn has_merged_columns(table: &TableWithJoins) -> bool {
-    let is_nested = |relation: &TableFactor| matches!(relation, TableFactor::NestedJoin { table_with_joins, .. } if has_merged_columns(table_with_joins));
+    let is_nested = |relation: &TableFactor| match relation {
+        TableFactor::NestedJoin { table_with_joins, .. } => has_merged_columns(table_with_joins),
+        _ => false,
+    };
     let merges = |join: &Join| {
         matches!(
             constraint(&mut join.join_operator.clone()),

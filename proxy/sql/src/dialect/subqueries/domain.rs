@@ -17,7 +17,7 @@ use datafusion::logical_expr::{
     MaterializedCteId, MaterializedCtePlan, MaterializedCteScan, Union, cast, ident, lit, when,
 };
 
-use super::outer_refs::{map_outer_columns, map_parts, outer_columns};
+use super::outer_refs::{extract_outer_values, map_outer_columns, map_parts, outer_columns};
 use crate::dialect::plans::{
     add_columns, find_columns, internal_name, keys_match, project, replace_input, with_row_numbers,
 };
@@ -47,8 +47,11 @@ pub(super) struct Domain {
 }
 
 impl Domain {
-    /// Adds the keys for `columns` to `outer`, and returns their domain.
-    pub(super) fn new(outer: &mut LogicalPlan, columns: Vec<Column>) -> Result<Self> {
+    /// Adds keys to `outer` for the columns that `subquery` uses, and returns their domain.
+    pub(super) fn new(outer: &mut LogicalPlan, subquery: &mut LogicalPlan) -> Result<Self> {
+        *subquery = extract_outer_values(subquery.clone(), outer)?;
+        let columns = outer_columns(subquery)?;
+
         let keys = add_columns(outer, "outer", columns.iter().cloned().map(Expr::Column).collect())?;
         let fields = outer.schema().fields().iter().filter(|field| keys.contains(field.name()));
         let fields = fields.map(|field| field.as_ref().clone().with_nullable(true)).collect();
