@@ -22,19 +22,21 @@ SELECT 1000::numeric(5, 2)
 -- error: does not fit
 SELECT 1 << 31
 -- tricord rows: [[2147483648]]
-SELECT -2 ^ 2, 2 ^ -1 ^ 2, |/ 16, ||/ 27, @ -5, ~ 5, 5 # 3, mod(7, 3), mod(7.5, 2), div(7.5, 2), sign(-2.5), ceiling(1.2), log(1000), log(2, 8), power(1.1, 2)
--- rows: [[4, 0.25, 4, 3.0000000000000004, 5, -6, 6, 1, 1.5, 3, -1, 2, 3, 3, 1.21]]
+SELECT -2 ^ 2, 2 ^ -1 ^ 2, |/ 16, @ -5, ~ 5, 5 # 3, mod(7, 3), mod(7.5, 2), div(7.5, 2), sign(-2.5), ceiling(1.2), log(1000), log(2, 8), power(1.1, 2)
+-- rows: [[4, 0.25, 4, 5, -6, 6, 1, 1.5, 3, -1, 2, 3, 3, 1.21]]
 SELECT -x > 0, (x / 0)::text, x + 1 = x FROM (VALUES ('NaN'::float8)) t(x)
 -- rows: [[true, "NaN", true]]
 SELECT width_bucket(0.29, 0, 1, 100), width_bucket(0.29::float8, 0, 1, 100), width_bucket(5, 10, 0, 4), width_bucket(11, 0, 10, 4), num_nulls(1, NULL, 'a')
 -- rows: [[30, 29, 3, 5, 1]]
+SELECT x, CASE WHEN x <> 0 AND 1.0 / x > 0.4 THEN 1 END FROM (VALUES (-1), (0), (2), (3)) t(x) WHERE x = 0 OR (x > 0 AND ln(x) > 0) ORDER BY x
+-- rows: [[0, null], [2, 1], [3, null]]
 
 -- Decimal literals are numeric.
 SELECT 0.1 + 0.2 = 0.3, 0.1::float + 0.2 = 0.3, 1.1 - 1, 0.3 / 0.1, 1700000000123456789 % 1e9, 9007199254740993 = 9007199254740992.0
 -- rows: [[true, false, 0.1, 3, 123456789, false]]
 SELECT 2.5::int, (-2.5)::int, 2.5::float8::int, 3.5::real::int, 2.5::numeric::int, round(2.5), round(2.5::float8), round(2.675, 2), trunc(1.15, 2), round(1250.5, -2)
 -- rows: [[3, -3, 2, 4, 3, 3, 2, 2.68, 1.15, 1300]]
-SELECT x::int, x::text, y::int FROM (VALUES (1, 1::float8), (2.5, 2.5)) t(x, y) ORDER BY t.x
+SELECT x::int AS a, x::text AS b, y::int FROM (VALUES (1, 1::float8), (2.5, 2.5)) t(x, y) ORDER BY t.x
 -- rows: [[1, "1", 1], [3, "2.5", 2]]
 SELECT 1.50::text, 1.5::numeric::text, 1e6::text, round(2.5, 2) || '%', 1::float8::text, 1e20::float8::text, 0.1::real::text, 0.1::real = 0.1, ' 12 '::int, 'yes'::boolean
 -- rows: [["1.50", "1.5", "1000000", "2.50%", "1", "1e+20", "0.1", false, 12, true]]

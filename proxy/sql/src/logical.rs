@@ -32,7 +32,7 @@ pub(crate) async fn plan(
     if query.pushdown {
         plan = row_counts::count_in_scans(plan)?;
     }
-    let plan = state.optimize(&plan)?;
+    let plan = dialect::guard_conditions(state.optimize(&plan)?)?;
     limits::check_constants(&plan)?;
 
     let plan = dialect::share_outer_rows(tie_breakers::order_function_inputs(plan)?)?;

@@ -5,6 +5,7 @@
 //! implementation of each operation. It runs before type coercion, while all casts are still explicit.
 
 mod decimals;
+mod guards;
 mod kind;
 mod operations;
 mod syntax;
@@ -25,6 +26,7 @@ use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 
 pub(super) use decimals::replace_float_cast;
+pub(crate) use guards::guard_conditions;
 use kind::NumberKind;
 pub(super) use syntax::rewrite_syntax;
 

@@ -32,6 +32,15 @@ pub(super) fn rewrite(
         return Ok(Transformed::no(expr));
     }
 
+    // DataFusion rounds the offset of a RANGE frame to the scale of the sort key.
+    if let Expr::WindowFunction(call) = &mut expr {
+        for key in &mut call.params.order_by {
+            if matches!(key.expr.get_type(schema)?, Decimal128(_, ..10)) {
+                key.expr = cast(key.expr.clone(), UNCONSTRAINED);
+            }
+        }
+    }
+
     let replacement = match &mut expr {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) if op.is_numerical_operators() => {
             arithmetic(left, *op, right, kind, schema)?
@@ -250,6 +259,11 @@ fn rewrite_call(
             if operands == [NumberKind::Integer] && (data_type == Int32 || first.as_literal().is_some()) =>
         {
             function.func.call(vec![cast(first.clone(), Int64) & lit(i64::from(u32::MAX))])
+        }
+        // `ANY` converts an array literal to the type of the value.
+        _ if name.ends_with(" any") && matches!(data_type, Decimal128(_, ..10)) => {
+            args[0] = cast(first.clone(), UNCONSTRAINED);
+            function.func.call(args)
         }
         // PostgreSQL's mathematical functions have no variants for `real`.
         _ if data_type == Float32 && args.len() == 1 && original().get_type(schema)? == Float32 => {
