@@ -29,7 +29,6 @@ const KIND_SERVER: u64 = 2;
 const STATUS_ERROR: u64 = 2;
 
 /// The server span that received the example of a call.
-#[derive(Clone)]
 pub(crate) struct RemoteCallee {
     pub(crate) callee: Callee,
     pub(crate) has_failed: bool,
@@ -62,10 +61,15 @@ impl RemoteCallees {
         let traces: BTreeMap<[u8; 16], _> = ids.into_iter().zip(traces).collect();
 
         let mut callees = BTreeMap::new();
+        let mut unreached = BTreeSet::new();
         for (kind, example) in examples {
-            if let Some(callee) = traces.get(&example.trace_id).and_then(|trace| trace.get(&example.span_id))
-            {
-                callees.entry(kind).or_insert_with(|| callee.clone());
+            match traces.get(&example.trace_id).and_then(|trace| trace.get(&example.span_id)) {
+                // An earlier failure of the callee does not explain the calls that no longer reach it.
+                Some(found) => {
+                    let has_failed = found.has_failed && !unreached.contains(&kind);
+                    callees.entry(kind).or_insert(RemoteCallee { callee: found.callee.clone(), has_failed });
+                }
+                None => _ = unreached.insert(kind),
             }
         }
         Ok(Self(callees))
