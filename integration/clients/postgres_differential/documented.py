@@ -1,5 +1,6 @@
 """The deliberate differences from PostgreSQL, by their names in docs/reference/sql-differences.md."""
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -43,6 +44,19 @@ def is_other_json_type(difference: Difference) -> bool:
     return any(value[0] not in "[{" for value in document.values if value)
 
 
+def has_nanoseconds(difference: Difference) -> bool:
+    return bool(re.search(r":\d\d\.\d{7}", difference.expression.render([]))) or any(
+        re.search(r":\d\d\.\d{7}", value or "")
+        for operand, _ in difference.operands
+        for value in operand.values
+    )
+
+
+def is_unused_error(difference: Difference) -> bool:
+    is_coalesce = difference.expression.template.startswith("coalesce(")
+    return is_coalesce and any(operand.error for operand, _ in difference.operands[1:])
+
+
 DOCUMENTED: dict[str, Callable[[Difference], bool]] = {
     "Integer literals": is_wider_integer,
     "`char(n)`": has_template("$text::char(2)"),
@@ -50,5 +64,8 @@ DOCUMENTED: dict[str, Callable[[Difference], bool]] = {
     "Regular expressions": lambda difference: "\\bW" in difference.expression.render([]),
     "Untyped literals": fails_only_in_postgres("input has type unknown"),
     "JSON of another type": is_other_json_type,
+    "Nanoseconds": has_nanoseconds,
+    "`date_bin` with months": fails_only_in_postgres("containing months or years"),
+    "Unused arguments": is_unused_error,
     "Nested arrays": has_template("array_ndims($ints)"),
 }
