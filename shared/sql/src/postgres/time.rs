@@ -105,8 +105,10 @@ pub(super) const OPERATORS: &[Overload] = overloads! {
     "interval_length"(span: Interval) -> Int8 = saturate(length(span));
     "add_interval_length"(time: TimestampTz, span: Interval, sign: Int8) -> TimestampTz
         = saturate(i128::from(time) + length(span) * i128::from(sign.signum()));
-    "greatest_interval"(left: Any, right: Any) -> Interval = intervals([right, left]).max_by_key(|span| length(*span));
-    "least_interval"(left: Any, right: Any) -> Interval = intervals([left, right]).min_by_key(|span| length(*span));
+    "greatest_interval"(left: Any, right: Any) -> Interval
+        = intervals([right, left]).max_by_key(|span| length(*span));
+    "least_interval"(left: Any, right: Any) -> Interval
+        = intervals([left, right]).min_by_key(|span| length(*span));
 };
 
 /// Creates the overloads of `extract` or `date_part`. The planner treats the result of `extract` as `numeric`.
@@ -136,13 +138,16 @@ pub(super) const DATE_PART: &[Overload] = field_functions!("date_part");
 pub(super) const FUNCTIONS: &[Overload] = overloads! {
     "date_trunc"[context](unit: Text, time: TimestampTz) -> TimestampTz
         = truncate(unit, time, &context.zone)?, batch = batch::truncate;
-    "date_trunc"(unit: Text, time: Timestamp) -> Timestamp = truncate(unit, time, &UTC)?, batch = batch::truncate;
-    "date_trunc"(unit: Text, time: Time) -> Time = truncate_interval(unit, Interval::new(0, 0, time))?.nanoseconds;
+    "date_trunc"(unit: Text, time: Timestamp) -> Timestamp
+        = truncate(unit, time, &UTC)?, batch = batch::truncate;
+    "date_trunc"(unit: Text, time: Time) -> Time
+        = truncate_interval(unit, Interval::new(0, 0, time))?.nanoseconds;
     "date_trunc"(unit: Text, span: Interval) -> Interval = truncate_interval(unit, span)?;
     "date_trunc"[context](unit: Text, time: TimestampTz, zone: Text) -> TimestampTz
         = truncate(unit, time, &*context.parse_once(zone, parse_zone_argument)?)?;
 
-    "date_bin"(stride: Interval, time: TimestampTz) -> TimestampTz = bin(stride, time, 0)?, batch = batch::bin;
+    "date_bin"(stride: Interval, time: TimestampTz) -> TimestampTz
+        = bin(stride, time, 0)?, batch = batch::bin;
     "date_bin"(stride: Interval, time: Timestamp) -> Timestamp = bin(stride, time, 0)?, batch = batch::bin;
     "date_bin"(stride: Interval, time: TimestampTz, origin: TimestampTz) -> TimestampTz
         = bin(stride, time, origin)?, batch = batch::bin;
@@ -153,10 +158,13 @@ pub(super) const FUNCTIONS: &[Overload] = overloads! {
         = to_timestamp(to_local(time, &*context.parse_once(zone, parse_zone_argument)?))?;
     "timezone"[context](zone: Text, time: Timestamp) -> TimestampTz
         = to_instant(time.into(), &*context.parse_once(zone, parse_zone_argument)?)?;
-    "timezone"(offset: Interval, time: TimestampTz) -> Timestamp = to_timestamp(to_local(time, &offset_zone(offset)?))?;
-    "timezone"(offset: Interval, time: Timestamp) -> TimestampTz = to_instant(time.into(), &offset_zone(offset)?)?;
+    "timezone"(offset: Interval, time: TimestampTz) -> Timestamp
+        = to_timestamp(to_local(time, &offset_zone(offset)?))?;
+    "timezone"(offset: Interval, time: Timestamp) -> TimestampTz
+        = to_instant(time.into(), &offset_zone(offset)?)?;
 
-    "age"[context](end: TimestampTz, start: TimestampTz) -> Interval = calendar::age(end, start, &context.zone)?;
+    "age"[context](end: TimestampTz, start: TimestampTz) -> Interval
+        = calendar::age(end, start, &context.zone)?;
     "age"(end: Timestamp, start: Timestamp) -> Interval = calendar::age(end, start, &UTC)?;
     "justify_hours"(span: Interval) -> Interval = justify_hours(span)?;
     "justify_days"(span: Interval) -> Interval = justify_days(span)?;
@@ -165,26 +173,31 @@ pub(super) const FUNCTIONS: &[Overload] = overloads! {
     "isfinite"(_date: Date) -> Bool = true;
     "isfinite"(_span: Interval) -> Bool = true;
 
-    "make_time"(hour: Int8, minute: Int8, second: Float8) -> Time = calendar::make_time(hour, minute, second)?;
+    "make_time"(hour: Int8, minute: Int8, second: Float8) -> Time
+        = calendar::make_time(hour, minute, second)?;
     "make_timestamp"(year: Int8, month: Int8, day: Int8, hour: Int8, minute: Int8, second: Float8) -> Timestamp
         = to_timestamp(calendar::make_local([year, month, day], calendar::make_time(hour, minute, second)?)?)?;
     "make_timestamptz"(time: Timestamp, zone: Text) -> TimestampTz
         = parse_timestamp(&format!("{} {zone}", format_timestamp(time, None)?), Some(&UTC))?;
 
-    "to_timestamp"(seconds: Float8) -> TimestampTz = to_timestamp(calendar::seconds_to_nanos(seconds)?)?;
+    "to_timestamp"(seconds: Float8) -> TimestampTz = calendar::from_unix_seconds(seconds)?;
     "to_timestamp"(seconds: Int8) -> TimestampTz = to_timestamp(i128::from(seconds) * i128::from(SECOND))?;
     "to_timestamp"[context](text: Text) -> TimestampTz = parse_timestamp(text, Some(&context.zone))?;
     "to_timestamp"[context](text: Text, pattern: Text) -> TimestampTz
-        = from_char::parse(text, pattern, context)?.instant(&context.zone)?, batch = pattern::strftime_to_timestamp;
+        = from_char::parse(text, pattern, context)?.instant(&context.zone)?,
+        batch = pattern::strftime_to_timestamp;
     "to_date"[context](text: Text, pattern: Text) -> Date
         = to_date(from_char::parse(text, pattern, context)?.date)?, batch = pattern::strftime_to_date;
 
     "to_char"[context](time: TimestampTz, pattern: Text) -> Text
-        = to_char::format(&Moment::from_instant(time, &context.zone)?, pattern, context)?, batch = pattern::strftime_to_char;
+        = to_char::format(&Moment::from_instant(time, &context.zone)?, pattern, context)?,
+        batch = pattern::strftime_to_char;
     "to_char"[context](time: Timestamp, pattern: Text) -> Text
-        = to_char::format(&Moment::from_local(time.into())?, pattern, context)?, batch = pattern::strftime_to_char;
+        = to_char::format(&Moment::from_local(time.into())?, pattern, context)?,
+        batch = pattern::strftime_to_char;
     "to_char"[context](date: Date, pattern: Text) -> Text
-        = to_char::format(&Moment::from_date(date, &context.zone)?, pattern, context)?, batch = pattern::strftime_to_char;
+        = to_char::format(&Moment::from_date(date, &context.zone)?, pattern, context)?,
+        batch = pattern::strftime_to_char;
     "to_char"[context](time: Time, pattern: Text) -> Text
         = to_char::format(&Moment::from_time(time), pattern, context)?, batch = pattern::strftime_to_char;
     "to_char"[context](span: Interval, pattern: Text) -> Text

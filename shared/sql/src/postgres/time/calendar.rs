@@ -17,6 +17,8 @@ pub(super) const DAY: i64 = 24 * HOUR;
 /// The Julian day number of 1970-01-01.
 pub(super) const EPOCH_JULIAN_DAY: i64 = 2_440_588;
 
+/// The days from 1970 to 2000, the year from which PostgreSQL counts.
+const ORIGIN_DAYS: i64 = 10_957;
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// The days from 0001-01-01 to 9999-12-31.
 const DATE_RANGE: std::ops::RangeInclusive<i128> = -719_162..=2_932_896;
@@ -126,9 +128,9 @@ pub(super) fn round(nanos: i128, digits: i64) -> i128 {
     (nanos + nanos.signum() * (unit / 2)) / unit * unit
 }
 
-/// Rounds a timestamp. PostgreSQL counts from the year 2000, so it rounds ties away from that year.
+/// Rounds a timestamp. As in PostgreSQL, ties round away from the year 2000.
 pub(super) fn round_timestamp(time: i64, digits: i64) -> Result<i64> {
-    let origin = date_start(10_957);
+    let origin = date_start(ORIGIN_DAYS);
     to_timestamp(origin + round(i128::from(time) - origin, digits))
 }
 
@@ -137,8 +139,12 @@ pub(super) fn seconds_to_nanos(seconds: f64) -> Result<i128> {
     if seconds.is_nan() || seconds.abs() > 1e15 {
         return exec_err!("{seconds} seconds are out of range");
     }
-    let micros = seconds.trunc() as i128 * 1_000_000 + (seconds.fract() * 1e6).round_ties_even() as i128;
-    Ok(micros * i128::from(MICROSECOND))
+    Ok((seconds * 1e6).round_ties_even() as i128 * i128::from(MICROSECOND))
+}
+
+/// Converts Unix seconds to an instant, with the same rounding errors as PostgreSQL.
+pub(super) fn from_unix_seconds(seconds: f64) -> Result<i64> {
+    to_timestamp(date_start(ORIGIN_DAYS) + seconds_to_nanos(seconds - (ORIGIN_DAYS * 86_400) as f64)?)
 }
 
 pub(super) fn make_time(hour: i64, minute: i64, second: f64) -> Result<i64> {
