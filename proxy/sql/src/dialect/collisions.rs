@@ -31,7 +31,7 @@ pub(super) fn uncover_input_columns(
     }
 
     for item in &mut select.projection {
-        let Some(name) = item_name(item).filter(|name| references.remove(name)) else { continue };
+        let Some(name) = item_name(item).filter(|name| references.contains(name)) else { continue };
         if item_expr(item).and_then(column_name).as_ref() == Some(&name) || !is_input(&name) {
             continue;
         }

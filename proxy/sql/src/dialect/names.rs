@@ -97,14 +97,15 @@ fn name_result(body: &mut SetExpr, order: &mut [&mut Expr]) -> *const Select {
     let mut implicit: HashMap<String, (String, Expr)> = HashMap::new();
     for item in &mut select.projection {
         let SelectItem::UnnamedExpr(expr) = &*item else { continue };
+        if column_name(expr).is_some() {
+            continue;
+        }
         if let Some(name) = cast_column_name(expr) {
-            if column_name(expr).is_none()
-                && (has_wildcard || uses.get(&name) > Some(&1) || is_text_cast(expr))
-            {
-                set_alias(item, name);
-            } else if let Some(table) = cast_table(expr, &select.from).filter(|_| column_name(expr).is_none())
-            {
-                set_alias(item, format!("{table}.{name}{SUFFIX_MARK}"));
+            let is_unique = !has_wildcard && uses.get(&name) == Some(&1);
+            match cast_table(expr, &select.from) {
+                Some(table) if is_unique => set_alias(item, format!("{table}.{name}{SUFFIX_MARK}")),
+                None if is_unique && !is_text_cast(expr) => {}
+                _ => set_alias(item, name),
             }
             continue;
         }
