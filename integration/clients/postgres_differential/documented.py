@@ -57,6 +57,11 @@ def is_unused_error(difference: Difference) -> bool:
     return is_coalesce and any(operand.error for operand, _ in difference.operands[1:])
 
 
+def is_null_element_order(difference: Difference) -> bool:
+    has_null = any("NULL" in str(operand) for operand, _ in difference.operands)
+    return has_null and difference.expression.template.startswith(("$ints <", "$ints >"))
+
+
 DOCUMENTED: dict[str, Callable[[Difference], bool]] = {
     "Integer literals": is_wider_integer,
     "`char(n)`": has_template("$text::char(2)"),
@@ -67,5 +72,6 @@ DOCUMENTED: dict[str, Callable[[Difference], bool]] = {
     "Nanoseconds": has_nanoseconds,
     "`date_bin` with months": fails_only_in_postgres("containing months or years"),
     "Unused arguments": is_unused_error,
+    "Order of arrays": is_null_element_order,
     "Nested arrays": has_template("array_ndims($ints)"),
 }

@@ -6,7 +6,7 @@ mod source;
 use datafusion::arrow::datatypes::Field;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr};
-use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, lit};
+use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, cast, lit};
 use datafusion::sql::sqlparser::ast::{
     self, BinaryOperator, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Value,
 };
@@ -154,15 +154,16 @@ impl ExprPlanner for JsonPlanner {
         access: RawFieldAccessExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawFieldAccessExpr>> {
-        let (function, key) = match &access.field_access {
+        let key = match &access.field_access {
             _ if !is_computed_text(&access.expr, schema) => return Ok(PlannerResult::Original(access)),
-            GetFieldAccess::NamedStructField { name } => {
-                ("json_path", call("make_array", vec![lit(name.clone())])?)
-            }
-            GetFieldAccess::ListIndex { key } => ("json_get", (**key).clone()),
+            GetFieldAccess::NamedStructField { name } => lit(name.clone()),
+            GetFieldAccess::ListIndex { key } => (**key).clone(),
             GetFieldAccess::ListRange { .. } => return Ok(PlannerResult::Original(access)),
         };
-        call(function, vec![access.expr, key]).map(PlannerResult::Planned)
+
+        // As in a path, a subscript of either type can be a key or an index.
+        let path = call("make_array", vec![cast(key, TEXT)])?;
+        call("json_path", vec![access.expr, path]).map(PlannerResult::Planned)
     }
 }
 
