@@ -3,6 +3,7 @@
 mod interval_order;
 mod operands;
 mod syntax;
+mod whole_fields;
 
 use datafusion::arrow::datatypes::{DataType, Field, TimeUnit};
 use datafusion::common::{DFSchema, Result, ScalarValue};
@@ -19,6 +20,7 @@ use super::{RewriteContext, call};
 pub(super) use interval_order::{IntervalOrderRule, compare_by_length};
 pub(super) use operands::cast_operands;
 pub(super) use syntax::rewrite_syntax;
+pub(crate) use whole_fields::return_whole_fields_as_integers;
 
 const DURATION: DataType = DataType::Duration(TimeUnit::Nanosecond);
 /// Wraps the operand of a minus sign. DataFusion cannot negate a duration, so this function converts it to an
