@@ -78,6 +78,14 @@ class Expression:
         return OPERAND.sub(render_operand, self.template)
 
 
+def typed_literals(name: str, values: tuple[str | None, ...]) -> Expression:
+    """Returns a constant or a column with these values."""
+    texts = ("NULL" if v is None else "'" + v.replace("'", "''") + "'" for v in values)
+    return Expression(
+        name, literals=tuple(f"{text}::{SQL_TYPES[name]}" for text in texts)
+    )
+
+
 def render_query(expressions: list[Expression]) -> str:
     """Returns a query with one column for each expression."""
     columns: list[tuple[str, ...]] = []

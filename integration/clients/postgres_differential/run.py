@@ -19,12 +19,12 @@ from pathlib import Path
 
 from comparison import is_equal
 from documented import Difference
-from expressions import ROWS, SQL_TYPES, Expression, Generator, render_query
+from expressions import ROWS, Expression, Generator, render_query, typed_literals
 from servers import Outcome, Session, temporary_postgres
 
 ZONES = ["UTC", "America/New_York", "Europe/Berlin", "Asia/Kolkata"]
 BATCH_SIZE = 8
-MIN_EQUAL_SHARE = 0.6
+MIN_EQUAL_SHARE = 0.8
 RESULTS = Path(__file__).parents[2] / "sql/results"
 
 
@@ -66,12 +66,12 @@ class Comparison:
 
     def check(self, expression: Expression, expected: Outcome, actual: Outcome) -> None:
         kind = classify(expected, actual)
-        group = re.sub(r"'.*'|\".*\"|\d+", "…", actual.error)[:100]
+        group = re.sub(r"\".*\"|\b\d+|\n.*", "…", actual.error)[:100]
         if kind in ("silent", "crash"):
             difference = self.reduce(expression, expected, actual)
             expression = difference.expression
             expected, actual = difference.postgres, difference.tricord
-            name = difference.documented_name() if kind == "silent" else None
+            name = difference.documented_name
             kind = "documented" if name else kind
             group = name or group or expression.template or f"{expression.type} literal"
 
@@ -97,17 +97,20 @@ class Comparison:
             for operand, outcomes in zip(expression.operands, operands, strict=True)
             if classify(*outcomes) == kind
         ]
+        if not causes:
+            rows = [(row, *self.evaluate(row)) for row in split_rows(expression)]
+            causes = [self.reduce(*row) for row in rows if classify(*row[1:]) == kind]
         if causes:
-            return min(causes, key=lambda cause: cause.documented_name() is not None)
+            return min(causes, key=lambda cause: cause.documented_name is not None)
 
-        difference = Difference(expression, expected, actual, operands)
-        if difference.documented_name() is None:
-            for simpler in simplify(expression, operands):
+        difference = Difference(expression, expected, actual, operands, self.evaluate)
+        if difference.documented_name is None:
+            for simpler in inline_operands(expression, operands):
                 outcomes = self.evaluate(simpler)
                 if classify(*outcomes) == kind:
                     # A simpler form must not turn the difference into a documented one.
                     reduced = self.reduce(simpler, *outcomes)
-                    if reduced.documented_name() is None:
+                    if reduced.documented_name is None:
                         return reduced
         return difference
 
@@ -136,25 +139,25 @@ class Comparison:
                     print(heading, *shortest, sep="\n", file=sys.stderr)
 
 
-def simplify(
+def split_rows(expression: Expression) -> list[Expression]:
+    """Returns a form for each row with constants instead of columns, and one with columns of equal values."""
+    if expression.source() != "rows" or expression.type == "window":
+        return []
+    forms = [
+        expression.at_row(row, copies) for copies in (1, ROWS) for row in range(ROWS)
+    ]
+    return [form for form in dict.fromkeys(forms) if form != expression]
+
+
+def inline_operands(
     expression: Expression, operands: list[tuple[Outcome, Outcome]]
 ) -> Iterator[Expression]:
-    """Yields forms with constants instead of columns, or with an operand replaced by its value."""
-    if expression.source() == "rows" and expression.type != "window":
-        for copies in (1, ROWS):
-            forms = (expression.at_row(row, copies) for row in range(ROWS))
-            yield from (form for form in forms if form != expression)
-
+    """Yields the forms in which one operand is replaced with its value in PostgreSQL."""
     for index, operand in enumerate(expression.operands):
         outcome = operands[index][0]
         if operand.template and not outcome.error:
-            texts = (
-                "NULL" if value is None else "'" + value.replace("'", "''") + "'"
-                for value in outcome.values
-            )
-            literals = tuple(f"{text}::{SQL_TYPES[operand.type]}" for text in texts)
             replaced = list(expression.operands)
-            replaced[index] = Expression(operand.type, literals=literals)
+            replaced[index] = typed_literals(operand.type, outcome.values)
             yield replace(expression, operands=tuple(replaced))
 
 
