@@ -40,12 +40,14 @@ SELECT x::int AS a, x::text AS b, y::int FROM (VALUES (1, 1::float8), (2.5, 2.5)
 -- rows: [[1, "1", 1], [3, "2.5", 2]]
 SELECT 1.50::text, 1.5::numeric::text, 1e6::text, round(2.5, 2) || '%', 1::float8::text, 1e20::float8::text, 0.1::real::text, 0.1::real = 0.1, ' 12 '::int, 'yes'::boolean
 -- rows: [["1.50", "1.5", "1000000", "2.50%", "1", "1e+20", "0.1", false, 12, true]]
+SELECT x::float8::int AS n, count(*) FROM (VALUES (1.5), (2.5)) t(x) GROUP BY ROLLUP (x::float8::int) ORDER BY 1
+-- rows: [[2, 2], [null, 2]]
 
 -- Explicit decimals.
 SELECT round(2::numeric / 3, 20)::text, (1700000000123456789::numeric * 1700000000123456789)::text, (12345678901234567890123 + 1)::text
 -- rows: [["0.66666666666666666667", "2890000000419753082615241578750190521", "12345678901234567890124"]]
-SELECT 1.005::float8::numeric(5, 2), round(2.675::float8::numeric, 2), 1.1::numeric = 1.1, 3::numeric > '2.5', 0.1::float8::numeric::text, 1.1::numeric::float8
--- rows: [[1.01, 2.68, true, true, "0.1", 1.1]]
+SELECT 1.005::float8::numeric(5, 2), round(2.675::float8::numeric, 2), 1.1::numeric = 1.1, 3::numeric > '2.5', 3::numeric = ANY('{2.5}'), 0.1::float8::numeric::text, 1.1::numeric::float8
+-- rows: [[1.01, 2.68, true, true, false, "0.1", 1.1]]
 SELECT x::text FROM (VALUES (1.5::numeric), (2.25), (3)) t(x) ORDER BY t.x
 -- rows: [["1.5"], ["2.25"], ["3"]]
 

@@ -161,6 +161,22 @@ pub(crate) fn call_syntax(name: &str, arguments: Vec<ast::Expr>) -> ast::Expr {
     })
 }
 
+/// Rewrites all parts of a node's expressions from the bottom up, and keeps the names of its columns.
+fn rewrite_parts(
+    node: LogicalPlan,
+    rewrite: impl Fn(Expr) -> Result<Transformed<Expr>>,
+) -> Result<Transformed<LogicalPlan>> {
+    let names = NamePreserver::new(&node);
+    let rewrite_column = |expr: Expr| -> Result<Transformed<Expr>> {
+        let name = names.save(&expr);
+        Ok(expr.transform_up(&rewrite)?.update_data(|expr| name.restore(expr)))
+    };
+    node.map_expressions(|expr| match expr {
+        Expr::GroupingSet(_) => expr.map_children(&rewrite_column),
+        _ => rewrite_column(expr),
+    })
+}
+
 /// Applies [`TYPED_REWRITES`] to all expressions of a plan.
 #[derive(Debug)]
 struct TypedRewriteRule;
@@ -170,12 +186,7 @@ impl AnalyzerRule for TypedRewriteRule {
         let rewrite_node = |node: LogicalPlan| {
             let schema = merge_schema(&node.inputs());
             let context = RewriteContext { schema: &schema };
-            let names = NamePreserver::new(&node);
-            let node = node.map_expressions(|expr| {
-                let name = names.save(&expr);
-                let expr = expr.transform_up(|part| rewrite_typed(part, &context))?;
-                Ok(expr.update_data(|expr| name.restore(expr)))
-            })?;
+            let node = rewrite_parts(node, |part| rewrite_typed(part, &context))?;
             // A function's result is nullable even if the expression that it replaces was not.
             node.map_data(LogicalPlan::recompute_schema)
         };

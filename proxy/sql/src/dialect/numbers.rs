@@ -169,9 +169,9 @@ impl Rewriter {
             Some(kind) => kind,
             None => NumberKind::from_expr(&expr.data, &operands, schema)?,
         };
+        let expr = expr.transform_data(|expr| operations::rewrite(expr, kind, &operands, schema))?;
         // This is the only pass over all expressions before type coercion, so times share it.
-        let expr = expr.transform_data(|expr| super::time::cast_operands(expr, schema))?;
-        Ok((expr.transform_data(|expr| operations::rewrite(expr, kind, &operands, schema))?, kind))
+        Ok((expr.transform_data(|expr| super::time::cast_operands(expr, schema))?, kind))
     }
 
     /// Updates the nodes whose column types DataFusion would only derive during type coercion.

@@ -6,9 +6,10 @@
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::expr::Case;
-use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, lit};
+
+use crate::dialect::rewrite_parts;
 
 const DIVISIONS: [&str; 5] = ["checked_divide", "checked_modulo", "div", "numeric_divide", "numeric_modulo"];
 const PARTIAL_FUNCTIONS: [&str; 13] =
@@ -33,12 +34,7 @@ pub(crate) fn guard_conditions(plan: LogicalPlan) -> Result<LogicalPlan> {
             LogicalPlan::Join(join) => join.filter.iter_mut().for_each(guard),
             _ => {}
         }
-        let names = NamePreserver::new(&node);
-        let node = node.map_expressions(|expr| {
-            let name = names.save(&expr);
-            Ok(expr.transform_up(guard_parts)?.update_data(|expr| name.restore(expr)))
-        })?;
-        node.data.recompute_schema().map(Transformed::yes)
+        rewrite_parts(node, guard_parts)?.data.recompute_schema().map(Transformed::yes)
     };
     plan.transform_up_with_subqueries(rewrite_node).data()
 }
