@@ -148,8 +148,9 @@ async fn a_tempo_member_gives_the_results_of_a_tricord_member() -> Result<()> {
     let services = client.get("/api/v1/services", &[]).await?.success()?.text();
     ensure!(services.contains("members that are not Tricord clusters: eu"), "{services}");
     if cfg!(feature = "sql") {
-        let rows = client.get("/api/v1/sql", &[("query", "SELECT count(*) FROM spans")]).await?.text();
-        ensure!(rows.contains("cluster eu does not support this query"), "{rows}");
+        let parameters = [("query", "SELECT count(*) FROM spans"), ("partial_response", "deny")];
+        let rows = client.get("/api/v1/sql", &parameters).await?.success()?.text();
+        ensure!(rows.contains("does not include cluster eu"), "{rows}");
     }
     for query in [
         "{} | rate()",

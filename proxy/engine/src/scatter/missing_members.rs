@@ -15,7 +15,7 @@ pub enum MemberGap {
     Incomplete,
     /// The query uses tags, which apply only to the local cluster.
     Skipped,
-    /// The member runs another product or an earlier release, which cannot compute this kind of result.
+    /// The member runs an earlier release, which cannot compute this kind of result.
     Unsupported,
 }
 
@@ -28,9 +28,7 @@ pub(super) fn describe_member(name: ClusterName, gaps: BTreeSet<MemberGap>, shar
             format!("cluster {name} was not queried because tag tables apply only to the local cluster")
         }
         MemberGap::Unsupported => {
-            format!(
-                "cluster {name} does not support this query, because it runs another product or an earlier release"
-            )
+            format!("cluster {name} does not support this query, because it runs an earlier release")
         }
     };
     let shards = (!shards.is_empty()).then(|| format!("in cluster {name}, {shards}"));

@@ -103,7 +103,9 @@ async fn fetch_remote(
     }
     let needs_tricord = needs_tricord(&body);
     if needs_tricord && member.kind != MemberKind::Tricord {
-        return Ok(without_data(MemberGap::Unsupported));
+        // The member's data is never part of a SQL table, so the result is not partial.
+        query.warn(format!("the result does not include cluster {name}, which is not a Tricord cluster"));
+        return Ok(ScatterResult::default());
     }
 
     let Some(remote_tenant) = member.tenants.get(tenant) else { return Ok(ScatterResult::default()) };
