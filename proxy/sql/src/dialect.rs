@@ -47,7 +47,7 @@ use tricord_sql::functions;
 
 use crate::error::SqlError;
 pub(crate) use clauses::count_duplicates;
-pub(crate) use names::{name_columns, remove_suffixes};
+pub(crate) use names::{count_values, name_columns, remove_suffixes};
 pub(crate) use numbers::guard_conditions;
 pub(crate) use scopes::resolve_names;
 pub(crate) use subqueries::share_outer_rows;

@@ -5,12 +5,14 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::parser::{DFParserBuilder, Statement};
 use datafusion::sql::sqlparser::ast::{
-    self, Expr, ObjectName, Query, Select, SetExpr, TableFactor, Visit, Visitor,
+    self, Expr, ObjectName, Query, Select, SetExpr, TableFactor, VisitMut, VisitorMut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 use crate::dialect;
+use crate::dialect::calls::base_name;
+use crate::dialect::syntax::{distinct_keys, group_keys, item_expr};
 use crate::error::SqlError;
 
 const MAX_QUERY_BYTES: usize = 256 << 10;
@@ -21,6 +23,12 @@ const MAX_EXPRESSION_DEPTH: usize = 200;
 const MAX_CUBE_COLUMNS: usize = 10;
 /// The maximum number of `SELECT`s and tables, counting a common table expression each time it is used.
 const MAX_RELATIONS: usize = 300;
+/// The maximum number of expressions that planning adds by copying. Nested copies multiply.
+const MAX_COPIED_EXPRESSIONS: usize = 200_000;
+/// The number of expressions that a copy of a `SELECT` counts as.
+const SELECT_EXPRESSIONS: usize = 400;
+/// The number of bytes in a copied string that count as one expression.
+const EXPRESSION_BYTES: usize = 256;
 
 /// Parses one query, or `EXPLAIN` of one.
 pub(crate) fn parse(text: &str) -> Result<Statement, SqlError> {
@@ -63,7 +71,7 @@ pub(crate) fn parse_with(
         (None, _) => return Err(SqlError::Syntax("the query is empty".to_owned())),
     };
     let query = query_mut(&mut statement).ok_or_else(not_a_query)?;
-    match Visit::visit(&*query, &mut QueryChecker::default()) {
+    match query.visit(&mut QueryChecker::default()) {
         ControlFlow::Continue(()) => dialect::name_columns(query),
         ControlFlow::Break(error) => return Err(error),
     }
@@ -98,6 +106,11 @@ fn unsupported(feature: &str) -> ControlFlow<SqlError> {
 #[derive(Default)]
 struct QueryChecker {
     depth: usize,
+    /// The number of times that the plan will contain each enclosing expression or table.
+    uses: Vec<usize>,
+    /// The number of times that a result column is repeated as a key, by its address.
+    key_uses: HashMap<*const Expr, usize>,
+    copied_expressions: usize,
     /// The number of relations so far in each enclosing query.
     open_queries: Vec<usize>,
     /// The names of common table expressions, by the address of their query.
@@ -107,6 +120,17 @@ struct QueryChecker {
 }
 
 impl QueryChecker {
+    /// Enters a part of `size` expressions that its parent uses `uses` times.
+    fn enter(&mut self, uses: usize, size: usize) -> ControlFlow<SqlError> {
+        let uses = uses.saturating_mul(self.uses.last().copied().unwrap_or(1));
+        self.uses.push(uses);
+        self.copied_expressions = self.copied_expressions.saturating_add(size.saturating_mul(uses - 1));
+        match self.copied_expressions > MAX_COPIED_EXPRESSIONS {
+            true => ControlFlow::Break(too_complex(&format!("{MAX_COPIED_EXPRESSIONS} repeated operators"))),
+            false => ControlFlow::Continue(()),
+        }
+    }
+
     fn add_relations(&mut self, count: usize) -> ControlFlow<SqlError> {
         let Some(total) = self.open_queries.last_mut() else { return ControlFlow::Continue(()) };
         *total += count;
@@ -117,10 +141,10 @@ impl QueryChecker {
     }
 }
 
-impl Visitor for QueryChecker {
+impl VisitorMut for QueryChecker {
     type Break = SqlError;
 
-    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<SqlError> {
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
         for cte in query.with.iter().flat_map(|with| &with.cte_tables) {
             self.cte_names.insert(&raw const *cte.query, cte.alias.name.value.to_lowercase());
         }
@@ -128,9 +152,9 @@ impl Visitor for QueryChecker {
         self.add_relations(usize::from(matches!(*query.body, SetExpr::Values(_))))
     }
 
-    fn post_visit_query(&mut self, query: &Query) -> ControlFlow<SqlError> {
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
         let count = self.open_queries.pop().unwrap_or_default();
-        let Some(name) = self.cte_names.remove(&std::ptr::from_ref(query)) else {
+        let Some(name) = self.cte_names.remove(&std::ptr::from_ref(&*query)) else {
             return self.add_relations(count);
         };
         let size = self.cte_sizes.entry(name).or_default();
@@ -138,33 +162,70 @@ impl Visitor for QueryChecker {
         ControlFlow::Continue(())
     }
 
-    fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<SqlError> {
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
+        let keys = group_keys(&mut select.group_by).into_iter().chain(distinct_keys(&mut select.distinct));
+        let references = keys.filter_map(|key| match key {
+            Expr::Identifier(name) => Some(name.value.to_lowercase()),
+            Expr::Value(position) => Some(position.to_string().trim_start_matches('0').to_owned()),
+            _ => None,
+        });
+        if let Some(repeats) = dialect::count_values(references).into_values().max() {
+            let columns = select.projection.iter().filter_map(item_expr);
+            self.key_uses.extend(columns.map(|column| (std::ptr::from_ref(column), repeats + 1)));
+        }
+
+        self.enter(1, SELECT_EXPRESSIONS)?;
+        self.uses.pop();
         if select.into.is_some() { ControlFlow::Break(not_a_query()) } else { self.add_relations(1) }
     }
 
-    fn pre_visit_relation(&mut self, relation: &ObjectName) -> ControlFlow<SqlError> {
+    fn pre_visit_relation(&mut self, relation: &mut ObjectName) -> ControlFlow<SqlError> {
         let name = relation.0.last().and_then(|part| part.as_ident()).map(|name| name.value.to_lowercase());
         self.add_relations(name.and_then(|name| self.cte_sizes.get(&name).copied()).unwrap_or(1))
     }
 
-    fn pre_visit_table_factor(&mut self, table: &TableFactor) -> ControlFlow<SqlError> {
+    fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<SqlError> {
         match table {
             TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {
                 unsupported("TABLESAMPLE")
             }
-            _ => ControlFlow::Continue(()),
+            // `json_each` reads its argument once for the keys and once for the values.
+            TableFactor::Table { name, .. } | TableFactor::Function { name, .. }
+                if base_name(name).contains("_each") =>
+            {
+                self.enter(2, 1)
+            }
+            _ => self.enter(1, 1),
         }
+    }
+
+    fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<SqlError> {
+        self.uses.pop();
+        self.add_relations(usize::from(matches!(
+            table,
+            TableFactor::UNNEST { .. } | TableFactor::Function { .. }
+        )))
     }
 
     /// A query contains a statement if it has the form `WITH … INSERT`.
-    fn pre_visit_statement(&mut self, _: &ast::Statement) -> ControlFlow<SqlError> {
+    fn pre_visit_statement(&mut self, _: &mut ast::Statement) -> ControlFlow<SqlError> {
         ControlFlow::Break(not_a_query())
     }
 
-    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<SqlError> {
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         if matches!(expr, Expr::Cube(groups) if groups.len() > MAX_CUBE_COLUMNS) {
             return ControlFlow::Break(too_complex(&format!("{MAX_CUBE_COLUMNS} columns in CUBE")));
         }
+
+        let (uses, size) = match &*expr {
+            Expr::Between { .. } => (2, 1),
+            Expr::Function(call) if ["array", "coalesce"].contains(&base_name(&call.name).as_str()) => (2, 1),
+            Expr::Value(literal) => (1, 1 + literal.to_string().len() / EXPRESSION_BYTES),
+            _ => (1, 1),
+        };
+        let key_uses = self.key_uses.remove(&std::ptr::from_ref(&*expr)).unwrap_or(1);
+        self.enter(uses * key_uses, size)?;
+
         self.depth += 1;
         match self.depth > MAX_EXPRESSION_DEPTH {
             true => ControlFlow::Break(too_complex(&format!(
@@ -174,8 +235,9 @@ impl Visitor for QueryChecker {
         }
     }
 
-    fn post_visit_expr(&mut self, _: &Expr) -> ControlFlow<SqlError> {
+    fn post_visit_expr(&mut self, _: &mut Expr) -> ControlFlow<SqlError> {
         self.depth -= 1;
+        self.uses.pop();
         ControlFlow::Continue(())
     }
 }

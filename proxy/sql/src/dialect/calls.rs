@@ -20,7 +20,7 @@ pub(super) fn number_syntax(number: u64) -> Expr {
 }
 
 /// Returns a name in lowercase and without its schema.
-pub(super) fn base_name(name: &ObjectName) -> String {
+pub(crate) fn base_name(name: &ObjectName) -> String {
     name.0.last().and_then(|part| part.as_ident()).map(|name| name.value.to_lowercase()).unwrap_or_default()
 }
 

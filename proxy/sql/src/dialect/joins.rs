@@ -12,6 +12,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::call_syntax;
+use super::calls::{as_call, take};
 use super::syntax::{constraint, item_name, normalize, quoted, set_alias};
 use crate::error::SqlError;
 
@@ -112,7 +113,9 @@ pub(super) fn join_columns(
         conditions.push(binary(left_key.clone(), BinaryOperator::Eq, right_key.clone()));
 
         let value = match operator {
-            JoinOperator::FullOuter(_) => call_syntax("coalesce", vec![left_key, right_key]),
+            JoinOperator::FullOuter(_) => {
+                call_syntax("coalesce", [left_key, right_key].into_iter().flat_map(alternatives).collect())
+            }
             JoinOperator::Right(_) | JoinOperator::RightOuter(_) => right_key,
             _ => left_key,
         };
@@ -124,6 +127,12 @@ pub(super) fn join_columns(
         *constraint = condition.map_or(JoinConstraint::None, JoinConstraint::On);
     }
     Ok(columns.into_iter().chain(left).chain(right).collect())
+}
+
+/// Returns the arguments of `coalesce`, or else the key itself. DataFusion doubles nested calls at each level.
+fn alternatives(mut key: Expr) -> Vec<Expr> {
+    let arguments = as_call(&mut key).map(|(_, arguments)| arguments.into_iter().map(take).collect());
+    arguments.unwrap_or_else(|| vec![key])
 }
 
 fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {

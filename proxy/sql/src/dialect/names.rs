@@ -153,7 +153,8 @@ fn cast_table(expr: &Expr, from: &[TableWithJoins]) -> Option<String> {
     }
 }
 
-fn count_values(values: impl Iterator<Item = String>) -> HashMap<String, usize> {
+/// Returns how often each value occurs.
+pub(crate) fn count_values(values: impl Iterator<Item = String>) -> HashMap<String, usize> {
     let mut counts = HashMap::new();
     for value in values {
         *counts.entry(value).or_default() += 1;

@@ -75,12 +75,12 @@ pub(super) fn sort_keys(order_by: Option<&mut OrderBy>) -> Vec<&mut Expr> {
     }
 }
 
-pub(super) fn distinct_keys(distinct: &mut Option<Distinct>) -> &mut [Expr] {
+pub(crate) fn distinct_keys(distinct: &mut Option<Distinct>) -> &mut [Expr] {
     if let Some(Distinct::On(keys)) = distinct { keys } else { &mut [] }
 }
 
 /// Returns the keys of `GROUP BY`, including those in grouping sets.
-pub(super) fn group_keys(group_by: &mut GroupByExpr) -> Vec<&mut Expr> {
+pub(crate) fn group_keys(group_by: &mut GroupByExpr) -> Vec<&mut Expr> {
     let GroupByExpr::Expressions(groups, _) = group_by else { return Vec::new() };
     let mut keys = Vec::new();
     for group in groups {

@@ -16,23 +16,29 @@ const MAX_EXPANDED_NODES: usize = 200_000;
 
 /// Checks the expressions of a plan that has not been optimized yet.
 pub(super) fn check_expressions(plan: &LogicalPlan) -> Result<(), SqlError> {
-    expanded_columns(plan)?;
+    expanded_columns(plan, &HashMap::new())?;
     Ok(())
 }
 
-/// Returns the expanded size of each computed column of `plan`, by name.
-fn expanded_columns(plan: &LogicalPlan) -> DataFusionResult<HashMap<String, usize>> {
+/// Returns the expanded size of each computed column of `plan`, by name. `outer` has those of the outer query.
+fn expanded_columns(
+    plan: &LogicalPlan,
+    outer: &HashMap<String, usize>,
+) -> DataFusionResult<HashMap<String, usize>> {
     let mut columns: HashMap<String, usize> = HashMap::new();
     for input in plan.inputs() {
-        for (name, size) in expanded_columns(input)? {
+        let is_right_side = matches!(plan, LogicalPlan::Join(_)) && !columns.is_empty();
+        for (name, size) in expanded_columns(input, if is_right_side { &columns } else { outer })? {
             let known = columns.entry(name).or_default();
             *known = size.max(*known);
         }
     }
-    plan.apply_subqueries(|subquery| expanded_columns(subquery).map(|_| TreeNodeRecursion::Continue))?;
+    plan.apply_subqueries(|subquery| {
+        expanded_columns(subquery, &columns).map(|_| TreeNodeRecursion::Continue)
+    })?;
     let mut sizes = Vec::new();
     plan.apply_expressions(|expr| {
-        sizes.push(expanded_size(expr, &columns)?);
+        sizes.push(expanded_size(expr, &columns, outer)?);
         Ok(TreeNodeRecursion::Continue)
     })?;
     let names = plan.schema().fields().iter().map(|field| field.name().clone());
@@ -48,9 +54,14 @@ fn expanded_columns(plan: &LogicalPlan) -> DataFusionResult<HashMap<String, usiz
 
 /// Estimates the size of an expression after the optimizer has replaced columns with their definitions, and
 /// rewritten the functions that repeat an argument. Both can double the size at every level.
-fn expanded_size(expr: &Expr, columns: &HashMap<String, usize>) -> DataFusionResult<usize> {
+fn expanded_size(
+    expr: &Expr,
+    columns: &HashMap<String, usize>,
+    outer: &HashMap<String, usize>,
+) -> DataFusionResult<usize> {
     let first_argument_uses = match expr {
         Expr::Column(column) => return Ok(columns.get(&column.name).copied().unwrap_or(1)),
+        Expr::OuterReferenceColumn(_, column) => return Ok(outer.get(&column.name).copied().unwrap_or(1)),
         Expr::WindowFunction(call) if ["array_agg", "string_agg"].contains(&call.fun.name()) => {
             let message = format!(
                 "{}() cannot be a window function, because every row would get a copy of its frame",
@@ -66,7 +77,7 @@ fn expanded_size(expr: &Expr, columns: &HashMap<String, usize>) -> DataFusionRes
         matches!(expr, Expr::ScalarFunction(call) if ["coalesce", "nvl"].contains(&call.name()));
     let (mut size, mut uses) = (1, first_argument_uses);
     expr.apply_children(|child| {
-        size += expanded_size(child, columns)? * if repeats_arguments { 2 } else { uses };
+        size += expanded_size(child, columns, outer)? * if repeats_arguments { 2 } else { uses };
         uses = 1;
         Ok(TreeNodeRecursion::Continue)
     })?;

@@ -61,6 +61,11 @@ pub(super) fn function_cost(name: &str) -> Option<Cost> {
         "json_keys" | "json_values" | "json_value_texts" | "json_array_elements" | "json_array_texts" => {
             Cost::Bytes(|row| row.size(0) + (row.occurrences(0, ",") + 1.0) * ELEMENT_BYTES)
         }
+        "jsonb_pretty" => Cost::Bytes(|row| {
+            let containers = row.occurrences(0, "[") + row.occurrences(0, "{");
+            // A line is indented by 4 bytes for each of at most 100 levels.
+            row.size(0) + (row.occurrences(0, ",") + 2.0 * containers) * 4.0 * containers.min(100.0)
+        }),
         "array_to_string" => {
             Cost::Bytes(|row| row.size(0) + row.elements(0) * (row.size(1) + row.size(2) + FORMATTED_BYTES))
         }

@@ -17,7 +17,12 @@ use super::overload::{CallContext, Overload};
 use super::types::SqlType;
 use super::value::{Input, InputColumn, Output, output_array};
 use super::zone::session_zone;
+use crate::memory::charge;
 use crate::result_size::ResultSize;
+
+/// The memory that a JSON function needs for each element of an argument. It is charged only for long arguments.
+const JSON_ELEMENT_BYTES: usize = 128;
+const MIN_CHARGED_JSON_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(super) struct OverloadedFunction {
@@ -96,6 +101,12 @@ impl OverloadedFunction {
         for row in 0..row_count {
             for (input, (column, stride)) in inputs.iter_mut().zip(&columns) {
                 *input = column.get(row * stride);
+                if let Input::Text(text) = *input
+                    && text.len() >= MIN_CHARGED_JSON_BYTES
+                    && self.name.starts_with("json")
+                {
+                    charge((text.matches([',', '[', '{']).count() * JSON_ELEMENT_BYTES) as f64)?;
+                }
             }
             let output = match (overload.row_kernel)(&inputs, context) {
                 Err(_) if self.ignores_errors => Output::Null,

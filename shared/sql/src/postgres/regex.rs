@@ -21,6 +21,10 @@ use crate::result_size::check_value_size;
 use translate::{like_pattern, similar_pattern, translate};
 
 const MAX_COMPILED_BYTES: usize = 10 << 20;
+const MAX_PATTERN_BYTES: usize = 256 << 10;
+/// The memory that parsing needs for each byte of a pattern, and for each class such as `\w`.
+const PARSED_BYTES_PER_BYTE: usize = 256;
+const PARSED_BYTES_PER_CLASS: usize = 8 << 10;
 const MAX_RECENT_PATTERNS: usize = 4;
 const MAX_RECENT_PATTERN_BYTES: usize = 256 << 10;
 
@@ -114,7 +118,13 @@ fn compile(context: &CallContext<'_>, pattern: &str, flags: &str) -> Result<Rc<P
 
 impl Pattern {
     fn new(pattern: &str, flags: &str) -> Result<Self> {
+        if pattern.len() + flags.len() > MAX_PATTERN_BYTES {
+            return exec_err!("the regular expression is too long: the limit is {MAX_PATTERN_BYTES} bytes");
+        }
         let translated = translate(pattern, flags)?;
+        let classes = translated.split('\\').filter(|rest| rest.starts_with(['w', 'W', 'p', 'P'])).count();
+        charge((translated.len() * PARSED_BYTES_PER_BYTE + classes * PARSED_BYTES_PER_CLASS) as f64)?;
+
         let is_lazy = ["*?", "+?", "??", "}?"].iter().any(|quantifier| translated.contains(quantifier));
         let prefers_longest = translated.contains('|') && !is_lazy;
 

@@ -107,6 +107,10 @@ pub(super) const OPERATORS: &[Overload] = overloads! {
         = saturate(i128::from(time) + length(span) * i128::from(sign.signum()));
     "greatest_interval"(left: Any, right: Any) -> Interval
         = intervals([right, left]).max_by_key(|span| length(*span));
+    "nullif_interval"(left: Any, right: Any) -> Interval = match (left, right) {
+        (Input::Interval(left), Input::Interval(right)) if length(left) == length(right) => None,
+        _ => intervals([left, Input::Null]).next(),
+    };
     "least_interval"(left: Any, right: Any) -> Interval
         = intervals([left, right]).min_by_key(|span| length(*span));
 };

@@ -13,7 +13,7 @@ use datafusion::functions_aggregate::expr_fn::min;
 use datafusion::functions_aggregate::first_last::first_value_udaf;
 use datafusion::logical_expr::{
     Aggregate, BinaryExpr, Distinct, Expr, ExprSchemable, LogicalPlan, Operator, Projection, SortExpr,
-    binary_expr, ident, lit, when,
+    binary_expr, ident, lit,
 };
 use datafusion::optimizer::AnalyzerRule;
 use tricord_sql::schema::timestamp_type;
@@ -143,9 +143,6 @@ fn select_keys(query: Arc<LogicalPlan>) -> Result<Arc<LogicalPlan>> {
 }
 
 fn choose_interval(function: &str, values: &[Expr]) -> Result<Option<Expr>> {
-    if let ("nullif", [value, excluded]) = (function, values) {
-        return when(key(value)?.eq(key(excluded)?).is_not_true(), value.clone()).end().map(Some);
-    }
     let name = format!("{function}_interval");
     let choose = |best, value: &Expr| call(&name, vec![best, value.clone()]);
     values[1..].iter().try_fold(values[0].clone(), choose).map(Some)
