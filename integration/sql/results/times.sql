@@ -36,6 +36,8 @@ SELECT extract(second FROM t)::float8, (extract(minute FROM t) / 2)::float8, ext
 -- rows: [[6.5, 2.5, 1735578306.5, 1.0, 1.0, 2025.0, 21.0]]
 SELECT date_part('epoch', interval '1 year 1 month 1 day'), date_part('month', interval '14 months'), date_part('hour', interval '30 hours'), date_part('milliseconds', time '00:00:01.5')
 -- rows: [[34236000.0, 2.0, 30.0, 1500.0]]
+SELECT make_date(extract(year FROM d), 1, 1)::text, (d + date_part('day', d))::text FROM (SELECT date '2025-03-04' AS d) v
+-- tricord rows: [["2025-01-01", "2025-03-08"]]
 SELECT date_trunc('week', t)::text, date_trunc('quarter', t)::text, date_trunc('century', t)::text, date_trunc('day', t, 'Asia/Tokyo')::text, date_bin('15 min', t, '2001-01-01 00:01')::text FROM (VALUES (timestamptz '2025-03-04 17:05Z')) v(t)
 -- rows: [["2025-03-03 00:00:00+00", "2025-01-01 00:00:00+00", "2001-01-01 00:00:00+00", "2025-03-04 15:00:00+00", "2025-03-04 17:01:00+00"]]
 SELECT date_trunc('month', date '2025-03-04')::text, date_trunc('hour', interval '1 day 02:30')::text, age(timestamp '2025-03-01', timestamp '2024-01-31 12:00')::text, justify_interval(interval '1 month -1 hour')::text

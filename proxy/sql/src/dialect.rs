@@ -52,7 +52,6 @@ pub(crate) use numbers::guard_conditions;
 pub(crate) use scopes::resolve_names;
 pub(crate) use subqueries::share_outer_rows;
 pub(crate) use text::rewrite_tokens;
-pub(crate) use time::return_whole_fields_as_integers;
 
 /// Changes an expression of the syntax tree, after its parts have been changed.
 type SyntaxRewrite = fn(&mut ast::Expr) -> Result<(), SqlError>;

@@ -68,7 +68,7 @@ async fn bind(
     if query.fixed_now_ns.is_some() {
         reject_volatile_functions(&bound.plan)?;
     }
-    Ok(BoundPlan { plan: dialect::return_whole_fields_as_integers(bound.plan)?, ..bound })
+    Ok(bound)
 }
 
 fn reject_volatile_functions(plan: &LogicalPlan) -> Result<(), SqlError> {

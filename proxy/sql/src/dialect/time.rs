@@ -3,7 +3,6 @@
 mod interval_order;
 mod operands;
 mod syntax;
-mod whole_fields;
 
 use datafusion::arrow::datatypes::{DataType, Field, TimeUnit};
 use datafusion::common::{DFSchema, Result, ScalarValue};
@@ -20,7 +19,6 @@ use super::{RewriteContext, call};
 pub(super) use interval_order::{IntervalOrderRule, compare_by_length};
 pub(super) use operands::cast_operands;
 pub(super) use syntax::rewrite_syntax;
-pub(crate) use whole_fields::return_whole_fields_as_integers;
 
 const DURATION: DataType = DataType::Duration(TimeUnit::Nanosecond);
 /// Wraps the operand of a minus sign. DataFusion cannot negate a duration, so this function converts it to an
@@ -96,7 +94,7 @@ impl ExprPlanner for TimePlanner {
     }
 
     fn plan_extract(&self, arguments: Vec<Expr>) -> Result<PlannerResult<Vec<Expr>>> {
-        call("extract", arguments).map(PlannerResult::Planned)
+        plan_field("extract", arguments).map(PlannerResult::Planned)
     }
 
     fn plan_scalar(&self, mut raw: RawScalarExpr, schema: &DFSchema) -> Result<PlannerResult<RawScalarExpr>> {
@@ -104,12 +102,29 @@ impl ExprPlanner for TimePlanner {
             NEGATED_OPERAND if raw.args.len() == 1 && !is_duration(&raw.args[0], schema) => {
                 return Ok(PlannerResult::Planned(raw.args.swap_remove(0)));
             }
+            "date_part" => return plan_field("date_part", raw.args).map(PlannerResult::Planned),
             "coalesce" | "greatest" | "least" => {
                 operands::unify_types(raw.args.iter_mut().collect(), schema);
             }
             _ => {}
         }
         Ok(PlannerResult::Original(raw))
+    }
+}
+
+/// Plans `extract` or `date_part`. A field without a fraction is an integer, although dividing it keeps the fraction.
+fn plan_field(function: &str, arguments: Vec<Expr>) -> Result<Expr> {
+    let name = arguments.first().and_then(literal_text).map(str::to_lowercase);
+    let value = call(function, arguments)?;
+    let Some(name) = name else { return Ok(value) };
+
+    let has_prefix = |prefix: &str| name.trim_matches(['\'', '"']).starts_with(prefix);
+    if ["epoch", "j", "s", "ms", "millis"].into_iter().any(has_prefix) {
+        Ok(value)
+    } else if ["ns", "nano"].into_iter().any(has_prefix) {
+        Ok(cast(value, DataType::Int64))
+    } else {
+        call("whole_field", vec![value])
     }
 }
 

@@ -140,6 +140,9 @@ pub(super) const EXTRACT: &[Overload] = field_functions!("extract");
 pub(super) const DATE_PART: &[Overload] = field_functions!("date_part");
 
 pub(super) const FUNCTIONS: &[Overload] = overloads! {
+    "whole_field"(value: Float8) -> Int4 = value as i64,
+        batch = |arguments, _| arguments[0].cast_to(&super::SqlType::Int4.arrow_type(), None).map(Some);
+
     "date_trunc"[context](unit: Text, time: TimestampTz) -> TimestampTz
         = truncate(unit, time, &context.zone)?, batch = batch::truncate;
     "date_trunc"(unit: Text, time: Timestamp) -> Timestamp
@@ -157,6 +160,7 @@ pub(super) const FUNCTIONS: &[Overload] = overloads! {
         = bin(stride, time, origin)?, batch = batch::bin;
     "date_bin"(stride: Interval, time: Timestamp, origin: Timestamp) -> Timestamp
         = bin(stride, time, origin)?, batch = batch::bin;
+    "date_bin"(stride: Interval, time: Time) -> Time = bin(stride, time, 0)?;
 
     "timezone"[context](zone: Text, time: TimestampTz) -> Timestamp
         = to_timestamp(to_local(time, &*context.parse_once(zone, parse_zone_argument)?))?;

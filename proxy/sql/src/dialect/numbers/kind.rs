@@ -119,7 +119,7 @@ impl NumberKind {
         let constant = args.iter().find_map(Expr::as_literal);
         Some(match (name, operands) {
             _ if COMMON_TYPE_FUNCTIONS.contains(&name) => common,
-            ("array_element" | "array_slice", [array, ..]) => *array,
+            ("array_element" | "array_slice" | "whole_field", [first, ..]) => *first,
             ("round" | "trunc", [Float, _]) => Float,
             ("round" | "trunc", [_, _]) => {
                 match args[1].as_literal().map(|digits| digits.cast_to(&DataType::Int64)) {

@@ -22,6 +22,10 @@ pub(in crate::postgres) fn preimage(
     context: &SimplifyContext,
 ) -> Option<PreimageResult> {
     let (option, time) = match (function, arguments) {
+        ("whole_field", [Expr::ScalarFunction(field)]) => {
+            let value = result.as_literal()?.cast_to(&DataType::Float64).ok()?;
+            return preimage(field.name(), &field.args, &Expr::Literal(value, None), context);
+        }
         ("cast_to_date" | "cast_to_timestamp", [time]) => ("", time),
         ("date_trunc" | "date_part" | "extract" | "timezone", [option, time]) => {
             (option.as_literal()?.try_as_str()??, time)
