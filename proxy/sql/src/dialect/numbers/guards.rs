@@ -3,11 +3,11 @@
 //! DataFusion may evaluate both sides of `AND` and `OR` for all rows of a batch, but `CASE` evaluates a branch only
 //! for the rows that reach it. The optimizer merges and reorders conditions, so this rewrite runs after it.
 
-use datafusion::common::Result;
+use datafusion::common::{DFSchema, Result};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::expr::Case;
-use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
-use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, lit};
+use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjunction_owned};
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, lit};
 
 use crate::dialect::rewrite_parts;
 
@@ -15,12 +15,15 @@ const DIVISIONS: [&str; 5] = ["checked_divide", "checked_modulo", "div", "numeri
 const PARTIAL_FUNCTIONS: [&str; 13] =
     ["acos", "acosh", "asin", "atanh", "cos", "exp", "ln", "log", "log10", "power", "sin", "sqrt", "tan"];
 
+/// Returns the columns that a condition can refer to. Only casts need them.
+type LazySchema<'a> = &'a dyn Fn() -> DFSchema;
+
 /// Rewrites the conditions of an optimized plan.
 pub(crate) fn guard_conditions(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut is_needed = false;
     plan.apply_with_subqueries(|node| {
         node.apply_expressions(|expr| {
-            is_needed = is_needed || can_fail(expr);
+            is_needed = is_needed || can_fail(expr, &|| merge_schema(&node.inputs()));
             Ok(TreeNodeRecursion::Continue)
         })
     })?;
@@ -29,28 +32,31 @@ pub(crate) fn guard_conditions(plan: LogicalPlan) -> Result<LogicalPlan> {
     }
 
     let rewrite_node = |mut node: LogicalPlan| {
+        let merged = merge_schema(&node.inputs());
+        let schema = &|| merged.clone();
         match &mut node {
-            LogicalPlan::Filter(filter) => guard(&mut filter.predicate),
-            LogicalPlan::Join(join) => join.filter.iter_mut().for_each(guard),
+            LogicalPlan::Filter(filter) => guard(&mut filter.predicate, schema),
+            LogicalPlan::Join(join) => join.filter.iter_mut().for_each(|filter| guard(filter, schema)),
             _ => {}
         }
-        rewrite_parts(node, guard_parts)?.data.recompute_schema().map(Transformed::yes)
+        rewrite_parts(node, |expr| guard_parts(expr, schema))?.data.recompute_schema().map(Transformed::yes)
     };
     plan.transform_up_with_subqueries(rewrite_node).data()
 }
 
-fn guard_parts(mut expr: Expr) -> Result<Transformed<Expr>> {
+fn guard_parts(mut expr: Expr, schema: LazySchema<'_>) -> Result<Transformed<Expr>> {
     match &mut expr {
         Expr::Case(case) if case.expr.is_none() => {
-            case.when_then_expr.iter_mut().for_each(|(condition, _)| guard(condition));
+            case.when_then_expr.iter_mut().for_each(|(condition, _)| guard(condition, schema));
         }
-        Expr::AggregateFunction(call) => call.params.filter.iter_mut().for_each(|filter| guard(filter)),
+        Expr::AggregateFunction(call) => call.params.filter.iter_mut().for_each(|filter| guard(filter, schema)),
         _ => return Ok(Transformed::no(expr)),
     }
     Ok(Transformed::yes(expr))
 }
 
-fn can_fail(expr: &Expr) -> bool {
+fn can_fail(expr: &Expr, schema: LazySchema<'_>) -> bool {
+    let is_text = |value: &Expr| value.get_type(&schema()).is_ok_and(|found| found.is_string());
     let is_variable = |divisor: &Expr| divisor.as_literal().is_none();
     let found = expr.exists(|part| {
         Ok(match part {
@@ -60,8 +66,11 @@ fn can_fail(expr: &Expr) -> bool {
             Expr::ScalarFunction(call) if DIVISIONS.contains(&call.name()) => {
                 call.args.last().is_some_and(is_variable)
             }
+            Expr::Cast(cast) => !cast.field.data_type().is_string() && is_text(&cast.expr),
             Expr::ScalarFunction(call) => {
                 PARTIAL_FUNCTIONS.contains(&call.name()) || call.name().starts_with("cast_to_int")
+                    || matches!(call.name(), "json" | "jsonb")
+                    || (call.name().starts_with("cast_to_") && call.args.iter().any(is_text))
             }
             _ => false,
         })
@@ -70,8 +79,8 @@ fn can_fail(expr: &Expr) -> bool {
 }
 
 /// Rewrites a condition for which NULL and false have the same effect.
-fn guard(condition: &mut Expr) {
-    if !can_fail(condition) {
+fn guard(condition: &mut Expr, schema: LazySchema<'_>) {
+    if !can_fail(condition, schema) {
         return;
     }
     let choose = |test: Expr, then: Expr, otherwise: Expr| {
@@ -80,14 +89,14 @@ fn guard(condition: &mut Expr) {
 
     *condition = match std::mem::take(condition) {
         Expr::BinaryExpr(BinaryExpr { mut left, op: Operator::Or, mut right }) => {
-            guard(&mut left);
-            guard(&mut right);
+            guard(&mut left, schema);
+            guard(&mut right, schema);
             choose(*left, lit(true), *right)
         }
         all @ Expr::BinaryExpr(BinaryExpr { op: Operator::And, .. }) => {
             let (mut fallible, safe): (Vec<Expr>, Vec<Expr>) =
-                split_conjunction_owned(all).into_iter().partition(can_fail);
-            fallible.iter_mut().for_each(guard);
+                split_conjunction_owned(all).into_iter().partition(|part| can_fail(part, schema));
+            fallible.iter_mut().for_each(|part| guard(part, schema));
             let steps = conjunction(safe).into_iter().chain(fallible);
             steps.reduce(|earlier, next| choose(earlier, next, lit(false))).unwrap_or(lit(true))
         }
