@@ -96,8 +96,9 @@ fn cast_literals(call: &mut ScalarFunction, schema: &DFSchema) -> Option<bool> {
     let mut is_changed = false;
     for (argument, (source, target)) in call.args.iter_mut().zip(fields.iter().zip(&targets)) {
         let [source, target] = [source.data_type(), target.data_type()];
-        let is_parsed = source.is_string() && (target.is_list() || target.is_binary());
-        let needs_cast = is_parsed || source.is_temporal() || target.is_temporal();
+        let is_parsed = source.is_string() && (target.is_list() || target.is_binary() || target.is_numeric());
+        let is_printed = source.is_floating() && target.is_string();
+        let needs_cast = is_parsed || is_printed || source.is_temporal() || target.is_temporal();
         if argument.as_literal().is_some() && source != target && needs_cast {
             *argument = cast(std::mem::take(argument), target.clone());
             is_changed = true;
