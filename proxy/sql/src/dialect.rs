@@ -47,6 +47,7 @@ use tricord_sql::functions;
 
 use crate::error::SqlError;
 pub(crate) use clauses::count_duplicates;
+pub(crate) use json::can_read_members_early;
 pub(crate) use names::{count_values, name_columns, remove_suffixes};
 pub(crate) use numbers::guard_conditions;
 pub(crate) use scopes::resolve_names;

@@ -7,6 +7,7 @@ mod row_counts;
 mod tests;
 mod tie_breakers;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
@@ -31,6 +32,10 @@ pub(crate) async fn plan(
     plan = dialect::count_duplicates(tie_breakers::order_rows(plan)?)?;
     if query.pushdown {
         plan = row_counts::count_in_scans(plan)?;
+    }
+    let mut state = Cow::Borrowed(state);
+    if !dialect::can_read_members_early(&plan)? {
+        state.to_mut().config_mut().options_mut().optimizer.enable_leaf_expression_pushdown = false;
     }
     let plan = dialect::guard_conditions(state.optimize(&plan)?)?;
     limits::check_constants(&plan)?;

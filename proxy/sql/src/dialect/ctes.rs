@@ -178,7 +178,9 @@ fn widest_type(data_type: &DataType) -> DataType {
     match data_type {
         DataType::Null | DataType::Utf8 | DataType::LargeUtf8 => TEXT,
         // Concatenating arrays of string views repeats their buffers for each row, and again in each iteration.
-        DataType::List(element) if element.data_type().is_string() => DataType::new_list(DataType::Utf8, true),
+        DataType::List(element) if element.data_type().is_string() => {
+            DataType::new_list(DataType::Utf8, true)
+        }
         DataType::List(element) => DataType::new_list(widest_type(element.data_type()), true),
         other => other.clone(),
     }

@@ -2,6 +2,7 @@
 
 mod rule;
 mod source;
+mod whole_rows;
 
 use datafusion::arrow::datatypes::Field;
 use datafusion::common::{DFSchema, Result};
@@ -19,6 +20,8 @@ use super::calls::{as_call, take, text_syntax};
 use super::{call, call_syntax};
 use crate::error::SqlError;
 pub(super) use rule::JsonRule;
+pub(crate) use rule::can_read_members_early;
+pub(super) use whole_rows::expand_whole_rows;
 
 /// Rewrites the functions that have a `json` and a `jsonb` variant. The result of the latter is normalized.
 pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
@@ -45,18 +48,19 @@ pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
             *expr = ast::Expr::BinaryOp { left: json.into(), op, right: path.into() };
             return Ok(());
         }
-        "to_json" | "array_to_json" => {
+        "json_strip_nulls" => call_syntax("json_strip_nulls", take_all()),
+        "to_json" | "array_to_json" | "row_to_json" => {
             let [value] = <[ast::Expr; 1]>::try_from(take_all()).map_err(|_| wrong_arguments(&name))?;
             encode(value, false)
         }
-        "json_build_array" => enclose("[", take_all().into_iter().map(element).collect(), "]"),
+        "json_build_array" => enclose("[", ", ", take_all().into_iter().map(element).collect(), "]"),
         "json_build_object" => {
             let mut values = take_all().into_iter();
             let mut members = Vec::new();
             while let Some(key) = values.next() {
                 members.push(member(key, values.next().ok_or_else(|| wrong_arguments(&name))?));
             }
-            enclose("{", members, "}")
+            enclose("{", ", ", members, "}")
         }
         "json_agg" => {
             let values = take_all();
@@ -98,8 +102,8 @@ fn member(key: ast::Expr, value: ast::Expr) -> ast::Expr {
     call_syntax("concat", vec![call_syntax("json_key", vec![key]), text_syntax(" : "), element(value)])
 }
 
-fn enclose(open: &str, mut items: Vec<ast::Expr>, close: &str) -> ast::Expr {
-    items.splice(..0, [text_syntax(", "), ast::Expr::value(Value::Null)]);
+fn enclose(open: &str, separator: &str, mut items: Vec<ast::Expr>, close: &str) -> ast::Expr {
+    items.splice(..0, [text_syntax(separator), ast::Expr::value(Value::Null)]);
     call_syntax("concat", vec![text_syntax(open), call_syntax("concat_ws", items), text_syntax(close)])
 }
 

@@ -20,6 +20,10 @@ pub(super) fn rewrite_syntax(expr: &mut Expr) -> Result<(), SqlError> {
                 *expr = compare(&left, op, &right)?;
             }
         }
+        Expr::BinaryOp { op: B::Overlaps, .. } => {
+            let message = "OVERLAPS is not supported; write start1 < end2 AND start2 < end1";
+            return Err(SqlError::Invalid(message.to_owned()));
+        }
         Expr::InList { expr: row, list, negated } if list.len() <= MAX_EXPANDED_ROWS => {
             let Some(left) = fields(row) else { return Ok(()) };
             let mut matches = Vec::new();

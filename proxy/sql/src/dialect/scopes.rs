@@ -122,7 +122,7 @@ impl Resolver {
         }
         self.inputs.entry(address).or_default().extend(columns.iter().map(|column| column.name.clone()));
 
-        let mut needs_input = merges;
+        let mut needs_input = super::json::expand_whole_rows(select, &columns) || merges;
         let mut is_input = |name: &str| {
             needs_input = true;
             columns.iter().any(|column| column.name == name)

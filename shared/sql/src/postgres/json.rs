@@ -46,6 +46,9 @@ pub(super) const FUNCTIONS: &[Overload] = crate::overloads! {
         = delete_keys(json, keys.texts().flatten()).ok_or_else(cannot_delete)?;
     "jsonb_delete"(json: Text, index: Int8) -> Text
         = Json::parse(json).and_then(|json| json.without_element(index)).ok_or_else(cannot_delete)?.to_string();
+    "jsonb_set"(json: Text, path: TextArray, value: Text) -> Text = set(json, path, value, true)?;
+    "jsonb_set"(json: Text, path: TextArray, value: Text, creates: Bool) -> Text = set(json, path, value, creates)?;
+    "json_strip_nulls"(json: Text) -> Text = Json::parse(json).map(|json| json.without_nulls().to_string());
 
     // With `is_json`, text is inserted as it is. `is_spaced` puts spaces into the outermost array.
     "json_encode"[c](value: Any, is_spaced: Bool, is_json: Bool) -> Text
@@ -109,6 +112,18 @@ fn strings(json: &str) -> Option<Vec<Cow<'_, str>>> {
 
 fn delete_keys<'a>(json: &'a str, mut keys: impl Iterator<Item = &'a str>) -> Option<String> {
     Some(keys.try_fold(Json::parse(json)?, Json::without_key)?.to_string())
+}
+
+fn set(json: &str, path: ListInput<'_>, value: &str, creates: bool) -> Result<String> {
+    let (mut json, value) = Json::parse(json).zip(Json::parse(value)).ok_or_else(invalid_json)?;
+    let path: Option<Vec<&str>> = path.texts().collect();
+    match path
+        .filter(|_| matches!(json, Json::Array(_) | Json::Object(_)))
+        .and_then(|path| json.set(&path, value, creates))
+    {
+        Some(()) => Ok(json.to_string()),
+        None => exec_err!("cannot set a path in a scalar, a NULL path element, or a key in an array"),
+    }
 }
 
 fn encode(

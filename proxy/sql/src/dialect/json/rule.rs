@@ -1,6 +1,6 @@
 //! Rewrites the expressions whose meaning depends on whether their text operands are JSON.
 
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, plan_err};
 use datafusion::config::ConfigOptions;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 use tricord_sql::functions::JSON_AS_TEXT;
 
-use super::source::{JsonSource, json_source};
+use super::source::{JsonSource, Scope, json_source};
 use super::text_literal;
 use crate::dialect::call;
 
@@ -26,7 +26,7 @@ pub(in crate::dialect) struct JsonRule;
 
 impl AnalyzerRule for JsonRule {
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        plan.transform_up_with_subqueries(rewrite_node).data()
+        plan.clone().transform_up_with_subqueries(|node| rewrite_node(node, &plan)).data()
     }
 
     fn name(&self) -> &str {
@@ -34,12 +34,37 @@ impl AnalyzerRule for JsonRule {
     }
 }
 
-fn rewrite_node(original: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+/// Returns whether the optimizer may move `->>` toward the scans. It would take a cast of text to JSON along, below
+/// the filter that excludes invalid text, and it would add a column to only one term of a recursive query.
+pub(crate) fn can_read_members_early(root: &LogicalPlan) -> Result<bool> {
+    let outcome = root.apply_with_subqueries(|node| {
+        let is_unchecked = |text: &Expr| match text {
+            Expr::ScalarFunction(call) if matches!(call.name(), "concat" | "json_encode") => false,
+            _ => text.any_column_refs() && json_source(text, Scope { node, root, lookups: 0 }).is_none(),
+        };
+        let find_cast = |expr: &Expr| match expr {
+            Expr::ScalarFunction(call)
+                if matches!(call.name(), "json" | "jsonb") && call.args.iter().any(is_unchecked) =>
+            {
+                Ok(TreeNodeRecursion::Stop)
+            }
+            _ => Ok(TreeNodeRecursion::Continue),
+        };
+        match node {
+            LogicalPlan::RecursiveQuery(_) => Ok(TreeNodeRecursion::Stop),
+            _ => node.apply_expressions(|expr| expr.apply(find_cast)),
+        }
+    })?;
+    Ok(outcome != TreeNodeRecursion::Stop)
+}
+
+fn rewrite_node(original: LogicalPlan, root: &LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let scope = Scope { node: &original, root, lookups: 0 };
     let names = NamePreserver::new(&original);
     let mut node = original.clone().map_expressions(|expr| {
         let name = names.save(&expr);
         let expr = expr.transform_up(|part| {
-            Ok(rewrite_expr(&part, &original)?.map_or(Transformed::no(part), Transformed::yes))
+            Ok(rewrite_expr(&part, scope)?.map_or(Transformed::no(part), Transformed::yes))
         })?;
         Ok(expr.update_data(|expr| name.restore(expr)))
     })?;
@@ -47,7 +72,7 @@ fn rewrite_node(original: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     match &mut node.data {
         LogicalPlan::Filter(filter) => {
             let conditions = split_conjunction(&filter.predicate);
-            let narrowed = conditions.iter().map(|condition| read_members(condition, &original));
+            let narrowed = conditions.iter().map(|condition| read_members(condition, scope));
             let narrowed = narrowed.collect::<Result<Vec<_>>>()?;
             if narrowed.iter().any(Option::is_some) {
                 let conditions =
@@ -59,10 +84,7 @@ fn rewrite_node(original: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         // The other keys are usually tie-breakers, which are not worth parsing.
         LogicalPlan::Sort(sort) => {
             if let Some(first) = sort.expr.first()
-                && matches!(
-                    text_source(&first.expr, &original),
-                    Some(JsonSource::Member | JsonSource::Computed)
-                )
+                && matches!(text_source(&first.expr, scope), Some(JsonSource::Member | JsonSource::Computed))
             {
                 let key = first.with_expr(sort_key(&first.expr)?);
                 sort.expr.insert(0, key);
@@ -75,9 +97,9 @@ fn rewrite_node(original: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 }
 
 /// Like [`json_source`], but excludes arrays.
-fn text_source(expr: &Expr, node: &LogicalPlan) -> Option<JsonSource> {
-    let is_text = || expr.get_type(&merge_schema(&node.inputs())).is_ok_and(|found| found.is_string());
-    json_source(expr, node).filter(|_| is_text())
+fn text_source(expr: &Expr, scope: Scope<'_>) -> Option<JsonSource> {
+    let is_text = || expr.get_type(&merge_schema(&scope.node.inputs())).is_ok_and(|found| found.is_string());
+    json_source(expr, scope).filter(|_| is_text())
 }
 
 fn is_valid_json(text: &str) -> bool {
@@ -88,12 +110,12 @@ fn sort_key(json: &Expr) -> Result<Expr> {
     call("json_sort_key", vec![json.clone()])
 }
 
-fn rewrite_expr(expr: &Expr, node: &LogicalPlan) -> Result<Option<Expr>> {
+fn rewrite_expr(expr: &Expr, scope: Scope<'_>) -> Result<Option<Expr>> {
     let function = match expr {
-        Expr::BinaryExpr(operation) => return rewrite_operator(operation, node),
-        Expr::InList(test) if text_source(&test.expr, node).is_some() => {
+        Expr::BinaryExpr(operation) => return rewrite_operator(operation, scope),
+        Expr::InList(test) if text_source(&test.expr, scope).is_some() => {
             let is_json = |item: &Expr| {
-                text_literal(item).is_some_and(is_valid_json) || json_source(item, node).is_some()
+                text_literal(item).is_some_and(is_valid_json) || json_source(item, scope).is_some()
             };
             if !test.list.iter().all(is_json) {
                 return Ok(None);
@@ -109,11 +131,11 @@ fn rewrite_expr(expr: &Expr, node: &LogicalPlan) -> Result<Option<Expr>> {
     let mut arguments = function.args.clone();
     match (function.name(), first) {
         ("json" | "jsonb", _) => return Ok(None),
-        ("json_encode", _) if json_source(first, node).is_some() => {
+        ("json_encode", _) if json_source(first, scope).is_some() => {
             arguments.pop();
             arguments.push(lit(true));
         }
-        ("jsonb_delete", _) if json_source(first, node).is_none() => {
+        ("jsonb_delete", _) if json_source(first, scope).is_none() => {
             return plan_err!(
                 "the operator - does not exist for text; cast the left operand to a number or jsonb"
             );
@@ -122,7 +144,7 @@ fn rewrite_expr(expr: &Expr, node: &LogicalPlan) -> Result<Option<Expr>> {
         (_, Expr::ScalarFunction(cast)) => match (cast.name(), cast.args.as_slice()) {
             ("json", [text]) => arguments[0] = text.clone(),
             ("jsonb", [json])
-                if json_source(json, node).is_some_and(|source| source != JsonSource::Computed) =>
+                if json_source(json, scope).is_some_and(|source| source != JsonSource::Computed) =>
             {
                 arguments[0] = json.clone();
             }
@@ -134,14 +156,14 @@ fn rewrite_expr(expr: &Expr, node: &LogicalPlan) -> Result<Option<Expr>> {
 }
 
 /// Rewrites `||` and the comparisons if one operand is JSON, and the other one is JSON or a JSON literal.
-fn rewrite_operator(BinaryExpr { left, op, right }: &BinaryExpr, node: &LogicalPlan) -> Result<Option<Expr>> {
+fn rewrite_operator(BinaryExpr { left, op, right }: &BinaryExpr, scope: Scope<'_>) -> Result<Option<Expr>> {
     use Operator as O;
     let is_equality = matches!(op, O::Eq | O::NotEq | O::IsDistinctFrom | O::IsNotDistinctFrom);
     if !is_equality && !matches!(op, O::Lt | O::LtEq | O::Gt | O::GtEq | O::StringConcat) {
         return Ok(None);
     }
 
-    let applies = match (text_source(left, node), text_source(right, node)) {
+    let applies = match (text_source(left, scope), text_source(right, scope)) {
         (Some(left), Some(right)) => !is_equality || [left, right].contains(&JsonSource::Computed),
         (Some(_), None) => text_literal(right).is_some_and(is_valid_json),
         (None, Some(_)) => text_literal(left).is_some_and(is_valid_json),
@@ -156,10 +178,10 @@ fn rewrite_operator(BinaryExpr { left, op, right }: &BinaryExpr, node: &LogicalP
 
 /// Expresses a filter with `?` or `@>` on a stored column through `->>`, for which a scan renders no JSON and
 /// skips blocks. The result may be NULL instead of false.
-fn read_members(condition: &Expr, node: &LogicalPlan) -> Result<Option<Expr>> {
+fn read_members(condition: &Expr, scope: Scope<'_>) -> Result<Option<Expr>> {
     let Expr::ScalarFunction(function) = condition else { return Ok(None) };
     let [column @ Expr::Column(_), operand] = function.args.as_slice() else { return Ok(None) };
-    let has_only_strings = match json_source(column, node) {
+    let has_only_strings = match json_source(column, scope) {
         Some(JsonSource::Labels) => true,
         Some(JsonSource::Column) => false,
         _ => return Ok(None),

@@ -3,8 +3,8 @@
 //! DataFusion may evaluate both sides of `AND` and `OR` for all rows of a batch, but `CASE` evaluates a branch only
 //! for the rows that reach it. The optimizer merges and reorders conditions, so this rewrite runs after it.
 
-use datafusion::common::{DFSchema, Result};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::Case;
 use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjunction_owned};
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, lit};
@@ -49,7 +49,9 @@ fn guard_parts(mut expr: Expr, schema: LazySchema<'_>) -> Result<Transformed<Exp
         Expr::Case(case) if case.expr.is_none() => {
             case.when_then_expr.iter_mut().for_each(|(condition, _)| guard(condition, schema));
         }
-        Expr::AggregateFunction(call) => call.params.filter.iter_mut().for_each(|filter| guard(filter, schema)),
+        Expr::AggregateFunction(call) => {
+            call.params.filter.iter_mut().for_each(|filter| guard(filter, schema))
+        }
         _ => return Ok(Transformed::no(expr)),
     }
     Ok(Transformed::yes(expr))
@@ -68,7 +70,8 @@ fn can_fail(expr: &Expr, schema: LazySchema<'_>) -> bool {
             }
             Expr::Cast(cast) => !cast.field.data_type().is_string() && is_text(&cast.expr),
             Expr::ScalarFunction(call) => {
-                PARTIAL_FUNCTIONS.contains(&call.name()) || call.name().starts_with("cast_to_int")
+                PARTIAL_FUNCTIONS.contains(&call.name())
+                    || call.name().starts_with("cast_to_int")
                     || matches!(call.name(), "json" | "jsonb")
                     || (call.name().starts_with("cast_to_") && call.args.iter().any(is_text))
             }

@@ -103,6 +103,48 @@ impl<'a> Json<'a> {
         Some(Self::Array(others.map(|(element, _)| element).collect()))
     }
 
+    /// Evaluates `jsonb_strip_nulls`.
+    pub(super) fn without_nulls(self) -> Self {
+        match self {
+            Self::Array(elements) => Self::Array(elements.into_iter().map(Self::without_nulls).collect()),
+            Self::Object(members) => {
+                let members = members.into_iter().filter(|(_, value)| !matches!(value, Self::Null));
+                Self::Object(members.map(|(key, value)| (key, value.without_nulls())).collect())
+            }
+            scalar => scalar,
+        }
+    }
+
+    /// Evaluates `jsonb_set`. Returns `None` if a step into an array is not an integer.
+    pub(super) fn set(&mut self, path: &[&'a str], value: Self, creates: bool) -> Option<()> {
+        let Some((&step, rest)) = path.split_first() else { return Some(()) };
+        let inserts = creates && rest.is_empty();
+        let child = match self {
+            Self::Object(members) if inserts => {
+                Some(members.entry((step.len(), step.into())).or_insert(Self::Null))
+            }
+            Self::Object(members) => members.get_mut(&(step.len(), step.into())),
+            Self::Array(elements) => {
+                let length = elements.len() as i64;
+                let index = i64::from(step.parse::<i32>().ok()?);
+                let mut index = if index < 0 { index + length } else { index };
+                if inserts && !(0..length).contains(&index) {
+                    index = index.clamp(0, length);
+                    elements.insert(index as usize, Self::Null);
+                }
+                elements.get_mut(usize::try_from(index).unwrap_or(usize::MAX))
+            }
+            _ => None,
+        };
+
+        match child {
+            Some(child) if rest.is_empty() => *child = value,
+            Some(child) => child.set(rest, value, creates)?,
+            None => {}
+        }
+        Some(())
+    }
+
     /// Returns bytes that compare like the value.
     pub(super) fn sort_key(&self) -> Vec<u8> {
         let mut key = Vec::new();
