@@ -172,7 +172,7 @@ fn rewrite_parts(
         Ok(expr.transform_up(&rewrite)?.update_data(|expr| name.restore(expr)))
     };
     node.map_expressions(|expr| match expr {
-        Expr::GroupingSet(_) => expr.map_children(&rewrite_column),
+        Expr::GroupingSet(_) => expr.map_children(rewrite_column),
         _ => rewrite_column(expr),
     })
 }
