@@ -128,7 +128,7 @@ def is_unused_error(difference: Difference) -> bool:
         for left, right in difference.operands
     )
     is_null = set(difference.tricord.values) == {None}
-    return has_same_error and (is_null or difference.has_template(r"^coalesce\("))
+    return has_same_error and (is_null or difference.has_template(r"^(coalesce|mod)\(| % "))
 
 
 def is_unpadded(difference: Difference) -> bool:
@@ -158,6 +158,11 @@ def is_same_length(difference: Difference) -> bool:
 
 DOCUMENTED: dict[str, Callable[[Difference], bool]] = {
     "Integer width": lambda d: d.is_explained_by(as_bigint),
+    "Shifts": lambda d: d.has_template(r" (<<|>>) ") and d.postgres.type == "int4",
+    "Negative zero": lambda d: (
+        d.has_template(r"OVER \(ORDER BY \$float")
+        and any("-0" in left.values for left, _ in d.operands)
+    ),
     "Digits of `numeric`": is_numeric_rounding,
     "Underflow": lambda d: (
         d.has_error("underflow") and d.tricord.values in [("0",), ("-0",)]
@@ -172,5 +177,6 @@ DOCUMENTED: dict[str, Callable[[Difference], bool]] = {
     "Unused arguments": is_unused_error,
     "Additional argument types": lambda d: d.has_error(
         r"input has type unknown|(min|max)\(boolean\)|smallint to boolean|containing months"
+        r"|to_hex\(smallint\)"
     ),
 }

@@ -55,7 +55,7 @@ impl AggregateUDFImpl for Selection {
         match (arg_types, self.name.starts_with("mode")) {
             ([value], true) => Ok(vec![owned(value)]),
             ([value, _], false) => Ok(vec![owned(value), DataType::Float64]),
-            _ => plan_err!("{}() has the wrong number of arguments, or lacks WITHIN GROUP", self.name),
+            _ => plan_err!("{}() has the wrong number of arguments, or no WITHIN GROUP", self.name),
         }
     }
 

@@ -17,7 +17,7 @@ pub(super) enum Statistic {
     /// A sum that is 0 for no rows.
     RowCount,
     Mean,
-    /// A sum of floats that stand for decimal numbers.
+    /// A sum of floats that represent decimal numbers.
     NumericSum,
     NumericMean,
     Variance {

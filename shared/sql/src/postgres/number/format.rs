@@ -73,7 +73,7 @@ pub(super) fn format_number(pattern: &str, digits: impl FnOnce(usize) -> String)
     let has_fraction = if is_compact { shortest_end > width } else { scale > 0 };
     let whole = if whole == "0" && has_fraction && width > 0 { "" } else { whole };
 
-    // The places from `first` to before `end` are written. The others are padding.
+    // The digits from `first` to before `end` are written. The others are padding.
     let padded = format!("{whole:0>width$}{fraction:0<scale$}");
     let overflows = whole.len() > width;
     let mut digits = padded.chars().filter(|_| !overflows).chain(repeat('#'));
