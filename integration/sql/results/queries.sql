@@ -75,3 +75,9 @@ SELECT x, count(*) FROM (VALUES (1), (2)) t(x) GROUP BY ROLLUP (1) ORDER BY 1
 -- rows: [[1, 1], [2, 1], [null, 2]]
 SELECT DISTINCT ON (1) x, y FROM (VALUES (1, 1), (1, 2), (2, 3)) t(x, y) ORDER BY 1, y DESC
 -- rows: [[1, 2], [2, 3]]
+
+-- Forms that PostgreSQL rejects.
+SELECT k, sum(x) AS x, repeat('#', sum(x) / 2) FROM (VALUES (1, 3::bigint), (2, 5)) v(k, x) GROUP BY k ORDER BY -x
+-- tricord rows: [[2, 5, "##"], [1, 3, "#"]]
+SELECT generate_series(1), extract(hour FROM t), t::date::text, to_char(date_trunc('day', t), '%F %R') FROM (SELECT from_unixtime(72000, 'Asia/Tokyo') AS t) v
+-- tricord rows: [[[0, 1], 5, "1970-01-02", "1970-01-02 00:00"]]

@@ -17,8 +17,8 @@ pub(super) fn replace_cast(expr: &Expr, context: &RewriteContext<'_>) -> Result<
     let source = value.get_type(context.schema)?;
     let target = field.data_type();
     let is_try = matches!(expr, Expr::TryCast(_));
-    let Some((name, overload)) = postgres::find_cast(&source, target, is_try).filter(|_| source != *target)
-    else {
+    let can_replace = source != *target && postgres::zone::own_zone(&source).is_none();
+    let Some((name, overload)) = postgres::find_cast(&source, target, is_try).filter(|_| can_replace) else {
         return Ok(None);
     };
 

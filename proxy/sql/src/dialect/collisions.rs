@@ -9,7 +9,9 @@ use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExp
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Select, SelectItem, Value, visit_expressions, visit_expressions_mut,
 };
+use tricord_sql::functions::scalar_function;
 
+use super::calls::base_name;
 use super::syntax::{
     SUFFIX_MARK, cast_column_name, collision_key, column_name, distinct_keys, group_keys, item_expr,
     item_name, normalize, quoted, set_alias,
@@ -27,7 +29,9 @@ pub(super) fn uncover_input_columns(
 ) {
     let mut references: HashSet<String> = HashSet::new();
     for key in order.iter().filter(|key| !matches!(***key, Expr::Identifier(_))) {
-        for_each_part(key, |part| references.extend(column_name(part)));
+        if can_use_input(key, select) {
+            for_each_part(key, |part| references.extend(column_name(part)));
+        }
     }
 
     for item in &mut select.projection {
@@ -44,6 +48,22 @@ pub(super) fn uncover_input_columns(
         }
         set_alias(item, alias);
     }
+}
+
+/// Returns whether a sort key may refer to input columns. With `GROUP BY`, it needs a grouped value or an aggregate.
+fn can_use_input(key: &Expr, select: &mut Select) -> bool {
+    let identify = |expr: &Expr| column_name(expr).unwrap_or_else(|| collision_key(expr));
+    let mut grouped: HashSet<String> =
+        group_keys(&mut select.group_by).into_iter().map(|key| identify(key)).collect();
+    let mut is_usable = grouped.is_empty();
+    grouped.extend(select.projection.iter().filter_map(item_expr).map(identify));
+
+    for_each_part(key, |part| {
+        is_usable = is_usable
+            || matches!(part, Expr::Function(call) if scalar_function(&base_name(&call.name)).is_err())
+            || (!matches!(part, Expr::Value(_)) && grouped.contains(&identify(part)));
+    });
+    is_usable
 }
 
 /// Adds a suffix to each name that an earlier column has, or that is in `taken`.

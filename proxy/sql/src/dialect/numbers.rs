@@ -20,7 +20,7 @@ use datafusion::logical_expr::expr::{Cast, Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::expr_rewriter::{NamePreserver, coerce_plan_expr_for_schema};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    Distinct, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, MaterializedCtePlan,
+    Distinct, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, MaterializedCtePlan, Operator,
 };
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
@@ -157,6 +157,11 @@ impl Rewriter {
             _ => {}
         }
 
+        let is_division =
+            |part: &Expr| Ok(matches!(part, Expr::BinaryExpr(binary) if binary.op == Operator::Divide));
+        let original =
+            (matches!(expr, Expr::ScalarFunction(_)) && expr.exists(is_division)?).then(|| expr.clone());
+
         let mut operands = Vec::new();
         let mut expr = expr.map_children(|operand| {
             let (operand, kind) = self.rewrite_expr(operand, schema)?;
@@ -164,6 +169,12 @@ impl Rewriter {
             Ok(operand)
         })?;
         expr.transformed |= is_changed;
+
+        // A function that needs an integer keeps the integer division, as in `repeat('#', sum(weight) / 10)`.
+        if let Some(original) = original.filter(|_| expr.data.get_type(schema).is_err()) {
+            let kind = NumberKind::from_type(&original.get_type(schema)?);
+            return Ok((Transformed::no(original), kind));
+        }
 
         let kind = match known_kind {
             Some(kind) => kind,

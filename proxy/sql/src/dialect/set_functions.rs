@@ -298,7 +298,9 @@ fn unnest_calls(expr: &mut Expr) {
         arguments.iter_mut().for_each(|argument| unnest_calls(argument));
     }
 
-    if let Some([(_, function)]) = function_columns(&name) {
+    // PostgreSQL has no `generate_series(stop)`, so it remains an array.
+    let is_array = name == "generate_series" && arguments.len() == 1;
+    if let Some([(_, function)]) = function_columns(&name).filter(|_| !is_array) {
         let array = call_syntax(function, arguments.into_iter().map(take).collect());
         *expr = call_syntax("unnest", vec![array]);
     }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
 use datafusion::common::{DataFusionError, Result, ScalarValue, internal_err, plan_datafusion_err};
 use datafusion::logical_expr::preimage::PreimageResult;
 use datafusion::logical_expr::simplify::SimplifyContext;
@@ -16,7 +16,7 @@ use datafusion::logical_expr::{
 use super::overload::{CallContext, Overload};
 use super::types::SqlType;
 use super::value::{Input, InputColumn, Output, output_array};
-use super::zone::session_zone;
+use super::zone::{fixed_zone, own_zone, parse_offset, parse_zone, session_zone};
 use crate::memory::charge;
 use crate::result_size::ResultSize;
 
@@ -129,6 +129,14 @@ fn field_types(fields: &[FieldRef]) -> Vec<DataType> {
     fields.iter().map(|field| field.data_type().clone()).collect()
 }
 
+/// Returns the Arrow type of `declared`. A `timestamptz` keeps the [`own_zone`] of the arguments.
+fn with_own_zone(declared: SqlType, arguments: &[DataType]) -> DataType {
+    match (declared, arguments.iter().find_map(own_zone)) {
+        (SqlType::TimestampTz, Some(zone)) => DataType::Timestamp(TimeUnit::Nanosecond, Some(zone.into())),
+        _ => declared.arrow_type(),
+    }
+}
+
 impl PartialEq for OverloadedFunction {
     fn eq(&self, other: &Self) -> bool {
         self.name == other.name
@@ -162,7 +170,7 @@ impl ScalarUDFImpl for OverloadedFunction {
             let target = |(declared, actual): (SqlType, &DataType)| match declared {
                 SqlType::Any => actual.clone(),
                 SqlType::Interval if matches!(actual, DataType::Duration(_)) => actual.clone(),
-                _ => declared.arrow_type(),
+                _ => with_own_zone(declared, std::slice::from_ref(actual)),
             };
             return Ok(declared.zip(types).map(target).collect());
         }
@@ -179,7 +187,10 @@ impl ScalarUDFImpl for OverloadedFunction {
 
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
         match self.resolve_fields(args.arg_fields) {
-            Some(overload) => Ok(Arc::new(Field::new(&self.name, overload.result.arrow_type(), true))),
+            Some(overload) => {
+                let data_type = with_own_zone(overload.result, &field_types(args.arg_fields));
+                Ok(Arc::new(Field::new(&self.name, data_type, true)))
+            }
             None => self.fallback(&field_types(args.arg_fields))?.return_field_from_args(args),
         }
     }
@@ -193,16 +204,22 @@ impl ScalarUDFImpl for OverloadedFunction {
             return self.fallback(&field_types(&args.arg_fields))?.invoke_with_args(args);
         };
 
-        let context = CallContext {
-            zone: session_zone(&args.config_options)?,
-            argument_fields: &args.arg_fields,
-            last_parsed: RefCell::default(),
+        let zone = match args.arg_fields.iter().find_map(|field| own_zone(field.data_type())) {
+            Some(name) => parse_offset(name).map_or_else(|| parse_zone(name), fixed_zone)?,
+            None => session_zone(&args.config_options)?,
         };
+        let context =
+            CallContext { zone, argument_fields: &args.arg_fields, last_parsed: RefCell::default() };
         if let Some(kernel) = overload.batch_kernel.filter(|_| !self.ignores_errors)
             && let Some(result) = kernel(&args.args, &context)?
         {
             return Ok(result);
         }
-        self.evaluate_rows(overload, &args, &context)
+        let result = self.evaluate_rows(overload, &args, &context)?;
+        if own_zone(args.return_type()).is_some() {
+            result.cast_to(args.return_type(), None)
+        } else {
+            Ok(result)
+        }
     }
 }

@@ -1,8 +1,9 @@
 //! Time zones, and the time zone of a session.
 //!
-//! All `timestamptz` values have the same Arrow type. The functions that depend on the session's time zone read
+//! The Arrow type of `timestamptz` does not name the session's time zone. The functions that depend on it read
 //! it from DataFusion's configuration, which a serialized plan carries to the data nodes.
 
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::config::{ConfigExtension, ConfigOptions};
 use datafusion::common::{Result, exec_datafusion_err, extensions_options};
 use jiff::tz::Offset;
@@ -62,6 +63,13 @@ pub fn session_zone(config: &ConfigOptions) -> Result<TimeZone> {
         "" => Ok(TimeZone::UTC),
         name => parse_zone(name),
     }
+}
+
+/// Returns the time zone of a result of `from_unixtime(seconds, zone)`, which overrides that of the session.
+#[must_use]
+pub fn own_zone(data_type: &DataType) -> Option<&str> {
+    let DataType::Timestamp(_, Some(zone)) = data_type else { return None };
+    Some(&**zone).filter(|zone| *zone != crate::schema::TIME_ZONE)
 }
 
 /// Parses a time zone as `SET TIME ZONE` accepts it: hours east of UTC, a name in any case, or a POSIX
