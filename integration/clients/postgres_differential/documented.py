@@ -62,13 +62,26 @@ class Difference:
             for a, b in pairs
         )
 
+    def rounding_error(self) -> float:
+        """Returns the value of the 15th digit of the largest operand."""
+        numbers = [left for left, _ in self.operands if left.type in NUMBER_TYPES]
+        values = [
+            abs(float(value or 0)) for number in numbers for value in number.values
+        ]
+        return max(filter(math.isfinite, values), default=0) * 1e-15
+
 
 def as_bigint(
     node: Expression, postgres: Outcome, tricord: Outcome
 ) -> Expression | None:
-    is_wider = (postgres.type, tricord.type) == ("int4", "int8")
-    is_value = node.type == "int"
-    return Expression("big", "$int::bigint", (node,)) if is_wider and is_value else None
+    is_wider = node.type == "int" and (postgres.type, tricord.type) == ("int4", "int8")
+    return Expression("big", "$int::bigint", (node,)) if is_wider else None
+
+
+def as_shifted(
+    node: Expression, postgres: Outcome, tricord: Outcome
+) -> Expression | None:
+    return as_bigint(node, postgres, replace(tricord, type="int8"))
 
 
 def as_double(
@@ -81,35 +94,86 @@ def as_double(
 def as_in_tricord(
     node: Expression, postgres: Outcome, tricord: Outcome
 ) -> Expression | None:
-    """Replaces a number with Tricord's, which may have other last digits or trailing zeros."""
+    """Replaces a value with Tricord's, whose numbers may have other last digits or trailing zeros."""
     has_other_digits = (
-        node.type in ("num", "float") and postgres.values != tricord.values
+        node.type in ("num", "float", "json") and postgres.values != tricord.values
     )
-    return (
-        typed_literals(node.type, tricord.values)
-        if has_other_digits and tricord.values
-        else None
+    if has_other_digits and tricord.values:
+        return typed_literals(node.type, tricord.values)
+    return None
+
+
+def is_wider_integer(difference: Difference) -> bool:
+    is_shift = (
+        difference.has_template("<<|>> \\$small$")
+        and difference.expression.type == "int"
     )
+    return difference.is_explained_by(as_shifted if is_shift else as_bigint)
 
 
 def is_numeric_rounding(difference: Difference) -> bool:
-    is_numeric = difference.postgres.type == "numeric"
-    return (
-        (is_numeric and difference.is_close(1e-12, 1e-15))
-        or difference.is_explained_by(as_in_tricord)
-        or (is_numeric and difference.is_explained_by(as_double))
+    if difference.is_explained_by(as_in_tricord):
+        return True
+    if difference.has_template(r"^width_bucket\(\$num"):
+        return difference.rounding_error() > 1 and difference.is_close(0, 1)
+
+    is_remainder = difference.has_template(r"^mod\(| % ")
+    tolerance = max(1e-15, difference.rounding_error() if is_remainder else 0)
+    return difference.postgres.type == "numeric" and (
+        difference.is_close(1e-12, tolerance) or difference.is_explained_by(as_double)
     )
 
 
-def is_nanosecond_precision(difference: Difference) -> bool:
+def is_exact_aggregate(difference: Difference) -> bool:
+    is_statistic = difference.has_template("^(sum|avg|stddev|var|corr|regr_)")
+    has_overflow = difference.has_error("value out of range: overflow")
+    is_close = difference.is_close(1e-9, difference.rounding_error())
+    return is_statistic and (has_overflow or is_close)
+
+
+def has_nanoseconds(difference: Difference) -> bool:
     """Returns whether the result or an operand has digits beyond microseconds in Tricord."""
+    template = "extract(nanosecond FROM $time)::bigint % 1000"
     for node in (difference.expression, *difference.expression.operands):
         if node.type in ("time", "ts", "tstz", "interval"):
-            template = "extract(nanosecond FROM $time)::bigint % 1000"
             _, digits = difference.evaluate(Expression("big", template, (node,)))
-            if set(digits.values) - {"0", None}:
+            is_operand = node is not difference.expression
+            if set(digits.values) - {"0", None} and (
+                is_operand or is_within_microsecond(difference)
+            ):
                 return True
     return False
+
+
+def is_within_microsecond(difference: Difference) -> bool:
+    sides = (difference.postgres, difference.tricord)
+    if difference.postgres.error:
+        return False
+
+    name = (
+        "interval"
+        if difference.postgres.type == "interval"
+        else difference.expression.type
+    )
+    operands = tuple(typed_literals(name, side.values) for side in sides)
+    template = "coalesce(abs(extract(epoch FROM $time - $time)) <= 0.000001, true)"
+    is_close, _ = difference.evaluate(Expression("bool", template, operands))
+    has_same_nulls = len({tuple(v is None for v in side.values) for side in sides}) == 1
+    return has_same_nulls and set(is_close.values) == {"t"}
+
+
+def has_other_units(difference: Difference) -> bool:
+    return (
+        difference.has_template(r"^(percentile_cont|sum|avg)\(|^(min|max)\(.* OVER")
+        and difference.postgres.type == "interval"
+        and is_within_microsecond(difference)
+    )
+
+
+def is_unpadded(difference: Difference) -> bool:
+    values = tuple(value and value.rstrip(" ") for value in difference.postgres.values)
+    trimmed = tuple(value and value.rstrip(" ") for value in difference.tricord.values)
+    return difference.postgres.type == "bpchar" and values == trimmed
 
 
 def is_other_json_type(difference: Difference) -> bool:
@@ -117,66 +181,41 @@ def is_other_json_type(difference: Difference) -> bool:
         return False
     if difference.has_template(r"^\$json ->>? \$small$"):
         document, _ = difference.operands[0]
-        return not document.values[0].startswith(("[", "{"))
+        return not any(value and value[0] in "[{" for value in document.values)
     return difference.has_error("^cannot (delete from|get array length)")
+
+
+def is_null_element_order(difference: Difference) -> bool:
+    has_null = any(re.search("[{,]NULL", str(left)) for left, _ in difference.operands)
+    return has_null and difference.has_template(r"^\$ints [<>]=? ")
 
 
 def is_unused_error(difference: Difference) -> bool:
     """Returns whether only PostgreSQL evaluates a failing operand that cannot change the result."""
-    has_same_error = any(
-        left.error and left.error == difference.postgres.error and right.error
-        for left, right in difference.operands
-    )
-    is_null = set(difference.tricord.values) == {None}
-    return has_same_error and (is_null or difference.has_template(r"^(coalesce|mod)\(| % "))
-
-
-def is_unpadded(difference: Difference) -> bool:
-    values = tuple(value and value.rstrip(" ") for value in difference.postgres.values)
-    return difference.postgres.type == "bpchar" and values == difference.tricord.values
-
-
-def is_exact_aggregate(difference: Difference) -> bool:
-    is_statistic = difference.has_template(r"^(sum|avg|stddev|var|corr|regr_)")
-    has_overflow = difference.has_error("value out of range: overflow")
-    return is_statistic and (has_overflow or difference.is_close(1e-9, 1e-12))
-
-
-def is_same_length(difference: Difference) -> bool:
-    """Returns whether an aggregate returns intervals of equal length in other units."""
-    if not difference.has_template(r"^(percentile_cont|sum|avg)\(|^(min|max)\(.* OVER"):
-        return False
-    if {difference.postgres.type, difference.tricord.type} != {"interval"}:
-        return False
-    sides = (difference.postgres, difference.tricord)
-    operands = tuple(typed_literals("interval", side.values) for side in sides)
-    same, _ = difference.evaluate(
-        Expression("bool", "$interval IS NOT DISTINCT FROM $interval", operands)
-    )
-    return set(same.values) == {"t"}
+    errors = {
+        left.error for left, right in difference.operands if left.error and right.error
+    }
+    can_skip = difference.has_template(r"^coalesce\(|^CASE | AND | OR | IN | ANY |^\(")
+    is_null = None in difference.tricord.values
+    return difference.postgres.error in errors and (can_skip or is_null)
 
 
 DOCUMENTED: dict[str, Callable[[Difference], bool]] = {
-    "Integer width": lambda d: d.is_explained_by(as_bigint),
-    "Shifts": lambda d: d.has_template(r" (<<|>>) ") and d.postgres.type == "int4",
-    "Negative zero": lambda d: (
-        d.has_template(r"OVER \(ORDER BY \$float")
-        and any("-0" in left.values for left, _ in d.operands)
-    ),
+    "Integer width": is_wider_integer,
     "Digits of `numeric`": is_numeric_rounding,
     "Underflow": lambda d: (
         d.has_error("underflow") and d.tricord.values in [("0",), ("-0",)]
     ),
     "Exact aggregates": is_exact_aggregate,
-    "Nanoseconds": is_nanosecond_precision,
-    "Aggregates of intervals": is_same_length,
+    "Nanoseconds": has_nanoseconds,
+    "Aggregates of intervals": has_other_units,
     "`char(n)`": is_unpadded,
     "`LIKE` with a final backslash": lambda d: d.has_error("must not end with escape"),
     "Word boundaries": lambda d: any(r"\bW" in left.values for left, _ in d.operands),
     "JSON of another type": is_other_json_type,
+    "Order of arrays": is_null_element_order,
     "Unused arguments": is_unused_error,
     "Additional argument types": lambda d: d.has_error(
-        r"input has type unknown|(min|max)\(boolean\)|smallint to boolean|containing months"
-        r"|to_hex\(smallint\)"
+        r"has type unknown|(min|max)\(boolean|to_hex\(smallint|smallint to bool|containing months"
     ),
 }
