@@ -103,6 +103,16 @@ impl ExprPlanner for TimePlanner {
                 return Ok(PlannerResult::Planned(raw.args.swap_remove(0)));
             }
             "date_part" => return plan_field("date_part", raw.args).map(PlannerResult::Planned),
+            // DataFusion's series adds days in UTC, and ignores the hours of its step for dates.
+            "generate_series" if raw.args.len() == 3 => {
+                let bounds = [&raw.args[0], &raw.args[1]].map(|bound| sql_type(bound, schema));
+                if bounds.contains(&Some(TimestampTz)) || bounds == [Some(Date); 2] {
+                    let typed = raw.args.into_iter().zip([TimestampTz, TimestampTz, Interval]);
+                    let arguments = typed.map(|(value, target)| cast(or_type(value, target), target.arrow_type()));
+                    let list = DataType::new_list(TimestampTz.arrow_type(), true);
+                    return Ok(PlannerResult::Planned(cast(call("instant_series", arguments.collect())?, list)));
+                }
+            }
             "coalesce" | "greatest" | "least" => {
                 operands::unify_types(raw.args.iter_mut().collect(), schema);
             }

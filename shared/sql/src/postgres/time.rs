@@ -79,6 +79,8 @@ pub(super) const OPERATORS: &[Overload] = overloads! {
         = add_interval(time, span, &context.zone)?, batch = batch::add::<1>;
     "add_time"(time: Timestamp, span: Interval) -> Timestamp
         = add_interval(time, span, &UTC)?, batch = batch::add::<1>;
+    "instant_series"[context](start: TimestampTz, end: TimestampTz, step: Interval) -> Int8Array
+        = series::instant_series(start, end, step, &context.zone)?;
     "add_time"(date: Date, days: Int8) -> Date = to_date(date_start(date) + date_start(days))?;
     "add_time"(date: Date, span: Interval) -> Timestamp
         = add_interval(to_timestamp(date_start(date))?, span, &UTC)?;

@@ -1,12 +1,14 @@
 //! `generate_series` over dates and timestamps.
 
 use datafusion::arrow::array::TimestampNanosecondArray;
-use datafusion::common::{Result, ScalarValue};
+use datafusion::arrow::datatypes::IntervalMonthDayNano;
+use datafusion::common::{Result, ScalarValue, exec_err};
 use jiff::tz::TimeZone;
 
 use super::calendar::{add_interval, date_start, to_instant};
 use super::input::parse_value;
-use crate::postgres::SqlType;
+use crate::postgres::array::bounded_list;
+use crate::postgres::{Output, SqlType};
 use crate::schema::{TIME_ZONE, timestamp_array};
 
 /// Gives the bounds of a series of times the same type, and parses untyped arguments. Returns `None` for
@@ -48,13 +50,24 @@ pub(crate) fn calendar_series(
     let &[Bound(Some(start), Some(_)), Bound(Some(end), _), Step(Some(step))] = arguments else {
         return None;
     };
-    let direction = start.cmp(&add_interval(start, step, zone).ok()?);
-    if (step.months == 0 && step.days == 0) || direction.is_eq() {
+    if step.months == 0 && step.days == 0 {
         return None;
     }
-
-    let next = |time: &i64| add_interval(*time, step, zone).ok().filter(|next| time.cmp(next) == direction);
-    let is_in_range = |time: &i64| time.cmp(&end) == direction || (includes_end && *time == end);
-    let times: Vec<i64> = std::iter::successors(Some(start), next).take_while(is_in_range).collect();
+    let times: Vec<i64> = instants(start, end, step, zone)?.filter(|time| includes_end || *time != end).collect();
     Some(timestamp_array(times))
+}
+
+/// Returns a series as an array of Unix nanoseconds.
+pub(super) fn instant_series<'a>(start: i64, end: i64, step: IntervalMonthDayNano, zone: &TimeZone) -> Result<Output<'a>> {
+    match instants(start, end, step, zone) {
+        Some(times) => bounded_list("generate_series()", times),
+        None => exec_err!("the step of generate_series() is zero or out of range"),
+    }
+}
+
+fn instants(start: i64, end: i64, step: IntervalMonthDayNano, zone: &TimeZone) -> Option<impl Iterator<Item = i64>> {
+    let direction = start.cmp(&add_interval(start, step, zone).ok()?);
+    let next = move |time: &i64| add_interval(*time, step, zone).ok().filter(|next| time.cmp(next) == direction);
+    let is_in_range = move |time: &i64| time.cmp(&end) == direction || *time == end;
+    direction.is_ne().then(|| std::iter::successors(Some(start), next).take_while(is_in_range))
 }
