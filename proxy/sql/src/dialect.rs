@@ -28,6 +28,7 @@ mod subqueries;
 pub(crate) mod syntax;
 mod text;
 mod time;
+mod untyped;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -108,6 +109,7 @@ pub(crate) fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
         Arc::new(arrays::ArrayPlanner),
         Arc::new(json::JsonPlanner),
         Arc::new(time::TimePlanner),
+        Arc::new(untyped::UntypedPlanner),
     ];
     planners.extend(functions::expr_planners());
     planners

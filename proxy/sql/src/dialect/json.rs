@@ -16,7 +16,7 @@ use tricord_sql::postgres::SqlType;
 use tricord_sql::postgres::array::parse_array;
 use tricord_sql::schema::TEXT;
 
-use super::calls::{as_call, take, text_syntax};
+use super::calls::{as_call, base_name, take, text_syntax};
 use super::{call, call_syntax};
 use crate::error::SqlError;
 pub(super) use rule::JsonRule;
@@ -25,6 +25,15 @@ pub(super) use whole_rows::expand_whole_rows;
 
 /// Rewrites the functions that have a `json` and a `jsonb` variant. The result of the latter is normalized.
 pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
+    if let ast::Expr::Function(function) = expr
+        && let FunctionArguments::List(list) = &mut function.args
+        && let [FunctionArg::Unnamed(argument)] = list.args.as_mut_slice()
+        && let FunctionArgExpr::QualifiedWildcard(table) = &*argument
+        && let Some(table) = table.0.last().and_then(|part| part.as_ident())
+        && base_name(&function.name).contains("json")
+    {
+        *argument = FunctionArgExpr::Expr(ast::Expr::Identifier(table.clone()));
+    }
     let Some((name, mut arguments)) = as_call(expr).filter(|(name, _)| name.contains("json")) else {
         return Ok(());
     };

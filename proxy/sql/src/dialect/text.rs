@@ -24,7 +24,15 @@ pub(crate) fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWith
     let keyword = |token: &TokenWithSpan| {
         if let Token::Word(word) = &token.token { word.keyword } else { Keyword::NoKeyword }
     };
-    if !tokens.iter().any(|token| matches!(keyword(token), Keyword::COLLATE | Keyword::TRIM)) {
+    // The tokenizer reads the sign in `json->-1` as a part of the operator.
+    let signed_arrow = |token: &TokenWithSpan| match &token.token {
+        Token::CustomBinaryOperator(text) if text == "->-" => Some(Token::Arrow),
+        Token::CustomBinaryOperator(text) if text == "->>-" => Some(Token::LongArrow),
+        _ => None,
+    };
+    if !tokens.iter().any(|token| {
+        matches!(keyword(token), Keyword::COLLATE | Keyword::TRIM) || signed_arrow(token).is_some()
+    }) {
         return Ok(tokens);
     }
 
@@ -33,6 +41,10 @@ pub(crate) fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWith
     let mut result: Vec<TokenWithSpan> = Vec::new();
 
     while let Some(token) = tokens.next() {
+        if let Some(arrow) = signed_arrow(&token) {
+            result.extend([arrow, Token::Minus].map(TokenWithSpan::wrap));
+            continue;
+        }
         match (keyword(&token), result.as_slice()) {
             (Keyword::COLLATE, _) => {
                 let mut name = tokens.next();

@@ -108,9 +108,13 @@ impl ExprPlanner for TimePlanner {
                 let bounds = [&raw.args[0], &raw.args[1]].map(|bound| sql_type(bound, schema));
                 if bounds.contains(&Some(TimestampTz)) || bounds == [Some(Date); 2] {
                     let typed = raw.args.into_iter().zip([TimestampTz, TimestampTz, Interval]);
-                    let arguments = typed.map(|(value, target)| cast(or_type(value, target), target.arrow_type()));
+                    let arguments =
+                        typed.map(|(value, target)| cast(or_type(value, target), target.arrow_type()));
                     let list = DataType::new_list(TimestampTz.arrow_type(), true);
-                    return Ok(PlannerResult::Planned(cast(call("instant_series", arguments.collect())?, list)));
+                    return Ok(PlannerResult::Planned(cast(
+                        call("instant_series", arguments.collect())?,
+                        list,
+                    )));
                 }
             }
             "coalesce" | "greatest" | "least" => {

@@ -53,21 +53,33 @@ pub(crate) fn calendar_series(
     if step.months == 0 && step.days == 0 {
         return None;
     }
-    let times: Vec<i64> = instants(start, end, step, zone)?.filter(|time| includes_end || *time != end).collect();
+    let times: Vec<i64> =
+        instants(start, end, step, zone)?.filter(|time| includes_end || *time != end).collect();
     Some(timestamp_array(times))
 }
 
 /// Returns a series as an array of Unix nanoseconds.
-pub(super) fn instant_series<'a>(start: i64, end: i64, step: IntervalMonthDayNano, zone: &TimeZone) -> Result<Output<'a>> {
+pub(super) fn instant_series<'a>(
+    start: i64,
+    end: i64,
+    step: IntervalMonthDayNano,
+    zone: &TimeZone,
+) -> Result<Output<'a>> {
     match instants(start, end, step, zone) {
         Some(times) => bounded_list("generate_series()", times),
         None => exec_err!("the step of generate_series() is zero or out of range"),
     }
 }
 
-fn instants(start: i64, end: i64, step: IntervalMonthDayNano, zone: &TimeZone) -> Option<impl Iterator<Item = i64>> {
+fn instants(
+    start: i64,
+    end: i64,
+    step: IntervalMonthDayNano,
+    zone: &TimeZone,
+) -> Option<impl Iterator<Item = i64>> {
     let direction = start.cmp(&add_interval(start, step, zone).ok()?);
-    let next = move |time: &i64| add_interval(*time, step, zone).ok().filter(|next| time.cmp(next) == direction);
+    let next =
+        move |time: &i64| add_interval(*time, step, zone).ok().filter(|next| time.cmp(next) == direction);
     let is_in_range = move |time: &i64| time.cmp(&end) == direction || *time == end;
     direction.is_ne().then(|| std::iter::successors(Some(start), next).take_while(is_in_range))
 }
