@@ -95,6 +95,14 @@ async fn check_oversized_queries(client: &TestClient) -> Result<()> {
             ")".repeat(14)
         ),
         format!("SELECT 1 FROM logs GROUP BY CUBE ({}line)", "time, ".repeat(24)),
+        // Rewrites would copy these.
+        format!("SELECT {}line{} FROM logs", "(SELECT key FROM json_each(".repeat(14), "))".repeat(14)),
+        format!("SELECT {}1{}", "(SELECT DISTINCT ON (1, 1, 1, 1, 1, 1) ".repeat(10), ")".repeat(10)),
+        format!("SELECT {}1{}", "ARRAY(SELECT ".repeat(14), ")".repeat(14)),
+        format!("SELECT concat({}1) GROUP BY {}1", "1, ".repeat(20_000), "1, ".repeat(20_000)),
+        (1..30).fold("SELECT * FROM (SELECT time_ns AS x0 FROM logs) t0".to_owned(), |query, n| {
+            format!("{query}, LATERAL (SELECT x{0} + x{0} AS x{n}) t{n}", n - 1)
+        }),
     ];
     let huge_values = [
         "SELECT repeat('x', 2000000000)",
@@ -108,11 +116,28 @@ async fn check_oversized_queries(client: &TestClient) -> Result<()> {
         "SELECT generate_series(1, 2000000000)",
         "SELECT count(*) FROM generate_series(1, 1000000000000)",
         "SELECT repeat('x', 100000) FROM range(8192)",
+        "SELECT line ~ repeat('\\w', 2000000 + time_ns % 2) FROM logs",
+        "SELECT jsonb_pretty(repeat('[', 99) || repeat('1,', 100000) || '1' || repeat(']', 99))",
         "SELECT string_agg(line, ',') OVER () FROM logs",
         "SELECT strpos((SELECT string_agg(repeat(line, 100), ',') FROM logs), line) FROM logs",
     ];
     queries.extend(huge_values.map(str::to_owned));
     check_rejected(client, &queries).await?;
+
+    // Planning these must not take exponential time.
+    let joins: String = (1..20).map(|n| format!(" FULL JOIN (SELECT 1 AS id) t{n} USING (id)")).collect();
+    let nullifs = format!(
+        "{}time_ns % 2 * interval '1 hour'{}",
+        "nullif(".repeat(26),
+        ", interval '1 day')".repeat(26)
+    );
+    for query in [
+        format!("SELECT id FROM (SELECT 1 AS id) t0{joins}"),
+        format!("SELECT {nullifs} FROM logs"),
+        format!("SELECT time_ns{} FROM logs", " / 3::numeric".repeat(30)),
+    ] {
+        query_rows(client, &query).await?;
+    }
 
     // The parser builds these chains in a loop, so its recursion limit does not apply to their depth.
     for (query, expected) in [

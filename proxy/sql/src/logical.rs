@@ -38,6 +38,7 @@ pub(crate) async fn plan(
         state.to_mut().config_mut().options_mut().optimizer.enable_leaf_expression_pushdown = false;
     }
     let plan = dialect::guard_conditions(state.optimize(&plan)?)?;
+    let plan = limits::split_cast_chains(plan)?;
     limits::check_constants(&plan)?;
 
     let plan = dialect::share_outer_rows(tie_breakers::order_function_inputs(plan)?)?;

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::error::Result as DataFusionResult;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan};
+use tricord_sql::functions::scalar_function;
 
 use crate::error::SqlError;
 use crate::statement::too_complex;
@@ -13,6 +14,8 @@ use crate::statement::too_complex;
 const MAX_CONSTANT_BYTES: usize = 32 << 10;
 /// The maximum number of nodes in an expression after the optimizer has expanded it.
 const MAX_EXPANDED_NODES: usize = 200_000;
+/// The time in which DataFusion finds out whether an expression is nullable doubles with each nested cast.
+const MAX_NESTED_CASTS: usize = 6;
 
 /// Checks the expressions of a plan that has not been optimized yet.
 pub(super) fn check_expressions(plan: &LogicalPlan) -> Result<(), SqlError> {
@@ -85,6 +88,28 @@ fn expanded_size(
         true => Err(too_complex(&format!("{MAX_EXPANDED_NODES} operators in an expanded expression")).into()),
         false => Ok(size),
     }
+}
+
+/// Interrupts long chains of casts with an identity function, whose nullability DataFusion computes only once.
+pub(super) fn split_cast_chains(plan: LogicalPlan) -> DataFusionResult<LogicalPlan> {
+    let split = |expr: Expr| match matches!(expr, Expr::Cast(_)) && nested_casts(&expr) >= MAX_NESTED_CASTS {
+        true => Ok(Transformed::yes(scalar_function("check_size")?.call(vec![expr]))),
+        false => Ok(Transformed::no(expr)),
+    };
+    let plan =
+        plan.transform_up_with_subqueries(|node| node.map_expressions(|expr| expr.transform_up(split)))?;
+    Ok(plan.data)
+}
+
+fn nested_casts(expr: &Expr) -> usize {
+    let mut deepest = 0;
+    if !matches!(expr, Expr::ScalarFunction(_)) {
+        let _ = expr.apply_children(|child| {
+            deepest = nested_casts(child).max(deepest);
+            Ok(TreeNodeRecursion::Continue)
+        });
+    }
+    deepest + usize::from(matches!(expr, Expr::Cast(_)))
 }
 
 /// Limits the total size of the constants that are not merely compared with a column.

@@ -163,7 +163,8 @@ impl PlanChecker {
             }
             E::Cast(cast) => {
                 cast.arrow_type.iter().try_for_each(check_type).and(check_fields(&cast.target_field))?;
-                self.check_exprs(cast.expr.as_deref(), depth)
+                // Each nested cast doubles the time of planning.
+                self.check_exprs(cast.expr.as_deref(), depth + 1)
             }
             E::TryCast(cast) => {
                 cast.arrow_type.iter().try_for_each(check_type).and(check_fields(&cast.target_field))?;
