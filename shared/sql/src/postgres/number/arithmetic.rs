@@ -60,6 +60,9 @@ impl Operation {
 
     pub(super) fn numeric(self, a: f64, b: f64) -> Result<f64> {
         self.check_divisor(b == 0.0)?;
+        if self == Self::Modulo && a.abs() > 2.0 / f64::EPSILON {
+            return exec_err!("{a:e} has too many digits for a remainder; cast the operands to numeric");
+        }
         checked(self.decimal(a, b), &[a, b])
     }
 
