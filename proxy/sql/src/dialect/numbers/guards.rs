@@ -3,11 +3,15 @@
 //! DataFusion may evaluate both sides of `AND` and `OR` for all rows of a batch, but `CASE` evaluates a branch only
 //! for the rows that reach it. The optimizer merges and reorders conditions, so this rewrite runs after it.
 
+use std::collections::HashMap;
+use std::sync::Arc;
+
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::Case;
 use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjunction_owned};
-use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, lit};
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Filter, LogicalPlan, Operator, lit};
+use datafusion::optimizer::push_down_filter::replace_cols_by_name;
 
 use crate::dialect::rewrite_parts;
 
@@ -32,6 +36,9 @@ pub(crate) fn guard_conditions(plan: LogicalPlan) -> Result<LogicalPlan> {
     }
 
     let rewrite_node = |mut node: LogicalPlan| {
+        if let Some(inlined) = inline_common_expressions(&node)? {
+            return Ok(Transformed::yes(inlined));
+        }
         let merged = merge_schema(&node.inputs());
         let schema = &|| merged.clone();
         match &mut node {
@@ -42,6 +49,30 @@ pub(crate) fn guard_conditions(plan: LogicalPlan) -> Result<LogicalPlan> {
         rewrite_parts(node, |expr| guard_parts(expr, schema))?.data.recompute_schema().map(Transformed::yes)
     };
     plan.transform_up_with_subqueries(rewrite_node).data()
+}
+
+/// The optimizer computes an expression that a filter repeats for all rows, in a projection below the filter. If it
+/// can fail, this swaps the two nodes.
+fn inline_common_expressions(node: &LogicalPlan) -> Result<Option<LogicalPlan>> {
+    let LogicalPlan::Filter(filter) = node else { return Ok(None) };
+    let LogicalPlan::Projection(projection) = &*filter.input else { return Ok(None) };
+    let schema = &|| merge_schema(&filter.input.inputs());
+    let is_fallible = |expr: &Expr| {
+        matches!(expr, Expr::Alias(alias) if alias.name.starts_with("__common_expr")) && can_fail(expr, schema)
+    };
+    if !projection.expr.iter().any(is_fallible) || projection.expr.iter().any(Expr::is_volatile) {
+        return Ok(None);
+    }
+
+    let columns = projection.schema.columns().into_iter().zip(&projection.expr);
+    let values: HashMap<String, Box<Expr>> =
+        columns.map(|(column, expr)| (column.flat_name(), Box::new(expr.clone().unalias()))).collect();
+    let mut predicate = replace_cols_by_name(filter.predicate.clone(), &values)?;
+    guard(&mut predicate, schema);
+
+    let mut swapped = projection.clone();
+    swapped.input = Arc::new(LogicalPlan::Filter(Filter::try_new(predicate, swapped.input)?));
+    Ok(Some(LogicalPlan::Projection(swapped)))
 }
 
 fn guard_parts(mut expr: Expr, schema: LazySchema<'_>) -> Result<Transformed<Expr>> {
