@@ -24,6 +24,13 @@ impl VisitorMut for ClauseRewriter {
 
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
         align_distinct(query);
+        if let Some(LimitClause::LimitOffset { limit: Some(Expr::Value(count)), .. }) =
+            &mut query.limit_clause
+            && let Value::SingleQuotedString(text) = &count.value
+            && text.parse::<u64>().is_ok()
+        {
+            count.value = Value::Number(text.clone(), false);
+        }
         let outcome = replace_fetch(query).and_then(|()| ctes::rewrite_with(query));
         outcome.err().map_or(ControlFlow::Continue(()), ControlFlow::Break)
     }

@@ -1,4 +1,4 @@
-//! Gives quoted literals and parameters the type that an operator or a function needs, if that cannot be text.
+//! Gives quoted literals and parameters the type that an operator or a function needs.
 
 use std::sync::Arc;
 
@@ -46,12 +46,21 @@ impl ExprPlanner for UntypedPlanner {
             });
             fields_with_udf(&fields.collect::<Option<Vec<_>>>()?, raw.func.as_ref()).ok()
         };
-        let rejects_text = raw.args.iter().any(is_untyped) && argument_types(TEXT).is_none();
-        let targets = if rejects_text { argument_types(DataType::Null) } else { None };
+        if !raw.args.iter().any(is_untyped) {
+            return Ok(PlannerResult::Original(raw));
+        }
+        let text_targets = argument_types(TEXT);
+        let rejects_text = text_targets.is_none();
+        let targets = text_targets.or_else(|| argument_types(DataType::Null));
 
         for (argument, target) in raw.args.iter_mut().zip(targets.unwrap_or_default()) {
             let target = target.data_type();
-            if is_untyped(argument) && !target.is_null() && !target.is_string() {
+            let needs_type = match rejects_text {
+                true => !target.is_null() && !target.is_string(),
+                // A driver encodes a parameter as the type that the server describes.
+                false => !is_quoted(argument) && (target.is_numeric() || target.is_temporal()),
+            };
+            if is_untyped(argument) && needs_type {
                 set_type(argument, target.clone());
             }
         }

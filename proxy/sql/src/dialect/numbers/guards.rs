@@ -58,7 +58,8 @@ fn inline_common_expressions(node: &LogicalPlan) -> Result<Option<LogicalPlan>> 
     let LogicalPlan::Projection(projection) = &*filter.input else { return Ok(None) };
     let schema = &|| merge_schema(&filter.input.inputs());
     let is_fallible = |expr: &Expr| {
-        matches!(expr, Expr::Alias(alias) if alias.name.starts_with("__common_expr")) && can_fail(expr, schema)
+        matches!(expr, Expr::Alias(alias) if alias.name.starts_with("__common_expr"))
+            && can_fail(expr, schema)
     };
     if !projection.expr.iter().any(is_fallible) || projection.expr.iter().any(Expr::is_volatile) {
         return Ok(None);
