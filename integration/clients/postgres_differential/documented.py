@@ -124,6 +124,14 @@ def is_numeric_rounding(difference: Difference) -> bool:
     )
 
 
+def has_other_trailing_zeros(difference: Difference) -> bool:
+    sides = (difference.postgres, difference.tricord)
+    texts = {re.sub(r"\.0+\b|(\.\d+?)0+\b", r"\1", str(side.values)) for side in sides}
+    return (
+        difference.has_template(r"^array_to_string\(ARRAY\[\$num") and len(texts) == 1
+    )
+
+
 def is_exact_aggregate(difference: Difference) -> bool:
     is_statistic = difference.has_template("^(sum|avg|stddev|var|corr|regr_)")
     has_overflow = difference.has_error("value out of range: overflow")
@@ -156,7 +164,7 @@ def is_within_microsecond(difference: Difference) -> bool:
         else difference.expression.type
     )
     operands = tuple(typed_literals(name, side.values) for side in sides)
-    template = "coalesce(abs(extract(epoch FROM $time - $time)) <= 0.000001, true)"
+    template = "coalesce($time - $time BETWEEN '-1 us' AND '1 us', true)"
     is_close, _ = difference.evaluate(Expression("bool", template, operands))
     has_same_nulls = len({tuple(v is None for v in side.values) for side in sides}) == 1
     return has_same_nulls and set(is_close.values) == {"t"}
@@ -195,14 +203,18 @@ def is_unused_error(difference: Difference) -> bool:
     errors = {
         left.error for left, right in difference.operands if left.error and right.error
     }
-    can_skip = difference.has_template(r"^coalesce\(|^CASE | AND | OR | IN | ANY |^\(")
-    is_null = None in difference.tricord.values
-    return difference.postgres.error in errors and (can_skip or is_null)
+    can_skip = (
+        difference.expression.type in ("bool", "window")
+        or difference.has_template(r"^(coalesce|mod)\(|^CASE | % ")
+        or None in difference.tricord.values
+    )
+    return difference.postgres.error in errors and can_skip
 
 
 DOCUMENTED: dict[str, Callable[[Difference], bool]] = {
     "Integer width": is_wider_integer,
     "Digits of `numeric`": is_numeric_rounding,
+    "Trailing zeros": has_other_trailing_zeros,
     "Underflow": lambda d: (
         d.has_error("underflow") and d.tricord.values in [("0",), ("-0",)]
     ),
@@ -216,6 +228,6 @@ DOCUMENTED: dict[str, Callable[[Difference], bool]] = {
     "Order of arrays": is_null_element_order,
     "Unused arguments": is_unused_error,
     "Additional argument types": lambda d: d.has_error(
-        r"has type unknown|(min|max)\(boolean|to_hex\(smallint|smallint to bool|containing months"
+        r"type unknown|is not unique|(min|max)\(boolean|smallint to bool|containing months"
     ),
 }
