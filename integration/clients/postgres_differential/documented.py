@@ -218,6 +218,10 @@ DOCUMENTED: dict[str, Callable[[Difference], bool]] = {
     "Underflow": lambda d: (
         d.has_error("underflow") and d.tricord.values in [("0",), ("-0",)]
     ),
+    "Negative zero": lambda d: (
+        d.has_template(r"^array_agg\(i ORDER BY \$float")
+        and {"0", "-0"} <= set(d.operands[0][0].values)
+    ),
     "Exact aggregates": is_exact_aggregate,
     "Nanoseconds": has_nanoseconds,
     "Aggregates of intervals": has_other_units,

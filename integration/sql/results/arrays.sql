@@ -47,3 +47,5 @@ SELECT i, ARRAY(SELECT -x FROM unnest(l) x) FROM (VALUES (1, ARRAY[1, 2]), (2, A
 -- rows: [[1, [-1, -2]]]
 SELECT i, w FROM (VALUES (1, 'a b'), (2, 'c')) t(i, line) JOIN regexp_split_to_table(line, '\s+') w ON w <> 'a' ORDER BY i
 -- rows: [[1, "b"], [2, "c"]]
+SELECT array_ndims('{}'::int[]), array_ndims(ARRAY[[1]]), NULL::int[] && '{}', array_agg(x ORDER BY 1, x DESC) FROM (VALUES (1), (2)) t(x)
+-- rows: [[null, 2, null, [2, 1]]]

@@ -74,3 +74,9 @@ SELECT corr(y, x), covar_pop(y, x), covar_samp(y, x), regr_count(y, x) FILTER (W
 -- rows: [[null, 0, null, 0, null]]
 SELECT lag(x, 1, 0.5) OVER (ORDER BY x) FROM (VALUES (1), (2)) t(x) ORDER BY x
 -- rows: [[0.5], [1]]
+SELECT @ 1 - 3, 2 * ~ 1 + 1, |/ 16 + 9, (@ 1) - 3, 1 ISNULL, to_char(1e13::float8, '99999999999999.000')
+-- rows: [[2, -6, 5, -2, false, " 10000000000000.0"]]
+SELECT nullif(19.99::numeric(30, 20), 19.99), greatest(1::numeric / 3, 19.99)::text
+-- rows: [[null, "19.99"]]
+SELECT nullif(round(x), 0), count(*) OVER (PARTITION BY round(x)), rank() OVER (ORDER BY round(x)) FROM (VALUES (0.2::float8), (-0.2)) t(x)
+-- rows: [[null, 2, 1], [null, 2, 1]]

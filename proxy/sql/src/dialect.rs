@@ -66,6 +66,7 @@ const SYNTAX_REWRITES: &[SyntaxRewrite] = &[
     arrays::rewrite_syntax,
     rows::rewrite_syntax,
     clauses::fill_exists,
+    clauses::keep_constant_keys,
     time::rewrite_syntax,
     numbers::rewrite_syntax,
 ];
@@ -75,6 +76,7 @@ const TYPED_REWRITES: &[TypedRewrite] = &[
     time::replace_cast,
     time::compare_by_length,
     numbers::replace_float_cast,
+    numbers::equate_zeros,
     text::replace_regex,
     arrays::replace_cast,
     casts::replace_cast,
@@ -89,6 +91,11 @@ struct RewriteContext<'a> {
 
 /// Rewrites the syntax tree of a query.
 pub(crate) fn rewrite_syntax(query: &mut Query) -> Result<(), SqlError> {
+    let _: ControlFlow<()> = visit_expressions_mut(query, |expr| {
+        numbers::extend_prefix_operand(expr);
+        ControlFlow::Continue(())
+    });
+
     let rewrite =
         |expr: &mut ast::Expr| rewrite_expr(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue);
     visit_expressions_mut(query, rewrite).break_value().map_or(Ok(()), Err)?;

@@ -9,7 +9,7 @@ use datafusion::logical_expr::expr::{Cast, Placeholder};
 use datafusion::logical_expr::planner::{
     ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr, RawScalarExpr,
 };
-use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, Operator, cast, lit};
+use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, Operator, cast, lit, when};
 use datafusion::sql::sqlparser::ast::{
     self, AccessExpr, ArrayElemTypeDef, BinaryOperator, FunctionArguments, Ident, SelectItem, SetExpr,
     Subscript, TableAliasColumnDef, TableFactor, UnaryOperator,
@@ -23,7 +23,7 @@ use super::syntax::{select_all, table_alias};
 use super::{RewriteContext, call, call_syntax};
 use crate::error::SqlError;
 
-/// The maximum size of an array that `array_remove` evaluates twice.
+/// The maximum size of an array that `array_remove` or `&&` evaluates twice.
 const MAX_REPEATED_EXPRESSIONS: usize = 1000;
 
 pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
@@ -146,13 +146,13 @@ impl ExprPlanner for ArrayPlanner {
 
         // Unlike in DataFusion's functions, a NULL element matches nothing.
         let is_list = |operand: &Expr| operand.get_type(schema).is_ok_and(|found| found.is_list());
-        let (function, array, part) = match expr.op {
-            BinaryOperator::PGOverlap => ("array_has_any", expr.left, expr.right),
-            BinaryOperator::AtArrow if is_list(&expr.left) => ("array_has_all", expr.left, expr.right),
-            BinaryOperator::ArrowAt if is_list(&expr.right) => ("array_has_all", expr.right, expr.left),
+        let (array, part) = match expr.op {
+            BinaryOperator::PGOverlap => return overlap(expr.left, expr.right).map(PlannerResult::Planned),
+            BinaryOperator::AtArrow if is_list(&expr.left) => (expr.left, expr.right),
+            BinaryOperator::ArrowAt if is_list(&expr.right) => (expr.right, expr.left),
             _ => return Ok(PlannerResult::Original(expr)),
         };
-        call(function, vec![call("array_compact", vec![array])?, part]).map(PlannerResult::Planned)
+        call("array_has_all", vec![call("array_compact", vec![array])?, part]).map(PlannerResult::Planned)
     }
 
     /// DataFusion counts negative subscripts from the end. In PostgreSQL, they are out of range.
@@ -234,15 +234,27 @@ fn remove_all(arguments: Vec<Expr>) -> Result<Expr> {
         None => {}
     }
 
+    check_repeatable(array, "array_remove()")?;
+    call("coalesce", vec![call("array_remove_all", arguments)?, without_nulls])
+}
+
+/// Plans `&&`. DataFusion returns false for NULL and an empty array.
+fn overlap(left: Expr, right: Expr) -> Result<Expr> {
+    check_repeatable(&left, "&&")?;
+    let has_any = call("array_has_any", vec![call("array_compact", vec![left.clone()])?, right])?;
+    when(left.is_not_null(), has_any).end()
+}
+
+fn check_repeatable(array: &Expr, operation: &str) -> Result<()> {
     let mut size = 0;
     array.apply(|_| {
         size += 1;
         Ok(TreeNodeRecursion::Continue)
     })?;
     if size > MAX_REPEATED_EXPRESSIONS {
-        return plan_err!("the array in array_remove() is too complex");
+        return plan_err!("the array in {operation} is too complex");
     }
-    call("coalesce", vec![call("array_remove_all", arguments)?, without_nulls])
+    Ok(())
 }
 
 /// Gives an array in text form, or a parameter, the type of the other operand if that is an array.

@@ -185,3 +185,17 @@ pub(super) fn fill_exists(expr: &mut Expr) -> Result<(), SqlError> {
     }
     Ok(())
 }
+
+/// Parenthesizes a number in the `ORDER BY` of an aggregate, which DataFusion would take for a column number.
+pub(super) fn keep_constant_keys(expr: &mut Expr) -> Result<(), SqlError> {
+    let Expr::Function(ast::Function { args: ast::FunctionArguments::List(list), .. }) = expr else {
+        return Ok(());
+    };
+    for clause in &mut list.clauses {
+        let ast::FunctionArgumentClause::OrderBy(keys) = clause else { continue };
+        for key in keys.iter_mut().filter(|key| matches!(key.expr, Expr::Value(_))) {
+            key.expr = Expr::Nested(Box::new(key.expr.clone()));
+        }
+    }
+    Ok(())
+}

@@ -28,7 +28,8 @@ use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 pub(super) use decimals::replace_float_cast;
 pub(crate) use guards::guard_conditions;
 use kind::NumberKind;
-pub(super) use syntax::rewrite_syntax;
+pub(super) use operations::equate_zeros;
+pub(super) use syntax::{extend_prefix_operand, rewrite_syntax};
 
 /// Rewrites the numbers of a plan.
 #[derive(Debug)]

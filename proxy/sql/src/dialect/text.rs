@@ -19,7 +19,7 @@ use crate::error::SqlError;
 const COLLATIONS: [&str; 6] = ["c", "c.utf8", "c.utf-8", "default", "posix", "ucs_basic"];
 
 /// Removes `COLLATE`, and adds the default characters to `trim(BOTH FROM text)`. The parser accepts the former
-/// only in some places, and the latter not at all.
+/// only in some places, and the latter not at all. Spells out `ISNULL`, which the parser takes for an alias.
 pub(crate) fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>, SqlError> {
     let keyword = |token: &TokenWithSpan| {
         if let Token::Word(word) = &token.token { word.keyword } else { Keyword::NoKeyword }
@@ -31,7 +31,9 @@ pub(crate) fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWith
         _ => None,
     };
     if !tokens.iter().any(|token| {
-        matches!(keyword(token), Keyword::COLLATE | Keyword::TRIM) || signed_arrow(token).is_some()
+        matches!(keyword(token), Keyword::COLLATE | Keyword::TRIM)
+            || signed_arrow(token).is_some()
+            || is_null_test(&token.token)
     }) {
         return Ok(tokens);
     }
@@ -59,6 +61,17 @@ pub(crate) fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWith
                 }
                 continue;
             }
+            (_, [.., previous])
+                if is_null_test(&token.token)
+                    && !matches!(
+                        keyword(previous),
+                        Keyword::AS | Keyword::BY | Keyword::SELECT | Keyword::WHERE
+                    )
+                    && !matches!(previous.token, Token::Period | Token::Comma | Token::LParen) =>
+            {
+                result.extend(["IS", "NULL"].map(Token::make_keyword).map(TokenWithSpan::wrap));
+                continue;
+            }
             (Keyword::FROM, [.., trim, _, side])
                 if keyword(trim) == Keyword::TRIM
                     && matches!(keyword(side), Keyword::BOTH | Keyword::LEADING | Keyword::TRAILING) =>
@@ -70,6 +83,10 @@ pub(crate) fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWith
         result.push(token);
     }
     Ok(result)
+}
+
+fn is_null_test(token: &Token) -> bool {
+    matches!(token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
 }
 
 pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {

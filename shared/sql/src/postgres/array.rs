@@ -24,6 +24,7 @@ pub(super) const FUNCTIONS: &[Overload] = crate::overloads! {
     "array_to_string"[c](array: Any, separator: Text) -> Text = join(array, separator, Input::Null, c)?;
     "array_to_string"[c](array: Any, separator: Text, null: Any) -> Text = join(array, separator, null, c)?;
     "array_lower"(array: Any, dimension: Int8) -> Int4 = length(array, dimension).map(|_| 1_i64);
+    "array_ndims"(array: Any) -> Int8 = (1..).map_while(|index| length(array, index).map(|_| index)).last();
     "array_upper"(array: Any, dimension: Int8) -> Int4 = length(array, dimension);
     "array_subscripts"(array: Any, dimension: Int8) -> Int8Array
         = bounded_list("generate_subscripts()", 1..=length(array, dimension).unwrap_or(0))?;

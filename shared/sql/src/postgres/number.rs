@@ -66,6 +66,8 @@ pub(super) const FUNCTIONS: &[Overload] = overloads! {
     "round_ties_even"(x: Float8) -> Float8 = x.round_ties_even();
     "numeric_round"(x: Float8, digits: Int8) -> Float8 = round_digits(x, digits, f64::round);
     "numeric_trunc"(x: Float8, digits: Int8) -> Float8 = round_digits(x, digits, f64::trunc);
+    "nullif_float"(a: Float8, b: Any) -> Float8 =
+        (!matches!(b, Input::Float(b) if a == b || (a.is_nan() && b.is_nan()))).then_some(a);
     "sign"(x: Float8) -> Float8 = f64::from(i8::from(x > 0.0) - i8::from(x < 0.0));
     "div"(a: Int8, b: Int8) -> Int8 = Divide.integer(a, b)?;
     "div"(a: Float8, b: Float8) -> Float8 = Divide.numeric(a, b)?.trunc() + 0.0;
@@ -90,12 +92,12 @@ pub(super) const FUNCTIONS: &[Overload] = overloads! {
     "numeric_width_bucket"(x: Float8, low: Float8, high: Float8, count: Int8) -> Int4 =
         width_bucket([x, low, high], count, Operation::numeric)?;
 
-    "to_char"(x: Int8, pattern: Text) -> Text = format_number(pattern, |_| x.to_string())?;
-    "to_char"(x: Float8, pattern: Text) -> Text = format_number(pattern, |scale| {
+    "to_char"(x: Int8, pattern: Text) -> Text = format_number(pattern, usize::MAX, |_| x.to_string())?;
+    "to_char"(x: Float8, pattern: Text) -> Text = format_number(pattern, format::float_scale(x), |scale| {
         if x.is_finite() { format!("{x:.scale$}") } else { float_text(x) }
     })?;
     "numeric_to_char"(x: Float8, pattern: Text) -> Text =
-        format_number(pattern, |scale| round_digits(x, scale as i64, f64::round).to_string())?;
+        format_number(pattern, usize::MAX, |scale| round_digits(x, scale as i64, f64::round).to_string())?;
 };
 
 pub(super) const NULL_COUNTS: &[Overload] = &[

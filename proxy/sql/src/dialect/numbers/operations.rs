@@ -15,7 +15,7 @@ use tricord_sql::functions::aggregate_functions;
 use super::decimals::{self, DEFAULT_SCALE, MAX_PRECISION, UNCONSTRAINED};
 use super::kind::COMMON_TYPE_FUNCTIONS;
 use super::kind::NumberKind::{self, Float, Numeric, Other};
-use crate::dialect::call;
+use crate::dialect::{RewriteContext, call};
 
 /// The functions that convert their arguments to text.
 const TEXT_FUNCTIONS: [&str; 5] = ["concat", "concat_ws", "format", "quote_literal", "quote_nullable"];
@@ -195,11 +195,22 @@ fn align_operands(expr: Expr, operands: &[NumberKind], schema: &DFSchema) -> Res
     })?;
     let has_float = operands.contains(&Float);
     let is_case = matches!(expr, Expr::Case(_));
-    let compares_numbers = !is_case && !matches!(expr, Expr::ScalarFunction(_)) && !operands.contains(&Other);
+    let is_call = matches!(expr, Expr::ScalarFunction(_));
+    let compares_numbers = !is_case && !is_call && !operands.contains(&Other);
     let widens_reals = compares_numbers && operands.iter().any(|kind| *kind != Float);
 
     expr.map_children(|operand| {
         let data_type = operand.get_type(schema)?;
+        // DataFusion would convert a literal argument to a decimal with the rounding error of its float.
+        if is_call
+            && has_decimal
+            && !has_float
+            && let Some(ScalarValue::Float64(Some(value))) = operand.as_literal()
+            && let Some((precision, scale)) = decimals::constant_digits(&operand)
+        {
+            return Ok(Transformed::yes(cast(lit(value.to_string()), Decimal128(precision, scale))));
+        }
+
         let target = match data_type {
             Float32 if widens_reals => Float64,
             Decimal128(..) if has_float => Float64,
@@ -285,4 +296,29 @@ fn use_numeric_aggregate(function: &mut Arc<AggregateUDF>, args: &[Expr], schema
         *function = replacement;
     }
     Ok(true)
+}
+
+/// Makes -0 equal to 0 in `nullif` and in the keys of windows, where DataFusion compares the bits of floats.
+pub(in crate::dialect) fn equate_zeros(expr: &Expr, context: &RewriteContext<'_>) -> Result<Option<Expr>> {
+    let is_float = |value: &Expr| matches!(value.get_type(context.schema), Ok(Float64));
+    match expr {
+        Expr::ScalarFunction(function)
+            if function.name() == "nullif" && function.args.iter().all(is_float) =>
+        {
+            call("nullif_float", function.args.clone()).map(Some)
+        }
+        Expr::WindowFunction(window) => {
+            let mut window = window.clone();
+            let params = &mut window.params;
+            let keys = params.order_by.iter_mut().map(|sort| &mut sort.expr).chain(&mut params.partition_by);
+
+            let mut is_changed = false;
+            for key in keys.filter(|key| is_float(key)) {
+                *key = call("checked_add", vec![std::mem::take(key), lit(0.0)])?;
+                is_changed = true;
+            }
+            Ok(is_changed.then_some(Expr::WindowFunction(window)))
+        }
+        _ => Ok(None),
+    }
 }

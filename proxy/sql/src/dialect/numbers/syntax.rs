@@ -8,6 +8,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::decimals::literal_digits;
 use crate::dialect::call_syntax;
+use crate::dialect::calls::take;
 use crate::error::SqlError;
 
 /// The maximum length of the calls that replace one call of a percentile function with an array of fractions.
@@ -50,6 +51,24 @@ pub(in crate::dialect) fn rewrite_syntax(expr: &mut Expr) -> Result<(), SqlError
         _ => {}
     }
     Ok(())
+}
+
+/// Moves a sum into the operand of a prefix operator: `@ a - b` is `@ (a - b)` in PostgreSQL. It must run on the
+/// whole tree before [`rewrite_syntax`] replaces these operators.
+pub(in crate::dialect) fn extend_prefix_operand(expr: &mut Expr) {
+    use UnaryOperator::{BitwiseNot, PGAbs, PGCubeRoot, PGSquareRoot};
+    let Expr::BinaryOp { left, op: op @ (BinaryOperator::Plus | BinaryOperator::Minus), right } = expr else {
+        return;
+    };
+
+    let mut last: &mut Expr = left;
+    while let Expr::BinaryOp { right: next, .. } = last {
+        last = next;
+    }
+    if let Expr::UnaryOp { op: BitwiseNot | PGAbs | PGCubeRoot | PGSquareRoot, expr: operand } = last {
+        **operand = binary(take(operand), op.clone(), take(right));
+        *expr = take(left);
+    }
 }
 
 fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {

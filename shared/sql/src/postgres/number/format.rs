@@ -51,8 +51,18 @@ fn parse_pattern(pattern: &str) -> Result<(Vec<Token>, bool)> {
     Ok((tokens, is_compact))
 }
 
+/// Returns how many of the 15 reliable digits of a float follow the decimal point.
+pub(super) fn float_scale(value: f64) -> usize {
+    (f64::DIGITS as usize).saturating_sub(format!("{:.0}", value.abs()).len())
+}
+
 /// Formats a number. `digits` returns its text, rounded to the given number of digits after the decimal point.
-pub(super) fn format_number(pattern: &str, digits: impl FnOnce(usize) -> String) -> Result<String> {
+/// The result ends at the first digit beyond `max_scale`.
+pub(super) fn format_number(
+    pattern: &str,
+    max_scale: usize,
+    digits: impl FnOnce(usize) -> String,
+) -> Result<String> {
     let (tokens, is_compact) = parse_pattern(pattern)?;
     let point = tokens.iter().position(|token| *token == Token::Point).unwrap_or(tokens.len());
     let is_digit = |token: &&Token| matches!(token, Token::Digit { .. });
@@ -63,7 +73,7 @@ pub(super) fn format_number(pattern: &str, digits: impl FnOnce(usize) -> String)
         return exec_err!("the number pattern \"{pattern}\" of to_char() has no digits");
     }
 
-    let text = digits(scale);
+    let text = digits(scale.min(max_scale));
     let is_negative = text.starts_with('-');
     let unsigned = text.trim_start_matches('-');
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
@@ -100,6 +110,7 @@ pub(super) fn format_number(pattern: &str, digits: impl FnOnce(usize) -> String)
             result.push_str(std::mem::take(&mut sign));
         }
         match token {
+            Token::Digit { .. } if (width.saturating_add(max_scale)..end).contains(&place) => break,
             Token::Digit { .. } => {
                 match digits.next() {
                     _ if place < first => result.push_str(padding),

@@ -71,6 +71,8 @@ fn translate_escape(rest: &mut &str, result: &mut String) -> Result<()> {
         None => return exec_err!("invalid regular expression: it ends with a backslash"),
         Some('d') => result.push_str("[0-9]"),
         Some('D') => result.push_str("[^0-9]"),
+        Some('w') => result.push_str(r"[\p{Alphabetic}\d_]"),
+        Some('W') => result.push_str(r"[^\p{Alphabetic}\d_]"),
         Some('e') => result.push_str(r"\x1b"),
         Some('m') => result.push_str(r"\b{start}"),
         Some('M') => result.push_str(r"\b{end}"),
