@@ -220,6 +220,8 @@ impl VisitorMut for QueryChecker {
         let (uses, size) = match &*expr {
             Expr::Between { .. } => (2, 1),
             Expr::Function(call) if ["array", "coalesce"].contains(&base_name(&call.name).as_str()) => (2, 1),
+            // Each JSON constructor becomes several nested calls, whose planning time grows with the cube of their depth.
+            Expr::Function(call) if base_name(&call.name).contains("_build_") => (2, 1),
             Expr::Value(literal) => (1, 1 + literal.to_string().len() / EXPRESSION_BYTES),
             _ => (1, 1),
         };
