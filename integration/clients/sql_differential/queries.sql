@@ -222,6 +222,12 @@ SELECT count(*) FROM logs WHERE labels->>'attempt' = '1' OR metadata->>'service_
 -- log_json_line
 SELECT json_line->>'event' AS event, sum((json_line->>'total')::bigint)
 FROM (SELECT CASE WHEN line LIKE '{"event"%' THEN line END AS json_line FROM logs) AS l GROUP BY 1;
+-- log_json_cast_after_filter
+SELECT (line::json)->>'event', count((line::json)->>'total') FROM logs WHERE strpos(line, '{"event"') = 1 GROUP BY 1;
+-- recursive_paths_and_attributes
+WITH RECURSIVE t AS (SELECT trace_id, span_id, ARRAY[name] AS path, attributes AS a FROM spans WHERE parent_span_id IS NULL
+UNION ALL SELECT s.trace_id, s.span_id, path || ARRAY[s.name], a FROM spans s JOIN t ON s.trace_id = t.trace_id AND s.parent_span_id = t.span_id)
+SELECT a->>'user.id', max(path[2]), count(*) FROM t GROUP BY 1;
 -- log_string_functions
 SELECT lower(split_part(line, ' ', 1)) AS word, max(length(line)), min(substr(line, 3, 5)), count(*) FROM logs GROUP BY 1;
 

@@ -47,3 +47,11 @@ SELECT e->>'n', e.value->>'n', a.k, a.v::text FROM (VALUES ('[{"n": "x"}]'::json
 -- rows: [["x", "x", "n", "\"x\""]]
 SELECT i, e.* FROM (VALUES (1, '["a", "b"]'::jsonb), (2, '[]'::jsonb)) t(i, j) LEFT JOIN LATERAL jsonb_array_elements_text(j) WITH ORDINALITY e ON true ORDER BY 1, 2
 -- rows: [[1, "a", 1], [1, "b", 2], [2, null, null]]
+
+-- Changes, whole rows, and JSON from other query levels.
+SELECT jsonb_set(j, '{a,-1}', '5')::text, jsonb_set(j, '{a,9}', '5')::text, jsonb_set(j, '{c}', '5', false)::text, jsonb_strip_nulls(j)::text, j->'a'->>-1 FROM (VALUES ('{"a": [1], "b": null}'::jsonb)) t(j)
+-- rows: [["{\"a\": [5], \"b\": null}", "{\"a\": [1, 5], \"b\": null}", "{\"a\": [1], \"b\": null}", "{\"a\": [1]}", "1"]]
+SELECT count(r.*), max(row_to_json(r)::text), jsonb_agg(r ORDER BY l.i)::text FROM (VALUES (1), (2)) l(i) LEFT JOIN (VALUES (1, 'x')) r(i, s) ON l.i = r.i
+-- rows: [[1, "{\"i\":1,\"s\":\"x\"}", "[{\"i\": 1, \"s\": \"x\"}, null]"]]
+WITH RECURSIVE r(n, j) AS (SELECT 1, '[1]'::jsonb UNION ALL SELECT n + 1, j || j FROM r WHERE n < 2), m AS MATERIALIZED (SELECT * FROM r) SELECT j->>1, (m.j || j)::text, x.y::text FROM m, LATERAL (SELECT m.j || '2' AS y) x WHERE n = 2
+-- rows: [["1", "[1, 1, 1, 1]", "[1, 1, 2]"]]

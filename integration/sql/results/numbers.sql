@@ -80,3 +80,5 @@ SELECT nullif(19.99::numeric(30, 20), 19.99), greatest(1::numeric / 3, 19.99)::t
 -- rows: [[null, "19.99"]]
 SELECT nullif(round(x), 0), count(*) OVER (PARTITION BY round(x)), rank() OVER (ORDER BY round(x)) FROM (VALUES (0.2::float8), (-0.2)) t(x)
 -- rows: [[null, 2, 1], [null, 2, 1]]
+SELECT 1 + '2', left('abc', '2'), (1 < 2) = 'yes', count(*) FROM (VALUES ('1'), ('x'), ('7')) t(s) WHERE s ~ '^\d$' AND (s::int < 0 OR s::int > 5) LIMIT '1'
+-- rows: [[3, "ab", true, 1]]

@@ -76,3 +76,5 @@ SELECT to_char(timestamp '2025-03-04 17:05', '%Y-%m-%d %H'), to_timestamp('04.03
 -- tricord rows: [["2025-03-04 17", "2025-03-04 17:05:00+00", "2025-03-04"]]
 SELECT date_bin('3 months', timestamp '2025-03-04')::text, (timestamp '2025-03-04' - '1 hour')::text
 -- tricord rows: [["2025-01-01 00:00:00", "2025-03-03 23:00:00"]]
+SELECT g::text FROM (VALUES (date '2025-03-04')) t(d), generate_series(d, d + 2, interval '36 hours') g ORDER BY 1
+-- rows: [["2025-03-04 00:00:00+00"], ["2025-03-05 12:00:00+00"]]
