@@ -34,7 +34,7 @@ pub(crate) async fn plan(
         plan = row_counts::count_in_scans(plan)?;
     }
     let mut state = Cow::Borrowed(state);
-    if !dialect::can_read_members_early(&plan)? {
+    if !query.pushdown || !dialect::can_read_members_early(&plan)? {
         state.to_mut().config_mut().options_mut().optimizer.enable_leaf_expression_pushdown = false;
     }
     let plan = dialect::guard_conditions(state.optimize(&plan)?)?;
