@@ -28,7 +28,7 @@ use crate::overloads;
 use calendar::{
     DAY, SECOND, add_interval, date_start, time_of_day, to_date, to_instant, to_local, to_timestamp,
 };
-use fields::{Moment, bin, extract, truncate, unsupported_unit};
+use fields::{TimeFields, bin, extract, truncate, unsupported_unit};
 use input::{parse_date, parse_time, parse_timestamp};
 use interval::{Unit, add_intervals, justify_days, multiply, multiply_exactly, saturate};
 
@@ -122,18 +122,18 @@ macro_rules! field_functions {
     ($name:literal) => {
         overloads! {
             $name[context](field: Text, time: TimestampTz) -> Float8
-                = extract(field, &Moment::from_instant(time, &context.zone)?)?, batch = batch::extract;
+                = extract(field, &TimeFields::from_instant(time, &context.zone)?)?, batch = batch::extract;
             $name(field: Text, time: Timestamp) -> Float8
-                = extract(field, &Moment::from_local(time.into())?)?, batch = batch::extract;
+                = extract(field, &TimeFields::from_local(time.into())?)?, batch = batch::extract;
             $name(field: Text, date: Date) -> Float8 = match Unit::parse(field) {
                 Ok(Unit::Nanos(_)) if $name == "extract" => Err(unsupported_unit(field)),
-                _ => extract(field, &Moment::from_local(date_start(date))?),
+                _ => extract(field, &TimeFields::from_local(date_start(date))?),
             }?;
             $name(field: Text, time: Time) -> Float8 = match Unit::parse(field) {
                 Ok(Unit::Months(_) | Unit::Days(_)) => Err(unsupported_unit(field)),
-                _ => extract(field, &Moment::from_time(time)),
+                _ => extract(field, &TimeFields::from_time(time)),
             }?;
-            $name(field: Text, span: Interval) -> Float8 = extract(field, &Moment::from_interval(span))?;
+            $name(field: Text, span: Interval) -> Float8 = extract(field, &TimeFields::from_interval(span))?;
         }
     };
 }
@@ -200,18 +200,18 @@ pub(super) const FUNCTIONS: &[Overload] = overloads! {
         = to_date(from_char::parse(text, pattern, context)?.date)?, batch = pattern::strftime_to_date;
 
     "to_char"[context](time: TimestampTz, pattern: Text) -> Text
-        = to_char::format(&Moment::from_instant(time, &context.zone)?, pattern, context)?,
+        = to_char::format(&TimeFields::from_instant(time, &context.zone)?, pattern, context)?,
         batch = pattern::strftime_to_char;
     "to_char"[context](time: Timestamp, pattern: Text) -> Text
-        = to_char::format(&Moment::from_local(time.into())?, pattern, context)?,
+        = to_char::format(&TimeFields::from_local(time.into())?, pattern, context)?,
         batch = pattern::strftime_to_char;
     "to_char"[context](date: Date, pattern: Text) -> Text
-        = to_char::format(&Moment::from_date(date, &context.zone)?, pattern, context)?,
+        = to_char::format(&TimeFields::from_date(date, &context.zone)?, pattern, context)?,
         batch = pattern::strftime_to_char;
     "to_char"[context](time: Time, pattern: Text) -> Text
-        = to_char::format(&Moment::from_time(time), pattern, context)?, batch = pattern::strftime_to_char;
+        = to_char::format(&TimeFields::from_time(time), pattern, context)?, batch = pattern::strftime_to_char;
     "to_char"[context](span: Interval, pattern: Text) -> Text
-        = to_char::format(&Moment::from_interval(span), pattern, context)?, batch = pattern::strftime_to_char;
+        = to_char::format(&TimeFields::from_interval(span), pattern, context)?, batch = pattern::strftime_to_char;
 };
 
 fn intervals(inputs: [Input<'_>; 2]) -> impl Iterator<Item = Interval> {

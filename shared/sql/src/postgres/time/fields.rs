@@ -16,7 +16,7 @@ pub(super) const FIRST_MONDAY: i64 = 4;
 
 /// The fields of a timestamp, date, time or interval.
 #[derive(Default)]
-pub(super) struct Moment<'a> {
+pub(super) struct TimeFields<'a> {
     pub(super) year: i64,
     pub(super) month: i64,
     pub(super) day: i64,
@@ -32,7 +32,7 @@ pub(super) struct Moment<'a> {
     pub(super) offset: i64,
 }
 
-impl<'a> Moment<'a> {
+impl<'a> TimeFields<'a> {
     pub(super) fn from_local(local: i128) -> Result<Self> {
         let date = to_civil(local)?.date();
         Ok(Self {
@@ -96,7 +96,7 @@ pub(super) fn unsupported_unit(unit: &str) -> DataFusionError {
     exec_datafusion_err!("the unit \"{unit}\" is not supported for this type")
 }
 
-pub(super) fn extract(field: &str, moment: &Moment<'_>) -> Result<f64> {
+pub(super) fn extract(field: &str, moment: &TimeFields<'_>) -> Result<f64> {
     let unsupported = || unsupported_unit(field);
     let date = || moment.date.ok_or_else(unsupported);
     let offset = || moment.zone.map(|_| moment.offset).ok_or_else(unsupported);
@@ -179,7 +179,7 @@ pub(super) fn bin(stride: Interval, time: i64, origin: i64) -> Result<i64> {
         return to_timestamp(time - (time - origin).rem_euclid(length(stride)));
     }
 
-    let month = |local| Moment::from_local(local).map(|moment| moment.year * 12 + moment.month);
+    let month = |local| TimeFields::from_local(local).map(|moment| moment.year * 12 + moment.month);
     let elapsed = month(time)? - month(origin)?;
     let whole_months = elapsed - i64::from(add_months(origin, elapsed)? > time);
     to_timestamp(add_months(origin, whole_months - whole_months.rem_euclid(stride.months.into()))?)

@@ -3,7 +3,7 @@
 use datafusion::common::{Result, exec_datafusion_err};
 
 use super::calendar::{HOUR, MINUTE, SECOND, to_jiff};
-use super::fields::Moment;
+use super::fields::TimeFields;
 use super::output::format_offset;
 use super::pattern::{MONTHS, PatternField, Token, WEEKDAYS, tokenize};
 use crate::postgres::CallContext;
@@ -12,7 +12,7 @@ const ROMAN_MONTHS: [&str; 12] = ["I", "II", "III", "IV", "V", "VI", "VII", "VII
 
 /// Returns the formatted value, or NULL for an empty pattern.
 pub(super) fn format(
-    moment: &Moment<'_>,
+    moment: &TimeFields<'_>,
     pattern: &str,
     context: &CallContext<'_>,
 ) -> Result<Option<String>> {
@@ -34,8 +34,8 @@ pub(super) fn format(
     Ok((!pattern.is_empty()).then_some(text))
 }
 
-fn format_number(moment: &Moment<'_>, field: PatternField) -> Option<String> {
-    let Moment { year, month, day, time, date, .. } = *moment;
+fn format_number(moment: &TimeFields<'_>, field: PatternField) -> Option<String> {
+    let TimeFields { year, month, day, time, date, .. } = *moment;
     let keyword = field.keyword;
     let last_digits =
         |year: i64| if keyword.len() < 4 { year % 10_i64.pow(keyword.len() as u32) } else { year };
@@ -90,7 +90,7 @@ pub(super) fn fraction_digits(keyword: &str) -> Option<usize> {
     }
 }
 
-fn format_word(moment: &Moment<'_>, field: PatternField) -> Option<String> {
+fn format_word(moment: &TimeFields<'_>, field: PatternField) -> Option<String> {
     let month = moment.date.map(|date| date.month() as usize - 1);
     let weekday = moment.date.map(|date| WEEKDAYS[date.weekday().to_sunday_zero_offset() as usize]);
     let pad =
