@@ -124,12 +124,17 @@ def is_numeric_rounding(difference: Difference) -> bool:
     )
 
 
-def has_other_trailing_zeros(difference: Difference) -> bool:
+def has_other_numeric_text(difference: Difference) -> bool:
+    if difference.expression.type != "text" or not difference.has_template(r"\$num"):
+        return False
+    if difference.has_template("^array_to_string") and difference.is_explained_by(
+        as_double
+    ):
+        return True
+
     sides = (difference.postgres, difference.tricord)
     texts = {re.sub(r"\.0+\b|(\.\d+?)0+\b", r"\1", str(side.values)) for side in sides}
-    return (
-        difference.has_template(r"^array_to_string\(ARRAY\[\$num") and len(texts) == 1
-    )
+    return len(texts) == 1 and not difference.has_template("^to_char|numeric\\(")
 
 
 def is_exact_aggregate(difference: Difference) -> bool:
@@ -214,7 +219,7 @@ def is_unused_error(difference: Difference) -> bool:
 DOCUMENTED: dict[str, Callable[[Difference], bool]] = {
     "Integer width": is_wider_integer,
     "Digits of `numeric`": is_numeric_rounding,
-    "Trailing zeros": has_other_trailing_zeros,
+    "Text of `numeric`": has_other_numeric_text,
     "Underflow": lambda d: (
         d.has_error("underflow") and d.tricord.values in [("0",), ("-0",)]
     ),
