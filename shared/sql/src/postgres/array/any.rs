@@ -59,7 +59,10 @@ impl AnyFunction {
             Operator::RegexMatch | Operator::RegexNotMatch => "",
             Operator::RegexIMatch | Operator::RegexNotIMatch => "i",
             operator => {
-                return Ok(apply_cmp(operator, &values, &others)?.into_array(row_count)?.as_boolean().clone());
+                return Ok(apply_cmp(operator, &values, &others)?
+                    .into_array(row_count)?
+                    .as_boolean()
+                    .clone());
             }
         };
 
@@ -70,7 +73,7 @@ impl AnyFunction {
         };
         let matches = function.invoke_with_args(ScalarFunctionArgs {
             args: vec![values, others, ColumnarValue::Scalar(flags.into())],
-            arg_fields: vec![Arc::new(Field::new("", TEXT, true)); 3],
+            arg_fields: std::iter::repeat_n(Arc::new(Field::new("", TEXT, true)), 3).collect(),
             number_rows: row_count,
             return_field: Arc::clone(&call.return_field),
             config_options: Arc::clone(&call.config_options),
