@@ -127,14 +127,24 @@ def is_numeric_rounding(difference: Difference) -> bool:
 def has_other_numeric_text(difference: Difference) -> bool:
     if difference.expression.type != "text" or not difference.has_template(r"\$num"):
         return False
-    if difference.has_template("^array_to_string") and difference.is_explained_by(
-        as_double
-    ):
-        return True
 
     sides = (difference.postgres, difference.tricord)
+    if difference.has_template("^array_to_string") and not difference.postgres.error:
+        left, right = (
+            Outcome(tuple("|".join(s.values).split("|")), "numeric") for s in sides
+        )
+        elements = replace(difference, postgres=left, tricord=right)
+        return len(left.values) == len(right.values) and elements.is_close(1e-14, 1e-15)
+
     texts = {re.sub(r"\.0+\b|(\.\d+?)0+\b", r"\1", str(side.values)) for side in sides}
     return len(texts) == 1 and not difference.has_template("^to_char|numeric\\(")
+
+
+def has_negative_zero(difference: Difference) -> bool:
+    is_affected = difference.has_template(
+        r"^array_agg\(i ORDER BY \$float|^\$json::text"
+    )
+    return is_affected and "-0" in difference.operands[0][1].values
 
 
 def is_exact_aggregate(difference: Difference) -> bool:
@@ -223,10 +233,7 @@ DOCUMENTED: dict[str, Callable[[Difference], bool]] = {
     "Underflow": lambda d: (
         d.has_error("underflow") and d.tricord.values in [("0",), ("-0",)]
     ),
-    "Negative zero": lambda d: (
-        d.has_template(r"^array_agg\(i ORDER BY \$float")
-        and {"0", "-0"} <= set(d.operands[0][0].values)
-    ),
+    "Negative zero": has_negative_zero,
     "Exact aggregates": is_exact_aggregate,
     "Nanoseconds": has_nanoseconds,
     "Aggregates of intervals": has_other_units,
