@@ -27,7 +27,7 @@ pub(crate) struct PreparedSql {
 /// The conditions of a scan as storage takes them. All batches share them, because a join can have many keys.
 enum StorageFilter {
     Spans(BlockPredicate),
-    Logs(LogsQuery),
+    Logs(Box<LogsQuery>),
     Samples,
 }
 
@@ -45,7 +45,7 @@ impl PreparedSql {
 
         let filter = match fragment.scan.table {
             StoredTable::Spans => StorageFilter::Spans(spans::block_predicate(&fragment.scan)),
-            StoredTable::Logs => StorageFilter::Logs(logs::query::build(&fragment.scan)),
+            StoredTable::Logs => StorageFilter::Logs(Box::new(logs::query::build(&fragment.scan))),
             StoredTable::Samples => StorageFilter::Samples,
         };
         Self { pipeline, filter }
@@ -70,7 +70,9 @@ impl PreparedSql {
             StorageFilter::Spans(predicate) => {
                 spans::scan(reader, &fragment.scan, predicate, &mut partition)?
             }
-            StorageFilter::Logs(query) => logs::scan(reader, &fragment.scan, query.clone(), &mut partition)?,
+            StorageFilter::Logs(query) => {
+                logs::scan(reader, &fragment.scan, LogsQuery::clone(query), &mut partition)?
+            }
             StorageFilter::Samples => samples::scan(reader, &fragment.scan, limits, &mut partition)?,
         };
         let rows = SqlRows { is_plan_rejected: false, streams: partition.finish()?.into_iter().collect() };
