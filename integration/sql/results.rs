@@ -62,7 +62,7 @@ async fn queries_return_the_expected_rows_and_errors() -> Result<()> {
     }
 
     let fields = "SELECT extract(hour FROM t), extract(hour FROM t) / 2 FROM (SELECT time '17:05' AS t) v";
-    assert_eq!(query_rows(client, fields).await?.to_string(), "[[17,8.5]]");
+    assert_eq!(query_rows(&client, fields).await?.to_string(), "[[17,8.5]]");
 
     ensure!(entries > 0, "found no entries");
     ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
