@@ -11,8 +11,12 @@ use datafusion::physical_expr::utils::collect_columns;
 use datafusion::physical_expr_common::physical_expr::is_volatile;
 
 use crate::dictionary::{as_dictionary, decode};
+use crate::functions::logical_size;
 use crate::ipc::record_batch;
 use crate::operators::column_index;
+
+/// Larger results of the distinct values are computed for each row instead.
+const MAX_REPEATED_BYTES: f64 = 16_384.0;
 
 /// An expression that is evaluated once per distinct value if it reads only one dictionary-encoded column.
 pub(super) struct BlockExpression {
@@ -64,6 +68,7 @@ impl BlockExpression {
                 && !self.is_volatile
                 && let values = Arc::clone(dictionary.values())
                 && let Ok(results) = self.evaluate_decoded(&[values], dictionary.values().len(), None)
+                && is_cheap_to_repeat(&results)
             {
                 return Ok(Arc::new(dictionary.with_values(results)));
             }
@@ -107,4 +112,12 @@ impl BlockExpression {
             None => self.expr.evaluate(&batch)?.into_array(row_count),
         }
     }
+}
+
+/// Returns whether copying any of the values to every row of a block takes little memory. The limits of functions
+/// see only the distinct values.
+fn is_cheap_to_repeat(values: &ArrayRef) -> bool {
+    values.data_type().is_primitive()
+        || matches!(values.data_type(), DataType::Boolean)
+        || logical_size(values.as_ref(), 0..values.len()) <= MAX_REPEATED_BYTES
 }

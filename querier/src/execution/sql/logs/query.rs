@@ -43,9 +43,10 @@ pub(crate) fn build(scan: &TableScan) -> LogsQuery {
         }
     }
 
-    // Only ASCII words are used, because they need no escaping and all engines agree on their case.
-    let words = scan.line_substrings.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric()));
-    for word in words.filter(|word| !word.is_empty()).take(MAX_SEARCHED_WORDS) {
+    // ASCII words need no escaping. They exclude `s`, which matches `ſ` in `ILIKE` but not in LogQL.
+    let is_separator = |c: char| !c.is_ascii_alphanumeric() || c.eq_ignore_ascii_case(&'s');
+    let words = scan.line_substrings.iter().flat_map(|text| text.split(is_separator));
+    for word in words.filter(|word| word.len() > 1).take(MAX_SEARCHED_WORDS) {
         let any = vec![LineNeedle::Text(format!("(?i){word}"))];
         line_filters.push(Stage::Line(LineFilter { op: LineOp::Matches, any }));
 

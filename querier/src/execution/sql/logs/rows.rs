@@ -37,7 +37,9 @@ pub(super) struct LogRows<'a> {
     counts: Vec<i64>,
     /// The text of the entries.
     columns: Vec<RecordColumn<'a>>,
-    /// The size of the strings in `columns`.
+    /// The size of each entry's text.
+    entry_bytes: Vec<usize>,
+    /// The size of the text of all rows.
     text_bytes: usize,
 }
 
@@ -68,18 +70,20 @@ impl<'a> LogRows<'a> {
         if !is_same_stream || self.streams.is_empty() {
             self.streams.push(labels.clone());
         }
-        self.push_row(self.stream_indexes.len() as u32, record.time_ns);
         self.stream_indexes.push(self.streams.len() as u32 - 1);
 
+        let mut bytes = 0;
         for column in &mut self.columns {
             let value: Option<Cow<'_, str>> = match column.field {
                 LogField::Line => Some(Cow::Borrowed(record.line)),
                 LogField::AllMetadata => Some(Cow::Owned(json::pairs_json(record.metadata.iter().copied()))),
                 field => field.value(labels, record.metadata).map(Cow::Borrowed),
             };
-            self.text_bytes += value.as_deref().map_or(0, str::len);
+            bytes += value.as_deref().map_or(0, str::len);
             column.builder.append_option(value);
         }
+        self.entry_bytes.push(bytes);
+        self.push_row(self.entry_bytes.len() as u32 - 1, record.time_ns);
     }
 
     /// Appends a row that has the text of an earlier row.
@@ -88,6 +92,7 @@ impl<'a> LogRows<'a> {
     }
 
     fn push_row(&mut self, entry: u32, time_ns: i64) {
+        self.text_bytes += self.entry_bytes[entry as usize];
         self.entries.push(entry);
         self.times_ns.push(time_ns);
         self.counts.push(1);

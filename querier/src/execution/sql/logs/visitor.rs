@@ -100,6 +100,10 @@ impl<'a> RowCollector<'a> {
         Ok(self.lines_read)
     }
 
+    fn is_full(&self) -> bool {
+        self.rows.row_count() >= self.max_block_rows || self.rows.text_bytes() >= MAX_BLOCK_BYTES
+    }
+
     fn flush(&mut self) {
         if self.rows.row_count() == 0 || self.outcome.is_some() {
             return;
@@ -131,7 +135,7 @@ impl<'a> RowCollector<'a> {
             None => return false,
             Some(None) => {}
             Some(Some(row)) if self.counts_rows => self.rows.add_records(row, records),
-            Some(Some(_)) if self.rows.row_count() >= self.max_block_rows => return false,
+            Some(Some(_)) if self.is_full() => return false,
             Some(Some(row)) => self.rows.repeat(row, time_ns),
         }
         true
@@ -192,7 +196,7 @@ impl LogsVisitor for RowCollector<'_> {
             return Ok(());
         }
         // Flush before appending, because storage relies on the next run with this key being accepted.
-        if self.rows.row_count() >= self.max_block_rows || self.rows.text_bytes() >= MAX_BLOCK_BYTES {
+        if self.is_full() {
             self.flush();
         }
         if self.outcome.is_some() {
