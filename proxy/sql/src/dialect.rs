@@ -173,15 +173,15 @@ pub(crate) fn call_syntax(name: &str, arguments: Vec<ast::Expr>) -> ast::Expr {
 /// Rewrites all parts of a node's expressions from the bottom up, and keeps the names of its columns.
 fn rewrite_parts(
     node: LogicalPlan,
-    rewrite: impl Fn(Expr) -> Result<Transformed<Expr>>,
+    mut rewrite: impl FnMut(Expr) -> Result<Transformed<Expr>>,
 ) -> Result<Transformed<LogicalPlan>> {
     let names = NamePreserver::new(&node);
-    let rewrite_column = |expr: Expr| -> Result<Transformed<Expr>> {
+    let mut rewrite_column = |expr: Expr| -> Result<Transformed<Expr>> {
         let name = names.save(&expr);
-        Ok(expr.transform_up(&rewrite)?.update_data(|expr| name.restore(expr)))
+        Ok(expr.transform_up(&mut rewrite)?.update_data(|expr| name.restore(expr)))
     };
     node.map_expressions(|expr| match expr {
-        Expr::GroupingSet(_) => expr.map_children(rewrite_column),
+        Expr::GroupingSet(_) => expr.map_children(&mut rewrite_column),
         _ => rewrite_column(expr),
     })
 }

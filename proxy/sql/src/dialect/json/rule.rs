@@ -3,7 +3,6 @@
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, plan_err};
 use datafusion::config::ConfigOptions;
-use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::{merge_schema, split_conjunction};
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, binary_expr, lit};
 use datafusion::optimizer::AnalyzerRule;
@@ -13,7 +12,7 @@ use tricord_sql::functions::JSON_AS_TEXT;
 
 use super::source::{JsonSource, Scope, json_source};
 use super::text_literal;
-use crate::dialect::call;
+use crate::dialect::{call, rewrite_parts};
 
 /// A stored float below this value is written with `.0` instead of an exponent if it is whole.
 const MAX_PLAIN_FLOAT: u64 = 1_000_000_000_000_000;
@@ -60,13 +59,8 @@ pub(crate) fn can_read_members_early(root: &LogicalPlan) -> Result<bool> {
 
 fn rewrite_node(original: LogicalPlan, root: &LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let scope = Scope { node: &original, root, lookups: 0 };
-    let names = NamePreserver::new(&original);
-    let mut node = original.clone().map_expressions(|expr| {
-        let name = names.save(&expr);
-        let expr = expr.transform_up(|part| {
-            Ok(rewrite_expr(&part, scope)?.map_or(Transformed::no(part), Transformed::yes))
-        })?;
-        Ok(expr.update_data(|expr| name.restore(expr)))
+    let mut node = rewrite_parts(original.clone(), |part| {
+        Ok(rewrite_expr(&part, scope)?.map_or(Transformed::no(part), Transformed::yes))
     })?;
 
     match &mut node.data {

@@ -17,10 +17,11 @@ use datafusion::logical_expr::{
     MaterializedCteId, MaterializedCtePlan, MaterializedCteScan, Union, cast, ident, lit, when,
 };
 
-use super::outer_refs::{extract_outer_values, map_outer_columns, map_parts, outer_columns};
+use super::outer_refs::{extract_outer_values, map_outer_columns, outer_columns};
 use crate::dialect::plans::{
     add_columns, find_columns, internal_name, keys_match, project, replace_input, with_row_numbers,
 };
+use crate::dialect::rewrite_parts;
 use crate::dialect::row_order::{is_order_key, with_order_keys};
 
 const PLACEHOLDER_NAME: &str = "__outer_rows";
@@ -128,7 +129,7 @@ impl Domain {
             let key = self.columns.iter().zip(keys).find(|(outer, _)| **outer == column);
             key.and_then(|(_, key)| key.try_as_col()).cloned().unwrap_or(column)
         })?;
-        let node = map_parts(node, |part| match part {
+        let node = rewrite_parts(node, |part| match part {
             Expr::OuterReferenceColumn(_, key) => Ok(Transformed::yes(Expr::Column(key))),
             other => Ok(Transformed::no(other)),
         });
@@ -163,7 +164,7 @@ impl Domain {
                     }
                     Ok(Transformed::yes(part))
                 };
-                node = map_parts(node, partition)?.data;
+                node = rewrite_parts(node, partition)?.data;
             }
             LogicalPlan::Distinct(Distinct::On(distinct)) => {
                 if let Some(order) = &mut distinct.sort_expr {

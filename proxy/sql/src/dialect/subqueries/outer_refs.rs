@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchemaRef, Result};
-use datafusion::logical_expr::expr_rewriter::{NamePreserver, strip_outer_reference};
+use datafusion::logical_expr::expr_rewriter::strip_outer_reference;
 use datafusion::logical_expr::utils::{conjunction, find_out_reference_exprs, split_conjunction_owned};
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator};
 
 use crate::dialect::plans::add_columns;
+use crate::dialect::rewrite_parts;
 use crate::dialect::row_order::has_subqueries;
 
 /// Returns the columns that `plan` refers to and does not define.
@@ -47,7 +48,7 @@ pub(super) fn map_outer_columns(
         map_outer_columns(subquery, &scopes(inputs.len()), replace).map(Transformed::yes)
     })?;
 
-    let plan = map_parts(plan.data, |part| match part {
+    let plan = rewrite_parts(plan.data, |part| match part {
         Expr::OuterReferenceColumn(field, column)
             if !inner_scopes.iter().any(|scope| scope.has_column(&column)) =>
         {
@@ -102,16 +103,4 @@ pub(super) fn extract_outer_values(subquery: LogicalPlan, outer: &mut LogicalPla
         other => Ok(Transformed::no(other)),
     };
     subquery.transform_down(rewrite).data()
-}
-
-/// Applies `change` to all parts of a node's own expressions, and keeps the names of its columns.
-pub(super) fn map_parts(
-    node: LogicalPlan,
-    mut change: impl FnMut(Expr) -> Result<Transformed<Expr>>,
-) -> Result<Transformed<LogicalPlan>> {
-    let names = NamePreserver::new(&node);
-    node.map_expressions(|expr| {
-        let name = names.save(&expr);
-        Ok(expr.transform_up(&mut change)?.update_data(|expr| name.restore(expr)))
-    })
 }
