@@ -1,9 +1,11 @@
-//! Reads and builds the function calls of a syntax tree.
+//! Reads and builds the expressions of a syntax tree.
 
 use std::ops::ControlFlow;
 
+use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectName, Value, visit_expressions,
+    BinaryOperator, CaseWhen, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
+    ObjectName, Value, visit_expressions,
 };
 
 /// Moves an expression out of the tree.
@@ -17,6 +19,25 @@ pub(super) fn text_syntax(text: &str) -> Expr {
 
 pub(super) fn number_syntax(number: u64) -> Expr {
     Expr::value(Value::Number(number.to_string(), false))
+}
+
+pub(super) fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
+    Expr::BinaryOp { left: Box::new(left), op, right: Box::new(right) }
+}
+
+pub(crate) fn cast_syntax(value: Expr, data_type: DataType) -> Expr {
+    Expr::Cast { kind: CastKind::Cast, expr: Box::new(value), data_type, format: None }
+}
+
+/// Returns `CASE WHEN condition THEN result END`.
+pub(super) fn case_when(condition: Expr, result: Expr) -> Expr {
+    Expr::Case {
+        case_token: AttachedToken::empty(),
+        end_token: AttachedToken::empty(),
+        operand: None,
+        conditions: vec![CaseWhen { condition, result }],
+        else_result: None,
+    }
 }
 
 /// Returns a name in lowercase and without its schema.

@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use tricord_sql::functions::scalar_function;
 
-use super::calls::base_name;
+use super::calls::{base_name, binary, take};
 use super::syntax::{
     SUFFIX_MARK, cast_column_name, collision_key, column_name, distinct_keys, group_keys, item_expr,
     item_name, normalize, quoted, set_alias,
@@ -100,9 +100,8 @@ pub(super) fn name_casts(select: &mut Select, order: &mut [&mut Expr]) {
     for expr in exprs {
         let ControlFlow::<Infallible>::Continue(()) = visit_expressions_mut(expr, |part| {
             if matches!(&*part, Expr::Cast { expr, .. } if !matches!(**expr, Expr::Value(_))) {
-                let left = Box::new(std::mem::replace(part, Expr::value(Value::Null)));
                 let op = BinaryOperator::Custom(NAME_CAST.to_owned());
-                *part = Expr::BinaryOp { left, op, right: Box::new(Expr::value(Value::Null)) };
+                *part = binary(take(part), op, Expr::value(Value::Null));
             }
             ControlFlow::Continue(())
         });

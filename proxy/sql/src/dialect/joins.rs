@@ -12,7 +12,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::call_syntax;
-use super::calls::{as_call, take};
+use super::calls::{as_call, binary, take};
 use super::syntax::{constraint, item_name, normalize, quoted, set_alias};
 use crate::error::SqlError;
 
@@ -133,10 +133,6 @@ pub(super) fn join_columns(
 fn alternatives(mut key: Expr) -> Vec<Expr> {
     let arguments = as_call(&mut key).map(|(_, arguments)| arguments.into_iter().map(take).collect());
     arguments.unwrap_or_else(|| vec![key])
-}
-
-fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
-    Expr::BinaryOp { left: Box::new(left), op, right: Box::new(right) }
 }
 
 /// Marks the column `name` of one side of a join as replaced, and returns its value.

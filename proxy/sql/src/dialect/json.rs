@@ -16,7 +16,7 @@ use tricord_sql::postgres::SqlType;
 use tricord_sql::postgres::array::parse_array;
 use tricord_sql::schema::TEXT;
 
-use super::calls::{as_call, base_name, take, text_syntax};
+use super::calls::{as_call, base_name, binary, take, text_syntax};
 use super::{call, call_syntax};
 use crate::error::SqlError;
 pub(super) use rule::JsonRule;
@@ -54,7 +54,7 @@ pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
             let mut values = take_all().into_iter();
             let json = values.next().ok_or_else(|| wrong_arguments(&name))?;
             let path = call_syntax("make_array", values.collect());
-            *expr = ast::Expr::BinaryOp { left: json.into(), op, right: path.into() };
+            *expr = binary(json, op, path);
             return Ok(());
         }
         "json_strip_nulls" => call_syntax("json_strip_nulls", take_all()),
@@ -80,11 +80,7 @@ pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
             let members =
                 replace_aggregate(take(expr), "string_agg", vec![member(key, value), text_syntax(", ")]);
             // Unlike `concat`, the operator keeps the NULL of an empty group.
-            let concat = |left: ast::Expr, right: ast::Expr| ast::Expr::BinaryOp {
-                left: left.into(),
-                op: BinaryOperator::StringConcat,
-                right: right.into(),
-            };
+            let concat = |left, right| binary(left, BinaryOperator::StringConcat, right);
             concat(concat(text_syntax("{ "), members), text_syntax(" }"))
         }
         _ => return Ok(()),

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, visit_expressions};
 
-use super::calls::as_call;
+use super::calls::{as_call, binary};
 use crate::error::SqlError;
 
 /// The maximum number of expressions in a row that the rewrite repeats.
@@ -57,10 +57,6 @@ fn fields(row: &mut Expr) -> Option<Vec<Expr>> {
     }
     let (_, fields) = as_call(row).filter(|(name, _)| name == "row")?;
     Some(fields.into_iter().map(|field| field.clone()).collect())
-}
-
-fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
-    Expr::BinaryOp { left: left.into(), op, right: right.into() }
 }
 
 fn check_size(fields: &[Expr]) -> Result<(), SqlError> {

@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use tricord_sql::schema::TEXT;
 
-use super::calls::{as_call, number_syntax, take, text_syntax};
+use super::calls::{as_call, cast_syntax, number_syntax, take, text_syntax};
 use super::{RewriteContext, call, call_syntax};
 use crate::error::SqlError;
 
@@ -200,13 +200,7 @@ pub(super) fn is_text_cast(expr: &ast::Expr) -> bool {
 fn text_cast(value: &mut ast::Expr, data_type: &ast::DataType) -> Option<ast::Expr> {
     use ast::DataType as T;
     let prefix = |value: &mut ast::Expr, length: u64| {
-        let text = ast::Expr::Cast {
-            kind: CastKind::Cast,
-            expr: take(value).into(),
-            data_type: T::Text,
-            format: None,
-        };
-        call_syntax("left", vec![text, number_syntax(length)])
+        call_syntax("left", vec![cast_syntax(take(value), T::Text), number_syntax(length)])
     };
 
     Some(match data_type {

@@ -20,6 +20,7 @@ use tricord_sql::postgres::zone::{TimeZone, session_zone};
 use tricord_sql::schema::{TEXT, timestamp_type};
 
 use crate::dialect;
+use crate::dialect::calls::cast_syntax;
 use crate::error::SqlError;
 use crate::statement::query_mut;
 
@@ -166,13 +167,7 @@ impl VisitorMut for TableArgumentBinder<'_> {
         if let ast::Expr::Value(ast::ValueWithSpan { value: Value::Placeholder(name), .. }) = &*expr
             && matches!(self.values.get(name.trim_start_matches('$')), Some(ScalarValue::Float64(_)))
         {
-            let data_type = ast::DataType::DoublePrecision;
-            *expr = ast::Expr::Cast {
-                kind: ast::CastKind::Cast,
-                expr: Box::new(expr.clone()),
-                data_type,
-                format: None,
-            };
+            *expr = cast_syntax(expr.clone(), ast::DataType::DoublePrecision);
         }
         ControlFlow::Continue(())
     }

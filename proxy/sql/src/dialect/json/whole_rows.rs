@@ -4,13 +4,13 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, CaseWhen, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, JoinOperator, Select,
-    helpers::attached_token::AttachedToken, visit_expressions_mut,
+    BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, JoinOperator, Select,
+    visit_expressions_mut,
 };
 
 use super::{element, enclose};
 use crate::dialect::call_syntax;
-use crate::dialect::calls::{base_name, number_syntax, text_syntax};
+use crate::dialect::calls::{base_name, binary, case_when, number_syntax, text_syntax};
 use crate::dialect::joins::{InputColumn, MAX_COLUMNS, UNKNOWN_COLUMNS};
 use crate::dialect::syntax::{normalize, quoted, without_suffix};
 
@@ -55,7 +55,8 @@ pub(in crate::dialect) fn expand_whole_rows(select: &mut Select, columns: &[Inpu
             false => call_syntax("json", vec![enclose("{", ",", names.iter().map(member).collect(), "}")]),
         };
         if has_outer_join {
-            row = if_positive(call_syntax("num_nonnulls", names.iter().map(value).collect()), row);
+            let value_count = call_syntax("num_nonnulls", names.iter().map(value).collect());
+            row = case_when(binary(value_count, BinaryOperator::Gt, number_syntax(0)), row);
         }
         *argument = FunctionArgExpr::Expr(row);
         ControlFlow::Continue(())
@@ -75,17 +76,5 @@ fn row_argument(expr: &mut Expr) -> Option<(bool, &mut FunctionArgExpr)> {
         // `json_agg` has become `array_agg`.
         "json_encode" | "array_agg" => Some((false, argument)),
         _ => None,
-    }
-}
-
-fn if_positive(number: Expr, result: Expr) -> Expr {
-    let condition =
-        Expr::BinaryOp { left: number.into(), op: BinaryOperator::Gt, right: number_syntax(0).into() };
-    Expr::Case {
-        case_token: AttachedToken::empty(),
-        end_token: AttachedToken::empty(),
-        operand: None,
-        conditions: vec![CaseWhen { condition, result }],
-        else_result: None,
     }
 }

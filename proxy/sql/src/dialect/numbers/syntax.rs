@@ -1,14 +1,13 @@
 //! Rewrites the syntax of numbers that DataFusion rejects, or from which it drops digits.
 
-use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
-    Array, ArrayElemTypeDef, BinaryOperator, CaseWhen, CastKind, DataType, ExactNumberInfo, Expr,
-    FunctionArg, FunctionArgExpr, FunctionArguments, Ident, TypedString, UnaryOperator, Value, ValueWithSpan,
+    Array, ArrayElemTypeDef, BinaryOperator, DataType, ExactNumberInfo, Expr, FunctionArg, FunctionArgExpr,
+    FunctionArguments, Ident, TypedString, UnaryOperator, Value, ValueWithSpan,
 };
 
 use super::decimals::literal_digits;
 use crate::dialect::call_syntax;
-use crate::dialect::calls::take;
+use crate::dialect::calls::{binary, case_when, cast_syntax, take, text_syntax};
 use crate::error::SqlError;
 
 /// The maximum length of the calls that replace one call of a percentile function with an array of fractions.
@@ -71,10 +70,6 @@ pub(in crate::dialect) fn extend_prefix_operand(expr: &mut Expr) {
     }
 }
 
-fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
-    Expr::BinaryOp { left: Box::new(left), op, right: Box::new(right) }
-}
-
 /// Returns whether DataFusion's integer or float for a literal has all its digits.
 fn fits_float(text: &str) -> bool {
     let digits = |number: &str| {
@@ -89,12 +84,8 @@ fn fits_float(text: &str) -> bool {
 
 fn exact_literal(text: &str) -> Option<Expr> {
     let (precision, scale) = literal_digits(text)?;
-    Some(Expr::Cast {
-        kind: CastKind::Cast,
-        expr: Box::new(Expr::value(Value::SingleQuotedString(text.to_owned()))),
-        data_type: DataType::Numeric(ExactNumberInfo::PrecisionAndScale(precision.into(), scale.into())),
-        format: None,
-    })
+    let digits = ExactNumberInfo::PrecisionAndScale(precision.into(), scale.into());
+    Some(cast_syntax(text_syntax(text), DataType::Numeric(digits)))
 }
 
 /// Turns the literals of a calculation into decimals if they have trailing zeros, which its text shows.
@@ -211,13 +202,7 @@ fn rewrite_function(expr: &mut Expr) {
 
             // The result for no rows is NULL instead of an array of NULLs.
             let condition = Expr::IsNotNull(Box::new(first));
-            *expr = Expr::Case {
-                case_token: AttachedToken::empty(),
-                end_token: AttachedToken::empty(),
-                operand: None,
-                conditions: vec![CaseWhen { condition, result: Expr::Array(Array { elem, named: true }) }],
-                else_result: None,
-            };
+            *expr = case_when(condition, Expr::Array(Array { elem, named: true }));
         }
         _ => {}
     }

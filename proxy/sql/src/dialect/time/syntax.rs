@@ -8,6 +8,7 @@ use datafusion::sql::sqlparser::ast::{
 use tricord_sql::postgres::time::{negate, parse_interval, truncate_interval};
 
 use crate::dialect::call_syntax;
+use crate::dialect::calls::{binary, cast_syntax, number_syntax};
 use crate::error::SqlError;
 
 const TIMESTAMP: DataType = DataType::Timestamp(None, TimezoneInfo::None);
@@ -35,10 +36,12 @@ pub(in crate::dialect) fn rewrite_syntax(expr: &mut Expr) -> Result<(), SqlError
             Some(call_syntax("timezone", vec![(**time_zone).clone(), (**timestamp).clone()]))
         }
         Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr: value, data_type, .. } => {
-            split_precision(data_type).map(|(to, digits)| round(cast((**value).clone(), to), number(digits)))
+            split_precision(data_type)
+                .map(|(to, digits)| round(cast_syntax((**value).clone(), to), number_syntax(digits)))
         }
-        Expr::TypedString(literal) => split_precision(&literal.data_type)
-            .map(|(to, digits)| round(cast(Expr::Value(literal.value.clone()), to), number(digits))),
+        Expr::TypedString(literal) => split_precision(&literal.data_type).map(|(to, digits)| {
+            round(cast_syntax(Expr::Value(literal.value.clone()), to), number_syntax(digits))
+        }),
         Expr::Function(function) => expand_function(function),
         _ => None,
     };
@@ -112,15 +115,15 @@ fn expand_function(function: &ast::Function) -> Option<Expr> {
 
     Some(match (name.as_str(), arguments.len()) {
         ("clock_timestamp" | "statement_timestamp" | "transaction_timestamp", 0) => now(),
-        ("current_date" | "today", 0) => cast(now(), DataType::Date),
-        ("current_time" | "localtime", 0) => cast(now(), TIME),
-        ("localtimestamp", 0) => cast(now(), TIMESTAMP),
+        ("current_date" | "today", 0) => cast_syntax(now(), DataType::Date),
+        ("current_time" | "localtime", 0) => cast_syntax(now(), TIME),
+        ("localtimestamp", 0) => cast_syntax(now(), TIMESTAMP),
         ("current_timestamp", 1) => round(now(), argument(0)?),
-        ("current_time" | "localtime", 1) => round(cast(now(), TIME), argument(0)?),
-        ("localtimestamp", 1) => round(cast(now(), TIMESTAMP), argument(0)?),
-        ("date", 1) => cast(argument(0)?, DataType::Date),
-        ("age", 1) => call_syntax("age", vec![cast(now(), DataType::Date), argument(0)?]),
-        ("make_timestamptz", 6) => cast(make_timestamp()?, TIMESTAMPTZ),
+        ("current_time" | "localtime", 1) => round(cast_syntax(now(), TIME), argument(0)?),
+        ("localtimestamp", 1) => round(cast_syntax(now(), TIMESTAMP), argument(0)?),
+        ("date", 1) => cast_syntax(argument(0)?, DataType::Date),
+        ("age", 1) => call_syntax("age", vec![cast_syntax(now(), DataType::Date), argument(0)?]),
+        ("make_timestamptz", 6) => cast_syntax(make_timestamp()?, TIMESTAMPTZ),
         ("make_timestamptz", 7) => call_syntax("make_timestamptz", vec![make_timestamp()?, argument(6)?]),
         ("make_interval", _) => make_interval(arguments)?,
         _ => return None,
@@ -129,7 +132,6 @@ fn expand_function(function: &ast::Function) -> Option<Expr> {
 
 /// Returns the sum of the arguments of `make_interval`, each multiplied by its unit.
 fn make_interval(arguments: &[FunctionArg]) -> Option<Expr> {
-    let binary = |left, op, right| Expr::BinaryOp { left: Box::new(left), op, right: Box::new(right) };
     let mut unused = MAKE_INTERVAL_PARAMETERS.to_vec();
     let mut sum = interval_literal(IntervalMonthDayNano::ZERO);
     for argument in arguments {
@@ -144,14 +146,6 @@ fn make_interval(arguments: &[FunctionArg]) -> Option<Expr> {
         sum = binary(sum, BinaryOperator::Plus, term);
     }
     Some(sum)
-}
-
-fn cast(value: Expr, data_type: DataType) -> Expr {
-    Expr::Cast { kind: CastKind::Cast, expr: Box::new(value), data_type, format: None }
-}
-
-fn number(value: u64) -> Expr {
-    Expr::value(Value::Number(value.to_string(), false))
 }
 
 fn round(time: Expr, digits: Expr) -> Expr {
