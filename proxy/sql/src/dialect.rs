@@ -146,6 +146,11 @@ pub(crate) fn rewrite_argument(argument: Expr, config: &ConfigOptions) -> Result
     coerced.transform_up(|part| rewrite_typed(part, &RewriteContext { schema: &schema })).data()
 }
 
+/// Returns the text of a literal that is not NULL.
+pub(crate) fn text_literal(expr: &Expr) -> Option<&str> {
+    expr.as_literal()?.try_as_str()?
+}
+
 /// Returns a call of one of Tricord's functions.
 fn call(name: &str, arguments: Vec<Expr>) -> Result<Expr> {
     Ok(functions::scalar_function(name)?.call(arguments))

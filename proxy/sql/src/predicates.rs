@@ -10,6 +10,8 @@ use tricord_fragment::sql::{ScanColumn, ScanCondition, StoredTable, TableColumn,
 use tricord_sql::functions::JSON_AS_TEXT;
 use tricord_sql::schema::{TEXT, column_type, has_members, table_columns};
 
+use crate::dialect::text_literal;
+
 /// A condition on a text column, or on one member of a JSON column.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct TextCondition {
@@ -122,10 +124,6 @@ fn condition(subject: &Expr, test: ValueTest) -> Option<TextCondition> {
         column => (column, None),
     };
     Some(TextCondition { column: column.try_as_col()?.name.clone(), member, test })
-}
-
-fn text_literal(expr: &Expr) -> Option<&str> {
-    expr.as_literal()?.try_as_str()?
 }
 
 /// Returns the expression that a filter compares with text, and the strings that pass.

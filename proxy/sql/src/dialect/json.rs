@@ -17,7 +17,7 @@ use tricord_sql::postgres::array::parse_array;
 use tricord_sql::schema::TEXT;
 
 use super::calls::{as_call, base_name, binary, take, text_syntax};
-use super::{call, call_syntax};
+use super::{call, call_syntax, text_literal};
 use crate::error::SqlError;
 pub(super) use rule::JsonRule;
 pub(crate) use rule::can_read_members_early;
@@ -179,10 +179,6 @@ impl ExprPlanner for JsonPlanner {
 /// Returns whether an expression is text other than a literal, which can stand for a value of any type.
 fn is_computed_text(expr: &Expr, schema: &DFSchema) -> bool {
     expr.get_type(schema).is_ok_and(|found| found == TEXT)
-}
-
-fn text_literal(expr: &Expr) -> Option<&str> {
-    expr.as_literal()?.try_as_str()?
 }
 
 /// Returns the key of a constant path that selects one member of an object, which a scan can read on its own.

@@ -12,7 +12,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use tricord_sql::schema::TEXT;
 
 use super::calls::{as_call, cast_syntax, number_syntax, take, text_syntax};
-use super::{RewriteContext, call, call_syntax};
+use super::{RewriteContext, call, call_syntax, text_literal};
 use crate::error::SqlError;
 
 /// The collations that sort by code point.
@@ -284,7 +284,7 @@ fn is_plain_text(pattern: &Expr) -> bool {
     if let Expr::Cast(coercion) = pattern {
         return coercion.field.data_type().is_string() && is_plain_text(&coercion.expr);
     }
-    let Some(pattern) = pattern.as_literal().and_then(|value| value.try_as_str().flatten()) else {
+    let Some(pattern) = text_literal(pattern) else {
         return false;
     };
 

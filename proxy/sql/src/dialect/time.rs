@@ -15,7 +15,7 @@ use tricord_sql::postgres::SqlType::{
 };
 use tricord_sql::postgres::time::parse_interval;
 
-use super::{RewriteContext, call};
+use super::{RewriteContext, call, text_literal};
 pub(super) use interval_order::{IntervalOrderRule, compare_by_length};
 pub(super) use operands::cast_operands;
 pub(super) use syntax::rewrite_syntax;
@@ -128,7 +128,7 @@ impl ExprPlanner for TimePlanner {
 
 /// Plans `extract` or `date_part`. A field without a fraction is an integer, although dividing it keeps the fraction.
 fn plan_field(function: &str, arguments: Vec<Expr>) -> Result<Expr> {
-    let name = arguments.first().and_then(literal_text).map(str::to_lowercase);
+    let name = arguments.first().and_then(text_literal).map(str::to_lowercase);
     let value = call(function, arguments)?;
     let Some(name) = name else { return Ok(value) };
 
@@ -166,13 +166,9 @@ fn or_type(expr: Expr, sql_type: SqlType) -> Expr {
     }
 }
 
-fn literal_text(expr: &Expr) -> Option<&str> {
-    expr.as_literal()?.try_as_str()?
-}
-
 /// Returns whether a literal is an interval. Digits alone could also be a date such as `20250304`.
 fn is_interval_text(expr: &Expr) -> bool {
-    literal_text(expr)
+    text_literal(expr)
         .is_some_and(|text| parse_interval(text).is_ok() && !(text.len() == 8 && text.parse::<u32>().is_ok()))
 }
 
@@ -201,7 +197,7 @@ pub(super) fn replace_cast(expr: &Expr, context: &RewriteContext<'_>) -> Result<
         let converted = cast(value, to.arrow_type());
         Ok(super::casts::replace_cast(&converted, context)?.unwrap_or(converted))
     };
-    let word = literal_text(value).filter(|_| target_type != Interval).map(|text| text.trim().to_lowercase());
+    let word = text_literal(value).filter(|_| target_type != Interval).map(|text| text.trim().to_lowercase());
     let day = ["yesterday", "today", "tomorrow"].iter().position(|day| word.as_deref() == Some(*day));
 
     let replacement = match (target, sql_type(value, context.schema), day) {

@@ -11,8 +11,7 @@ use serde_json::{Map, Value};
 use tricord_sql::functions::JSON_AS_TEXT;
 
 use super::source::{JsonSource, Scope, json_source};
-use super::text_literal;
-use crate::dialect::{call, rewrite_parts};
+use crate::dialect::{call, rewrite_parts, text_literal};
 
 /// A stored float below this value is written with `.0` instead of an exponent if it is whole.
 const MAX_PLAIN_FLOAT: u64 = 1_000_000_000_000_000;

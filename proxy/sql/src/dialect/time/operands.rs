@@ -9,7 +9,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, binary
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use tricord_sql::postgres::SqlType::{Date, Interval, Time, Timestamp, TimestampTz};
 
-use super::{TimePlanner, literal_text, sql_type};
+use super::{TimePlanner, sql_type, text_literal};
 
 /// Casts the operands of an expression. It must run before type coercion.
 pub(in crate::dialect) fn cast_operands(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
@@ -77,7 +77,7 @@ pub(super) fn unify_types(operands: Vec<&mut Expr>, schema: &DFSchema) -> bool {
 
     let mut is_changed = false;
     for (operand, found) in operands.into_iter().zip(types) {
-        if (found == Some(Date) && common == TimestampTz) || literal_text(operand).is_some() {
+        if (found == Some(Date) && common == TimestampTz) || text_literal(operand).is_some() {
             *operand = cast(std::mem::take(operand), common.arrow_type());
             is_changed = true;
         }
