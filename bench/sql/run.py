@@ -167,7 +167,9 @@ def print_table(benchmark: Benchmark, options: argparse.Namespace) -> bool:
         print(f"| {query.name} | {cells} |", flush=True)
 
     if ratios:
-        print(f"\nRatio: median {statistics.median(ratios):.2f}, worst {max(ratios):.2f}")
+        print(
+            f"\nRatio: median {statistics.median(ratios):.2f}, worst {max(ratios):.2f}"
+        )
     return len(ratios) == len(queries)
 
 
@@ -180,11 +182,17 @@ def run(options: argparse.Namespace, directory: Path) -> bool:
 
     end_s = int(time.time()) - GAP_S
     history_s = RECENT_HISTORY_S if options.recent else HISTORY_S
-    bounds_s = json.loads(marker.read_text()) if marker.exists() else [end_s - history_s, end_s]
+    bounds_s = (
+        json.loads(marker.read_text())
+        if marker.exists()
+        else [end_s - history_s, end_s]
+    )
 
     with start_server(options.tricord, directory, options.flag) as server:
         clickhouse = ClickHouse(directory / "clickhouse")
-        benchmark = Benchmark(server, clickhouse, directory, options.spans, range(*bounds_s))
+        benchmark = Benchmark(
+            server, clickhouse, directory, options.spans, range(*bounds_s)
+        )
         if not marker.exists():
             benchmark.write(range(options.spans), benchmark.times_s)
             clickhouse.merge()

@@ -28,9 +28,7 @@ def check_sqlalchemy():
     check(
         (samples.c.time.type.timezone, samples.c.value.type.python_type), (True, float)
     )
-    check(
-        pandas.read_sql_table("owners", engine, "tables")["team"].tolist(), ["pay"]
-    )
+    check(pandas.read_sql_table("owners", engine, "tables")["team"].tolist(), ["pay"])
 
     with engine.connect() as connection:
         query = sqlalchemy.select(samples.c.value).where(samples.c.job == "web")

@@ -79,7 +79,9 @@ def run_stock():
 def run_shop():
     # `stock` has a standard input of its own, so that it outlives the last request from `shop`.
     with subprocess.Popen(
-        [sys.executable, __file__, "stock"], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        [sys.executable, __file__, "stock"],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
     ) as stock:
         port = start_service("shop", ShopHandler)
         ShopHandler.stock_port = int(stock.stdout.readline())
