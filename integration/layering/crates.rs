@@ -128,7 +128,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "remote-read"],
     ),
     ("mcp", "proxy", &["api", "model", "runtime", "traceql"]),
-    ("postgres", "proxy", &["model", "runtime", "auth", "proxy-engine", "proxy-sql"]),
+    ("postgres", "proxy", &["model", "runtime", "auth", "sql", "proxy-engine", "proxy-sql"]),
     ("ui", "proxy", &[]),
     ("ingest-types", "ingester", &["model", "wire"]),
     ("agent-protocols", "ingester", &["ingest-types", "model"]),
