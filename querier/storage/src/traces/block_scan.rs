@@ -23,6 +23,15 @@ const MAX_CACHED_BYTES: usize = 128 << 10;
 /// Receives a block, and returns whether to continue.
 pub(crate) type BlockVisitor<'v> = &'v mut dyn FnMut(PartialBlock<'_>) -> Result<bool, Error>;
 
+/// The data that a scan keeps in the read cache. Each level includes the previous one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum BlockCaching {
+    Nothing,
+    Indexes,
+    /// The headers and IDs of blocks. They would only evict indexes if the visitor reads each entire block anyway.
+    Prefixes,
+}
+
 /// A scan of one window of a generation.
 pub(crate) struct BlockScan<'a> {
     /// Set if the generation is compacted.
@@ -30,7 +39,7 @@ pub(crate) struct BlockScan<'a> {
     /// The average number of spans in the generation's windows.
     pub(crate) window_spans: u64,
     pub(crate) predicate: &'a BlockPredicate,
-    pub(crate) caches_indexes: bool,
+    pub(crate) caching: BlockCaching,
     pub(crate) is_in_range: &'a dyn Fn(&[u8]) -> Result<bool, Error>,
 }
 
@@ -71,7 +80,7 @@ impl BlockScan<'_> {
         visit: BlockVisitor<'_>,
     ) -> Result<bool, Error> {
         // The key is built before the block is read, so that a snapshot installation invalidates it.
-        let uses_prefix = self.caches_indexes && self.predicate.is_single_service();
+        let uses_prefix = self.caching == BlockCaching::Prefixes && self.predicate.is_single_service();
         let key = uses_prefix
             .then(|| reader.cache_key(CacheKeyKind::SpanBlockPrefix).number(u64::from(number)).finish());
 
@@ -115,7 +124,11 @@ impl BlockScan<'_> {
             return Ok(true);
         }
 
-        let index = if self.caches_indexes { reader.block_index(section, number, bytes)? } else { None };
+        let index = if self.caching >= BlockCaching::Indexes {
+            reader.block_index(section, number, bytes)?
+        } else {
+            None
+        };
         visit(StoredBlock { bytes, index: index.as_ref() }.into())
     }
 
@@ -126,7 +139,7 @@ impl BlockScan<'_> {
         candidates: Option<&[u32]>,
         visit: BlockVisitor<'_>,
     ) -> Result<bool, Error> {
-        if !self.caches_indexes || self.window_spans > MAX_CACHED_SPANS {
+        if self.caching == BlockCaching::Nothing || self.window_spans > MAX_CACHED_SPANS {
             return Ok(false);
         }
 

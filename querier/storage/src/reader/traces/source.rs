@@ -15,7 +15,7 @@ use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::tombstone::PendingSampling;
-use crate::traces::block_scan::{BlockScan, BlockVisitor};
+use crate::traces::block_scan::{BlockCaching, BlockScan, BlockVisitor};
 use crate::traces::chunk::SpanChunk;
 use crate::traces::partial_block::PartialBlock;
 use crate::traces::segment::{SpanSegment, SpanSegments};
@@ -183,7 +183,8 @@ impl StoreReader {
         caches_indexes: bool,
         visit: &mut dyn FnMut(StoredBlock<'_>) -> Result<bool, Error>,
     ) -> Result<bool, Error> {
-        self.visit_partial_blocks(source, range, predicate, caches_indexes, &mut |block| visit(block.load()?))
+        let caching = if caches_indexes { BlockCaching::Indexes } else { BlockCaching::Nothing };
+        self.visit_partial_blocks(source, range, predicate, caching, &mut |block| visit(block.load()?))
     }
 
     /// Like [`StoreReader::visit_span_blocks`], but leaves it to the visitor to read a block whose prefix is cached.
@@ -192,7 +193,7 @@ impl StoreReader {
         source: &SpanSource<'_>,
         (start_ns, end_ns): (u64, u64),
         predicate: &BlockPredicate,
-        caches_indexes: bool,
+        caching: BlockCaching,
         visit: BlockVisitor<'_>,
     ) -> Result<bool, Error> {
         let is_in_range = |block: &[u8]| -> Result<bool, Error> {
@@ -227,7 +228,7 @@ impl StoreReader {
                     window_index: *window_index,
                     window_spans,
                     predicate,
-                    caches_indexes,
+                    caching,
                     is_in_range: &is_in_range,
                 };
                 scan.run(&self.generation_reader(*generation, source.handle.id), &mut visit_block)?;

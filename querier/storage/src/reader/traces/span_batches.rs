@@ -11,6 +11,7 @@ use super::range_to_ms;
 use super::source::{SourcesByWindow, SpanSource};
 use crate::Error;
 use crate::reader::StoreReader;
+use crate::traces::block_scan::BlockCaching;
 use crate::traces::{BlockPredicate, SpanBatch, SpanBlock};
 
 /// Determines whether a trace in a [`SpanBatch`] also has spans outside that batch.
@@ -147,7 +148,7 @@ impl<'a> TraceLocator<'a> {
         let unsampled = self.is_rolled_up.then(|| self.source.without_sampling());
         let source = unsampled.as_ref().unwrap_or(self.source);
 
-        reader.visit_partial_blocks(source, range, predicate, true, &mut |block| {
+        reader.visit_partial_blocks(source, range, predicate, BlockCaching::Prefixes, &mut |block| {
             if block.prefix.is_legacy() {
                 let mut spans = block.load()?.decode()?;
                 self.boundary_traces = [spans.first(), spans.last()].map(|span| Some(span?.trace_id));
