@@ -7,7 +7,7 @@ use tricord_model::TraceId;
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::{Error, timed_out};
-use crate::plan::virtual_label::{CLUSTER_LABEL, cluster_column};
+use crate::plan::virtual_label::CLUSTER_LABEL;
 use crate::resources::QueryResources;
 use crate::scatter::{ReplicaSelection, ScatterResult, ShardSelection};
 use crate::tenant_fanout::fetch;
@@ -68,7 +68,7 @@ pub async fn run_fragment(
 
 /// Fails if a scan of a federation can read the cluster label while a data node would omit it.
 pub(crate) fn check_cluster_label(engine: &Engine, scan: &TableScan) -> Result<(), Error> {
-    let labeled = cluster_column(scan.table);
+    let labeled = scan.table.cluster_column();
     let reads_label = scan.columns.iter().any(|column| match column {
         ScanColumn::Table(column) => *column == labeled,
         ScanColumn::Member(column, key) => *column == labeled && key.ends_with(CLUSTER_LABEL.name),

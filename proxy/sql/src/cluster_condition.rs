@@ -11,7 +11,7 @@ use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, lit};
 use tricord_fragment::sql::{ScanColumn, ScanCondition, StoredTable, ValueTest};
 use tricord_proxy_engine::QueryContext;
-use tricord_proxy_engine::plan::virtual_label::{CLUSTER_LABEL, cluster_column};
+use tricord_proxy_engine::plan::virtual_label::CLUSTER_LABEL;
 use tricord_sql::functions::JSON_AS_TEXT;
 use tricord_sql::ipc::record_batch;
 
@@ -22,7 +22,7 @@ pub(crate) fn cluster_condition(
     table: StoredTable,
     filters: &[Expr],
 ) -> Option<ScanCondition> {
-    let column = cluster_column(table);
+    let column = table.cluster_column();
     let is_excluded = |name: &str| {
         let mut conjuncts = filters.iter().flat_map(split_conjunction);
         conjuncts.any(|filter| rejects_member(session, filter, column.name(), name).unwrap_or(false))

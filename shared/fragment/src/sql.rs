@@ -218,6 +218,15 @@ impl StoredTable {
             Self::Samples => "samples",
         }
     }
+
+    /// Returns the JSON column that has the cluster label in a federation.
+    #[must_use]
+    pub fn cluster_column(self) -> TableColumn {
+        match self {
+            Self::Spans => TableColumn::Resource,
+            Self::Logs | Self::Samples => TableColumn::Labels,
+        }
+    }
 }
 
 impl TableScan {

@@ -18,7 +18,6 @@ use tricord_promql::parser::{ParserOptions, parse};
 use crate::error::Error;
 
 pub use spans::needs_whole_traces;
-pub use sql::cluster_column;
 
 /// A label that identifies the source of a series, stream or span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

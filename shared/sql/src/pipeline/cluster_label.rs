@@ -7,7 +7,7 @@ use datafusion::arrow::compute::kernels::zip::zip;
 use datafusion::arrow::compute::{cast, is_not_null, take};
 use datafusion::arrow::error::ArrowError;
 use serde_json::value::{RawValue, to_raw_value};
-use tricord_fragment::sql::{ScanColumn, SqlFragment, StoredTable, TableColumn};
+use tricord_fragment::sql::{ScanColumn, SqlFragment, TableColumn};
 use tricord_wire::Error;
 
 use crate::rows::RowBlock;
@@ -26,9 +26,8 @@ pub(super) struct ClusterLabel {
 
 impl ClusterLabel {
     pub(super) fn from_fragment(fragment: &SqlFragment) -> Option<Self> {
-        let is_spans = fragment.scan.table == StoredTable::Spans;
         (!fragment.cluster.is_empty()).then(|| Self {
-            column: if is_spans { TableColumn::Resource } else { TableColumn::Labels },
+            column: fragment.scan.table.cluster_column(),
             value: fragment.cluster.clone(),
             keeps_stored: fragment.keeps_stored_cluster,
         })

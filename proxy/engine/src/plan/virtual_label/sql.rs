@@ -3,27 +3,18 @@
 //! The operators of a fragment can read the cluster label, so the data nodes add it to the rows of the scan.
 
 use tricord_fragment::FragmentBody;
-use tricord_fragment::sql::{ScanColumn, ScanCondition, SqlFragment, StoredTable, TableColumn, ValueTest};
+use tricord_fragment::sql::{ScanColumn, ScanCondition, SqlFragment, StoredTable, ValueTest};
 
 use super::{LabeledSource, Labeling, SourceFragment, labeled};
 
 /// A remote member limits the size of a fragment, so further conditions are not sent to it.
 const MAX_REMOTE_CONDITION_BYTES: usize = 2 << 20;
 
-/// Returns the JSON column of `table` that has the cluster label.
-#[must_use]
-pub fn cluster_column(table: StoredTable) -> TableColumn {
-    match table {
-        StoredTable::Spans => TableColumn::Resource,
-        StoredTable::Logs | StoredTable::Samples => TableColumn::Labels,
-    }
-}
-
 /// Returns `None` if a condition excludes the source. A scan may omit any condition, because the query's filter runs
 /// after it.
 pub(super) fn rewrite_scan(source: &LabeledSource, mut fragment: SqlFragment) -> Option<SourceFragment> {
     let scan = &mut fragment.scan;
-    let member = |name: &str| ScanColumn::Member(cluster_column(scan.table), name.to_owned());
+    let member = |name: &str| ScanColumn::Member(scan.table.cluster_column(), name.to_owned());
     let cluster = member(source.label.name);
     let renamed = member(source.label.stored_name);
 
