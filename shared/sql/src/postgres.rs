@@ -51,18 +51,13 @@ const TABLES: &[&[Overload]] = &[
 ];
 
 /// The overloads of each function.
-static OVERLOADS: LazyLock<BTreeMap<&str, Vec<&Overload>>> =
-    LazyLock::new(|| group_by_name(TABLES.iter().copied().flatten()));
-
-fn group_by_name(
-    overloads: impl Iterator<Item = &'static Overload>,
-) -> BTreeMap<&'static str, Vec<&'static Overload>> {
+static OVERLOADS: LazyLock<BTreeMap<&str, Vec<&Overload>>> = LazyLock::new(|| {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for overload in overloads {
+    for overload in TABLES.iter().copied().flatten() {
         groups.entry(overload.name).or_default().push(overload);
     }
     groups
-}
+});
 
 /// Adds this module's functions to DataFusion's `functions`, and replaces those with the same names.
 pub(crate) fn add_functions(functions: &mut Vec<Arc<ScalarUDF>>) {
@@ -78,12 +73,6 @@ pub(crate) fn add_functions(functions: &mut Vec<Arc<ScalarUDF>>) {
             functions.push(function.ignoring_errors().into_udf());
         }
     }
-}
-
-/// Returns the functions of a table that only the proxy evaluates.
-pub fn functions_from(table: &'static [Overload]) -> impl Iterator<Item = Arc<ScalarUDF>> {
-    let groups = group_by_name(table.iter()).into_iter();
-    groups.map(|(name, overloads)| OverloadedFunction::new(name, &overloads, None).into_udf())
 }
 
 /// Returns the overload of a function that takes these types with at most a change of width or unit.

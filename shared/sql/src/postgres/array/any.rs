@@ -1,6 +1,6 @@
 //! `value operator ANY (array)`, as one function for each operator.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, BooleanArray, UInt32Array};
 use datafusion::arrow::compute::{or_kleene, take};
@@ -14,8 +14,15 @@ use datafusion::logical_expr::{
 use datafusion::physical_expr_common::datum::apply_cmp;
 
 use super::element_type;
-use crate::postgres::{functions_from, regex};
+use crate::postgres::OVERLOADS;
+use crate::postgres::function::OverloadedFunction;
 use crate::schema::TEXT;
+
+static REGEXP_LIKE: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
+    let name = "regexp_like";
+    let overloads = OVERLOADS.get(name).cloned().unwrap_or_default();
+    OverloadedFunction::new(name, &overloads, None).into_udf()
+});
 
 /// Returns the name of the function for an operator.
 #[must_use]
@@ -66,12 +73,7 @@ impl AnyFunction {
             }
         };
 
-        let Some(function) =
-            functions_from(regex::FUNCTIONS).find(|function| function.name() == "regexp_like")
-        else {
-            return internal_err!("regexp_like is missing");
-        };
-        let matches = function.invoke_with_args(ScalarFunctionArgs {
+        let matches = REGEXP_LIKE.invoke_with_args(ScalarFunctionArgs {
             args: vec![values, others, ColumnarValue::Scalar(flags.into())],
             arg_fields: std::iter::repeat_n(Arc::new(Field::new("", TEXT, true)), 3).collect(),
             number_rows: row_count,
