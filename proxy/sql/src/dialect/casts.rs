@@ -24,12 +24,12 @@ pub(super) fn replace_cast(expr: &Expr, context: &RewriteContext<'_>) -> Result<
 
     let argument = match overload.arguments[0] {
         SqlType::Any | SqlType::Interval => (**value).clone(),
-        declared => arrow_cast((**value).clone(), &source, &declared.arrow_type()),
+        declared => convert((**value).clone(), &source, &declared.arrow_type()),
     };
-    Ok(Some(arrow_cast(call(&name, vec![argument])?, &overload.result.arrow_type(), target)))
+    Ok(Some(convert(call(&name, vec![argument])?, &overload.result.arrow_type(), target)))
 }
 
 /// Changes the width, unit or encoding of a value.
-fn arrow_cast(value: Expr, from: &DataType, to: &DataType) -> Expr {
+pub(super) fn convert(value: Expr, from: &DataType, to: &DataType) -> Expr {
     if from == to { value } else { Expr::Cast(Cast::new(Box::new(value), to.clone())) }
 }

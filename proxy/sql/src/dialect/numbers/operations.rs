@@ -15,6 +15,7 @@ use tricord_sql::functions::aggregate_functions;
 use super::decimals::{self, DEFAULT_SCALE, MAX_PRECISION, UNCONSTRAINED};
 use super::kind::COMMON_TYPE_FUNCTIONS;
 use super::kind::NumberKind::{self, Float, Numeric, Other};
+use crate::dialect::casts::convert;
 use crate::dialect::{RewriteContext, call};
 
 /// The functions that convert their arguments to text.
@@ -102,10 +103,6 @@ pub(super) fn rewrite(
         _ => None,
     };
     Ok(replacement.map_or(Transformed::no(expr), Transformed::yes))
-}
-
-fn convert(value: Expr, from: &DataType, to: &DataType) -> Expr {
-    if from == to { value } else { cast(value, to.clone()) }
 }
 
 /// Returns a literal such as `1e9` as an integer.
