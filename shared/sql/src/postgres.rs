@@ -25,7 +25,7 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::logical_expr::ScalarUDF;
 
 use function::OverloadedFunction;
-pub use overload::{BatchKernel, CallContext, Overload, RowKernel};
+pub use overload::{BatchKernel, BatchResult, CallContext, Overload, RowKernel};
 pub use types::SqlType;
 pub use value::{Input, ListInput, Output};
 

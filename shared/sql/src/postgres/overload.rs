@@ -18,7 +18,9 @@ const MAX_PARSED_TEXTS: usize = 64;
 /// Computes the result of one row.
 pub type RowKernel = for<'a> fn(&[Input<'a>], &CallContext<'_>) -> Result<Output<'a>>;
 /// Computes the results of a whole batch, or returns `None` to leave the batch to the [`RowKernel`].
-pub type BatchKernel = fn(&[ColumnarValue], &CallContext<'_>) -> Result<Option<ColumnarValue>>;
+pub type BatchKernel = fn(&[ColumnarValue], &CallContext<'_>) -> BatchResult;
+/// The result of a [`BatchKernel`].
+pub type BatchResult = Result<Option<ColumnarValue>>;
 
 /// One signature of a function. [`overloads!`](crate::overloads) creates a table of them.
 #[derive(Debug)]

@@ -8,19 +8,17 @@ use std::sync::Arc;
 use datafusion::arrow::array::{AsArray, TimestampNanosecondArray};
 use datafusion::arrow::compute::{max, min};
 use datafusion::arrow::datatypes::{ArrowPrimitiveType, Date32Type, Float64Type, TimestampNanosecondType};
-use datafusion::common::{Result, ScalarValue};
+use datafusion::common::ScalarValue;
 use datafusion::logical_expr::ColumnarValue;
 
 use super::calendar::{DAY, offset_at, to_jiff};
 use super::fields::{FIRST_MONDAY, clock_field, to_seconds};
 use super::interval::{Unit, length};
 use super::{Interval, UTC};
-use crate::postgres::CallContext;
+use crate::postgres::{BatchResult, CallContext};
 
 /// The largest magnitude of a timestamp, which is in the year 2116. Constants can have half of it.
 const MAX_NANOS: i64 = 1 << 62;
-
-type BatchResult = Result<Option<ColumnarValue>>;
 
 /// Timestamps that all have the same offset from UTC.
 struct UniformTimes<'a> {

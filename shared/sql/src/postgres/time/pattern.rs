@@ -9,7 +9,7 @@ use datafusion::common::{Result, exec_err};
 use datafusion::functions::datetime;
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF};
 
-use crate::postgres::{CallContext, SqlType};
+use crate::postgres::{BatchResult, CallContext, SqlType};
 
 pub(super) const MONTHS: [&str; 12] = [
     "January",
@@ -130,8 +130,6 @@ fn is_strftime(pattern: &str) -> bool {
     matches!(pattern, "pretty" | "ISO8601")
         || pattern.split('%').skip(1).any(|rest| rest.starts_with(starts_specifier))
 }
-
-type BatchResult = Result<Option<ColumnarValue>>;
 
 pub(super) fn strftime_to_char(arguments: &[ColumnarValue], context: &CallContext<'_>) -> BatchResult {
     call_if_strftime(&datetime::to_char(), arguments, context, SqlType::Text)
