@@ -51,6 +51,7 @@ pub(crate) use clauses::count_duplicates;
 pub(crate) use json::can_read_members_early;
 pub(crate) use names::{count_values, name_columns, remove_suffixes};
 pub(crate) use numbers::guard_conditions;
+pub(crate) use plans::replace_input;
 pub(crate) use scopes::resolve_names;
 pub(crate) use subqueries::share_outer_rows;
 pub(crate) use text::rewrite_tokens;

@@ -29,7 +29,8 @@ use datafusion::logical_expr::planner::ExprPlanner;
 use datafusion::logical_expr::{AggregateUDF, ScalarUDF, WindowUDF};
 
 use crate::postgres;
-pub(crate) use cost::{SIZE_CHECK, logical_size};
+pub use cost::SIZE_CHECK;
+pub(crate) use cost::logical_size;
 
 /// The name of the function behind `json ->> key`. It returns `Utf8View`.
 pub const JSON_AS_TEXT: &str = "json_as_text";

@@ -11,6 +11,7 @@ use datafusion::sql::sqlparser::ast::{
     self, Expr, GroupByExpr, LimitClause, Query, Select, SelectItem, SetExpr, Value, VisitorMut,
 };
 
+use super::calls::number_syntax;
 use super::plans::{internal_name, keys_match, project, with_row_numbers};
 use super::syntax::{distinct_keys, item_expr, sort_keys};
 use super::{RewriteContext, call_syntax, ctes};
@@ -62,7 +63,7 @@ fn replace_fetch(query: &mut Query) -> Result<(), SqlError> {
         Some(LimitClause::LimitOffset { limit: None, offset, .. }) => offset,
         Some(_) => return Err(SqlError::Syntax("a query cannot have both LIMIT and FETCH".to_owned())),
     };
-    let count = fetch.quantity.unwrap_or_else(|| Expr::value(Value::Number("1".to_owned(), false)));
+    let count = fetch.quantity.unwrap_or_else(|| number_syntax(1));
     query.limit_clause = Some(LimitClause::LimitOffset { limit: Some(count), offset, limit_by: Vec::new() });
     Ok(())
 }
@@ -116,7 +117,7 @@ fn align_distinct(query: &mut Query) {
                 if let Some(index) =
                     select.projection.iter().map_while(item_expr).position(|item| *item == *key)
                 {
-                    *key = Expr::value(Value::Number((index + 1).to_string(), false));
+                    *key = number_syntax(index as u64 + 1);
                 }
             }
         }
@@ -181,7 +182,7 @@ pub(super) fn fill_exists(expr: &mut Expr) -> Result<(), SqlError> {
         && let SetExpr::Select(select) = &mut *subquery.body
         && select.projection.is_empty()
     {
-        select.projection.push(SelectItem::UnnamedExpr(super::calls::number_syntax(1)));
+        select.projection.push(SelectItem::UnnamedExpr(number_syntax(1)));
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ pub(super) fn add_columns(plan: &mut LogicalPlan, kind: &str, values: Vec<Expr>)
 }
 
 /// Replaces the only input of `node`, and leaves the node's schema as it is.
-pub(super) fn replace_input(node: LogicalPlan, input: &LogicalPlan) -> Result<LogicalPlan> {
+pub(crate) fn replace_input(node: LogicalPlan, input: &LogicalPlan) -> Result<LogicalPlan> {
     node.map_children(|_| Ok(Transformed::yes(input.clone()))).data()
 }
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::error::Result as DataFusionResult;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan};
-use tricord_sql::functions::scalar_function;
+use tricord_sql::functions::{SIZE_CHECK, scalar_function};
 
 use crate::error::SqlError;
 use crate::statement::too_complex;
@@ -93,7 +93,7 @@ fn expanded_size(
 /// Interrupts long chains of casts with an identity function, whose nullability DataFusion computes only once.
 pub(super) fn split_cast_chains(plan: LogicalPlan) -> DataFusionResult<LogicalPlan> {
     let split = |expr: Expr| match matches!(expr, Expr::Cast(_)) && nested_casts(&expr) >= MAX_NESTED_CASTS {
-        true => Ok(Transformed::yes(scalar_function("check_size")?.call(vec![expr]))),
+        true => Ok(Transformed::yes(scalar_function(SIZE_CHECK)?.call(vec![expr]))),
         false => Ok(Transformed::no(expr)),
     };
     let plan =

@@ -16,6 +16,7 @@ use datafusion::logical_expr::{
 };
 use tricord_sql::functions::ORDER_DEPENDENT_AGGREGATES;
 
+use crate::dialect::replace_input;
 use crate::dialect::row_order::{is_generated, is_order_key, is_sorted, restore_order, with_order_keys};
 
 /// The window functions that distinguish rows with equal sort keys, whatever their frame.
@@ -63,10 +64,7 @@ fn pass_on_order(node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 
     let ordered = match &node {
         LogicalPlan::Window(window) => order_windows(window.window_expr.clone(), Arc::new(input), &keys)?,
-        _ => node
-            .clone()
-            .map_children(|_| Ok(Transformed::yes(input.clone())))?
-            .data
+        _ => replace_input(node.clone(), &input)?
             .map_expressions(|expr| keeping_name(expr, |part| order_aggregate(part, &keys)))?,
     };
     if !ordered.transformed {

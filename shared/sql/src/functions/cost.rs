@@ -12,7 +12,7 @@ use datafusion::logical_expr::ColumnarValue;
 use super::series::series_length;
 
 /// The name of the identity function that caps the result of `||`.
-pub(crate) const SIZE_CHECK: &str = "check_size";
+pub const SIZE_CHECK: &str = "check_size";
 
 /// The bytes counted for each list element in addition to its contents.
 const ELEMENT_BYTES: f64 = 16.0;

@@ -3,6 +3,7 @@
 use datafusion::common::Column;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, MaterializedCtePlan, TableType};
+use tricord_sql::functions::SIZE_CHECK;
 
 /// The maximum number of references to outer queries and common table expressions that a search follows.
 const MAX_LOOKUPS: usize = 16;
@@ -54,7 +55,7 @@ pub(super) fn json_source(expr: &Expr, scope: Scope<'_>) -> Option<JsonSource> {
             Some(JsonSource::Computed) | None => Some(JsonSource::Computed),
             Some(_) => Some(JsonSource::Member),
         },
-        "array_agg" | "array_element" | "check_size" | "coalesce" | "first_value" | "lag" | "last_value"
+        SIZE_CHECK | "array_agg" | "array_element" | "coalesce" | "first_value" | "lag" | "last_value"
         | "lead" | "make_array" | "nth_value" | "nullif" => alternatives_source(arguments.iter(), scope),
         _ => None,
     }

@@ -131,7 +131,7 @@ fn rewrite_cast_operand(value: &mut Expr, target: &DataType) {
     match target {
         Numeric(_) | Decimal(_) | Float(_) | Float4 | Float8 | Real | Double(_) | DoublePrecision => {
             if let Some(text) = literal_text(value) {
-                *value = Expr::value(Value::SingleQuotedString(text));
+                *value = text_syntax(&text);
             }
         }
         Text | Varchar(_) => keep_trailing_zeros(value),
