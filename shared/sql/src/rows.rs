@@ -16,7 +16,8 @@ pub trait RowBlock {
     fn row_count(&self) -> usize;
 
     /// Builds one of the scan's columns, with the type that [`column_type`](crate::schema::column_type)
-    /// returns. Text may be [dictionary-encoded](crate::dictionary). `rows` lists the wanted rows in ascending order, and `None` selects all rows.
+    /// returns. Text may be [dictionary-encoded](crate::dictionary). `rows` lists the wanted rows in
+    /// ascending order, and `None` selects all rows.
     ///
     /// # Errors
     /// Fails if the stored data is corrupt.
