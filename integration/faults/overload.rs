@@ -56,6 +56,16 @@ async fn flood_new_series(
     Ok((accepted, rejected))
 }
 
+/// Counts the series of [`flood_new_series`], a tenth at a time. Rejected requests are stored in part, so a query
+/// of all series can exceed the query memory budget.
+async fn count_flood_series(proxy: &TestClient) -> Result<f64> {
+    let mut count = 0.0;
+    for last_digit in 0..10 {
+        count += proxy.value(&format!(r#"count(bomb{{id=~".*{last_digit}"}})"#), None).await?;
+    }
+    Ok(count)
+}
+
 /// New series that exceed the memory limit are rejected, no process crashes, and acknowledged writes survive.
 /// After the flood, writes succeed again without a restart.
 #[tokio::test(flavor = "multi_thread")]
@@ -103,7 +113,7 @@ async fn rejects_series_flood_and_recovers_without_restart() -> Result<()> {
     ensure!(accepted > 0 && rejected > 0, "{accepted} series accepted, {rejected} requests rejected");
 
     let started = Instant::now();
-    let readable = proxy.value("count(bomb)", None).await?;
+    let readable = count_flood_series(&proxy).await?;
     ensure!(readable >= accepted as f64, "{readable} of {accepted} series can be read");
     eventually(TIMEOUT * 4, || write_probe(&ingester)).await.context("after the flood")?;
     println!("writes resumed after {:?}", started.elapsed());
