@@ -24,8 +24,16 @@ pub struct Namespace {
 }
 
 /// All namespaces.
-pub const ALL: &[&Namespace] =
-    &[&NOTIFICATIONS, &RULE_GROUPS, &EDIT_LOCKS, &RETENTION, &DASHBOARDS, &VIEWS, &SESSIONS];
+pub const ALL: &[&Namespace] = &[
+    &NOTIFICATIONS,
+    &RULE_GROUPS,
+    &EDIT_LOCKS,
+    &RETENTION,
+    &DASHBOARDS,
+    &VIEWS,
+    &SESSIONS,
+    &PROFILE_REQUESTS,
+];
 
 /// Alerts, silences, pages, on-call overrides and the outbox.
 pub const NOTIFICATIONS: Namespace = Namespace {
@@ -98,6 +106,16 @@ pub const SESSIONS: Namespace = Namespace {
     max_total_bytes: 8 << 20,
     quota_advice: "retry after other sessions have expired",
     // A restore would revive the sessions of users who have signed out.
+    backup_prefixes: Some(&[]),
+};
+
+/// The requests of incidents for profiles of scrape targets. They are valid for less than a minute.
+pub const PROFILE_REQUESTS: Namespace = Namespace {
+    prefix: "profile-requests/",
+    description: "profile requests",
+    max_tenant_bytes: 1 << 20,
+    max_total_bytes: 4 << 20,
+    quota_advice: "retry later",
     backup_prefixes: Some(&[]),
 };
 

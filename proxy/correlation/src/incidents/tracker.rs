@@ -63,6 +63,7 @@ fn open_incident(finding: &Finding, report: &InspectionReport) -> Incident {
         affected: finding.affected.clone(),
         alerts: Vec::new(),
         changes: Vec::new(),
+        profiles: Vec::new(),
         snapshot: None,
         baseline: report.baseline,
         timeline: Vec::new(),

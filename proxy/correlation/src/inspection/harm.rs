@@ -52,6 +52,7 @@ fn to_finding(cause: Cause, window: Period) -> Finding {
         kind: if cause.harm.is_some() { FindingKind::Harm } else { FindingKind::Anomaly },
         severity: rate(&cause, window),
         entity: cause.entity,
+        instance: cause.instance,
         summary: cause.summary,
         symptom: cause.symptom,
         onset_s: cause.onset.map(|onset| onset as i64),

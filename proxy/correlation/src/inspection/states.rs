@@ -43,14 +43,19 @@ pub(super) fn series_finding(
 
     let details = series.detail_labels();
     let symptom = format!("{} {details}", series.definition.title).trim_end_matches(" {}").to_owned();
-    Finding { symptom, ..new_finding(kind, series.entity.clone(), evidence, &next_step) }
+    let instance = named_instance(series).cloned();
+    Finding { instance, symptom, ..new_finding(kind, series.entity.clone(), evidence, &next_step) }
+}
+
+/// Returns the instance, if the series belongs to a process of a service.
+fn named_instance(series: &MetricSeries) -> Option<&String> {
+    let instance = &series.process.instance;
+    (series.entity.kind == EntityKind::Service && !instance.is_empty()).then_some(instance)
 }
 
 /// Returns ` on INSTANCE` for the series of a service's process, or else an empty string.
 pub(super) fn describe_instance(series: &MetricSeries) -> String {
-    let instance = &series.process.instance;
-    let is_named = series.entity.kind == EntityKind::Service && !instance.is_empty();
-    if is_named { format!(" on {instance}") } else { String::new() }
+    named_instance(series).map(|instance| format!(" on {instance}")).unwrap_or_default()
 }
 
 /// The series of an analysis, with their steps.

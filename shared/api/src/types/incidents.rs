@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_model::period::Period;
 
-use super::causes::AffectedEndpoint;
+use super::causes::{AffectedEndpoint, CauseEvidence};
 use super::changes::Change;
 use super::inspection::{Finding, Severity};
 use crate::parameters::parameters;
@@ -75,6 +75,9 @@ pub struct Incident {
     pub alerts: Vec<IncidentAlert>,
     /// The changes of the involved services from an hour before the onset, newest first.
     pub changes: Vec<Change>,
+    /// The profiles of the cause's instance or service from the time at which the incident requested them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub profiles: Vec<CauseEvidence>,
     /// The name of the snapshot that preserves the evidence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<String>,

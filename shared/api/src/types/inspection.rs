@@ -73,6 +73,9 @@ pub enum FindingKind {
 pub struct Finding {
     pub kind: FindingKind,
     pub entity: EntityId,
+    /// The instance of the service that has the problem, if the finding names one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instance: Option<String>,
     pub severity: Severity,
     /// States what is wrong, since when, who is affected and the next step.
     pub summary: String,
