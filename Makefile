@@ -32,10 +32,10 @@ ARGS ?=
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run demo build test test-all test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-ui lab screenshots lint fmt package deps runner-deps test-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
+.PHONY: help run demo build test test-all test-pipelines test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-ui lab screenshots lint fmt package deps runner-deps test-deps pipeline-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
 
 help: ## lists the available targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 run: build ## installs missing dependencies, then builds and starts tricord (ARGS="--retention 7d")
 	exec $(TRICORD) $(ARGS)
@@ -55,6 +55,9 @@ test: rocksdb ## runs the unit and end-to-end tests that need only the build too
 
 test-all: rocksdb test-deps browser-deps ## runs `make test`, then the tests that need peers, SDKs, a browser, object storage and Kubernetes
 	@scripts/test-suite.sh test-all
+
+test-pipelines: rocksdb pipeline-deps ## runs the tests that need Kafka, the OpenTelemetry Collector and Java agent, and pyroscope-go
+	@scripts/test-suite.sh test-pipelines
 
 test-build: rocksdb ## compiles the binary and the integration tests
 	$(CARGO_TEST) --no-run --test integration
@@ -81,7 +84,7 @@ simulate: SEEDS = 1..20000
 simulate: rocksdb ## simulates the shard protocol and placement with random faults and injected bugs (SEEDS=1..20000)
 	SIMULATE_SEEDS=$(SEEDS) $(CARGO_TEST) --test simulation -- --nocapture
 
-soak: rocksdb test-deps ## repeats the randomized tests, and runs long tests of kills, partitions, shard moves and upgrades (SOAK_SEED=1 SOAK_OLD_BINARY=…)
+soak: rocksdb test-deps pipeline-deps ## repeats the randomized tests, and runs long tests of kills, partitions, shard moves and upgrades (SOAK_SEED=1 SOAK_OLD_BINARY=…)
 	@scripts/test-suite.sh soak
 
 bench-tool: build
@@ -162,6 +165,9 @@ runner-deps:
 
 test-deps: deps runner-deps
 	@scripts/install-deps.sh test kube s3 profilers
+
+pipeline-deps: deps
+	@scripts/install-deps.sh kube pipelines
 
 ui-deps:
 	@scripts/install-deps.sh ui

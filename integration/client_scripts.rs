@@ -10,7 +10,8 @@ pub(crate) fn client_file(name: &str) -> PathBuf {
     Path::new(&workspace).join("integration/clients").join(name)
 }
 
-fn cached(path: &str) -> Result<PathBuf> {
+/// Returns the path of a file that `scripts/install-deps.sh` installs.
+pub(crate) fn cached(path: &str) -> Result<PathBuf> {
     let cache = std::env::var("TRICORD_CACHE").context("TRICORD_CACHE is not set; use scripts/test.sh")?;
     Ok(Path::new(&cache).join(path))
 }

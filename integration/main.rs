@@ -21,6 +21,7 @@ mod metrics;
 mod migration;
 mod minio_server;
 mod notifications;
+mod pipelines;
 mod profiles;
 mod prometheus_process;
 mod rules;

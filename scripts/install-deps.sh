@@ -2,8 +2,9 @@
 # Installs what is missing on Debian and Ubuntu: `build` (a C++ compiler, libclang, Node.js, …), `test` (prometheus, faketime, a
 # Python environment with the SDKs that tests drive), `nextest` (cargo-nextest), `lint` (cargo-deny), `package` (debhelper), `bench`
 # and `clickhouse` (the peers in benchmarks), `kube` (Kubernetes' API server and Helm), `s3` (a server for object storage), `ui` (the
-# web UI's development tools), `browser` (Chromium and nginx), `profilers` (Go for its pprof, and the Node.js test clients) and `ruff`
-# (the Python linter). Some come from conda-forge, if micromamba is installed. Nothing is changed if everything is present.
+# web UI's development tools), `browser` (Chromium and nginx), `profilers` (Go for its pprof, and the Node.js test clients), `ruff`
+# (the Python linter) and `pipelines` (Kafka, the OpenTelemetry Collector and Java agent, and pyroscope-go). Some come from conda-forge,
+# if micromamba is installed. Nothing is changed if everything is present.
 set -eu
 
 cd "$(dirname "$0")/.."
@@ -91,6 +92,11 @@ test_packages() {
 profiler_packages() {
     command -v go >/dev/null 2>&1 || want golang-go
     node_packages
+}
+
+pipeline_packages() {
+    command -v javac >/dev/null 2>&1 || want default-jdk-headless
+    command -v mvn >/dev/null 2>&1 || want maven
 }
 
 package_packages() {
@@ -204,6 +210,54 @@ node_clients() {
     cp integration/clients/package-lock.json "$dir/node_modules/.installed-lockfile"
 }
 
+# install_if_changed FUNCTION FILE...: runs a function that installs into `$pipelines`, unless it has succeeded with the same files.
+install_if_changed() {
+    installer="$1"
+    shift
+    checksum=$(cat "$@" | cksum)
+    [ "$(cat "$pipelines/.$installer" 2>/dev/null)" != "$checksum" ] || return 0
+    rm -f "$pipelines/.$installer"
+    "$installer"
+    echo "$checksum" >"$pipelines/.$installer"
+}
+
+copy_jars() {
+    mvn --batch-mode --quiet --file integration/clients/pom.xml -Dmdep.stripVersion=true \
+        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies "$@" >&2
+}
+
+java_programs() {
+    say "installing Kafka and the OpenTelemetry Java agent in $pipelines"
+    rm -rf "$pipelines/kafka" "$pipelines/order-service" "$pipelines/opentelemetry-javaagent.jar"
+    copy_jars -DexcludeGroupIds=io.opentelemetry -DoutputDirectory="$pipelines/kafka"
+    copy_jars -DincludeGroupIds=io.opentelemetry -DoutputDirectory="$pipelines/order-service"
+    mv "$pipelines/order-service/opentelemetry-javaagent.jar" "$pipelines"
+    javac -Xlint -Werror -cp "$pipelines/order-service/*" -d "$pipelines/order-service" integration/clients/OrderService.java
+}
+
+has_go() { [ "$(go env GOVERSION 2>/dev/null | sed -E 's/^go1\.([0-9]+).*/\1/')" -ge "$1" ] 2>/dev/null; }
+
+# Optimization is off, because it takes longer than the tests run.
+go_programs() {
+    PATH="$TRICORD_CACHE/go/bin:$PATH"
+    has_go 26 || conda_environment go go go-nocgo=1.26
+    hash -r
+    has_go 26 || fail "the Collector needs Go 1.26 or newer. Install it, or install micromamba, which this script uses to download Go."
+
+    say "compiling the OpenTelemetry Collector and the pyroscope-go client into $pipelines, which takes several minutes"
+    for program in collector:otelcol pyroscope_go:pyroscope-go; do
+        CGO_ENABLED=0 go build -C "integration/clients/${program%:*}" -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' \
+            -buildvcs=false -o "$pipelines/${program#*:}" .
+    done
+}
+
+pipeline_programs() {
+    mkdir -p "$TRICORD_CACHE/pipelines"
+    pipelines=$(cd "$TRICORD_CACHE/pipelines" && pwd)
+    install_if_changed java_programs integration/clients/pom.xml integration/clients/OrderService.java
+    install_if_changed go_programs integration/clients/collector/* integration/clients/pyroscope_go/*
+}
+
 for part in "$@"; do
     case "$part" in
         build) build_packages ;;
@@ -214,6 +268,7 @@ for part in "$@"; do
         ruff | clickhouse) python_packages ;;
         browser) browser_packages ;;
         profilers) profiler_packages ;;
+        pipelines) pipeline_packages ;;
         kube | s3 | nextest) ;;
         lint) lint_tools ;;
         *) fail "unknown part $part" ;;
@@ -229,6 +284,7 @@ case " $* " in *" ui "*) ui_tools ;; esac
 case " $* " in *" test "*) python_environment venv scripts/test-requirements.txt ;; esac
 case " $* " in *" test "*) python_environment legacy-venv scripts/legacy-test-requirements.txt ;; esac
 case " $* " in *" profilers "*) node_clients ;; esac
+case " $* " in *" pipelines "*) pipeline_programs ;; esac
 case " $* " in *" clickhouse "*) python_environment clickhouse bench/sql/requirements.txt ;; esac
 case " $* " in *" ruff "*) python_environment ruff scripts/lint-requirements.txt ;; esac
 case " $* " in *" nextest "*) nextest ;; esac

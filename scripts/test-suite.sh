@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Runs `make test`, `make test-all` or `make soak`. The argument is the name of the target.
+# Runs `make test`, `make test-all`, `make test-pipelines` or `make soak`. The argument is the name of the target.
 #
-# The reason in a Rust test's `#[ignore]` attribute assigns it to a suite: `make test-all` runs the tests with "needs …", and
-# `make soak` those with "soak test". Tests with any other reason are run by hand.
+# The reason in a Rust test's `#[ignore]` attribute assigns it to a suite: `make test-pipelines` runs the tests with "needs the
+# pipeline programs", `make test-all` those with any other "needs …", and `make soak` those with "soak test". Tests with any other reason
+# are run by hand.
 #
 # With WITH_LINT=1, `make lint` runs concurrently with the tests and is part of the summary.
 set -euo pipefail
@@ -10,7 +11,7 @@ cd "$(dirname "$0")/.."
 . scripts/environment.sh
 . scripts/test-report.sh
 
-suite=${1:?usage: scripts/test-suite.sh test|test-all|soak}
+suite=${1:?usage: scripts/test-suite.sh test|test-all|test-pipelines|soak}
 export TRICORD_BIN="$CARGO_TARGET_DIR/release/tricord"
 
 # Succeeds unless a prerequisite that `make test-all` cannot always install is missing. Any other missing program fails its tests.
@@ -41,13 +42,14 @@ select_ignored_tests() {
 
     while read -r name reason; do
         case "$reason" in
+            "needs the pipeline programs"*) owner=test-pipelines ;;
             needs\ *) owner=test-all ;;
             soak\ test*) owner=soak ;;
             *) owner="" ;;
         esac
 
         if [ "$owner" != "$suite" ]; then
-            [ "$suite" = soak ] || skip expected "$reason${owner:+ (make $owner)}"
+            [[ $suite =~ soak|pipelines ]] || skip expected "$reason${owner:+ (make $owner)}"
         elif has_prerequisite "${reason#*needs }"; then
             selected+=" | test(=$name)"
         elif [[ $reason =~ PROMTOOL_DIR|SOAK_OLD_BINARY|blkio ]]; then
@@ -109,6 +111,9 @@ case "$suite" in
         # Other programs have timeouts that the tests cannot raise, so fewer of these tests run concurrently.
         stage "Rust tests with other programs" run_rust_tests --test-threads 3 --run-ignored only --filterset "$selected"
         stage "web UI walks" npm --prefix proxy/ui/web run walks
+        ;;
+    test-pipelines)
+        stage "Rust tests of pipelines" run_rust_tests --test-threads 2 --run-ignored only --filterset "$selected"
         ;;
     soak)
         export SOAK_NOTIFIER_KILLS=${SOAK_NOTIFIER_KILLS:-100} SOAK_SQL_KILLS=${SOAK_SQL_KILLS:-20} PROPTEST_CASES=${PROPTEST_CASES:-1024}
