@@ -21,6 +21,9 @@ pub type LabelSet = BTreeMap<String, String>;
 const DEFAULT_SEPARATOR: &str = ";";
 const DEFAULT_REGEX: &str = "(.*)";
 const DEFAULT_REPLACEMENT: &str = "$1";
+/// Maximum size of a label set during relabeling. Each rule can multiply it, so a few dozen rules could
+/// otherwise exhaust the memory.
+const MAX_RELABELED_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RelabelAction {
@@ -82,10 +85,14 @@ struct RelabelConfig {
     action: Option<String>,
 }
 
-/// Applies `rules` in order. Returns false as soon as a rule drops the label set.
+/// Applies `rules` in order. Returns false as soon as a rule drops the label set or makes it larger than 4 MiB.
 #[must_use]
 pub fn relabel(rules: &[RelabelRule], labels: &mut LabelSet) -> bool {
-    rules.iter().all(|rule| rule.apply(labels))
+    let size = |labels: &LabelSet| labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
+    rules.iter().all(|rule| {
+        let adds_labels = rule.action.has_target() || rule.action == RelabelAction::LabelMap;
+        rule.apply(labels) && (!adds_labels || size(labels) <= MAX_RELABELED_BYTES)
+    })
 }
 
 impl RelabelAction {
@@ -180,6 +187,7 @@ impl RelabelRule {
             RelabelAction::Drop => return !self.regex.is_match(&joined),
             RelabelAction::KeepEqual => return value(&self.target_label) == joined,
             RelabelAction::DropEqual => return value(&self.target_label) != joined,
+            RelabelAction::Replace if joined.len() > MAX_RELABELED_BYTES => return false,
             RelabelAction::Replace => {
                 if let Some([name, value]) =
                     self.expand_templates([&self.target_label, &self.replacement], &joined)
@@ -309,6 +317,13 @@ mod tests {
         let chained_rules =
             "[{target_label: c, replacement: new}, {source_labels: [c], regex: new, action: drop}]";
         assert_eq!(apply_rules(chained_rules), None);
+    }
+
+    #[test]
+    fn drops_labels_that_grow_without_bound() {
+        let double = "{source_labels: [a, a], target_label: a},";
+        assert!(apply_rules(&format!("[{}]", double.repeat(10))).is_some());
+        assert_eq!(apply_rules(&format!("[{}]", double.repeat(24))), None);
     }
 
     #[test]
