@@ -30,7 +30,7 @@ pub use ec2::Ec2SdConfig;
 pub use error::{ConfigError, describe_unsupported_mechanism};
 pub use file::FileSdConfig;
 pub use http::HttpSdConfig;
-pub use kubernetes::KubernetesSdConfig;
+pub use kubernetes::{KubernetesObject, KubernetesSdConfig, ObjectIdentity, ObjectWatch, ObjectWatcher};
 pub use manager::{Discovery, DiscoveryManager};
 pub use source::DiscoveredTargets;
 pub use target_group::TargetGroup;

@@ -74,7 +74,7 @@ fn in_cluster(host: &str, port: &str) -> Result<ApiServer, String> {
     if host.is_empty() || port.is_empty() {
         return Err(
             "KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT are not set; outside a cluster, set \
-                    api_server or kubeconfig_file"
+                    api_server or kubeconfig_file, or --operator-kubeconfig for operator objects"
                 .to_owned(),
         );
     }

@@ -16,8 +16,7 @@ use tricord_runtime::{Backoff, blocking};
 
 use super::config::ObjectSelector;
 use super::connection::ConnectionConfig;
-use super::objects::Resource;
-use super::store::{ObjectMap, ObjectStore, key_of};
+use super::store::{ObjectMap, ObjectStore, StoredObject};
 
 const PAGE_SIZE: &str = "500";
 const MAX_PAGE_BYTES: usize = 128 << 20;
@@ -51,6 +50,8 @@ enum WatchError {
     Expired,
     /// The request failed. The watch can resume at the last resource version.
     Request(String),
+    /// The API server does not know the collection.
+    NotFound(String),
     /// The response is unusable. Resuming would fail at the same event, so the collection is listed again.
     Response(String),
 }
@@ -84,7 +85,7 @@ struct ObjectHeader {
 }
 
 /// Keeps `store` up to date until the future is dropped.
-pub(super) async fn run<T: Resource>(collection: Collection, store: Arc<ObjectStore<T>>) {
+pub(super) async fn run<T: StoredObject>(collection: Collection, store: Arc<ObjectStore<T>>) {
     let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
     let mut version = None;
     loop {
@@ -95,7 +96,11 @@ pub(super) async fn run<T: Resource>(collection: Collection, store: Arc<ObjectSt
                 version.take().is_none().then(|| "the list expired before it was complete".to_owned())
             }
             Err(WatchError::Request(error)) => Some(error),
-            Err(WatchError::Response(error)) => {
+            Err(WatchError::NotFound(error)) if T::IS_OPTIONAL && store.snapshot().is_none() => {
+                store.replace(ObjectMap::new());
+                Some(error)
+            }
+            Err(WatchError::Response(error) | WatchError::NotFound(error)) => {
                 version = None;
                 Some(error)
             }
@@ -109,7 +114,7 @@ pub(super) async fn run<T: Resource>(collection: Collection, store: Arc<ObjectSt
 
 /// Lists the collection unless `version` is set, then watches it until a watch fails or ends early. Each
 /// call rereads the kubeconfig and opens a new connection.
-async fn follow<T: Resource>(
+async fn follow<T: StoredObject>(
     collection: &Collection,
     store: &ObjectStore<T>,
     version: &mut Option<String>,
@@ -172,11 +177,12 @@ impl CollectionClient {
         }
         let body = read_in_time(response, MAX_STATUS_BYTES).await.unwrap_or_default();
         let header: ObjectHeader = serde_json::from_slice(&body).unwrap_or_default();
-        Err(WatchError::Request(describe_status(status.as_u16(), &header.message)))
+        let error = describe_status(status.as_u16(), &header.message);
+        Err(if status == StatusCode::NOT_FOUND { WatchError::NotFound(error) } else { WatchError::Request(error) })
     }
 
     /// Replaces the objects in `store` after the last page, and returns their resource version.
-    async fn list<T: Resource>(&self, store: &ObjectStore<T>) -> Result<String, WatchError> {
+    async fn list<T: StoredObject>(&self, store: &ObjectStore<T>) -> Result<String, WatchError> {
         let known = store.snapshot().unwrap_or_default();
         let mut objects = ObjectMap::<T>::new();
         let mut token = String::new();
@@ -185,7 +191,7 @@ impl CollectionClient {
             let body = read_in_time(response, MAX_PAGE_BYTES).await?;
             let page = blocking(move || parse::<ListPage<T>>(&body)).await?;
             for object in page.items.unwrap_or_default() {
-                let key = key_of(&object);
+                let key = object.key();
                 let unchanged = known.get(&key).filter(|known| ***known == object).cloned();
                 objects.insert(key, unchanged.unwrap_or_else(|| Arc::new(object)));
             }
@@ -199,7 +205,7 @@ impl CollectionClient {
     }
 
     /// Applies the changes after `version` and advances it, until the API server ends the watch.
-    async fn watch<T: Resource>(
+    async fn watch<T: StoredObject>(
         &self,
         store: &ObjectStore<T>,
         version: &mut String,
@@ -235,7 +241,7 @@ impl CollectionClient {
 }
 
 /// Applies one watch event, and returns its resource version.
-fn apply_event<T: Resource>(line: &[u8], store: &ObjectStore<T>) -> Result<String, WatchError> {
+fn apply_event<T: StoredObject>(line: &[u8], store: &ObjectStore<T>) -> Result<String, WatchError> {
     // Bookmarks and errors are not valid objects of the watched kind, so the type is parsed first.
     let event = parse::<WatchEvent<ObjectHeader>>(line)?;
     match event.r#type.as_str() {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
 use super::objects::Resource;
@@ -16,8 +17,19 @@ pub(super) fn object_key(namespace: &str, name: &str) -> String {
     format!("{namespace}/{name}")
 }
 
-pub(super) fn key_of(object: &impl Resource) -> String {
-    object_key(&object.metadata().namespace, &object.metadata().name)
+/// An object that a store can hold.
+pub(super) trait StoredObject: DeserializeOwned + Eq + Send + Sync + 'static {
+    /// Whether a collection that the API server does not know counts as empty.
+    const IS_OPTIONAL: bool = false;
+
+    /// Returns the [`object_key`].
+    fn key(&self) -> String;
+}
+
+impl<T: Resource> StoredObject for T {
+    fn key(&self) -> String {
+        object_key(&self.metadata().namespace, &self.metadata().name)
+    }
 }
 
 /// The last known objects of a collection. Notifies its subscribers of every change.
@@ -40,7 +52,7 @@ impl<T> StoreState<T> {
     }
 }
 
-impl<T: Resource> ObjectStore<T> {
+impl<T: StoredObject> ObjectStore<T> {
     pub(super) fn new() -> Self {
         Self { state: Mutex::new(StoreState { objects: None, error: None, subscribers: Vec::new() }) }
     }
@@ -78,7 +90,7 @@ impl<T: Resource> ObjectStore<T> {
 
     /// Adds or updates an object, and returns the number of objects.
     pub(super) fn insert(&self, object: T) -> usize {
-        let key = key_of(&object);
+        let key = object.key();
         let mut state = self.state.lock();
         let objects = state.objects.get_or_insert_default();
         if objects.get(&key).is_some_and(|known| **known == object) {
@@ -92,7 +104,7 @@ impl<T: Resource> ObjectStore<T> {
 
     pub(super) fn remove(&self, object: &T) {
         let mut state = self.state.lock();
-        Arc::make_mut(state.objects.get_or_insert_default()).remove(&key_of(object));
+        Arc::make_mut(state.objects.get_or_insert_default()).remove(&object.key());
         state.notify();
     }
 }

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use super::config::KubernetesSource;
 use super::list_watch::{self, Collection};
 use super::objects::Resource;
-use super::store::ObjectStore;
+use super::store::{ObjectStore, StoredObject};
 
 /// The running list-and-watch tasks.
 #[derive(Clone, Default)]
@@ -53,6 +53,15 @@ impl KubernetesWatches {
             },
             selector: T::ROLE.and_then(|role| source.selectors.get(&role)).cloned().unwrap_or_default(),
         };
+        self.subscribe_collection(collection, changed)
+    }
+
+    /// Like [`KubernetesWatches::subscribe`], for any collection.
+    pub(super) fn subscribe_collection<T: StoredObject>(
+        &self,
+        collection: Collection,
+        changed: &Arc<Notify>,
+    ) -> Arc<SharedWatch<T>> {
         let mut entries = self.entries.lock();
         entries.retain(|entry| entry.watch.strong_count() > 0);
         let running = entries

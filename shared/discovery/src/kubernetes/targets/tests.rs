@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 
 use super::super::objects::EndpointSlice;
-use super::super::store::key_of;
+use super::super::store::StoredObject;
 use super::*;
 
 fn collection<T: Resource>(object: Value) -> Option<Arc<ObjectMap<T>>> {
     let object: T = serde_json::from_value(object).unwrap();
-    Some(Arc::new(ObjectMap::from([(key_of(&object), Arc::new(object))])))
+    Some(Arc::new(ObjectMap::from([(object.key(), Arc::new(object))])))
 }
 
 /// Checks the address and the given meta labels of each target.
