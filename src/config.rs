@@ -21,7 +21,7 @@ pub use self::file::{FileContent, WatchedFile};
 pub use self::log_rules::LogRulesFile;
 pub(crate) use self::overrides::CliOverrides;
 pub(crate) use self::prometheus_file::{
-    PrometheusAlertingFile, PrometheusRuleFiles, ScrapeConfigFile, check_prometheus_file,
+    PrometheusAlertingFile, PrometheusRuleFiles, RuleDefaults, ScrapeConfigFile, check_prometheus_file,
     open_prometheus_file,
 };
 pub use self::settings::{Settings, SettingsSources, load};

@@ -16,6 +16,7 @@ mod json_file;
 mod mcp;
 mod normalize_path;
 mod not_found;
+mod operator;
 mod postgres;
 pub(crate) mod process;
 pub(crate) mod reload;

@@ -58,5 +58,5 @@ pub use receive::{
 pub use scrape::Scraper;
 pub use server::{IngesterListeners, run};
 pub use tricord_ingest_types::{Error, Rejections, WriteOutcome, WrittenCounts};
-pub use tricord_scrape_targets::{ScrapeConfig, TargetRegistry};
+pub use tricord_scrape_targets::{ScrapeConfig, ScrapeJob, TargetRegistry};
 pub use utc_offset::UtcOffset;

@@ -19,6 +19,7 @@ mod series_cache;
 mod target_loop;
 mod writer;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,7 +64,13 @@ impl Scraper {
 
     /// Replaces the configuration. Targets that remain keep their schedule and their series.
     pub fn apply(&self, config: ScrapeConfig) {
-        self.config.send_replace(config);
+        self.registry.set_warnings(config.warnings.clone());
+        self.config.send_if_modified(|current| {
+            let has_same_jobs = current.jobs.iter().map(Arc::as_ptr).eq(config.jobs.iter().map(Arc::as_ptr));
+            let is_modified = !has_same_jobs || current.is_incomplete != config.is_incomplete;
+            *current = config;
+            is_modified
+        });
     }
 
     /// Returns the state of this scraper's targets.
@@ -77,7 +84,8 @@ impl Scraper {
         let discovery = DiscoveryManager::default();
         let started = Instant::now();
         let mut configs = self.config.subscribe();
-        let mut pools = self.reconfigure(Vec::new(), &configs.borrow_and_update(), &discovery);
+        let mut config = configs.borrow_and_update().clone();
+        let mut pools = self.reconfigure(Vec::new(), &config, &discovery);
 
         let mut ticks = tokio::time::interval(SYNC_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -93,13 +101,22 @@ impl Scraper {
         let mut ownership = membership.ownership();
         let mut owned = ownership.borrow_and_update().clone();
         let mut is_forced = true;
+        if !config.is_incomplete {
+            membership.take_over();
+        }
 
         loop {
+            let knows_all_targets = !config.is_incomplete && pools.iter().all(ScrapePool::is_ready);
             self.sync(&mut pools, &owned, is_forced).await;
+            if knows_all_targets {
+                membership.take_over();
+            }
+
             is_forced = tokio::select! {
                 () = shutdown.cancelled() => break,
                 Ok(()) = configs.changed() => {
-                    pools = self.reconfigure(pools, &configs.borrow_and_update(), &discovery);
+                    config = configs.borrow_and_update().clone();
+                    pools = self.reconfigure(pools, &config, &discovery);
                     true
                 }
                 Ok(()) = ownership.changed() => {
@@ -119,17 +136,18 @@ impl Scraper {
     /// Returns a pool for each job, reusing the pool of the same name. The targets of other pools are removed.
     fn reconfigure(
         &self,
-        mut old_pools: Vec<ScrapePool>,
+        old_pools: Vec<ScrapePool>,
         config: &ScrapeConfig,
         discovery: &DiscoveryManager,
     ) -> Vec<ScrapePool> {
-        let pools =
-            config.jobs.iter().map(|job| match old_pools.iter().position(|pool| pool.name() == job.name) {
-                Some(index) => old_pools.swap_remove(index).with_job(job.clone(), discovery),
-                None => ScrapePool::new(job.clone(), discovery, self.writer.clone()),
-            });
+        let mut old_pools: BTreeMap<String, ScrapePool> =
+            old_pools.into_iter().map(|pool| (pool.name().to_owned(), pool)).collect();
+        let pools = config.jobs.iter().map(|job| match old_pools.remove(&job.name) {
+            Some(pool) => pool.with_job(job.clone(), discovery),
+            None => ScrapePool::new(job.clone(), discovery, self.writer.clone()),
+        });
         let pools = pools.collect();
-        old_pools.into_iter().for_each(ScrapePool::remove);
+        old_pools.into_values().for_each(ScrapePool::remove);
         pools
     }
 

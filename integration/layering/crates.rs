@@ -34,6 +34,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("http-server", &["model", "platform", "runtime", "auth", "telemetry"]),
     ("http-client", &["auth", "file-io", "runtime", "yaml"]),
     ("discovery", &["file-io", "http-client", "model", "relabel", "runtime", "yaml"]),
+    ("operator", &["discovery", "model", "runtime", "yaml"]),
     ("metadata-client", &["file-io", "model", "routing", "wire", "cluster-status", "runtime", "auth"]),
     ("sql", &["model", "series", "fragment", "wire", "runtime"]),
     ("testkit", &["model", "platform"]),

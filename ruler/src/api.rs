@@ -50,7 +50,10 @@ async fn list_rules(
 ) -> Result<Envelope<Value>, ApiError> {
     let Query(parameters) = parameters.map_err(|error| ApiError::bad_request(error.body_text()))?;
     let filter = state::RulesFilter::from_params(&parameters).map_err(ApiError::bad_request)?;
-    let listing = state::collect_groups(&context, &request_tenants(&headers)?, &parameters, &headers).await?;
+    let tenants = request_tenants(&headers)?;
+    let mut listing = state::collect_groups(&context, &tenants, &parameters, &headers).await?;
+    listing.warnings.extend(tenants.iter().flat_map(|tenant| context.groups.warnings(tenant)));
+
     let data = filter.render(&listing.groups).map_err(ApiError::bad_request)?;
     Ok(Envelope::new(data, listing.warnings))
 }

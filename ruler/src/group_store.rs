@@ -28,10 +28,22 @@ pub struct ClusterGroupStore {
     own_address: String,
     scheme: &'static str,
     files: RwLock<GroupMap>,
+    objects: RwLock<RuleObjectStatus>,
     stored: Mutex<StoredGroups>,
     /// The union of `files` and `stored`.
     all: watch::Sender<Arc<GroupSet>>,
     leases: RwLock<Option<RuleLeases>>,
+}
+
+/// The state of the `PrometheusRule` objects in Kubernetes, whose groups count as groups from files.
+#[derive(Default)]
+pub struct RuleObjectStatus {
+    /// The tenant that owns the groups.
+    pub tenant: Tenant,
+    /// Whether groups are missing, because the objects have not been listed yet.
+    pub is_incomplete: bool,
+    /// The rejected objects and failing watches, for the rules API.
+    pub warnings: Vec<String>,
 }
 
 /// The groups stored in metadata, as text and parsed.
@@ -50,6 +62,7 @@ impl ClusterGroupStore {
             own_address,
             scheme,
             files: RwLock::default(),
+            objects: RwLock::default(),
             stored: Mutex::default(),
             all: watch::Sender::default(),
             leases: RwLock::default(),
@@ -60,6 +73,11 @@ impl ClusterGroupStore {
     pub fn set_files(&self, groups: GroupMap) {
         *self.files.write() = groups;
         self.publish();
+    }
+
+    /// Replaces the state of the `PrometheusRule` objects. Call it after their groups are set.
+    pub fn set_object_status(&self, status: RuleObjectStatus) {
+        *self.objects.write() = status;
     }
 
     /// Returns whether this process holds the lease to send a tenant's notifications.
@@ -111,6 +129,18 @@ impl ClusterGroupStore {
     pub(crate) async fn wait_for_placement(&self, shutdown: &Shutdown) {
         while !shutdown.is_triggered() && !self.cluster.map().is_placed() {
             let _ = tokio::time::timeout(PLACEMENT_POLL_INTERVAL, shutdown.cancelled()).await;
+        }
+    }
+
+    /// Waits until the `PrometheusRule` objects are listed, because a lease takes groups from other rulers even if
+    /// this process does not know them. Does not wait if there is no other ruler.
+    pub(crate) async fn wait_for_objects(&self, shutdown: &Shutdown) {
+        while !shutdown.is_triggered() && self.objects.read().is_incomplete {
+            let stored = self.cluster.rule_groups(METADATA_TIMEOUT).await;
+            if stored.is_ok_and(|stored| stored.rulers.is_empty()) {
+                return;
+            }
+            let _ = tokio::time::timeout(RETRY_DELAY, shutdown.cancelled()).await;
         }
     }
 
@@ -232,6 +262,11 @@ impl GroupStore for ClusterGroupStore {
         Some(format!("{}://{address}", self.scheme))
     }
 
+    fn warnings(&self, tenant: &Tenant) -> Vec<String> {
+        let objects = self.objects.read();
+        if objects.tenant == *tenant { objects.warnings.clone() } else { Vec::new() }
+    }
+
     async fn put(
         &self,
         key: GroupKey,
@@ -242,7 +277,8 @@ impl GroupStore for ClusterGroupStore {
             |other: &GroupKey| other.tenant == key.tenant && other.namespace == key.namespace;
         if self.files.read().keys().any(is_same_namespace) {
             let text = format!(
-                "namespace {:?} is a file loaded with --rule-files; edit the file to change its rules",
+                "namespace {:?} is a file loaded with --rule-files or a PrometheusRule; edit the file or \
+                 the object to change its rules",
                 key.namespace
             );
             return Err(GroupStoreError::ReadOnly(text));

@@ -80,6 +80,11 @@ pub trait GroupStore: Send + Sync + 'static {
         None
     }
 
+    /// Returns the reasons why groups of `tenant` are missing or out of date.
+    fn warnings(&self, _tenant: &Tenant) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Creates or replaces a group, or deletes it if `group` is `None`. On success, `all` reflects the
     /// change.
     ///

@@ -54,14 +54,14 @@ pub use backend::{
 pub use config::{Config, ConfigError, IncidentNotifications, ServiceAnnotations};
 pub use context::RulerDeps;
 pub use enrichment::IncidentLookup;
-pub use group_store::ClusterGroupStore;
+pub use group_store::{ClusterGroupStore, RuleObjectStatus};
 pub use groups::{GroupKey, GroupMap, GroupSet, GroupStore, GroupStoreError};
 pub use incident_alerts::IncidentAlerts;
 pub use incidents::{
     AlertIdentity, CallEdge, RankedCause, ResolvedService, ServiceCandidate, ServiceCatalog, ServiceChange,
     ServiceId,
 };
-pub use rule_files::parse_rule_files;
+pub use rule_files::{parse_rule_files, parse_rule_object};
 
 use context::RulerContext;
 use enrichment::AlertEnricher;
@@ -155,6 +155,7 @@ impl Ruler {
             }
 
             store.wait_for_placement(shutdown).await;
+            store.wait_for_objects(shutdown).await;
             if !shutdown.is_triggered() {
                 store.acquire_leases();
                 self.run(shutdown.clone()).await;
@@ -165,8 +166,13 @@ impl Ruler {
         // The notifier needs neither rule groups nor shards, because it also receives alerts over HTTP.
         let notify = async {
             if let Some(notifier) = notifier {
-                store.acquire_leases();
-                notifier.run(stop_sending.clone()).await;
+                let acquire_leases = async {
+                    store.wait_for_objects(shutdown).await;
+                    if !shutdown.is_triggered() {
+                        store.acquire_leases();
+                    }
+                };
+                tokio::join!(acquire_leases, notifier.run(stop_sending.clone()));
             }
         };
 

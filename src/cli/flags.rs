@@ -126,7 +126,8 @@ fn with_all_settings(command: Command, section: Option<&str>) -> Command {
         let belongs_to_role = setting.section().is_none()
             || section.is_none()
             || setting.section() == section
-            || (setting.section(), section) == (Some("rules"), Some("proxy"));
+            || (setting.section(), section) == (Some("rules"), Some("proxy"))
+            || matches!((setting.section(), section), (Some("operator"), Some("ingester" | "proxy")));
         for flag in flags_with_aliases(setting) {
             let is_hidden = !belongs_to_role || flag.is_hide_set();
             command = command.arg(flag.hide(is_hidden).long_help(setting.help()));

@@ -70,6 +70,7 @@ pub(super) fn topic(setting: &SettingSpec) -> &'static str {
         Some("querier") => "Data nodes",
         Some("proxy") => "Query proxies",
         Some("rules") => "Rules and alerting",
+        Some("operator") => "Prometheus Operator objects",
         Some("metadata_service") => "Metadata members",
         _ => shared_setting_topic(path),
     }

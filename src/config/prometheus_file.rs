@@ -15,6 +15,7 @@ use tricord_http_client::redact_value;
 use tricord_ingester::ScrapeConfig;
 use tricord_model::{HumanDuration, Tenant};
 use tricord_ruler::{GroupMap, parse_rule_files};
+use tricord_rules::RuleGroup;
 
 use crate::config::file::{self, FileContent, WatchedFile};
 use crate::config::glob;
@@ -45,7 +46,7 @@ pub(crate) fn check_prometheus_file(setting: &Path) -> Result<PrometheusFileSumm
     let groups = check_part::<PrometheusRulesContent>(setting, &mut problems);
     let alerting = check_part::<PrometheusAlertingContent>(setting, &mut problems);
 
-    let (Some(jobs), Some(groups), Some(_)) = (jobs, groups, alerting) else {
+    let (Some(jobs), Some((groups, _)), Some(_)) = (jobs, groups, alerting) else {
         let separator = if problems.len() == 1 { " " } else { "\n  " };
         bail!("scrape configuration {}:{separator}{}", setting.display(), problems.join(separator));
     };
@@ -89,11 +90,21 @@ struct FileReferences {
     scrape_config_files: Vec<String>,
 }
 
+/// The keys of `global` that apply to rule groups.
 #[derive(Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(default)]
-struct RuleDefaults {
+pub(crate) struct RuleDefaults {
     evaluation_interval: Option<HumanDuration>,
     rule_query_offset: Option<HumanDuration>,
+}
+
+impl RuleDefaults {
+    /// Sets the interval and the query offset of a group that has none.
+    pub(crate) fn apply(self, group: &mut RuleGroup) {
+        let to_ms = |duration: HumanDuration| duration.as_millis() as i64;
+        group.interval_ms = group.interval_ms.or(self.evaluation_interval.map(to_ms).filter(|ms| *ms > 0));
+        group.query_offset_ms = group.query_offset_ms.or(self.rule_query_offset.map(to_ms));
+    }
 }
 
 impl PrometheusText {
@@ -171,13 +182,6 @@ pub(crate) struct ScrapeJobsContent {
     included: ReferencedFiles,
 }
 
-impl ScrapeJobsContent {
-    /// Returns the tenant that receives the scraped samples.
-    pub(crate) fn tenant(&self) -> &Tenant {
-        &self.main.tenant
-    }
-}
-
 impl FileContent for ScrapeJobsContent {
     type ParsedConfig = ScrapeConfig;
     const DESCRIPTION: &'static str = "scrape configuration";
@@ -224,7 +228,7 @@ pub(crate) struct PrometheusRulesContent {
 }
 
 impl FileContent for PrometheusRulesContent {
-    type ParsedConfig = GroupMap;
+    type ParsedConfig = (GroupMap, RuleDefaults);
     const DESCRIPTION: &'static str = "rule files of the scrape configuration";
 
     fn read(setting: &Path) -> Result<Self> {
@@ -234,20 +238,15 @@ impl FileContent for PrometheusRulesContent {
         Ok(Self { tenant: main.tenant, defaults: references.global, files })
     }
 
-    fn parse(&self) -> Result<GroupMap> {
+    fn parse(&self) -> Result<Self::ParsedConfig> {
         let texts = self.files.texts.iter();
         let texts = texts.map(|(path, text)| ((self.tenant.clone(), path.clone()), text.clone())).collect();
         let mut groups = parse_rule_files(&texts)?;
-        let to_ms = |duration: HumanDuration| duration.as_millis() as i64;
-        let interval_ms = self.defaults.evaluation_interval.map(to_ms).filter(|ms| *ms > 0);
-        let query_offset_ms = self.defaults.rule_query_offset.map(to_ms);
         for group in groups.values_mut() {
-            let group = Arc::make_mut(group);
-            group.interval_ms = group.interval_ms.or(interval_ms);
-            group.query_offset_ms = group.query_offset_ms.or(query_offset_ms);
+            self.defaults.apply(Arc::make_mut(group));
         }
         self.files.warn_about_missing("rule_files");
-        Ok(groups)
+        Ok((groups, self.defaults))
     }
 }
 
@@ -295,7 +294,7 @@ mod tests {
              {name: b, interval: 7s, query_offset: 1s, rules: [{record: b, expr: up}]}]",
         );
         let setting = PathBuf::from(format!("shop@{}/p.yml", dir.path().display()));
-        let groups = PrometheusRuleFiles::load(&setting).unwrap().parsed;
+        let (groups, _) = PrometheusRuleFiles::load(&setting).unwrap().parsed;
         let found: Vec<_> = groups
             .iter()
             .map(|(key, group)| (key.tenant.as_str(), group.interval_ms, group.query_offset_ms))

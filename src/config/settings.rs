@@ -209,6 +209,8 @@ pub struct Settings {
     pub(crate) proxy: tricord_proxy::Config,
     /// Rule evaluation settings.
     pub(crate) rules: tricord_ruler::Config,
+    /// Settings for Prometheus Operator objects.
+    pub(crate) operator: tricord_operator::Config,
     /// Metadata member settings.
     pub(crate) metadata_service: tricord_metadata::Config,
 }
@@ -269,6 +271,7 @@ impl Default for Settings {
             querier: Default::default(),
             proxy: Default::default(),
             rules: Default::default(),
+            operator: Default::default(),
             metadata_service: Default::default(),
         }
     }

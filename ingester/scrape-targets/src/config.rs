@@ -33,6 +33,10 @@ use crate::error::ConfigError;
 pub struct ScrapeConfig {
     /// The jobs, in the order of their definition.
     pub jobs: Vec<Arc<ScrapeJob>>,
+    /// Whether jobs are missing, because the monitors in Kubernetes have not been listed yet.
+    pub is_incomplete: bool,
+    /// Problems that belong to no job, for the targets API.
+    pub warnings: Vec<String>,
     /// The defaults for the jobs of included files.
     global: GlobalConfig,
     ignored_keys: BTreeSet<&'static str>,
@@ -88,7 +92,7 @@ impl ScrapeConfig {
             ("scrape_failure_log_file", file.global.scrape_failure_log_file),
         ];
         let ignored_keys = ignored.into_iter().filter_map(|(key, value)| value.map(|_| key)).collect();
-        Self { jobs: Vec::new(), global: file.global, ignored_keys }.with_jobs(file.scrape_configs, dir)
+        Self { global: file.global, ignored_keys, ..Self::default() }.with_jobs(file.scrape_configs, dir)
     }
 
     /// Adds the jobs of a file in `scrape_config_files`. `dir` is the directory of that file.
@@ -99,6 +103,21 @@ impl ScrapeConfig {
         let add_jobs = |file: IncludedFile| self.clone().with_jobs(file.scrape_configs, dir);
         *self = from_prometheus_str(text, add_jobs).map_err(describe_errors)?;
         Ok(())
+    }
+
+    /// Parses one entry of `scrape_configs` with the defaults of this file, without adding it.
+    ///
+    /// # Errors
+    /// If the entry is invalid, or the file has a job of the same name.
+    pub fn parse_job(&self, text: &str) -> Result<ScrapeJob, ConfigError> {
+        let entry: JobConfig = tricord_yaml::from_str(text).map_err(|error| describe_errors(vec![error]))?;
+        if self.jobs.iter().any(|job| job.name == entry.name()) {
+            return Err(ConfigError(format!(
+                "the scrape configuration already has a job {:?}",
+                entry.name()
+            )));
+        }
+        entry.into_job(&self.global, Path::new("")).map_err(|error| ConfigError(error.0))
     }
 
     /// Returns the number of scrape jobs.

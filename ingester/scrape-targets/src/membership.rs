@@ -5,6 +5,8 @@
 //! harmless, and every handover prefers it to a gap: a new scraper starts its targets before the others drop
 //! them, and a leaving scraper continues until the others have started them.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{oneshot, watch};
@@ -79,12 +81,14 @@ fn is_peer(local: &pb::ScraperLease, other: &pb::ScraperLease) -> bool {
 /// Handle to this process's scraper lease. Dropping it stops the renewals and lets the lease expire.
 pub struct ScraperMembership {
     ownership: watch::Receiver<TargetOwnership>,
+    has_all_targets: Arc<AtomicBool>,
     leave: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
 
 impl ScraperMembership {
-    /// Spawns the task that renews the lease. Call it when the process is ready to start targets.
+    /// Spawns the task that renews the lease. Call it when the process is ready to start targets. The other
+    /// scrapers keep all of theirs until [`ScraperMembership::take_over`].
     pub fn join(cluster: ClusterHandle, tenant: Tenant, address: String) -> Self {
         let (publisher, ownership) = watch::channel(TargetOwnership::default());
         let (leave, leave_receiver) = oneshot::channel();
@@ -95,7 +99,14 @@ impl ScraperMembership {
             joining: true,
         };
         let renewer = ScraperLeaseRenewer { cluster, lease, publisher, started_at: None };
-        Self { ownership, leave, task: tokio::spawn(renewer.run(leave_receiver)) }
+        let has_all_targets = Arc::new(AtomicBool::new(false));
+        let task = tokio::spawn(renewer.run(has_all_targets.clone(), leave_receiver));
+        Self { ownership, has_all_targets, leave, task }
+    }
+
+    /// Lets the other scrapers drop this process's share of the targets, which it must have discovered.
+    pub fn take_over(&self) {
+        self.has_all_targets.store(true, Ordering::Relaxed);
     }
 
     /// Returns a receiver that is notified when this process's share of the targets changes.
@@ -121,11 +132,12 @@ struct ScraperLeaseRenewer {
 }
 
 impl ScraperLeaseRenewer {
-    async fn run(mut self, mut leave: oneshot::Receiver<()>) {
+    async fn run(mut self, has_all_targets: Arc<AtomicBool>, mut leave: oneshot::Receiver<()>) {
         let joined_at = Instant::now();
         let mut failures = 0_u32;
         let should_release = loop {
-            self.lease.joining = self.started_at.is_none_or(|time| time.elapsed() < HANDOVER_DELAY);
+            let is_starting = self.started_at.is_none_or(|time| time.elapsed() < HANDOVER_DELAY);
+            self.lease.joining = is_starting || !has_all_targets.load(Ordering::Relaxed);
             // A renewal is never canceled, because it could then arrive after the release.
             let result = self.cluster.lease_scraper(self.lease.clone(), false).await;
             let delay = match result {

@@ -21,6 +21,7 @@ const NEVER_SCRAPED: &str = "0001-01-01T00:00:00Z";
 pub struct TargetRegistry {
     tenant: Tenant,
     pools: Mutex<Arc<Vec<ScrapePoolStatus>>>,
+    warnings: Mutex<Vec<String>>,
 }
 
 /// The targets of one job.
@@ -65,12 +66,17 @@ pub struct ScrapeReport {
 impl TargetRegistry {
     /// Creates a registry without pools.
     pub fn new(tenant: Tenant) -> Self {
-        Self { tenant, pools: Mutex::default() }
+        Self { tenant, pools: Mutex::default(), warnings: Mutex::default() }
     }
 
     /// Replaces the state of all pools.
     pub fn set_pools(&self, pools: Vec<ScrapePoolStatus>) {
         *self.pools.lock() = Arc::new(pools);
+    }
+
+    /// Replaces the warnings that belong to no pool.
+    pub fn set_warnings(&self, warnings: Vec<String>) {
+        *self.warnings.lock() = warnings;
     }
 
     /// Returns the tenant that receives the scraped samples. Other tenants must not see the targets.
@@ -85,6 +91,7 @@ impl TargetRegistry {
     pub fn report(&self, filter: &TargetFilter, scraper: &str) -> TargetReport {
         let pools = self.pools.lock().clone();
         let mut report = TargetReport::default();
+        report.warnings.extend(self.warnings.lock().iter().map(|warning| redact_urls(warning)));
         for pool in pools.iter() {
             let job = &*pool.job;
             let name = &pool.job.name;

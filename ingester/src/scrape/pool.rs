@@ -53,6 +53,9 @@ impl ScrapePool {
 
     /// Replaces the job after a reload. The old targets remain until the job's new sources have responded.
     pub(super) fn with_job(mut self, job: Arc<ScrapeJob>, discovery: &DiscoveryManager) -> Self {
+        if Arc::ptr_eq(&job, &self.job) {
+            return self;
+        }
         if job.http != self.job.http {
             self.client = HttpClient::new(job.http.clone());
         }

@@ -21,6 +21,7 @@ use tricord_rules::{QueryLanguage, ReadOptions, RuleFile, RuleGroup, ScheduledRu
 
 use crate::context::RulerContext;
 use crate::groups::{GroupKey, GroupSet, GroupStoreError, group_etag};
+use crate::rule_files::check_single_tenant;
 
 /// The ruler API to emulate. The flavors differ in their default query language and in their response to an
 /// empty listing.
@@ -235,17 +236,7 @@ async fn post_group(
         .map_err(|message| (StatusCode::BAD_REQUEST, format!("{message}\n")))?;
     tricord_auth::audit_detail("group", &group.name);
 
-    // Permission to change one tenant's rules must not grant read access to other tenants.
-    if group.source_tenants.iter().any(|name| name != tenant.as_str()) {
-        let text = "source_tenants: rules that read other tenants are only allowed in files loaded with \
-             --rule-files\n";
-        return Err((StatusCode::FORBIDDEN, text.to_owned()));
-    }
-    if group.scheduled_rules.iter().filter_map(ScheduledRule::target_tenant).any(|target| *target != tenant) {
-        let text = "target_tenant: rules that write to another tenant are only allowed in files loaded with \
-             --rule-files\n";
-        return Err((StatusCode::FORBIDDEN, text.to_owned()));
-    }
+    check_single_tenant(&group, &tenant).map_err(|error| (StatusCode::FORBIDDEN, format!("{error}\n")))?;
 
     let key = GroupKey { tenant, namespace, name: group.name.clone() };
     if let Some(previous) = api.all_groups().await?.groups.get(&key) {

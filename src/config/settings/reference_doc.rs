@@ -46,12 +46,17 @@ The `unnamed` limits apply to the tenants `default` and `tricord`. The `named` l
 ";
 
 /// The key, title and introduction of each section.
-const SECTIONS: [(&str, &str, &str); 6] = [
+const SECTIONS: [(&str, &str, &str); 7] = [
     ("", "All roles", ""),
     ("ingester", "Ingesters", INGESTER_INTRODUCTION),
     ("querier", "Data nodes", ""),
     ("proxy", "Query proxies", ""),
     ("rules", "Rules", "Query proxies evaluate [rules](../alert/rules.md).\n\n"),
+    (
+        "operator",
+        "Prometheus Operator objects",
+        "See [Prometheus Operator objects](../send/prometheus-operator.md).\n\n",
+    ),
     ("metadata_service", "Metadata members", ""),
 ];
 

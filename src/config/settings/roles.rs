@@ -4,10 +4,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use tricord_ingester::{ListenAddress, ListenerProtocol, TenantLimits};
-use tricord_model::{ByteSize, HumanDuration, RetentionSettings};
+use tricord_model::{ByteSize, HumanDuration, RetentionSettings, Tenant};
 use tricord_object_storage::StorageLocation;
 
 use super::Settings;
+use crate::config::file::split_tenant;
 
 /// The lowest memory limit at which a process can work.
 const MIN_MEMORY: ByteSize = ByteSize::mib(32);
@@ -125,6 +126,25 @@ impl Settings {
         load().with_context(|| format!("setting proxy.entity_definitions: {}", path.display()))
     }
 
+    /// Returns the tenant of all scrape jobs and operator objects.
+    pub(crate) fn scrape_tenant(&self) -> Tenant {
+        let configured = Tenant::new(&self.operator.tenant).ok().filter(|_| self.operator.enabled);
+        configured.unwrap_or_else(|| split_tenant(&self.scrape_config.to_string_lossy()).0)
+    }
+
+    fn validate_operator(&self) -> Result<()> {
+        if !self.operator.tenant.is_empty() {
+            let tenant = Tenant::new(&self.operator.tenant)?;
+            let file = self.scrape_config.to_string_lossy();
+            if !file.is_empty() && split_tenant(&file).0 != tenant {
+                bail!(
+                    "an ingester scrapes for one tenant; prefix scrape_config with {tenant}@, or remove operator.tenant"
+                );
+            }
+        }
+        Ok(self.operator.validate()?)
+    }
+
     /// Validates the settings of all roles, regardless of this process's role, because all processes may
     /// share one file.
     pub(crate) fn validate(&self) -> Result<()> {
@@ -158,6 +178,7 @@ impl Settings {
         self.querier_config().validate().context("data node settings")?;
         self.proxy_config().check().context("query proxy settings")?;
         self.rules.check()?;
+        self.validate_operator().context("operator settings")?;
         self.ingester.validate().context("ingester settings")
     }
 }

@@ -1,5 +1,5 @@
-//! Finds and reads the rule files in `--rule-files`, combines them with those of `--scrape-config`, and
-//! reloads them on change.
+//! Finds and reads the rule files in `--rule-files`, combines them with those of `--scrape-config` and with
+//! PrometheusRule objects, and reloads them on change.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,11 +7,15 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tricord_model::Tenant;
-use tricord_ruler::{ClusterGroupStore, GroupMap, parse_rule_files};
+use tricord_ruler::{ClusterGroupStore, GroupMap, RuleObjectStatus, parse_rule_files};
 
 use crate::config::file::{read_rule_file, split_tenant};
-use crate::config::{FileContent, PrometheusRuleFiles, Settings, WatchedFile, glob, open_prometheus_file};
+use crate::config::{
+    FileContent, PrometheusRuleFiles, RuleDefaults, Settings, WatchedFile, glob, open_prometheus_file,
+};
+use crate::server::operator::{self, RuleObjectParser};
 use crate::server::process::ProcessContext;
 
 /// Separator for joining all patterns into one string, because a `WatchedFile` has only one path. Patterns
@@ -63,9 +67,9 @@ impl RuleSources {
         })
     }
 
-    /// Applies the groups of both sources now and after each change, until shutdown.
+    /// Applies the groups of all sources now and after each change, until shutdown.
     pub(super) fn watch(self, process: &mut ProcessContext, store: &Arc<ClusterGroupStore>) {
-        let sources = Arc::new(Mutex::new([GroupMap::new(), GroupMap::new()]));
+        let sources = Arc::new(Mutex::new([GroupMap::new(), GroupMap::new(), GroupMap::new()]));
         let update_source = |index: usize| {
             let sources = Arc::clone(&sources);
             let store = Arc::clone(store);
@@ -79,8 +83,30 @@ impl RuleSources {
         if let Some(files) = self.files {
             files.watch(process, "tricord_rule_files_last_reload_successful", update_source(0));
         }
+
+        let tenant = process.settings.scrape_tenant();
+        let (parser_sender, parsers) =
+            watch::channel(RuleObjectParser { tenant, defaults: RuleDefaults::default() });
         if let Some(files) = self.prometheus {
-            files.watch(process, "tricord_scrape_config_rules_last_reload_successful", update_source(1));
+            let update = update_source(1);
+            let gauge_name = "tricord_scrape_config_rules_last_reload_successful";
+            files.watch(process, gauge_name, move |(groups, defaults)| {
+                update(groups);
+                parser_sender.send_modify(|parser| parser.defaults = defaults);
+            });
+        }
+
+        if process.settings.operator.enabled {
+            let update = update_source(2);
+            let store = Arc::clone(store);
+            operator::watch(process, parsers, move |parser, loaded| {
+                update(loaded.items.into_iter().collect());
+                store.set_object_status(RuleObjectStatus {
+                    tenant: parser.tenant.clone(),
+                    is_incomplete: !loaded.is_complete,
+                    warnings: loaded.warnings,
+                });
+            });
         }
     }
 }

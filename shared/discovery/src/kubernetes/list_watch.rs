@@ -178,7 +178,11 @@ impl CollectionClient {
         let body = read_in_time(response, MAX_STATUS_BYTES).await.unwrap_or_default();
         let header: ObjectHeader = serde_json::from_slice(&body).unwrap_or_default();
         let error = describe_status(status.as_u16(), &header.message);
-        Err(if status == StatusCode::NOT_FOUND { WatchError::NotFound(error) } else { WatchError::Request(error) })
+        Err(if status == StatusCode::NOT_FOUND {
+            WatchError::NotFound(error)
+        } else {
+            WatchError::Request(error)
+        })
     }
 
     /// Replaces the objects in `store` after the last page, and returns their resource version.
