@@ -6,6 +6,7 @@ mod cluster;
 mod connected;
 mod formats;
 mod ingest;
+mod pull;
 mod source_links;
 mod sql;
 mod storage;

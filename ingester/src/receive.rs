@@ -50,6 +50,7 @@ use crate::request_route::{RouteScope, with_route};
 pub use grpc::routes as grpc_routes;
 pub use listener::{ListenAddress, ListenerProtocol, ProtocolListener};
 pub use not_found::{is_write_path, not_found};
+pub(crate) use pyroscope::write_pulled_profile;
 #[doc(hidden)]
 pub use syslog::split_messages;
 

@@ -7,7 +7,7 @@
 //!
 //! `pool` keeps one `target_loop` running for each owned target of a job. The loop gets a response from
 //! `fetch`, turns it into shard batches with `convert`, and passes them to `writer`, which retries failed
-//! writes in the background.
+//! writes in the background. `profiles` pulls the profiles of the targets that have opted in.
 
 mod convert;
 mod ending_series;
@@ -15,6 +15,7 @@ mod fetch;
 mod labeler;
 mod metrics;
 mod pool;
+mod profiles;
 mod series_cache;
 mod target_loop;
 mod writer;
@@ -31,6 +32,7 @@ use tricord_runtime::{Metrics, Shutdown};
 use tricord_scrape_targets::{ScrapeConfig, ScraperMembership, TargetOwnership, TargetRegistry};
 
 use self::pool::ScrapePool;
+use self::profiles::ProfiledTargets;
 use self::writer::ScrapeWriter;
 use crate::ingester::Ingester;
 
@@ -48,6 +50,7 @@ pub struct Scraper {
     address: String,
     config: watch::Sender<ScrapeConfig>,
     registry: Arc<TargetRegistry>,
+    profiled: watch::Sender<Arc<ProfiledTargets>>,
 }
 
 impl Scraper {
@@ -59,6 +62,7 @@ impl Scraper {
             writer: Arc::new(ScrapeWriter::new(ingester, tenant, metrics)),
             address,
             config: watch::Sender::default(),
+            profiled: watch::Sender::default(),
         }
     }
 
@@ -105,6 +109,8 @@ impl Scraper {
             membership.take_over();
         }
 
+        let puller = tokio::spawn(profiles::run(self.writer.clone(), self.profiled.subscribe()));
+
         loop {
             let knows_all_targets = !config.is_incomplete && pools.iter().all(ScrapePool::is_ready);
             self.sync(&mut pools, &owned, is_forced).await;
@@ -129,6 +135,7 @@ impl Scraper {
 
         // Keep scraping until the other scrapers have taken over.
         membership.leave().await;
+        puller.abort();
         drop(pools);
         self.writer.drain(DRAIN_TIMEOUT).await;
     }
@@ -164,6 +171,9 @@ impl Scraper {
             let statuses: Vec<_> = pools.iter().map(ScrapePool::status).collect();
             self.writer.metrics.record_targets(&statuses);
             self.registry.set_pools(statuses);
+
+            let candidates = pools.iter().flat_map(ScrapePool::profile_candidates).collect();
+            self.profiled.send_replace(Arc::new(ProfiledTargets::new(candidates)));
         }
     }
 }

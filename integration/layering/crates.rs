@@ -97,6 +97,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
             "fragment",
             "runtime",
             "yaml",
+            "metadata-client",
             "proxy-engine",
         ],
     ),

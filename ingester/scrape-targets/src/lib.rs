@@ -4,11 +4,13 @@
 mod config;
 mod error;
 mod membership;
+mod profiling;
 mod status;
 mod target;
 
 pub use config::{ScrapeConfig, ScrapeJob, ScrapeSettings};
 pub use error::ConfigError;
 pub use membership::{ScraperMembership, TargetOwnership};
+pub use profiling::{PprofEndpoint, PprofMode, ProfileSettings};
 pub use status::{ActiveTarget, ScrapePoolStatus, ScrapeReport, TargetRegistry};
 pub use target::{ScrapeTarget, build_target};

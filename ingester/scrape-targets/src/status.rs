@@ -1,5 +1,6 @@
 //! The current state of this process's scrape pools and targets, for the targets API.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,6 +49,8 @@ pub struct ActiveTarget {
     pub discovered: Mutex<Arc<LabelSet>>,
     /// The latest result, or `None` before the first scrape.
     pub last_scrape: Mutex<Option<ScrapeReport>>,
+    /// The errors of the pprof endpoints whose latest pull failed, by path.
+    pub profile_errors: Mutex<BTreeMap<&'static str, String>>,
 }
 
 /// The result of one scrape.
@@ -100,11 +103,14 @@ impl TargetRegistry {
                 continue;
             }
 
-            for error in pool.errors.iter().take(MAX_POOL_ERRORS) {
+            let profile_errors =
+                pool.active.iter().filter_map(|target| target.profile_errors.lock().values().next().cloned());
+            let errors: Vec<String> = pool.errors.iter().cloned().chain(profile_errors).collect();
+            for error in errors.iter().take(MAX_POOL_ERRORS) {
                 report.warnings.insert(format!("scrape pool {name:?}: {}", redact_urls(error)));
             }
-            if pool.errors.len() > MAX_POOL_ERRORS {
-                let omitted = pool.errors.len() - MAX_POOL_ERRORS;
+            if errors.len() > MAX_POOL_ERRORS {
+                let omitted = errors.len() - MAX_POOL_ERRORS;
                 report.warnings.insert(format!("scrape pool {name:?}: {omitted} more errors are omitted"));
             }
 

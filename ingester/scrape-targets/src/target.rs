@@ -4,6 +4,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::Url;
@@ -13,6 +14,7 @@ use tricord_runtime::redact_url;
 
 use super::config::ScrapeJob;
 use crate::error::ConfigError;
+use crate::profiling::ProfileSettings;
 
 const ADDRESS_LABEL: &str = "__address__";
 const SCHEME_LABEL: &str = "__scheme__";
@@ -33,6 +35,8 @@ pub struct ScrapeTarget {
     pub interval: Duration,
     /// The timeout of one scrape.
     pub timeout: Duration,
+    /// The profiles to pull, if the target has opted in. Invalid profile labels do not prevent scrapes.
+    pub profiles: Option<Result<Arc<ProfileSettings>, String>>,
 }
 
 /// Returns the input of relabeling: the discovered labels, with the job's values for those that are missing.
@@ -78,9 +82,12 @@ pub fn build_target(job: &ScrapeJob, discovered: &LabelSet) -> Result<Option<Scr
     let url = build_url(job, &address, &labels).map_err(with_address)?;
     let (interval, timeout) = parse_timing(&labels).map_err(with_address)?;
     reject_unsupported_labels(job, &labels).map_err(with_address)?;
+    let profiles = ProfileSettings::from_labels(&labels, &url).map_err(with_address).transpose();
+    let profiles = profiles.map(|settings| settings.map(Arc::new));
+
     labels.retain(|name, _| !name.starts_with("__"));
     labels.entry("instance".to_owned()).or_insert(address);
-    Ok(Some(ScrapeTarget { url, labels, interval, timeout }))
+    Ok(Some(ScrapeTarget { url, labels, interval, timeout, profiles }))
 }
 
 fn label_value<'a>(labels: &'a LabelSet, name: &str) -> &'a str {

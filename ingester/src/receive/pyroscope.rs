@@ -175,16 +175,52 @@ where
         + Sync
         + 'static,
 {
-    let ingester = metrics_guard.ingester;
-    let config = ingester.config();
     let (parts, body) = request.into_parts();
     let compression = content_encoding(&parts.headers)?;
     let tenant = tenant_from_headers(&parts.headers)?;
 
+    let (body, reservation) = body::receive(metrics_guard.ingester, body).await?;
+    write_body(metrics_guard, &tenant, body, compression, reservation, decode).await
+}
+
+/// Writes a pprof profile that the scraper has pulled from a target.
+pub(crate) async fn write_pulled_profile(
+    ingester: &Ingester,
+    tenant: &Tenant,
+    body: Bytes,
+    reservation: InFlightReservation,
+    params: UploadParams,
+) -> Result<(), Error> {
+    let decode = move |body: Bytes, uploads: &mut UploadDecompressor<'_>, sink: &mut dyn ProfileSink| {
+        let upload =
+            IngestUpload { format: ProfileFormat::Pprof, params: params.clone(), body, jfr_labels: None };
+        upload.decode(uploads, sink)
+    };
+
+    let metrics_guard = RequestMetricsGuard::new(ingester, "pprof");
+    let result = write_body(&metrics_guard, tenant, body, ContentEncoding::None, reservation, decode).await;
+    metrics_guard.record_result(result.and_then(require_no_rejections))
+}
+
+/// Decompresses a body, and writes the profiles that `decode` finds in it.
+async fn write_body<D>(
+    metrics_guard: &RequestMetricsGuard<'_>,
+    tenant: &Tenant,
+    body: Bytes,
+    compression: ContentEncoding,
+    reservation: InFlightReservation,
+    decode: D,
+) -> Result<WriteOutcome, Error>
+where
+    D: Fn(Bytes, &mut UploadDecompressor<'_>, &mut dyn ProfileSink) -> Result<(), Error>
+        + Send
+        + Sync
+        + 'static,
+{
+    let config = metrics_guard.ingester.config();
     let limit = config.max_body_bytes.as_usize();
     let limits = config.profile_limits();
     let decoded_limit = config.max_decoded_bytes.as_usize();
-    let (body, reservation) = body::receive(ingester, body).await?;
 
     // Most uploads are compressed, with or without a header that declares it.
     let estimated_bytes = body.len().saturating_mul(4);
@@ -197,7 +233,7 @@ where
         Ok::<_, Error>(size.max(uploads.budget.used()))
     };
 
-    write_profiles(metrics_guard, &tenant, estimated_bytes, reservation, decode_body).await
+    write_profiles(metrics_guard, tenant, estimated_bytes, reservation, decode_body).await
 }
 
 /// Decompresses the uploads inside a body, which clients may compress with gzip without declaring it.

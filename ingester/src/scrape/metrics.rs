@@ -21,6 +21,8 @@ pub(super) struct ScrapeMetrics {
     pub(super) skipped_scrapes: Counter,
     pub(super) dropped_samples: Counter,
     pub(super) buffered_bytes: Gauge,
+    pub(super) profile_pulls: Counter,
+    pub(super) failed_profile_pulls: Counter,
 }
 
 impl ScrapeMetrics {
@@ -41,6 +43,12 @@ impl ScrapeMetrics {
             ),
             buffered_bytes: registry
                 .gauge("tricord_scrape_buffered_bytes", "Size of the scrapes that wait to be written again"),
+            profile_pulls: registry
+                .counter("tricord_profile_pulls_total", "Requests to pprof endpoints, including failed ones"),
+            failed_profile_pulls: registry.counter(
+                "tricord_profile_pulls_failed_total",
+                "Requests to pprof endpoints that stored no profile",
+            ),
         }
     }
 

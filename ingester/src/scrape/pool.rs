@@ -13,6 +13,7 @@ use tricord_scrape_targets::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
+use super::profiles::ProfileCandidate;
 use super::target_loop::{LoopConfig, LoopHandle};
 use super::writer::ScrapeWriter;
 
@@ -134,6 +135,7 @@ impl ScrapePool {
                     target: target.clone(),
                     discovered: Mutex::default(),
                     last_scrape: Mutex::default(),
+                    profile_errors: Mutex::default(),
                 }),
             };
             status.discovered.lock().clone_from(discovered);
@@ -154,11 +156,22 @@ impl ScrapePool {
         old_loops.into_values().for_each(LoopHandle::remove);
     }
 
+    /// Returns the targets that have opted in to profiling, including those of other scrapers.
+    pub(super) fn profile_candidates(&self) -> impl Iterator<Item = ProfileCandidate<'_>> {
+        self.relabeled.values().flatten().flatten().filter_map(|target| {
+            let settings = target.profiles.as_ref()?.as_ref().ok()?;
+            let hash = hash_labels(&target.labels);
+            let scrape = self.loops.get(&(hash, target.url.clone())).and_then(LoopHandle::config);
+            Some(ProfileCandidate { target, settings, hash, scrape })
+        })
+    }
+
     pub(super) fn status(&self) -> ScrapePoolStatus {
         let mut dropped = Vec::new();
         let mut invalid = Vec::new();
         for (discovered, result) in &self.relabeled {
             match result {
+                Ok(Some(ScrapeTarget { profiles: Some(Err(error)), .. })) => invalid.push(error.clone()),
                 Ok(Some(_)) => {}
                 Ok(None) => dropped.push(discovered.clone()),
                 Err(error) => invalid.push(error.to_string()),

@@ -61,6 +61,10 @@ impl LoopHandle {
     pub(super) fn status(&self) -> Arc<ActiveTarget> {
         self.status.clone()
     }
+
+    pub(super) fn config(&self) -> Option<LoopConfig> {
+        self.config.borrow().clone()
+    }
 }
 
 struct TargetLoop {
@@ -190,12 +194,12 @@ impl TargetLoop {
     }
 }
 
-fn time_until(time_ms: i64) -> Duration {
+pub(super) fn time_until(time_ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(time_ms - now_ms()).unwrap_or(0))
 }
 
 /// Returns the first scheduled time of a target after `after_ms`.
-fn next_scrape_ms(after_ms: i64, interval: Duration, target_hash: u64) -> i64 {
+pub(super) fn next_scrape_ms(after_ms: i64, interval: Duration, target_hash: u64) -> i64 {
     let interval_ms = (interval.as_millis() as u64).max(1);
     let offset_ms = (target_hash % interval_ms / OFFSET_STEP_MS * OFFSET_STEP_MS) as i64;
     let interval_ms = interval_ms as i64;

@@ -2,11 +2,13 @@
 //!
 //! Each incident is a document of the tenant, so it is replicated and backed up like telemetry, and any process can continue
 //! it. The [`tracker`] assigns findings to incidents, and [`context`] adds the alerts and changes of their services.
-//! [`preserve_evidence`] copies their data to snapshots. A document is written only if its incident has changed.
+//! [`profiles`] has their causes profiled, and [`preserve_evidence`] copies their data to snapshots. A document is written
+//! only if its incident has changed.
 
 mod context;
 mod markdown;
 mod matching;
+mod profiles;
 mod snapshot;
 mod store;
 #[cfg(test)]
@@ -166,8 +168,16 @@ pub async fn update(
     let incidents = store::edit_if_changed(session, known, &track).await?;
 
     let contexts = context::load(session, &incidents, time_s).await?;
-    let add_contexts =
-        |incidents: &mut Vec<Incident>| contexts.iter().for_each(|context| context.add_to(incidents));
+    // Missing profiles must not delay the notifications of an incident.
+    let profiles =
+        profiles::request_and_find(session, &incidents, request.now_ms).await.unwrap_or_else(|error| {
+            session.warn(format!("skipped the profiles of incidents: {error}"));
+            Vec::new()
+        });
+    let add_contexts = |incidents: &mut Vec<Incident>| {
+        contexts.iter().for_each(|context| context.add_to(incidents));
+        profiles.iter().for_each(|found| found.add_to(incidents));
+    };
     let mut incidents = store::edit_if_changed(session, incidents, &add_contexts).await?;
 
     incidents.retain(is_open);

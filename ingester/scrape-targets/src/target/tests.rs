@@ -1,7 +1,6 @@
 //! Tests of target labels, URLs and validation.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use super::*;
 use crate::config::ScrapeConfig;

@@ -13,6 +13,17 @@ use crate::error::Error;
 
 const DEFAULT_SAMPLE_RATE_HZ: u32 = 100;
 
+/// The sample types of a pprof profile that are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SampleSelection {
+    /// All types, except for the levels in a recognizable difference of two heap profiles.
+    All,
+    /// Only the levels, because the other values are totals since the start of the process.
+    Levels,
+    /// No levels, because the profile is the difference of two profiles. It must have a duration.
+    Differences,
+}
+
 /// The properties of an upload that the request specifies outside the profile.
 #[derive(Clone, Debug)]
 pub struct UploadParams {
@@ -28,6 +39,8 @@ pub struct UploadParams {
     pub sample_rate_hz: u32,
     /// The arrival time in nanoseconds, which applies if no other time is known.
     pub arrival_ns: i64,
+    /// The sample types to store, if the upload is a pprof profile.
+    pub selection: SampleSelection,
 }
 
 impl UploadParams {
@@ -41,6 +54,7 @@ impl UploadParams {
             until_ns: None,
             sample_rate_hz: DEFAULT_SAMPLE_RATE_HZ,
             arrival_ns,
+            selection: SampleSelection::All,
         }
     }
 

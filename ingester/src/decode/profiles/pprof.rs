@@ -12,7 +12,7 @@ use tricord_profile::{Frame, FrameId, MAX_SYMBOL_BYTES, ProfileType, unsymbolize
 
 use super::decoded::check_type_count;
 use super::labels::check_label_count;
-use super::params::UploadParams;
+use super::params::{SampleSelection, UploadParams};
 use super::{DecodedProfile, ProfileLimits};
 use crate::error::Error;
 
@@ -30,6 +30,9 @@ pub fn decode(message: &[u8], params: &UploadParams, limits: ProfileLimits) -> R
     let tables = PprofTables::read(message)?;
     if tables.sample_types.is_empty() {
         return Err(invalid("it has no sample types"));
+    }
+    if params.selection == SampleSelection::Differences && tables.duration_ns <= 0 {
+        return Err(invalid("it has no duration, so the target ignores the parameter seconds"));
     }
 
     let upload = params.to_upload(&[message], tables.time_ns, tables.duration_ns);
@@ -55,7 +58,12 @@ pub fn decode(message: &[u8], params: &UploadParams, limits: ProfileLimits) -> R
     let is_delta = is_heap && reader.has_negative_level(message, &tables, &is_level)?;
 
     for (position, profile_type) in types.into_iter().enumerate() {
-        if !(is_delta && is_level[position]) {
+        let is_stored = match params.selection {
+            SampleSelection::All => !(is_delta && is_level[position]),
+            SampleSelection::Levels => is_level[position],
+            SampleSelection::Differences => !is_level[position],
+        };
+        if is_stored {
             reader.type_indexes[position] = Some(profile.add_type(profile_type)?);
         }
     }
@@ -315,7 +323,8 @@ impl<'a> SampleReader<'a> {
 
     /// Adds the sample that was read last.
     fn add_to(&mut self, profile: &mut DecodedProfile, tables: &PprofTables<'_>) -> Result<(), Error> {
-        if self.values.iter().all(|value| *value == 0) {
+        // Most stacks of a heap profile have no memory in use, and their frames must not be stored for that type.
+        if self.type_indexes.iter().zip(&self.values).all(|(index, value)| index.is_none() || *value == 0) {
             return Ok(());
         }
 

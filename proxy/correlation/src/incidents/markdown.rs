@@ -70,6 +70,7 @@ pub fn format_markdown(incident: &Incident) -> String {
         "## Evidence\n",
         findings.flat_map(|finding| &finding.evidence).map(format_evidence),
     );
+    push_section(&mut text, "## Profiles\n", incident.profiles.iter().map(format_evidence));
 
     let events = incident.timeline.iter().map(|event| {
         let author =

@@ -2,8 +2,11 @@
 //!
 //! Callers query only the profiles that the catalog lists, so a tenant without profiles runs no such query.
 
+use tricord_metadata_client::{ObjectCollection, ProfileRequest};
 use tricord_model::Matcher;
-use tricord_profile::{FrameDetail, MergedProfile, PROFILE_TYPE_LABEL, ProfileSelector, ProfileType};
+use tricord_profile::{
+    FrameDetail, MergedProfile, PROFILE_TYPE_LABEL, ProfileSelector, ProfileType, TotalPoint,
+};
 use tricord_proxy_engine::catalog::format_selector;
 use tricord_proxy_engine::lookup::LookupResult;
 use tricord_proxy_engine::resources::QueryResources;
@@ -14,8 +17,8 @@ use crate::period::Period;
 
 /// The profiles of one type whose labels satisfy all matchers.
 pub(crate) struct ProfileSelection {
-    profile_type: ProfileType,
-    matchers: Vec<Matcher>,
+    pub(crate) profile_type: ProfileType,
+    pub(crate) matchers: Vec<Matcher>,
 }
 
 impl ProfileSelection {
@@ -76,11 +79,36 @@ impl CorrelationSession<'_> {
         selection: &ProfileSelection,
         period: Period,
     ) -> Result<u64, Error> {
+        Ok(self.total_profiles(selection, period).await?.iter().map(|point| point.profiles).sum())
+    }
+
+    /// Returns the totals of the profiles without reading their rows, or nothing if the query was skipped.
+    pub(crate) async fn total_profiles(
+        &self,
+        selection: &ProfileSelection,
+        period: Period,
+    ) -> Result<Vec<TotalPoint>, Error> {
         let (selector, step_ms) = (selection.selector(period), period.duration_ms() + 1);
         let result =
             profiles::query_totals(self.engine, &self.next_context(), selector, Vec::new(), step_ms).await;
-        let Some((totals, _memory)) = self.finish_profile_query(result)? else { return Ok(0) };
-        Ok(totals.iter().flat_map(|series| &series.points).map(|point| point.profiles).sum())
+        let Some((totals, _memory)) = self.finish_profile_query(result)? else { return Ok(Vec::new()) };
+        Ok(totals.into_iter().flat_map(|series| series.points).collect())
+    }
+
+    /// Returns the tenant's requests for profiles, or `None` if no scraper of the tenant is known to be running.
+    pub(crate) async fn load_profile_requests(
+        &self,
+    ) -> Result<Option<ObjectCollection<ProfileRequest>>, Error> {
+        let cluster = self.engine.scatter().cluster();
+        let tenant = self.context.single_tenant()?;
+        let scrapers = cluster.scrapers().await.unwrap_or_default();
+        if !scrapers.iter().any(|scraper| scraper.tenant == tenant.as_str()) {
+            return Ok(None);
+        }
+
+        let mut requests = ObjectCollection::new(cluster.clone(), tenant);
+        requests.refresh().await?;
+        Ok(Some(requests))
     }
 
     /// Returns the sum of the profiles by function name, and its memory reservation. Returns `None` if the query

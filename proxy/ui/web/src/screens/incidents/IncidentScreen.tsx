@@ -1,10 +1,10 @@
 // One incident: its cause with the evidence, related findings, alerts and changes, and the timeline.
 
-import { BellRing } from "lucide-react";
+import { BellRing, Flame } from "lucide-react";
 import type { ReactElement } from "react";
 import { alertName, describeAlert } from "../../api/alerts";
 import { changeKey } from "../../api/changes";
-import type { Incident } from "../../api/generated";
+import type { CauseEvidence, Incident } from "../../api/generated";
 import { incidentPath } from "../../api/incidents";
 import { useLiveApi } from "../../api/useApi";
 import { EntityLink } from "../../components/EntityLink";
@@ -16,7 +16,7 @@ import { Screen } from "../../components/Screen";
 import { Notice } from "../../components/status";
 import { capitalize, type Labels, labelsKey } from "../../lib/format";
 import { formatDateTime, type TimeRange } from "../../lib/time";
-import { investigateAlertHref } from "../../state/links";
+import { investigateAlertHref, suggestedQueryHref } from "../../state/links";
 import { rangeParams, useRefreshTimeMs, useTimeZone } from "../../state/timeRange";
 import { useParam } from "../../state/url";
 import { SilencedBadge } from "../alerts/AlertBadge";
@@ -102,6 +102,7 @@ function IncidentDetails({ incident }: { incident: Incident }): ReactElement {
             </Panel>
           )}
           {alerts.length > 0 && <AlertsPanel incident={incident} range={range} />}
+          {incident.profiles && <ProfilesPanel profiles={incident.profiles} />}
         </div>
       </div>
     </div>
@@ -147,6 +148,21 @@ function AlertsPanel({ incident, range }: { incident: Incident; range: TimeRange
             <span className="truncate">{alertName(labels)}</span>
             <SilencedBadge labels={labels} />
             <span className="fill truncate secondary">{describeLabels(labels)}</span>
+          </Link>
+        ))}
+      </div>
+    </Panel>
+  );
+}
+
+function ProfilesPanel({ profiles }: { profiles: CauseEvidence[] }): ReactElement {
+  return (
+    <Panel title="Profiles" isFlush>
+      <div className="link-list">
+        {profiles.map((profile) => (
+          <Link key={profile.query} className="list-row" href={() => suggestedQueryHref(profile)}>
+            <Flame />
+            <span className="truncate">{profile.description}</span>
           </Link>
         ))}
       </div>
