@@ -7,6 +7,7 @@ mod dashboards;
 mod federation;
 pub(crate) mod file;
 pub(crate) mod glob;
+mod kafka;
 mod log_rules;
 pub(crate) mod notifications;
 mod overrides;
@@ -18,6 +19,7 @@ pub(crate) mod web_config;
 pub(crate) use self::dashboards::DashboardDirectory;
 pub use self::federation::FederationFile;
 pub use self::file::{FileContent, WatchedFile};
+pub(crate) use self::kafka::KafkaConfigFile;
 pub use self::log_rules::LogRulesFile;
 pub(crate) use self::overrides::CliOverrides;
 pub(crate) use self::prometheus_file::{

@@ -13,6 +13,7 @@ pub(crate) mod data_dir;
 mod heartbeat;
 mod identity_provider;
 mod json_file;
+mod kafka;
 mod mcp;
 mod normalize_path;
 mod not_found;
@@ -305,6 +306,9 @@ async fn start_roles(
         true => start_ingester(process, &cluster, ingester_listeners, files.log_rules, &mut routes),
         false => self_monitoring::internal_ingester(process, cluster.clone()),
     };
+    if role.has_ingester() {
+        kafka::start(files.kafka, process, &ingester);
+    }
     let scrape_targets = scrape::start(files.scrape_config, process, &ingester, address);
     routes = routes.merge(targets::routes(role, process, &cluster, address, scrape_targets));
 

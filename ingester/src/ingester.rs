@@ -312,6 +312,12 @@ impl Ingester {
         report
     }
 
+    /// Adds Kafka messages that were skipped to the tenant's rejected data. `message` describes the last one.
+    pub(crate) fn record_invalid_kafka_messages(&self, tenant: &Tenant, count: u64, message: &str) {
+        let counts = SignalCounts { requests: count, ..SignalCounts::default() };
+        self.usage.record_rejected(tenant, "kafka", counts, Some(message));
+    }
+
     /// Resends a request, routed with full label sets, to the shards that did not know some of its series.
     pub(crate) async fn resend_with_labels(
         &self,

@@ -13,7 +13,8 @@
 //! imports `receive` or `ingester`, and each stage uses only the types of earlier stages. The crate
 //! `tricord_ingest_types` defines the results of all stages.
 //!
-//! `scrape` pulls metrics from targets, and passes them to the same stages.
+//! `scrape` pulls metrics from targets, and passes them to the same stages. `receive::kafka` does the same with
+//! the batches of the crate `tricord_kafka`.
 //!
 //! The shard's primary, not the ingester, decides whether a sample is too old, too new or a duplicate.
 //!
@@ -53,7 +54,8 @@ pub use log_rules::{DryRunRecord, KeySource, LogRules};
 #[doc(hidden)]
 pub use receive::split_messages;
 pub use receive::{
-    ListenAddress, ListenerProtocol, ProtocolListener, grpc_routes, is_write_path, not_found, router,
+    ListenAddress, ListenerProtocol, ProtocolListener, grpc_routes, is_write_path, kafka_writer, not_found,
+    router,
 };
 pub use scrape::Scraper;
 pub use server::{IngesterListeners, run};

@@ -11,6 +11,7 @@ mod grpc_framing;
 mod journald;
 mod json_lines;
 mod json_logs;
+mod kafka;
 mod listener;
 mod logs;
 mod loki;
@@ -48,6 +49,7 @@ use crate::metrics::{ProtocolLabel, RequestLabels};
 use crate::request_route::{RouteScope, with_route};
 
 pub use grpc::routes as grpc_routes;
+pub use kafka::kafka_writer;
 pub use listener::{ListenAddress, ListenerProtocol, ProtocolListener};
 pub use not_found::{is_write_path, not_found};
 pub(crate) use pyroscope::write_pulled_profile;

@@ -133,6 +133,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     ("postgres", "proxy", &["model", "runtime", "auth", "sql", "proxy-engine", "proxy-sql"]),
     ("ui", "proxy", &[]),
     ("ingest-types", "ingester", &["model", "wire"]),
+    ("kafka", "ingester", &["ingest-types", "model", "runtime", "yaml"]),
     ("agent-protocols", "ingester", &["ingest-types", "model"]),
     (
         "scrape-targets",

@@ -7,8 +7,9 @@ use anyhow::{Result, ensure};
 use crate::BINARY;
 
 /// The command that checks each kind of file, and a valid file of two lines.
-const FILES: [(&[&str], &str); 7] = [
+const FILES: [(&[&str], &str); 8] = [
     (&["check"], "route: {receiver: a}\nreceivers: [{name: a}]\n"),
+    (&["check"], "group: a\ntopics: [{name: otlp_logs}]\n"),
     (&["config", "--config"], "zone: east\nshards: 4\n"),
     (&["check-web-config"], "http_server_config:\n  <<: {http2: false}\n"),
     (&["check-log-rules"], "rules:\n- {name: noise, <<: {action: drop}}\n"),

@@ -1,5 +1,5 @@
 //! `tricord check PATH`: checks backups, or the data directory of a stopped process, for corruption. A file is validated
-//! as a configuration of Prometheus or Alertmanager.
+//! as a configuration of Prometheus, Alertmanager or the Kafka consumer.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use tricord_querier::{CheckFinding, CheckProgress, CheckReport};
 use tricord_wire::ErrorKind;
 
 use crate::cli::{backup, check_scrape_config, on_call, stderr, table};
-use crate::config::file;
+use crate::config::{KafkaConfigFile, file};
 use crate::server::data_dir;
 
 /// Minimum interval between progress messages.
@@ -38,7 +38,7 @@ Examples:
   tricord check --json /srv/tricord
   tricord check s3://bucket/tricord         (all backups in this location)";
 
-/// Checks a prometheus.yml or alertmanager.yml, the data directory of a stopped process, or backups
+/// Checks a prometheus.yml, alertmanager.yml or Kafka file, the data directory of a stopped process, or backups
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct CheckArguments {
@@ -57,7 +57,7 @@ impl CheckArguments {
     }
 }
 
-/// Validates a file as Alertmanager's if it has routes or receivers, and otherwise as Prometheus'.
+/// Validates a file as Alertmanager's or Kafka's if it has one of their sections, and otherwise as Prometheus'.
 pub(crate) fn check_config_file(arguments: &CheckArguments) -> Result<()> {
     if arguments.json {
         bail!("--json is not available for configuration files");
@@ -69,6 +69,13 @@ pub(crate) fn check_config_file(arguments: &CheckArguments) -> Result<()> {
 
     if sections.contains_key("route") || sections.contains_key("receivers") {
         on_call::check_config::check_files(path, None)
+    } else if ["topics", "group", "tls", "sasl", "properties"].iter().any(|key| sections.contains_key(*key)) {
+        let topics = KafkaConfigFile::load(path)?.parsed.topics().len();
+        table::print(&format!(
+            "{}: {}, no errors\n",
+            path.display(),
+            table::format_count(topics as u64, "topic")
+        ))
     } else {
         check_scrape_config::check_file(path)
     }

@@ -91,6 +91,7 @@ fn shared_setting_topic(path: &str) -> &'static str {
         "rpc_listen" | "metadata" | "advertise" | "zone" | "create_cluster" | "replicas" | "min_insync"
         | "shards" | "node_gone_after" => "Cluster",
         "federation" => "Federation",
+        "kafka_brokers" | "kafka_config" => "Kafka",
         _ if path.ends_with("_listen") => "Listeners",
         _ => "Process",
     }

@@ -68,6 +68,14 @@ pub struct Settings {
     /// serves router requests and message trees; clients expect port 2280. Disabled by default.
     #[schemars(extend("x-value" = "[TENANT@]HOST:PORT,…"))]
     pub(crate) cat_listen: String,
+    /// Comma-separated Kafka brokers from which ingesters consume, as one consumer group. Without kafka_config, they
+    /// consume the OpenTelemetry Collector's topics otlp_metrics, otlp_logs and otlp_spans. Disabled by default.
+    #[schemars(extend("x-value" = "HOST:PORT,…"))]
+    pub(crate) kafka_brokers: Vec<String>,
+    /// YAML file with the Kafka topics to consume, their encodings and tenants, the consumer group, TLS and SASL.
+    /// Reloaded when the file, a certificate or the password changes.
+    #[schemars(extend("x-value" = "FILE"))]
+    pub(crate) kafka_config: PathBuf,
     /// Listen address for SQL over the PostgreSQL protocol on query proxies. Disabled by default.
     #[schemars(extend("x-value" = "HOST:PORT"))]
     pub(crate) postgres_listen: String,
@@ -227,6 +235,8 @@ impl Default for Settings {
             skywalking_listen: String::new(),
             pinpoint_listen: String::new(),
             cat_listen: String::new(),
+            kafka_brokers: Vec::new(),
+            kafka_config: PathBuf::new(),
             postgres_listen: String::new(),
             web_config: PathBuf::new(),
             access: PathBuf::new(),

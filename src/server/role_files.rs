@@ -3,8 +3,8 @@
 use anyhow::Result;
 
 use crate::config::{
-    DashboardDirectory, FederationFile, LogRulesFile, ScrapeConfigFile, Settings, TraceRulesFile,
-    open_prometheus_file,
+    DashboardDirectory, FederationFile, KafkaConfigFile, LogRulesFile, ScrapeConfigFile, Settings,
+    TraceRulesFile, open_prometheus_file,
 };
 use crate::server::role::ProcessRole;
 use crate::server::ruler::{self, RulerFiles};
@@ -13,6 +13,7 @@ use crate::server::ruler::{self, RulerFiles};
 #[derive(Default)]
 pub(super) struct RoleFiles {
     pub(super) log_rules: Option<LogRulesFile>,
+    pub(super) kafka: Option<KafkaConfigFile>,
     pub(super) trace_rules: Option<TraceRulesFile>,
     pub(super) scrape_config: Option<ScrapeConfigFile>,
     pub(super) federation: Option<FederationFile>,
@@ -25,6 +26,7 @@ impl RoleFiles {
         let mut files = Self::default();
         if role.has_ingester() {
             files.log_rules = LogRulesFile::open(&settings.log_rules)?;
+            files.kafka = KafkaConfigFile::open(&settings.kafka_config)?;
             files.scrape_config = open_prometheus_file(&settings.scrape_config)?;
         }
         if matches!(role, ProcessRole::All | ProcessRole::Querier | ProcessRole::Proxy) {

@@ -177,8 +177,13 @@ impl<'a> LogStream<'a> {
     /// Replaces an unknown service with the value of the first of `names` that is a label.
     pub(crate) fn derive_service_name(&mut self, names: &[&str]) {
         let find = |name: &&str| self.labels.iter().find(|(label, _)| label == name);
-        let Some(&(_, service)) = names.iter().find_map(find) else { return };
+        if let Some(&(_, service)) = names.iter().find_map(find) {
+            self.set_default_service_name(service);
+        }
+    }
 
+    /// Replaces an unknown service with `service`.
+    pub(crate) fn set_default_service_name(&mut self, service: &'a str) {
         if let Some(label) = self.labels.iter_mut().find(|label| **label == (SERVICE_NAME, UNKNOWN_SERVICE)) {
             label.1 = service;
         }

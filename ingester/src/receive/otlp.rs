@@ -199,7 +199,7 @@ pub(super) async fn write_converted(
 }
 
 /// Decodes and routes a protobuf request, and reserves memory for the result.
-fn decode_protobuf(
+pub(super) fn decode_protobuf(
     signal: OtlpSignal,
     body: &Bytes,
     translation: &TranslationConfig,

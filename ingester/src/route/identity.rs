@@ -28,6 +28,12 @@ impl RecordIdentity {
         Self::Request(xxh3_64_with_seed(body, xxh3_64(id.as_bytes())))
     }
 
+    /// Identifies Kafka messages by the position of the first one.
+    pub(crate) fn from_position(topic: &str, partition: i32, offset: i64) -> Self {
+        let seed = xxh3_64_with_seed(topic.as_bytes(), partition as u64);
+        Self::Request(xxh3_64_with_seed(&offset.to_le_bytes(), seed))
+    }
+
     /// Returns a random request ID, for protocols whose clients never retry.
     pub(crate) fn unique() -> Self {
         Self::Request(rand::random())

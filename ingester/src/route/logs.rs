@@ -132,6 +132,22 @@ impl ShardRouter {
         Ok(result)
     }
 
+    /// Like [`ShardRouter::add_records`], for one of several groups of records in a request. Shards detect a repeated
+    /// group regardless of its request and its ingester. Streams are therefore not spread.
+    pub(crate) fn add_record_group(
+        &mut self,
+        identity: RecordIdentity,
+        limit: usize,
+        decode: impl FnOnce(&mut RecordCollector<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        self.spreader = None;
+        self.add_records(identity, limit, decode)?;
+
+        self.close_chunks();
+        self.chunks = ChunkBuilders::default();
+        Ok(())
+    }
+
     /// Returns the index of the open chunk for a record, creating the chunk if needed. Returns `None` if the
     /// stream's labels exceed a limit.
     fn find_chunk(&mut self, stream: &[(&str, &str)], time_ns: i64) -> Option<usize> {

@@ -147,7 +147,6 @@ impl RequestSpreader {
     /// Switches to the stream with these labels. Any encoding of the labels works if it is deterministic.
     pub(super) fn set_stream(&mut self, labels: &[u8]) {
         self.finish_stream();
-        self.finish_stream();
         self.slot = xxh3_64(labels) as usize % HASH_SLOTS;
     }
 

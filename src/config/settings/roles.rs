@@ -167,6 +167,12 @@ impl Settings {
         for address in self.metadata.iter().chain(Some(&self.advertise).filter(|text| !text.is_empty())) {
             validate_address(address).context("settings metadata and advertise")?;
         }
+        for address in &self.kafka_brokers {
+            validate_address(address).context("setting kafka_brokers")?;
+        }
+        if self.kafka_brokers.is_empty() && !self.kafka_config.as_os_str().is_empty() {
+            bail!("setting kafka_config requires kafka_brokers; set --kafka-brokers HOST:PORT");
+        }
         tricord_telemetry::check_log_filter(&self.log)?;
         if self.own_telemetry_interval.is_zero() {
             bail!(

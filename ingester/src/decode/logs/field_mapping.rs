@@ -1,6 +1,8 @@
 //! Assigns roles to the fields of a JSON log document: one becomes the log line, one the timestamp and some
 //! become stream labels. The rest become metadata.
 
+use std::collections::BTreeMap;
+
 use super::document::edit_fields;
 use super::fields::append_key;
 use super::level::level_from_fields;
@@ -32,6 +34,8 @@ pub struct FieldMapping {
     has_explicit_stream: bool,
     /// Fields to drop. A trailing `*` matches any suffix.
     ignored: Vec<String>,
+    /// Stream labels for the documents that lack them.
+    labels: BTreeMap<String, String>,
 }
 
 impl Default for FieldMapping {
@@ -71,6 +75,7 @@ impl Default for FieldMapping {
             ]),
             has_explicit_stream: false,
             ignored: Vec::new(),
+            labels: BTreeMap::new(),
         }
     }
 }
@@ -104,6 +109,11 @@ impl FieldMapping {
         let mut mapping = Self { max_fallback_age_ns: 20 * 365 * MAX_FALLBACK_AGE_NS, ..Self::default() };
         mapping.fallback_time.push("date");
         mapping
+    }
+
+    /// Adds `labels` to the stream of each document that has no labels with these names.
+    pub(crate) fn with_labels(self, labels: BTreeMap<String, String>) -> Self {
+        Self { labels, ..self }
     }
 
     /// Applies a query parameter whose value is a comma-separated list of field names. Returns false if the
@@ -175,8 +185,8 @@ impl FieldMapping {
     }
 
     /// Removes the stream labels and the ignored fields from the sorted `fields`, and returns the labels.
-    pub(super) fn take_labels<'r>(&self, fields: &mut LabelPairs<'r>) -> LabelPairs<'r> {
-        let mut labels = Vec::new();
+    pub(super) fn take_labels<'l, 'r: 'l>(&'l self, fields: &mut LabelPairs<'r>) -> LabelPairs<'l> {
+        let mut labels = LabelPairs::new();
         fields.retain(|pair| {
             let is_label = self.stream.iter().any(|name| name == pair.0);
             let is_kept = !self.is_ignored(pair.0);
@@ -186,6 +196,11 @@ impl FieldMapping {
             !is_label && is_kept
         });
 
+        for (name, value) in &self.labels {
+            if !labels.iter().any(|(existing, _)| existing == name) {
+                labels.push((name, value));
+            }
+        }
         labels
     }
 

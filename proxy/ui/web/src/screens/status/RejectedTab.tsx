@@ -24,6 +24,12 @@ const RATE_REMEDY = (
   </>
 );
 
+/** The unit of the reasons that count undecoded data. */
+const UNDECODED_NOUNS = new Map([
+  ["requests over the rate", "request"],
+  ["kafka", "message"],
+]);
+
 const REASONS = new Map<string, { title: string; remedy: ReactNode }>(
   Object.entries({
     series: {
@@ -56,6 +62,15 @@ const REASONS = new Map<string, { title: string; remedy: ReactNode }>(
     invalid: {
       title: "Invalid data",
       remedy: "Correct the data in the client. Sending it again does not help.",
+    },
+    kafka: {
+      title: "Invalid Kafka messages",
+      remedy: (
+        <>
+          The messages were skipped. Correct the producer, or the topic's signal and encoding in{" "}
+          <code>--kafka-config</code>.
+        </>
+      ),
     },
   }),
 );
@@ -116,7 +131,7 @@ export function RejectedTab(): ReactElement {
 
 /** Describes the counts by signal. Their sum can be less than the total. */
 function describeCounts({ reason, items, samples, spans, log_records, profiles }: RejectedData): string[] {
-  const otherNoun = reason === "requests over the rate" ? "request" : "item";
+  const otherNoun = UNDECODED_NOUNS.get(reason) ?? "item";
   const counts = {
     sample: samples,
     span: spans,

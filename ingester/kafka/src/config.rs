@@ -1,0 +1,255 @@
+//! The `--kafka-config` file: topics, TLS, SASL and librdkafka's properties.
+
+#[cfg(test)]
+mod tests;
+mod topic;
+
+use std::collections::{BTreeMap, HashSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rdkafka::ClientConfig;
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::BaseConsumer;
+use rdkafka::error::KafkaError;
+use serde::{Deserialize, Deserializer};
+
+use self::topic::TopicSection;
+pub use self::topic::{FieldNames, MessageFormat, TopicConfig};
+
+const DEFAULT_GROUP: &str = "tricord";
+
+/// The properties that differ from librdkafka's defaults. The file can override them.
+const DEFAULT_PROPERTIES: [(&str, &str); 12] = [
+    ("client.id", "tricord"),
+    // The default would skip the backlog of a new group.
+    ("auto.offset.reset", "earliest"),
+    ("partition.assignment.strategy", "cooperative-sticky"),
+    // The partitions of a crashed ingester must move while the shards can still detect its last batches.
+    ("session.timeout.ms", "10000"),
+    ("heartbeat.interval.ms", "1000"),
+    ("reconnect.backoff.max.ms", "2000"),
+    ("socket.keepalive.enable", "true"),
+    // New topics and partitions are found at this interval.
+    ("topic.metadata.refresh.interval.ms", "10000"),
+    // These bound the prefetched messages. A fetch is limited before decompression.
+    ("queued.max.messages.kbytes", "16384"),
+    ("fetch.max.bytes", "4194304"),
+    // The default would stop fetching for a second whenever the queue is full.
+    ("fetch.queue.backoff.ms", "10"),
+    ("statistics.interval.ms", "2000"),
+];
+
+/// The properties that the file must not set, each with the reason.
+const RESERVED_PROPERTIES: [(&str, &str); 6] = [
+    ("bootstrap.servers", "use --kafka-brokers"),
+    ("metadata.broker.list", "use --kafka-brokers"),
+    ("group.id", "use the top-level key group"),
+    ("enable.auto.commit", "Tricord commits offsets after the data is durable"),
+    ("enable.auto.offset.store", "Tricord commits offsets after the data is durable"),
+    ("enable.partition.eof", "Tricord does not use this event"),
+];
+
+/// An invalid configuration.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigError(String);
+
+/// Reads a file that the configuration refers to, or returns the reason why it cannot.
+type ReadFile<'a> = &'a dyn Fn(&Path) -> Result<String, String>;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct ConfigFile {
+    group: Option<String>,
+    topics: Option<Vec<TopicSection>>,
+    #[serde(deserialize_with = "enabled_if_present")]
+    tls: Option<TlsSection>,
+    sasl: Option<SaslSection>,
+    #[serde(deserialize_with = "tricord_yaml::null_as_default")]
+    properties: BTreeMap<String, String>,
+}
+
+/// Makes an empty `tls:` enable TLS instead of being ignored.
+fn enabled_if_present<'de, D: Deserializer<'de>>(input: D) -> Result<Option<TlsSection>, D::Error> {
+    tricord_yaml::null_as_default(input).map(Some)
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct TlsSection {
+    ca_file: Option<PathBuf>,
+    cert_file: Option<PathBuf>,
+    key_file: Option<PathBuf>,
+    insecure_skip_verify: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SaslSection {
+    mechanism: String,
+    username: String,
+    password: Option<String>,
+    password_file: Option<PathBuf>,
+}
+
+/// A consumer's configuration. It includes the contents of the certificate and password files, so a rotation
+/// changes it.
+#[derive(Clone, PartialEq)]
+pub struct KafkaConfig {
+    pub(crate) topics: Vec<Arc<TopicConfig>>,
+    properties: BTreeMap<String, String>,
+}
+
+impl Default for KafkaConfig {
+    /// Returns the configuration for the OpenTelemetry Collector's default topics.
+    fn default() -> Self {
+        let mut config = Self { topics: topic::collector_topics(), properties: BTreeMap::new() };
+        for (name, value) in DEFAULT_PROPERTIES {
+            config.set(name, value);
+        }
+        config
+    }
+}
+
+impl KafkaConfig {
+    /// Parses the file's text, and reads the files that it refers to.
+    ///
+    /// # Errors
+    /// If the text is invalid, or a file cannot be read.
+    pub fn parse(text: &str, read_file: ReadFile<'_>) -> Result<Self, ConfigError> {
+        let file: Option<ConfigFile> =
+            tricord_yaml::from_str(text).map_err(|error| ConfigError(error.to_string()))?;
+        Self::from_file(file.unwrap_or_default(), read_file).map_err(ConfigError)
+    }
+
+    /// Checks the properties and certificates by creating a client that has no brokers.
+    ///
+    /// # Errors
+    /// If librdkafka rejects the configuration.
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        let mut config = self.client_config();
+        config.remove("group.id").set_log_level(RDKafkaLogLevel::Emerg);
+
+        match config.create::<BaseConsumer>() {
+            Ok(_) => Ok(()),
+            // The error's own message includes the value, which may be a secret.
+            Err(KafkaError::ClientConfig(_, description, ..)) => {
+                Err(ConfigError(format!("properties: {description}")))
+            }
+            Err(KafkaError::ClientCreation(description)) => Err(ConfigError(description)),
+            Err(error) => Err(ConfigError(error.to_string())),
+        }
+    }
+
+    /// Returns the topics to consume.
+    #[must_use]
+    pub fn topics(&self) -> &[Arc<TopicConfig>] {
+        &self.topics
+    }
+
+    pub(crate) fn client_config(&self) -> ClientConfig {
+        let mut config = ClientConfig::new();
+        config.set_log_level(RDKafkaLogLevel::Warning);
+        config.set("group.id", DEFAULT_GROUP);
+        config.set("enable.auto.commit", "false");
+        config.set("enable.auto.offset.store", "false");
+        config.extend(self.properties.clone());
+        config
+    }
+
+    fn from_file(file: ConfigFile, read_file: ReadFile<'_>) -> Result<Self, String> {
+        let mut config = Self::default();
+        if let Some(topics) = file.topics {
+            config.set_topics(topics)?;
+        }
+        if let Some(group) = file.group.filter(|group| !group.is_empty()) {
+            config.set("group.id", group);
+        }
+
+        let protocol = match (&file.sasl, &file.tls) {
+            (None, None) => "plaintext",
+            (None, Some(_)) => "ssl",
+            (Some(_), None) => "sasl_plaintext",
+            (Some(_), Some(_)) => "sasl_ssl",
+        };
+        config.set("security.protocol", protocol);
+        if let Some(tls) = file.tls {
+            config.set_tls(tls, read_file).map_err(|error| format!("tls: {error}"))?;
+        }
+        if let Some(sasl) = file.sasl {
+            config.set_sasl(sasl, read_file).map_err(|error| format!("sasl: {error}"))?;
+        }
+
+        if let Some((name, reason)) =
+            RESERVED_PROPERTIES.iter().find(|(name, _)| file.properties.contains_key(*name))
+        {
+            return Err(format!("properties: {name} cannot be set; {reason}"));
+        }
+        config.properties.extend(file.properties);
+        Ok(config)
+    }
+
+    fn set_topics(&mut self, sections: Vec<TopicSection>) -> Result<(), String> {
+        if sections.is_empty() {
+            return Err(
+                "topics is empty; list a topic, or remove the key to use the default topics".to_owned()
+            );
+        }
+
+        self.topics = sections.into_iter().map(TopicSection::resolve).collect::<Result<_, _>>()?;
+        let mut names = HashSet::new();
+        match self.topics.iter().find(|topic| !names.insert(&topic.name)) {
+            Some(topic) => Err(format!("topic {:?} is listed twice", topic.name)),
+            None => Ok(()),
+        }
+    }
+
+    fn set_tls(&mut self, tls: TlsSection, read_file: ReadFile<'_>) -> Result<(), String> {
+        if tls.cert_file.is_some() != tls.key_file.is_some() {
+            return Err("cert_file and key_file must be set together".to_owned());
+        }
+
+        let files = [
+            ("ssl.ca.pem", tls.ca_file),
+            ("ssl.certificate.pem", tls.cert_file),
+            ("ssl.key.pem", tls.key_file),
+        ];
+        for (property, path) in files {
+            if let Some(path) = path {
+                self.set(property, read_file(&path)?);
+            }
+        }
+
+        if tls.insecure_skip_verify {
+            self.set("enable.ssl.certificate.verification", "false");
+            self.set("ssl.endpoint.identification.algorithm", "none");
+        }
+        Ok(())
+    }
+
+    fn set_sasl(&mut self, sasl: SaslSection, read_file: ReadFile<'_>) -> Result<(), String> {
+        let mechanism = sasl.mechanism.to_ascii_uppercase();
+        if !matches!(mechanism.as_str(), "PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512") {
+            return Err(format!(
+                "unsupported mechanism {:?}; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512",
+                sasl.mechanism
+            ));
+        }
+
+        let password = match (sasl.password, sasl.password_file) {
+            (Some(password), None) => password,
+            (None, Some(path)) => read_file(&path)?.trim_end_matches(['\r', '\n']).to_owned(),
+            _ => return Err("set either password or password_file".to_owned()),
+        };
+
+        self.set("sasl.mechanisms", mechanism);
+        self.set("sasl.username", sasl.username);
+        self.set("sasl.password", password);
+        Ok(())
+    }
+
+    fn set(&mut self, name: &str, value: impl Into<String>) {
+        self.properties.insert(name.to_owned(), value.into());
+    }
+}

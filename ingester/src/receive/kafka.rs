@@ -1,0 +1,291 @@
+//! Writes the batches of the Kafka consumer. A repeated batch must produce the same writes, so nothing here depends on
+//! the clock or on this ingester's state.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use parking_lot::Mutex;
+use tricord_kafka::{Batch, BatchWriter, FieldNames, Message, MessageFormat, MessageGroup, TopicConfig};
+use tricord_model::protobuf::ProtoFields;
+use tricord_runtime::LogLimiter;
+
+use super::body::{self, ContentEncoding};
+use super::pipeline::{self, RoutingContext};
+use super::status::OtlpEncoding;
+use super::{RequestMetricsGuard, otlp};
+use crate::decode::logs::bulk::FieldMapping;
+use crate::decode::logs::{self, LogStream, RecordCollector, RecordFields, json_documents};
+use crate::decode::otlp::{OtlpSignal, to_protobuf};
+use crate::error::Error;
+use crate::in_flight::InFlightReservation;
+use crate::ingester::Ingester;
+use crate::route::RecordIdentity;
+
+/// Minimum interval between warnings about invalid messages.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Returns the function with which the Kafka consumer writes to `ingester`.
+#[must_use]
+pub fn kafka_writer(ingester: Arc<Ingester>) -> BatchWriter {
+    let log_limiter = Arc::new(LogLimiter::new(LOG_INTERVAL));
+    Arc::new(move |batch| write_batch(ingester.clone(), Arc::new(batch), log_limiter.clone()).boxed())
+}
+
+/// A message that is skipped, completely or in part.
+struct InvalidMessage {
+    offset: i64,
+    reason: String,
+}
+
+/// Writes a batch, and reports and counts its invalid messages.
+async fn write_batch(
+    ingester: Arc<Ingester>,
+    batch: Arc<Batch>,
+    log_limiter: Arc<LogLimiter>,
+) -> Result<u64, Error> {
+    let metrics_guard = RequestMetricsGuard::new(&ingester, "kafka");
+    let result = write_valid_messages(&metrics_guard, &batch).await;
+    let invalid = metrics_guard.record_result(result)?;
+
+    let count = invalid.len() as u64;
+    if let Some(InvalidMessage { offset, reason }) = invalid.last() {
+        let TopicConfig { name: topic, tenant, .. } = &*batch.topic;
+        let partition = batch.partition;
+        let message = format!("topic {topic}, partition {partition}, offset {offset}: {reason}");
+        ingester.record_invalid_kafka_messages(tenant, count, &message);
+
+        if let Some(suppressed) = log_limiter.should_log() {
+            tracing::warn!(%tenant, topic, partition, offset, reason, count, suppressed, "skipped invalid Kafka messages");
+        }
+    }
+    Ok(count)
+}
+
+/// Writes all groups at once. If they are rejected permanently, halves them until the invalid groups are isolated.
+async fn write_valid_messages(
+    metrics_guard: &RequestMetricsGuard<'_>,
+    batch: &Arc<Batch>,
+) -> Result<Vec<InvalidMessage>, Error> {
+    let mut invalid = Vec::new();
+    let mut pending = Vec::new();
+    pending.push(0..batch.groups.len());
+
+    while let Some(groups) = pending.pop() {
+        let error = match write_groups(metrics_guard, batch, groups.clone()).await {
+            Ok(skipped) => {
+                invalid.extend(skipped);
+                continue;
+            }
+            Err(error) => error,
+        };
+        let reason = permanent_reason(error)?;
+
+        if let [group] = batch.groups[groups.clone()].as_ref() {
+            for message in group {
+                let reason = write_repaired(metrics_guard, &batch.topic, message, &reason).await?;
+                invalid.extend(reason.map(|reason| InvalidMessage { offset: message.offset, reason }));
+            }
+        } else {
+            let middle = groups.start + groups.len() / 2;
+            pending.extend([middle..groups.end, groups.start..middle]);
+        }
+    }
+    Ok(invalid)
+}
+
+/// Returns the message of an error that the data caused. Any other error is returned as it is, so that the consumer
+/// retries.
+fn permanent_reason(error: Error) -> Result<String, Error> {
+    if error.retryable() || matches!(error, Error::Internal(_)) { Err(error) } else { Ok(error.to_string()) }
+}
+
+/// Passes a rejected OTLP message to the OTLP receiver, which repairs invalid UTF-8. Returns the reason if the message
+/// remains invalid.
+async fn write_repaired(
+    metrics_guard: &RequestMetricsGuard<'_>,
+    topic: &TopicConfig,
+    message: &Message,
+    reason: &str,
+) -> Result<Option<String>, Error> {
+    let (signal, encoding) = match topic.format {
+        MessageFormat::OtlpProtobuf(_) if message.payload.starts_with(b"{") => {
+            return Ok(Some("the message is JSON; set the topic's encoding to otlp_json or json".to_owned()));
+        }
+        MessageFormat::OtlpProtobuf(signal) => (signal, OtlpEncoding::Protobuf),
+        MessageFormat::OtlpJson(signal) => (signal, OtlpEncoding::Json),
+        MessageFormat::JsonLogs(_) | MessageFormat::TextLogs => return Ok(Some(reason.to_owned())),
+    };
+
+    let body = message.payload.clone();
+    let reservation = metrics_guard.ingester.in_flight.begin();
+    let result =
+        otlp::write(metrics_guard, &topic.tenant, signal, encoding, ContentEncoding::None, body, reservation)
+            .await;
+    result.err().map(permanent_reason).transpose()
+}
+
+/// Writes some of a batch's groups in one request. Returns the messages with invalid JSON documents, which do not
+/// fail the request.
+async fn write_groups(
+    metrics_guard: &RequestMetricsGuard<'_>,
+    batch: &Arc<Batch>,
+    groups: Range<usize>,
+) -> Result<Vec<InvalidMessage>, Error> {
+    let ingester = metrics_guard.ingester;
+    let config = ingester.config();
+    let body_limit = config.max_body_bytes.as_usize();
+    let decoded_limit = config.max_decoded_bytes.as_usize();
+    let translation = config.otlp.clone();
+
+    let sizes = batch.groups[groups.clone()].iter().flatten().map(|message| message.payload.len());
+    if sizes.clone().any(|size| size > body_limit) {
+        return Err(body::too_large(body_limit));
+    }
+    let size = sizes.sum();
+    let mut reservation = ingester.in_flight.begin();
+    reservation.grow(size)?;
+
+    let invalid = Arc::new(Mutex::new(Vec::new()));
+    let decode = {
+        let batch = batch.clone();
+        let invalid = invalid.clone();
+        move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
+            let groups = &batch.groups[groups.clone()];
+            match batch.topic.format {
+                MessageFormat::OtlpProtobuf(signal) | MessageFormat::OtlpJson(signal)
+                    if signal != OtlpSignal::Logs =>
+                {
+                    let request = concatenate_requests(&batch.topic, groups, size)?;
+                    otlp::decode_protobuf(
+                        signal,
+                        &request,
+                        &translation,
+                        decoded_limit,
+                        reservation,
+                        routing,
+                    )?;
+                }
+                _ => {
+                    reservation.grow(size)?;
+                    *invalid.lock() = route_logs(&batch, groups, decoded_limit, routing)?;
+                }
+            }
+            Ok(size)
+        }
+    };
+
+    pipeline::write(metrics_guard, &batch.topic.tenant, size, reservation, decode).await?;
+    Ok(std::mem::take(&mut *invalid.lock()))
+}
+
+/// Returns an OTLP message in protobuf.
+fn protobuf_request(topic: &TopicConfig, message: &Message) -> Result<Bytes, Error> {
+    match topic.format {
+        MessageFormat::OtlpJson(signal) if !message.payload.is_empty() => {
+            to_protobuf(signal, &message.payload).map(Bytes::from)
+        }
+        _ => Ok(message.payload.clone()),
+    }
+}
+
+/// Combines OTLP messages into one protobuf request. `size` is their total size in bytes.
+fn concatenate_requests(topic: &TopicConfig, groups: &[MessageGroup], size: usize) -> Result<Bytes, Error> {
+    let mut combined = Vec::with_capacity(size);
+    for message in groups.iter().flatten() {
+        let request = protobuf_request(topic, message)?;
+
+        // A truncated field would extend into the next message.
+        let mut fields = ProtoFields(&request);
+        while fields.try_next()?.is_some() {}
+
+        combined.extend_from_slice(&request);
+    }
+    Ok(combined.into())
+}
+
+/// Routes the log records of each group under the group's own identity. Returns the messages with invalid documents.
+fn route_logs(
+    batch: &Batch,
+    groups: &[MessageGroup],
+    decoded_limit: usize,
+    routing: RoutingContext<'_>,
+) -> Result<Vec<InvalidMessage>, Error> {
+    let topic = &*batch.topic;
+    let decoder = LogDecoder::new(topic)?;
+    let mut invalid = Vec::new();
+
+    for group in groups {
+        let Some(first) = group.first() else { continue };
+        let identity = match decoder {
+            // This also detects a producer's retry, which has another offset.
+            LogDecoder::Otlp => RecordIdentity::from_body(&first.payload),
+            _ => RecordIdentity::from_position(&topic.name, batch.partition, first.offset),
+        };
+
+        routing.router.add_record_group(identity, decoded_limit, |collector| {
+            let arrival_ns = collector.now_ns;
+            for message in group {
+                collector.now_ns = message.timestamp_ms.map_or(arrival_ns, |ms| ms.saturating_mul(1_000_000));
+                let reason = decoder.decode(topic, message, collector)?;
+                invalid.extend(reason.map(|reason| InvalidMessage { offset: message.offset, reason }));
+            }
+            Ok(())
+        })?;
+    }
+    Ok(invalid)
+}
+
+/// Decodes the messages of a log topic.
+enum LogDecoder<'a> {
+    Otlp,
+    Json(FieldMapping),
+    Text(LogStream<'a>),
+}
+
+impl<'a> LogDecoder<'a> {
+    fn new(topic: &'a TopicConfig) -> Result<Self, Error> {
+        match &topic.format {
+            MessageFormat::OtlpProtobuf(_) | MessageFormat::OtlpJson(_) => Ok(Self::Otlp),
+            MessageFormat::JsonLogs(FieldNames { message, time, stream, ignore }) => {
+                let mut mapping = FieldMapping::with_date_field().with_labels(topic.labels.clone());
+                mapping.set_parameter("_msg_field", &message.join(","));
+                mapping.set_parameter("_time_field", &time.join(","));
+                mapping.set_parameter("_stream_fields", &stream.join(","));
+                mapping.set_parameter("ignore_fields", &ignore.join(","));
+                Ok(Self::Json(mapping))
+            }
+            MessageFormat::TextLogs => {
+                let labels = topic.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+                let mut stream = LogStream::new(labels.collect()).map_err(Error::Internal)?;
+                stream.set_default_service_name(&topic.name);
+                Ok(Self::Text(stream))
+            }
+        }
+    }
+
+    /// Passes a message's records to the collector. Returns the reason if a JSON document is invalid.
+    fn decode(
+        &self,
+        topic: &TopicConfig,
+        message: &Message,
+        collector: &mut RecordCollector<'_>,
+    ) -> Result<Option<String>, Error> {
+        match self {
+            _ if message.payload.is_empty() => {}
+            Self::Otlp => logs::otlp::decode(&protobuf_request(topic, message)?, collector)?,
+            Self::Json(mapping) => {
+                json_documents::decode_lines(&String::from_utf8_lossy(&message.payload), mapping, collector)?;
+                return Ok(std::mem::take(&mut collector.rejected).reasons.into_iter().next());
+            }
+            Self::Text(stream) => {
+                let text = String::from_utf8_lossy(&message.payload);
+                let line = text.trim_end_matches(['\r', '\n']);
+                collector.push_record(stream, collector.now_ns, line, &[], &RecordFields::default())?;
+            }
+        }
+        Ok(None)
+    }
+}
