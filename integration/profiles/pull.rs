@@ -113,11 +113,22 @@ impl MockPprofServer {
     }
 }
 
+fn target_labels(instance: &str, types: &str, path: &str, interval: &str) -> Value {
+    json!({
+        "instance": instance,
+        "__profiles__": types,
+        "__profiles_path__": path,
+        "__profiles_interval__": interval,
+    })
+}
+
 /// Writes a job with one target for each label set, and returns the path of the file.
 fn write_config(dir: &Path, address: &str, targets: &[Value]) -> Result<String> {
     let groups: Vec<Value> =
         targets.iter().map(|labels| json!({"targets": [address], "labels": labels})).collect();
-    let job = json!({"job_name": "shop/cart", "authorization": {"credentials": "secret"}, "static_configs": groups});
+    let token = json!({"credentials": "secret"});
+    let job = json!({"job_name": "shop/cart", "authorization": token, "static_configs": groups});
+
     let path = dir.join("prometheus.yml");
     std::fs::write(&path, json!({"global": {"scrape_interval": "1s"}, "scrape_configs": [job]}).to_string())?;
     Ok(path.display().to_string())
@@ -131,7 +142,7 @@ async fn flame_graph(client: &TestClient, query: &str) -> Result<Value> {
 async fn only_targets_that_opt_in_are_profiled_and_failures_do_not_affect_scrapes() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let (mock, address) = MockPprofServer::start().await?;
-    let target = |instance: &str, types: &str, path: &str| json!({"instance": instance, "__profiles__": types, "__profiles_path__": path, "__profiles_interval__": "2s"});
+    let target = |instance, types, path| target_labels(instance, types, path, "2s");
     let targets = [
         target("a", "true", ""),
         target("twin-of-a", "true", ""),
@@ -208,10 +219,7 @@ async fn inspect(client: &TestClient, time_s: i64) -> Result<Value> {
 async fn an_incident_gets_the_profiles_of_its_instance_and_keeps_them_in_its_snapshot() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let (mock, address) = MockPprofServer::start().await?;
-    let targets = ["a", "b"].map(|instance| {
-        let path = format!("/{instance}");
-        json!({"instance": instance, "__profiles__": "true", "__profiles_path__": path, "__profiles_interval__": "0"})
-    });
+    let targets = [target_labels("a", "true", "/a", "0"), target_labels("b", "true", "/b", "0")];
     let mut topology = ClusterTopology {
         metadata: 1,
         data_nodes: 1,
@@ -285,7 +293,7 @@ async fn totals_of_a_go_program_exclude_its_startup_also_after_a_restart() -> Re
     let arguments = free_ports::<1>()?.map(|port| format!("127.0.0.1:{port}"));
     let target = TestClient::new(&arguments[0]);
 
-    let labels = json!({"__profiles__": "true", "__profiles_interval__": "2s"});
+    let labels = target_labels("a", "true", "", "2s");
     let config = write_config(dir.path(), &arguments[0], &[labels])?;
     let server = SingleProcess::builder(BINARY).flags([format!("--scrape-config={config}")]).start().await?;
     let client = server.client();

@@ -1,6 +1,6 @@
 //! Pulls profiles from the scrape targets that have opted in, periodically and when an incident requests them.
 //!
-//! The puller shares no task, lock or connection with the metric scrapes. It keeps no profile to subtract from the
+//! The puller runs in its own tasks, so scrapes never wait for it. It keeps no profile to subtract from the
 //! next one: the target computes the differences, so neither its restart nor a new owner can distort a total.
 //!
 //! `schedule` decides when a target is due, and `pull` fetches and writes one profile. Incidents request profiles
