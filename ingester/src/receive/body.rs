@@ -23,6 +23,9 @@ pub(crate) enum ContentEncoding {
     /// The zlib format, which is what `deflate` means in HTTP and gRPC.
     Deflate,
     Zstd,
+    /// A Snappy block or a framed Snappy stream. The Collector uses the name `snappy` for both, depending on its
+    /// version and the transport.
+    Snappy,
 }
 
 impl ContentEncoding {
@@ -34,6 +37,15 @@ impl ContentEncoding {
             name if name.eq_ignore_ascii_case("deflate") => Some(Self::Deflate),
             name if name.eq_ignore_ascii_case("zstd") => Some(Self::Zstd),
             _ => None,
+        }
+    }
+
+    /// Like [`Self::from_name`], but also accepts the other names that the Collector's OTLP exporters use.
+    pub(super) fn from_otlp_name(name: &str) -> Option<Self> {
+        match name {
+            "snappy" | "x-snappy-framed" => Some(Self::Snappy),
+            "zlib" => Some(Self::Deflate),
+            _ => Self::from_name(name),
         }
     }
 
@@ -51,6 +63,8 @@ const MAX_PREALLOCATION_FACTOR: usize = 16;
 const MAX_DISCARD_BYTES: usize = 256 << 20;
 /// Limits the zstd window to 2^27 bytes, the default limit of the zstd tools.
 const MAX_ZSTD_WINDOW_LOG: u32 = 27;
+/// The first bytes of a framed Snappy stream. No valid block starts with them.
+const SNAPPY_STREAM_IDENTIFIER: &[u8] = b"\xff\x06\0\0sNaPpY";
 
 /// Returns the error for a body that exceeds `limit` bytes.
 pub(super) fn too_large(limit: usize) -> Error {
@@ -196,6 +210,15 @@ pub(crate) fn decompress(
             let mut decoder = zstd::stream::read::Decoder::with_buffer(&*body).map_err(init_error)?;
             decoder.window_log_max(MAX_ZSTD_WINDOW_LOG).map_err(init_error)?;
             read_decompressed("zstd", decoder, limit, reservation)
+        }
+        ContentEncoding::Snappy if body.starts_with(SNAPPY_STREAM_IDENTIFIER) => {
+            read_decompressed("snappy", snap::read::FrameDecoder::new(&*body), limit, reservation)
+        }
+        ContentEncoding::Snappy => {
+            with_snappy_decoded(&body, limit, reservation, |block, reservation| {
+                reservation.grow(block.len())?;
+                Ok(Bytes::copy_from_slice(block))
+            })
         }
     }
 }

@@ -34,8 +34,8 @@ pub(super) fn parse_request_headers(headers: &HeaderMap) -> Result<ContentEncodi
     }
     // The response lists the supported encodings in `grpc-accept-encoding`.
     let name = header_value(headers, &ENCODING);
-    ContentEncoding::from_name(name).ok_or_else(|| {
-        Error::NotImplemented(format!("unsupported compression {name:?}; use none, gzip, deflate or zstd"))
+    ContentEncoding::from_otlp_name(name).ok_or_else(|| {
+        Error::NotImplemented(format!("unsupported compression {name:?}; use none, gzip, deflate, zstd or snappy"))
     })
 }
 
@@ -79,6 +79,6 @@ pub(super) fn error_response(error: &Error) -> Response {
 }
 
 fn with_accept_encoding(mut response: Response) -> Response {
-    response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("identity,gzip,deflate,zstd"));
+    response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("identity,gzip,deflate,zstd,snappy"));
     response
 }

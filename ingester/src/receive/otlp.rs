@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
+use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use tricord_model::Tenant;
 
@@ -49,7 +50,7 @@ async fn ingest(
             "unsupported content type {content_type:?}; use application/x-protobuf or application/json"
         ))
     })?;
-    let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
+    let compression = parse_otlp_content_encoding(&parts.headers)?;
     let tenant = tenant_from_headers(&parts.headers)?;
 
     let (body, reservation) = body::receive(ingester, body).await?;
@@ -57,6 +58,21 @@ async fn ingest(
     let result =
         write(metrics_guard, &tenant, signal, encoding, compression, body.clone(), reservation).await;
     result.map_err(|error| body::with_header_hint(error, &body, compression, encoding == OtlpEncoding::Json))
+}
+
+/// Parses the `Content-Encoding` header of an OTLP request.
+pub(super) fn parse_otlp_content_encoding(headers: &HeaderMap) -> Result<ContentEncoding, Error> {
+    let name = header_value(headers, &CONTENT_ENCODING);
+    // A remote write request has the same content type and encoding, and may even decode as OTLP.
+    if headers.contains_key("x-prometheus-remote-write-version") {
+        return parse_content_encoding(name);
+    }
+
+    ContentEncoding::from_otlp_name(name).ok_or_else(|| {
+        Error::Unsupported(format!(
+            "unsupported content encoding {name:?}; use none, gzip, deflate, zstd or snappy"
+        ))
+    })
 }
 
 /// Parses a `Content-Encoding` header for the receivers that do not support Snappy.

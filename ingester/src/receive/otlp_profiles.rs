@@ -6,12 +6,12 @@ use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
 use http::StatusCode;
-use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http::header::CONTENT_TYPE;
 use tricord_model::Tenant;
 use tricord_runtime::now_ms;
 
 use super::body::{self, ContentEncoding};
-use super::otlp::parse_content_encoding;
+use super::otlp::parse_otlp_content_encoding;
 use super::status::{self, OtlpEncoding};
 use super::{RequestMetricsGuard, header_value, pyroscope, tenant_from_headers};
 use crate::decode::profiles::{ProfileSink, otlp};
@@ -43,7 +43,7 @@ pub(super) async fn export(ingester: Arc<Ingester>, request: Request) -> Respons
 async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Result<WriteOutcome, Error> {
     let ingester = metrics_guard.ingester;
     let (parts, body) = request.into_parts();
-    let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
+    let compression = parse_otlp_content_encoding(&parts.headers)?;
     let tenant = tenant_from_headers(&parts.headers)?;
     let (body, reservation) = body::receive(ingester, body).await?;
     let result = write(metrics_guard, &tenant, compression, body.clone(), reservation).await;

@@ -74,6 +74,12 @@ fn snappy(bytes: &[u8]) -> Vec<u8> {
     snap::raw::Encoder::new().compress_vec(bytes).unwrap()
 }
 
+fn snappy_framed(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = snap::write::FrameEncoder::new(Vec::new());
+    encoder.write_all(bytes).unwrap();
+    encoder.into_inner().unwrap()
+}
+
 fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
     encoder.write_all(bytes).unwrap();
@@ -268,9 +274,13 @@ async fn rejects_decompression_bombs() {
             assert_eq!(response.status, StatusCode::PAYLOAD_TOO_LARGE, "{encoding} {path}");
         }
     }
+    for body in [snappy(&zeros[..2 << 20]), snappy_framed(&zeros[..2 << 20])] {
+        let headers = [("content-type", V1), ("content-encoding", "snappy")];
+        assert_eq!(post(&setup, "/v1/traces", &headers, body).await.status, StatusCode::PAYLOAD_TOO_LARGE);
+    }
     let response = post(&setup, "/v1/traces", &[("content-type", V1)], vec![0u8; (1 << 20) + 1]).await;
     assert_eq!(response.status, StatusCode::PAYLOAD_TOO_LARGE);
-    for encoding in ["gzip", "deflate", "zstd"] {
+    for encoding in ["gzip", "deflate", "zstd", "snappy"] {
         let headers = [("content-type", V1), ("content-encoding", encoding)];
         assert_eq!(post(&setup, "/v1/traces", &headers, "garbage").await.status, StatusCode::BAD_REQUEST);
     }
@@ -453,6 +463,29 @@ async fn grpc_export(
 }
 
 #[tokio::test]
+async fn otlp_http_accepts_the_compressions_of_the_collector_but_not_remote_write() {
+    let setup = setup(Config::default());
+    let bytes = crate::decode::otlp::to_protobuf(OtlpSignal::Traces, OTLP_TRACE.as_bytes()).unwrap();
+    let compressed = [
+        ("zlib", deflate(&bytes)),
+        ("snappy", snappy(&bytes)),
+        ("snappy", snappy_framed(&bytes)),
+        ("x-snappy-framed", snappy_framed(&bytes)),
+    ];
+    for (encoding, body) in compressed {
+        let headers = [("content-type", V1), ("content-encoding", encoding)];
+        assert_eq!(post(&setup, "/v1/traces", &headers, body).await.status, StatusCode::OK, "{encoding}");
+    }
+    assert_eq!(setup.batch().spans.len(), 4);
+
+    let version = ("x-prometheus-remote-write-version", "0.1.0");
+    let headers = [("content-type", V1), ("content-encoding", "snappy"), version];
+    let response = post(&setup, "/v1/metrics", &headers, snappy(&v1_request().encode_to_vec())).await;
+    assert_eq!(response.status, StatusCode::UNSUPPORTED_MEDIA_TYPE);
+    assert!(response.text().contains("/api/v1/write"), "{}", response.text());
+}
+
+#[tokio::test]
 async fn otlp_grpc_returns_expected_codes() {
     let mut config = Config { max_body_bytes: ByteSize::mib(1), ..Config::default() };
     config.limits.named.rate = 1.0;
@@ -464,6 +497,7 @@ async fn otlp_grpc_returns_expected_codes() {
         ("identity", 0, bytes.clone()),
         ("gzip", 1, gzip(&bytes)),
         ("deflate", 1, deflate(&bytes)),
+        ("snappy", 1, snappy_framed(&bytes)),
         ("zstd", 1, zstd::encode_all(&*bytes, 1).unwrap()),
     ];
     for (encoding, flag, message) in compressed {
@@ -475,7 +509,7 @@ async fn otlp_grpc_returns_expected_codes() {
             1
         );
     }
-    assert_eq!(setup.batch().spans.len(), 4);
+    assert_eq!(setup.batch().spans.len(), 5);
     let gauge =
         grpc_frame(0, &crate::decode::otlp::to_protobuf(OtlpSignal::Metrics, OTLP_GAUGE.as_bytes()).unwrap());
     let metrics = "metrics.v1.MetricsService";
@@ -494,10 +528,10 @@ async fn otlp_grpc_returns_expected_codes() {
     assert_eq!(code(traces, &[], vec![0, 0, 0]).await, "3");
     assert_eq!(code(traces, &[], [grpc_frame(0, &bytes), grpc_frame(0, &bytes)].concat()).await, "3");
     let (unsupported_code, response) =
-        grpc_export(&setup, traces, &[("grpc-encoding", "snappy")], grpc_frame(1, &bytes)).await;
+        grpc_export(&setup, traces, &[("grpc-encoding", "lz4")], grpc_frame(1, &bytes)).await;
     assert_eq!(
         (&*unsupported_code, response.header("grpc-accept-encoding")),
-        ("12", "identity,gzip,deflate,zstd")
+        ("12", "identity,gzip,deflate,zstd,snappy")
     );
     let bomb = gzip(&vec![0u8; 64 << 20]);
     assert_eq!(code(traces, &[("grpc-encoding", "gzip")], grpc_frame(1, &bomb)).await, "8");
