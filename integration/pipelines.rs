@@ -1,8 +1,12 @@
 //! Tests of the pipelines that deliver telemetry in production, with the real programs. `make test-pipelines`
 //! installs the programs and runs the tests.
 
+mod collector;
 pub(crate) mod collector_process;
+mod java_agent;
 mod java_service;
+mod pyroscope_go;
+mod telemetry;
 
 use std::path::PathBuf;
 

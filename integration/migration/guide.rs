@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use tricord_testkit::{SingleProcess, TestClient, TestProcess, eventually, free_ports};
 
 use crate::BINARY;
-use crate::server::manual::{run_script, shell_blocks};
+use crate::server::manual::{code_blocks, run_script};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const TRACE_ID: &str = "7c31a09d54e2486fb1d8c3a65f0e92b4";
@@ -37,18 +37,18 @@ async fn the_guide_moves_metrics_logs_and_traces() -> Result<()> {
     let _prometheus = start("prometheus", &args)?;
     let (mut server, old) = (SingleProcess::start(BINARY).await?, SingleProcess::start(BINARY).await?);
     for block in
-        shell_blocks()?.iter().filter(|block| block.page == "docs/start/first-data.md" && block.is_tested)
+        code_blocks("sh")?.iter().filter(|block| block.page == "docs/start/first-data.md" && block.is_tested)
     {
-        run_script(&old, &block.script).await?;
+        run_script(&old, &block.text).await?;
     }
     let (prometheus, client) = (TestClient::new(&address), server.client());
     eventually(TIMEOUT, || prometheus.value("count_over_time(up[1m]) >= 3", None)).await?;
     let imported_s = tricord_runtime::now_ms() as f64 / 1000.0;
 
     let (mut output, mut flag_count) = (String::new(), 0);
-    for block in shell_blocks()?.iter().filter(|block| block.page == "docs/start/migration.md") {
+    for block in code_blocks("sh")?.iter().filter(|block| block.page == "docs/start/migration.md") {
         let script = block
-            .script
+            .text
             .replace("/etc/prometheus/prometheus.yml", &config.to_string_lossy())
             .replace("/var/lib/prometheus", &data.to_string_lossy())
             .replace("127.0.0.1:9090", &address)
@@ -57,7 +57,7 @@ async fn the_guide_moves_metrics_logs_and_traces() -> Result<()> {
         // A block may end with a command that starts the server.
         let (script, flags) = script.split_once("tricord --").unwrap_or((&script, ""));
         let script = format!("touch variables; . ./variables; set -a\n{script}\nexport -p > variables");
-        output += &run_script(&server, &script).await.with_context(|| block.script.clone())?;
+        output += &run_script(&server, &script).await.with_context(|| block.text.clone())?;
         if !flags.is_empty() {
             server.terminate().await?;
             // Each start repeats the flags of the previous one, which the server keeps.

@@ -24,15 +24,15 @@ tricord() {
 }
 "#;
 
-pub(crate) struct ShellBlock {
+pub(crate) struct CodeBlock {
     pub(crate) page: String,
     pub(crate) is_tested: bool,
-    pub(crate) script: String,
+    pub(crate) text: String,
 }
 
-/// Returns the shell blocks of all pages, in the order of the table of contents. Later pages query the data
+/// Returns all code blocks in `language`, in the order of the table of contents. Later pages query the data
 /// that earlier pages write.
-pub(crate) fn shell_blocks() -> Result<Vec<ShellBlock>> {
+pub(crate) fn code_blocks(language: &str) -> Result<Vec<CodeBlock>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut pages = vec!["README.md".to_owned()];
     pages.extend(crate::docs::manual_pages());
@@ -42,14 +42,14 @@ pub(crate) fn shell_blocks() -> Result<Vec<ShellBlock>> {
         let mut events = Parser::new(&markdown);
         while let Some(event) = events.next() {
             let Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(info))) = event else { continue };
-            if info.split(' ').next() != Some("sh") {
+            if info.split(' ').next() != Some(language) {
                 continue;
             }
-            let mut script = String::new();
-            while let Some(Event::Text(text)) = events.next() {
-                script.push_str(&text);
+            let mut text = String::new();
+            while let Some(Event::Text(part)) = events.next() {
+                text.push_str(&part);
             }
-            blocks.push(ShellBlock { page: page.clone(), is_tested: info.ends_with(" tested"), script });
+            blocks.push(CodeBlock { page: page.clone(), is_tested: info.ends_with(" tested"), text });
         }
     }
     Ok(blocks)
@@ -79,9 +79,9 @@ pub(crate) async fn run_script(server: &SingleProcess, script: &str) -> Result<S
 async fn tested_blocks_succeed() -> Result<()> {
     let server = SingleProcess::builder(BINARY).flags(["--proxy-enable-admin-api=true"]).start().await?;
     let mut tutorial_output = String::new();
-    for block in shell_blocks()?.iter().filter(|block| block.is_tested) {
-        let output = run_script(&server, &block.script).await;
-        let output = output.with_context(|| format!("{}:\n{}", block.page, block.script))?;
+    for block in code_blocks("sh")?.iter().filter(|block| block.is_tested) {
+        let output = run_script(&server, &block.text).await;
+        let output = output.with_context(|| format!("{}:\n{}", block.page, block.text))?;
         if block.page == TUTORIAL {
             tutorial_output.push_str(&output);
         }
@@ -98,8 +98,8 @@ async fn tested_blocks_succeed() -> Result<()> {
 #[tokio::test]
 async fn documented_subcommands_and_flags_exist() -> Result<()> {
     let mut checked = 0;
-    for block in shell_blocks()? {
-        for line in block.script.replace("\\\n", " ").lines() {
+    for block in code_blocks("sh")? {
+        for line in block.text.replace("\\\n", " ").lines() {
             // `kubectl exec` passes on the command after `--`.
             let command = line.split_once(" -- ").map_or(line, |(_, command)| command);
             let Some(args) = command.strip_prefix("tricord ") else { continue };

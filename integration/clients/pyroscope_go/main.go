@@ -68,7 +68,9 @@ func main() {
 		ServerAddress:   os.Args[1],
 		ApplicationName: os.Args[2],
 		Tags:            map[string]string{"region": "eu"},
-		Logger:          pyroscope.StandardLogger,
+		// The only upload is the flush at the end.
+		UploadRate: 10 * time.Minute,
+		Logger:     pyroscope.StandardLogger,
 		ProfileTypes: append(
 			pyroscope.DefaultProfileTypes, pyroscope.ProfileGoroutines, pyroscope.ProfileMutexCount,
 			pyroscope.ProfileMutexDuration, pyroscope.ProfileBlockCount, pyroscope.ProfileBlockDuration,
