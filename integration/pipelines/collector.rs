@@ -55,7 +55,10 @@ impl ManualConfigs {
 
 /// Starts a Collector that sends all data to each of `exporters`. An exporter's name is `TYPE/COMPRESSION`, and
 /// it writes to the tenant that [`exporter_client`] queries.
-async fn start_fan_out(tricord: &SingleProcess, exporters: &[&str]) -> Result<(CollectorProcess, OrderSender)> {
+async fn start_fan_out(
+    tricord: &SingleProcess,
+    exporters: &[&str],
+) -> Result<(CollectorProcess, OrderSender)> {
     let mut settings = Map::new();
     for name in exporters {
         let (kind, compression) = name.split_once('/').context("missing compression")?;
@@ -128,18 +131,21 @@ async fn remote_configuration_uses_tls_a_token_and_a_tenant() -> Result<()> {
     write_certificate(dir.path())?;
     fs::write(&web_file, &users)?;
     fs::write(&access_file, access.to_string())?;
-    let flags = [format!("--web-config={}", web_file.display()), format!("--access={}", access_file.display())];
+    let flags =
+        [format!("--web-config={}", web_file.display()), format!("--access={}", access_file.display())];
     let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
 
     // The test client has no TLS, so TLS is enabled only while the Collector exports.
     fs::write(&web_file, format!("{users}tls_server_config: {{cert_file: cert.pem, key_file: key.pem}}\n"))?;
-    eventually(START_TIMEOUT, || async { tricord.client().ready().await.err().context("TLS is off") }).await?;
+    eventually(START_TIMEOUT, || async { tricord.client().ready().await.err().context("TLS is off") })
+        .await?;
 
     let manual = ManualConfigs::read(&tricord)?;
     let synchronous = "exporters: {otlp_grpc: {sending_queue: {enabled: false}}}";
     let ca_file = dir.path().join("ca.pem").display().to_string();
     let variables = [("TOKEN", "abc"), ("CA_FILE", ca_file.as_str())];
-    let collector = CollectorProcess::start_with(&[&manual.basic, &manual.remote, synchronous], &variables).await?;
+    let collector =
+        CollectorProcess::start_with(&[&manual.basic, &manual.remote, synchronous], &variables).await?;
     manual.sender.send(0..3).await?;
     ensure_no_warnings(&collector)?;
 
@@ -153,7 +159,8 @@ async fn remote_configuration_uses_tls_a_token_and_a_tenant() -> Result<()> {
 async fn persistent_queue_loses_and_doubles_nothing_across_kills() -> Result<()> {
     let mut tricord = SingleProcess::start(BINARY).await?;
     let manual = ManualConfigs::read(&tricord)?;
-    let short_backoff = "exporters: {otlp_grpc: {retry_on_failure: {initial_interval: 100ms, max_interval: 1s}}}";
+    let short_backoff =
+        "exporters: {otlp_grpc: {retry_on_failure: {initial_interval: 100ms, max_interval: 1s}}}";
     let mut collector =
         CollectorProcess::start_with(&[&manual.basic, &manual.persistent_queue, short_backoff], &[]).await?;
 

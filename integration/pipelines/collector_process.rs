@@ -11,6 +11,8 @@ use super::pipeline_program;
 
 /// The Collector logs this message after all of its components have started.
 const READY_MESSAGE: &str = "Everything is ready";
+/// By default, the Collector serves its own metrics on a fixed port.
+const NO_OWN_METRICS: &str = "service: {telemetry: {metrics: {level: none}}}";
 
 /// A running Collector, killed when dropped. It prints the end of its log if the test fails.
 pub(crate) struct CollectorProcess {
@@ -35,13 +37,11 @@ impl CollectorProcess {
         args.extend(variables.iter().map(|(name, value)| format!("{name}={value}")));
         args.push(pipeline_program("otelcol")?.display().to_string());
 
-        for (index, config) in configs.iter().enumerate() {
+        for (index, config) in configs.iter().chain([&NO_OWN_METRICS]).enumerate() {
             let file = dir.path().join(format!("config-{index}.yaml"));
             std::fs::write(&file, config)?;
             args.push(format!("--config={}", file.display()));
         }
-        // By default, the Collector serves its own metrics on a fixed port.
-        args.push("--set=service.telemetry.metrics.level=none".to_owned());
 
         let process = spawn(&args, dir.path())?;
         let mut collector = Self { process, args, dir };

@@ -22,8 +22,13 @@ async fn check_trace(client: &TestClient, trace_id: &str) -> Result<()> {
 async fn check_agent(protocol: &str, address: fn(&SingleProcess) -> &str) -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();
-    let workload =
-        JavaWorkload { service: "orders", protocol, address: address(&tricord), orders: 50, orders_per_second: 50 };
+    let workload = JavaWorkload {
+        service: "orders",
+        protocol,
+        address: address(&tricord),
+        orders: 50,
+        orders_per_second: 50,
+    };
 
     let log = JavaService::start(workload)?.finish().await?;
 
@@ -37,10 +42,12 @@ async fn check_agent(protocol: &str, address: fn(&SingleProcess) -> &str) -> Res
     // A log record and an exemplar each lead to their trace.
     let logql = r#"{service_name="orders"} |= "placed order 49" | detected_level="info""#;
     let logs = client.api("/loki/api/v1/query_range", &[("query", logql)]).await?;
-    check_trace(&client, logs["result"][0]["stream"]["trace_id"].as_str().context("no trace ID in the log")?).await?;
+    check_trace(&client, logs["result"][0]["stream"]["trace_id"].as_str().context("no trace ID in the log")?)
+        .await?;
     let buckets = "http_server_request_duration_seconds_bucket";
     let exemplars = client.api("/api/v1/query_exemplars", &[("query", buckets)]).await?;
-    check_trace(&client, exemplars[0]["exemplars"][0]["labels"]["trace_id"].as_str().context("no exemplar")?).await?;
+    check_trace(&client, exemplars[0]["exemplars"][0]["labels"]["trace_id"].as_str().context("no exemplar")?)
+        .await?;
 
     let catalog = client.api("/api/v1/services", &[]).await?;
     ensure!(catalog["services"].as_array().map(Vec::len) == Some(1), "{catalog}");

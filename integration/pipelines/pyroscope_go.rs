@@ -37,8 +37,10 @@ async fn every_profile_type_has_the_values_of_the_program() -> Result<()> {
         let query = format!(r#"{profile_type}{{service_name="shop.api", region="eu", {tag}}}"#);
         let graph = client.api("/api/v1/profiles/flamegraph", &[("query", query.as_str())]).await?;
 
-        let entry = graph["functions"].as_array().into_iter().flatten().find(|entry| entry["name"] == function);
-        let total = entry.and_then(|entry| entry["total"].as_f64()).with_context(|| format!("{query}: {graph}"))?;
+        let entry =
+            graph["functions"].as_array().into_iter().flatten().find(|entry| entry["name"] == function);
+        let total =
+            entry.and_then(|entry| entry["total"].as_f64()).with_context(|| format!("{query}: {graph}"))?;
         ensure!(expected.contains(&total), "{query}: {function} has {total}");
     }
     Ok(())

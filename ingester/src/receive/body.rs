@@ -214,12 +214,10 @@ pub(crate) fn decompress(
         ContentEncoding::Snappy if body.starts_with(SNAPPY_STREAM_IDENTIFIER) => {
             read_decompressed("snappy", snap::read::FrameDecoder::new(&*body), limit, reservation)
         }
-        ContentEncoding::Snappy => {
-            with_snappy_decoded(&body, limit, reservation, |block, reservation| {
-                reservation.grow(block.len())?;
-                Ok(Bytes::copy_from_slice(block))
-            })
-        }
+        ContentEncoding::Snappy => with_snappy_decoded(&body, limit, reservation, |block, reservation| {
+            reservation.grow(block.len())?;
+            Ok(Bytes::copy_from_slice(block))
+        }),
     }
 }
 

@@ -35,7 +35,9 @@ pub(super) fn parse_request_headers(headers: &HeaderMap) -> Result<ContentEncodi
     // The response lists the supported encodings in `grpc-accept-encoding`.
     let name = header_value(headers, &ENCODING);
     ContentEncoding::from_otlp_name(name).ok_or_else(|| {
-        Error::NotImplemented(format!("unsupported compression {name:?}; use none, gzip, deflate, zstd or snappy"))
+        Error::NotImplemented(format!(
+            "unsupported compression {name:?}; use none, gzip, deflate, zstd or snappy"
+        ))
     })
 }
 
@@ -79,6 +81,8 @@ pub(super) fn error_response(error: &Error) -> Response {
 }
 
 fn with_accept_encoding(mut response: Response) -> Response {
-    response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("identity,gzip,deflate,zstd,snappy"));
+    response
+        .headers_mut()
+        .insert(ACCEPT_ENCODING, HeaderValue::from_static("identity,gzip,deflate,zstd,snappy"));
     response
 }
