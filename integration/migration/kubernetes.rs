@@ -5,6 +5,7 @@
 //! predates `discovery.k8s.io/v1` and `attach_metadata`, which are checked against expected labels instead.
 
 mod control_plane;
+mod operator;
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -118,6 +119,12 @@ async fn write_credentials(cluster: &ControlPlane, dir: &Path) -> Result<()> {
     cluster.apply(include_str!("../../deploy/kubernetes/components/scraping/rbac.yaml")).await?;
     let token = cluster.create_token("tricord", "tricord-scraping").await?;
     eventually(TIMEOUT, || cluster.get("/metrics", &token)).await?;
+    write_kubeconfig(cluster, dir, &token)?;
+    Ok(std::fs::write(dir.join("token"), token)?)
+}
+
+/// Writes `kubeconfig` to `dir`, which has the API server's certificate.
+fn write_kubeconfig(cluster: &ControlPlane, dir: &Path, token: &str) -> Result<()> {
     let ca = STANDARD.encode(std::fs::read(dir.join("apiserver.crt"))?);
     let kubeconfig = json!({
         "current-context": "test",
@@ -125,8 +132,7 @@ async fn write_credentials(cluster: &ControlPlane, dir: &Path) -> Result<()> {
         "clusters": [{"name": "test", "cluster": {"server": cluster.url, "certificate-authority-data": ca}}],
         "users": [{"name": "test", "user": {"token": token}}],
     });
-    std::fs::write(dir.join("kubeconfig"), kubeconfig.to_string())?;
-    Ok(std::fs::write(dir.join("token"), token)?)
+    Ok(std::fs::write(dir.join("kubeconfig"), kubeconfig.to_string())?)
 }
 
 #[tokio::test]

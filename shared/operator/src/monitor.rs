@@ -5,6 +5,8 @@ mod http_client;
 mod relabeling;
 mod section;
 mod spec;
+#[cfg(test)]
+mod tests;
 
 use serde_json::{Value, json};
 use tricord_discovery::KubernetesObject;
