@@ -1,8 +1,8 @@
 # syntax=docker/dockerfile:1
-# Two-stage build: the final image adds only the binary, its third-party notices and CA certificates to the base image.
+# Two-stage build: the final image adds only the binary, its third-party notices, CA certificates and OpenSSL to the base image.
 FROM rust:1.95-slim-bookworm AS build
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends g++ libclang-14-dev make nodejs npm \
+    && apt-get install --yes --no-install-recommends g++ libclang-14-dev libssl-dev make nodejs npm pkg-config \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
@@ -15,7 +15,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
 
 FROM debian:bookworm-slim
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends ca-certificates \
+    && apt-get install --yes --no-install-recommends ca-certificates libssl3 \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 17300 tricord \
     && useradd --uid 17300 --gid 17300 --no-create-home --home-dir /var/lib/tricord tricord \

@@ -5,6 +5,7 @@ mod collector;
 pub(crate) mod collector_process;
 mod java_agent;
 mod java_service;
+mod kafka;
 mod pyroscope_go;
 mod telemetry;
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs what is missing on Debian and Ubuntu: `build` (a C++ compiler, libclang, Node.js, …), `test` (prometheus, faketime, a
+# Installs what is missing on Debian and Ubuntu: `build` (a C++ compiler, libclang, OpenSSL, Node.js, …), `test` (prometheus, faketime, a
 # Python environment with the SDKs that tests drive), `nextest` (cargo-nextest), `lint` (cargo-deny), `package` (debhelper), `bench`
 # and `clickhouse` (the peers in benchmarks), `kube` (Kubernetes' API server and Helm), `s3` (a server for object storage), `ui` (the
 # web UI's development tools), `browser` (Chromium and nginx), `profilers` (Go for its pprof, and the Node.js test clients), `ruff`
@@ -43,6 +43,11 @@ build_packages() {
     command -v make >/dev/null 2>&1 || want make
     # On macOS, libclang comes with the compiler.
     [ "$(uname -s)" = Darwin ] || { have_libclang && have_clang_headers; } || want libclang-dev
+    # The Kafka client links OpenSSL. On macOS, its build finds Homebrew's OpenSSL without pkg-config.
+    if [ "$(uname -s)" != Darwin ] && [ -z "${OPENSSL_DIR:-}" ]; then
+        command -v pkg-config >/dev/null 2>&1 || want pkg-config
+        [ -r /usr/include/openssl/ssl.h ] || pkg-config --exists openssl 2>/dev/null || want libssl-dev
+    fi
     ! command -v apt-get >/dev/null 2>&1 || [ -r /etc/ssl/certs/ca-certificates.crt ] || want ca-certificates
     ! build_needs_node || node_packages
 }

@@ -262,6 +262,30 @@ groups:
             They are lost, because a scrape cannot be repeated.
           runbook_url: docs/reference/runbook.md#tricordscrapedsamplesdropped
 
+      - alert: TricordKafkaLagging
+        # The last offset of a transactional producer is a marker, which leaves a lag of 1.
+        expr: >-
+          sum without (partition) (tricord_ingester_kafka_lag_messages > 1)
+          > 300 * rate(tricord_ingester_kafka_messages_total[5m])
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} lags behind the Kafka topic {{ $labels.topic }}'
+          description: >-
+            {{ $value | humanize }} messages of {{ $labels.topic }} are waiting, which is more than
+            {{ $labels.instance }} has consumed in the last five minutes.
+          runbook_url: docs/reference/runbook.md#tricordkafkalagging
+
+      - alert: TricordKafkaUnavailable
+        expr: increase(tricord_ingester_kafka_errors_total[5m]) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} cannot consume from Kafka'
+          description: >-
+            Requests of {{ $labels.instance }} to Kafka have been failing for ten minutes. Its log has the reason.
+          runbook_url: docs/reference/runbook.md#tricordkafkaunavailable
+
       - alert: TricordAgentMessagesDropped
         expr: increase(tricord_ingester_dropped_messages_total[10m]) > 0
         labels: {severity: warning}

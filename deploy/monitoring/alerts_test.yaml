@@ -31,6 +31,9 @@ tests:
       - {series: 'tricord_querier_disk_free_bytes{job="t", instance="q"}', values: 900000-1x300}
       - {series: 'tricord_querier_log_kept_bytes{job="t", instance="q"}', values: 60000000x300}
       - {series: 'tricord_querier_maintenance_failures_total{job="t", instance="q"}', values: 1x300}
+      - {series: 'tricord_ingester_kafka_lag_messages{job="t", instance="i", topic="a", partition="0"}', values: 400x300}
+      - {series: 'tricord_ingester_kafka_messages_total{job="t", instance="i", topic="a"}', values: 0+100x300}
+      - {series: 'tricord_ingester_kafka_errors_total{job="t", instance="i"}', values: 3x300}
       - {series: 'tricord_cold_failures_total{job="t", instance="q"}', values: 2x300}
       - {series: 'tricord_cold_missing_objects{job="t", instance="q"}', values: 0x300}
       - {series: 'tricord_cold_requests_total{job="t", instance="q", operation="get", outcome="success"}', values: 0+1000x300}
@@ -152,6 +155,9 @@ tests:
       - {series: 'tricord_proxy_query_seconds_bucket{job="tricord", instance="p:1", le="+Inf"}', values: 0+100x300}
       - {series: 'tricord_ingester_requests_total{job="tricord", instance="i:1", code="200"}', values: 0+90x300}
       - {series: 'tricord_ingester_requests_total{job="tricord", instance="i:1", code="14"}', values: 0+10x300}
+      - {series: 'tricord_ingester_kafka_lag_messages{job="tricord", instance="i:1", topic="a", partition="0"}', values: 0+500x300}
+      - {series: 'tricord_ingester_kafka_messages_total{job="tricord", instance="i:1", topic="a"}', values: 0+100x300}
+      - {series: 'tricord_ingester_kafka_errors_total{job="tricord", instance="i:1"}', values: 0+2x300}
       - {series: 'tricord_scrape_dropped_samples_total{job="tricord", instance="i:1"}', values: 0+500x300}
       - {series: 'tricord_ingester_dropped_messages_total{job="tricord", instance="i:1", protocol="cat"}', values: 0+5x300}
       - {series: 'tricord_notifications_lease_held{job="tricord", instance="p:1", tenant="default"}', values: 0x300}
@@ -184,6 +190,8 @@ tests:
           - {labels: '{alertname="TricordDiskFullSoon"}', value: 1}
           - {labels: '{alertname="TricordDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="TricordFederationMemberUnavailable"}', value: 1}
+          - {labels: '{alertname="TricordKafkaLagging"}', value: 1}
+          - {labels: '{alertname="TricordKafkaUnavailable"}', value: 1}
           - {labels: '{alertname="TricordMaintenanceFails"}', value: 1}
           - {labels: '{alertname="TricordMemoryNearlyFull"}', value: 2}
           - {labels: '{alertname="TricordMetadataMemberAway"}', value: 1}
