@@ -12,6 +12,7 @@ use super::scopes::{MAX_CANDIDATES, complete_scopes};
 pub(super) fn resolve_records(records: &[CatalogRecord]) -> Vec<CatalogEntry> {
     let mut parsed: Vec<ParsedLabels<'_>> =
         records.iter().map(|record| ParsedLabels::new(record.signal, &record.labels)).collect();
+    default_log_namespaces(&mut parsed);
 
     // The first pass joins with declared services. The second pass also sees the services that the first
     // one named, so it finds the owner of a pod that has only scrape labels or Loki labels.
@@ -35,6 +36,30 @@ pub(super) fn resolve_records(records: &[CatalogRecord]) -> Vec<CatalogEntry> {
 
     complete_scopes(&mut entries);
     entries
+}
+
+/// Puts a service that only the log files of containers declare into its Kubernetes namespace, like a scraped service.
+/// Workloads with the same name in different namespaces would otherwise become one service.
+fn default_log_namespaces(parsed: &mut [ParsedLabels<'_>]) {
+    let is_log_file = |labels: &ParsedLabels<'_>| {
+        let resource = &labels.resource;
+        labels.signal == Signal::Logs
+            && !labels.container.is_empty()
+            && !resource.service.is_empty()
+            && resource.namespace.is_empty()
+            && resource.instance == resource.pod
+    };
+    let (log_files, others): (Vec<_>, Vec<_>) = parsed.iter_mut().partition(|labels| is_log_file(labels));
+    if log_files.is_empty() {
+        return;
+    }
+
+    let declared: HashSet<&str> = others.iter().map(|labels| labels.resource.service.as_str()).collect();
+    for resource in log_files.into_iter().map(|labels| &mut labels.resource) {
+        if !declared.contains(resource.service.as_str()) {
+            resource.namespace.clone_from(&resource.pod_namespace);
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]

@@ -35,6 +35,10 @@ logs service_name=pay -> prod/bank/pay
 metrics job=kubernetes-pods app=web namespace=a pod=web-1 -> /a/web
 metrics job=kubernetes-pods app=web namespace=b pod=web-1 -> /b/web
 metrics job=kubelet instance=n1:10250 namespace=b pod=web-1 -> /b/web
+logs service_name=db k8s_container_name=main k8s_namespace_name=a k8s_pod_name=db-0 -> /a/db
+logs service_name=db k8s_container_name=main k8s_namespace_name=b k8s_pod_name=db-0 -> /b/db
+metrics job=db-metrics service=db-metrics namespace=b pod=db-0 -> /b/db
+logs service_name=cart k8s_container_name=main k8s_namespace_name=qa k8s_pod_name=cart-1 -> test/shop/cart
 traces service.name=mail -> //mail
 traces service.name=mail deployment.environment.name=prod -> prod//mail
 logs service_name=mail -> //mail
