@@ -5,6 +5,7 @@ mod catalog_storage;
 mod cause_summaries;
 mod causes;
 mod changes;
+mod cluster_events;
 mod compare;
 mod correlate;
 mod entities;

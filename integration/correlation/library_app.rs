@@ -40,7 +40,7 @@ pub(super) struct LibraryApp {
     pub(super) start_s: i64,
 }
 
-fn attributes(pairs: &[(&str, Value)]) -> Vec<Value> {
+pub(super) fn attributes(pairs: &[(&str, Value)]) -> Vec<Value> {
     let encode = |value: &Value| match value {
         Value::Number(number) => json!({ "intValue": number.to_string() }),
         text => json!({ "stringValue": text }),

@@ -1,4 +1,5 @@
-# What Tricord knows about span attributes, error messages and exporters. docs/reference/entities.md describes the format.
+# What Tricord knows about span attributes, error messages, Kubernetes events and exporters.
+# docs/reference/entities.md describes the format.
 
 span_attributes:
   route: [http.route]
@@ -55,6 +56,84 @@ failures:
   - pattern: '(?i)connection (reset|closed|aborted|error|lost)|ConnectionError|ConnectException|ECONNRESET|broken pipe|socket hang up|\bEOF\b'
     class: unreachable
     next_step: check that $name is running and reachable
+
+# The log records of the OpenTelemetry Collector's k8s_events receiver. The selector omits the logs of containers.
+event_source:
+  selector: '{service_name=~".+", k8s_container_name="", container=""}'
+  reason: k8s.event.reason
+  kind: k8s.object.kind
+  name: k8s.object.name
+  namespace: k8s.namespace.name
+
+events:
+  # Pods and workloads. The kubelet itself reports the OOM kill of a container only in the pod's status.
+  - title: an OOM kill
+    reasons: [OOMKilled, OOMKilling]
+    kind: Pod
+    score: 3.5
+    role: restarts
+    next_step: raise the memory limit of $name, or find its leak
+  - title: a crash loop
+    reasons: [BackOff, CrashLoopBackOff]
+    message: restarting failed container
+    score: 3
+    role: restarts
+    next_step: read the logs of the previous container of $name
+  - title: a restart after failed probes
+    reasons: [Killing]
+    message: failed (liveness|startup) probe
+    score: 2.5
+    role: restarts
+    next_step: check why $name does not respond to its probes
+  - title: an eviction
+    reasons: [Evicted, Preempted]
+    score: 2
+    next_step: check the resource requests of $name, and the capacity of its nodes
+  - title: a failed image pull
+    reasons: [Failed, BackOff]
+    message: pull(ing)? image
+    score: 2
+    next_step: check the image name and the pull secret of $name
+  - title: a container that cannot start
+    reasons: [Failed]
+    message: not found|couldn't find key|failed to (create|start)|runAsNonRoot
+    score: 2
+    next_step: check the command, the Secrets and the ConfigMaps of $name
+  - title: a rejected pod
+    reasons: [FailedCreate]
+    score: 1.5
+    next_step: check the quota and the admission policies for $name
+  - title: failed scheduling
+    reasons: [FailedScheduling]
+    score: 1.2
+    next_step: add nodes, or check the resource requests and the node constraints of $name
+  # These also occur while healthy pods start.
+  - title: a failed volume or network setup
+    reasons: [FailedMount, FailedAttachVolume, FailedCreatePodSandBox]
+    score: 0.8
+  - {title: a failed probe, reasons: [Unhealthy], score: 0.7}
+
+  # Nodes. OOMKilling comes from node-problem-detector, also if a container merely reaches its own limit.
+  - title: an outage
+    reasons: [NodeNotReady, Rebooted]
+    kind: Node
+    score: 3
+    role: up
+    next_step: check the kubelet and the network of $name
+  - title: resource pressure
+    reasons: [EvictionThresholdMet, NodeHasDiskPressure, NodeHasInsufficientMemory, NodeHasInsufficientPID]
+    score: 1.3
+    next_step: free memory or disk space on $name
+  - title: an OOM kill
+    reasons: [SystemOOM, OOMKilling]
+    score: 1.1
+    next_step: check the memory limits of the containers on $name
+
+# A Deployment starts a ReplicaSet that had no pods. Before Kubernetes 1.32, the old number is last or missing.
+rollouts:
+  - title: a rollout
+    reasons: [ScalingReplicaSet]
+    message: '^Scaled up replica set \S+ (from 0 to \d+|to \d+( from 0)?)$'
 
 requests:
   # OpenTelemetry
@@ -280,6 +359,15 @@ metrics:
     names: [container_oom_events_total]
     query: sum by ($resource, name) (changes($metric{id!="/", $filter}[3m]))
     name_labels: *container
+    role: restarts
+    min_change: 0.5
+    next_step: raise the memory limit of $name, or find its leak
+  - title: number of OOM kills in 3 minutes
+    names: [kube_pod_container_status_last_terminated_reason]
+    query: >-
+      sum by ($resource) (clamp_min(kube_pod_container_status_restarts_total{$filter}
+      - min_over_time(kube_pod_container_status_restarts_total{$filter}[3m]), 0)
+      and on (namespace, pod, container) $metric{reason="OOMKilled", $filter} == 1)
     role: restarts
     min_change: 0.5
     next_step: raise the memory limit of $name, or find its leak

@@ -3,8 +3,8 @@
 //! 1. The [reader](crate::reader) returns the requests and calls of all services, from spans or from metrics.
 //! 2. [`request_analysis`] finds the [`symptom`]s that nothing downstream explains, and their onsets. It follows the
 //!    [`harm`] at the entry points through the call [`graph`] to those symptoms.
-//! 3. Abnormal metrics, restarts, error logs and profiles are [`finding`]s, which explain how an entity fails. If
-//!    requests show no clear harm, the [`behavior`] of sampled traces is searched too.
+//! 3. Abnormal metrics, restarts, Kubernetes events, error logs and profiles are [`finding`]s, which explain how an
+//!    entity fails. If requests show no clear harm, the [`behavior`] of sampled traces is searched too.
 //! 4. [`suspect`] assigns symptoms and findings to entities, and merges the entities that only suffer from others.
 //!    [`location`] narrows a suspect to an instance or a host, and [`change_attribution`] to a change.
 //! 5. [`report`] writes each cause, with a [`summary`] and its [`evidence`].
@@ -18,6 +18,7 @@ mod cpu_profile;
 mod deviation;
 mod earlier_incidents;
 mod error_logs;
+mod event_findings;
 mod evidence;
 mod failure_text;
 mod finding;

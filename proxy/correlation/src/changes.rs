@@ -1,6 +1,6 @@
 //! Changes to services: deployments, rollbacks, feature flags and anything else that a user records.
 //!
-//! There are three sources. [`recorded`] changes are log records that the API writes, [`events`] are log
+//! [`recorded`] changes are log records that the API writes, [`events`] and Kubernetes' [`rollouts`] are log
 //! records that other tools send, and [`detected`] changes are derived from the resource catalog at query time.
 //! [`merge`] combines the reports of one deployment into one entry.
 
@@ -8,6 +8,7 @@ mod detected;
 mod events;
 mod merge;
 mod recorded;
+mod rollouts;
 
 use futures::future::try_join3;
 use tricord_api::types::changes::ChangesReport;
@@ -38,6 +39,8 @@ pub async fn list_changes(session: &CorrelationSession<'_>, period: Period) -> R
     )
     .await?;
     reported.extend(events);
+    reported.extend(rollouts::load(session, &entries, range).await?);
+
     let mut changes = merge::merge_reports(detected::detect(&entries, range), reported);
     changes.retain(|change| (period.start_ms..=period.end_ms).contains(&change.time_ms));
     session.reserve(changes.iter().map(Change::memory_bytes).sum())?;

@@ -3,7 +3,10 @@
 //! `entity-definitions.yaml` is compiled into the binary. An operator's file has the same format, and its entries
 //! take precedence.
 
+mod events;
+
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use regex_automata::meta::Regex;
 use serde::{Deserialize, Deserializer};
@@ -13,6 +16,8 @@ use tricord_model::text::{is_plain_label, is_plain_metric};
 use tricord_model::{Signal, compile_search, identity_names};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_proxy_engine::Error;
+
+pub(crate) use events::{EventDefinition, EventSource};
 
 const BUILT_IN: &str = include_str!("../entity-definitions.yaml");
 
@@ -30,21 +35,31 @@ pub struct EntityDefinitions {
     /// In order of preference. A service's requests are read from the first definition that has data for it.
     pub(crate) requests: Vec<RequestDefinition>,
     pub(crate) metrics: Vec<MetricDefinition>,
+    pub(crate) event_source: EventSource,
+    /// The Kubernetes events that are evidence for causes. An event has the first definition that matches it.
+    pub(crate) events: Vec<EventDefinition>,
+    /// The Kubernetes events that start a deployment.
+    pub(crate) rollouts: Vec<EventDefinition>,
 }
 
 /// A regular expression that may match anywhere in a text.
 #[derive(Debug)]
-pub(crate) struct TextPattern(Regex);
+pub(crate) struct TextPattern {
+    source: String,
+    regex: Regex,
+}
 
 impl TextPattern {
     pub(crate) fn is_match(&self, text: &str) -> bool {
-        self.0.is_match(text)
+        self.regex.is_match(text)
     }
 }
 
 impl<'de> Deserialize<'de> for TextPattern {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        compile_search(&String::deserialize(deserializer)?).map(Self).map_err(serde::de::Error::custom)
+        let source = String::deserialize(deserializer)?;
+        let regex = compile_search(&source).map_err(serde::de::Error::custom)?;
+        Ok(Self { source, regex })
     }
 }
 
@@ -290,7 +305,27 @@ impl EntityDefinitions {
             !overridden.iter().any(|(title, names)| *title == metric.title && *names == metric.names)
         };
         all.metrics.extend(built_in.metrics.into_iter().filter(is_kept));
+
+        if !all.rollouts.is_empty() {
+            return Err(invalid("rollouts cannot be extended".to_owned()));
+        }
+        all.rollouts = built_in.rollouts;
+        all.events.extend(built_in.events);
+        if all.event_source.selector.is_empty() {
+            all.event_source = built_in.event_source;
+        }
+        for event in all.events.iter().chain(&all.rollouts) {
+            let result = all.event_source.validate(event);
+            result.map_err(|problem| invalid(format!("event {:?}: {problem}", event.title)))?;
+        }
         Ok(all)
+    }
+
+    /// Returns the definitions without an extension, for the features that have no settings.
+    pub(crate) fn built_in() -> Result<&'static Self, Error> {
+        static PARSED: LazyLock<Result<EntityDefinitions, String>> =
+            LazyLock::new(|| EntityDefinitions::parse(BUILT_IN));
+        PARSED.as_ref().map_err(|problem| Error::Internal(problem.clone()))
     }
 
     fn parse(text: &str) -> Result<Self, String> {
@@ -352,6 +387,8 @@ mod tests {
             ),
             ("requests: [{role: call, total: a}]", "entry 1 of requests: peer_labels"),
             ("requests: [{role: serve, total: 'a{'}]", "not a valid name"),
+            ("events: [{title: Stall, reasons: []}]", "\"Stall\": reasons"),
+            ("event_source: {selector: a, reason: b, kind: c, name: d, namespace: e}", "invalid LogQL"),
             ("connection_spans: ['(']", "missing closing"),
         ] {
             let error = EntityDefinitions::new(text).unwrap_err().to_string();

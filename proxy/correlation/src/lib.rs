@@ -14,6 +14,7 @@
 pub mod alerts;
 pub mod causes;
 pub mod changes;
+mod cluster_events;
 pub mod compare;
 pub mod correlate;
 mod definitions;

@@ -72,7 +72,7 @@ impl<'a> SystemReader<'a> {
         Ok(Self { session, definitions, directory, timeline, metric_names })
     }
 
-    fn has_signal(&self, signal: Signal) -> bool {
+    pub(crate) fn has_signal(&self, signal: Signal) -> bool {
         self.directory.entries().iter().any(|entry: &CatalogEntry| entry.signal == signal)
     }
 

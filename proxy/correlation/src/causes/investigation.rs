@@ -16,7 +16,7 @@ use super::request_analysis::{RequestAnalysis, is_selected};
 use super::summary::describe_change;
 use super::suspect::{BlameContext, HarmfulSymptom, Suspect, target_entity};
 use super::symptom::{Symptom, SymptomKind};
-use super::{AnalysisDepth, behavior, cpu_profile, error_logs, metric_anomalies, restarts};
+use super::{AnalysisDepth, behavior, cpu_profile, error_logs, event_findings, metric_anomalies, restarts};
 use crate::changes::list_changes;
 use crate::log_fields::level_filter;
 use crate::period::MINUTE_MS;
@@ -78,6 +78,10 @@ impl<'a> Investigation<'a> {
             &self.analysis.scope,
             &self.analysis.periods,
         ));
+        let RequestAnalysis { scope, periods, .. } = &self.analysis;
+        let events = event_findings::detect(self.reader, self.filter, scope, periods).await?;
+        self.checked.extend((!events.is_empty()).then(|| "Kubernetes events".to_owned()));
+        findings.extend(events);
         let mut suspects = self.rank(symptoms.clone(), findings.clone());
 
         let is_clear = suspects.first().is_some_and(|suspect| self.has_clear_harm(suspect));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use tricord_api::types::changes::{Change, ChangeSource, ROLLBACK};
 use tricord_model::is_compatible;
 
+use super::rollouts;
 use crate::period::MINUTE_MS;
 
 /// Reports of one deployment are at most this far apart. A pipeline reports it before or after the rollout.
@@ -36,7 +37,7 @@ fn absorb(known: &mut Change, report: Change) {
     if report.kind == ROLLBACK {
         known.kind = report.kind;
     }
-    if !known.sources.contains(&ChangeSource::Api) {
+    if !known.sources.contains(&ChangeSource::Api) && report.description != rollouts::DESCRIPTION {
         known.description = report.description;
     }
     known.sources.extend(report.sources);
