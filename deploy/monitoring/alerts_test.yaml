@@ -34,6 +34,8 @@ tests:
       - {series: 'tricord_ingester_kafka_lag_messages{job="t", instance="i", topic="a", partition="0"}', values: 400x300}
       - {series: 'tricord_ingester_kafka_messages_total{job="t", instance="i", topic="a"}', values: 0+100x300}
       - {series: 'tricord_ingester_kafka_errors_total{job="t", instance="i"}', values: 3x300}
+      - {series: 'tricord_operator_objects{job="t", instance="i", kind="PodMonitor", state="loaded"}', values: 3x300}
+      - {series: 'tricord_operator_watch_errors{job="t", instance="i", kind="PodMonitor"}', values: 0x300}
       - {series: 'tricord_cold_failures_total{job="t", instance="q"}', values: 2x300}
       - {series: 'tricord_cold_missing_objects{job="t", instance="q"}', values: 0x300}
       - {series: 'tricord_cold_requests_total{job="t", instance="q", operation="get", outcome="success"}', values: 0+1000x300}
@@ -158,6 +160,8 @@ tests:
       - {series: 'tricord_ingester_kafka_lag_messages{job="tricord", instance="i:1", topic="a", partition="0"}', values: 0+500x300}
       - {series: 'tricord_ingester_kafka_messages_total{job="tricord", instance="i:1", topic="a"}', values: 0+100x300}
       - {series: 'tricord_ingester_kafka_errors_total{job="tricord", instance="i:1"}', values: 0+2x300}
+      - {series: 'tricord_operator_objects{job="tricord", instance="i:1", kind="PodMonitor", state="rejected"}', values: 1x300}
+      - {series: 'tricord_operator_watch_errors{job="tricord", instance="i:1", kind="PodMonitor"}', values: 1x300}
       - {series: 'tricord_scrape_dropped_samples_total{job="tricord", instance="i:1"}', values: 0+500x300}
       - {series: 'tricord_ingester_dropped_messages_total{job="tricord", instance="i:1", protocol="cat"}', values: 0+5x300}
       - {series: 'tricord_notifications_lease_held{job="tricord", instance="p:1", tenant="default"}', values: 0x300}
@@ -201,6 +205,8 @@ tests:
           - {labels: '{alertname="TricordNotificationsFailing"}', value: 1}
           - {labels: '{alertname="TricordNotificationsStopped"}', value: 1}
           - {labels: '{alertname="TricordOnCallGap"}', value: 1}
+          - {labels: '{alertname="TricordOperatorObjectsRejected"}', value: 1}
+          - {labels: '{alertname="TricordOperatorWatchFailing"}', value: 1}
           - {labels: '{alertname="TricordOutboxGrowing"}', value: 1}
           - {labels: '{alertname="TricordPanic"}', value: 1}
           - {labels: '{alertname="TricordQueriesRefused"}', value: 1}

@@ -53,6 +53,8 @@ NOT_SHOWN = {
     "tricord_notifications_outbox_deliveries": "only a proxy with --alertmanager-config exposes it",
     "tricord_notifications_rejected_alerts_total": "only a proxy with --alertmanager-config exposes it",
     "tricord_notifications_schedule_gap_seconds": "only a proxy with --alertmanager-config exposes it",
+    "tricord_operator_objects": "only a process with --operator-enabled exposes it",
+    "tricord_operator_watch_errors": "only a process with --operator-enabled exposes it",
     "tricord_proxy_federation_requests_total": "only a proxy with --federation exposes it",
     "tricord_querier_sampled_traces_total": "rules judge traces that are a day old",
     "tricord_scrape_dropped_samples_total": "only a process with --scrape-config exposes it",

@@ -422,6 +422,24 @@ spec:
               The {{ $labels.file }} file on {{ $labels.instance }} is invalid. The previous configuration remains in effect.
             runbook_url: docs/reference/runbook.md#tricordreloadfailed
 
+        - alert: TricordOperatorObjectsRejected
+          expr: max by (kind) (tricord_operator_objects{state="rejected"}) > 0
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: '{{ $labels.kind }} objects are rejected'
+            description: '{{ $value }} {{ $labels.kind }} objects are invalid or not permitted, and have no effect.'
+            runbook_url: docs/reference/runbook.md#tricordoperatorobjectsrejected
+
+        - alert: TricordOperatorWatchFailing
+          expr: max by (kind) (tricord_operator_watch_errors) > 0
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: Tricord cannot watch {{ $labels.kind }} objects
+            description: Changes to {{ $labels.kind }} objects do not take effect.
+            runbook_url: docs/reference/runbook.md#tricordoperatorwatchfailing
+
         - alert: TricordCertificateEnds
           expr: >-
             (label_replace(tricord_web_certificate_end_timestamp_seconds > 0, "file", "web_config", "", "")
