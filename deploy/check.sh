@@ -55,7 +55,9 @@ for kustomization in kubernetes/base kubernetes/overlays/*; do
 done
 here=$(realpath --relative-to "$(realpath "$folder")" kubernetes)
 for component in kubernetes/components/*; do
-  echo "{resources: [$here/base], components: [$here/components/${component##*/}]}" > "$folder/kustomization.yaml"
+  list=$here/components/${component##*/}
+  [ "${component##*/}" != prometheus-operator ] || list="$here/components/scraping, $list"
+  echo "{resources: [$here/base], components: [$list]}" > "$folder/kustomization.yaml"
   validate "$component" "$folder"
 done
 echo "{resources: [$here/overlays/single], components: [$here/components/scraping]}" > "$folder/kustomization.yaml"

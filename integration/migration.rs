@@ -3,7 +3,7 @@
 mod guide;
 mod ha_pairs;
 mod import;
-mod kubernetes;
+pub(crate) mod kubernetes;
 mod prometheus_file;
 mod scrape_cluster;
 mod scrape_differential;

@@ -6,6 +6,7 @@ pub(crate) mod collector_process;
 mod java_agent;
 mod java_service;
 mod kafka;
+mod kubernetes;
 mod pyroscope_go;
 mod telemetry;
 

@@ -17,7 +17,7 @@ KUBERNETES = HERE.parent / "kubernetes"
 # What the components add beside Kubernetes' own kinds. Nobody checks their fields here.
 CUSTOM = {
     "cert-manager.io/v1": ["Issuer", "Certificate"],
-    "monitoring.coreos.com/v1": ["ServiceMonitor", "PrometheusRule"],
+    "monitoring.coreos.com/v1": ["ServiceMonitor", "PodMonitor", "PrometheusRule"],
 }
 
 RESTRICTED = {"pod-security.kubernetes.io/enforce": "restricted"}
@@ -39,15 +39,26 @@ def main():
         test.check_uninstall_keeps_namespace()
         overlays = sorted(f"overlays/{path.name}" for path in (KUBERNETES / "overlays").iterdir())
         components = sorted(f"components/{path.name}" for path in (KUBERNETES / "components").iterdir())
+        overlays.remove("overlays/cluster-monitoring")
+        components.remove("components/prometheus-operator")
+        test.apply("the agents' namespace", "-f", KUBERNETES / "agents" / "namespace.yaml")
+        test.apply("cluster monitoring over the base", "-k", KUBERNETES / "overlays" / "cluster-monitoring")
+        test.check_agent_permissions("tricord-agents")
         for overlay in overlays:
             test.apply_apart(overlay, resources=[overlay])
         for component in components:
             test.apply_apart(f"base with {component}", resources=["base"], components=[component])
+        # cluster-monitoring includes scraping, and prometheus-operator extends it.
+        components = [*(name for name in components if name != "components/scraping"), "components/prometheus-operator"]
         test.apply_apart("zones with all components", resources=["overlays/zones"], components=components)
+        test.check_permissions("zones-with-all-components", "tricord-scraping", ("yes", "watch", "podmonitors", "--all-namespaces"))
+        test.apply_apart("single with monitoring", resources=["overlays/single"], components=["components/cluster-monitoring"])
         test.apply_apart("single with scraping", resources=["overlays/single"], components=["components/scraping"])
         test.check_scraping_permissions("single-with-scraping", "tricord-scraping")
         test.apply_chart()
         test.check_scraping_permissions("chart", "observed")
+        test.check_permissions("chart", "observed", ("yes", "watch", "secrets", "--namespace=default"))
+        test.check_agent_permissions("chart-agents")
         test.create_pods()
 
 
@@ -84,14 +95,29 @@ class Test:
 
     def check_scraping_permissions(self, namespace, account):
         """The ClusterRoleBinding must follow the service account into a namespace other than the default one."""
-        user = f"--as=system:serviceaccount:{namespace}:{account}"
-        for expected, *request in (
+        self.check_permissions(
+            namespace,
+            account,
             ("yes", "watch", "pods", "--all-namespaces"),
             ("yes", "get", "nodes", "--subresource=metrics"),
             ("yes", "get", "/metrics"),
             ("no", "get", "nodes", "--subresource=proxy"),
-            ("no", "list", "secrets"),
-        ):
+            ("no", "list", "secrets", "--all-namespaces"),
+            ("no", "list", "secrets", f"--namespace={namespace}"),
+        )
+
+    def check_agent_permissions(self, namespace):
+        """kube-state-metrics must be able to watch every resource that it exports."""
+        path = "--output=jsonpath={.spec.template.spec.containers[0].args[0]}"
+        flag = self.kubectl("get", "deployment", "kube-state-metrics", f"--namespace={namespace}", path, check=True).stdout
+        exported = flag.removeprefix("--resources=").split(",")
+        for account, resources in {"logs": ["pods"], "events": ["events"], "kube-state-metrics": exported}.items():
+            allowed = [("yes", "watch", resource, "--all-namespaces") for resource in resources]
+            self.check_permissions(namespace, account, *allowed, ("no", "list", "secrets", f"--namespace={namespace}"))
+
+    def check_permissions(self, namespace, account, *cases):
+        user = f"--as=system:serviceaccount:{namespace}:{account}"
+        for expected, *request in cases:
             actual = self.kubectl("auth", "can-i", user, *request).stdout.strip()
             if actual != expected:
                 raise SystemExit(
@@ -103,7 +129,9 @@ class Test:
         chart = ["helm", "template", "tricord", HERE.parent / "helm" / "tricord", "--namespace=chart"]
         for values in ([], ["--values", HERE / "values.yaml"]):
             made = subprocess.run(chart + values, check=True, capture_output=True, text=True).stdout
-            self.apply(" ".join(["the chart", *map(str, values)]), "--namespace=chart", "-f", "-", input=made)
+            # As Helm does, put the objects that name no namespace into that of the release.
+            self.kubectl("config", "set-context", "--current", "--namespace=chart", check=True)
+            self.apply(" ".join(["the chart", *map(str, values)]), "-f", "-", input=made)
 
     def kustomization(self, name, **content):
         """Writes one for folders of deploy/kubernetes, as users write theirs."""
@@ -137,7 +165,7 @@ class Test:
 
     def create_pods(self):
         """As the controllers would, from the template of every workload."""
-        found = self.kubectl("get", "statefulsets,deployments", "--all-namespaces", "--output=json", check=True)
+        found = self.kubectl("get", "statefulsets,deployments,daemonsets", "--all-namespaces", "--output=json", check=True)
         pods = []
         for workload in json.loads(found.stdout)["items"]:
             template, metadata = workload["spec"]["template"], workload["metadata"]

@@ -23,6 +23,8 @@ def main():
     print("the chart makes the objects of the base")
     check_component("scraping")
     check_component("notifications")
+    check_component("prometheusOperator", ["scraping", "prometheus-operator"])
+    check_cluster_monitoring()
     check_settings()
     check_network_policies()
     check_extra_ports()
@@ -37,28 +39,43 @@ def check_equal(kustomized, chart):
         sys.exit("\n".join(difference))
 
 
-def check_component(name):
+def check_component(name, components=None):
     """NAME.enabled renders the objects of the kustomize component, including its files and RBAC rules."""
     with tempfile.TemporaryDirectory() as folder:
         kubernetes = os.path.relpath(DEPLOY / "kubernetes", os.path.realpath(folder))
         kustomization = {
             "resources": [f"{kubernetes}/base"],
-            "components": [f"{kubernetes}/components/{name}"],
+            "components": [f"{kubernetes}/components/{component}" for component in components or [name]],
         }
         pathlib.Path(folder, "kustomization.yaml").write_text(
             yaml.safe_dump(kustomization)
         )
         component = objects("kubectl", "kustomize", folder)
+    check_value(name, component)
+
+
+def check_value(name, kustomized):
     chart = objects(*TEMPLATE, "--namespace=tricord", f"--set={name}.enabled=true")
     # The chart prefixes cluster-wide names with the namespace, and its network policies need no pod label.
     chart = [
         line.replace("tricord:tricord-scraping", "tricord-scraping") for line in chart
     ]
-    check_equal(
-        [line for line in component if line.strip() != f"tricord-{name}: 'true'"],
-        chart,
-    )
-    print(f"the chart renders the objects of the {name} component")
+    check_equal([line for line in kustomized if not re.fullmatch(r" +tricord-(scraping|notifications): 'true'", line)], chart)
+    print(f"the chart renders the same objects as kustomize with {name}.enabled")
+
+
+def check_cluster_monitoring():
+    """The chart also creates the agents' namespace, and their network policy only together with Tricord's."""
+    overlay = objects("kubectl", "kustomize", DEPLOY / "kubernetes" / "overlays" / "cluster-monitoring")
+    expected = [item for item in yaml.safe_load_all("\n".join(overlay)) if item["kind"] != "NetworkPolicy"]
+    expected.append(yaml.safe_load((DEPLOY / "kubernetes" / "agents" / "namespace.yaml").read_text()))
+    check_value("clusterMonitoring", comparable(expected))
+
+    flags = ["--namespace=other", "--values", DEPLOY / "tests" / "values.yaml"]
+    rendered = subprocess.run([*TEMPLATE, *flags], check=True, capture_output=True, text=True).stdout
+    for text in ["https://observed-ingester.other:4318", "[other-agents]", 'metadata.name: "other"', "name: writer", "start_at: end"]:
+        if text not in rendered or "tricord-agents" in rendered:
+            sys.exit(f"in another namespace, the chart lacks {text} or refers to tricord-agents")
 
 
 def check_settings():
@@ -88,6 +105,7 @@ def check_network_policies():
     policies = DEPLOY / "kubernetes" / "components" / "network-policies" / "policies.yaml"
     component = rules(yaml.safe_load_all(policies.read_text()))
     flags = [f"--set={name}.enabled=true" for name in ["networkPolicy", "scraping", "notifications"]]
+    flags.append("--set=settings.TRICORD_KAFKA_BROKERS=kafka:9092")
     chart = rules(yaml.safe_load_all("\n".join(objects(*TEMPLATE, *flags))))
     if chart != component:
         sys.exit(f"the chart allows {chart}, but the component allows {component}")
@@ -114,8 +132,12 @@ def objects(*command):
     """What a command prints, as lines that can be compared."""
     printed = subprocess.run(command, check=True, capture_output=True, text=True).stdout
     # Kustomize puts a hash of its content into the name of a ConfigMap.
-    printed = re.sub(r"tricord-cluster-[a-z0-9]{10}\b", "tricord-cluster", printed)
-    found = [plain(of) for of in yaml.safe_load_all(printed) if of]
+    printed = re.sub(r"(name: (tricord-cluster|tricord-connection|logs|events))-[a-z0-9]{10}\b", r"\1", printed)
+    return comparable(yaml.safe_load_all(printed))
+
+
+def comparable(documents):
+    found = [plain(of) for of in documents if of]
     found.sort(key=lambda of: (of["kind"], of["metadata"]["name"]))
     return yaml.safe_dump_all(found).splitlines()
 

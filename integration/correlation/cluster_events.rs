@@ -45,7 +45,8 @@ async fn write_events(client: &TestClient, app: &LibraryApp, events: &[Event<'_>
     };
 
     let body = json!({ "resourceLogs": events.iter().map(encode).collect::<Vec<_>>() });
-    eventually(START_TIMEOUT, || async { client.post_json("/v1/logs", &body).await?.success().map(drop) }).await
+    eventually(START_TIMEOUT, || async { client.post_json("/v1/logs", &body).await?.success().map(drop) })
+        .await
 }
 
 /// Writes the metrics of two services. The name of `billing` differs from that of its Deployment.
@@ -54,7 +55,8 @@ async fn write_pods(client: &TestClient, app: &LibraryApp) -> Result<()> {
         r#"app="billing",namespace="shop",pod="invoices-5d8f7c6b4d-q7x2m",node="node-1""#,
         r#"app="mailer",namespace="shop",pod="mailer-0",node="node-2""#,
     ];
-    app.write_metrics(client, |_, _| pods.map(|pod| format!("up{{job=\"kubernetes-pods\",{pod}}} 1")).into()).await
+    app.write_metrics(client, |_, _| pods.map(|pod| format!("up{{job=\"kubernetes-pods\",{pod}}} 1")).into())
+        .await
 }
 
 async fn find_causes(client: &TestClient, app: &LibraryApp) -> Result<Vec<Value>> {
@@ -68,7 +70,8 @@ async fn events_point_to_their_service_or_node() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let app = LibraryApp::new(LibraryFault::None);
     let pod = "Pod/shop/invoices-5d8f7c6b4d-q7x2m";
-    let chronic: Vec<Event<'_>> = (-BASELINE_S..300).step_by(60).map(|time_s| (time_s, pod, CRASH_LOOP)).collect();
+    let chronic: Vec<Event<'_>> =
+        (-BASELINE_S..300).step_by(60).map(|time_s| (time_s, pod, CRASH_LOOP)).collect();
 
     // The events, and the blamed entity with a part of its summary.
     let cases: [(&[Event<'_>], &str, &str); 10] = [
@@ -81,13 +84,21 @@ async fn events_point_to_their_service_or_node() -> Result<()> {
             "Next: add nodes",
         ),
         (&[(60, "Pod/test/mailer-0", "BackOff Back-off pulling image \"a\"")], "test/mailer", "image pull"),
-        (&[(60, "Node//node-2", "SystemOOM System OOM encountered")], "/node-2", "an OOM kill for node node-2"),
+        (
+            &[(60, "Node//node-2", "SystemOOM System OOM encountered")],
+            "/node-2",
+            "an OOM kill for node node-2",
+        ),
         (
             &[(20, "Deployment/shop/mailer", ROLLOUT), (60, "Pod/shop/mailer-66d5c8f7b9-zzzzz", CRASH_LOOP)],
             "shop/mailer",
             "Next: roll back shop/mailer",
         ),
-        (&[(20, "Deployment/shop/mailer", ROLLOUT), (30, "Pod/shop/mailer-0", "Unhealthy Readiness")], "", ""),
+        (
+            &[(20, "Deployment/shop/mailer", ROLLOUT), (30, "Pod/shop/mailer-0", "Unhealthy Readiness")],
+            "",
+            "",
+        ),
         (&[(60, pod, "Killing Stopping container app")], "", ""),
         (&chronic, "", ""),
     ];
@@ -99,9 +110,13 @@ async fn events_point_to_their_service_or_node() -> Result<()> {
 
         let causes = find_causes(&client, &app).await?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let name = |cause: &Value| [&cause["entity"]["namespace"], &cause["entity"]["name"]].map(text).join("/");
+        let name =
+            |cause: &Value| [&cause["entity"]["namespace"], &cause["entity"]["name"]].map(text).join("/");
         ensure!(causes.iter().map(name).collect::<String>() == entity, "{events:?}: {causes:?}");
-        ensure!(causes.iter().all(|cause| text(&cause["summary"]).contains(phrase)), "{events:?}: {causes:?}");
+        ensure!(
+            causes.iter().all(|cause| text(&cause["summary"]).contains(phrase)),
+            "{events:?}: {causes:?}"
+        );
     }
     Ok(())
 }
@@ -125,7 +140,10 @@ async fn events_explain_failing_requests_and_rollouts_are_changes() -> Result<()
     write_events(&client, &app, &events).await?;
 
     let causes = find_causes(&client, &app).await?;
-    ensure!(causes.len() == 1 && causes[0]["service"] == "loans" && causes[0]["version"] == "2", "{causes:?}");
+    ensure!(
+        causes.len() == 1 && causes[0]["service"] == "loans" && causes[0]["version"] == "2",
+        "{causes:?}"
+    );
 
     let time = (app.start_s + 300).to_string();
     let arguments = ["investigate", "--url", server.http(), "--time", &time];
@@ -137,7 +155,9 @@ async fn events_explain_failing_requests_and_rollouts_are_changes() -> Result<()
     }
 
     let listed = client.api("/api/v1/changes", &[]).await?;
-    let changes = items(&listed["changes"]).iter().map(|one| json!([one["service"], one["sources"], one["description"]]));
+    let changes = items(&listed["changes"])
+        .iter()
+        .map(|one| json!([one["service"], one["sources"], one["description"]]));
     let expected = json!([
         ["mailer", ["event"], "Kubernetes rollout"],
         ["loans", ["event", "detected"], "deployment from version 1 to 2"],
@@ -156,7 +176,8 @@ async fn kube_state_metrics_show_that_restarts_are_oom_kills() -> Result<()> {
         let client = server.client().with_tenant(reason);
         let series = |_, faulty_s: i64| {
             let restarts = format!("kube_pod_container_status_restarts_total{{{labels}}} {}", faulty_s / 60);
-            let cause = format!("kube_pod_container_status_last_terminated_reason{{{labels},reason=\"{reason}\"}} 1");
+            let cause =
+                format!("kube_pod_container_status_last_terminated_reason{{{labels},reason=\"{reason}\"}} 1");
             [restarts].into_iter().chain((faulty_s >= 60).then_some(cause)).collect()
         };
         app.write_metrics(&client, series).await?;

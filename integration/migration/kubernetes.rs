@@ -4,7 +4,7 @@
 //! Debian builds Prometheus without Kubernetes discovery, so this uses version 2.34 from conda-forge. It
 //! predates `discovery.k8s.io/v1` and `attach_metadata`, which are checked against expected labels instead.
 
-mod control_plane;
+pub(crate) mod control_plane;
 mod operator;
 
 use std::collections::BTreeMap;
@@ -124,7 +124,7 @@ async fn write_credentials(cluster: &ControlPlane, dir: &Path) -> Result<()> {
 }
 
 /// Writes `kubeconfig` to `dir`, which has the API server's certificate.
-fn write_kubeconfig(cluster: &ControlPlane, dir: &Path, token: &str) -> Result<()> {
+pub(crate) fn write_kubeconfig(cluster: &ControlPlane, dir: &Path, token: &str) -> Result<()> {
     let ca = STANDARD.encode(std::fs::read(dir.join("apiserver.crt"))?);
     let kubeconfig = json!({
         "current-context": "test",

@@ -54,6 +54,11 @@ impl CollectorProcess {
         self.process.kill().await
     }
 
+    /// Sends `SIGTERM` and waits for the process to exit.
+    pub(crate) async fn terminate(&mut self) -> Result<()> {
+        self.process.terminate(START_TIMEOUT).await.map(drop)
+    }
+
     /// Starts the stopped Collector with the same configuration and files, and waits until it is ready.
     pub(crate) async fn restart(&mut self) -> Result<()> {
         let starts = self.log().matches(READY_MESSAGE).count();

@@ -93,12 +93,31 @@ networkPolicy:
   enabled: false
   cloudCredentials: true       # lets data nodes and backups fetch object storage credentials from the cloud's metadata service
   federationPorts: [7300, 9090, 3100, 3200]  # the ports other than 443 on which the proxies can reach federation members
+  kafkaPorts: [9092, 9093, 9094, 9096]       # the brokers' ports, which ingesters can reach if a TRICORD_KAFKA_ variable is set
 
 # Scrapes the API server, the kubelets, cAdvisor, and annotated pods and services. Creates a ClusterRole for service discovery.
 scraping:
   enabled: false
   config: ""                   # the content of prometheus.yml; defaults to files/prometheus.yml
   extraFiles: {}               # files next to it, such as rule files, as name: content
+
+# Collects node, container and workload metrics, pod logs and events with stock exporters and Collectors. Implies `scraping`.
+clusterMonitoring:
+  enabled: false
+  namespace: ""                # the agents' namespace; defaults to the release's namespace followed by "-agents"
+  createNamespace: true
+  credentialsSecret: ""        # a Secret in that namespace with TRICORD_AUTHORIZATION or TRICORD_CA; the Collectors wait for it
+  # Each agent also accepts image, imagePullSecrets, resources, securityContext, nodeSelector, tolerations, affinity,
+  # priorityClassName and extraArgs. files/agents has the defaults. `config` is merged into a Collector's configuration.
+  logs: {enabled: true, config: {}}
+  events: {enabled: true, config: {}}
+  nodeExporter: {enabled: true}
+  kubeStateMetrics: {enabled: true}
+
+# Loads ServiceMonitors, PodMonitors and PrometheusRules. Implies `scraping`. Put other TRICORD_OPERATOR_ variables in `settings`.
+prometheusOperator:
+  enabled: false
+  secretNamespaces: []         # monitors in these namespaces may use their Secrets and ConfigMaps; creates a Role in each
 
 # Sends notifications from the proxies with the files alertmanager.yaml and on-call.yaml of a Secret, which you create.
 notifications:

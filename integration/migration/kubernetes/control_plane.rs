@@ -8,9 +8,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tricord_testkit::{START_TIMEOUT, TestProcess, eventually, free_ports, http_client_builder};
 
-const ADMIN_TOKEN: &str = "admin-token";
+pub(crate) const ADMIN_TOKEN: &str = "admin-token";
 
-pub(super) struct ControlPlane {
+pub(crate) struct ControlPlane {
     pub(super) url: String,
     pub(super) api_server: TestProcess,
     _etcd: TestProcess,
@@ -33,7 +33,7 @@ pub(super) fn start_program(
 
 impl ControlPlane {
     /// Starts both servers. The API server writes its certificate and CA to `apiserver.crt` in `dir`.
-    pub(super) async fn start(dir: &Path) -> Result<Self> {
+    pub(crate) async fn start(dir: &Path) -> Result<Self> {
         let [client_port, peer_port, api_port] = free_ports::<3>()?;
         let key = rcgen::KeyPair::generate()?;
         std::fs::write(dir.join("accounts.key"), key.serialize_pem())?;
@@ -80,12 +80,12 @@ impl ControlPlane {
         self.http.request(method, format!("{}{path}", self.url)).bearer_auth(token)
     }
 
-    pub(super) async fn get(&self, path: &str, token: &str) -> Result<String> {
+    pub(crate) async fn get(&self, path: &str, token: &str) -> Result<String> {
         send(self.request(Method::GET, path, token)).await
     }
 
     /// Creates or updates the objects in a YAML stream, including their status.
-    pub(super) async fn apply(&self, yaml: &str) -> Result<()> {
+    pub(crate) async fn apply(&self, yaml: &str) -> Result<()> {
         let objects = serde_yaml_ng::Deserializer::from_str(yaml).map(Value::deserialize);
         let objects = objects.collect::<Result<Vec<Value>, _>>()?;
         for object in objects {
@@ -106,7 +106,7 @@ impl ControlPlane {
         Ok(())
     }
 
-    pub(super) async fn create_token(&self, namespace: &str, account: &str) -> Result<String> {
+    pub(crate) async fn create_token(&self, namespace: &str, account: &str) -> Result<String> {
         let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts/{account}/token");
         let body = send(self.request(Method::POST, &path, ADMIN_TOKEN).json(&json!({"spec": {}}))).await?;
         let response: Value = serde_json::from_str(&body)?;

@@ -69,12 +69,15 @@ pub(crate) async fn read_events(
         session.warn(format!("read only the newest {MAX_EVENTS} Kubernetes events of a period"));
     }
 
-    let fields = [&source.reason, &source.kind, &source.name, &source.namespace].map(|name| to_field_name(name));
+    let fields =
+        [&source.reason, &source.kind, &source.name, &source.namespace].map(|name| to_field_name(name));
     let events = found.lines.iter().filter_map(|line| {
         let labels = found.labels.get(line.labels_index as usize)?;
-        let [reason, kind, name, namespace] = fields.each_ref().map(|field| labels.get(field).unwrap_or_default());
+        let [reason, kind, name, namespace] =
+            fields.each_ref().map(|field| labels.get(field).unwrap_or_default());
         let definition = definitions.iter().position(|one| one.matches(reason, kind, &line.text))?;
-        let stream = Labels::from_pairs(labels.stream.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        let stream =
+            Labels::from_pairs(labels.stream.iter().map(|(name, value)| (name.as_str(), value.as_str())));
 
         (!name.is_empty()).then(|| ClusterEvent {
             definition,
@@ -90,13 +93,18 @@ pub(crate) async fn read_events(
 }
 
 /// Returns the LogQL query for `events`, which have the same definition and namespace.
-pub(crate) fn events_query(source: &EventSource, definition: &EventDefinition, events: &[&ClusterEvent]) -> String {
+pub(crate) fn events_query(
+    source: &EventSource,
+    definition: &EventDefinition,
+    events: &[&ClusterEvent],
+) -> String {
     let mut names: Vec<&str> = events.iter().map(|event| event.name.as_str()).collect();
     names.sort_unstable();
     names.dedup();
     names.truncate(MAX_QUERIED_OBJECTS);
 
-    let query = format!("{} | {}=~{}", source.query(&[definition]), to_field_name(&source.name), any_of(names));
+    let query =
+        format!("{} | {}=~{}", source.query(&[definition]), to_field_name(&source.name), any_of(names));
     match events.first().filter(|event| !event.namespace.is_empty()) {
         Some(event) => format!("{query} | {}={}", to_field_name(&source.namespace), quote(&event.namespace)),
         None => query,

@@ -30,6 +30,12 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- $all := dict "TRICORD_METADATA" (join "," $members) "TRICORD_CREATE_CLUSTER" "true"
   "TRICORD_HTTP_LISTEN" "0.0.0.0:7300" "TRICORD_RPC_LISTEN" "0.0.0.0:7301"
   "TRICORD_DATA_DIR" "/var/lib/tricord" "TRICORD_LOG_FORMAT" "json" -}}
+{{- if (.Values.prometheusOperator).enabled -}}
+{{- $_ := set $all "TRICORD_OPERATOR_ENABLED" "true" -}}
+{{- with .Values.prometheusOperator.secretNamespaces -}}
+{{- $_ := set $all "TRICORD_OPERATOR_SECRET_NAMESPACES" (join "," .) -}}
+{{- end -}}
+{{- end -}}
 {{- /* Avoid `merge`, because it treats false, 0 and "" as unset. */ -}}
 {{- range $key, $value := .Values.settings -}}
 {{- $_ := set $all $key (kindIs "float64" $value | ternary (int64 $value) $value | toString) -}}
@@ -41,4 +47,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- define "tricord.scrapingAccount" -}}
 {{- $name := include "tricord.fullname" . -}}
 {{ default (ternary $name (printf "%s-scraping" $name) .Values.serviceAccount.create) .Values.serviceAccount.name }}
+{{- end }}
+
+{{/* Not empty if the ingesters and proxies read the scrape configuration. */}}
+{{- define "tricord.scrapes" -}}
+{{ if or .Values.scraping.enabled (.Values.clusterMonitoring).enabled (.Values.prometheusOperator).enabled }}true{{ end }}
+{{- end }}
+
+{{- define "tricord.agentsNamespace" -}}
+{{ default (printf "%s-agents" (trunc 56 .Release.Namespace)) .Values.clusterMonitoring.namespace }}
 {{- end }}

@@ -107,6 +107,26 @@ spec:
         - port: {{ . }}
         {{- end }}
 {{- end }}
+{{- if and .Values.networkPolicy.kafkaPorts (list .Values.settings .Values.env .Values.ingester.env | toYaml | contains "TRICORD_KAFKA") }}
+---
+# Allows ingesters to connect to brokers.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}-kafka
+  labels: {{- include "tricord.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- $own | nindent 6 }}
+      app.kubernetes.io/component: ingester
+  policyTypes: [Egress]
+  egress:
+    - ports:
+        {{- range .Values.networkPolicy.kafkaPorts }}
+        - port: {{ . }}
+        {{- end }}
+{{- end }}
 {{- range $who, $ports := dict "reader" (list 7300 5432) "sender" (list 7300 4317 4318) }}
 ---
 apiVersion: networking.k8s.io/v1

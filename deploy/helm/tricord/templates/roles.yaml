@@ -1,7 +1,7 @@
 {{- $name := include "tricord.fullname" . }}
 {{- range $role := list "metadata" "querier" "ingester" "proxy" }}
 {{- $stores := has $role (list "metadata" "querier") }}
-{{- $scrapes := and $.Values.scraping.enabled (not $stores) }}
+{{- $scrapes := and (not $stores) (not (empty (include "tricord.scrapes" $))) }}
 {{- $notifies := and $.Values.notifications.enabled (eq $role "proxy") }}
 {{- $spills := eq $role "proxy" }}
 {{- $host := ternary (printf "$(POD_NAME).%s-%s" $name $role) "$(POD_IP)" $stores }}

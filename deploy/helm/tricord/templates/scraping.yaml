@@ -1,8 +1,14 @@
-{{- if .Values.scraping.enabled }}
+{{- if include "tricord.scrapes" . }}
 {{- $name := printf "%s-scraping" (include "tricord.fullname" .) }}
 {{- $account := include "tricord.scrapingAccount" . }}
 {{- /* Cluster-wide names include the namespace, so that releases with the same name do not collide. */}}
 {{- $clusterName := printf "%s:%s" .Release.Namespace $name }}
+{{- $files := dict "cluster-jobs.yml" (.Files.Get "files/cluster-jobs.yml") }}
+{{- if (.Values.clusterMonitoring).enabled }}
+{{- range $path, $_ := .Files.Glob "files/cluster-monitoring/cluster-*.yml" }}
+{{- $_ := set $files (base $path) ($.Files.Get $path | replace "tricord-agents" (include "tricord.agentsNamespace" $)) }}
+{{- end }}
+{{- end }}
 # Tricord reloads these files when they change, so the pods have no checksum of them.
 apiVersion: v1
 kind: ConfigMap
@@ -11,7 +17,7 @@ metadata:
   labels: {{- include "tricord.labels" . | nindent 4 }}
 data:
   prometheus.yml: {{ default (.Files.Get "files/prometheus.yml") .Values.scraping.config | quote }}
-  {{- range $file, $content := .Values.scraping.extraFiles }}
+  {{- range $file, $content := mergeOverwrite $files .Values.scraping.extraFiles }}
   {{ $file | quote }}: {{ $content | quote }}
   {{- end }}
 {{- if not (or .Values.serviceAccount.create .Values.serviceAccount.name) }}
@@ -47,6 +53,11 @@ rules:
   # The metrics of the API server.
   - nonResourceURLs: [/metrics]
     verbs: [get]
+  {{- if (.Values.prometheusOperator).enabled }}
+  - apiGroups: [monitoring.coreos.com]
+    resources: [servicemonitors, podmonitors, prometheusrules]
+    verbs: [list, watch]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -61,6 +72,19 @@ subjects:
   - kind: ServiceAccount
     name: {{ $account }}
     namespace: {{ .Release.Namespace }}
+{{- range ternary .Values.prometheusOperator.secretNamespaces list (.Values.prometheusOperator).enabled }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: {{ quote $clusterName }}, namespace: {{ quote . }}}
+rules: [{apiGroups: [""], resources: [secrets, configmaps], verbs: [list, watch]}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: {{ quote $clusterName }}, namespace: {{ quote . }}}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ quote $clusterName }}}
+subjects: [{kind: ServiceAccount, name: {{ $account }}, namespace: {{ $.Release.Namespace }}}]
+{{- end }}
 {{- if .Values.networkPolicy.enabled }}
 ---
 # Targets can listen on any address and port.

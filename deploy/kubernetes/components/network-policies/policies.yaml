@@ -174,3 +174,21 @@ spec:
         - port: 25
         - port: 465
         - port: 587
+---
+# Allows ingesters to connect to brokers if the kafka component is used.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: tricord-kafka
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: tricord
+      tricord-kafka: "true"
+  policyTypes: [Egress]
+  egress:
+    - ports:
+        - port: 9092
+        - port: 9093
+        - port: 9094
+        - port: 9096

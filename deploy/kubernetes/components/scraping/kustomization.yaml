@@ -13,6 +13,7 @@ configMapGenerator:
   - name: tricord-scraping
     files:
       - prometheus.yml
+      - cluster-jobs.yml
     options:
       disableNameSuffixHash: true
 patches:

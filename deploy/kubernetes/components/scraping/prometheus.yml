@@ -2,6 +2,10 @@
 global:
   scrape_interval: 30s
 
+scrape_config_files: [cluster-jobs.yml]
+# Only cluster monitoring adds such a file.
+rule_files: [cluster-rules*.yml]
+
 scrape_configs:
   - job_name: kubernetes-apiservers
     scheme: https
@@ -17,34 +21,6 @@ scrape_configs:
       - source_labels: [__meta_kubernetes_service_name, __meta_kubernetes_endpointslice_port_name]
         regex: kubernetes;https
         action: keep
-
-  # Kubelet certificates are self-signed by default. If the cluster's CA signs them, remove insecure_skip_verify from both jobs.
-  - job_name: kubernetes-nodes
-    scheme: https
-    authorization:
-      credentials_file: /var/run/secrets/kubernetes.io/serviceaccount/token
-    tls_config:
-      ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
-      insecure_skip_verify: true
-    kubernetes_sd_configs:
-      - role: node
-    relabel_configs:
-      - source_labels: [__meta_kubernetes_node_name]
-        target_label: node
-
-  - job_name: kubernetes-cadvisor
-    scheme: https
-    metrics_path: /metrics/cadvisor
-    authorization:
-      credentials_file: /var/run/secrets/kubernetes.io/serviceaccount/token
-    tls_config:
-      ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
-      insecure_skip_verify: true
-    kubernetes_sd_configs:
-      - role: node
-    relabel_configs:
-      - source_labels: [__meta_kubernetes_node_name]
-        target_label: node
 
   # Pods with the annotation prometheus.io/scrape: "true", and optionally prometheus.io/port, /path and /scheme.
   - job_name: kubernetes-pods

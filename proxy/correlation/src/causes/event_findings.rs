@@ -147,7 +147,8 @@ impl<'a> EventAnalysis<'a> {
             period: self.recent,
             count: None,
         };
-        let next_step = definition.next_step.replace("$name", if is_own { &entity.name } else { &newest.name });
+        let next_step =
+            definition.next_step.replace("$name", if is_own { &entity.name } else { &newest.name });
 
         let score = definition.score.min(MAX_SUPPORTING_SCORE);
         let supporting = Finding { entity, ..Finding::new(service, score, evidence, next_step) };

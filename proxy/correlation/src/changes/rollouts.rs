@@ -34,7 +34,8 @@ pub(super) async fn load(
     let changes = events.iter().rev().map(|event| {
         let query = events_query(event_source, &rollouts[event.definition], &[event]);
         let evidence = ChangeEvidence::new(QueryLanguage::Logql, query, event.time_ms);
-        let change = Change::new(ChangeSource::Event, index.service_of(event), event.time_ms, DEPLOYMENT, evidence);
+        let change =
+            Change::new(ChangeSource::Event, index.service_of(event), event.time_ms, DEPLOYMENT, evidence);
         Change { description: DESCRIPTION.to_owned(), ..change }
     });
     Ok(changes.collect())
