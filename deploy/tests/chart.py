@@ -25,6 +25,7 @@ def main():
     check_component("notifications")
     check_component("prometheusOperator", ["scraping", "prometheus-operator"])
     check_cluster_monitoring()
+    check_reused_values()
     check_settings()
     check_network_policies()
     check_extra_ports()
@@ -76,6 +77,14 @@ def check_cluster_monitoring():
     for text in ["https://observed-ingester.other:4318", "[other-agents]", 'metadata.name: "other"', "name: writer", "start_at: end"]:
         if text not in rendered or "tricord-agents" in rendered:
             sys.exit(f"in another namespace, the chart lacks {text} or refers to tricord-agents")
+
+
+def check_reused_values():
+    """`helm upgrade --reuse-values` renders the chart without the defaults that the installed release did not have."""
+    missing = ["--set=prometheusOperator=null", "--set=scraping.enabled=true"]
+    check_equal(objects(*TEMPLATE, missing[1]), objects(*TEMPLATE, *missing, "--set=clusterMonitoring=null"))
+    enabled = [*TEMPLATE, *missing, "--set=clusterMonitoring.enabled=true"]
+    check_equal(objects(*enabled), objects(*enabled, "--set=clusterMonitoring.logs=null,clusterMonitoring.createNamespace=null"))
 
 
 def check_settings():

@@ -3,7 +3,7 @@
 {{- $values := .Values.clusterMonitoring }}
 {{- $namespace := include "tricord.agentsNamespace" . }}
 {{- $endpoint := printf "%s://%s-ingester.%s:4318" (lower .Values.scheme) (include "tricord.fullname" .) .Release.Namespace }}
-{{- if $values.createNamespace }}
+{{- if dig "createNamespace" true $values }}
 {{- if eq $namespace .Release.Namespace }}
 {{- fail "clusterMonitoring.namespace must differ from the release's namespace, unless createNamespace is false" }}
 {{- end }}
@@ -32,7 +32,9 @@ data:
 {{- $agents := dict "logs" $values.logs "events" $values.events
   "node-exporter" $values.nodeExporter "kube-state-metrics" $values.kubeStateMetrics }}
 {{- range $name, $agent := $agents }}
-{{- if $agent.enabled }}
+{{- /* After `helm upgrade --reuse-values` from an earlier release, the defaults are missing. */}}
+{{- $agent = default dict $agent }}
+{{- if dig "enabled" true $agent }}
 {{- $files := dict }}
 {{- with $.Files.Get (printf "files/agents/collector-%s.yaml" $name) }}
 {{- $_ := set $files "collector-export.yaml" ($.Files.Get "files/agents/collector-export.yaml") }}

@@ -3,11 +3,14 @@
 {{- $account := include "tricord.scrapingAccount" . }}
 {{- /* Cluster-wide names include the namespace, so that releases with the same name do not collide. */}}
 {{- $clusterName := printf "%s:%s" .Release.Namespace $name }}
-{{- $files := dict "cluster-jobs.yml" (.Files.Get "files/cluster-jobs.yml") }}
+{{- $config := default (.Files.Get "files/prometheus.yml") .Values.scraping.config }}
+{{- $files := dict }}
 {{- if (.Values.clusterMonitoring).enabled }}
 {{- range $path, $_ := .Files.Glob "files/cluster-monitoring/cluster-*.yml" }}
 {{- $_ := set $files (base $path) ($.Files.Get $path | replace "tricord-agents" (include "tricord.agentsNamespace" $)) }}
 {{- end }}
+{{- else if contains "cluster-jobs.yml" $config }}
+{{- $_ := set $files "cluster-jobs.yml" (.Files.Get "files/cluster-jobs.yml") }}
 {{- end }}
 # Tricord reloads these files when they change, so the pods have no checksum of them.
 apiVersion: v1
@@ -16,7 +19,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "tricord.labels" . | nindent 4 }}
 data:
-  prometheus.yml: {{ default (.Files.Get "files/prometheus.yml") .Values.scraping.config | quote }}
+  prometheus.yml: {{ quote $config }}
   {{- range $file, $content := mergeOverwrite $files .Values.scraping.extraFiles }}
   {{ $file | quote }}: {{ $content | quote }}
   {{- end }}
@@ -72,7 +75,8 @@ subjects:
   - kind: ServiceAccount
     name: {{ $account }}
     namespace: {{ .Release.Namespace }}
-{{- range ternary .Values.prometheusOperator.secretNamespaces list (.Values.prometheusOperator).enabled }}
+{{- if (.Values.prometheusOperator).enabled }}
+{{- range .Values.prometheusOperator.secretNamespaces }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -84,6 +88,7 @@ kind: RoleBinding
 metadata: {name: {{ quote $clusterName }}, namespace: {{ quote . }}}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ quote $clusterName }}}
 subjects: [{kind: ServiceAccount, name: {{ $account }}, namespace: {{ $.Release.Namespace }}}]
+{{- end }}
 {{- end }}
 {{- if .Values.networkPolicy.enabled }}
 ---
