@@ -154,8 +154,8 @@ async fn events_explain_failing_requests_and_rollouts_are_changes() -> Result<()
         ensure!(report.contains(phrase), "expected {phrase:?}: {report}");
     }
 
-    let listed = client.api("/api/v1/changes", &[]).await?;
-    let changes = items(&listed["changes"])
+    let listed = client.get("/api/v1/changes", &[]).await?.success()?.json()?;
+    let changes = items(&listed["data"]["changes"])
         .iter()
         .map(|one| json!([one["service"], one["sources"], one["description"]]));
     let expected = json!([
