@@ -34,13 +34,11 @@ impl ManualConfigs {
     fn read(tricord: &SingleProcess) -> Result<Self> {
         let [grpc, http] = free_ports::<2>()?.map(|port| format!("127.0.0.1:{port}"));
         let localize = |text: &str| {
-            // The placeholder keeps a new address from being replaced again.
-            text.replace("127.0.0.1:14318", "RECEIVER")
+            text.replace("127.0.0.1:14318", &http)
                 .replace("127.0.0.1:14317", &grpc)
-                .replace("RECEIVER", &http)
                 .replace("127.0.0.1:4317", tricord.otlp_grpc())
                 .replace("HOST:4317", tricord.otlp_grpc())
-                .replace("/var/lib/otelcol", "${env:COLLECTOR_DIR}")
+                .replace("/var/lib/otelcol/queue", "'${env:COLLECTOR_DIR}/queue'")
                 .replace("ca.pem", "'${env:CA_FILE}'")
         };
 
