@@ -53,8 +53,8 @@ fn span_request(id: u64) -> Result<Vec<u8>> {
 /// Waits until the tenant's rejected data has `count` Kafka messages, and returns the description of the last one.
 async fn wait_for_rejection(client: &TestClient, count: u64) -> Result<String> {
     eventually(TIMEOUT, async || {
-        let usage = client.api("/api/v1/status/usage", &[]).await?;
-        let rejected = &usage["rejected"][0];
+        let usage = client.get("/api/v1/status/usage", &[]).await?.success()?.json()?;
+        let rejected = &usage["data"]["rejected"][0];
         ensure!(rejected["reason"] == "kafka" && rejected["items"] == count, "{usage}");
         Ok(rejected["message"].to_string())
     })
