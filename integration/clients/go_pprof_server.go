@@ -39,7 +39,8 @@ func contend() {
 }
 
 func main() {
-	runtime.MemProfileRate = 1
+	// The large allocations are always sampled at this rate, so their sizes are exact.
+	runtime.MemProfileRate = 64 << 10
 	runtime.SetMutexProfileFraction(1)
 	runtime.SetBlockProfileRate(1)
 

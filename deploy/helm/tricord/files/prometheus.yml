@@ -51,6 +51,10 @@ scrape_configs:
         regex: '([0-9a-f]*:[0-9a-f]*:[0-9a-f:]*);(\d+)'
         replacement: '[$1]:$2'
         target_label: __address__
+      # Pulls /debug/pprof from pods with the annotation tricord/profiles: "true".
+      - regex: __meta_kubernetes_pod_annotation_tricord_(profiles(?:_port|_path|_interval)?)
+        replacement: __${1}__
+        action: labelmap
       - regex: __meta_kubernetes_pod_label_(.+)
         action: labelmap
       - source_labels: [__meta_kubernetes_namespace]
@@ -87,6 +91,9 @@ scrape_configs:
         regex: '([^:]+|\[.+\])(?::\d+)?;(\d+)'
         replacement: $1:$2
         target_label: __address__
+      - regex: __meta_kubernetes_pod_annotation_tricord_(profiles(?:_port|_path|_interval)?)
+        replacement: __${1}__
+        action: labelmap
       - regex: __meta_kubernetes_service_label_(.+)
         action: labelmap
       - source_labels: [__meta_kubernetes_service_name]
