@@ -85,9 +85,9 @@ async fn a_deployment_is_blamed_only_for_its_own_faults() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_harmless_deployment_is_inconclusive_and_repeated_queries_get_a_bad_verdict() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
-    for (fault, verdict) in [(LibraryFault::None, "good"), (LibraryFault::RepeatedQueries, "bad")] {
+    let healthy = LibraryApp::new(LibraryFault::None);
+    for (app, verdict) in [(&healthy, "good"), (&LibraryApp::new(LibraryFault::RepeatedQueries), "bad")] {
         let client = server.client().with_tenant(verdict);
-        let app = LibraryApp::new(fault);
         app.write(&client).await?;
 
         let report = client.api("/api/v1/changes/verdict", &[("service", "loans")]).await?;
@@ -96,8 +96,7 @@ async fn a_harmless_deployment_is_inconclusive_and_repeated_queries_get_a_bad_ve
         ensure!(report["verdict"] == verdict && is_regression == Some(&json!(verdict == "bad")), "{report}");
     }
 
-    let app = LibraryApp::new(LibraryFault::None);
-    let report = app.get(&server.client().with_tenant("good"), "/api/v1/causes", &[]).await?;
+    let report = healthy.get(&server.client().with_tenant("good"), "/api/v1/causes", &[]).await?;
     ensure!(report["verdict"] == "inconclusive" && report["checked"][0] == "spans of 3 services", "{report}");
     Ok(())
 }
