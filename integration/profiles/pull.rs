@@ -319,9 +319,11 @@ async fn totals_of_a_go_program_exclude_its_startup_also_after_a_restart() -> Re
         })
         .await?;
 
-        assert_eq!(function_total(&client, ALLOCATED, "main.allocateForRequest").await? % (4 << 20), 0);
-        assert_eq!(function_total(&client, ALLOCATED, "main.allocateAtStartup").await?, 0);
-        assert_eq!(function_total(&client, TestProfile::HEAP, "main.retain").await?, 8 << 20);
+        // Whole MiB are compared, because a sample may hit a small allocation of the runtime.
+        let requested_mib = function_total(&client, ALLOCATED, "main.allocateForRequest").await? >> 20;
+        let startup_mib = function_total(&client, ALLOCATED, "main.allocateAtStartup").await? >> 20;
+        let retained_mib = function_total(&client, TestProfile::HEAP, "main.retain").await? >> 20;
+        assert_eq!([requested_mib % 4, startup_mib, retained_mib], [0, 0, 8]);
         process.kill().await?;
     }
     Ok(())
