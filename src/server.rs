@@ -309,7 +309,7 @@ async fn start_roles(
     if role.has_ingester() {
         kafka::start(files.kafka, process, &ingester);
     }
-    let scrape_targets = scrape::start(files.scrape_config, process, &ingester, address);
+    let scrape_targets = scrape::start(role, files.scrape_config, process, &ingester, address);
     routes = routes.merge(targets::routes(role, process, &cluster, address, scrape_targets));
 
     // A proxy forwards the user's session when it lists the scrape targets of an ingester.

@@ -9,16 +9,18 @@ use tricord_metadata_client::NodeAddress;
 use crate::config::ScrapeConfigFile;
 use crate::server::operator::{self, MonitorParser};
 use crate::server::process::ProcessContext;
+use crate::server::role::ProcessRole;
 
 /// Scrapes the jobs in `file` and those of monitors until shutdown. Returns the status of this process's
 /// targets, or `None` if neither is configured.
 pub(super) fn start(
+    role: ProcessRole,
     file: Option<ScrapeConfigFile>,
     process: &mut ProcessContext,
     ingester: &Arc<Ingester>,
     address: &NodeAddress,
 ) -> Option<Arc<TargetRegistry>> {
-    let has_monitors = process.settings.operator.enabled;
+    let has_monitors = role.has_ingester() && process.settings.operator.enabled;
     if file.is_none() && !has_monitors {
         return None;
     }

@@ -126,7 +126,7 @@ async fn get_json(client: &TestClient, path: &str) -> Result<Value> {
     client.get(path, &[]).await?.success()?.json()
 }
 
-/// Waits until the warnings of an API are as many as `expected` and contain its texts.
+/// Waits until the warnings of an API are as many as `expected` and contain each of its strings.
 async fn wait_for_warnings(client: &TestClient, path: &str, expected: &[&str]) -> Result<()> {
     eventually(TIMEOUT, || async {
         let warnings = get_json(client, path).await?["warnings"].take();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Stands for every namespace in an allowlist.
+/// The entry of an allowlist that matches every namespace.
 const ANY_NAMESPACE: &str = "*";
 
 /// An invalid setting.

@@ -17,7 +17,8 @@ use crate::error::{Result, TranslationError, check_limit, reject};
 use crate::kind::ObjectKind;
 use crate::references::ReferenceResolver;
 
-const MAX_ENDPOINTS: usize = 100;
+/// The generated relabeling rules of this many endpoints fit in the regex budget of an object.
+const MAX_ENDPOINTS: usize = 40;
 /// Each namespace in `matchNames` needs its own watches.
 const MAX_TARGET_NAMESPACES: usize = 100;
 

@@ -114,7 +114,7 @@ impl Reporter {
     }
 }
 
-/// Limits the length of a reason. Removes its position, which refers to a text that the user has never seen, and
+/// Limits the length of a reason. Removes its position, which refers to JSON that the user has never seen, and
 /// serde's list of all valid fields.
 fn shorten(reason: &str) -> String {
     let reason = reason.rsplit_once(" at line ").map_or(reason, |(start, _)| start);

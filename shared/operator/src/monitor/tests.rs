@@ -90,7 +90,7 @@ fn rejections_name_the_problem() {
         (with_endpoint("bearerTokenSecret: {namespace: other}"), "unknown field `namespace`"),
         (with_endpoint("portNumber: 80"), "a ServiceMonitor has no field portNumber"),
         (with_endpoint(&format!("relabelings: [{{sourceLabels: {}}}]", many("a", 33))), "33 sourceLabels"),
-        (format!("{{selector: {{}}, endpoints: {}}}", many("{}", 101)), "101 endpoints"),
+        (format!("{{selector: {{}}, endpoints: {}}}", many("{}", 41)), "41 endpoints"),
         ("{endpoints: [{}]}".to_owned(), "selector is required"),
         (
             "{selector: {matchExpressions: [{key: a, operator: In}]}, endpoints: [{}]}".to_owned(),
