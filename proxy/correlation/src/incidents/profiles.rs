@@ -50,10 +50,11 @@ pub(super) struct IncidentProfiles {
 }
 
 impl IncidentProfiles {
-    /// Replaces the incident's profiles if more have arrived.
+    /// Replaces the incident's profiles, unless some would be lost. A selector becomes more specific when
+    /// the profiles of another instance arrive.
     pub(super) fn add_to(&self, incidents: &mut [Incident]) {
         let incident = incidents.iter_mut().find(|incident| incident.id == self.id);
-        if let Some(incident) = incident.filter(|incident| incident.profiles.len() < self.profiles.len()) {
+        if let Some(incident) = incident.filter(|incident| incident.profiles.len() <= self.profiles.len()) {
             incident.profiles.clone_from(&self.profiles);
         }
     }
