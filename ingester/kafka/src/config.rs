@@ -24,7 +24,8 @@ const DEFAULT_PROPERTIES: [(&str, &str); 12] = [
     ("client.id", "tricord"),
     // The default would skip the backlog of a new group.
     ("auto.offset.reset", "earliest"),
-    ("partition.assignment.strategy", "cooperative-sticky"),
+    // Topics differ in volume, so each must be spread evenly. The sticky strategy balances only the total count.
+    ("partition.assignment.strategy", "roundrobin"),
     // The partitions of a crashed ingester must move while the shards can still detect its last batches.
     ("session.timeout.ms", "10000"),
     ("heartbeat.interval.ms", "1000"),
