@@ -20,10 +20,8 @@ pub use self::topic::{FieldNames, MessageFormat, TopicConfig};
 const DEFAULT_GROUP: &str = "tricord";
 
 /// The properties that differ from librdkafka's defaults. The file can override them.
-const DEFAULT_PROPERTIES: [(&str, &str); 12] = [
+const DEFAULT_PROPERTIES: [(&str, &str); 11] = [
     ("client.id", "tricord"),
-    // The default would skip the backlog of a new group.
-    ("auto.offset.reset", "earliest"),
     // Topics differ in volume, so each must be spread evenly. The sticky strategy balances only the total count.
     ("partition.assignment.strategy", "roundrobin"),
     // The partitions of a crashed ingester must move while the shards can still detect its last batches.
@@ -42,10 +40,14 @@ const DEFAULT_PROPERTIES: [(&str, &str); 12] = [
 ];
 
 /// The properties that the file must not set, each with the reason.
-const RESERVED_PROPERTIES: [(&str, &str); 6] = [
+const RESERVED_PROPERTIES: [(&str, &str); 7] = [
     ("bootstrap.servers", "use --kafka-brokers"),
     ("metadata.broker.list", "use --kafka-brokers"),
     ("group.id", "use the top-level key group"),
+    (
+        "auto.offset.reset",
+        "it would lose messages; to skip a backlog, run kafka-consumer-groups.sh --reset-offsets",
+    ),
     ("enable.auto.commit", "Tricord commits offsets after the data is durable"),
     ("enable.auto.offset.store", "Tricord commits offsets after the data is durable"),
     ("enable.partition.eof", "Tricord does not use this event"),
@@ -153,6 +155,7 @@ impl KafkaConfig {
         let mut config = ClientConfig::new();
         config.set_log_level(RDKafkaLogLevel::Warning);
         config.set("group.id", DEFAULT_GROUP);
+        config.set("auto.offset.reset", "earliest");
         config.set("enable.auto.commit", "false");
         config.set("enable.auto.offset.store", "false");
         config.extend(self.properties.clone());

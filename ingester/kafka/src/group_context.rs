@@ -37,6 +37,8 @@ pub(crate) struct AssignedPartition {
     pub(crate) retry: Option<(Instant, i64)>,
     /// Whether the last batch failed. It stays set during the retry.
     pub(crate) is_failing: bool,
+    /// Since when the tenant's rate limit has blocked the partition.
+    pub(crate) limited_since: Option<Instant>,
 }
 
 pub(crate) struct GroupContext {
@@ -133,16 +135,27 @@ impl GroupContext {
 
 impl ClientContext for GroupContext {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        // A failed connection is also reported as an error.
-        if facility == "FAIL" || matches!(level, RDKafkaLogLevel::Debug) {
-            tracing::debug!(facility, detail = message, "Kafka client event");
-        } else {
-            tracing::info!(facility, detail = message, "Kafka client event");
+        match (facility, level) {
+            // A failed connection is also reported as an error.
+            ("FAIL", _) | (_, RDKafkaLogLevel::Debug) => {
+                tracing::debug!(facility, detail = message, "Kafka client event")
+            }
+            ("OFFSET", _) => {
+                self.metrics.errors.inc();
+                tracing::warn!(detail = message, "Kafka has deleted messages that were not consumed");
+            }
+            _ => tracing::info!(facility, detail = message, "Kafka client event"),
         }
     }
 
     fn stats_raw(&self, statistics: &[u8]) {
-        if let Err(error) = self.metrics.record_lag(statistics) {
+        let partitions = self.partitions.lock();
+        let is_failing = |topic: &str, partition: i32| {
+            let state = self.partition_id(topic, partition).and_then(|id| partitions.get(&id));
+            state.is_some_and(|state| state.is_failing)
+        };
+
+        if let Err(error) = self.metrics.record_lag(statistics, is_failing) {
             self.record_error(&format!("cannot read the lag: {error}"));
         }
     }

@@ -14,16 +14,15 @@ mod metrics;
 mod partition;
 mod session;
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tricord_runtime::{Metrics, Shutdown};
 
 pub use config::{ConfigError, FieldNames, KafkaConfig, MessageFormat, TopicConfig};
 pub use partition::{Batch, Message, MessageGroup};
+pub use session::{BatchOutcome, BatchWriter};
 
 use crate::metrics::ConsumerMetrics;
 use crate::session::ConsumerSession;
@@ -32,11 +31,6 @@ use crate::session::ConsumerSession;
 const RESTART_BACKOFF: Duration = Duration::from_secs(1);
 /// Time that a session gets to finish its writes and leave the group.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Writes a batch durably, and returns the number of invalid messages that it skipped. A batch that fails is
-/// written again later.
-pub type BatchWriter =
-    Arc<dyn Fn(Batch) -> BoxFuture<'static, Result<u64, tricord_ingest_types::Error>> + Send + Sync>;
 
 /// Consumes the configured topics from `brokers` until shutdown. Rejoins the group after a change of the
 /// configuration, and after an unexpected error.

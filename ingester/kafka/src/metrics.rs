@@ -35,8 +35,21 @@ struct TopicStatistics {
 struct PartitionStatistics {
     /// Whether the partition is assigned to this consumer.
     desired: bool,
-    /// The number of messages from the committed offset on, or -1 before the first commit.
-    consumer_lag: i64,
+    /// The oldest offset that the broker has. Any unknown offset is negative.
+    lo_offset: i64,
+    /// The end of the messages that can be consumed.
+    ls_offset: i64,
+    committed_offset: i64,
+    /// The consumer's position. Unlike the committed offset, it also passes aborted transactions and their markers.
+    app_offset: i64,
+}
+
+impl PartitionStatistics {
+    fn lag(&self, is_failing: bool) -> i64 {
+        let position =
+            if is_failing { self.committed_offset } else { self.committed_offset.max(self.app_offset) };
+        (self.ls_offset - position.max(self.lo_offset).max(0)).max(0)
+    }
 }
 
 /// Clones share their values.
@@ -62,7 +75,7 @@ impl ConsumerMetrics {
             ),
             lag: metrics.family(
                 "tricord_ingester_kafka_lag_messages",
-                "Messages after the committed offset in each Kafka partition that this ingester consumes",
+                "Messages that are waiting in each Kafka partition that this ingester consumes",
             ),
             paused_partitions: metrics.gauge(
                 "tricord_ingester_kafka_paused_partitions",
@@ -82,14 +95,18 @@ impl ConsumerMetrics {
     }
 
     /// Sets the lag of the assigned partitions from librdkafka's statistics, and removes that of the others.
-    pub(crate) fn record_lag(&self, statistics: &[u8]) -> serde_json::Result<()> {
+    pub(crate) fn record_lag(
+        &self,
+        statistics: &[u8],
+        is_failing: impl Fn(&str, i32) -> bool,
+    ) -> serde_json::Result<()> {
         let statistics: ClientStatistics = serde_json::from_slice(statistics)?;
 
         for (topic, TopicStatistics { partitions }) in statistics.topics {
-            for (partition, PartitionStatistics { desired, consumer_lag }) in partitions {
+            for (partition, offsets) in partitions {
                 let labels = PartitionLabels { topic: topic.clone(), partition };
-                if desired {
-                    self.lag.get_or_create(&labels).set(consumer_lag.max(0));
+                if offsets.desired {
+                    self.lag.get_or_create(&labels).set(offsets.lag(is_failing(&topic, partition)));
                 } else {
                     self.lag.remove(&labels);
                 }

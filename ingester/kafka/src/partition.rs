@@ -55,20 +55,16 @@ pub struct Batch {
     pub topic: Arc<TopicConfig>,
     /// The partition's number.
     pub partition: i32,
-    /// The messages. With OTLP, each group has one.
+    /// At least one group. With OTLP, each group has one message.
     pub groups: Vec<MessageGroup>,
 }
 
 impl Batch {
     /// Returns the offsets of the first and the last message.
-    pub(crate) fn offsets(&self) -> Option<RangeInclusive<i64>> {
-        let first = self.groups.first()?.first()?;
-        let last = self.groups.last()?.last()?;
-        Some(first.offset..=last.offset)
-    }
-
-    pub(crate) fn message_count(&self) -> u64 {
-        self.groups.iter().map(|group| group.len() as u64).sum()
+    pub(crate) fn offsets(&self) -> RangeInclusive<i64> {
+        let mut offsets = self.groups.iter().flatten().map(|message| message.offset);
+        let first = offsets.next().unwrap_or_default();
+        first..=offsets.next_back().unwrap_or(first)
     }
 }
 

@@ -1,25 +1,26 @@
 //! One membership in the consumer group. It runs in rounds: poll for messages, commit, and write one batch per
 //! partition concurrently. A rebalance takes effect only during a poll, when no write is running.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use rdkafka::Offset;
 use rdkafka::consumer::Consumer;
-use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Message as _};
 use tokio::runtime::Handle;
 use tricord_ingest_types::Error as WriteError;
 use tricord_runtime::Shutdown;
 
-use crate::BatchWriter;
 use crate::config::KafkaConfig;
 use crate::group_context::{AssignedPartition, GroupConsumer, GroupContext, PartitionId, REQUEST_TIMEOUT};
 use crate::metrics::ConsumerMetrics;
-use crate::partition::{Message, PartitionBuffer};
+use crate::partition::{Batch, Message, PartitionBuffer};
 
 /// A round polls for this long, unless a batch is full.
 const POLL_DURATION: Duration = Duration::from_millis(100);
@@ -29,6 +30,26 @@ const MAX_ROUND_BYTES: usize = 8 << 20;
 const MIN_RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// The longest pause after a failure. The lag of a paused partition is not updated.
 const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(10);
+
+/// A partition that has been rate-limited for this long takes precedence over the other partitions of its tenant.
+/// Otherwise their small batches could keep the token bucket too low for its batch.
+const STARVATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// librdkafka reports a denied topic only once, so a new session checks it again after this time.
+const DENIED_TOPIC_BACKOFF: Duration = Duration::from_secs(120);
+
+/// Writes a batch durably.
+pub type BatchWriter = Arc<dyn Fn(Batch) -> BoxFuture<'static, BatchOutcome> + Send + Sync>;
+
+/// The result of writing a batch.
+#[derive(Debug, Default)]
+pub struct BatchOutcome {
+    /// The number of messages that are durable or were skipped.
+    pub messages: u64,
+    /// The number of skipped messages.
+    pub invalid_messages: u64,
+    /// The offset of the first group that must be written again, and the reason.
+    pub failure: Option<(i64, WriteError)>,
+}
 
 pub(crate) struct ConsumerSession {
     pub(crate) brokers: String,
@@ -52,9 +73,10 @@ impl ConsumerSession {
         topics.iter().for_each(|topic| self.metrics.record_messages(topic, 0, 0));
         tracing::info!(brokers = self.brokers, topics = topics.join(","), "starting the Kafka consumer");
 
-        while !self.stop.is_triggered() {
+        let mut end = None;
+        while !self.stop.is_triggered() && end.is_none_or(|end| Instant::now() < end) {
             resume_partitions(&consumer)?;
-            poll_messages(&consumer)?;
+            poll_messages(&consumer, &mut end)?;
             self.write_batches(&consumer)?;
         }
         Ok(())
@@ -62,52 +84,88 @@ impl ConsumerSession {
 
     fn write_batches(&self, consumer: &GroupConsumer) -> KafkaResult<()> {
         let context = consumer.context();
-        let now = Instant::now();
-        let mut batches = Vec::new();
-        let mut offsets = HashMap::new();
-        for (id, partition) in context.partitions.lock().iter_mut() {
-            let Some(batch) = partition.buffer.take_batch(now) else { continue };
-            offsets.extend(batch.offsets().map(|range| (*id, range)));
-            batches.push((*id, batch));
-        }
+        let batches = take_batches(consumer)?;
+        let offsets: HashMap<_, _> = batches.iter().map(|(id, batch)| (*id, batch.offsets())).collect();
 
         if context.commit(consumer, &offsets).is_err() {
-            return offsets.into_iter().try_for_each(|(id, range)| pause(consumer, id, range, None));
+            for (id, partition) in context.partitions.lock().iter_mut() {
+                let Some(range) = offsets.get(id) else { continue };
+                pause(consumer, *id, partition, range.clone(), None)?;
+            }
+            return Ok(());
         }
 
-        let writes: Vec<_> = batches
-            .into_iter()
-            .map(|(id, batch)| (id, batch.message_count(), self.runtime.spawn((self.writer)(batch))))
-            .collect();
-        for (id, messages, write) in writes {
-            let result = self.runtime.block_on(write);
-            let result = result.unwrap_or_else(|error| Err(WriteError::Internal(error.to_string())));
-            let topic = context.topics[id.0].name.as_str();
-            let Some(range) = offsets.remove(&id) else { continue };
-
-            match result {
-                Ok(invalid) => {
-                    self.metrics.record_messages(topic, messages, invalid);
-                    if let Some(partition) = context.partitions.lock().get_mut(&id) {
-                        partition.uncommitted = Some(range.end().saturating_add(1));
-                        partition.is_failing = false;
-                    }
-                }
-                Err(error) => {
-                    if let Some(suppressed) = context.write_log_limiter.should_log() {
-                        let offset = range.start();
-                        tracing::warn!(%error, topic, partition = id.1, offset, suppressed, "cannot write Kafka messages; pausing the partition");
-                    }
-                    pause(consumer, id, range, error.retry_after())?;
-                }
-            }
+        let start_write =
+            |(id, batch): (_, Batch)| (id, batch.offsets(), self.runtime.spawn((self.writer)(batch)));
+        let writes: Vec<_> = batches.into_iter().map(start_write).collect();
+        for (id, range, write) in writes {
+            let outcome = self.runtime.block_on(write).unwrap_or_else(|panic| BatchOutcome {
+                failure: Some((*range.start(), WriteError::Internal(panic.to_string()))),
+                ..BatchOutcome::default()
+            });
+            finish_batch(consumer, id, *range.end(), outcome)?;
         }
         Ok(())
     }
 }
 
-/// Buffers the messages of one round.
-fn poll_messages(consumer: &GroupConsumer) -> KafkaResult<()> {
+/// Advances a partition past its written batch, or pauses it at the part that has failed.
+fn finish_batch(
+    consumer: &GroupConsumer,
+    id: PartitionId,
+    last_offset: i64,
+    outcome: BatchOutcome,
+) -> KafkaResult<()> {
+    let context = consumer.context();
+    let topic = context.topics[id.0].name.as_str();
+    context.metrics.record_messages(topic, outcome.messages, outcome.invalid_messages);
+
+    let mut partitions = context.partitions.lock();
+    let Some(partition) = partitions.get_mut(&id) else { return Ok(()) };
+    let limited_since = partition.limited_since.take();
+    let Some((offset, error)) = outcome.failure else {
+        partition.uncommitted = Some(last_offset.saturating_add(1));
+        partition.is_failing = false;
+        return Ok(());
+    };
+
+    if matches!(error, WriteError::RateLimited { .. }) {
+        partition.limited_since = limited_since.or(Some(Instant::now()));
+    }
+    if let Some(suppressed) = context.write_log_limiter.should_log() {
+        tracing::warn!(%error, topic, partition = id.1, offset, suppressed, "cannot write Kafka messages; pausing the partition");
+    }
+    pause(consumer, id, partition, offset..=last_offset, error.retry_after())
+}
+
+/// Removes the complete batches from the buffers. Pauses the partitions that must yield to a starving partition.
+fn take_batches(consumer: &GroupConsumer) -> KafkaResult<Vec<(PartitionId, Batch)>> {
+    let context = consumer.context();
+    let now = Instant::now();
+    let mut partitions = context.partitions.lock();
+
+    let tenant = |id: &PartitionId| &context.topics[id.0].tenant;
+    let is_starving = |partition: &AssignedPartition| {
+        partition.limited_since.is_some_and(|since| now - since >= STARVATION_TIMEOUT)
+    };
+    let starving_tenants: HashSet<_> =
+        partitions.iter().filter(|(_, partition)| is_starving(partition)).map(|(id, _)| tenant(id)).collect();
+
+    let mut batches = Vec::new();
+    for (id, partition) in partitions.iter_mut() {
+        let Some(batch) = partition.buffer.take_batch(now) else { continue };
+        if starving_tenants.contains(tenant(id)) && !is_starving(partition) {
+            partition.limited_since.get_or_insert(now);
+            pause(consumer, *id, partition, batch.offsets(), None)?;
+        } else {
+            batches.push((*id, batch));
+        }
+    }
+    Ok(batches)
+}
+
+/// Buffers the messages of one round. Sets `session_end` if a topic is denied.
+fn poll_messages(consumer: &GroupConsumer, session_end: &mut Option<Instant>) -> KafkaResult<()> {
     let mut now = Instant::now();
     let deadline = now + POLL_DURATION;
     let mut bytes = 0;
@@ -119,6 +177,10 @@ fn poll_messages(consumer: &GroupConsumer) -> KafkaResult<()> {
         let received = match event {
             Some(Ok(received)) => received,
             Some(Err(error @ KafkaError::MessageConsumptionFatal(_))) => return Err(error),
+            Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::TopicAuthorizationFailed))) => {
+                session_end.get_or_insert(now + DENIED_TOPIC_BACKOFF);
+                continue;
+            }
             // The context has reported the error, and the client recovers by itself.
             Some(Err(_)) | None => continue,
         };
@@ -158,7 +220,13 @@ fn buffer_message(
         Entry::Vacant(entry) => {
             let replay = context.fetch_started_batch(consumer, id)?;
             let buffer = PartitionBuffer::new(context.topics[id.0].clone(), id.1, replay);
-            entry.insert(AssignedPartition { buffer, uncommitted: None, retry: None, is_failing: false })
+            entry.insert(AssignedPartition {
+                buffer,
+                uncommitted: None,
+                retry: None,
+                is_failing: false,
+                limited_since: None,
+            })
         }
     };
 
@@ -169,18 +237,16 @@ fn buffer_message(
 fn pause(
     consumer: &GroupConsumer,
     id: PartitionId,
+    partition: &mut AssignedPartition,
     offsets: RangeInclusive<i64>,
     retry_after: Option<Duration>,
 ) -> KafkaResult<()> {
-    let context = consumer.context();
     let backoff = retry_after.unwrap_or_default().clamp(MIN_RETRY_BACKOFF, MAX_RETRY_BACKOFF);
-    if let Some(partition) = context.partitions.lock().get_mut(&id) {
-        partition.retry = Some((Instant::now() + backoff, *offsets.start()));
-        partition.is_failing = true;
-        partition.buffer.rewind(offsets);
-    }
+    partition.retry = Some((Instant::now() + backoff, *offsets.start()));
+    partition.is_failing = true;
+    partition.buffer.rewind(offsets);
 
-    consumer.pause(&context.partition_list(id))
+    consumer.pause(&consumer.context().partition_list(id))
 }
 
 /// Resumes the partitions whose backoff has ended, at the start of their failed batch.

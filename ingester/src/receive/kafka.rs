@@ -8,7 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::Mutex;
-use tricord_kafka::{Batch, BatchWriter, FieldNames, Message, MessageFormat, MessageGroup, TopicConfig};
+use tricord_kafka::{
+    Batch, BatchOutcome, BatchWriter, FieldNames, Message, MessageFormat, MessageGroup, TopicConfig,
+};
 use tricord_model::protobuf::ProtoFields;
 use tricord_runtime::LogLimiter;
 
@@ -40,66 +42,85 @@ struct InvalidMessage {
     reason: String,
 }
 
-/// Writes a batch, and reports and counts its invalid messages.
+/// Writes all groups of a batch at once. If they are rejected permanently, halves them until the invalid groups are
+/// isolated.
 async fn write_batch(
     ingester: Arc<Ingester>,
     batch: Arc<Batch>,
     log_limiter: Arc<LogLimiter>,
-) -> Result<u64, Error> {
+) -> BatchOutcome {
     let metrics_guard = RequestMetricsGuard::new(&ingester, "kafka");
-    let result = write_valid_messages(&metrics_guard, &batch).await;
-    let invalid = metrics_guard.record_result(result)?;
-
-    let count = invalid.len() as u64;
-    if let Some(InvalidMessage { offset, reason }) = invalid.last() {
-        let TopicConfig { name: topic, tenant, .. } = &*batch.topic;
-        let partition = batch.partition;
-        let message = format!("topic {topic}, partition {partition}, offset {offset}: {reason}");
-        ingester.record_invalid_kafka_messages(tenant, count, &message);
-
-        if let Some(suppressed) = log_limiter.should_log() {
-            tracing::warn!(%tenant, topic, partition, offset, reason, count, suppressed, "skipped invalid Kafka messages");
-        }
-    }
-    Ok(count)
-}
-
-/// Writes all groups at once. If they are rejected permanently, halves them until the invalid groups are isolated.
-async fn write_valid_messages(
-    metrics_guard: &RequestMetricsGuard<'_>,
-    batch: &Arc<Batch>,
-) -> Result<Vec<InvalidMessage>, Error> {
+    let mut outcome = BatchOutcome::default();
     let mut invalid = Vec::new();
     let mut pending = Vec::new();
     pending.push(0..batch.groups.len());
 
-    while let Some(groups) = pending.pop() {
-        let error = match write_groups(metrics_guard, batch, groups.clone()).await {
-            Ok(skipped) => {
-                invalid.extend(skipped);
-                continue;
-            }
-            Err(error) => error,
-        };
-        let reason = permanent_reason(error)?;
+    while let Some(range) = pending.pop() {
+        let groups = &batch.groups[range.clone()];
+        let mut result = write_groups(&metrics_guard, &batch, range.clone()).await;
 
-        if let [group] = batch.groups[groups.clone()].as_ref() {
-            for message in group {
-                let reason = write_repaired(metrics_guard, &batch.topic, message, &reason).await?;
-                invalid.extend(reason.map(|reason| InvalidMessage { offset: message.offset, reason }));
-            }
-        } else {
-            let middle = groups.start + groups.len() / 2;
-            pending.extend([middle..groups.end, groups.start..middle]);
+        if let Some(error) = result.as_ref().err().filter(|error| is_caused_by_data(error)) {
+            let [group] = groups else {
+                let middle = range.start + range.len() / 2;
+                pending.extend([middle..range.end, range.start..middle]);
+                continue;
+            };
+            result = write_rejected_group(&metrics_guard, &batch.topic, group, &error.to_string()).await;
         }
+
+        match result {
+            Ok(skipped) => invalid.extend(skipped),
+            Err(error) => {
+                outcome.failure = groups.iter().flatten().next().map(|message| (message.offset, error));
+                break;
+            }
+        }
+        outcome.messages += groups.iter().map(|group| group.len() as u64).sum::<u64>();
+    }
+
+    outcome.invalid_messages = invalid.len() as u64;
+    report_invalid_messages(&ingester, &batch, &invalid, &log_limiter);
+    metrics_guard.record_code(if outcome.failure.is_none() { "ok" } else { "error" }.to_owned());
+    outcome
+}
+
+/// Adds skipped messages to the tenant's rejected data, and logs the last one.
+fn report_invalid_messages(
+    ingester: &Ingester,
+    batch: &Batch,
+    invalid: &[InvalidMessage],
+    log_limiter: &LogLimiter,
+) {
+    let Some(InvalidMessage { offset, reason }) = invalid.last() else { return };
+    let TopicConfig { name: topic, tenant, .. } = &*batch.topic;
+    let partition = batch.partition;
+    let count = invalid.len() as u64;
+
+    let message = format!("topic {topic}, partition {partition}, offset {offset}: {reason}");
+    ingester.record_invalid_kafka_messages(tenant, count, &message);
+    if let Some(suppressed) = log_limiter.should_log() {
+        tracing::warn!(%tenant, topic, partition, offset, reason, count, suppressed, "skipped invalid Kafka messages");
+    }
+}
+
+/// Writes the messages of a rejected group that can be repaired, and returns the others.
+async fn write_rejected_group(
+    metrics_guard: &RequestMetricsGuard<'_>,
+    topic: &TopicConfig,
+    group: &[Message],
+    reason: &str,
+) -> Result<Vec<InvalidMessage>, Error> {
+    let mut invalid = Vec::new();
+    for message in group {
+        let reason = write_repaired(metrics_guard, topic, message, reason).await?;
+        invalid.extend(reason.map(|reason| InvalidMessage { offset: message.offset, reason }));
     }
     Ok(invalid)
 }
 
-/// Returns the message of an error that the data caused. Any other error is returned as it is, so that the consumer
-/// retries.
-fn permanent_reason(error: Error) -> Result<String, Error> {
-    if error.retryable() || matches!(error, Error::Internal(_)) { Err(error) } else { Ok(error.to_string()) }
+/// Returns whether a write would fail again in the same way. After any other error, the consumer retries.
+fn is_caused_by_data(error: &Error) -> bool {
+    !error.retryable() && !matches!(error, Error::Internal(_))
 }
 
 /// Passes a rejected OTLP message to the OTLP receiver, which repairs invalid UTF-8. Returns the reason if the message
@@ -124,7 +145,11 @@ async fn write_repaired(
     let result =
         otlp::write(metrics_guard, &topic.tenant, signal, encoding, ContentEncoding::None, body, reservation)
             .await;
-    result.err().map(permanent_reason).transpose()
+    match result {
+        Ok(_) => Ok(None),
+        Err(error) if is_caused_by_data(&error) => Ok(Some(error.to_string())),
+        Err(error) => Err(error),
+    }
 }
 
 /// Writes some of a batch's groups in one request. Returns the messages with invalid JSON documents, which do not

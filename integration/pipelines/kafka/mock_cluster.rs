@@ -182,6 +182,26 @@ async fn crash_before_the_commit_duplicates_nothing() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rate_limited_batch_resumes_after_its_written_part() -> Result<()> {
+    let (brokers, kafka) = start_brokers(&["otlp_logs"], "none")?;
+    let dir = TempDir::new()?;
+    let config = "topics: [{name: otlp_logs, encoding: otlp_json}]";
+    let tricord = start_consumer(&brokers.bootstrap_servers(), dir.path(), config).await?;
+    run_tricord(&["tenant", "limits", "default", "--rate=2", "--burst=4", "--metadata", tricord.rpc()])
+        .await?;
+
+    // The invalid message splits the batch, and the first half uses the whole burst.
+    let mut messages: Vec<String> = numbered_lines(0..8).map(|line| log_request(&line)).collect();
+    messages[6] = "invalid".to_owned();
+    kafka.send("otlp_logs", 0, now_ms(), messages).await?;
+
+    wait_for_commit(&kafka, "otlp_logs", 8).await?;
+    ensure!(count_lines(&tricord.client(), r#"{service_name="shop"}"#).await? == 7);
+    wait_for_metric(&tricord.client(), r#"invalid_messages_total{topic="otlp_logs"}"#, |count| count == 1.0)
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rate_limit_pauses_only_its_tenant_and_loses_nothing() -> Result<()> {
     let (brokers, kafka) = start_brokers(&["limited", "free"], "snappy")?;
     let dir = TempDir::new()?;

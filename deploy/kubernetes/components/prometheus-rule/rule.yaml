@@ -265,9 +265,8 @@ spec:
             runbook_url: docs/reference/runbook.md#tricordscrapedsamplesdropped
 
         - alert: TricordKafkaLagging
-          # The last offset of a transactional producer is a marker, which leaves a lag of 1.
           expr: >-
-            sum without (partition) (tricord_ingester_kafka_lag_messages > 1)
+            sum without (partition) (tricord_ingester_kafka_lag_messages)
             > 300 * rate(tricord_ingester_kafka_messages_total[5m])
           for: 10m
           labels: {severity: warning}
