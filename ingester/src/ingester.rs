@@ -200,6 +200,7 @@ impl Ingester {
             .await
             .map_err(|error| unavailable(error.message))?;
 
+        map.check_not_deleted(tenant).map_err(Error::Invalid)?;
         self.limiter.update_overrides(&map);
         self.check_throttled(tenant)?;
         let write_rules = match self.is_internal {

@@ -43,6 +43,8 @@ openraft::declare_raft_types!(
 
 /// Timeout for a write or a linearizable read. After a write times out, its outcome is unknown.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for each step of [`RaftGroup::purge_log`].
+const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of log entries between snapshots.
 const SNAPSHOT_INTERVAL_ENTRIES: u64 = 1000;
 /// Number of log entries retained before a snapshot, so that lagging members can catch up from the log.
@@ -199,6 +201,21 @@ impl RaftGroup {
             }
             reply => Ok(reply),
         }
+    }
+
+    /// Replaces the applied entries of this member's log with a new snapshot.
+    pub(crate) async fn purge_log(&self) -> Result<(), Error> {
+        // Unlike the metrics, the committed position is never behind the published state.
+        let committed = self.raft.with_raft_state(|state| state.committed).await.map_err(Error::internal)?;
+        let wait = self.raft.wait(Some(PURGE_TIMEOUT));
+        wait.metrics(|metrics| metrics.last_applied >= committed, "apply").await.map_err(Error::internal)?;
+
+        self.raft.trigger().snapshot().await.map_err(Error::internal)?;
+        wait.metrics(|metrics| metrics.snapshot >= committed, "snapshot").await.map_err(Error::internal)?;
+
+        self.raft.trigger().purge_log(committed.map_or(0, |log| log.index)).await.map_err(Error::internal)?;
+        wait.metrics(|metrics| metrics.purged >= committed, "purge").await.map_err(Error::internal)?;
+        Ok(())
     }
 
     /// Handles a Raft message from another member and returns the result as JSON.

@@ -9,6 +9,7 @@ mod members;
 mod records;
 mod rules;
 mod superseded;
+mod tenant_deletion;
 mod unused_cluster;
 mod watch;
 
@@ -71,6 +72,7 @@ pub struct MetadataMember {
     controller: Mutex<LeaderController>,
     ruler_leases: Mutex<RulerLeaseManager>,
     scraper_leases: Mutex<ScraperLeases>,
+    deletions: Mutex<tenant_deletion::DeletionProgress>,
     /// ID of the leader that was last logged, or 0 for none.
     logged_leader: AtomicU64,
     /// Wakes the leader loop.
@@ -108,6 +110,7 @@ pub async fn start(
         controller: Mutex::new(LeaderController::new(&config, Instant::now())),
         ruler_leases: Mutex::new(RulerLeaseManager::new(&config, Instant::now())),
         scraper_leases: Mutex::default(),
+        deletions: Mutex::default(),
         logged_leader: AtomicU64::new(0),
         metrics: MemberMetrics::new(&deps.metrics),
         dialer: deps.dialer,
@@ -126,6 +129,7 @@ pub async fn start(
 
     member.resume().await?;
     tokio::spawn(member.clone().run_leader_loop());
+    tokio::spawn(member.clone().run_deletions());
 
     if member.config.auto_init {
         member.bootstrap_single_member().await?;

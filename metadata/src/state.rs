@@ -11,6 +11,7 @@ mod records;
 mod recover;
 mod restore;
 mod rules;
+mod tenant_deletion;
 mod write_rules;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,13 +19,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tricord_model::{Epoch, LimitOverrides, NodeId, ShardId, TenantOverrides, TokenCredentials};
-use tricord_routing::{NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap, TenantWriteRules};
+use tricord_routing::{
+    NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap, TenantDeletions, TenantWriteRules,
+};
 use tricord_wire::ErrorKind;
 
 pub use credentials::CredentialChange;
 pub use records::{RecordCommit, RecordStore};
 pub use recover::RecoveryParams;
 pub use rules::{RuleGroupChange, RuleState, RulerAssignment, RulerInfo};
+pub use tenant_deletion::DeletionChange;
 
 /// Version of the state format. Increment it when older versions can no longer read the state.
 pub const SCHEMA_VERSION: u32 = 1;
@@ -85,6 +89,9 @@ pub struct ClusterState {
     /// Per-tenant write relabeling rules.
     #[serde(default, skip_serializing_if = "TenantWriteRules::is_empty")]
     pub write_rules: TenantWriteRules,
+    /// The tenants whose deletion is scheduled, running or finished.
+    #[serde(default, skip_serializing_if = "TenantDeletions::is_empty")]
+    pub tenant_deletions: TenantDeletions,
     /// Highest format level that all members and data nodes support; 0 means level 1.
     #[serde(default)]
     pub format_level: u32,
@@ -120,6 +127,7 @@ impl Default for ClusterState {
             next_member: 1,
             limits: TenantOverrides::new(),
             write_rules: TenantWriteRules::new(),
+            tenant_deletions: TenantDeletions::new(),
             format_level: 0,
             credentials: TokenCredentials::new(),
             rules: Arc::default(),
@@ -250,6 +258,13 @@ pub enum MetadataCommand {
     },
     /// Changes a collection. Requires format level 5 for notification state, and otherwise level 6.
     CommitRecords(RecordCommit),
+    /// Changes the deletion of a tenant. Requires format level 6.
+    DeleteTenant {
+        /// The tenant's name.
+        tenant: String,
+        /// The change.
+        change: DeletionChange,
+    },
     /// Opens the configuration store of a recovered group. Requires format level 6.
     FinishRecovery,
 }
@@ -306,6 +321,7 @@ impl ClusterState {
             min_insync: self.min_insync,
             limits: self.limits.clone(),
             write_rules: self.write_rules.clone(),
+            tenant_deletions: self.tenant_deletions.clone(),
             format_level: self.format_level,
             credentials: self.credentials.clone(),
             restore: self.restore.clone(),
@@ -348,6 +364,10 @@ impl ClusterState {
 
     /// Applies one command.
     pub fn apply(&mut self, command: MetadataCommand) -> CommandReply {
+        if let Some(rejection) = self.reject_for_deletion(&command) {
+            return rejection;
+        }
+
         match command {
             MetadataCommand::Bootstrap(bootstrap) => self.bootstrap(bootstrap),
             MetadataCommand::Register { token, info } => self.register(token, info),
@@ -380,6 +400,7 @@ impl ClusterState {
                 self.set_write_rules(tenant, text, expected)
             }
             MetadataCommand::CommitRecords(commit) => CommandReply::Committed(self.records.commit(commit)),
+            MetadataCommand::DeleteTenant { tenant, change } => self.change_deletion(tenant, change),
             MetadataCommand::FinishRecovery => {
                 self.awaits_import = false;
                 CommandReply::Done

@@ -102,6 +102,14 @@ impl AgentStates {
         Self { table: Mutex::default(), bytes }
     }
 
+    /// Removes the agents of the tenants that `is_deleted` selects.
+    pub(crate) fn remove_tenants(&self, is_deleted: impl Fn(&Tenant) -> bool) {
+        let mut table = self.table.lock();
+        table.tenants.retain(|tenant, _| !is_deleted(tenant));
+        table.bytes = table.tenants.values().map(|agents| agents.bytes).sum();
+        self.bytes.set(table.bytes as i64);
+    }
+
     /// Handles a request. The caller has checked that this node is the primary of the request's shard.
     pub(crate) fn sync(
         &self,

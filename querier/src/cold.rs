@@ -25,7 +25,7 @@ use tricord_runtime::{ByteThrottle, LogLimiter, Metrics as Registry, Shutdown, b
 use tricord_storage::{self as storage, BucketError, Store};
 use tricord_wire::Error;
 
-use crate::maintenance::cleanup_day;
+use crate::maintenance::{cleanup_day, pace};
 use crate::metrics::ColdTierMetrics;
 use crate::replica::{ReplicaHandle, ReplicaManager};
 use crate::write::ShardWriter;
@@ -41,8 +41,6 @@ const FIRST_CLEANUP_DELAY: Duration = Duration::from_secs(60);
 const MAX_SWEEP_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 /// Upper limit for the interval between checks of the claims.
 const MAX_CLAIM_INTERVAL: Duration = Duration::from_secs(60);
-/// The longest uninterrupted sleep of a throttled upload.
-const THROTTLE_SLICE: Duration = Duration::from_millis(100);
 /// Minimum interval between log messages about failures.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -183,7 +181,7 @@ impl ColdTier {
             }
 
             self.report(self.run_pass(writer, PassMode::Background).await);
-            if Instant::now() >= next_sweep && self.report(self.sweep().await) {
+            if Instant::now() >= next_sweep && self.report(self.sweep().await.map(drop)) {
                 next_sweep = Instant::now() + sweep_interval;
             }
         }
@@ -343,13 +341,8 @@ impl ColdTier {
 
     /// Limits the rate of an upload. Returns `false` to cancel it.
     fn pace_upload(&self, handle: &ReplicaHandle, bytes: u64, mode: PassMode) -> bool {
-        let bytes =
-            if mode == PassMode::Background { usize::try_from(bytes).unwrap_or(usize::MAX) } else { 0 };
-        let resume_at = Instant::now() + self.throttle.reserve(Instant::now(), bytes);
-        while !self.shutdown.is_triggered() && Instant::now() < resume_at {
-            std::thread::sleep(THROTTLE_SLICE.min(resume_at.saturating_duration_since(Instant::now())));
-        }
-        self.is_primary(handle) && !self.shutdown.is_triggered()
+        let bytes = if mode == PassMode::Background { bytes } else { 0 };
+        pace(&self.throttle, bytes, &self.shutdown) && self.is_primary(handle)
     }
 
     /// Installs the committed records of all shards. Returns the first error.
@@ -379,7 +372,7 @@ impl ColdTier {
     }
 
     /// Searches the cold generations for deleted and expired data, and queues the days that have some.
-    async fn find_rewrites(&self) -> Result<(), Error> {
+    pub(crate) async fn find_rewrites(&self) -> Result<(), Error> {
         let find = |store: &Store| -> Result<Vec<ShardDay>, storage::Error> {
             let mut days = Vec::new();
             for shard in store.shards() {
@@ -394,8 +387,10 @@ impl ColdTier {
         Ok(())
     }
 
-    /// Deletes garbage from the bucket and from the cache, and counts the objects that the bucket has lost.
-    async fn sweep(&self) -> Result<(), Error> {
+    /// Deletes garbage from the bucket and from the cache, and counts the objects that the bucket has lost. Returns
+    /// the shards in which it has found all garbage.
+    pub(crate) async fn sweep(&self) -> Result<Vec<ShardId>, Error> {
+        let _step = self.step_lock.lock().await;
         let shards: Vec<ShardId> = self.primary_shards().iter().map(|handle| handle.id).collect();
         let delay_ms = self.settings.delete_delay.as_millis().cast_signed();
         let monotonic_ms = self.replicas.now_ms().cast_signed();
@@ -403,8 +398,10 @@ impl ColdTier {
         let sweep = move |store: &Store| {
             store.trim_cold_cache();
             let mut missing_objects = 0;
+            let mut swept = Vec::new();
             for shard in shards {
                 match store.sweep_cold_storage(shard, monotonic_ms, delay_ms) {
+                    Ok(report) if report.missing_objects == 0 => swept.push(shard),
                     Ok(report) => missing_objects += report.missing_objects,
                     Err(error @ storage::Error::Cold(BucketError::Unavailable(_))) => return Err(error),
                     Err(error) => {
@@ -412,11 +409,12 @@ impl ColdTier {
                     }
                 }
             }
-            Ok(missing_objects)
+            Ok((swept, missing_objects))
         };
 
-        self.metrics.missing_objects.set(self.with_store(sweep).await?.cast_signed());
-        Ok(())
+        let (swept, missing_objects) = self.with_store(sweep).await?;
+        self.metrics.missing_objects.set(missing_objects.cast_signed());
+        Ok(swept)
     }
 }
 

@@ -290,6 +290,25 @@ impl HaCoordinator {
         }
     }
 
+    /// Removes the elections of the tenants that `is_deleted` selects, and saves the rest. Blocks on I/O.
+    pub(crate) fn remove_tenants(&self, is_deleted: impl Fn(&Tenant) -> bool) {
+        let mut table = self.table.lock();
+        let count = table.entries.len();
+        table.entries.retain(|(tenant, _), entry| {
+            if is_deleted(tenant) {
+                self.report_owner(entry, None);
+            }
+            !is_deleted(tenant)
+        });
+
+        table.recount();
+        if table.entries.len() < count {
+            table.has_unsaved_changes = true;
+        }
+        drop(table);
+        self.save();
+    }
+
     /// Writes the elections to the file if they have changed, and logs a failure. Blocks on I/O.
     pub(crate) fn save(&self) {
         let path = self.path.lock();

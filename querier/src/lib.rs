@@ -16,6 +16,7 @@
 //!
 //! `memory_guard` keeps resident memory near the memory limit, and `agent_states` holds the state of OpAMP
 //! agents for the control plane. `store_mirror` keeps a copy of the configuration store on disk.
+//! `tenant_purge` removes the data of deleted tenants.
 
 mod agent_states;
 mod cancel;
@@ -37,6 +38,7 @@ mod size_limit;
 mod span_metrics;
 mod startup_gate;
 mod store_mirror;
+mod tenant_purge;
 mod write;
 
 pub use check::check;

@@ -14,7 +14,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel}
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use tricord_runtime::{ByteThrottle, MemoryBudget, now_ms};
+use tricord_runtime::{ByteThrottle, MemoryBudget, Shutdown, now_ms};
 
 use crate::error::Error;
 use crate::memory_guard::MemoryGuard;
@@ -32,12 +32,24 @@ const CLEANUP_INTERVAL_MS: i64 = 86_400_000;
 /// not be cleaned individually.
 const CLEANUP_DELAY_MS: i64 = 2 * 3_600_000;
 
+/// The longest uninterrupted sleep of throttled work.
+const THROTTLE_SLICE: Duration = Duration::from_millis(100);
 /// Interval between progress messages during a WAL replay.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns a number that increases whenever the daily cleanup is due.
 pub(crate) fn cleanup_day(now_ms: i64) -> i64 {
     now_ms.saturating_sub(CLEANUP_DELAY_MS).div_euclid(CLEANUP_INTERVAL_MS)
+}
+
+/// Limits the rate of blocking work. Returns `false` at shutdown.
+pub(crate) fn pace(throttle: &ByteThrottle, bytes: u64, shutdown: &Shutdown) -> bool {
+    let resume_at =
+        Instant::now() + throttle.reserve(Instant::now(), usize::try_from(bytes).unwrap_or(usize::MAX));
+    while !shutdown.is_triggered() && Instant::now() < resume_at {
+        std::thread::sleep(THROTTLE_SLICE.min(resume_at.saturating_duration_since(Instant::now())));
+    }
+    !shutdown.is_triggered()
 }
 
 /// Returns a callback that logs the WAL replay progress at most once per [`PROGRESS_LOG_INTERVAL`].

@@ -37,6 +37,7 @@ use crate::size_limit::SizeLimiter;
 use crate::span_metrics;
 use crate::startup_gate::StartupGate;
 use crate::store_mirror::StoreMirror;
+use crate::tenant_purge::{PurgeReports, TenantPurger};
 use crate::write::ShardWriter;
 use tricord_storage::{FlushReport, Store};
 
@@ -159,8 +160,10 @@ pub async fn start_with_gate(
         metrics: metrics.clone(),
         shutdown: background_shutdown.clone(),
     });
+    let mut mirrored_version = None;
     if !deps.is_single_process {
-        let mirror = StoreMirror::new(deps.cluster.clone(), dir, replicas.followed_version());
+        let mirror = StoreMirror::new(deps.cluster.clone(), dir.clone(), replicas.followed_version());
+        mirrored_version = Some(Arc::clone(&mirror.mirrored_version));
         tokio::spawn(mirror.run(background_shutdown.clone()));
     }
 
@@ -243,9 +246,24 @@ pub async fn start_with_gate(
         ));
     }
 
+    let purge_reports = PurgeReports::default();
+    let purger = TenantPurger {
+        service: service.clone(),
+        cluster: deps.cluster.clone(),
+        dir,
+        mirrored_version,
+        compaction_bytes_per_s: config.merge_bytes_per_s.as_u64(),
+        reports: purge_reports.clone(),
+        shutdown: background_shutdown.clone(),
+    };
+    tokio::spawn(purger.run());
+
     let latest_report =
         spawn_reporter(replicas.clone(), config.data_dir.clone(), background_shutdown.clone()).await;
-    let report = move || latest_report.lock().clone();
+    let report = move || HeartbeatReport {
+        tenant_purges: purge_reports.lock().clone(),
+        ..latest_report.lock().clone()
+    };
     let heartbeat = deps.cluster.start_heartbeat(&identity, &address, report).map_err(Error::Cluster)?;
     let health_replicas = replicas.clone();
     deps.health.add_check("shards", move || health_replicas.check_ready());
@@ -448,6 +466,7 @@ fn build_report(replicas: &Arc<ReplicaManager>, dir: &Path) -> HeartbeatReport {
         disk_total_bytes,
         followed_version: replicas.followed_version(),
         tenants: replicas.tenants.report(replicas),
+        tenant_purges: Vec::new(),
         credentials: Vec::new(),
     }
 }

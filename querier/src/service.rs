@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tricord_auth::audit_detail;
-use tricord_model::{Epoch, ShardId};
+use tricord_model::{Epoch, ShardId, Tenant};
 use tricord_runtime::{FairScheduler, TokenBuckets, TokenRate, blocking, now_ms};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
@@ -79,12 +79,14 @@ impl DataNode for QuerierService {
     ) -> Result<pb::ClaimSamplesResponse, Error> {
         self.replicas.check_recipient(&request.cluster_id, 0)?;
         self.writer.check_primary(ShardId(request.shard), Epoch(request.epoch))?;
+        self.replicas.check_not_deleted(&Tenant::new(&request.tenant)?)?;
         self.ha.claim(request, now_ms())
     }
 
     async fn sync_agents(&self, request: pb::SyncAgentsRequest) -> Result<pb::SyncAgentsResponse, Error> {
         self.replicas.check_recipient(&request.cluster_id, 0)?;
         self.writer.check_primary(ShardId(request.shard), Epoch(request.epoch))?;
+        self.replicas.check_not_deleted(&Tenant::new(&request.tenant)?)?;
         self.agents.sync(&request, now_ms())
     }
 

@@ -221,6 +221,8 @@ impl SpanMetricsGenerator {
         let max_messages =
             (cluster_limit.saturating_mul(self.sources.len()) / shard_count.max(1) as usize).max(1);
 
+        self.outbox.retain_active_tenants(|tenant| cluster.map().check_not_deleted(tenant).is_ok());
+
         let mut sent = Vec::new();
         let mut tenants = self.outbox.tenants_to_send(includes_idle);
         while !tenants.is_empty() {
@@ -253,6 +255,11 @@ async fn send_message(
 ) -> (TenantMessage, BTreeSet<ShardId>) {
     let deadline = Instant::now() + SEND_TIMEOUT;
     let batches = std::mem::take(&mut message.batches);
+    // The counts of a deleted tenant are dropped. Otherwise they would keep the WAL from being trimmed.
+    if cluster.map().check_not_deleted(&message.tenant).is_err() {
+        return (message, BTreeSet::new());
+    }
+
     let results = cluster.call_primaries(&DeltaWrite(&message.tenant), batches, deadline).await;
 
     let mut failed = BTreeSet::new();

@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use prost::Message;
@@ -37,6 +39,8 @@ pub(crate) struct StoreMirror {
     /// The files that this process has written without errors, by collection. Any other file may end with a
     /// torn frame, so it is replaced instead of extended.
     files: HashMap<String, FileState>,
+    /// The files have all changes up to this version of the shard map.
+    pub(crate) mirrored_version: Arc<AtomicU64>,
 }
 
 struct FileState {
@@ -48,7 +52,13 @@ struct FileState {
 impl StoreMirror {
     /// Creates the task for a node that has followed the shard map up to `map_version`.
     pub(crate) fn new(cluster: ClusterHandle, node_dir: PathBuf, map_version: u64) -> Self {
-        Self { cluster, node_dir, generation: group_generation(map_version), files: HashMap::new() }
+        Self {
+            cluster,
+            node_dir,
+            generation: group_generation(map_version),
+            files: HashMap::new(),
+            mirrored_version: Arc::default(),
+        }
     }
 
     /// Updates the mirror after every change to the store, until shutdown.
@@ -80,6 +90,7 @@ impl StoreMirror {
             return Ok(());
         }
 
+        let map_version = self.cluster.map().version;
         let listing = self.cluster.list_collections(LIST_TIMEOUT).await?;
         if listing.group_generation < self.generation {
             return Err(Error::new(ErrorKind::Unavailable, "a superseded metadata group has responded"));
@@ -95,6 +106,8 @@ impl StoreMirror {
                 self.update_collection(name).await?;
             }
         }
+
+        self.mirrored_version.store(map_version, Ordering::Release);
         Ok(())
     }
 

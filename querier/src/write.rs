@@ -389,6 +389,7 @@ impl WriteJob {
 
     fn check_writable(&self, handle: &ReplicaHandle, epoch: Epoch) -> Result<(), Error> {
         self.replicas.check_not_restoring()?;
+        self.replicas.check_not_deleted(&self.tenant)?;
         let now_ms = self.replicas.now_ms();
         handle.inspect_machine(|machine: &ShardStateMachine| {
             machine.check_writable(now_ms, epoch).map_err(|reason| rejection_error(handle.id, reason))

@@ -1,5 +1,6 @@
-//! `tricord tenant …`: manages tenant usage, limits and API tokens.
+//! `tricord tenant …`: manages tenant usage, limits and API tokens, and deletes tenants.
 
+mod delete;
 mod list;
 mod overrides;
 mod tokens;
@@ -10,7 +11,7 @@ use clap::{Args, Subcommand};
 use crate::cli::cluster::{connect, limits};
 use crate::config::Settings;
 
-/// Shows tenant usage, and manages limits and tokens
+/// Shows tenant usage, manages limits and tokens, and deletes tenants
 #[derive(Debug, Args)]
 pub(crate) struct TenantArguments {
     #[command(subcommand)]
@@ -26,6 +27,7 @@ pub(crate) enum TenantCommand {
     Tokens(tokens::ListArguments),
     Token(tokens::CreateTokenArguments),
     Revoke(tokens::RevokeArguments),
+    Delete(delete::DeleteArguments),
 }
 
 /// Runs a `tenant` subcommand.
@@ -39,5 +41,6 @@ pub(crate) async fn run(command: TenantCommand, settings: &Settings) -> Result<(
         TenantCommand::Tokens(arguments) => tokens::list(&cluster, &arguments).await,
         TenantCommand::Token(arguments) => tokens::create(&cluster, &arguments).await,
         TenantCommand::Revoke(arguments) => tokens::revoke(&cluster, &arguments).await,
+        TenantCommand::Delete(arguments) => delete::run(&cluster, &arguments).await,
     }
 }

@@ -5,7 +5,7 @@ use tricord_auth::{Route, RouteAccess, RouteOption};
 
 /// The roles that may call each method. Any peer with a valid certificate may call a method that is not
 /// listed.
-const ALLOWED_ROLES: [(&str, &[&str]); 37] = [
+const ALLOWED_ROLES: [(&str, &[&str]); 38] = [
     ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Raft", &["metadata", "admin"]),
@@ -14,6 +14,7 @@ const ALLOWED_ROLES: [(&str, &[&str]); 37] = [
     ("/tricord.metadata.v1.Metadata/Drain", &["admin"]),
     ("/tricord.metadata.v1.Metadata/Gone", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetLimits", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/DeleteTenant", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetWriteRules", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/SetCredential", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/SetRestoring", &["admin"]),
@@ -66,7 +67,14 @@ pub(crate) fn find_audited_route(_: &Method, path: &str) -> Option<&'static Rout
     let method = path.strip_prefix("/tricord.metadata.v1.Metadata/")?;
     matches!(
         method,
-        "Init" | "ChangeMember" | "Drain" | "Gone" | "SetLimits" | "SetCredential" | "SetRestoring"
+        "Init"
+            | "ChangeMember"
+            | "Drain"
+            | "Gone"
+            | "SetLimits"
+            | "SetCredential"
+            | "SetRestoring"
+            | "DeleteTenant"
     )
     .then_some(&AUDITED)
 }
@@ -93,6 +101,7 @@ mod tests {
         );
         assert!(!is_authorized("ingester", "/tricord.metadata.v1.Metadata/SetCredential"));
         assert!(is_authorized("proxy", "/tricord.metadata.v1.Metadata/SetCredential"));
+        assert!(!is_authorized("proxy", "/tricord.metadata.v1.Metadata/DeleteTenant"));
         assert!(is_authorized("ingester", "/tricord.metadata.v1.Metadata/ReadRecords"));
         assert!(!is_authorized("ingester", "/tricord.metadata.v1.Metadata/CommitRecords"));
     }

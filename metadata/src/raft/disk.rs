@@ -179,6 +179,11 @@ impl RaftDb {
         self.rocks.write(batch, true).map_err(|error| rocks_error(&error))
     }
 
+    /// Removes the bytes of purged entries and replaced snapshots from the files.
+    pub(crate) fn compact(&self) -> Result<(), Error> {
+        self.rocks.compact().map_err(|error| rocks_error(&error))
+    }
+
     /// Returns the entries with indexes in `[from, to)`. Stops as soon as their total size reaches
     /// `max_bytes`, so the last entry may exceed the limit.
     pub(crate) fn entries<T: DeserializeOwned>(

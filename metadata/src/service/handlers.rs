@@ -154,7 +154,7 @@ impl Metadata for MetadataMember {
         });
 
         Ok(pb::MetadataStatusResponse {
-            map: Some(convert::map_to_proto(&state.map())),
+            map: Some(self.map_with_deletion_progress(&state)),
             leader: status.leader,
             members: members::member_statuses(&group),
             reports: reports.collect(),
@@ -246,6 +246,14 @@ impl Metadata for MetadataMember {
         let state = self.state();
         let limits = state.limits.get(&request.tenant).map(convert::limits_to_proto);
         Ok(pb::SetLimitsResponse { limits })
+    }
+
+    async fn delete_tenant(
+        &self,
+        request: pb::DeleteTenantRequest,
+    ) -> Result<pb::DeleteTenantResponse, Error> {
+        self.request_deletion(request).await?;
+        Ok(pb::DeleteTenantResponse {})
     }
 
     async fn set_write_rules(

@@ -144,6 +144,7 @@ impl MetadataMember {
                     born: bootstrapped,
                     unused,
                     awaits_import,
+                    scrubbed_version: self.deletions.lock().scrubbed_version,
                     format_level,
                     ..Default::default()
                 }
@@ -183,7 +184,7 @@ impl MetadataMember {
         }
     }
 
-    async fn send_probe(&self, address: &str, kind: Kind) -> Result<RaftResponse, Error> {
+    pub(super) async fn send_probe(&self, address: &str, kind: Kind) -> Result<RaftResponse, Error> {
         let client = self.dialer.metadata(address)?;
         let request = RaftRequest { kind: kind.into(), ..Default::default() };
         match timeout(IDENTIFY_TIMEOUT, client.raft(request)).await {

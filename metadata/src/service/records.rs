@@ -106,9 +106,21 @@ impl MetadataMember {
             return group.write(MetadataCommand::FinishRecovery).await.map(drop);
         }
 
+        // An outdated mirror can still have the records of a deleted tenant.
+        if Namespace::collection_owner(&collection)
+            .is_some_and(|tenant| self.state().is_tenant_deleted(tenant))
+        {
+            return Ok(());
+        }
+
         if RULE_GROUPS.contains(&collection) {
             for record in records {
-                let key = Some(RuleKey::from_record_key(&record.key)?.to_proto());
+                let key = RuleKey::from_record_key(&record.key)?;
+                if self.state().is_tenant_deleted(key.tenant.as_str()) {
+                    continue;
+                }
+
+                let key = Some(key.to_proto());
                 let request = pb::SetRuleGroupRequest { key, text: record.value, ..Default::default() };
                 self.update_rule_group(request).await?;
             }

@@ -207,6 +207,18 @@ impl RecordStore {
         Ok(())
     }
 
+    /// Empties a tenant's collections. Their changelogs are dropped too, so every copy is replaced.
+    pub(super) fn remove_tenant(&mut self, tenant: &str) {
+        let owned = self.revisions().filter(|(name, _)| Namespace::collection_owner(name) == Some(tenant));
+        let owned: Vec<(Arc<str>, u64)> = owned.map(|(name, revision)| (name.into(), revision + 1)).collect();
+
+        for (name, revision) in owned {
+            let empty =
+                RecordCollection { revision, pruned_revision: revision, ..RecordCollection::default() };
+            self.collections.insert_mut(name, empty);
+        }
+    }
+
     /// Applies a commit unless it conflicts. Returns whether it was applied, by this call or an earlier one.
     pub(super) fn commit(&mut self, commit: RecordCommit) -> bool {
         let mut collection = self.collections.get(&commit.collection).cloned().unwrap_or_default();

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tricord_model::{Epoch, NodeId, TenantOverrides, TokenCredentials};
 use tricord_routing::{
     EPOCHS_PER_GROUP, FORMAT_LEVEL, NodeInfo, RestoreState, STORE_FORMAT_LEVEL, ShardConfig, ShardMap,
-    TenantWriteRules, VERSIONS_PER_GROUP, group_generation,
+    TenantDeletions, TenantWriteRules, VERSIONS_PER_GROUP, group_generation,
 };
 use tricord_wire::{Error, ErrorKind};
 
@@ -38,6 +38,9 @@ pub struct RecoveryParams {
     /// Per-tenant write relabeling rules.
     #[serde(default, skip_serializing_if = "TenantWriteRules::is_empty")]
     pub write_rules: TenantWriteRules,
+    /// The deletions of tenants.
+    #[serde(default, skip_serializing_if = "TenantDeletions::is_empty")]
+    pub tenant_deletions: TenantDeletions,
     /// Authentication tokens.
     #[serde(default)]
     pub credentials: TokenCredentials,
@@ -79,6 +82,7 @@ impl RecoveryParams {
             min_insync: map.min_insync,
             limits: map.limits,
             write_rules: map.write_rules,
+            tenant_deletions: map.tenant_deletions,
             credentials: map.credentials,
             restore: map.restore,
             members: members as u64,
@@ -126,6 +130,7 @@ impl ClusterState {
         self.min_insync = recovery.min_insync;
         self.limits = recovery.limits;
         self.write_rules = recovery.write_rules;
+        self.tenant_deletions = recovery.tenant_deletions;
         self.credentials = recovery.credentials;
         self.restore = recovery.restore;
         self.format_level = recovery.import_format_level.unwrap_or(0);

@@ -55,6 +55,7 @@ unused! {
     drain(DrainRequest) -> DrainResponse;
     gone(GoneRequest) -> GoneResponse;
     set_limits(SetLimitsRequest) -> SetLimitsResponse;
+    delete_tenant(DeleteTenantRequest) -> DeleteTenantResponse;
     set_write_rules(SetWriteRulesRequest) -> SetWriteRulesResponse;
     set_credential(SetCredentialRequest) -> SetCredentialResponse;
     rule_groups(RuleGroupsRequest) -> RuleGroupsResponse;

@@ -108,6 +108,7 @@ impl FragmentExecutor {
     async fn run(&self, request: &pb::ExecuteRequest) -> Result<EncodedResponse, Error> {
         self.replicas.check_recipient(&request.cluster_id, 0)?;
         let tenant = Tenant::from_internal_name(&request.tenant)?;
+        self.replicas.check_not_deleted(&tenant)?;
         let encoding = ResponseEncoding { uncompressed: request.uncompressed, in_parts: request.in_parts };
         let fragment = Fragment::decode(&request.fragment).map_err(|error| invalid(error.to_string()))?;
 

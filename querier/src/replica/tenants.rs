@@ -1,11 +1,13 @@
-//! Counts the active series of each tenant with data on this node, for heartbeats.
+//! Counts the active series of each tenant with data on this node, for heartbeats, and rejects deleted tenants.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tricord_metadata_client::TenantUse;
+use tricord_model::Tenant;
 use tricord_replication::ReplicaRole;
+use tricord_wire::{Error, ErrorKind};
 
 use super::ReplicaManager;
 
@@ -36,6 +38,16 @@ impl TenantSeriesCache {
                 tenants
             }
         }
+    }
+}
+
+impl ReplicaManager {
+    /// Rejects a tenant, or one of its archives, after the grace period of its deletion.
+    pub(crate) fn check_not_deleted(&self, tenant: &Tenant) -> Result<(), Error> {
+        self.cluster
+            .map()
+            .check_not_deleted(tenant)
+            .map_err(|message| Error::new(ErrorKind::Invalid, message))
     }
 }
 

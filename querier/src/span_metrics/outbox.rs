@@ -221,6 +221,11 @@ impl PeriodOutbox {
         });
     }
 
+    /// Forgets the active label sets of the tenants that `should_keep` rejects.
+    pub(super) fn retain_active_tenants(&mut self, should_keep: impl Fn(&Tenant) -> bool) {
+        self.active.retain(|tenant, _| should_keep(tenant));
+    }
+
     /// Returns the tenants with undelivered counts and, if `includes_idle` is set, those with active label
     /// sets.
     pub(super) fn tenants_to_send(&self, includes_idle: bool) -> TenantQueue {

@@ -1,5 +1,5 @@
-//! Appends the entries that a primary's background tasks create: trace sampling decisions, expiry entries, and
-//! the freezes and records of the cold tier. Their validation depends on all earlier entries of the shard.
+//! Appends the entries that a primary's background tasks create: trace sampling decisions, expiry entries, tenant
+//! deletions, and the freezes and records of the cold tier. Their validation depends on all earlier entries of the shard.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,6 +66,29 @@ impl ShardWriter {
         let job = self.admit(Tenant::self_monitoring(), 0)?;
         let shard = handle.id;
         let validate = move |store: &Store| store.validate_expiry(shard, previous.as_deref(), &decision);
+        self.append_background_entry(job, handle, validate).await
+    }
+
+    /// Appends the entry that deletes a tenant's data, and waits until it is acknowledged.
+    ///
+    /// # Errors
+    /// Returns the same errors as a write.
+    pub(crate) async fn append_tenant_deletion(
+        &self,
+        handle: Arc<ReplicaHandle>,
+        tenant: Tenant,
+    ) -> Result<(), Error> {
+        let job = self.admit(Tenant::self_monitoring(), 0)?;
+        let replicas = Arc::clone(&self.replicas);
+        let shard = handle.id;
+
+        let validate = move |store: &Store| {
+            // The name may have been released while this process was paused.
+            if replicas.check_not_deleted(&tenant).is_ok() {
+                return Err(storage::Error::Cancelled);
+            }
+            store.validate_tenant_deletion(shard, &tenant)
+        };
         self.append_background_entry(job, handle, validate).await
     }
 

@@ -334,6 +334,12 @@ impl Compactor {
         self.ledger.write()
     }
 
+    /// Like [`Compactor::remove_obsolete`], and returns whether no obsolete generation remains.
+    pub(crate) fn remove_all_obsolete(&self) -> Result<bool, Error> {
+        self.remove_obsolete()?;
+        Ok(self.obsolete.is_empty())
+    }
+
     /// Deletes obsolete generations that have no readers left.
     pub(crate) fn remove_obsolete(&self) -> Result<(), Error> {
         // Exclude snapshot installation, which writes a shard's data before the shard is visible.

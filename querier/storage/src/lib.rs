@@ -83,5 +83,6 @@ pub use crate::recovery::check::{CheckFinding, CheckProgress, CheckReport, check
 pub use crate::store::Store;
 pub use crate::store::checksum::CHECKSUM_RANGE_MS;
 pub use crate::store::memory::MemoryUsage;
+pub use crate::store::scrub::Scrub;
 pub use crate::store::snapshot::send::SnapshotChunks;
 pub use crate::store::tiering::{ColdProgress, ColdStats, ColdUpload, SweepReport};

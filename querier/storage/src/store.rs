@@ -9,6 +9,7 @@ pub(crate) mod memory;
 mod open;
 mod primary;
 mod sampling;
+pub(crate) mod scrub;
 pub(crate) mod snapshot;
 mod span_metrics;
 mod tenant_scan;

@@ -31,6 +31,8 @@ const DELETE_ENTRY_TAG: u8 = 2;
 /// The version byte, after the tenant, that marks a delete entry as a trace sampling decision. Any other
 /// value starts an encoded [`DeletionSpec`].
 const SAMPLING_VERSION: u8 = 3;
+/// The deletion of the archive with this reserved name deletes its owner, and all of the owner's archives.
+pub(crate) const WHOLE_TENANT_ARCHIVE: &str = "*";
 /// Maximum number of a tenant's tombstones of one kind in a shard. Every query checks all tombstones of its
 /// tenant.
 pub(crate) const MAX_TOMBSTONES: usize = 1000;
@@ -108,6 +110,17 @@ impl Tombstone {
         self.sampling.is_none() && self.deletion.is_whole_archive() && self.tenant.is_archive()
     }
 
+    /// Returns whether this tombstone deletes a tenant with all of its archives.
+    pub(crate) fn deletes_tenant(&self) -> bool {
+        self.deletes_archive() && is_whole_tenant(&self.tenant)
+    }
+
+    /// Returns whether this tombstone deletes all data of `tenant`, which may be an archive.
+    pub(crate) fn deletes_all_of(&self, tenant: &Tenant) -> bool {
+        self.deletes_archive() && self.tenant == *tenant
+            || self.deletes_tenant() && self.tenant.owner_name() == tenant.owner_name()
+    }
+
     /// Returns whether this tombstone represents a log retention rule.
     pub(crate) fn is_retention_rule(&self) -> bool {
         self.seq == Seq(u64::MAX)
@@ -122,6 +135,11 @@ impl Tombstone {
     fn overlaps(&self, from_ms: i64, until_ms: i64) -> bool {
         self.deletion.start_ms <= until_ms && self.deletion.end_ms >= from_ms
     }
+}
+
+/// Returns whether `archive` is a [`WHOLE_TENANT_ARCHIVE`].
+pub(crate) fn is_whole_tenant(archive: &Tenant) -> bool {
+    archive.as_str().split_once('/').is_some_and(|(_, name)| name == WHOLE_TENANT_ARCHIVE)
 }
 
 /// Returns whether a WAL payload is a delete entry.

@@ -353,6 +353,11 @@ impl Wal {
         self.shared.bytes()
     }
 
+    /// Returns whether a segment with a lower number than `segment` still exists.
+    pub(crate) fn has_segments_before(&self, segment: u64) -> bool {
+        self.shared.closed_segments().first().is_some_and(|oldest| *oldest < segment)
+    }
+
     /// Returns the end of the WAL. It is guaranteed to be durable only after the next [`Wal::sync`].
     pub(crate) fn end(&self) -> WalEnd {
         self.shared.end()

@@ -9,11 +9,13 @@
 //! [`targets`] has the state of scrape targets.
 
 mod build;
+mod deletion;
 pub mod disk;
 mod format;
 mod summary;
 pub mod targets;
 
+pub use deletion::{deletion_state, describe_deletion};
 pub use format::{format_bytes, format_count, pluralize};
 
 use std::collections::BTreeMap;

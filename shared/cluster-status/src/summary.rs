@@ -3,13 +3,16 @@
 
 use std::collections::HashSet;
 
+use tricord_wire::proto::metadata as pb;
+
+use crate::deletion::describe_deletion;
 use crate::disk::{DiskPressure, DiskUsage};
 use crate::format::{format_bytes, format_count, format_count_with_verb, group_digits};
 use crate::{ClusterView, HealthLevel, NodeView, ShardState, ShardView};
 
 /// Sets the health level, headline and notes of an otherwise complete view.
-pub(super) fn summarize(view: &mut ClusterView, upgrade_blockers: &[String], restoring: Option<&str>) {
-    let mut messages = Vec::from_iter(restoring.map(restore_message));
+pub(super) fn summarize(view: &mut ClusterView, upgrade_blockers: &[String], map: &pb::ShardMap) {
+    let mut messages = Vec::from_iter(map.restoring.as_deref().map(restore_message));
     messages.extend(shard_messages(view));
     messages.extend(disk_messages(view));
     messages.extend(dead_nodes_message(view));
@@ -18,6 +21,7 @@ pub(super) fn summarize(view: &mut ClusterView, upgrade_blockers: &[String], res
     messages.extend(view.nodes.iter().filter_map(drain_message));
     messages.extend(pending_replicas_message(view));
     messages.extend(missing_zone_message(view));
+    messages.extend(map.tenant_deletions.iter().filter_map(deletion_message));
     messages.extend(upgrade_message(upgrade_blockers));
     let level = messages.iter().map(|(level, _)| *level).max().unwrap_or(HealthLevel::Ok);
     if level == HealthLevel::Ok {
@@ -42,6 +46,11 @@ fn restore_message(backup: &str) -> (HealthLevel, String) {
          interrupted, run it again"
     );
     (HealthLevel::Trouble, text)
+}
+
+fn deletion_message(deletion: &pb::TenantDeletion) -> Option<(HealthLevel, String)> {
+    let is_finished = deletion.phase() == pb::tenant_deletion::Phase::Deleted;
+    (!is_finished).then(|| (HealthLevel::Working, describe_deletion(deletion)))
 }
 
 fn shard_messages(view: &ClusterView) -> Vec<(HealthLevel, String)> {
@@ -272,7 +281,7 @@ fn join_progress(shard: &ShardView, node: u64, is_alive: bool) -> String {
 }
 
 /// Formats a duration, rounded up: `40 s`, `14 min`, `3 h`.
-fn format_duration(ms: u64) -> String {
+pub(crate) fn format_duration(ms: u64) -> String {
     match ms.div_ceil(1_000) {
         seconds if seconds < 120 => format!("{seconds} s"),
         seconds if seconds < 7_200 => format!("{} min", seconds.div_ceil(60)),

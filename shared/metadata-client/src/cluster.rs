@@ -403,6 +403,23 @@ impl ClusterHandle {
         self.call_leader(timeout, rpc).await
     }
 
+    /// Schedules or cancels the deletion of a tenant, or releases its name.
+    ///
+    /// # Errors
+    /// `Invalid` for an invalid tenant or an action that the deletion's phase does not permit, `Conflict` if the
+    /// cluster is not fully upgraded, or the errors of [`ClusterHandle::propose`].
+    pub async fn delete_tenant(
+        &self,
+        request: pb::DeleteTenantRequest,
+        timeout: Duration,
+    ) -> Result<(), Error> {
+        let rpc = |member: Arc<dyn Metadata>| {
+            let request = request.clone();
+            async move { member.delete_tenant(request).await }
+        };
+        self.call_leader(timeout, rpc).await.map(drop)
+    }
+
     /// Replaces or deletes the write relabeling rules of a tenant.
     ///
     /// # Errors

@@ -1,8 +1,11 @@
 //! Conversions between the shard map and its protobuf messages.
 
 use tricord_model::{Epoch, LimitOverrides, NodeId, Permission, ShardId, TokenCredential};
-use tricord_routing::{NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap, StoredWriteRules};
+use tricord_routing::{
+    DeletionPhase, NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap, StoredWriteRules, TenantDeletion,
+};
 use tricord_wire::proto::metadata as pb;
+use tricord_wire::proto::metadata::tenant_deletion::Phase;
 use tricord_wire::{Error, ErrorKind};
 
 /// Converts a shard configuration to protobuf.
@@ -41,6 +44,7 @@ pub fn map_to_proto(map: &ShardMap) -> pb::ShardMap {
         min_insync: map.min_insync,
         limits: map.limits.iter().map(tenant_limits_to_proto).collect(),
         write_rules: map.write_rules.iter().map(write_rules_to_proto).collect(),
+        tenant_deletions: map.tenant_deletions.iter().map(deletion_to_proto).collect(),
         format_level: map.format_level,
         credentials: map
             .credentials
@@ -77,6 +81,7 @@ pub fn map_from_proto(map: pb::ShardMap) -> Result<ShardMap, Error> {
         min_insync: map.min_insync,
         limits: map.limits.into_iter().map(tenant_limits_from_proto).collect(),
         write_rules: map.write_rules.into_iter().map(write_rules_from_proto).collect(),
+        tenant_deletions: map.tenant_deletions.into_iter().map(deletion_from_proto).collect(),
         format_level: map.format_level,
         credentials: map.credentials.into_iter().map(credential_from_proto).collect(),
         restore: RestoreState {
@@ -96,6 +101,32 @@ fn write_rules_to_proto((tenant, rules): (&String, &StoredWriteRules)) -> (Strin
 
 fn write_rules_from_proto((tenant, rules): (String, pb::WriteRules)) -> (String, StoredWriteRules) {
     (tenant, StoredWriteRules { revision: rules.revision, text: rules.text.into() })
+}
+
+fn deletion_to_proto((tenant, deletion): (&String, &TenantDeletion)) -> pb::TenantDeletion {
+    let phase = match deletion.phase {
+        DeletionPhase::Scheduled => Phase::Scheduled,
+        DeletionPhase::Fencing => Phase::Fencing,
+        DeletionPhase::Purging => Phase::Purging,
+        DeletionPhase::Deleted => Phase::Deleted,
+    };
+    pb::TenantDeletion {
+        tenant: tenant.clone(),
+        phase: phase.into(),
+        version: deletion.version,
+        remaining_ms: deletion.remaining_ms,
+        waits_for: Vec::new(),
+    }
+}
+
+fn deletion_from_proto(message: pb::TenantDeletion) -> (String, TenantDeletion) {
+    let phase = match message.phase() {
+        Phase::Scheduled => DeletionPhase::Scheduled,
+        Phase::Fencing => DeletionPhase::Fencing,
+        Phase::Purging => DeletionPhase::Purging,
+        Phase::Deleted => DeletionPhase::Deleted,
+    };
+    (message.tenant, TenantDeletion { phase, version: message.version, remaining_ms: message.remaining_ms })
 }
 
 fn tenant_limits_to_proto((tenant, limits): (&String, &LimitOverrides)) -> pb::TenantLimits {
@@ -236,6 +267,11 @@ mod tests {
             limits: [("shop".to_owned(), LimitOverrides { rate: Some(5), ..LimitOverrides::default() })]
                 .into(),
             write_rules: [("shop".to_owned(), StoredWriteRules { revision: 7, text: "[]".into() })].into(),
+            tenant_deletions: [(
+                "pay".to_owned(),
+                TenantDeletion { phase: DeletionPhase::Purging, version: 8, remaining_ms: 3 },
+            )]
+            .into(),
             format_level: 2,
             credentials: [("ci".to_owned(), credential)].into(),
             restore: RestoreState { backup: Some("b".into()), epochs: [(ShardId(1), Epoch(4))].into() },

@@ -41,6 +41,8 @@ pub struct HeartbeatReport {
     pub followed_version: u64,
     /// Per-tenant usage on this process.
     pub tenants: Vec<TenantUse>,
+    /// The progress of the running tenant deletions on this node.
+    pub tenant_purges: Vec<pb::TenantPurge>,
     /// The last use of each token on this process.
     pub credentials: Vec<CredentialUse>,
 }
@@ -158,6 +160,7 @@ impl HeartbeatSender {
             leaving,
             format_level: FORMAT_LEVEL,
             tenants: report.tenants,
+            tenant_purges: report.tenant_purges,
             credentials: report.credentials,
             session: 0,
         };

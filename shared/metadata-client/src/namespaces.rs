@@ -133,6 +133,13 @@ impl Namespace {
         collection.strip_prefix(self.prefix).is_some_and(|tenant| !tenant.contains('/'))
     }
 
+    /// Returns the tenant that owns a collection, or `None` if its records belong to the whole cluster.
+    #[must_use]
+    pub fn collection_owner(collection: &str) -> Option<&str> {
+        let (namespace, tenant) = Self::parse_collection(collection).ok()?;
+        (![&RULE_GROUPS, &RETENTION, &SESSIONS].contains(&namespace)).then_some(tenant)
+    }
+
     /// Splits a collection name into its namespace and its tenant name.
     ///
     /// # Errors

@@ -310,6 +310,28 @@ impl RocksDb {
         self.convert_result(self.db.flush_cf(&self.family_handle(family)?))
     }
 
+    /// Removes the bytes of deleted and overwritten values from RocksDB's WAL and SST files. Rewrites only the files
+    /// that overlap a newer file.
+    ///
+    /// # Errors
+    /// Returns an [`Error`] if a flush or a compaction fails.
+    pub fn compact(&self) -> Result<(), Error> {
+        self.families.iter().try_for_each(|family| self.flush(family.name))?;
+
+        for family in &self.families {
+            // A manual compaction reports a failure only in this counter.
+            let errors = || self.property(family.name, "rocksdb.background-errors");
+            let errors_before = errors();
+            self.db.compact_range_cf(&self.family_handle(family.name)?, None::<&[u8]>, None::<&[u8]>);
+
+            if errors() > errors_before {
+                let message = "compaction failed; see the file LOG".to_owned();
+                return Err(Error::Other { path: self.path.display().to_string(), message });
+            }
+        }
+        Ok(())
+    }
+
     /// Creates a consistent copy of the database in `into`, using hard links if the file system allows.
     ///
     /// # Errors

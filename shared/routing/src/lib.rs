@@ -5,6 +5,7 @@
 
 mod hash;
 mod map;
+mod tenant_deletion;
 
 pub use hash::{RULE_VERSION, ShardResolver, profile_shard, series_shard, target_shard, trace_shard};
 pub use map::{
@@ -13,3 +14,4 @@ pub use map::{
     ShardMap, StoredWriteRules, TenantWriteRules, VERSIONS_PER_GROUP, ZERO_BUCKET_FORMAT_LEVEL,
     group_generation,
 };
+pub use tenant_deletion::{DeletionPhase, TenantDeletion, TenantDeletions};

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tricord_model::{Epoch, NodeId, ShardId, TenantOverrides, TokenCredentials};
+use tricord_model::{Epoch, NodeId, ShardId, Tenant, TenantOverrides, TokenCredentials};
+
+use crate::{TenantDeletion, TenantDeletions};
 
 /// Size of the range of map versions that one metadata group may use. A group that is created to replace a
 /// lost group starts at the next range. Every version from the old group is therefore lower, including
@@ -184,6 +186,9 @@ pub struct ShardMap {
     /// Per-tenant write relabeling rules.
     #[serde(default, skip_serializing_if = "TenantWriteRules::is_empty")]
     pub write_rules: TenantWriteRules,
+    /// The tenants whose deletion is scheduled, running or finished.
+    #[serde(default, skip_serializing_if = "TenantDeletions::is_empty")]
+    pub tenant_deletions: TenantDeletions,
     /// The highest format level that all metadata members and data nodes support. See [`FORMAT_LEVEL`].
     #[serde(default)]
     pub format_level: u32,
@@ -212,6 +217,16 @@ impl ShardMap {
     #[must_use]
     pub fn node(&self, id: NodeId) -> Option<&NodeInfo> {
         self.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// Checks that the grace period of a tenant's deletion has not ended. An archive follows its owner.
+    ///
+    /// # Errors
+    /// The message with which the tenant's requests are rejected.
+    pub fn check_not_deleted(&self, tenant: &Tenant) -> Result<(), String> {
+        let owner = tenant.owner_name();
+        let is_deleted = self.tenant_deletions.get(owner).is_some_and(TenantDeletion::has_started);
+        if is_deleted { Err(TenantDeletion::rejection(owner)) } else { Ok(()) }
     }
 
     /// Returns whether the map has shards and each has a primary, so that writes can be routed.

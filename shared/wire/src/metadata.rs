@@ -74,6 +74,8 @@ metadata_service! {
     gone(GoneRequest) -> GoneResponse;
     /// Changes a tenant's limit overrides.
     set_limits(SetLimitsRequest) -> SetLimitsResponse;
+    /// Schedules or cancels the deletion of a tenant, or releases its name.
+    delete_tenant(DeleteTenantRequest) -> DeleteTenantResponse;
     /// Replaces or deletes a tenant's write relabeling rules.
     set_write_rules(SetWriteRulesRequest) -> SetWriteRulesResponse;
     /// Creates, updates or revokes an API token.

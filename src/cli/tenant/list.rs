@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use clap::Args;
 use serde_json::json;
+use tricord_cluster_status::{deletion_state, describe_deletion};
 use tricord_metadata_client::{ClusterHandle, TenantUse, convert};
 use tricord_model::LimitOverrides;
+use tricord_wire::proto::metadata as pb;
 
 use crate::cli::TimeoutArguments;
 use crate::cli::table;
@@ -14,7 +16,7 @@ use crate::cli::table;
 const HELP: &str = "\
 Columns: `series` counts active series, `items/s` is the rate of samples, spans and log records over the last minute, and \
 `rejected` counts recently rejected items by reason. A value after a slash is the override set with \
-`tricord tenant limits`. Limits from the ingesters' settings are not shown.";
+`tricord tenant limits`. Limits from the ingesters' settings are not shown. Deletions follow the table.";
 
 /// Shows each tenant's active series, ingestion rate and rejected data
 #[derive(Debug, Args)]
@@ -27,10 +29,30 @@ pub(crate) struct ListTenantsArguments {
     json: bool,
 }
 
+/// A deletion in the JSON output.
+#[derive(serde::Serialize)]
+struct DeletionJson<'a> {
+    tenant: &'a str,
+    state: &'static str,
+    remaining_grace_ms: u64,
+    waits_for: &'a [String],
+}
+
+impl<'a> DeletionJson<'a> {
+    fn new(deletion: &'a pb::TenantDeletion) -> Self {
+        Self {
+            tenant: &deletion.tenant,
+            state: deletion_state(deletion),
+            remaining_grace_ms: deletion.remaining_ms,
+            waits_for: &deletion.waits_for,
+        }
+    }
+}
+
 /// Runs the command.
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &ListTenantsArguments) -> Result<()> {
     let status = cluster.status(arguments.timeout_arguments.timeout).await?;
-    let limits = status.map.unwrap_or_default().limits;
+    let pb::ShardMap { limits, tenant_deletions, .. } = status.map.unwrap_or_default();
     let mut limits: BTreeMap<String, LimitOverrides> = limits
         .into_iter()
         .map(|entry| (entry.tenant, convert::limits_from_proto(&entry.limits.unwrap_or_default())))
@@ -56,7 +78,8 @@ pub(super) async fn run(cluster: &ClusterHandle, arguments: &ListTenantsArgument
             })
         };
         let tenants: Vec<_> = tenants.iter().map(to_json).collect();
-        return table::print(&format!("{:#}\n", json!({ "tenants": tenants })));
+        let deletions: Vec<_> = tenant_deletions.iter().map(DeletionJson::new).collect();
+        return table::print(&format!("{:#}\n", json!({ "tenants": tenants, "deletions": deletions })));
     }
     let limit_suffix = |limit: Option<u64>| match limit {
         None | Some(0) => String::new(),
@@ -72,5 +95,8 @@ pub(super) async fn run(cluster: &ClusterHandle, arguments: &ListTenantsArgument
         ]
     };
     let rows: Vec<Vec<String>> = tenants.iter().map(row).collect();
-    table::print(&table::render(&["tenant", "series", "items/s", "rejected"], &rows))
+
+    let mut text = table::render(&["tenant", "series", "items/s", "rejected"], &rows);
+    text.extend(tenant_deletions.iter().map(|deletion| describe_deletion(deletion) + "\n"));
+    table::print(&text)
 }

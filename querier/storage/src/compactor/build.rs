@@ -52,10 +52,16 @@ impl<'a> CompactionWriter<'a, '_> {
 
             let input = &shard_sources.open(core);
             for tenant in shard_sources.tenants(core)? {
-                if shard_sources.is_deleted_archive(&tenant) {
-                    self.dropped_spans += self.count_spans(input, &tenant)?;
-                    continue;
+                let split = shard_sources.split_at_deletion(&tenant);
+                if let Some((deleted, later)) = &split {
+                    self.dropped_spans += self.count_spans(&deleted.open(core), &tenant)?;
+                    if !later.tenants(core)?.contains(&tenant) {
+                        continue;
+                    }
                 }
+
+                let later_input = split.as_ref().map(|(_, later)| later.open(core));
+                let input = later_input.as_ref().unwrap_or(input);
 
                 self.index.roll_if_full()?;
                 self.data.roll_if_full()?;

@@ -39,6 +39,10 @@ impl ObsoleteGenerations {
         self.waiting.lock().push_back(ObsoleteBatch { guard, generations, has_month });
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.lock().is_empty()
+    }
+
     /// Returns whether a replaced month may still have readers.
     pub(super) fn has_month(&self) -> bool {
         self.waiting.lock().iter().any(|batch| batch.has_month)

@@ -48,9 +48,16 @@ impl ShardSources {
         already_applied.chain(self.tombstones.last().map(|tombstone| tombstone.seq)).max().unwrap_or_default()
     }
 
-    /// Returns whether `tenant` is an archive whose deletion the compaction applies.
-    pub(super) fn is_deleted_archive(&self, tenant: &Tenant) -> bool {
-        self.tombstones.iter().any(|tombstone| tombstone.tenant == *tenant && tombstone.deletes_archive())
+    /// If the compaction applies the deletion of a whole tenant or archive, returns the sources from before and
+    /// from after that deletion.
+    pub(super) fn split_at_deletion(&self, tenant: &Tenant) -> Option<(Self, Self)> {
+        let deletion = self.tombstones.iter().rfind(|tombstone| tombstone.deletes_all_of(tenant))?;
+        let (before, after): (SourceGenerations, SourceGenerations) =
+            self.sources.iter().copied().partition(|(_, entry)| entry.deletes_applied_through < deletion.seq);
+
+        let with_sources =
+            |sources| Self { handle: Arc::clone(&self.handle), sources, tombstones: self.tombstones.clone() };
+        Some((with_sources(before), with_sources(after)))
     }
 
     /// Returns the tenants that have data in the sources. For a cold generation, the keys of its page

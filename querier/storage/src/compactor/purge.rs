@@ -175,7 +175,7 @@ fn has_deleted_data(core: &StoreCore, shard_sources: &ShardSources) -> Result<bo
             );
 
             if tombstone.deletes_archive() {
-                if shard_sources.tenants(core)?.contains(&tombstone.tenant) {
+                if shard_sources.tenants(core)?.iter().any(|tenant| tombstone.deletes_all_of(tenant)) {
                     return Ok(true);
                 }
                 continue;

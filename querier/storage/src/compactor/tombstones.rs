@@ -60,8 +60,26 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
                     || shard.is_pin_needed(tombstone) && is_within_retention(tombstone)
             };
 
+            // The earlier pins and sampling markers of a deleted tenant leave with its tombstone.
+            let purged: Vec<_> = shard
+                .tombstones
+                .iter()
+                .filter(|tombstone| tombstone.deletes_tenant() && !is_needed(tombstone))
+                .collect();
+
             let first_ms = shard.oldest_window();
-            for tombstone in shard.tombstones.iter().filter(|tombstone| !is_needed(tombstone)) {
+            for tombstone in shard.tombstones.iter() {
+                if purged
+                    .iter()
+                    .any(|last| last.seq >= tombstone.seq && last.deletes_all_of(&tombstone.tenant))
+                {
+                    retired.push(tombstone.seq);
+                    continue;
+                }
+                if is_needed(&tombstone) {
+                    continue;
+                }
+
                 // Keep the last sampling tombstone while older traces may exist: it records where sampling
                 // resumes.
                 let has_older = first_ms.is_some_and(|first_ms| first_ms <= tombstone.deletion.end_ms);

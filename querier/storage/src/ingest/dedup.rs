@@ -9,7 +9,7 @@ use std::hash::BuildHasher;
 
 use hashbrown::HashTable;
 use tricord_model::{Seq, Tenant};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The number of hashes that a shard keeps, which covers a few minutes at a typical write rate.
 const MAX_HASHES: usize = 1 << 15;
@@ -76,10 +76,28 @@ impl TenantDedupWindow<'_> {
     }
 }
 
+/// Returns the hash that records a tenant's deletion with this number, counting from 0.
+fn deletion_marker(owner: &str, number: u64) -> u64 {
+    xxh3_64_with_seed(owner.as_bytes(), !number)
+}
+
 impl DedupWindow {
     /// Returns a view for one tenant.
     pub(crate) fn for_tenant(&mut self, tenant: &Tenant) -> TenantDedupWindow<'_> {
-        TenantDedupWindow { window: self, tenant_hash: xxh3_64(tenant.as_str().as_bytes()) }
+        let tenant_hash =
+            xxh3_64_with_seed(tenant.as_str().as_bytes(), self.count_deletions(tenant.owner_name()));
+        TenantDedupWindow { window: self, tenant_hash }
+    }
+
+    /// Makes the hashes of a deleted tenant and its archives unreachable, so that a new tenant with the same name
+    /// can write the same data. Hashes do not identify their tenant, so this adds a marker that changes the seed.
+    pub(crate) fn forget_owner(&mut self, seq: Seq, owner: &str) {
+        let marker = deletion_marker(owner, self.count_deletions(owner));
+        TenantDedupWindow { window: self, tenant_hash: 0 }.apply(seq, marker);
+    }
+
+    fn count_deletions(&self, owner: &str) -> u64 {
+        (0..).take_while(|number| self.contains(deletion_marker(owner, *number))).count() as u64
     }
 
     fn contains(&self, hash: u64) -> bool {

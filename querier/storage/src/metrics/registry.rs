@@ -458,6 +458,16 @@ impl SeriesRegistry {
         })
     }
 
+    /// Returns the IDs of all series of a tenant and its archives.
+    pub(crate) fn series_of_owner(&self, owner: &str) -> Vec<u32> {
+        let is_owned: Vec<bool> =
+            self.tenants.iter().map(|tenant| tenant.name.owner_name() == owner).collect();
+        let all = self.slots.iter().flatten();
+        all.filter(|series| is_owned.get(series.tenant as usize) == Some(&true))
+            .map(|series| series.id)
+            .collect()
+    }
+
     /// Returns the IDs of the idle series. A series without a write since startup is treated as written at
     /// `now_ms`.
     pub(crate) fn find_idle(&mut self, thresholds: IdleThresholds, now_ms: i64) -> Vec<u32> {

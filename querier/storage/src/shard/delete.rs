@@ -24,6 +24,8 @@ impl Shard {
         let mut applied = ApplyStats::default();
         if tombstone.sampling.is_some() {
             self.seal_for_sampling(&tombstone);
+        } else if tombstone.deletes_tenant() {
+            self.delete_tenant(&tombstone, entry);
         } else if tombstone.deletes_archive() {
             // A tombstone applies only to generations that end before its entry.
             if self.registry.find_tenant(&tombstone.tenant).is_some() {
@@ -51,6 +53,23 @@ impl Shard {
         self.pending_rows.push(entry.seq, PendingRow::Tombstone(entry.seq));
         self.tombstones.insert(tombstone);
         Ok(applied)
+    }
+
+    /// Drops the state of a tenant and its archives that belongs to no window. Their records stay in the sealed
+    /// memtables, and cleanup removes them after the flush.
+    fn delete_tenant(&mut self, tombstone: &Tombstone, entry: &WalEntry) {
+        let previous_seq = Seq(entry.seq.0.saturating_sub(1));
+        self.windows.values_mut().for_each(|window| window.seal(previous_seq));
+
+        let owner = tombstone.tenant.owner_name();
+        let ids = self.registry.series_of_owner(owner);
+        ids.iter().for_each(|id| self.registry.evict(*id, entry.epoch));
+        self.pending_rows.evict(entry.seq, &ids);
+
+        self.metadata.retain(|(tenant, _), _| tenant.owner_name() != owner);
+        self.family_counts.retain(|tenant, _| tenant.owner_name() != owner);
+        self.dedup.forget_owner(entry.seq, owner);
+        self.changes.get_mut().invalidate_all(previous_seq);
     }
 
     /// Seals the memtables that may hold sampled traces, to separate them from spans that arrive later. The

@@ -491,6 +491,9 @@ fn put_row(batch: &mut tricord_rocks::RocksBatch<'_>, shard: &Shard, row: &Pendi
         PendingRow::Tombstone(seq) => {
             if let Some(tombstone) = shard.tombstones.get(*seq) {
                 put_tombstone(batch, shard.id, tombstone);
+                if tombstone.deletes_tenant() {
+                    delete_metadata_rows(batch, shard.id, tombstone.tenant.owner_name());
+                }
             }
         }
         PendingRow::Tiering(seq) => {
@@ -509,6 +512,15 @@ fn put_row(batch: &mut tricord_rocks::RocksBatch<'_>, shard: &Shard, row: &Pendi
             encode_metadata(&row.family, &row.metadata, &mut Writer::new(&mut value));
             batch.put(keys::STATE, &keys::metadata_row(shard.id, &row.tenant, &row.family), &value);
         }
+    }
+}
+
+/// Deletes the metric metadata of a tenant and its archives.
+fn delete_metadata_rows(batch: &mut tricord_rocks::RocksBatch<'_>, shard: ShardId, owner: &str) {
+    for separator in ["\0", "/"] {
+        let mut prefix = keys::row(shard, StateRowKind::Metadata);
+        prefix.extend(owner.bytes().chain(separator.bytes()));
+        batch.delete_range(keys::STATE, &prefix, &keys::prefix_end(&prefix));
     }
 }
 

@@ -42,8 +42,8 @@ struct RangeState {
     committed: Seq,
     /// The start of the next range that has a generation.
     next_start_ms: Option<i64>,
-    /// Deleted archives, which stay readable until this replica purges them.
-    deleted_archives: Vec<Tenant>,
+    /// The deletions of archives and tenants, which stay readable until this replica purges them.
+    deleted_archives: Vec<Arc<crate::tombstone::Tombstone>>,
 }
 
 impl RangeState {
@@ -75,7 +75,7 @@ impl RangeState {
                 state.last_change = state.last_change.max(tombstone.seq);
             }
             if tombstone.deletes_archive() {
-                state.deleted_archives.push(tombstone.tenant.clone());
+                state.deleted_archives.push(Arc::clone(tombstone));
             }
         }
 
@@ -200,7 +200,7 @@ fn list_tenants(
         for tenant in sources.tenants(core)? {
             let is_expiring = is_class_expiring(entry.class)
                 || is_class_expiring(core.classes.number_for_tenant(&tenant))
-                || state.deleted_archives.contains(&tenant);
+                || state.deleted_archives.iter().any(|tombstone| tombstone.deletes_all_of(&tenant));
 
             let generations = tenants.entry(tenant).or_default();
             generations.is_expiring |= is_expiring;

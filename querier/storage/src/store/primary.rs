@@ -97,9 +97,29 @@ impl Store {
         tenant: &Tenant,
         deletion: &DeletionSpec,
     ) -> Result<ValidatedBatch, Error> {
+        if tombstone::is_whole_tenant(tenant) {
+            return Err(Error::Invalid("only `tricord tenant delete` can delete a tenant".to_owned()));
+        }
+
         let payload = tombstone::delete_payload(tenant, deletion);
         let kind = if deletion.pin_query.is_some() { TombstoneKind::Pin } else { TombstoneKind::Delete };
         self.validate_tombstone(shard, tenant, kind, payload)
+    }
+
+    /// Returns the entry that deletes all data of a tenant and its archives. The data stays readable until
+    /// [`Store::clean_tombstones`] has removed it, so the caller must reject the tenant's queries. No quota applies.
+    ///
+    /// # Errors
+    /// [`Error::Closed`] after an earlier failure; [`Error::UnknownShard`].
+    pub fn validate_tenant_deletion(&self, shard: ShardId, tenant: &Tenant) -> Result<ValidatedBatch, Error> {
+        self.core.wal()?.failure().map_or(Ok(()), Err)?;
+        self.core.handle(shard)?.state.read().check_not_fenced()?;
+
+        let archive = tenant
+            .archive(tombstone::WHOLE_TENANT_ARCHIVE)
+            .map_err(|error| Error::Invalid(error.to_string()))?;
+        let payload = tombstone::delete_payload(&archive, &DeletionSpec::whole_archive());
+        Ok(ValidatedBatch { payload, ..ValidatedBatch::default() })
     }
 
     /// Validates an entry that creates a tombstone.

@@ -122,6 +122,9 @@ impl Metadata for FakeMember {
     async fn set_limits(&self, _: pb::SetLimitsRequest) -> Result<pb::SetLimitsResponse, Error> {
         unsupported()
     }
+    async fn delete_tenant(&self, _: pb::DeleteTenantRequest) -> Result<pb::DeleteTenantResponse, Error> {
+        unsupported()
+    }
     async fn set_write_rules(&self, _: pb::SetWriteRulesRequest) -> Result<pb::SetWriteRulesResponse, Error> {
         unsupported()
     }
