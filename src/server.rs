@@ -8,6 +8,7 @@ pub(crate) mod auth;
 mod banner;
 mod browser_policy;
 mod class_assignments;
+mod cluster_connection;
 mod credentials;
 pub(crate) mod data_dir;
 mod heartbeat;
@@ -49,9 +50,10 @@ use tricord_metadata_client::{ClusterHandle, NodeAddress};
 use tricord_proxy::Proxy;
 use tricord_querier::{Querier, StartupGate};
 use tricord_runtime::Shutdown;
-use tricord_wire::{DataNodeServer, Metadata, MetadataServer};
+use tricord_wire::{DataNodeServer, MetadataServer};
 
 use self::browser_policy::WebUiPolicy;
+use self::cluster_connection::ClusterConnection;
 use self::process::ProcessContext;
 pub(crate) use self::role::ProcessRole;
 use self::role_files::RoleFiles;
@@ -147,7 +149,8 @@ impl BoundListeners {
 
         let rpc = match settings.advertise.as_str() {
             "" if listen.ip().is_unspecified()
-                && matches!(role, ProcessRole::Querier | ProcessRole::Metadata) =>
+                && role.is_stateful()
+                && (role != ProcessRole::All || !settings.metadata.is_empty()) =>
             {
                 bail!(
                     "cannot advertise the wildcard address {listen}; set --advertise HOST:PORT to the \
@@ -172,13 +175,6 @@ impl BoundListeners {
 
 /// Runs a role, or all of them, until shutdown.
 pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown: Shutdown) -> Result<()> {
-    if role == ProcessRole::All && !process.settings.metadata.is_empty() {
-        bail!(
-            "a single process with all roles runs its own metadata member; omit --metadata, or start \
-             one role to join that cluster (tricord querier, ingester or proxy)"
-        );
-    }
-
     if process.settings.retention_size.as_u64() > 0 && !process.settings.cold_storage.is_empty() {
         bail!(
             "retention_size cannot be combined with cold_storage, because it would delete the older data in the \
@@ -254,28 +250,15 @@ async fn start_roles(
 ) -> Result<()> {
     let trace_rules = files.trace_rules.map(|file| trace_sampling::watch_rules(file, process));
 
+    let ClusterConnection { cluster, member, is_single_process } =
+        cluster_connection::start(role, process, address).await?;
     let mut grpc = Routes::default();
-    let cluster = match role {
-        ProcessRole::All | ProcessRole::Metadata => {
-            let member = start_metadata(role, process, address).await?;
-            grpc = grpc.add_service(MetadataServer::service(member.clone()));
-            ClusterHandle::local(member)?
-        }
-        _ if process.settings.metadata.is_empty() => {
-            bail!(
-                "this role requires a cluster; set --metadata HOST:PORT,… to the addresses of its \
-                 metadata members"
-            )
-        }
-        _ => ClusterHandle::connect(&process.settings.metadata)?,
-    };
+    if let Some(member) = member {
+        grpc = grpc.add_service(MetadataServer::service(member));
+    }
 
     cluster.register_metrics(&mut process.metrics.registry());
     credentials::watch_tokens(process, &cluster);
-    if !matches!(role, ProcessRole::All | ProcessRole::Metadata) {
-        let cluster_for_check = cluster.clone();
-        process.health.add_check("metadata", move || cluster_for_check.check_connectivity());
-    }
 
     let startup_gate = StartupGate::default();
     if matches!(role, ProcessRole::All | ProcessRole::Querier) {
@@ -289,7 +272,7 @@ async fn start_roles(
     let mut local_data_node = None;
     let mut replay_check = None;
     if matches!(role, ProcessRole::All | ProcessRole::Querier) {
-        let querier = start_querier(role, process, &startup_gate, &cluster, address).await?;
+        let querier = start_querier(role, process, &startup_gate, &cluster, address, is_single_process).await?;
         local_data_node = Some((querier.identity().node_id, querier.local()));
         replay_check = Some(querier.replay_check());
         // A duration of zero disables sampling, just as it disables retention.
@@ -379,26 +362,13 @@ fn serve_rpc(process: &mut ProcessContext, listener: Option<TcpListener>, routes
     process.spawn_backend(async move { Ok(serve_grpc(listener, routes, shutdown, peer_auth).await?) });
 }
 
-async fn start_metadata(
-    role: ProcessRole,
-    process: &ProcessContext,
-    address: &NodeAddress,
-) -> Result<Arc<dyn Metadata>> {
-    let config = process.settings.metadata_config(role == ProcessRole::All, &address.rpc);
-    let deps = tricord_metadata::MemberDeps::new(process.metrics.clone());
-    let member =
-        tricord_metadata::start(config, deps, process.backend_shutdown.clone()).await.context("metadata")?;
-    let member_for_check = member.clone();
-    process.health.add_check("metadata", move || member_for_check.readiness());
-    Ok(member)
-}
-
 async fn start_querier(
     role: ProcessRole,
     process: &ProcessContext,
     startup_gate: &StartupGate,
     cluster: &ClusterHandle,
     address: &NodeAddress,
+    is_single_process: bool,
 ) -> Result<Querier> {
     let config = process.settings.querier_config();
     let deps = tricord_querier::QuerierDeps {
@@ -408,7 +378,7 @@ async fn start_querier(
         query_memory: process.query_memory(role),
         health: process.health.clone(),
         address: address.clone(),
-        is_single_process: role == ProcessRole::All,
+        is_single_process,
         scheduler: process.scheduler.clone(),
         cold_storage: process.settings.cold_storage()?,
     };

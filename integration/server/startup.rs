@@ -168,7 +168,6 @@ fn invalid_settings_are_named_in_errors() -> Result<()> {
         (&["config", "--shards", "0"], "invalid shard count 0"),
         (&["config", "--proxy-query-timeout", "fast"], "query_timeout"),
         (&["config", "--replicas", "2", "--min-insync", "3"], "min_insync"),
-        (&["all", "--metadata", "127.0.0.1:1"], "omit --metadata"),
         (&["local-cluster", "--data-nodes", "2", "--min-insync", "3"], "2 data nodes"),
     ];
     for (args, expected) in cases {

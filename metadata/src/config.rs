@@ -30,6 +30,9 @@ pub struct Config {
     /// deployments use `tricord cluster init`, so that a lost disk never creates a second cluster.
     #[serde(skip)]
     pub auto_init: bool,
+    /// The cluster of the data node in this process, if it has one. `auto_init` then creates no other cluster.
+    #[serde(skip)]
+    pub data_node_cluster: Option<String>,
     /// Addresses of the initial members. If no cluster exists, the first of them creates one, like
     /// `tricord cluster init`.
     #[serde(skip)]
@@ -69,6 +72,7 @@ impl Default for Config {
             data_dir: PathBuf::from("./tricord-data/metadata"),
             advertise: "127.0.0.1:7301".to_owned(),
             auto_init: false,
+            data_node_cluster: None,
             create_among: Vec::new(),
             replicas: 3,
             min_insync: 2,
@@ -172,24 +176,28 @@ pub(crate) fn validate_bootstrap(bootstrap: &BootstrapParams) -> Result<(), Erro
             bootstrap.shards
         ));
     }
-    if bootstrap.replicas == 0 || bootstrap.replicas > MAX_REPLICAS {
-        return invalid(format!(
-            "invalid replica count {}: must be between 1 and {MAX_REPLICAS}",
-            bootstrap.replicas
-        ));
-    }
-    if bootstrap.min_insync == 0 || bootstrap.min_insync > bootstrap.replicas {
-        return invalid(format!(
-            "invalid min_insync {}: must be between 1 and the replica count {}",
-            bootstrap.min_insync, bootstrap.replicas
-        ));
-    }
+    validate_replication(bootstrap.replicas, bootstrap.min_insync)?;
 
     let mut members = bootstrap.members.clone();
     members.sort();
     members.dedup();
     if members.is_empty() || members.len() != bootstrap.members.len() || members.len() > 9 {
         return invalid("the member list must contain 1 to 9 distinct addresses".to_owned());
+    }
+    Ok(())
+}
+
+/// Validates a replica count and a `min_insync`.
+pub(crate) fn validate_replication(replicas: u32, min_insync: u32) -> Result<(), Error> {
+    let invalid = |message: String| Err(Error::new(ErrorKind::Invalid, message));
+    if replicas == 0 || replicas > MAX_REPLICAS {
+        return invalid(format!("invalid replica count {replicas}: must be between 1 and {MAX_REPLICAS}"));
+    }
+    if min_insync == 0 || min_insync > replicas {
+        return invalid(format!(
+            "invalid min_insync {min_insync}: must be between 1 and the replica count {replicas}; set \
+             --min-insync accordingly"
+        ));
     }
     Ok(())
 }

@@ -101,6 +101,19 @@ impl NodeLoads {
         *self.replicas.entry(chosen).or_default() += 1;
         Some(chosen)
     }
+
+    /// Picks a target to drop after the replica count was lowered, and decrements its count. Prefers an
+    /// incomplete replica, then a dead node, then a zone with another target, then the node with the most
+    /// replicas.
+    fn release_target(&mut self, state: &ClusterState, config: &ShardConfig, targets: &[NodeId]) -> Option<NodeId> {
+        let chosen = targets.iter().copied().max_by_key(|node| {
+            let is_incomplete = !config.in_sync.contains(node);
+            let is_follower = config.primary != Some(*node);
+            (is_incomplete, !state.is_alive(*node), shares_zone(state, *node, targets), self.replicas(*node), is_follower)
+        })?;
+        self.replicas.entry(chosen).and_modify(|count| *count = count.saturating_sub(1));
+        Some(chosen)
+    }
 }
 
 /// Returns true if `node` has a zone and another node in `others` is in the same zone.
@@ -190,6 +203,12 @@ fn reassign_replicas(
         let is_usable = usable.iter().any(|node| node.id == **target);
         is_usable && !(candidates.contains(target) && capacity.release_if_overcommitted(**target, config))
     });
+
+    while new_targets.len() > state.replicas as usize
+        && let Some(surplus) = loads.release_target(state, config, &new_targets)
+    {
+        new_targets.retain(|target| *target != surplus);
+    }
 
     while new_targets.len() < replica_count {
         let fitting: Vec<NodeId> =

@@ -7,6 +7,7 @@ mod handlers;
 mod identify;
 mod members;
 mod records;
+mod replication;
 mod rules;
 mod superseded;
 mod tenant_deletion;
@@ -65,8 +66,10 @@ pub struct MetadataMember {
     states: Arc<channel::Sender<Arc<ClusterState>>>,
     /// `None` until the member has an identity.
     group: RwLock<Option<Arc<RaftGroup>>>,
-    /// Serializes bootstrap and membership changes.
+    /// Serializes bootstrap, membership changes and replication changes.
     membership_lock: tokio::sync::Mutex<()>,
+    /// Whether `min_insync` is about to be lowered. See the `replication` module.
+    is_lowering_min_insync: AtomicBool,
     /// Serializes rule group changes.
     rules_lock: tokio::sync::Mutex<()>,
     controller: Mutex<LeaderController>,
@@ -118,6 +121,7 @@ pub async fn start(
         states: Arc::new(channel::Sender::new(Arc::default())),
         group: RwLock::new(None),
         membership_lock: tokio::sync::Mutex::new(()),
+        is_lowering_min_insync: AtomicBool::new(false),
         rules_lock: tokio::sync::Mutex::new(()),
         wake: Notify::new(),
         foreign_call: Mutex::default(),
@@ -166,6 +170,12 @@ impl MetadataMember {
     #[must_use]
     pub fn state(&self) -> Arc<ClusterState> {
         self.states.borrow().clone()
+    }
+
+    /// Returns the addresses of the other members, as far as this member knows them.
+    #[must_use]
+    pub fn other_members(&self) -> Vec<String> {
+        self.group().map(|group| group.other_members()).unwrap_or_default()
     }
 
     fn group(&self) -> Option<Arc<RaftGroup>> {
@@ -265,6 +275,12 @@ impl MetadataMember {
             self.ruler_leases.lock().step_down();
             self.metrics.update_members(0, 0);
             return;
+        }
+
+        if let Ok(_guard) = self.membership_lock.try_lock()
+            && let Err(error) = group.update_sole_address(&self.config.advertise).await
+        {
+            tracing::warn!(%error, "cannot update the address of this metadata member");
         }
 
         let members = group.members();

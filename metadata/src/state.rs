@@ -9,6 +9,7 @@ mod limits;
 mod nodes;
 mod records;
 mod recover;
+mod replication;
 mod restore;
 mod rules;
 mod tenant_deletion;
@@ -71,6 +72,9 @@ pub struct ClusterState {
     pub replicas: u32,
     /// Minimum number of in-sync replicas for a write.
     pub min_insync: u32,
+    /// A higher `min_insync` that takes effect when every shard has all of its replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_min_insync: Option<u32>,
     /// Configuration of each shard, indexed by shard ID. A shard has no primary until it is placed.
     pub shards: Vec<ShardConfig>,
     /// The nodes that should store each shard's replicas, whether or not they are in sync yet. Indexed by
@@ -120,6 +124,7 @@ impl Default for ClusterState {
             cluster_id: String::new(),
             replicas: 0,
             min_insync: 0,
+            pending_min_insync: None,
             shards: Vec::new(),
             target_nodes: Vec::new(),
             nodes: BTreeMap::new(),
@@ -218,6 +223,13 @@ pub enum MetadataCommand {
     /// Removes dead nodes that have no replicas.
     #[serde(rename = "Forget")]
     RemoveNodes(Vec<NodeId>),
+    /// Changes the replica count and `min_insync`. Requires format level 6.
+    SetReplication {
+        /// Desired number of replicas per shard.
+        replicas: u32,
+        /// The new `min_insync`. A higher value waits until every shard has all of its replicas.
+        min_insync: u32,
+    },
     /// Allocates the ID of a new Raft member.
     AllocateMember,
     /// Changes a tenant's limits.
@@ -368,6 +380,12 @@ impl ClusterState {
             return rejection;
         }
 
+        let reply = self.dispatch(command);
+        self.raise_min_insync_if_replicated();
+        reply
+    }
+
+    fn dispatch(&mut self, command: MetadataCommand) -> CommandReply {
         match command {
             MetadataCommand::Bootstrap(bootstrap) => self.bootstrap(bootstrap),
             MetadataCommand::Register { token, info } => self.register(token, info),
@@ -379,6 +397,9 @@ impl ClusterState {
                 changes.into_iter().filter(|change| self.apply_change(change)).count(),
             ),
             MetadataCommand::RemoveNodes(nodes) => self.remove_nodes(&nodes),
+            MetadataCommand::SetReplication { replicas, min_insync } => {
+                self.set_replication(replicas, min_insync)
+            }
             MetadataCommand::AllocateMember => {
                 self.next_member += 1;
                 CommandReply::Member(self.next_member - 1)

@@ -66,7 +66,7 @@ pub struct QuerierDeps {
     pub health: HealthChecks,
     /// The address at which other nodes reach this node. Its role is that of the process: `querier` or `all`.
     pub address: NodeAddress,
-    /// Whether all roles run in this process. If so, the node accepts requests while it replays the WAL.
+    /// Whether this process is the whole cluster at startup. If so, the node accepts requests while it replays the WAL.
     pub is_single_process: bool,
     /// The bucket or directory to which old data moves, if any. Clusters use separate subdirectories of it.
     pub cold_storage: Option<StorageLocation>,
@@ -160,12 +160,9 @@ pub async fn start_with_gate(
         metrics: metrics.clone(),
         shutdown: background_shutdown.clone(),
     });
-    let mut mirrored_version = None;
-    if !deps.is_single_process {
-        let mirror = StoreMirror::new(deps.cluster.clone(), dir.clone(), replicas.followed_version());
-        mirrored_version = Some(Arc::clone(&mirror.mirrored_version));
-        tokio::spawn(mirror.run(background_shutdown.clone()));
-    }
+    let mirror = StoreMirror::new(deps.cluster.clone(), dir.clone(), replicas.followed_version());
+    let mirrored_version = Arc::clone(&mirror.mirrored_version);
+    tokio::spawn(mirror.run(deps.is_single_process, background_shutdown.clone()));
 
     let cold = cold_bucket.map(|bucket| {
         Arc::new(ColdTier::new(bucket, replicas.clone(), config.cold_tier(), background_shutdown.clone()))

@@ -61,15 +61,26 @@ impl StoreMirror {
         }
     }
 
-    /// Updates the mirror after every change to the store, until shutdown.
-    pub(crate) async fn run(mut self, shutdown: Shutdown) {
+    /// Updates the mirror after every change to the store, until shutdown. A single process has the store on
+    /// the same disk, so it starts only when another node joins.
+    pub(crate) async fn run(mut self, is_single_process: bool, shutdown: Shutdown) {
         tokio::select! {
             () = shutdown.cancelled() => {}
-            () = self.follow_changes() => {}
+            () = self.follow_changes(is_single_process) => {}
         }
     }
 
-    async fn follow_changes(&mut self) {
+    async fn follow_changes(&mut self, is_single_process: bool) {
+        if is_single_process && !self.node_dir.join(DIRECTORY).exists() {
+            // Without files, the mirror has no outdated records.
+            self.mirrored_version.store(u64::MAX, Ordering::Release);
+            let mut maps = self.cluster.subscribe();
+            if maps.wait_for(|map| map.nodes.len() > 1).await.is_err() {
+                return;
+            }
+            self.mirrored_version.store(0, Ordering::Release);
+        }
+
         let log_limiter = LogLimiter::new(LOG_INTERVAL);
         let mut changes = self.cluster.subscribe_store();
         changes.mark_changed();

@@ -42,8 +42,8 @@ pub(crate) struct TenantPurger {
     pub(crate) cluster: ClusterHandle,
     /// The directory with the node's identity.
     pub(crate) dir: PathBuf,
-    /// The progress of the mirror of the configuration store, if the node has one.
-    pub(crate) mirrored_version: Option<Arc<AtomicU64>>,
+    /// The progress of the mirror of the configuration store.
+    pub(crate) mirrored_version: Arc<AtomicU64>,
     pub(crate) compaction_bytes_per_s: u64,
     pub(crate) reports: PurgeReports,
     pub(crate) shutdown: Shutdown,
@@ -191,10 +191,7 @@ impl TenantPurger {
             progress.is_scrubbed = true;
         }
 
-        if self
-            .mirrored_version
-            .as_ref()
-            .is_some_and(|version| version.load(Ordering::Acquire) < deletion.version)
+        if self.mirrored_version.load(Ordering::Acquire) < deletion.version
         {
             return Ok(Some("is updating its mirror of the configuration store".to_owned()));
         }

@@ -7,6 +7,7 @@ mod init;
 pub(crate) mod limits;
 mod members;
 mod recover;
+mod set;
 mod status;
 
 use std::time::Duration;
@@ -35,6 +36,7 @@ pub(crate) struct ClusterArguments {
 pub(crate) enum ClusterCommand {
     Init(init::InitArguments),
     Status(status::StatusArguments),
+    Set(set::SetArguments),
     Backup(backup::create::BackupArguments),
     Backups(backup::list::ListArguments),
     Restore(backup::restore::RestoreArguments),
@@ -68,6 +70,7 @@ pub(crate) async fn run(command: ClusterCommand, settings: &Settings) -> Result<
     match command {
         ClusterCommand::Init(arguments) => init::run(&cluster, settings, addresses, &arguments).await,
         ClusterCommand::Status(arguments) => status::run(&cluster, &arguments).await,
+        ClusterCommand::Set(arguments) => set::run(&cluster, &arguments).await,
         ClusterCommand::Backup(arguments) => backup::create::run(&cluster, &arguments).await,
         ClusterCommand::Backups(arguments) => backup::list::run(&arguments).await,
         ClusterCommand::Restore(arguments) => backup::restore::run(&cluster, &arguments).await,

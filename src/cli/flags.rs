@@ -19,9 +19,10 @@ const ROLE_COMMANDS: [(&str, Option<&str>); 6] = [
 ];
 
 /// The subcommands of `tricord cluster` and the settings that each accepts.
-const CLUSTER_COMMANDS: [(&str, &[&str]); 13] = [
+const CLUSTER_COMMANDS: [(&str, &[&str]); 14] = [
     ("init", &["metadata", "replicas", "min_insync", "shards"]),
     ("status", &["metadata"]),
+    ("set", &["metadata", "rpc_listen"]),
     ("backup", &["metadata", "rpc_listen", "web_config", "access"]),
     ("backups", &[]),
     ("restore", &["metadata", "rpc_listen"]),

@@ -3,6 +3,7 @@
 //! Each role defines its own section. [`all`] derives a flag, an environment variable and a description for
 //! every field of these types, so adding a setting to a role needs no change here.
 
+mod cluster;
 mod deprecated;
 mod from_types;
 mod load;
@@ -145,7 +146,8 @@ pub struct Settings {
     /// Data directory of data nodes and metadata members.
     #[schemars(extend("x-value" = "DIR"))]
     pub(crate) data_dir: PathBuf,
-    /// Comma-separated --rpc-listen addresses of the metadata members.
+    /// Comma-separated --rpc-listen addresses of the metadata members. A process with all roles then joins
+    /// that cluster instead of creating its own.
     #[schemars(extend("x-value" = "HOST:PORT,…"))]
     pub(crate) metadata: Vec<String>,
     /// Address at which other processes reach this process's --rpc-listen. Required if a data node or
@@ -158,10 +160,10 @@ pub struct Settings {
     /// reachable.
     pub(crate) create_cluster: bool,
     /// Replicas per shard, applied when the cluster is created. Defaults to 3 in a cluster and 1 in a single
-    /// process.
+    /// process. Change it later with `tricord cluster set`.
     pub(crate) replicas: Option<u32>,
     /// In-sync replicas that a write requires, applied when the cluster is created. Defaults to 2 in a
-    /// cluster and 1 in a single process.
+    /// cluster and 1 in a single process. Change it later with `tricord cluster set`.
     pub(crate) min_insync: Option<u32>,
     /// Number of shards. Cannot be changed after the cluster is created.
     pub(crate) shards: u32,
@@ -171,6 +173,9 @@ pub struct Settings {
     /// Size of the stored data on each data node above which the oldest days expire, such as 500GiB; 0 is
     /// unlimited. A new value deletes data only after querier.retention_grace.
     pub(crate) retention_size: ByteSize,
+    /// Whether a file, variable or flag sets `shards`.
+    #[serde(skip)]
+    pub(crate) has_explicit_shards: bool,
     /// Whether a file, variable or flag sets `retention`.
     #[serde(skip)]
     pub(crate) has_explicit_retention: bool,
@@ -264,6 +269,7 @@ impl Default for Settings {
             shards: 64,
             retention: HumanDuration::from_days(30),
             retention_size: ByteSize::default(),
+            has_explicit_shards: false,
             has_explicit_retention: false,
             has_explicit_traces_full_retention: false,
             retention_classes: BTreeMap::new(),

@@ -5,7 +5,7 @@ use tricord_auth::{Route, RouteAccess, RouteOption};
 
 /// The roles that may call each method. Any peer with a valid certificate may call a method that is not
 /// listed.
-const ALLOWED_ROLES: [(&str, &[&str]); 38] = [
+const ALLOWED_ROLES: [(&str, &[&str]); 39] = [
     ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Raft", &["metadata", "admin"]),
@@ -13,6 +13,7 @@ const ALLOWED_ROLES: [(&str, &[&str]); 38] = [
     ("/tricord.metadata.v1.Metadata/ChangeMember", &["admin"]),
     ("/tricord.metadata.v1.Metadata/Drain", &["admin"]),
     ("/tricord.metadata.v1.Metadata/Gone", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/SetReplication", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetLimits", &["admin"]),
     ("/tricord.metadata.v1.Metadata/DeleteTenant", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetWriteRules", &["proxy", "admin"]),
@@ -70,7 +71,7 @@ pub(crate) fn find_audited_route(_: &Method, path: &str) -> Option<&'static Rout
         "Init"
             | "ChangeMember"
             | "Drain"
-            | "Gone"
+            | "Gone" | "SetReplication"
             | "SetLimits"
             | "SetCredential"
             | "SetRestoring"

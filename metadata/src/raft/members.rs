@@ -1,7 +1,7 @@
 //! Raft membership changes. A change is rejected unless a majority of the resulting voters is responding.
 //! Without this check, openraft would start a change that the group can never complete.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use openraft::{BasicNode, ChangeMembers};
@@ -24,6 +24,27 @@ impl RaftGroup {
         let membership = metrics.membership_config.membership();
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
         membership.nodes().map(|(id, node)| (*id, node.addr.clone(), voters.contains(id))).collect()
+    }
+
+    /// Returns the addresses of all members except this one.
+    pub(crate) fn other_members(&self) -> Vec<String> {
+        let others = self.members().into_iter().filter(|(member, ..)| *member != self.identity.member);
+        others.map(|(_, address, _)| address).collect()
+    }
+
+    /// Stores `address` as this member's address if it is the only member. With other members, the address
+    /// stays, because a copy of this member's directory must not take its place.
+    pub(crate) async fn update_sole_address(&self, address: &str) -> Result<(), Error> {
+        let member = self.identity.member;
+        let has_moved =
+            matches!(self.members().as_slice(), [(id, stored, _)] if *id == member && stored != address);
+        if !has_moved {
+            return Ok(());
+        }
+
+        tracing::info!(member, address, "updating the address of the only metadata member");
+        let nodes = BTreeMap::from([(member, BasicNode::new(address))]);
+        self.change_membership(ChangeMembers::SetNodes(nodes)).await
     }
 
     /// Returns the milliseconds since `member` last responded to this member, or 0 for this member itself.

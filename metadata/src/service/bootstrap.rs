@@ -51,6 +51,7 @@ impl MetadataMember {
         let local = group.members().into_iter().find(|(member, ..)| *member == group.identity().member);
         if let Some((member, stored_address, _)) =
             local.filter(|(_, address, _)| *address != self.config.advertise)
+            && !group.other_members().is_empty()
         {
             let advertise = &self.config.advertise;
             tracing::warn!(
@@ -97,9 +98,18 @@ impl MetadataMember {
     /// Creates a cluster whose only member is this one, unless a cluster exists.
     pub(super) async fn bootstrap_single_member(&self) -> Result<(), Error> {
         let _guard = self.membership_lock.lock().await;
-        let group = match self.group() {
-            Some(group) => group,
-            None => {
+        let group = match (self.group(), &self.config.data_node_cluster) {
+            // The other members may need this one for a quorum, and it serves RPCs only after it has started.
+            (Some(group), _) if !group.other_members().is_empty() => return Ok(()),
+            (Some(group), _) => group,
+            (None, Some(cluster_id)) => {
+                let message = format!(
+                    "the data directory belongs to cluster {cluster_id}, but has no metadata member; set \
+                     --metadata HOST:PORT,… to the addresses of that cluster's members"
+                );
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
+            (None, None) => {
                 let bootstrap = self.config.bootstrap_params(uuid::Uuid::new_v4().to_string());
                 self.adopt_identity(MemberIdentity::initial(0, &bootstrap, None)).await?
             }

@@ -40,6 +40,10 @@ impl Metadata for MetadataMember {
             ));
         }
 
+        if request.node == 0 && !info.rpc.is_empty() {
+            members::check_can_reach_single_process(&self.state(), &info.rpc)?;
+        }
+
         let CommandReply::Node(node) =
             group.write(MetadataCommand::Register { token: request.token, info }).await?
         else {
@@ -113,7 +117,13 @@ impl Metadata for MetadataMember {
                 counter.inc();
                 tracing::debug!(%from, shard = request.shard, accepted, message, "processed shard configuration proposal");
                 self.wake.notify_one();
-                Ok(pb::ProposeResponse { accepted, config: Some(convert::config_to_proto(&config)), message })
+                if !accepted && config.epoch == expected {
+                    self.check_may_confirm_epoch()?;
+                }
+
+                let config = Some(convert::config_to_proto(&config));
+                let min_insync = Some(self.state().min_insync);
+                Ok(pb::ProposeResponse { accepted, config, message, min_insync })
             }
             _ => Err(Error::internal("unexpected reply to a proposal")),
         }
@@ -167,6 +177,7 @@ impl Metadata for MetadataMember {
             tenants: process_registry::aggregate_tenant_usage(controller.all_heartbeats()),
             credentials: controller.processes.credential_usage(),
             behind: upgrade_blockers,
+            pending_min_insync: state.pending_min_insync,
         })
     }
 
@@ -218,6 +229,15 @@ impl Metadata for MetadataMember {
         audit_detail("request", &format!("{request:?}"));
         group.ensure_linearizable().await?;
         self.declare_gone(NodeId(request.node)).await
+    }
+
+    async fn set_replication(
+        &self,
+        request: pb::SetReplicationRequest,
+    ) -> Result<pb::SetReplicationResponse, Error> {
+        self.require_leader()?;
+        audit_detail("request", &format!("{request:?}"));
+        self.run_to_completion(|member| async move { member.change_replication(request).await }).await
     }
 
     async fn set_limits(&self, request: pb::SetLimitsRequest) -> Result<pb::SetLimitsResponse, Error> {

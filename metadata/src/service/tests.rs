@@ -93,6 +93,7 @@ forward_rpcs! {
     change_member(ChangeMemberRequest) -> ChangeMemberResponse;
     drain(DrainRequest) -> DrainResponse;
     gone(GoneRequest) -> GoneResponse;
+    set_replication(SetReplicationRequest) -> SetReplicationResponse;
     set_limits(SetLimitsRequest) -> SetLimitsResponse;
     delete_tenant(DeleteTenantRequest) -> DeleteTenantResponse;
     set_write_rules(SetWriteRulesRequest) -> SetWriteRulesResponse;

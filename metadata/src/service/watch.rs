@@ -1,6 +1,6 @@
 //! The shard map watch stream. It sends the current map immediately, then each newer version, and a keepalive
-//! every second that confirms the version. Every message also carries the current rules revision and the
-//! version of the configuration store.
+//! every second that confirms the version. Every message also carries the current rules revision, the
+//! version of the configuration store and the addresses of the other members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,6 +96,7 @@ impl MapWatcher {
             return Ok(pb::ShardMap {
                 rules_revision: self.rules_revision,
                 store_version: state.store_version(),
+                other_members: self.group.other_members(),
                 ..convert::map_to_proto(&state.map())
             });
         }
@@ -105,6 +106,7 @@ impl MapWatcher {
             cluster_id: state.cluster_id.clone(),
             rules_revision: self.rules_revision,
             store_version: state.store_version(),
+            other_members: self.group.other_members(),
             ..Default::default()
         })
     }

@@ -54,6 +54,7 @@ unused! {
     change_member(ChangeMemberRequest) -> ChangeMemberResponse;
     drain(DrainRequest) -> DrainResponse;
     gone(GoneRequest) -> GoneResponse;
+    set_replication(SetReplicationRequest) -> SetReplicationResponse;
     set_limits(SetLimitsRequest) -> SetLimitsResponse;
     delete_tenant(DeleteTenantRequest) -> DeleteTenantResponse;
     set_write_rules(SetWriteRulesRequest) -> SetWriteRulesResponse;

@@ -56,7 +56,7 @@ impl ClusterView {
             tenants: status.tenants.iter().map(tenant_view).collect(),
             format_level: index.map.format_level.max(1),
         };
-        summary::summarize(&mut view, &status.behind, &index.map);
+        summary::summarize(&mut view, status, &index.map);
         view
     }
 

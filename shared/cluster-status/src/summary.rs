@@ -11,7 +11,7 @@ use crate::format::{format_bytes, format_count, format_count_with_verb, group_di
 use crate::{ClusterView, HealthLevel, NodeView, ShardState, ShardView};
 
 /// Sets the health level, headline and notes of an otherwise complete view.
-pub(super) fn summarize(view: &mut ClusterView, upgrade_blockers: &[String], map: &pb::ShardMap) {
+pub(super) fn summarize(view: &mut ClusterView, status: &pb::MetadataStatusResponse, map: &pb::ShardMap) {
     let mut messages = Vec::from_iter(map.restoring.as_deref().map(restore_message));
     messages.extend(shard_messages(view));
     messages.extend(disk_messages(view));
@@ -22,7 +22,8 @@ pub(super) fn summarize(view: &mut ClusterView, upgrade_blockers: &[String], map
     messages.extend(pending_replicas_message(view));
     messages.extend(missing_zone_message(view));
     messages.extend(map.tenant_deletions.iter().filter_map(deletion_message));
-    messages.extend(upgrade_message(upgrade_blockers));
+    messages.extend(status.pending_min_insync.map(pending_min_insync_message));
+    messages.extend(upgrade_message(&status.behind));
     let level = messages.iter().map(|(level, _)| *level).max().unwrap_or(HealthLevel::Ok);
     if level == HealthLevel::Ok {
         let text = format!(
@@ -51,6 +52,11 @@ fn restore_message(backup: &str) -> (HealthLevel, String) {
 fn deletion_message(deletion: &pb::TenantDeletion) -> Option<(HealthLevel, String)> {
     let is_finished = deletion.phase() == pb::tenant_deletion::Phase::Deleted;
     (!is_finished).then(|| (HealthLevel::Working, describe_deletion(deletion)))
+}
+
+fn pending_min_insync_message(min_insync: u32) -> (HealthLevel, String) {
+    let text = format!("min_insync rises to {min_insync} when every shard has all of its replicas in sync");
+    (HealthLevel::Working, text)
 }
 
 fn shard_messages(view: &ClusterView) -> Vec<(HealthLevel, String)> {

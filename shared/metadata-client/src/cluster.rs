@@ -23,7 +23,7 @@ use tricord_wire::{DataNode, Error, ErrorKind, Metadata};
 use crate::NodeAddress;
 use crate::connectivity::ConnectivityTracker;
 use crate::data_nodes::DataNodeClients;
-use crate::dialer::{Dialer, LocalMetadataDialer, TcpDialer};
+use crate::dialer::{Dialer, LOCAL_ADDRESS, LocalMetadataDialer, TcpDialer};
 use crate::heartbeat::{self, HeartbeatHandle, HeartbeatReport};
 use crate::identity::NodeIdentity;
 use crate::members::{ATTEMPT_TIMEOUT, MemberClient};
@@ -72,7 +72,14 @@ impl ClusterHandle {
     /// # Errors
     /// Never fails in practice. It returns a `Result` for consistency with the other constructors.
     pub fn local(member: Arc<dyn Metadata>) -> Result<Self, Error> {
-        Self::with_dialer(&["local".to_owned()], Arc::new(LocalMetadataDialer(member)))
+        Self::with_dialer(&[LOCAL_ADDRESS.to_owned()], Arc::new(LocalMetadataDialer(member)))
+    }
+
+    /// Adds metadata members to try until the group has reported its current members.
+    pub fn add_fallback_members(&self, addresses: Vec<String>) {
+        if let Some(members) = &self.0.members {
+            members.set_discovered(addresses);
+        }
     }
 
     /// Like [`ClusterHandle::connect`], but creates clients with `dialer`.
@@ -384,6 +391,21 @@ impl ClusterHandle {
     pub async fn mark_gone(&self, node: NodeId, timeout: Duration) -> Result<pb::GoneResponse, Error> {
         self.call_leader(timeout, |member| async move { member.gone(pb::GoneRequest { node: node.0 }).await })
             .await
+    }
+
+    /// Changes the replica count and `min_insync`. The replicas are added or removed in the background.
+    ///
+    /// # Errors
+    /// `Invalid` for invalid values, `Conflict` if there are too few data nodes, a lower value is not
+    /// confirmed or the cluster is not fully upgraded, or the last error if no leader responds within
+    /// `timeout`.
+    pub async fn set_replication(
+        &self,
+        request: pb::SetReplicationRequest,
+        timeout: Duration,
+    ) -> Result<pb::SetReplicationResponse, Error> {
+        let rpc = |member: Arc<dyn Metadata>| async move { member.set_replication(request).await };
+        self.members()?.call_with_attempt_timeout(timeout, timeout, rpc).await
     }
 
     /// Changes the limit overrides of a tenant.

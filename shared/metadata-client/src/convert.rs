@@ -54,6 +54,7 @@ pub fn map_to_proto(map: &ShardMap) -> pb::ShardMap {
         // Not part of the map. The metadata service sets it in watch responses.
         rules_revision: 0,
         store_version: 0,
+        other_members: Vec::new(),
         restoring: map.restore.backup.clone(),
         restored_epochs: map.restore.epochs.iter().map(|(shard, epoch)| (shard.0, epoch.0)).collect(),
     }

@@ -95,12 +95,15 @@ pub fn set_peer_tls(tls: PeerTls) {
     *PEER_TLS.write() = Some(tls);
 }
 
-/// Dialer that calls the metadata member in this process directly and data nodes over TCP.
+/// The address that stands for the metadata member in this process.
+pub(crate) const LOCAL_ADDRESS: &str = "local";
+
+/// Dialer that calls the metadata member in this process directly, and other members and data nodes over TCP.
 pub(crate) struct LocalMetadataDialer(pub(crate) Arc<dyn Metadata>);
 
 impl Dialer for LocalMetadataDialer {
-    fn metadata(&self, _address: &str) -> Result<Arc<dyn Metadata>, Error> {
-        Ok(self.0.clone())
+    fn metadata(&self, address: &str) -> Result<Arc<dyn Metadata>, Error> {
+        if address == LOCAL_ADDRESS { Ok(self.0.clone()) } else { TcpDialer.metadata(address) }
     }
 
     fn data_node(&self, address: &str) -> Result<Arc<dyn DataNode>, Error> {

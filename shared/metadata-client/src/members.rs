@@ -23,6 +23,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 pub(crate) struct MemberClient {
     dialer: Arc<dyn Dialer>,
     addresses: Vec<String>,
+    /// Members that are not in `addresses`, as last reported by the group. They keep a running process
+    /// connected after its configured members have been replaced. Forks share the list.
+    discovered: Arc<Mutex<Vec<String>>>,
     attempt_timeout: Duration,
     metrics: ClientMetrics,
     state: Mutex<MemberSelection>,
@@ -39,7 +42,32 @@ struct MemberSelection {
 
 impl MemberClient {
     pub(crate) fn new(dialer: Arc<dyn Dialer>, addresses: Vec<String>, metrics: ClientMetrics) -> Self {
-        Self { dialer, addresses, attempt_timeout: ATTEMPT_TIMEOUT, metrics, state: Mutex::default() }
+        Self {
+            dialer,
+            addresses,
+            discovered: Arc::default(),
+            attempt_timeout: ATTEMPT_TIMEOUT,
+            metrics,
+            state: Mutex::default(),
+        }
+    }
+
+    /// Replaces the members that are tried in addition to the configured addresses.
+    pub(crate) fn set_discovered(&self, mut members: Vec<String>) {
+        members.retain(|address| !self.addresses.contains(address));
+        members.sort();
+        *self.discovered.lock() = members;
+    }
+
+    fn address_count(&self) -> usize {
+        self.addresses.len() + self.discovered.lock().len()
+    }
+
+    /// Returns the address at a round-robin position among the configured and discovered members.
+    fn address_at(&self, position: usize) -> Option<String> {
+        let discovered = self.discovered.lock();
+        let index = position.checked_rem(self.addresses.len() + discovered.len())?;
+        self.addresses.iter().chain(discovered.iter()).nth(index).cloned()
     }
 
     /// Returns a client for the first address only, so that two members cannot each create a cluster.
@@ -52,6 +80,7 @@ impl MemberClient {
     pub(crate) fn fork(&self, attempt_timeout: Duration) -> Self {
         Self {
             attempt_timeout,
+            discovered: self.discovered.clone(),
             ..Self::new(self.dialer.clone(), self.addresses.clone(), self.metrics.clone())
         }
     }
@@ -61,12 +90,9 @@ impl MemberClient {
         let mut state = self.state.lock();
         let address = match &state.preferred {
             Some(address) => address.clone(),
-            None => {
-                let address = self.addresses.get(state.next_index % self.addresses.len().max(1));
-                address
-                    .cloned()
-                    .ok_or_else(|| Error::new(ErrorKind::Invalid, "no metadata address is configured"))?
-            }
+            None => self
+                .address_at(state.next_index)
+                .ok_or_else(|| Error::new(ErrorKind::Invalid, "no metadata address is configured"))?,
         };
         if let Some(client) = state.clients.get(&address) {
             return Ok((address, client.clone()));
@@ -106,7 +132,7 @@ impl MemberClient {
         F: Fn(Arc<dyn Metadata>) -> Fut,
         Fut: Future<Output = Result<T, Error>>,
     {
-        let mut remaining = self.addresses.len();
+        let mut remaining = self.address_count();
         loop {
             remaining = remaining.saturating_sub(1);
             match self.call(total_timeout, &rpc).await {
@@ -161,7 +187,7 @@ impl MemberClient {
             self.metrics.retries.inc();
             // During an election, two members may name each other as leader, so only a few hints skip the
             // backoff.
-            let follows_hint = self.record_failure(&address, &error) && hints_followed < self.addresses.len();
+            let follows_hint = self.record_failure(&address, &error) && hints_followed < self.address_count();
             hints_followed += usize::from(follows_hint);
             let delay = if follows_hint { Duration::ZERO } else { backoff.next_delay() };
             // If this error is only a leader hint, report the previous error instead, which explains why the

@@ -105,7 +105,7 @@ impl ShardMapWatcher {
         };
         loop {
             let result = match timeout(IDLE_TIMEOUT, maps.next()).await {
-                Ok(Some(Ok(map))) => self.apply_update(map),
+                Ok(Some(Ok(map))) => self.apply_update(address, map),
                 Ok(Some(Err(error))) => Err(error),
                 Ok(None) => Err(Error::new(ErrorKind::Unavailable, "the member closed the watch stream")),
                 Err(_) => Err(Error::new(
@@ -124,7 +124,7 @@ impl ShardMapWatcher {
     }
 
     /// Applies a new shard map or a confirmation of the current map. A confirmation contains no shards.
-    fn apply_update(&self, map: pb::ShardMap) -> Result<(), Error> {
+    fn apply_update(&self, address: &str, mut map: pb::ShardMap) -> Result<(), Error> {
         let registered_id = self.registered_cluster.0.lock();
         let current = self.map.borrow().clone();
         let expected_id = if registered_id.is_empty() { &current.cluster_id } else { &*registered_id };
@@ -135,6 +135,11 @@ impl ShardMapWatcher {
         if map.version < current.version {
             return Err(Error::new(ErrorKind::Unavailable, "the member's shard map is stale"));
         }
+
+        let mut members = std::mem::take(&mut map.other_members);
+        members.push(address.to_owned());
+        self.members.set_discovered(members);
+
         let rules_revision = map.rules_revision;
         let store_version = map.store_version;
         if map.version > current.version {

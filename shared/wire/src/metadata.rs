@@ -72,6 +72,8 @@ metadata_service! {
     drain(DrainRequest) -> DrainResponse;
     /// Declares a node permanently lost.
     gone(GoneRequest) -> GoneResponse;
+    /// Changes the replica count and `min_insync` of the cluster.
+    set_replication(SetReplicationRequest) -> SetReplicationResponse;
     /// Changes a tenant's limit overrides.
     set_limits(SetLimitsRequest) -> SetLimitsResponse;
     /// Schedules or cancels the deletion of a tenant, or releases its name.

@@ -60,7 +60,9 @@ pub(super) async fn run(
         InitOutcome::Created(cluster_id) => (cluster_id, true, String::new()),
         InitOutcome::Exists(status) => {
             let members = members::summary(&status.members);
-            (status.map.unwrap_or_default().cluster_id, false, members)
+            let map = status.map.unwrap_or_default();
+            settings.cluster_settings().warn_if_different(map.replicas, map.min_insync, map.shards.len() as u32);
+            (map.cluster_id, false, members)
         }
     };
     if arguments.json {

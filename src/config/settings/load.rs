@@ -62,6 +62,7 @@ pub fn load(sources: &SettingsSources<'_>) -> Result<Settings> {
         let text = if is_from_file { file_text.as_str() } else { "" };
         tricord_yaml::Error::at_path(text, path.iter().map(String::as_str), describe_error(error).to_string())
     })?;
+    settings.has_explicit_shards = merged.find_ref("shards").is_some();
     settings.has_explicit_retention = merged.find_ref("retention").is_some();
     settings.has_explicit_traces_full_retention = merged.find_ref("traces_full_retention").is_some();
     settings.proxy.has_explicit_max_samples = merged.find_ref("proxy.max_samples").is_some();

@@ -107,6 +107,13 @@ impl ClusterHandle {
             async move { member.propose(request).await }
         };
         let response = self.call_leader(timeout, rpc).await?;
+
+        // A primary infers from a rejection and its own `min_insync` that the in-sync set cannot shrink.
+        let is_map_stale = response.min_insync.is_some_and(|current| current < self.map().min_insync);
+        if !response.accepted && is_map_stale {
+            return Err(Error::new(ErrorKind::Unavailable, "the shard map has an outdated min_insync"));
+        }
+
         let config =
             response.config.ok_or_else(|| Error::internal("proposal response has no shard configuration"))?;
         Ok(ProposalResponse {

@@ -119,6 +119,12 @@ impl Metadata for FakeMember {
     async fn gone(&self, _: pb::GoneRequest) -> Result<pb::GoneResponse, Error> {
         unsupported()
     }
+    async fn set_replication(
+        &self,
+        _: pb::SetReplicationRequest,
+    ) -> Result<pb::SetReplicationResponse, Error> {
+        unsupported()
+    }
     async fn set_limits(&self, _: pb::SetLimitsRequest) -> Result<pb::SetLimitsResponse, Error> {
         unsupported()
     }
