@@ -15,6 +15,7 @@ use crate::metadata::SimMetadata;
 use crate::mutation::ProtocolMutation;
 use crate::network::{METADATA, NetworkFaults, SimMessage, SimNetwork};
 use crate::node::{SimNode, StepContext};
+use crate::resize::RESIZE_SEEDS;
 use crate::tiering::{SimColdTier, TieringStats, create_cold_tiers};
 
 /// Simulated time per step.
@@ -31,6 +32,8 @@ const RESTORE_DEADLINE_MS: u64 = 3_000;
 pub(crate) struct ClusterParams {
     pub(crate) shards: u32,
     pub(crate) min_insync: u32,
+    /// Whether the replica count and `min_insync` change during the run.
+    pub(crate) is_resized: bool,
 }
 
 /// Event counts, which show whether a run exercised the protocol.
@@ -61,6 +64,9 @@ pub(crate) struct RunStats {
     pub(crate) rejected_snapshots: u64,
     /// Shards that were not created because the shard map was older than the node's last shard drop.
     pub(crate) stale_map_skips: u64,
+    pub(crate) lowered_replica_counts: u64,
+    pub(crate) lowered_min_insyncs: u64,
+    pub(crate) raised_min_insyncs: u64,
     pub(crate) faults: BTreeMap<FaultKind, u64>,
     pub(crate) tiering: TieringStats,
 }
@@ -84,6 +90,9 @@ impl RunStats {
         self.resyncs += other.resyncs;
         self.rejected_snapshots += other.rejected_snapshots;
         self.stale_map_skips += other.stale_map_skips;
+        self.lowered_replica_counts += other.lowered_replica_counts;
+        self.lowered_min_insyncs += other.lowered_min_insyncs;
+        self.raised_min_insyncs += other.raised_min_insyncs;
         self.tiering.add(&other.tiering);
         for (fault, count) in &other.faults {
             *self.faults.entry(*fault).or_default() += count;
@@ -107,7 +116,7 @@ pub(crate) struct SimCluster {
     pub(crate) stats: RunStats,
     pub(crate) cold_tiers: BTreeMap<ShardId, SimColdTier>,
     checker: InvariantChecker,
-    mutation: Option<ProtocolMutation>,
+    pub(crate) mutation: Option<ProtocolMutation>,
     next_payload: u64,
     /// Shards that receive no writes until they are restored.
     awaiting_restore: BTreeSet<ShardId>,
@@ -133,12 +142,16 @@ pub(crate) fn run(seed: u64, mutation: Option<ProtocolMutation>) -> Result<RunSt
 impl SimCluster {
     fn new(seed: u64, mutation: Option<ProtocolMutation>) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
-        let (replicas, min_insync) =
-            [(3, 2), (3, 2), (3, 2), (3, 1), (2, 2), (3, 3), (2, 1), (5, 3), (1, 1)][rng.random_range(0..9)];
-        let nodes = rng.random_range(replicas.max(2)..=5);
-        let params = ClusterParams { shards: rng.random_range(1..=2), min_insync };
+        let is_resized = seed >= RESIZE_SEEDS.start;
+        let starts_alone = is_resized && seed.is_multiple_of(2);
+        let choices = [(3, 2), (3, 2), (3, 2), (3, 1), (2, 2), (3, 3), (2, 1), (5, 3), (1, 1)];
+        let (replicas, min_insync): (u32, u32) = if starts_alone { (1, 1) } else { choices[rng.random_range(0..9)] };
+        let nodes: u32 = if starts_alone { 1 } else { rng.random_range(replicas.max(2)..=5) };
+        let params = ClusterParams { shards: rng.random_range(1..=2), min_insync, is_resized };
         let (faults, network_faults) = FaultSchedule::new(&mut rng);
-        let awaiting_restore = (0..params.shards).map(ShardId).filter(|_| rng.random_bool(0.3)).collect();
+        // The simulation lacks the restoring state, which keeps a primary with an older `min_insync` from writing.
+        let awaiting_restore =
+            (0..params.shards).map(ShardId).filter(|_| !is_resized && rng.random_bool(0.3)).collect();
         let metadata_min_insync =
             if mutation == Some(ProtocolMutation::ShrinkBelowMinInsync) { 1 } else { min_insync };
         let mut cluster = Self {
@@ -166,6 +179,9 @@ impl SimCluster {
     fn simulate(&mut self) -> Result<(), String> {
         for _ in 0..FAULT_STEPS {
             self.inject_random_faults();
+            if self.params.is_resized {
+                self.resize_randomly();
+            }
             self.step()?;
         }
         self.heal();
@@ -252,6 +268,7 @@ impl SimCluster {
         self.network.heal();
         self.network.faults = NetworkFaults::default();
         self.metadata.unavailable_until_ms = 0;
+        self.metadata.delayed_change = None;
         self.cold_tiers.values_mut().for_each(SimColdTier::heal);
         self.restarts.values_mut().for_each(|restart_ms| *restart_ms = 0);
         // A failed WAL recovers only when its process restarts.
@@ -289,9 +306,13 @@ impl SimCluster {
             self.run_on_node(id, |node, ctx| node.boot(drift, ctx))?;
         }
         self.finish_shutdowns();
+        self.commit_due_change();
         self.tick_metadata();
         self.restore()?;
         self.deliver()?;
+        if self.params.is_resized {
+            self.follow_min_insync();
+        }
         let running: Vec<NodeId> =
             self.nodes.values().filter(|node| node.is_running(self.now_ms)).map(|node| node.id).collect();
         for id in running {
@@ -502,6 +523,9 @@ impl SimCluster {
                 ));
             }
         }
+        if acknowledged > Seq(0) && config.in_sync.len() < self.params.min_insync as usize {
+            return Err(format!("fewer than min_insync replicas have the acknowledged entries: {config:?}"));
+        }
         let is_intact = |node: &SimNode| !node.disk_lost && !node.is_corrupt(config.shard);
         if acknowledged > Seq(0) && !members().any(is_intact) {
             return Err(format!("every in-sync replica is corrupt or lost: {config:?}"));
@@ -514,6 +538,9 @@ impl SimCluster {
         let state = &self.metadata.state;
         let usable = state.data_nodes().filter(|node| node.alive && !node.draining).count();
         let replicas = usable.min(state.replicas as usize);
+        if let Some(pending) = state.pending_min_insync {
+            return Some(format!("min_insync has not risen to {pending}"));
+        }
         for config in &state.shards {
             if config.in_sync.len() != replicas || !config.joining.is_empty() {
                 return Some(format!("{config:?} should have {replicas} replicas"));

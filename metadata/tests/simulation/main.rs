@@ -9,7 +9,8 @@
 //! - A replica that may serve queries has every acknowledged entry.
 //!
 //! After the faults stop, the cluster must become healthy again. `tiering` adds the cold tier and its
-//! invariants.
+//! invariants. `resize` changes the replica count and `min_insync`, and the invariants then use the published
+//! `min_insync`.
 //!
 //! Set `SIMULATE_SEEDS=1..50000` to run seeds other than the default ones.
 
@@ -25,6 +26,7 @@ mod mutation;
 mod network;
 mod node;
 mod replica;
+mod resize;
 mod resync;
 mod tiering;
 
@@ -35,6 +37,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use cluster::RunStats;
 use faults::FaultKind;
 use mutation::ProtocolMutation;
+use resize::RESIZE_SEEDS;
 use tiering::TieringEvent;
 
 /// Two million steps, which take about ten seconds.
@@ -117,6 +120,20 @@ fn invariants_hold_and_cluster_recovers() {
 fn detects_every_injected_bug() {
     for mutation in ProtocolMutation::SHARD_PROTOCOL.into_iter().chain(ProtocolMutation::COLD_TIER) {
         let caught = run_all(0..MUTANT_SEEDS, Some(mutation));
+        let violation = caught.err().unwrap_or_else(|| panic!("{mutation:?} was not caught"));
+        println!("{mutation:?}: {}", violation.lines().next().unwrap_or_default());
+    }
+}
+
+#[test]
+fn invariants_hold_while_replication_settings_change() {
+    let total = run_all(RESIZE_SEEDS, None).unwrap_or_else(|violation| panic!("{violation}"));
+    assert!(total.raised_min_insyncs > 100 && total.lowered_min_insyncs > 100, "{total:?}");
+    assert!(total.lowered_replica_counts > 100 && total.lost_disks > 10, "{total:?}");
+
+    for mutation in ProtocolMutation::RESIZE {
+        let seeds = RESIZE_SEEDS.start..RESIZE_SEEDS.start + MUTANT_SEEDS;
+        let caught = run_all(seeds, Some(mutation));
         let violation = caught.err().unwrap_or_else(|| panic!("{mutation:?} was not caught"));
         println!("{mutation:?}: {}", violation.lines().next().unwrap_or_default());
     }

@@ -16,6 +16,7 @@ use tricord_routing::{NodeInfo, NodeRole, ShardConfig};
 
 use crate::mutation::ProtocolMutation;
 use crate::network::{SimMessage, SimShardMap};
+use crate::resize::DelayedChange;
 
 const NODE_LEASE_MS: u64 = 600;
 const GONE_AFTER_MS: u64 = 3_000;
@@ -35,6 +36,8 @@ pub(crate) struct SimMetadata {
     published_maps: VecDeque<Arc<SimShardMap>>,
     /// The group has no majority until this time.
     pub(crate) unavailable_until_ms: u64,
+    /// While a change waits, a rejected proposal confirms no epoch.
+    pub(crate) delayed_change: Option<DelayedChange>,
 }
 
 /// Converts a shard configuration to the replication protocol's type.
@@ -67,6 +70,7 @@ impl SimMetadata {
             published_ms: 0,
             published_maps: VecDeque::new(),
             unavailable_until_ms: 0,
+            delayed_change: None,
         }
     }
 
@@ -118,8 +122,8 @@ impl SimMetadata {
                 let CommandReply::Proposal { accepted, config, .. } = reply else { return None };
                 let outcome = match (accepted, config.epoch > expected) {
                     (true, _) => ProposalOutcome::Accepted,
-                    (false, false) => ProposalOutcome::Rejected,
-                    (false, true) => ProposalOutcome::Unknown,
+                    (false, false) if self.delayed_change.is_none() => ProposalOutcome::Rejected,
+                    (false, _) => ProposalOutcome::Unknown,
                 };
                 let (view, min_insync) = (to_replica_config(&config), self.state.min_insync as usize);
                 Some(SimMessage::ProposalReply { shard, number, outcome, view, min_insync })

@@ -9,6 +9,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
 use tricord_replication::{
+    ProposalOutcome,
     HeartbeatAck, HeartbeatHeader, HeartbeatReceiver, HeartbeatSender, HeartbeatVerdict, PeerLatencies,
 };
 
@@ -304,8 +305,12 @@ impl SimNode {
                 }
             }
             SimMessage::ProposalReply { shard, number, outcome, view, min_insync } => {
+                // Like a data node, use the shard map's `min_insync`, and ignore a rejection if it is too high.
+                let known_min_insync = if self.map.version == 0 { min_insync } else { self.map.min_insync };
+                let is_ignored = outcome == ProposalOutcome::Rejected && min_insync < known_min_insync;
+                let outcome = if is_ignored { ProposalOutcome::Unknown } else { outcome };
                 if let Some(replica) = self.replicas.get_mut(&shard) {
-                    replica.on_proposal_reply(number, outcome, view, min_insync, ctx);
+                    replica.on_proposal_reply(number, outcome, view, known_min_insync, ctx);
                 }
             }
             SimMessage::LeaseRelease { shard, epoch } => {
