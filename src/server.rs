@@ -272,7 +272,8 @@ async fn start_roles(
     let mut local_data_node = None;
     let mut replay_check = None;
     if matches!(role, ProcessRole::All | ProcessRole::Querier) {
-        let querier = start_querier(role, process, &startup_gate, &cluster, address, is_single_process).await?;
+        let querier =
+            start_querier(role, process, &startup_gate, &cluster, address, is_single_process).await?;
         local_data_node = Some((querier.identity().node_id, querier.local()));
         replay_check = Some(querier.replay_check());
         // A duration of zero disables sampling, just as it disables retention.

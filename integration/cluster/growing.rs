@@ -29,7 +29,7 @@ struct RecordedResponse {
     parameters: BTreeMap<String, String>,
     /// The series or streams of a query, in any order.
     result: Option<Vec<Value>>,
-    /// Texts in the response of another request.
+    /// Substrings of the response of another request.
     contains: Vec<String>,
 }
 
@@ -102,7 +102,8 @@ async fn released_data_and_live_writes_survive_the_loss_of_the_original_disk() -
 async fn growth_survives_kills_and_the_original_process_can_be_retired() -> Result<()> {
     let mut machines = GuideMachines::new(&["--shards=4"])?;
     machines.metadata = machines.rpc(1).to_owned();
-    let original = "tricord --data-dir /var/lib/tricord --http-listen 10.0.0.1:7300 --rpc-listen 10.0.0.1:7301";
+    let original =
+        "tricord --data-dir /var/lib/tricord --http-listen 10.0.0.1:7300 --rpc-listen 10.0.0.1:7301";
     machines.run(original).await?;
     let original_load = start_load(machines.client(1), "original").await?;
 
@@ -129,11 +130,15 @@ async fn growth_survives_kills_and_the_original_process_can_be_retired() -> Resu
     machines.destroy(1).await?;
 
     machines.metadata = machines.rpc(2).to_owned();
-    eventually(TIMEOUT, || async { machines.run_command("tricord cluster gone 1 --metadata METADATA").await })
-        .await?;
+    eventually(TIMEOUT, || async {
+        machines.run_command("tricord cluster gone 1 --metadata METADATA").await
+    })
+    .await?;
     eventually(TIMEOUT, || check_healthy(&machines.metadata)).await?;
 
-    machines.run("tricord cluster set --replicas 1 --min-insync 1 --allow-fewer-copies --metadata METADATA").await?;
+    machines
+        .run("tricord cluster set --replicas 1 --min-insync 1 --allow-fewer-copies --metadata METADATA")
+        .await?;
     let status = cluster_status(&machines.metadata).await?;
     ensure!(status["replicas"] == 1 && status["min_insync"] == 1, "{status}");
     eventually(TIMEOUT, || check_healthy(&machines.metadata)).await?;

@@ -105,11 +105,22 @@ impl NodeLoads {
     /// Picks a target to drop after the replica count was lowered, and decrements its count. Prefers an
     /// incomplete replica, then a dead node, then a zone with another target, then the node with the most
     /// replicas.
-    fn release_target(&mut self, state: &ClusterState, config: &ShardConfig, targets: &[NodeId]) -> Option<NodeId> {
+    fn release_target(
+        &mut self,
+        state: &ClusterState,
+        config: &ShardConfig,
+        targets: &[NodeId],
+    ) -> Option<NodeId> {
         let chosen = targets.iter().copied().max_by_key(|node| {
             let is_incomplete = !config.in_sync.contains(node);
             let is_follower = config.primary != Some(*node);
-            (is_incomplete, !state.is_alive(*node), shares_zone(state, *node, targets), self.replicas(*node), is_follower)
+            (
+                is_incomplete,
+                !state.is_alive(*node),
+                shares_zone(state, *node, targets),
+                self.replicas(*node),
+                is_follower,
+            )
         })?;
         self.replicas.entry(chosen).and_modify(|count| *count = count.saturating_sub(1));
         Some(chosen)

@@ -156,7 +156,7 @@ impl RaftGroup {
         let has_recent_quorum =
             metrics.millis_since_quorum_ack.is_some_and(|age_ms| age_ms < self.election_ms * 2);
         let is_leader = in_leader_state && (is_sole_voter || has_recent_quorum);
-        // A removed member remembers its last leader, but receives no more updates.
+        // A removed member still reports its last leader, but receives no more updates.
         let is_member = membership.get_node(&self.identity.member).is_some();
         LeaderStatus {
             term: metrics.current_term,

@@ -191,8 +191,7 @@ impl TenantPurger {
             progress.is_scrubbed = true;
         }
 
-        if self.mirrored_version.load(Ordering::Acquire) < deletion.version
-        {
+        if self.mirrored_version.load(Ordering::Acquire) < deletion.version {
             return Ok(Some("is updating its mirror of the configuration store".to_owned()));
         }
         self.check_cold_garbage(map, progress).await

@@ -38,7 +38,8 @@ impl GuideMachines {
     pub(super) fn new(flags: &[&str]) -> Result<Self> {
         let mut machines = BTreeMap::new();
         for number in 1..=4 {
-            let [http, rpc, otlp_grpc, otlp_http] = free_ports::<4>()?.map(|port| format!("127.0.0.1:{port}"));
+            let [http, rpc, otlp_grpc, otlp_http] =
+                free_ports::<4>()?.map(|port| format!("127.0.0.1:{port}"));
             machines.insert(number, Machine { http, rpc, otlp_grpc, otlp_http });
         }
 

@@ -33,7 +33,7 @@ impl RaftGroup {
     }
 
     /// Stores `address` as this member's address if it is the only member. With other members, the address
-    /// stays, because a copy of this member's directory must not take its place.
+    /// stays, because a copy of this member's directory must not replace it.
     pub(crate) async fn update_sole_address(&self, address: &str) -> Result<(), Error> {
         let member = self.identity.member;
         let has_moved =

@@ -145,11 +145,12 @@ impl SimCluster {
         let is_resized = seed >= RESIZE_SEEDS.start;
         let starts_alone = is_resized && seed.is_multiple_of(2);
         let choices = [(3, 2), (3, 2), (3, 2), (3, 1), (2, 2), (3, 3), (2, 1), (5, 3), (1, 1)];
-        let (replicas, min_insync): (u32, u32) = if starts_alone { (1, 1) } else { choices[rng.random_range(0..9)] };
+        let (replicas, min_insync): (u32, u32) =
+            if starts_alone { (1, 1) } else { choices[rng.random_range(0..9)] };
         let nodes: u32 = if starts_alone { 1 } else { rng.random_range(replicas.max(2)..=5) };
         let params = ClusterParams { shards: rng.random_range(1..=2), min_insync, is_resized };
         let (faults, network_faults) = FaultSchedule::new(&mut rng);
-        // The simulation lacks the restoring state, which keeps a primary with an older `min_insync` from writing.
+        // The simulation has no restoring state, which keeps a primary with an older `min_insync` from writing.
         let awaiting_restore =
             (0..params.shards).map(ShardId).filter(|_| !is_resized && rng.random_bool(0.3)).collect();
         let metadata_min_insync =

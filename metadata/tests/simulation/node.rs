@@ -9,8 +9,8 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
 use tricord_replication::{
-    ProposalOutcome,
     HeartbeatAck, HeartbeatHeader, HeartbeatReceiver, HeartbeatSender, HeartbeatVerdict, PeerLatencies,
+    ProposalOutcome,
 };
 
 use crate::clock::SimClock;

@@ -95,7 +95,7 @@ pub fn set_peer_tls(tls: PeerTls) {
     *PEER_TLS.write() = Some(tls);
 }
 
-/// The address that stands for the metadata member in this process.
+/// The placeholder address of the metadata member in this process.
 pub(crate) const LOCAL_ADDRESS: &str = "local";
 
 /// Dialer that calls the metadata member in this process directly, and other members and data nodes over TCP.

@@ -61,7 +61,11 @@ pub(super) async fn run(
         InitOutcome::Exists(status) => {
             let members = members::summary(&status.members);
             let map = status.map.unwrap_or_default();
-            settings.cluster_settings().warn_if_different(map.replicas, map.min_insync, map.shards.len() as u32);
+            settings.cluster_settings().warn_if_different(
+                map.replicas,
+                map.min_insync,
+                map.shards.len() as u32,
+            );
             (map.cluster_id, false, members)
         }
     };

@@ -57,7 +57,7 @@ pub(super) async fn run(cluster: &ClusterHandle, arguments: &SetArguments) -> Re
             "another command has changed the values; see `tricord cluster status`"
         );
 
-        // `min_insync` alone may be lowered because a node is down, so that change waits for no replica.
+        // An operator may lower only `min_insync` because a node is down, so that change waits for no replica.
         let has_replicas = arguments.new_replicas.is_none() || count_complete(&view) == view.shards.len();
         if has_replicas && view.min_insync == min_insync {
             return table::print(&describe_result(replicas, min_insync));
