@@ -57,6 +57,9 @@ pub struct Config {
     /// Whether the data nodes have cold storage.
     #[serde(skip)]
     pub has_cold_storage: bool,
+    /// The zone of this process. May be empty.
+    #[serde(skip)]
+    pub zone: String,
     /// Queries slower than this are logged, with the Grafana dashboard and panel that sent them. 0 disables
     /// the slow query log.
     pub slow_query: HumanDuration,
@@ -114,6 +117,7 @@ impl Default for Config {
             retention: HumanDuration::from_days(30),
             retention_classes: RetentionSettings::default(),
             has_cold_storage: false,
+            zone: String::new(),
             slow_query: HumanDuration::from_secs(5),
             experimental_functions: true,
             delayed_name_removal: false,
@@ -176,6 +180,7 @@ impl Config {
             max_queued_queries: self.max_queued_queries,
             query_timeout: self.query_timeout.into(),
             rotates_replicas: !self.has_cold_storage,
+            zone: self.zone.clone(),
             limits: QueryLimits {
                 max_samples: self.max_samples,
                 max_series: self.max_series,

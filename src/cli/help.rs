@@ -50,7 +50,7 @@ const COMMON_SETTINGS: &[CommonSetting] = &[
     CommonSetting { path: "data_dir", summary: "Data directory", roles: &["all", "querier", "metadata"] },
     CommonSetting { path: "metadata", summary: "Addresses of the metadata members", roles: CLUSTER_ROLES },
     CommonSetting { path: "advertise", summary: "RPC address for peers", roles: &["querier", "metadata"] },
-    CommonSetting { path: "zone", summary: "Availability zone", roles: &["querier"] },
+    CommonSetting { path: "zone", summary: "Availability zone", roles: &["querier", "proxy"] },
     CommonSetting { path: "retention", summary: "Retention period", roles: &["all", "querier", "proxy"] },
     CommonSetting { path: "memory_limit", summary: "Memory limit", roles: EVERY_ROLE },
     CommonSetting { path: "log", summary: "Log level filter", roles: EVERY_ROLE },

@@ -154,7 +154,8 @@ pub struct Settings {
     /// metadata member listens on 0.0.0.0.
     #[schemars(extend("x-value" = "HOST:PORT"))]
     pub(crate) advertise: String,
-    /// Availability zone of this process. Replicas of a shard are placed in different zones if possible.
+    /// Availability zone of this process. Replicas of a shard are placed in different zones if possible, and
+    /// a proxy prefers the replicas in its own zone.
     pub(crate) zone: String,
     /// Create the cluster automatically if it does not exist, as soon as all members listed in `metadata` are
     /// reachable.

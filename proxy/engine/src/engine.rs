@@ -48,6 +48,7 @@ impl Engine {
             retry_timeout: settings.missing_shard_wait,
             hedge_after: settings.hedge_after,
             rotates_replicas: settings.rotates_replicas,
+            zone: settings.zone.clone(),
         };
         let scatter = ScatterExecutor::new(cluster, scatter_config, metrics.clone(), memory.clone());
 

@@ -117,7 +117,7 @@ impl ScatterResult {
 }
 
 /// Concurrency limit and timeouts of [`ScatterExecutor`].
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct ScatterConfig {
     /// Maximum number of requests to data nodes in flight, over all queries.
     pub max_in_flight: usize,
@@ -128,6 +128,8 @@ pub struct ScatterConfig {
     pub hedge_after: Option<Duration>,
     /// Whether successive queries prefer different replicas of a shard.
     pub rotates_replicas: bool,
+    /// The zone whose replicas are preferred, or empty for no preference.
+    pub zone: String,
 }
 
 impl Default for ScatterConfig {
@@ -137,6 +139,7 @@ impl Default for ScatterConfig {
             retry_timeout: Duration::from_secs(2),
             hedge_after: Some(Duration::from_secs(2)),
             rotates_replicas: true,
+            zone: String::new(),
         }
     }
 }
@@ -231,6 +234,7 @@ impl ScatterExecutor {
                 &waiting,
                 &state.tried,
                 &is_local,
+                &self.config.zone,
                 job.replica_selection,
                 rotation,
             );

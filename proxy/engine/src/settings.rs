@@ -32,6 +32,8 @@ pub struct EngineSettings {
     /// Whether successive queries prefer different replicas of a shard. Without rotation, the cold data that a
     /// query reads is cached on one replica and found there again.
     pub rotates_replicas: bool,
+    /// The zone whose replicas are preferred, or empty for no preference.
+    pub zone: String,
     /// Default lookback of PromQL instant selectors.
     pub lookback_ms: i64,
     /// Step of PromQL subqueries that specify none.

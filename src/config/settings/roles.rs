@@ -108,6 +108,7 @@ impl Settings {
             retention: self.retention,
             retention_classes: self.retention_settings(),
             has_cold_storage: !self.cold_storage.is_empty(),
+            zone: self.zone.clone(),
             ..self.proxy.clone()
         }
     }

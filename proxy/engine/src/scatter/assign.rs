@@ -1,6 +1,6 @@
 //! Replica selection: chooses a node for each shard from the shard map.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use tricord_model::{Epoch, NodeId, ShardId};
 use tricord_routing::ShardMap;
@@ -23,17 +23,18 @@ pub(crate) struct ReplicaAssignment {
 }
 
 /// Chooses one in-sync replica per shard, excluding the replicas in `tried`. Nodes that are marked dead rank
-/// last but remain candidates, because the map may be outdated and a call is cheap. `rotation` varies the
-/// choice among equal candidates from query to query.
+/// last but remain candidates, because the map may be outdated and a call is cheap. Live replicas in
+/// `zone` rank first, unless it is empty. `rotation` varies the choice among equal candidates from query to
+/// query.
 pub(crate) fn assign_replicas(
     map: &ShardMap,
     shards: &[ShardId],
     tried: &HashSet<(ShardId, NodeId)>,
     is_local: &dyn Fn(NodeId) -> bool,
+    zone: &str,
     selection: ReplicaSelection,
     rotation: u64,
 ) -> ReplicaAssignment {
-    let alive: BTreeSet<NodeId> = map.nodes.iter().filter(|node| node.alive).map(|node| node.id).collect();
     let mut load: BTreeMap<NodeId, usize> = BTreeMap::new();
     if selection == ReplicaSelection::Few {
         load = count_coverage(map, shards, tried);
@@ -54,7 +55,10 @@ pub(crate) fn assign_replicas(
                 ReplicaSelection::Few => usize::MAX - count,
             };
             let rotated = node.0.wrapping_sub(1).wrapping_add(rotation) % map.nodes.len().max(1) as u64;
-            (!alive.contains(node), rank, !is_local(**node), rotated, node.0)
+            let info = map.node(**node);
+            let is_alive = info.is_some_and(|info| info.alive);
+            let is_in_zone = !zone.is_empty() && info.is_some_and(|info| info.zone == zone);
+            (!is_alive, !is_in_zone, rank, !is_local(**node), rotated, node.0)
         };
 
         // Skip ranking if there is only one replica, because `is_local` takes a lock.
@@ -106,7 +110,7 @@ mod tests {
             role: NodeRole::Querier,
             rpc: String::new(),
             http: String::new(),
-            zone: String::new(),
+            zone: if id == 1 { "a" } else { "b" }.to_owned(),
             version: String::new(),
             alive: !dead.contains(&id),
             draining: false,
@@ -124,7 +128,7 @@ mod tests {
     ) {
         let shards: Vec<_> = map.shards.iter().map(|config| config.shard).collect();
         let tried = tried.iter().map(|(shard, node)| (ShardId(*shard), NodeId(*node))).collect();
-        let actual = assign_replicas(map, &shards, &tried, &|node| Some(node.0) == local, selection, 0);
+        let actual = assign_replicas(map, &shards, &tried, &|node| Some(node.0) == local, "", selection, 0);
         let mut text: Vec<String> = actual
             .by_node
             .iter()
@@ -148,6 +152,30 @@ mod tests {
         check(&shard_map(&[all; 6], &[]), &[], None, ReplicaSelection::Even, "1:0,3 2:1,4 3:2,5");
         check(&shard_map(&[all; 4], &[]), &[], Some(2), ReplicaSelection::Few, "2:0,1,2,3");
         check(&shard_map(&[&[1, 2], &[2, 3], &[2, 1]], &[]), &[], None, ReplicaSelection::Few, "2:0,1,2");
+    }
+
+    #[test]
+    fn prefers_live_untried_replicas_in_the_zone() {
+        let all: &[u64] = &[1, 2, 3];
+        let check = |zone: &str, dead: &[u64], tried: &[u64], expected: &[(u64, usize)]| {
+            let map = shard_map(&[all; 6], dead);
+            let shards: Vec<ShardId> = (0..6).map(ShardId).collect();
+            let tried_on =
+                |node: &u64| (0..6).map(|shard| (ShardId(shard), NodeId(*node))).collect::<Vec<_>>();
+            let tried = tried.iter().flat_map(tried_on).collect();
+
+            let assigned =
+                assign_replicas(&map, &shards, &tried, &|_| false, zone, ReplicaSelection::Even, 0);
+            let counts: Vec<_> =
+                assigned.by_node.iter().map(|(node, shards)| (node.0, shards.len())).collect();
+            assert_eq!(counts, expected, "zone {zone}");
+        };
+
+        check("a", &[], &[], &[(1, 6)]);
+        check("b", &[], &[], &[(2, 3), (3, 3)]);
+        check("c", &[], &[], &[(1, 2), (2, 2), (3, 2)]);
+        check("a", &[1], &[], &[(2, 3), (3, 3)]);
+        check("a", &[], &[1], &[(2, 3), (3, 3)]);
     }
 
     #[test]

@@ -150,7 +150,8 @@ impl ScatterExecutor {
         let tried: HashSet<(ShardId, NodeId)> = shards.iter().map(|(shard, _)| (*shard, node)).collect();
         let ids: Vec<ShardId> = shards.iter().map(|(shard, _)| *shard).collect();
         let is_local = |node| self.cluster.is_local(node);
-        let assigned = assign::assign_replicas(map, &ids, &tried, &is_local, job.replica_selection, 0);
+        let zone = &self.config.zone;
+        let assigned = assign::assign_replicas(map, &ids, &tried, &is_local, zone, job.replica_selection, 0);
         if !assigned.unassigned.is_empty() || !self.hedge_budget.try_spend() {
             return None;
         }
