@@ -30,6 +30,7 @@ pub(crate) struct MemberMetrics {
     pub(crate) proposals_rejected: Counter,
     pub(crate) heartbeats: Counter,
     pub(crate) watches: Gauge,
+    pub(crate) commands_queued: Gauge,
 }
 
 impl MemberMetrics {
@@ -82,6 +83,10 @@ impl MemberMetrics {
             ),
             heartbeats: counter("heartbeats", "Node heartbeats that this member received as leader"),
             watches: gauge("watches", "Open shard map watches"),
+            commands_queued: gauge(
+                "commands_queued",
+                "Proposals and registrations that wait for the Raft log",
+            ),
         }
     }
 

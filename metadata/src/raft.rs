@@ -192,16 +192,10 @@ impl RaftGroup {
 
     /// Replicates a command through the Raft log and returns its reply. A rejected command becomes an error.
     pub(crate) async fn write(&self, command: MetadataCommand) -> Result<CommandReply, Error> {
-        let reply = match timeout(WRITE_TIMEOUT, self.raft.client_write(command)).await {
-            Ok(Ok(response)) => response.data,
-            Ok(Err(error)) => return Err(write_error(&error)),
-            Err(_) => return Err(quorum_timeout_error()),
-        };
-        match reply {
-            CommandReply::Rejected { kind, message } => {
-                Err(Error::new(kind.parse().unwrap_or(ErrorKind::Internal), message))
-            }
-            reply => Ok(reply),
+        match timeout(WRITE_TIMEOUT, self.raft.client_write(command)).await {
+            Ok(Ok(response)) => response.data.into_result(),
+            Ok(Err(error)) => Err(write_error(&error)),
+            Err(_) => Err(quorum_timeout_error()),
         }
     }
 

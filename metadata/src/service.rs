@@ -1,10 +1,12 @@
 //! A running metadata member: startup, the leader loop, and the RPCs that the other roles call.
 
+mod batch;
 mod bootstrap;
 mod dead_node;
 mod format_level;
 mod handlers;
 mod identify;
+mod map_history;
 mod members;
 mod records;
 mod replication;
@@ -19,7 +21,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{Notify, watch as channel};
+use tokio::sync::{Notify, mpsc, watch as channel};
 use tricord_metadata_client::{Dialer, TcpDialer};
 use tricord_runtime::{Metrics, Shutdown, sleep_aligned};
 use tricord_wire::{Error, ErrorKind};
@@ -64,6 +66,9 @@ pub struct MetadataMember {
     dialer: Arc<dyn Dialer>,
     disk: Arc<RaftDb>,
     states: Arc<channel::Sender<Arc<ClusterState>>>,
+    map_history: Arc<Mutex<map_history::MapHistory>>,
+    /// The commands that wait for the next batch.
+    command_queue: mpsc::Sender<batch::QueuedCommand>,
     /// `None` until the member has an identity.
     group: RwLock<Option<Arc<RaftGroup>>>,
     /// Serializes bootstrap, membership changes and replication changes.
@@ -108,6 +113,7 @@ pub async fn start(
     let disk = tokio::task::spawn_blocking(move || RaftDb::open(&dir)).await.map_err(Error::internal)??;
     let superseded = disk.get::<u64>(MetaKey::Superseded)?;
 
+    let (command_queue, queued_commands) = mpsc::channel(batch::MAX_QUEUED_COMMANDS);
     let member = Arc::new_cyclic(|weak_self| MetadataMember {
         weak_self: weak_self.clone(),
         controller: Mutex::new(LeaderController::new(&config, Instant::now())),
@@ -119,6 +125,8 @@ pub async fn start(
         dialer: deps.dialer,
         disk: Arc::new(disk),
         states: Arc::new(channel::Sender::new(Arc::default())),
+        map_history: Arc::default(),
+        command_queue,
         group: RwLock::new(None),
         membership_lock: tokio::sync::Mutex::new(()),
         is_lowering_min_insync: AtomicBool::new(false),
@@ -134,6 +142,7 @@ pub async fn start(
     member.resume().await?;
     tokio::spawn(member.clone().run_leader_loop());
     tokio::spawn(member.clone().run_deletions());
+    tokio::spawn(member.clone().run_batch_writer(queued_commands));
 
     if member.config.auto_init {
         member.bootstrap_single_member().await?;

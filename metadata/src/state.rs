@@ -220,6 +220,8 @@ pub enum MetadataCommand {
     },
     /// Placement changes planned by the leader.
     Plan(Vec<PlacementChange>),
+    /// Independent commands that share a log entry. Requires format level 6.
+    Batch(Vec<MetadataCommand>),
     /// Removes dead nodes that have no replicas.
     #[serde(rename = "Forget")]
     RemoveNodes(Vec<NodeId>),
@@ -304,6 +306,8 @@ pub enum CommandReply {
     AppliedCount(usize),
     /// The revision of a rule group or of a tenant's write relabeling rules, or 0 if they do not exist.
     Revision(u64),
+    /// The reply to each command of a batch.
+    Batch(Vec<CommandReply>),
     /// Whether a commit of records was applied.
     Committed(bool),
     /// The command was rejected.
@@ -314,6 +318,18 @@ pub enum CommandReply {
         /// User-facing error message.
         message: String,
     },
+}
+
+impl CommandReply {
+    /// Converts a rejection to an error.
+    pub(crate) fn into_result(self) -> Result<Self, tricord_wire::Error> {
+        match self {
+            Self::Rejected { kind, message } => {
+                Err(tricord_wire::Error::new(kind.parse().unwrap_or(ErrorKind::Internal), message))
+            }
+            reply => Ok(reply),
+        }
+    }
 }
 
 fn rejected(kind: ErrorKind, message: impl Into<String>) -> CommandReply {
@@ -374,6 +390,12 @@ impl ClusterState {
         self.shards.iter().zip(&self.target_nodes).filter(has_replica).count() as u32
     }
 
+    /// Returns the nodes that have a replica or are the target of one.
+    pub(crate) fn occupied_nodes(&self) -> BTreeSet<NodeId> {
+        let replicas = self.shards.iter().flat_map(|config| config.in_sync.iter().chain(&config.joining));
+        replicas.chain(self.target_nodes.iter().flatten()).copied().collect()
+    }
+
     /// Applies one command.
     pub fn apply(&mut self, command: MetadataCommand) -> CommandReply {
         if let Some(rejection) = self.reject_for_deletion(&command) {
@@ -396,6 +418,9 @@ impl ClusterState {
             MetadataCommand::Plan(changes) => CommandReply::AppliedCount(
                 changes.into_iter().filter(|change| self.apply_change(change)).count(),
             ),
+            MetadataCommand::Batch(commands) => {
+                CommandReply::Batch(commands.into_iter().map(|command| self.apply(command)).collect())
+            }
             MetadataCommand::RemoveNodes(nodes) => self.remove_nodes(&nodes),
             MetadataCommand::SetReplication { replicas, min_insync } => {
                 self.set_replication(replicas, min_insync)

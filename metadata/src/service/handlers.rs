@@ -45,7 +45,7 @@ impl Metadata for MetadataMember {
         }
 
         let CommandReply::Node(node) =
-            group.write(MetadataCommand::Register { token: request.token, info }).await?
+            self.write_batched(&group, MetadataCommand::Register { token: request.token, info }).await?
         else {
             return Err(Error::internal("unexpected reply to a registration"));
         };
@@ -107,7 +107,7 @@ impl Metadata for MetadataMember {
             MetadataCommand::Propose { from, expected, proposed: convert::config_from_proto(&proposed) }
         };
 
-        match group.write(command).await? {
+        match self.write_batched(&group, command).await? {
             CommandReply::Proposal { accepted, config, message } => {
                 let counter = if accepted {
                     &self.metrics.proposals_accepted

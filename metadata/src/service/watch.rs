@@ -1,29 +1,39 @@
 //! The shard map watch stream. It sends the current map immediately, then each newer version, and a keepalive
 //! every second that confirms the version. Every message also carries the current rules revision, the
 //! version of the configuration store and the addresses of the other members.
+//!
+//! A failure in a large cluster changes thousands of shards, each with its own version. A watcher therefore
+//! skips versions if the member has many watchers, and receives only the differences if it accepts deltas.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream;
+use parking_lot::Mutex;
+use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::watch;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tricord_metadata_client::convert;
 use tricord_runtime::{GaugeGuard, next_aligned_instant};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
 use super::MetadataMember;
+use super::map_history::MapHistory;
 use crate::raft::RaftGroup;
 use crate::state::ClusterState;
 
 /// Interval at which an unchanged map version is confirmed.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between two maps to one watcher grows by this value for each of the member's watchers. This
+/// limits a member to about 5,000 maps per second.
+const MAP_INTERVAL_PER_WATCHER: Duration = Duration::from_micros(200);
 
 /// The state of one watch stream.
 struct MapWatcher {
     states: watch::Receiver<Arc<ClusterState>>,
+    history: Arc<Mutex<MapHistory>>,
     group: Arc<RaftGroup>,
     shutdown: tricord_runtime::Shutdown,
     /// The newest map version that the client has.
@@ -31,6 +41,13 @@ struct MapWatcher {
     /// The rules revision that was last sent to the client.
     rules_revision: u64,
     sent_first_message: bool,
+    accepts_deltas: bool,
+    /// Whether `history` has recorded `version`, so that the next map can be a delta.
+    has_delta_base: bool,
+    /// The earliest time of the next message, if the last one was a map.
+    paused_until: Option<Instant>,
+    /// The number of this member's watchers.
+    watchers: Gauge,
     _watch_gauge: GaugeGuard,
 }
 
@@ -43,11 +60,16 @@ impl MetadataMember {
         self.step_down_if_superseded(&request.cluster_id, request.version)?;
         let watcher = MapWatcher {
             states: self.states.subscribe(),
+            history: self.map_history.clone(),
             group: self.require_group()?,
             shutdown: self.shutdown.clone(),
             version: request.version,
             rules_revision: 0,
             sent_first_message: false,
+            accepts_deltas: request.accepts_deltas,
+            has_delta_base: false,
+            paused_until: None,
+            watchers: self.metrics.watches.clone(),
             _watch_gauge: GaugeGuard::new(&self.metrics.watches),
         };
         Ok(stream::unfold(Some(watcher), next_stream_item).boxed())
@@ -68,6 +90,9 @@ async fn next_stream_item(
 
 impl MapWatcher {
     async fn next_message(&mut self) -> Result<pb::ShardMap, Error> {
+        if let Some(paused_until) = self.paused_until.take() {
+            sleep_until(paused_until).await;
+        }
         if self.sent_first_message {
             let has_changed = |state: &Arc<ClusterState>| {
                 state.version > self.version || state.rules.revision > self.rules_revision
@@ -84,20 +109,22 @@ impl MapWatcher {
         if !self.group.leader_status().has_leader {
             return Err(unavailable("this metadata member has no known leader"));
         }
-        let state = self.states.borrow_and_update().clone();
+        let (state, delta) = self.read_state();
         if !state.is_bootstrapped() {
             return Err(unavailable("the cluster is being created"));
         }
 
         self.sent_first_message = true;
         self.rules_revision = state.rules.revision;
+        self.has_delta_base = self.accepts_deltas && state.version >= self.version;
         if state.version > self.version {
             self.version = state.version;
+            self.paused_until = Some(next_aligned_instant(self.map_interval()));
             return Ok(pb::ShardMap {
                 rules_revision: self.rules_revision,
                 store_version: state.store_version(),
                 other_members: self.group.other_members(),
-                ..convert::map_to_proto(&state.map())
+                ..delta.unwrap_or_else(|| convert::map_to_proto(&state.map()))
             });
         }
 
@@ -109,6 +136,23 @@ impl MapWatcher {
             other_members: self.group.other_members(),
             ..Default::default()
         })
+    }
+
+    /// Returns the current state, and the delta from the client's map if the state is newer and has one.
+    fn read_state(&mut self) -> (Arc<ClusterState>, Option<pb::ShardMap>) {
+        // Reading the state under the lock ensures that the history records the versions in order.
+        let mut history = self.history.lock();
+        let state = self.states.borrow_and_update().clone();
+        history.record(&state);
+
+        let needs_delta = self.has_delta_base && state.version > self.version;
+        let delta = if needs_delta { history.delta_since(self.version) } else { None };
+        (state, delta)
+    }
+
+    fn map_interval(&self) -> Duration {
+        let watchers = u32::try_from(self.watchers.get()).unwrap_or(0);
+        (MAP_INTERVAL_PER_WATCHER * watchers).min(KEEPALIVE_INTERVAL)
     }
 }
 

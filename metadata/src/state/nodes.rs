@@ -67,8 +67,9 @@ impl ClusterState {
     }
 
     pub(super) fn remove_nodes(&mut self, nodes: &[NodeId]) -> CommandReply {
+        let occupied = self.occupied_nodes();
         for id in nodes {
-            if !self.is_alive(*id) && self.replica_count(*id) == 0 && self.nodes.remove(id).is_some() {
+            if !self.is_alive(*id) && !occupied.contains(id) && self.nodes.remove(id).is_some() {
                 self.version += 1;
             }
         }

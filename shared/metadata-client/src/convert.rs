@@ -55,6 +55,7 @@ pub fn map_to_proto(map: &ShardMap) -> pb::ShardMap {
         rules_revision: 0,
         store_version: 0,
         other_members: Vec::new(),
+        base_version: 0,
         restoring: map.restore.backup.clone(),
         restored_epochs: map.restore.epochs.iter().map(|(shard, epoch)| (shard.0, epoch.0)).collect(),
     }
@@ -94,6 +95,32 @@ pub fn map_from_proto(map: pb::ShardMap) -> Result<ShardMap, Error> {
                 .collect(),
         },
     })
+}
+
+/// Returns the shard map that results from applying `delta` to `base`.
+///
+/// # Errors
+/// `Unavailable` if the delta belongs to another version, or `Invalid` for an unknown shard or node role.
+pub(crate) fn apply_delta(base: &ShardMap, delta: pb::ShardMap) -> Result<ShardMap, Error> {
+    if delta.base_version != base.version {
+        let message =
+            format!("the shard map delta needs version {}, not {}", delta.base_version, base.version);
+        return Err(Error::new(ErrorKind::Unavailable, message));
+    }
+
+    let mut map = ShardMap { version: delta.version, ..base.clone() };
+    for config in &delta.shards {
+        let unknown = || Error::new(ErrorKind::Invalid, format!("shard {} does not exist", config.shard));
+        *map.shards.get_mut(config.shard as usize).ok_or_else(unknown)? = config_from_proto(config);
+    }
+    for node in delta.nodes {
+        let node = node_from_proto(node)?;
+        match map.nodes.binary_search_by_key(&node.id, |known| known.id) {
+            Ok(index) => map.nodes[index] = node,
+            Err(index) => map.nodes.insert(index, node),
+        }
+    }
+    Ok(map)
 }
 
 fn write_rules_to_proto((tenant, rules): (&String, &StoredWriteRules)) -> (String, pb::WriteRules) {
@@ -188,7 +215,9 @@ pub fn credential_from_proto(message: pb::Credential) -> (String, TokenCredentia
     (message.name, credential)
 }
 
-fn node_to_proto(node: &NodeInfo) -> pb::NodeInfo {
+/// Converts a node to protobuf.
+#[must_use]
+pub fn node_to_proto(node: &NodeInfo) -> pb::NodeInfo {
     let address = pb::NodeAddress {
         role: node.role.as_str().to_owned(),
         rpc: node.rpc.clone(),

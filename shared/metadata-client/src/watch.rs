@@ -97,7 +97,11 @@ impl ShardMapWatcher {
     /// Applies updates from one member until the stream fails, and returns the error.
     async fn watch_member(&self, address: &str, member: Arc<dyn Metadata>) -> Error {
         let current = self.map.borrow().clone();
-        let request = pb::WatchRequest { version: current.version, cluster_id: current.cluster_id.clone() };
+        let request = pb::WatchRequest {
+            version: current.version,
+            cluster_id: current.cluster_id.clone(),
+            accepts_deltas: true,
+        };
         let mut maps = match timeout(ATTEMPT_TIMEOUT, member.watch(request)).await {
             Ok(Ok(maps)) => maps,
             Ok(Err(error)) => return error,
@@ -123,7 +127,7 @@ impl ShardMapWatcher {
         }
     }
 
-    /// Applies a new shard map or a confirmation of the current map. A confirmation contains no shards.
+    /// Applies a new shard map, a delta or a confirmation of the current map. A confirmation contains no shards.
     fn apply_update(&self, address: &str, mut map: pb::ShardMap) -> Result<(), Error> {
         let registered_id = self.registered_cluster.0.lock();
         let current = self.map.borrow().clone();
@@ -143,7 +147,10 @@ impl ShardMapWatcher {
         let rules_revision = map.rules_revision;
         let store_version = map.store_version;
         if map.version > current.version {
-            let map = convert::map_from_proto(map)?;
+            let map = match map.base_version {
+                0 => convert::map_from_proto(map)?,
+                _ => convert::apply_delta(&current, map)?,
+            };
             self.metrics.map_version.set(map.version as i64);
             self.map.send_replace(Arc::new(map));
         }

@@ -69,7 +69,7 @@ impl NodeRole {
 /// | 3 | dense columns in compacted windows |
 /// | 4 | [`RestoreState`] |
 /// | 5 | [archives](tricord_model::Tenant::archive), [`StoredWriteRules`], version 2 log blocks, profiles, roll-ups, downsampled series, the cold tier and notification state |
-/// | 6 | namespaces, imports and mirrors of the configuration store; change probes; operation statistics; the TraceQL hint `zero_bucket` |
+/// | 6 | namespaces, imports and mirrors of the configuration store; change probes; operation statistics; the TraceQL hint `zero_bucket`; batches of metadata commands |
 pub const FORMAT_LEVEL: u32 = 6;
 
 /// The format level from which the configuration store has namespaces, and data nodes mirror it.
@@ -216,7 +216,8 @@ impl ShardMap {
     /// Looks up a registered process by ID.
     #[must_use]
     pub fn node(&self, id: NodeId) -> Option<&NodeInfo> {
-        self.nodes.iter().find(|node| node.id == id)
+        let index = self.nodes.binary_search_by_key(&id, |node| node.id).ok()?;
+        self.nodes.get(index)
     }
 
     /// Checks that the grace period of a tenant's deletion has not ended. An archive follows its owner.

@@ -53,7 +53,7 @@ async fn empty_member_detects_existing_cluster() {
 async fn empty_member_detects_cluster_from_watch_request() {
     let fixture = Fixture::empty(&MEMBERS).await;
     let member = fixture.network.members.lock()["m1:1"].clone();
-    let watch = pb::WatchRequest { version: 7, cluster_id: "known".into() };
+    let watch = pb::WatchRequest { version: 7, cluster_id: "known".into(), accepts_deltas: false };
     assert!(member.watch(watch).await.is_err());
     let error = member.init(init_request(&MEMBERS)).await.unwrap_err();
     assert!(error.kind == ErrorKind::Conflict && error.message.contains("cluster known"), "{error}");
@@ -65,8 +65,11 @@ async fn old_group_steps_down_after_recovery() {
     let member = fixture.network.members.lock()["m1:1"].clone();
     let mut states = member.states.subscribe();
     let cluster_id = wait_for_state(&mut states, |state| state.is_bootstrapped()).await.cluster_id.clone();
-    let watch =
-        |cluster_id: &str| pb::WatchRequest { version: VERSIONS_PER_GROUP, cluster_id: cluster_id.into() };
+    let watch = |cluster_id: &str| pb::WatchRequest {
+        version: VERSIONS_PER_GROUP,
+        cluster_id: cluster_id.into(),
+        accepts_deltas: false,
+    };
     // A newer version from a different cluster has no effect.
     assert!(member.watch(watch("other")).await.is_ok());
     let error = member.watch(watch(&cluster_id)).await.err().unwrap();
