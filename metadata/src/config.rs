@@ -57,7 +57,8 @@ pub struct Config {
     pub rule_lease: HumanDuration,
     /// Time that the initial shard placement waits for more data nodes after the last one registered.
     pub settle: HumanDuration,
-    /// Time without cluster changes after which primaries and replicas are rebalanced.
+    /// Time for which the set of live nodes, and a shard's replicas, must be unchanged before rebalancing moves
+    /// that shard.
     pub calm_after: HumanDuration,
     /// Interval between heartbeats of the Raft leader.
     pub heartbeat_interval: HumanDuration,

@@ -7,16 +7,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use tricord_model::{NodeId, ShardId};
+use tricord_model::{Epoch, NodeId, ShardId};
 use tricord_wire::proto::metadata::HeartbeatRequest;
 
 use crate::config::Config;
 use crate::placement::{self, ClusterDiskUsage, PlacementInput};
 use crate::process_registry::ProcessRegistry;
-use crate::state::{ClusterState, MetadataCommand, PlacementChange};
+use crate::state::{ClusterState, MetadataCommand};
 
-/// Minimum interval between rebalancing moves.
-const MOVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between rebalancing rounds, unless `rebalance_delay` is shorter.
+const REBALANCE_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of placement changes in a Raft entry, which must be replicated within a heartbeat interval.
+/// It is even, so that both changes of a shard's initial placement are in one entry.
+const MAX_PLAN_CHANGES: usize = 2048;
 
 /// The most recent heartbeat of a node.
 #[derive(Clone, Debug)]
@@ -54,13 +57,11 @@ pub(crate) struct LeaderController {
     data_nodes: BTreeSet<NodeId>,
     /// When a new data node last registered.
     last_node_added: Instant,
-    /// The latest shard map version seen. `last_change` records when it changed.
-    map_version: u64,
-    last_change: Instant,
-    last_move: Option<Instant>,
-    /// Shards with a rebalancing move in progress. While any exist, map changes are attributed to the move
-    /// and do not restart the `rebalance_delay` timer.
-    moving_shards: BTreeSet<ShardId>,
+    /// When a node last registered, died or returned.
+    last_node_change: Instant,
+    /// The epoch of each shard, and when this member first saw that epoch. Indexed by shard ID.
+    shard_epochs: Vec<(Epoch, Instant)>,
+    last_rebalance: Instant,
     /// The replica count of each draining node when this leader first saw it draining.
     initial_drain_replicas: BTreeMap<NodeId, u32>,
     /// Whether the shortage of data nodes has been logged.
@@ -83,10 +84,9 @@ impl LeaderController {
             declared_gone: BTreeSet::new(),
             data_nodes: BTreeSet::new(),
             last_node_added: now,
-            map_version: 0,
-            last_change: now,
-            last_move: None,
-            moving_shards: BTreeSet::new(),
+            last_node_change: now,
+            shard_epochs: Vec::new(),
+            last_rebalance: now,
             initial_drain_replicas: BTreeMap::new(),
             logged_node_shortage: false,
             processes: ProcessRegistry::default(),
@@ -178,25 +178,11 @@ impl LeaderController {
         self.processes.expire(now);
         self.track_new_nodes(state, now);
         self.track_drains(state);
-
-        if state.version != self.map_version {
-            self.map_version = state.version;
-            if self.moving_shards.is_empty() {
-                self.last_change = now;
-            }
-        }
-
-        let moving_count = self.moving_shards.len();
-        self.moving_shards.retain(|shard| !is_fully_placed(state, *shard));
-        if self.moving_shards.len() < moving_count {
-            // Give the removed replica time to learn of its removal before the shard changes again.
-            self.last_move = Some(now);
-        }
+        self.track_epochs(state, now);
 
         let liveness = self.update_liveness(state, now);
         if !liveness.is_empty() {
-            self.moving_shards.clear();
-            self.last_change = now;
+            self.last_node_change = now;
             return vec![MetadataCommand::Liveness(liveness)];
         }
 
@@ -209,11 +195,10 @@ impl LeaderController {
 
     fn reset_timers(&mut self, state: &ClusterState, term: u64, now: Instant) {
         if self.term != Some(term) {
-            self.moving_shards.clear();
             self.dead_since.clear();
             self.declared_gone.clear();
             self.last_node_added = now;
-            self.last_change = now;
+            self.last_node_change = now;
         }
         self.term = Some(term);
         for id in state.nodes.keys().filter(|id| state.is_alive(**id)) {
@@ -226,9 +211,8 @@ impl LeaderController {
     fn track_new_nodes(&mut self, state: &ClusterState, now: Instant) {
         let data_nodes: BTreeSet<NodeId> = state.data_nodes().map(|node| node.id).collect();
         if !data_nodes.is_subset(&self.data_nodes) {
-            self.moving_shards.clear();
             self.last_node_added = now;
-            self.last_change = now;
+            self.last_node_change = now;
         }
         self.data_nodes = data_nodes;
     }
@@ -238,6 +222,15 @@ impl LeaderController {
         self.initial_drain_replicas.retain(|id, _| draining(id));
         for id in state.data_nodes().map(|node| node.id).filter(draining) {
             self.initial_drain_replicas.entry(id).or_insert_with(|| state.replica_count(id));
+        }
+    }
+
+    fn track_epochs(&mut self, state: &ClusterState, now: Instant) {
+        self.shard_epochs.resize(state.shards.len(), (Epoch(0), now));
+        for (seen, config) in self.shard_epochs.iter_mut().zip(&state.shards) {
+            if seen.0 != config.epoch {
+                *seen = (config.epoch, now);
+            }
         }
     }
 
@@ -272,7 +265,11 @@ impl LeaderController {
     /// Returns the permanently lost nodes that have no replicas. Removing them is safe: they can register
     /// again, with their old identity or a new one.
     fn removable_nodes(&self, state: &ClusterState, now: Instant) -> Vec<NodeId> {
-        self.gone_nodes(now).into_iter().filter(|id| state.replica_count(*id) == 0).collect()
+        let gone = self.gone_nodes(now);
+        if gone.is_empty() {
+            return Vec::new();
+        }
+        gone.difference(&state.occupied_nodes()).copied().collect()
     }
 
     /// Logs once that the initial placement is waiting for more data nodes.
@@ -310,59 +307,30 @@ impl LeaderController {
         // With fewer nodes than replicas, wait longer for the missing nodes.
         let placement_delay =
             if has_enough_nodes { self.initial_placement_delay } else { self.initial_placement_delay * 5 };
-        let may_move = self.last_move.is_none_or(|last_move| now.duration_since(last_move) >= MOVE_INTERVAL);
-        let may_rebalance = may_move && now.duration_since(self.last_change) >= self.rebalance_delay;
+        let is_calm = now.duration_since(self.last_node_change) >= self.rebalance_delay;
+        let is_due = now.duration_since(self.last_rebalance) >= REBALANCE_INTERVAL.min(self.rebalance_delay);
 
-        let input = PlacementInput {
-            may_place_initially: now.duration_since(self.last_node_added) >= placement_delay,
-            may_rebalance,
-            // Only rebalancing uses the weights, and this runs on every tick.
-            weights: if may_rebalance { self.shard_weights(state) } else { BTreeMap::new() },
-            ..self.placement_input(state, now)
-        };
+        let mut input = self.placement_input(state, now);
+        input.may_place_initially = now.duration_since(self.last_node_added) >= placement_delay;
+        if is_calm && is_due && state.restore.backup.is_none() {
+            self.last_rebalance = now;
+            input.may_rebalance = true;
+            input.weights = self.shard_weights(state);
+            input.recently_changed = self.recently_changed_shards(now);
+        }
 
         let changes = placement::plan(state, &input);
         if changes.is_empty() {
             self.log_node_shortage(state, &input);
-            return Vec::new();
         }
-
-        if input.may_rebalance && is_primary_move(state, &changes) {
-            self.last_move = Some(now);
-            // The map change caused by this move must not restart the `rebalance_delay` timer.
-            self.map_version = state.version + changes.len() as u64;
-        } else if input.may_rebalance && is_replica_move(state, &changes) {
-            self.last_move = Some(now);
-            self.moving_shards.extend(changes.iter().map(PlacementChange::shard));
-        }
-        vec![MetadataCommand::Plan(changes)]
+        changes.chunks(MAX_PLAN_CHANGES).map(|changes| MetadataCommand::Plan(changes.to_vec())).collect()
     }
-}
 
-/// Returns true if the plan only changes the target nodes of fully placed shards.
-fn is_replica_move(state: &ClusterState, changes: &[PlacementChange]) -> bool {
-    let retargets_placed_shard = |change: &PlacementChange| matches!(change, PlacementChange::SetTargetNodes { shard, .. } if is_fully_placed(state, *shard));
-    changes.iter().all(retargets_placed_shard)
-}
-
-/// Returns true if the shard is in sync on all of its target nodes and has no other replicas.
-fn is_fully_placed(state: &ClusterState, shard: ShardId) -> bool {
-    let index = shard.0 as usize;
-    let Some((config, targets)) = state.shards.get(index).zip(state.target_nodes.get(index)) else {
-        return true;
-    };
-    let is_target = |node: &NodeId| targets.contains(node);
-    config.joining.is_empty() && config.in_sync.len() == targets.len() && config.in_sync.iter().all(is_target)
-}
-
-/// Returns true if the plan only changes primaries and keeps the replica sets.
-fn is_primary_move(state: &ClusterState, changes: &[PlacementChange]) -> bool {
-    let keeps_replicas = |change: &PlacementChange| {
-        let PlacementChange::Configure { config, .. } = change else { return false };
-        let current = state.shards.get(config.shard.0 as usize);
-        current.is_some_and(|current| current.in_sync == config.in_sync && current.joining == config.joining)
-    };
-    changes.iter().all(keeps_replicas)
+    fn recently_changed_shards(&self, now: Instant) -> BTreeSet<ShardId> {
+        let shards = (0..).map(ShardId).zip(&self.shard_epochs);
+        let recent = shards.filter(|(_, (_, since))| now.duration_since(*since) < self.rebalance_delay);
+        recent.map(|(shard, _)| shard).collect()
+    }
 }
 
 #[cfg(test)]

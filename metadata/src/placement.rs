@@ -10,17 +10,20 @@
 //! caught up.
 
 mod disk_capacity;
+mod moves;
+mod node_loads;
 mod rebalance;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_model::{NodeId, ShardId};
-use tricord_routing::{NodeInfo, ShardConfig};
+use tricord_routing::ShardConfig;
 
 use crate::state::{ClusterState, MetadataCommand, PlacementChange};
 
 pub use disk_capacity::ClusterDiskUsage;
 use disk_capacity::RemainingCapacity;
+use node_loads::NodeLoads;
 
 /// Maximum number of replicas that may catch up on one node concurrently.
 const MAX_JOINING_PER_NODE: usize = 16;
@@ -33,107 +36,24 @@ pub struct PlacementInput {
     pub gone: BTreeSet<NodeId>,
     /// Whether the initial data nodes have had enough time to register.
     pub may_place_initially: bool,
-    /// Whether the cluster has been stable for long enough to rebalance.
+    /// Whether the set of live nodes has been stable for long enough to rebalance.
     pub may_rebalance: bool,
+    /// Shards whose configuration has changed too recently for rebalancing to move them.
+    pub recently_changed: BTreeSet<ShardId>,
     /// The load of each shard, in additive units. A shard without an entry has weight 0.
     pub weights: BTreeMap<ShardId, u64>,
     /// Replica sizes and the free capacity of each node.
     pub disk_usage: ClusterDiskUsage,
 }
 
-/// Replica, primary and joiner counts per node, updated while a plan is built.
-struct NodeLoads {
-    replicas: BTreeMap<NodeId, usize>,
-    primaries: BTreeMap<NodeId, usize>,
-    joining: BTreeMap<NodeId, usize>,
+/// Returns the zone of `node`, or an empty string if it has none.
+fn node_zone(state: &ClusterState, node: NodeId) -> &str {
+    state.nodes.get(&node).map_or("", |node| node.info.zone.as_str())
 }
 
-impl NodeLoads {
-    fn from_state(state: &ClusterState) -> Self {
-        let mut loads =
-            Self { replicas: BTreeMap::new(), primaries: BTreeMap::new(), joining: BTreeMap::new() };
-        for node in state.data_nodes() {
-            loads.replicas.insert(node.id, 0);
-            loads.primaries.insert(node.id, 0);
-        }
-
-        for node in state.target_nodes.iter().flatten() {
-            *loads.replicas.entry(*node).or_default() += 1;
-        }
-        for config in &state.shards {
-            if let Some(primary) = config.primary {
-                *loads.primaries.entry(primary).or_default() += 1;
-            }
-            for node in &config.joining {
-                *loads.joining.entry(*node).or_default() += 1;
-            }
-        }
-        loads
-    }
-
-    fn replicas(&self, node: NodeId) -> usize {
-        self.replicas.get(&node).copied().unwrap_or(0)
-    }
-
-    fn primaries(&self, node: NodeId) -> usize {
-        self.primaries.get(&node).copied().unwrap_or(0)
-    }
-
-    /// Picks the least loaded of `nodes` as primary and increments its count.
-    fn assign_primary(&mut self, nodes: &[NodeId]) -> Option<NodeId> {
-        let chosen =
-            nodes.iter().copied().min_by_key(|node| (self.primaries(*node), self.replicas(*node), *node))?;
-        *self.primaries.entry(chosen).or_default() += 1;
-        Some(chosen)
-    }
-
-    /// Picks an additional target and increments its count. Prefers a zone that `targets` does not use yet,
-    /// then the node with the fewest replicas.
-    fn assign_target(
-        &mut self,
-        state: &ClusterState,
-        candidates: &[NodeId],
-        targets: &[NodeId],
-    ) -> Option<NodeId> {
-        let eligible = candidates.iter().copied().filter(|node| !targets.contains(node));
-        let chosen =
-            eligible.min_by_key(|node| (shares_zone(state, *node, targets), self.replicas(*node), *node))?;
-        *self.replicas.entry(chosen).or_default() += 1;
-        Some(chosen)
-    }
-
-    /// Picks a target to drop after the replica count was lowered, and decrements its count. Prefers an
-    /// incomplete replica, then a dead node, then a zone with another target, then the node with the most
-    /// replicas.
-    fn release_target(
-        &mut self,
-        state: &ClusterState,
-        config: &ShardConfig,
-        targets: &[NodeId],
-    ) -> Option<NodeId> {
-        let chosen = targets.iter().copied().max_by_key(|node| {
-            let is_incomplete = !config.in_sync.contains(node);
-            let is_follower = config.primary != Some(*node);
-            (
-                is_incomplete,
-                !state.is_alive(*node),
-                shares_zone(state, *node, targets),
-                self.replicas(*node),
-                is_follower,
-            )
-        })?;
-        self.replicas.entry(chosen).and_modify(|count| *count = count.saturating_sub(1));
-        Some(chosen)
-    }
-}
-
-/// Returns true if `node` has a zone and another node in `others` is in the same zone.
-fn shares_zone(state: &ClusterState, node: NodeId, others: &[NodeId]) -> bool {
-    let zone = |node: &NodeId| {
-        state.nodes.get(node).map(|node| node.info.zone.as_str()).filter(|zone| !zone.is_empty())
-    };
-    let node_zone = zone(&node);
-    node_zone.is_some() && others.iter().filter(|other| **other != node).any(|other| zone(other) == node_zone)
+/// Returns true if `zone` is not empty and one of `nodes` is in it.
+fn is_zone_used(state: &ClusterState, zone: &str, mut nodes: impl Iterator<Item = NodeId>) -> bool {
+    !zone.is_empty() && nodes.any(|node| node_zone(state, node) == zone)
 }
 
 /// Returns the next placement changes. Apply them and call this again until it returns no changes.
@@ -146,11 +66,11 @@ pub fn plan(state: &ClusterState, input: &PlacementInput) -> Vec<PlacementChange
         return if input.may_place_initially { plan_initial_placement(state) } else { Vec::new() };
     }
 
-    let mut loads = NodeLoads::from_state(state);
+    let mut loads = NodeLoads::new(state, &input.gone);
     let mut capacity = RemainingCapacity::new(state, &input.disk_usage);
     let mut changes: Vec<PlacementChange> = Vec::new();
     for (config, targets) in state.shards.iter().zip(&state.target_nodes) {
-        let new_targets = reassign_replicas(state, input, (config, targets), &mut loads, &mut capacity);
+        let new_targets = reassign_replicas(state, (config, targets), &mut loads, &mut capacity);
         if new_targets != *targets {
             changes.push(PlacementChange::SetTargetNodes {
                 shard: config.shard,
@@ -163,27 +83,29 @@ pub fn plan(state: &ClusterState, input: &PlacementInput) -> Vec<PlacementChange
         }
     }
 
-    if changes.is_empty() && input.may_rebalance {
-        changes.extend(rebalance::plan_rebalance(state, input, &loads, &capacity));
+    // Rebalancing counts the replicas of each node by the targets in `state`, so these must be current.
+    let changes_targets =
+        changes.iter().any(|change| matches!(change, PlacementChange::SetTargetNodes { .. }));
+    if input.may_rebalance && !changes_targets {
+        changes.extend(rebalance::plan_round(moves::MovePlan::new(state, input, capacity)));
     }
     changes
 }
 
 /// Plans the initial placement. All shards are empty, so their replicas start in sync.
 fn plan_initial_placement(state: &ClusterState) -> Vec<PlacementChange> {
-    let usable = |node: &&NodeInfo| node.alive && !node.draining;
-    let candidates: Vec<NodeId> = state.data_nodes().filter(usable).map(|node| node.id).collect();
-    if candidates.len() < state.min_insync.max(1) as usize {
+    let mut loads = NodeLoads::new(state, &BTreeSet::new());
+    let candidates = state.data_nodes().filter(|node| node.alive && !node.draining).count();
+    if candidates < state.min_insync.max(1) as usize {
         return Vec::new();
     }
 
-    let replica_count = candidates.len().min(state.replicas as usize);
-    let mut loads = NodeLoads::from_state(state);
+    let replica_count = candidates.min(state.replicas as usize);
     let mut changes = Vec::new();
     for config in state.shards.iter().filter(|config| config.primary.is_none()) {
         let mut targets = Vec::with_capacity(replica_count);
         while targets.len() < replica_count
-            && let Some(target) = loads.assign_target(state, &candidates, &targets)
+            && let Some(target) = loads.assign_target(state, &targets, |_| true)
         {
             targets.push(target);
         }
@@ -200,19 +122,15 @@ fn plan_initial_placement(state: &ClusterState) -> Vec<PlacementChange> {
 /// Returns the new target nodes of a shard.
 fn reassign_replicas(
     state: &ClusterState,
-    input: &PlacementInput,
     (config, targets): (&ShardConfig, &[NodeId]),
     loads: &mut NodeLoads,
     capacity: &mut RemainingCapacity<'_>,
 ) -> Vec<NodeId> {
-    let is_staying = |node: &NodeInfo| !node.draining && !input.gone.contains(&node.id);
-    let usable: Vec<&NodeInfo> = state.data_nodes().filter(|node| is_staying(node)).collect();
-    let candidates: Vec<NodeId> = usable.iter().filter(|node| node.alive).map(|node| node.id).collect();
-    let replica_count = (state.replicas as usize).min(usable.len());
+    let replica_count = (state.replicas as usize).min(loads.staying.len());
 
     let (mut new_targets, dropped): (Vec<NodeId>, Vec<NodeId>) = targets.iter().partition(|target| {
-        let is_usable = usable.iter().any(|node| node.id == **target);
-        is_usable && !(candidates.contains(target) && capacity.release_if_overcommitted(**target, config))
+        let is_staying = loads.staying.contains(*target);
+        is_staying && !(state.is_alive(**target) && capacity.release_if_overcommitted(**target, config))
     });
 
     while new_targets.len() > state.replicas as usize
@@ -222,9 +140,8 @@ fn reassign_replicas(
     }
 
     while new_targets.len() < replica_count {
-        let fitting: Vec<NodeId> =
-            candidates.iter().copied().filter(|node| capacity.fits(*node, config)).collect();
-        let Some(target) = loads.assign_target(state, &fitting, &new_targets) else { break };
+        let fits = |node| capacity.fits(node, config);
+        let Some(target) = loads.assign_target(state, &new_targets, fits) else { break };
         capacity.reserve(target, config);
         new_targets.push(target);
     }
@@ -248,11 +165,11 @@ fn reassign_replicas(
 pub(crate) fn unmovable_shards(state: &ClusterState, input: &PlacementInput, node: NodeId) -> Vec<ShardId> {
     let mut state = state.clone();
     state.apply(MetadataCommand::Drain { node, undo: false });
-    let mut loads = NodeLoads::from_state(&state);
+    let mut loads = NodeLoads::new(&state, &input.gone);
     let mut capacity = RemainingCapacity::new(&state, &input.disk_usage);
     let mut unmovable = Vec::new();
     for (config, targets) in state.shards.iter().zip(&state.target_nodes) {
-        if reassign_replicas(&state, input, (config, targets), &mut loads, &mut capacity).contains(&node) {
+        if reassign_replicas(&state, (config, targets), &mut loads, &mut capacity).contains(&node) {
             unmovable.push(config.shard);
         }
     }

@@ -1,178 +1,291 @@
-//! Rebalancing, one step at a time. It first equalizes the number of primaries and replicas per node, and
-//! then the load, by swapping a high-load shard for one with less load.
+//! Rebalancing among the live nodes, in rounds of concurrent moves. A round equalizes the number of primaries
+//! per node, spreads replicas over more zones, and equalizes the number of replicas. If that needs no move, it
+//! equalizes the load by swapping high-load shards for shards with less load.
+//!
+//! A round does not wait for the copies of earlier rounds, except on the nodes that these occupy.
 
-use tricord_model::{NodeId, ShardId};
-use tricord_routing::{NodeInfo, ShardConfig};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{NodeLoads, PlacementInput, RemainingCapacity, shares_zone};
-use crate::state::{ClusterState, PlacementChange};
+use tricord_model::NodeId;
+
+use super::moves::{MAX_COPIES_PER_NODE, MoveKind, MovePlan, ShardMove};
+use super::node_zone;
+use crate::state::PlacementChange;
 
 /// Two nodes are balanced if their loads differ by less than this percentage of the mean load.
 const MIN_IMBALANCE_PERCENT: u64 = 25;
 /// A swap has a cost, so it must reduce the load difference by at least this percentage of the mean load.
 const MIN_GAIN_PERCENT: u64 = 10;
+/// Number of nodes in the cluster, and in its own zone, with which a node tries to swap replicas in a round.
+const MAX_SWAP_PARTNERS: usize = 8;
+/// Spreading over zones fills a node up to this percentage of the mean replica count. Without a limit, the
+/// first node of a new zone would receive a replica of every shard.
+const MAX_ZONE_FILL_PERCENT: usize = 150;
 
-/// Returns the changes of one rebalancing step. Returns none if no step is worthwhile, a node is dead, or a
-/// replica is still joining.
-pub(super) fn plan_rebalance(
-    state: &ClusterState,
-    input: &PlacementInput,
-    loads: &NodeLoads,
-    capacity: &RemainingCapacity<'_>,
-) -> Vec<PlacementChange> {
-    let is_staying = |node: &&NodeInfo| !node.draining;
-    let nodes: Vec<NodeId> = state.data_nodes().filter(is_staying).map(|node| node.id).collect();
-    let is_busy = state.shards.iter().any(|config| !config.joining.is_empty());
-    if is_busy || nodes.iter().any(|node| !state.is_alive(*node)) {
+/// The conditions under which replicas move to the nodes with the fewest replicas.
+#[derive(Clone, Copy)]
+struct FillRule {
+    /// The minimum number of zones that the shard gains.
+    min_zone_gain: i8,
+    /// The minimum difference between the replica counts of the two nodes, if there is one.
+    min_gap: Option<usize>,
+    /// A node gives up replicas only while it has more than this many.
+    min_replicas: usize,
+    /// A node receives replicas only while it has fewer than this many.
+    max_replicas: usize,
+}
+
+/// Returns the changes of one rebalancing round, or none if no move is worthwhile or can start now.
+pub(super) fn plan_round(mut plan: MovePlan<'_>) -> Vec<PlacementChange> {
+    let state = plan.state;
+    let gone = &plan.input.gone;
+    let staying: Vec<_> =
+        state.data_nodes().filter(|node| !node.draining && !gone.contains(&node.id)).collect();
+    let nodes: Vec<NodeId> = staying.iter().filter(|node| node.alive).map(|node| node.id).collect();
+    if nodes.len() < 2 {
         return Vec::new();
     }
 
-    let primaries = PrimaryMoves { state, input };
-    let replicas = ReplicaMoves { state, input, capacity };
-    let step = balance_counts(&primaries, &nodes, |node| loads.primaries(node))
-        .or_else(|| balance_counts(&replicas, &nodes, |node| loads.replicas(node)));
-    match step {
-        Some(change) => vec![change],
-        None => {
-            balance_load(&primaries, &nodes).or_else(|| balance_load(&replicas, &nodes)).unwrap_or_default()
+    let total: usize = state.target_nodes.iter().map(Vec::len).sum();
+    let max_replicas = (total * MAX_ZONE_FILL_PERCENT / 100).div_ceil(staying.len());
+    let by_zones = FillRule { min_zone_gain: 1, min_gap: None, min_replicas: 0, max_replicas };
+    let mut by_counts =
+        FillRule { min_zone_gain: 0, min_gap: Some(2), min_replicas: 0, max_replicas: usize::MAX };
+    if nodes.len() < staying.len() {
+        // A dead node may return. No live node crosses the mean, so that no move has to be undone then.
+        by_counts.min_replicas = total / staying.len();
+        by_counts.max_replicas = total.div_ceil(staying.len());
+    }
+
+    balance_primaries(&mut plan, &nodes);
+
+    let mut zones = group_by_zone(&plan, &nodes);
+    if has_replicas_in_same_zone(&plan) {
+        zones.retain(|zone, receivers| fill_zone(&mut plan, &nodes, zone, receivers, by_zones));
+    }
+    for (zone, receivers) in &mut zones {
+        fill_zone(&mut plan, &nodes, zone, receivers, by_counts);
+    }
+
+    for kind in [MoveKind::Primary, MoveKind::Replica] {
+        if plan.changes.is_empty() {
+            balance_load(&mut plan, &nodes, kind);
+        }
+    }
+    plan.changes
+}
+
+fn has_replicas_in_same_zone(plan: &MovePlan<'_>) -> bool {
+    let mut shards = plan.state.shards.iter().map(|config| config.shard);
+    shards.any(|shard| plan.targets(shard).iter().any(|node| plan.zone_gain(shard, *node, "") > 0))
+}
+
+fn group_by_zone<'a>(plan: &MovePlan<'a>, nodes: &[NodeId]) -> BTreeMap<&'a str, Vec<NodeId>> {
+    let mut zones: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
+    for node in nodes {
+        zones.entry(node_zone(plan.state, *node)).or_default().push(*node);
+    }
+    zones
+}
+
+/// Returns the allowed moves between two nodes.
+fn allowed_moves(plan: &MovePlan<'_>, kind: MoveKind, from: NodeId, to: NodeId) -> Vec<ShardMove> {
+    let moves = plan.shards(kind, from).iter().map(|shard| ShardMove { kind, shard: *shard, from, to });
+    moves.filter(|step| plan.is_allowed(*step)).collect()
+}
+
+/// Returns the load difference between the two nodes after the move.
+fn remaining_gap(plan: &MovePlan<'_>, step: ShardMove) -> u64 {
+    let weight = plan.weight(step.shard);
+    let source = plan.load(step.kind, step.from).saturating_sub(weight);
+    source.abs_diff(plan.load(step.kind, step.to).saturating_add(weight))
+}
+
+/// Returns the members of the sorted `nodes` that have a replica of a shard whose primary is `primary`.
+fn followers(plan: &MovePlan<'_>, nodes: &[NodeId], primary: NodeId) -> BTreeSet<NodeId> {
+    let targets = plan.shards(MoveKind::Primary, primary).iter().flat_map(|shard| plan.targets(*shard));
+    targets.copied().filter(|node| *node != primary && nodes.binary_search(node).is_ok()).collect()
+}
+
+/// Moves one primary from each node to a follower that has at least two primaries fewer.
+fn balance_primaries(plan: &mut MovePlan<'_>, nodes: &[NodeId]) {
+    let kind = MoveKind::Primary;
+    let mut sources = nodes.to_vec();
+    sources.sort_by_key(|node| Reverse(plan.count(kind, *node)));
+
+    for from in sources {
+        let receivers = followers(plan, nodes, from).into_iter();
+        let best = receivers
+            .filter(|to| plan.count(kind, *to) + 2 <= plan.count(kind, from))
+            .flat_map(|to| allowed_moves(plan, kind, from, to))
+            .filter(|step| plan.is_ready(*step, MAX_COPIES_PER_NODE))
+            .min_by_key(|step| (plan.count(kind, step.to), remaining_gap(plan, *step)));
+        if let Some(step) = best {
+            plan.start(step);
         }
     }
 }
 
-/// A way to move load between nodes: by moving primaries or by moving replicas.
-trait MoveStrategy {
-    /// Returns the weight and ID of each shard that can be moved from `node`.
-    fn shards_on(&self, node: NodeId) -> Vec<(u64, ShardId)>;
-
-    /// Returns the change that moves `shard` between the two nodes, or `None` if the move is not allowed.
-    fn plan_move(&self, shard: ShardId, from: NodeId, to: NodeId) -> Option<PlacementChange>;
-
-    fn load(&self, node: NodeId) -> u64 {
-        self.shards_on(node).iter().map(|(weight, _)| weight).sum()
-    }
-}
-
-/// Moves the primary role to another in-sync replica.
-struct PrimaryMoves<'a> {
-    state: &'a ClusterState,
-    input: &'a PlacementInput,
-}
-
-/// Moves a replica to a node that has no replica of the shard and enough disk capacity.
-struct ReplicaMoves<'a> {
-    state: &'a ClusterState,
-    input: &'a PlacementInput,
-    capacity: &'a RemainingCapacity<'a>,
-}
-
-fn weight(input: &PlacementInput, shard: ShardId) -> u64 {
-    input.weights.get(&shard).copied().unwrap_or(0)
-}
-
-impl MoveStrategy for PrimaryMoves<'_> {
-    fn shards_on(&self, node: NodeId) -> Vec<(u64, ShardId)> {
-        let primary_shards = self.state.shards.iter().filter(|config| config.primary == Some(node));
-        primary_shards.map(|config| (weight(self.input, config.shard), config.shard)).collect()
-    }
-
-    fn plan_move(&self, shard: ShardId, _from: NodeId, to: NodeId) -> Option<PlacementChange> {
-        let config = self.state.shards.get(shard.0 as usize).filter(|config| config.in_sync.contains(&to))?;
-        let next = ShardConfig { primary: Some(to), ..config.clone() };
-        Some(PlacementChange::Configure { expected: config.epoch, config: next })
-    }
-}
-
-impl MoveStrategy for ReplicaMoves<'_> {
-    fn shards_on(&self, node: NodeId) -> Vec<(u64, ShardId)> {
-        let shards = (0..).map(ShardId).zip(&self.state.target_nodes);
-        let assigned = shards.filter(|(_, targets)| targets.contains(&node));
-        assigned.map(|(shard, _)| (weight(self.input, shard), shard)).collect()
-    }
-
-    fn plan_move(&self, shard: ShardId, from: NodeId, to: NodeId) -> Option<PlacementChange> {
-        let targets = self.state.target_nodes.get(shard.0 as usize)?;
-        let other_targets: Vec<NodeId> = targets.iter().copied().filter(|target| *target != from).collect();
-        // A move must not reduce the number of zones that have a replica.
-        let is_allowed = other_targets.len() + 1 == targets.len()
-            && !targets.contains(&to)
-            && self.state.shards.get(shard.0 as usize).is_some_and(|config| self.capacity.fits(to, config))
-            && (!shares_zone(self.state, to, &other_targets)
-                || shares_zone(self.state, from, &other_targets));
-        let new_targets = other_targets.into_iter().chain([to]).collect();
-        is_allowed.then(|| PlacementChange::SetTargetNodes { shard, from: targets.clone(), to: new_targets })
-    }
-}
-
-/// Returns the `(more loaded, less loaded)` node pairs whose loads differ by at least `min_gap`, starting
-/// with the most loaded node.
-fn imbalanced_pairs<L: Copy + Ord + std::ops::Add<Output = L>>(
+/// Moves replicas from the fullest of `nodes` to the emptiest of `receivers`, which are all in `zone`. Returns
+/// false if it stopped because the fullest nodes are busy: a later round would have to correct other moves.
+fn fill_zone(
+    plan: &mut MovePlan<'_>,
     nodes: &[NodeId],
-    load: impl Fn(NodeId) -> L,
-    min_gap: L,
-) -> impl Iterator<Item = (NodeId, NodeId)> {
-    let mut by_load: Vec<(L, NodeId)> = nodes.iter().map(|node| (load(*node), *node)).collect();
-    by_load.sort_unstable();
-    by_load.clone().into_iter().rev().flat_map(move |high| {
-        let less_loaded = by_load.clone().into_iter().take_while(move |low| low.0 + min_gap <= high.0);
-        less_loaded.map(move |low| (high.1, low.1))
-    })
+    zone: &str,
+    receivers: &mut [NodeId],
+    rule: FillRule,
+) -> bool {
+    let kind = MoveKind::Replica;
+    let counts = receivers.iter().map(|node| plan.count(kind, *node));
+    let lowest = counts.clone().min().unwrap_or(0);
+    let zone_mean = counts.sum::<usize>() / receivers.len().max(1);
+
+    let can_give =
+        |from: usize, to: usize| from > rule.min_replicas && rule.min_gap.is_none_or(|gap| from >= to + gap);
+    let has_suitable_shard = |from: NodeId| {
+        plan.shards(kind, from).iter().any(|shard| plan.zone_gain(*shard, from, zone) >= rule.min_zone_gain)
+    };
+    let mut sources: BTreeSet<(Reverse<usize>, NodeId)> = nodes
+        .iter()
+        .map(|node| (Reverse(plan.count(kind, *node)), *node))
+        .filter(|(count, node)| can_give(count.0, lowest) && has_suitable_shard(*node))
+        .collect();
+
+    // While emptier nodes are being filled, a node above the zone's mean receives nothing.
+    let mut is_filling = false;
+    for _ in 0..MAX_COPIES_PER_NODE {
+        receivers.sort_by_key(|node| plan.count(kind, *node));
+        for to in receivers.iter().copied() {
+            let count = plan.count(kind, to);
+            if count >= rule.max_replicas || is_filling && count > zone_mean {
+                break;
+            }
+            if plan.receiving(to) >= MAX_COPIES_PER_NODE {
+                is_filling = true;
+                continue;
+            }
+
+            let eligible = sources.iter().map(|(_, from)| *from);
+            let eligible = eligible.take_while(|from| can_give(plan.count(kind, *from), count));
+            let step = match find_source(plan, eligible, to, rule) {
+                SourceSearch::Ready(step) => step,
+                SourceSearch::Busy => return false,
+                SourceSearch::NotFound => continue,
+            };
+
+            sources.remove(&(Reverse(plan.count(kind, step.from)), step.from));
+            plan.start(step);
+            sources.insert((Reverse(plan.count(kind, step.from)), step.from));
+            is_filling = true;
+        }
+    }
+    true
 }
 
-/// Moves one shard between two nodes whose primary or replica counts differ by at least two. Picks the shard
-/// that leaves the smallest load difference between the nodes.
-fn balance_counts(
-    strategy: &impl MoveStrategy,
-    nodes: &[NodeId],
-    count: impl Fn(NodeId) -> usize,
-) -> Option<PlacementChange> {
-    imbalanced_pairs(nodes, count, 2).find_map(|(high, low)| {
-        let gap = strategy.load(high).abs_diff(strategy.load(low));
-        let high_has_more_load = strategy.load(high) >= strategy.load(low);
-        let remaining_gap =
-            |weight: u64| if high_has_more_load { gap.abs_diff(2 * weight) } else { gap + 2 * weight };
-        let movable = strategy.shards_on(high).into_iter();
-        let movable = movable.filter_map(|(weight, shard)| {
-            Some((remaining_gap(weight), strategy.plan_move(shard, high, low)?))
-        });
-        movable.min_by_key(|(remaining_gap, _)| *remaining_gap).map(|(_, change)| change)
-    })
+enum SourceSearch {
+    Ready(ShardMove),
+    /// The fullest nodes have suitable replicas, but none of them can move now.
+    Busy,
+    NotFound,
 }
 
-/// Swaps a high-load shard for one with less load on another node, which keeps the counts unchanged.
-fn balance_load(strategy: &impl MoveStrategy, nodes: &[NodeId]) -> Option<Vec<PlacementChange>> {
-    let total: u64 = nodes.iter().map(|node| strategy.load(*node)).sum();
-    let mean = total / (nodes.len() as u64).max(1);
-    let min_gap = (mean / 100 * MIN_IMBALANCE_PERCENT).max(1);
+/// Finds a replica for `to` on the fullest of `sources` that have one. `sources` starts with the fullest node.
+fn find_source(
+    plan: &MovePlan<'_>,
+    sources: impl Iterator<Item = NodeId>,
+    to: NodeId,
+    rule: FillRule,
+) -> SourceSearch {
+    let kind = MoveKind::Replica;
+    let zone = node_zone(plan.state, to);
+    let mut busy_count = None;
+    for from in sources {
+        let count = plan.count(kind, from);
+        if busy_count.is_some_and(|busy_count| count < busy_count) {
+            break;
+        }
 
-    imbalanced_pairs(nodes, |node| strategy.load(node), min_gap).find_map(|(high, low)| {
-        let gap = strategy.load(high) - strategy.load(low);
-        let mut return_moves: Vec<(u64, PlacementChange)> = strategy
-            .shards_on(low)
-            .into_iter()
-            .filter_map(|(weight, shard)| Some((weight, strategy.plan_move(shard, low, high)?)))
-            .collect();
-        return_moves.sort_by_key(|(weight, _)| *weight);
+        let mut moves = allowed_moves(plan, kind, from, to);
+        moves.retain(|step| plan.zone_gain(step.shard, from, zone) >= rule.min_zone_gain);
+        if !moves.is_empty() {
+            busy_count = Some(count);
+        }
 
-        let forward_moves = strategy.shards_on(high).into_iter();
-        let forward_moves =
-            forward_moves.filter_map(|(weight, shard)| Some((weight, strategy.plan_move(shard, high, low)?)));
+        moves.retain(|step| plan.is_ready(*step, MAX_COPIES_PER_NODE));
+        if let Some(step) = moves.into_iter().min_by_key(|step| remaining_gap(plan, *step)) {
+            return SourceSearch::Ready(step);
+        }
+    }
+    if busy_count.is_some() { SourceSearch::Busy } else { SourceSearch::NotFound }
+}
 
-        // Pair each shard with the move in the opposite direction that leaves the smallest load gap. An ideal
-        // swap transfers half of the gap.
-        let pairs = forward_moves.filter_map(|(weight, change)| {
-            let split =
-                return_moves.partition_point(|(lighter, _)| weight.saturating_sub(gap / 2) > *lighter);
-            let nearest = [split.checked_sub(1), Some(split)].into_iter().flatten();
-            let nearest =
-                nearest.filter_map(|index| return_moves.get(index)).filter(|(lighter, _)| *lighter < weight);
-            let options =
-                nearest.map(|(lighter, return_move)| (gap.abs_diff(2 * (weight - lighter)), return_move));
-            let (remaining_gap, return_move) = options.min_by_key(|(remaining_gap, _)| *remaining_gap)?;
-            Some((remaining_gap, [change, return_move.clone()]))
-        });
+/// Swaps high-load shards for shards with less load on other nodes, which keeps the counts unchanged. Each
+/// node takes part in at most one swap, and only while it receives no replica.
+fn balance_load(plan: &mut MovePlan<'_>, nodes: &[NodeId], kind: MoveKind) {
+    let total = nodes.iter().map(|node| plan.load(kind, *node)).fold(0, u64::saturating_add);
+    let percent_of_mean = total / (nodes.len() as u64).max(1) / 100;
+    let min_gap = (percent_of_mean * MIN_IMBALANCE_PERCENT).max(1);
+    let min_gain = (percent_of_mean * MIN_GAIN_PERCENT).max(1);
 
-        let (remaining_gap, changes) = pairs.min_by_key(|(remaining_gap, _)| *remaining_gap)?;
-        let gain = gap.saturating_sub(remaining_gap);
-        (gain >= (mean / 100 * MIN_GAIN_PERCENT).max(1)).then(|| changes.to_vec())
-    })
+    let mut by_load: Vec<NodeId> = nodes.iter().copied().filter(|node| plan.receiving(*node) == 0).collect();
+    by_load.sort_by_key(|node| plan.load(kind, *node));
+    let zones = group_by_zone(plan, &by_load);
+    let mut idle: BTreeSet<NodeId> = by_load.iter().copied().collect();
+
+    for high in by_load.iter().rev().copied() {
+        if !idle.remove(&high) {
+            continue;
+        }
+
+        let least_loaded = |sorted: &[NodeId]| -> Vec<NodeId> {
+            sorted.iter().copied().filter(|node| idle.contains(node)).take(MAX_SWAP_PARTNERS).collect()
+        };
+        let in_zone = zones.get(node_zone(plan.state, high)).map(Vec::as_slice).unwrap_or_default();
+        let mut partners: Vec<NodeId> = match kind {
+            MoveKind::Primary => followers(plan, nodes, high).intersection(&idle).copied().collect(),
+            MoveKind::Replica => [least_loaded(&by_load), least_loaded(in_zone)].concat(),
+        };
+        partners.retain(|low| plan.load(kind, high).saturating_sub(plan.load(kind, *low)) >= min_gap);
+        partners.sort_by_key(|low| (plan.load(kind, *low), *low));
+        partners.dedup();
+
+        let swap = partners.into_iter().find_map(|low| find_swap(plan, kind, (high, low), min_gain));
+        for step in swap.into_iter().flatten() {
+            idle.remove(&step.to);
+            plan.start(step);
+        }
+    }
+}
+
+/// Returns the swap that leaves the smallest load difference between two nodes, if it gains `min_gain`.
+fn find_swap(
+    plan: &MovePlan<'_>,
+    kind: MoveKind,
+    (high, low): (NodeId, NodeId),
+    min_gain: u64,
+) -> Option<[ShardMove; 2]> {
+    // Both shards may have the same primary, which then needs room for two copies.
+    let ready_moves = |from, to| -> Vec<(u64, ShardMove)> {
+        let moves = allowed_moves(plan, kind, from, to).into_iter();
+        let moves = moves.filter(|step| plan.is_ready(*step, MAX_COPIES_PER_NODE - 1));
+        moves.map(|step| (plan.weight(step.shard), step)).collect()
+    };
+    let gap = plan.load(kind, high).saturating_sub(plan.load(kind, low));
+    let mut return_moves = ready_moves(low, high);
+    return_moves.sort_by_key(|(weight, _)| *weight);
+
+    // Pair each shard with the move in the opposite direction that leaves the smallest load gap. An ideal
+    // swap transfers half of the gap.
+    let pairs = ready_moves(high, low).into_iter().filter_map(|(weight, step)| {
+        let split = return_moves.partition_point(|(lighter, _)| weight.saturating_sub(gap / 2) > *lighter);
+        let nearest = [split.checked_sub(1), Some(split)].into_iter().flatten();
+        let nearest =
+            nearest.filter_map(|index| return_moves.get(index)).filter(|(lighter, _)| *lighter < weight);
+        let options = nearest.map(|(lighter, back)| (gap.abs_diff(2 * (weight - lighter)), [step, *back]));
+        options.min_by_key(|(remaining_gap, _)| *remaining_gap)
+    });
+
+    let (remaining_gap, swap) = pairs.min_by_key(|(remaining_gap, _)| *remaining_gap)?;
+    (gap.saturating_sub(remaining_gap) >= min_gain).then_some(swap)
 }

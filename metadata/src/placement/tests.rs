@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use tricord_model::Epoch;
-use tricord_routing::NodeRole;
+use tricord_routing::{NodeInfo, NodeRole};
 
 use super::*;
 use crate::state::{BootstrapParams, CommandReply, MetadataCommand};
@@ -228,6 +228,89 @@ fn limits_concurrent_joins_per_node() {
     assert_eq!(joining, MAX_JOINING_PER_NODE);
     converge(&mut state, &ready_input());
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() == 2));
+}
+
+fn rebalancing_input() -> PlacementInput {
+    PlacementInput { may_rebalance: true, ..ready_input() }
+}
+
+/// Rebalances until nothing moves, checks that no shard loses a replica, and returns the number of moves.
+fn count_replica_moves(state: &mut ClusterState) -> usize {
+    let mut moves = 0;
+    for _ in 0..2_000 {
+        let before = state.shards.clone();
+        let changes = plan(state, &rebalancing_input());
+        if promote(state) == 0 && changes.is_empty() {
+            return moves;
+        }
+
+        moves +=
+            changes.iter().filter(|change| matches!(change, PlacementChange::SetTargetNodes { .. })).count();
+        state.apply(MetadataCommand::Plan(changes));
+        let live = |config: &ShardConfig| config.in_sync.iter().filter(|node| state.is_alive(**node)).count();
+        assert!(before.iter().zip(&state.shards).all(|(old, new)| live(new) >= live(old).min(3)));
+    }
+    panic!("rebalancing does not converge");
+}
+
+#[test]
+fn moves_replicas_concurrently_within_the_limits_of_each_node() {
+    let mut state = cluster(96, 3, 2, &[""; 6]);
+    converge(&mut state, &ready_input());
+    (0..3).for_each(|_| join(&mut state, ""));
+
+    // No copy finishes, so later rounds must not start more.
+    for _ in 0..10 {
+        state.apply(MetadataCommand::Plan(plan(&state, &rebalancing_input())));
+    }
+    let copies = |is_involved: &dyn Fn(&ShardConfig) -> bool| {
+        state
+            .shards
+            .iter()
+            .filter(|config| is_involved(config))
+            .map(|config| config.joining.len())
+            .sum::<usize>()
+    };
+    for node in (1..=9).map(NodeId) {
+        assert!(copies(&|config| config.primary == Some(node)) <= moves::MAX_COPIES_PER_NODE);
+        let expected = if node.0 > 6 { moves::MAX_COPIES_PER_NODE } else { 0 };
+        assert_eq!(copies(&|config| config.joining.contains(&node)), expected, "node {node}");
+    }
+
+    assert_eq!(count_replica_moves(&mut state), 3 * 32 - 6);
+    assert_eq!(replica_count_range(&state), (32, 32));
+}
+
+#[test]
+fn rebalances_while_a_node_is_dead_and_undoes_nothing_when_it_returns() {
+    let mut state = cluster(32, 3, 2, &[""; 3]);
+    converge(&mut state, &ready_input());
+    set_alive(&mut state, 3, false);
+    join(&mut state, "");
+    assert_eq!(count_replica_moves(&mut state), 16);
+    assert_eq!(replicas_on(&state, 4), 16);
+
+    set_alive(&mut state, 3, true);
+    converge(&mut state, &ready_input());
+    assert_eq!(count_replica_moves(&mut state), 8);
+    assert_eq!(replica_count_range(&state), (24, 24));
+}
+
+#[test]
+fn new_zone_receives_a_replica_of_every_shard_once_it_has_enough_nodes() {
+    let mut state = cluster(48, 3, 2, &["a", "b", "a", "b", "a", "b"]);
+    converge(&mut state, &ready_input());
+    join(&mut state, "c");
+    count_replica_moves(&mut state);
+    assert_eq!(replicas_on(&state, 7), 31, "150% of the mean");
+
+    (0..2).for_each(|_| join(&mut state, "c"));
+    count_replica_moves(&mut state);
+    for config in &state.shards {
+        let zones: BTreeSet<&str> = config.in_sync.iter().map(|node| node_zone(&state, *node)).collect();
+        assert_eq!(zones.len(), 3, "{config:?}");
+    }
+    assert_eq!(replica_count_range(&state), (16, 16));
 }
 
 /// Returns an input with replicas of 100 bytes and the given `(node, capacity)` pairs.
