@@ -32,7 +32,7 @@ ARGS ?=
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run demo build test test-all test-pipelines test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-ui lab screenshots lint fmt package deps runner-deps test-deps pipeline-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
+.PHONY: help run demo build test test-all test-pipelines test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-metadata bench-ui lab screenshots lint fmt package deps runner-deps test-deps pipeline-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
 
 help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -124,6 +124,9 @@ bench-retention: build ## measures the cold tier, downsampling, roll-ups and fed
 bench-notifications: build ## compares accepting and delivering alerts with Alertmanager (ARGS="--alerts 10000 --groups 1000")
 	@scripts/install-deps.sh test
 	python3 -m bench.notifications.run --tricord $(TRICORD) $(ARGS)
+
+bench-metadata: rocksdb ## measures the metadata service and placement with 125 and 500 simulated data nodes
+	$(CARGO_TEST) --lib measures_large_clusters -- --ignored --nocapture
 
 bench-ui: browser-deps build ## measures the web UI against its performance budgets
 	$(UI_NPM) run bench

@@ -16,6 +16,8 @@ use crate::state::BootstrapParams;
 mod members;
 mod records;
 mod rules;
+mod scale;
+mod simulated_nodes;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
