@@ -12,6 +12,7 @@ mod outages;
 mod ownership;
 mod recovery;
 mod s3_proxy;
+mod tenant_deletion;
 
 use std::path::Path;
 use std::time::Duration;
