@@ -38,6 +38,7 @@ mod sql;
 mod stderr;
 mod table;
 mod tenant;
+mod traces;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -127,6 +128,7 @@ pub(crate) enum CliCommand {
     CheckWebConfig(check_web_config::CheckWebConfigArguments),
     Rules(rules::RulesArguments),
     Relabel(relabel::RelabelArguments),
+    Traces(Box<traces::TracesArguments>),
     Import(Box<import::ImportArguments>),
     #[command(hide = true)]
     Generate(generate::GenerateArguments),
@@ -240,6 +242,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         CliCommand::Relabel(arguments) => {
             init_command_logging()?;
             relabel::run(&arguments, overrides).await?;
+        }
+        CliCommand::Traces(arguments) => {
+            init_command_logging()?;
+            return traces::run(&arguments, overrides).await;
         }
         CliCommand::Inspect(arguments) => {
             init_command_logging()?;

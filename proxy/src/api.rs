@@ -7,6 +7,7 @@ mod analysis;
 mod boxed_handler;
 mod context;
 mod correlation;
+mod erasure;
 mod explain;
 mod fallback;
 mod federation;
@@ -68,6 +69,8 @@ impl Proxy {
             .bind_typed(&routes::signals::TAIL_LOGS, loki::tail_over_http)
             .bind_typed(&routes::signals::ANALYZE_TRACE, analysis::analyze_trace)
             .bind_typed(&routes::signals::PIN_TRACES, pin::pin_traces)
+            .bind_typed(&routes::signals::ERASE_TRACES, erasure::erase_traces)
+            .bind_typed(&routes::signals::ERASURE_STATUS, erasure::status)
             .merge(prometheus::routes(rules.is_editable))
             .merge(agents::routes())
             .merge(grafana::routes())

@@ -37,6 +37,8 @@ use queue::{DayQueue, ShardDay};
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay of the first cleanup and the first listing, which lets a restarted node catch up first.
 const FIRST_CLEANUP_DELAY: Duration = Duration::from_secs(60);
+/// Interval between searches for objects with erased traces, which do not wait for the daily cleanup.
+const ERASURE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Upper limit for the interval between listings of the bucket.
 const MAX_SWEEP_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 /// Upper limit for the interval between checks of the claims.
@@ -164,6 +166,7 @@ impl ColdTier {
             (Duration::from(self.settings.delete_delay) / 4).clamp(PASS_INTERVAL, MAX_SWEEP_INTERVAL);
         let started = Instant::now();
         let mut last_cleanup_day = None;
+        let mut next_erasure_check = started + ERASURE_CHECK_INTERVAL;
         let mut next_sweep = started + sweep_interval.min(FIRST_CLEANUP_DELAY);
 
         loop {
@@ -178,6 +181,13 @@ impl ColdTier {
             let day = cleanup_day(now_ms());
             if last_cleanup_day != Some(day) && started.elapsed() >= FIRST_CLEANUP_DELAY {
                 last_cleanup_day = self.report(self.find_rewrites().await).then_some(day);
+            }
+
+            if Instant::now() >= next_erasure_check {
+                if self.with_store(|store| store.erasure_progress(None).on_disk > 0).await {
+                    self.report(self.find_rewrites().await);
+                }
+                next_erasure_check = Instant::now() + ERASURE_CHECK_INTERVAL;
             }
 
             self.report(self.run_pass(writer, PassMode::Background).await);

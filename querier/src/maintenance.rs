@@ -155,7 +155,11 @@ impl MaintenanceThreads {
 
                 let day = cleanup_day(now_ms());
                 // Sampling may drop most of a day's traces, which is worth an immediate cleanup.
-                if last_cleanup_day == Some(day) && !store.has_pending_sampling() {
+                let is_urgent = store.has_pending_sampling() || store.erasure_progress(None).on_disk > 0;
+                if last_cleanup_day == Some(day) && !is_urgent {
+                    if let Err(error) = store.advance_erasures(now_ms()) {
+                        report_failure(error, "cannot check whether erased traces are gone");
+                    }
                     continue;
                 }
                 match store.clean_tombstones(now_ms(), &pace) {

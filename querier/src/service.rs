@@ -171,6 +171,15 @@ impl DataNode for QuerierService {
             status
         })
         .await;
+
+        if !request.erasure_tenant.is_empty() {
+            let tenant = Tenant::from_internal_name(&request.erasure_tenant)?;
+            let store = self.replicas.store.clone();
+            let progress = blocking(move || store.erasure_progress(Some(&tenant))).await;
+            status.erasing_replicas = progress.on_disk;
+            status.erasing_cold_replicas = progress.in_cold_storage;
+        }
+
         status.has_cold_storage = self.cold.is_some();
         self.replicas.add_cluster_status(&request, &mut status)?;
         Ok(status)

@@ -17,7 +17,7 @@ Commands:
   Run:       all, demo, local-cluster, ingester, querier, proxy, metadata
   Query:     query, sql, logs, services, investigate, changes, mcp
   Alert:     inspect, incidents, slo, rules, on-call
-  Manage:    config, cluster, tenant, import, relabel, agents
+  Manage:    config, cluster, tenant, import, relabel, agents, traces
   Validate:  check, check-log-rules, check-scrape-config, check-web-config
 
 Options:

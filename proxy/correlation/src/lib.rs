@@ -19,6 +19,7 @@ pub mod compare;
 pub mod correlate;
 mod definitions;
 pub mod entities;
+pub mod erasure;
 pub mod impact;
 pub mod incidents;
 pub mod inspection;

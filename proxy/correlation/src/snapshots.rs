@@ -197,6 +197,22 @@ pub async fn open(engine: &Engine, tenant: &Tenant, name: &str) -> Result<Tenant
     }
 }
 
+/// Returns the name and the archive of each snapshot of a tenant, including incomplete ones.
+///
+/// # Errors
+/// Fails if a shard is missing or a snapshot is still being copied.
+pub(crate) async fn list_archives(engine: &Engine, tenant: &Tenant) -> Result<Vec<(String, Tenant)>, Error> {
+    let mut archives = Vec::new();
+    for snapshot in list(engine, tenant).await? {
+        if snapshot.state == SnapshotState::Copying {
+            return Err(still_copying(&snapshot.name));
+        }
+        let archive = archive_tenant(&snapshot, tenant)?;
+        archives.push((snapshot.name, archive));
+    }
+    Ok(archives)
+}
+
 /// Deletes the snapshot `name` and its data.
 ///
 /// # Errors

@@ -30,7 +30,11 @@ pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -
 
 /// Fails if a federated tenant selects by the cluster label. Data nodes compare stored labels only, so a
 /// matcher that is meant to exclude the local cluster would select all of its data.
-fn reject_cluster_label(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
+pub(crate) fn reject_cluster_label(
+    engine: &Engine,
+    tenant: &Tenant,
+    deletion: &DeletionSpec,
+) -> Result<(), Error> {
     let name = CLUSTER_LABEL.name;
     let is_mentioned = deletion.selectors.iter().flatten().any(|matcher| matcher.name == name)
         || deletion.log_query.iter().chain(&deletion.pin_query).any(|query| query.contains(name));

@@ -303,7 +303,7 @@ impl<'a> DocumentCollection<'a> {
             start_ms: RECORD_TIME_MS,
             end_ms: RECORD_TIME_MS,
             log_query: Some(selector),
-            pin_query: None,
+            ..DeletionSpec::default()
         };
         let has_documents =
             |shard: ShardId, shards: u32| shard == target_shard(&self.archive, ARCHIVE, self.kind, shards);

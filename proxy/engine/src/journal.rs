@@ -129,7 +129,7 @@ impl<'a> Journal<'a> {
             start_ms: 0,
             end_ms: time_ms.saturating_sub(1),
             log_query: Some(format!("{{instance={:?}}}", self.name)),
-            pin_query: None,
+            ..DeletionSpec::default()
         };
         let has_journal =
             |shard: ShardId, shards: u32| shard == target_shard(&self.archive, ARCHIVE, self.name, shards);

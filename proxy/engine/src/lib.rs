@@ -40,6 +40,7 @@ mod document_cache;
 pub mod documents;
 pub mod edit_lock;
 mod engine;
+pub mod erasure;
 mod error;
 pub mod execution_stats;
 pub mod expiry;

@@ -53,6 +53,20 @@ async fn sends_delete_to_each_shard_once() {
 }
 
 #[tokio::test]
+async fn refuses_erasure_until_all_nodes_are_upgraded() {
+    let cluster = cluster_with_admin_api();
+    let map = ShardMap::clone(&cluster.handle.map());
+    cluster.handle.set_map(ShardMap { version: map.version + 1, format_level: 5, ..map });
+
+    let request = Request::post("/api/v1/admin/traces/erase?trace_id=1").body(Body::empty()).unwrap();
+    let (status, _, body) = cluster.send(request).await;
+
+    assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
+    assert!(String::from_utf8(body).unwrap().contains("until all nodes are upgraded"));
+    assert!(cluster.nodes.iter().all(|node| node.deletes.lock().is_empty()));
+}
+
+#[tokio::test]
 async fn rejects_invalid_requests_without_contacting_nodes() {
     let cluster = cluster_with_admin_api();
     for (form, error) in [

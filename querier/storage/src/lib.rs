@@ -82,6 +82,7 @@ pub use crate::recovery::check::read_entry;
 pub use crate::recovery::check::{CheckFinding, CheckProgress, CheckReport, check};
 pub use crate::store::Store;
 pub use crate::store::checksum::CHECKSUM_RANGE_MS;
+pub use crate::store::erasure::ErasureProgress;
 pub use crate::store::memory::MemoryUsage;
 pub use crate::store::scrub::Scrub;
 pub use crate::store::snapshot::send::SnapshotChunks;

@@ -3,6 +3,7 @@
 mod ballast;
 mod cache_warmup;
 pub(crate) mod checksum;
+pub(crate) mod erasure;
 mod expiry;
 mod maintain;
 pub(crate) mod memory;
@@ -47,6 +48,7 @@ pub struct Store {
     pub(crate) flusher: Flusher,
     pub(crate) compactor: Compactor,
     pub(crate) recovery: Recovery,
+    erasure_scrub: parking_lot::Mutex<Option<erasure::ErasureScrub>>,
 }
 
 impl Store {
@@ -56,6 +58,7 @@ impl Store {
             flusher: Flusher::new(Arc::clone(&core), Arc::clone(&ledger)),
             compactor: Compactor::new(Arc::clone(&core), Arc::clone(&ledger)),
             recovery: Recovery::new(Arc::clone(&core), Arc::clone(&ledger)),
+            erasure_scrub: parking_lot::Mutex::default(),
             core,
             ledger,
         }

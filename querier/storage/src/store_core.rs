@@ -62,6 +62,8 @@ pub(crate) struct StoreCore {
     pub(crate) allows_downsampling: AtomicBool,
     /// Whether every node that may receive a shard can read months, and flushes of several windows.
     pub(crate) allows_long_generations: AtomicBool,
+    /// Whether the tombstones of complete erasures are retained for replicas that are offline.
+    pub(crate) retains_erasures: AtomicBool,
     /// Records applied since startup, by signal.
     pub(crate) applied_records: [AtomicU64; SIGNALS.len()],
     /// Samples that deletes have removed from memtables since startup.
@@ -90,6 +92,7 @@ impl StoreCore {
             allows_log_blocks_v2: AtomicBool::new(false),
             allows_downsampling: AtomicBool::new(false),
             allows_long_generations: AtomicBool::new(false),
+            retains_erasures: AtomicBool::new(false),
             applied_records: Default::default(),
             deleted_samples: AtomicU64::new(0),
             is_process_memory_low: AtomicBool::new(false),

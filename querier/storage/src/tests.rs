@@ -13,6 +13,7 @@ mod deletes;
 mod deltas;
 mod directories;
 mod downsampling;
+mod erasure;
 mod error_spans;
 mod expiry;
 mod idempotent_batches;

@@ -7,6 +7,7 @@
 //! ones. A tombstone is removed when it no longer hides anything.
 //!
 //! Trace sampling uses the same mechanism: its entry specifies which traces in a time range are dropped.
+//! So does an erasure, whose entry lists trace IDs. Its tombstone stays until no file has their spans.
 
 mod ranges;
 pub(crate) mod sampling;
@@ -15,6 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{DeletionSpec, Labels, Seq, ShardId, Tenant};
@@ -49,6 +51,17 @@ pub(crate) enum TombstoneKind {
     Sampling,
 }
 
+/// How far a replica has removed the spans of an erasure. After a restart, the stages are checked again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ErasureStage {
+    /// Memtables, the WAL, RocksDB's files or live cold objects may still have the spans.
+    #[default]
+    Hidden,
+    /// Only replaced objects in the bucket may still have the spans.
+    Scrubbed,
+    Complete,
+}
+
 /// A delete or sampling decision that may still hide data on disk, or a pin. A pin hides nothing; it exempts
 /// traces from sampling.
 #[derive(Debug)]
@@ -59,6 +72,8 @@ pub(crate) struct Tombstone {
     pub(crate) deletion: DeletionSpec,
     /// For a sampling tombstone, the traces that are kept in its time range.
     pub(crate) sampling: Option<SamplingDecision>,
+    /// For an erasure, the progress of this replica.
+    pub(crate) erasure_stage: Mutex<ErasureStage>,
     /// Encoded size in bytes.
     bytes: usize,
 }
@@ -67,7 +82,14 @@ impl Tombstone {
     /// Creates the tombstone for a log retention rule. It has no WAL entry, and hides expired records
     /// regardless of when they were written.
     pub(crate) fn from_retention_rule(tenant: Tenant, deletion: DeletionSpec) -> Self {
-        Self { seq: Seq(u64::MAX), tenant, deletion, sampling: None, bytes: 0 }
+        Self {
+            seq: Seq(u64::MAX),
+            tenant,
+            deletion,
+            sampling: None,
+            erasure_stage: Mutex::default(),
+            bytes: 0,
+        }
     }
 
     /// Returns a copy that hides nothing and only records how far traces have been sampled.
@@ -78,6 +100,7 @@ impl Tombstone {
             tenant: tenant.clone(),
             deletion: deletion.clone(),
             sampling: Some(SamplingDecision::default()),
+            erasure_stage: Mutex::default(),
             bytes: 0,
         }
     }
@@ -97,7 +120,12 @@ impl Tombstone {
     }
 
     fn hides_anything(&self) -> bool {
-        !self.is_pin() && (self.sampling.is_none() || self.hides_traces())
+        !self.is_pin() && !self.is_erasure() && (self.sampling.is_none() || self.hides_traces())
+    }
+
+    /// Returns whether this tombstone erases traces.
+    pub(crate) fn is_erasure(&self) -> bool {
+        self.deletion.is_erasure()
     }
 
     /// Returns whether this is a pin, which exempts traces from sampling.
@@ -210,7 +238,7 @@ pub(crate) fn decode(bytes: &[u8], seq: Seq) -> Result<Tombstone, Error> {
     if !input.is_empty() {
         return Err(CodecError::Invalid("trailing bytes after deletion").into());
     }
-    Ok(Tombstone { seq, tenant, deletion, sampling, bytes: bytes.len() })
+    Ok(Tombstone { seq, tenant, deletion, sampling, erasure_stage: Mutex::default(), bytes: bytes.len() })
 }
 
 /// The tombstones of a shard.
@@ -307,11 +335,11 @@ impl TombstoneSet {
     }
 
     /// Returns the sequence numbers of the tombstones at which a generation in `[from_ms, until_ms]` must end,
-    /// in ascending order. Trace sampling and the deletion of an archive leave their data in the memtables,
+    /// in ascending order. Sampling, erasures and the deletion of an archive leave their data in the memtables,
     /// and a tombstone applies only to generations that end before its entry.
     pub(crate) fn generation_boundaries(&self, from_ms: i64, until_ms: i64) -> impl Iterator<Item = Seq> {
         let is_applicable = move |tombstone: &&Arc<Tombstone>| {
-            (tombstone.hides_traces() || tombstone.deletes_archive())
+            (tombstone.hides_traces() || tombstone.is_erasure() || tombstone.deletes_archive())
                 && tombstone.may_hide(Seq(0), from_ms, until_ms)
         };
         self.iter().filter(is_applicable).map(|tombstone| tombstone.seq)
@@ -333,7 +361,7 @@ impl TombstoneSet {
         self.by_seq.len()
     }
 
-    /// Counts the tombstones up to entry `seq` that may hide data.
+    /// Counts the tombstones up to entry `seq` that may hide data, except for erasures.
     pub(crate) fn count_active(&self, seq: Seq) -> u64 {
         self.by_seq.range(..=seq).filter(|(_, tombstone)| tombstone.hides_anything()).count() as u64
     }
@@ -380,7 +408,9 @@ impl TombstoneMatcher {
     /// Creates a matcher from the tombstones that delete samples, ignoring all other kinds.
     pub(crate) fn new(mut tombstones: Vec<Arc<Tombstone>>) -> Self {
         tombstones.retain(|tombstone| {
-            tombstone.deletion.log_query.is_none() && tombstone.sampling.is_none() && !tombstone.is_pin()
+            let is_about_traces =
+                tombstone.sampling.is_some() || tombstone.is_pin() || tombstone.is_erasure();
+            tombstone.deletion.log_query.is_none() && !is_about_traces
         });
         Self { tombstones, matching: FastMap::default() }
     }

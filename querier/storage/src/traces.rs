@@ -6,7 +6,7 @@
 //! of the error spans (`error_spans`) and an index of long spans (`long_spans`).
 //!
 //! Sampling is recorded as a tombstone in the WAL. Readers hide the traces that it drops, and compaction
-//! removes them.
+//! removes them. An `erasure` works in the same way.
 
 pub(crate) mod block;
 pub(crate) mod block_scan;
@@ -17,6 +17,7 @@ mod compact;
 mod disk;
 pub(crate) mod entry;
 mod entry_metadata;
+mod erasure;
 mod error_spans;
 pub(crate) mod flush;
 pub(crate) mod long_spans;

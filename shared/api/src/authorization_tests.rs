@@ -276,6 +276,8 @@ fn released_routes_keep_their_permissions() {
         ("PUT", "/prometheus/api/v1/admin/tsdb/delete_series", Admin),
         ("POST", "/loki/api/v1/delete", Admin),
         ("POST", "/api/v1/traces/pin", Admin),
+        ("POST", "/api/v1/admin/traces/erase", Admin),
+        ("GET", "/api/v1/admin/traces/erasure_status", Admin),
         ("POST", "/api/v1/snapshots", Admin),
         ("DELETE", "/api/v1/snapshots/outage", Admin),
         ("GET", "/api/v1/snapshots/outage", Read),

@@ -14,6 +14,7 @@ pub mod compare;
 pub mod correlate;
 pub mod correlation;
 pub mod entities;
+pub mod erasure;
 pub mod impact;
 pub mod incidents;
 pub mod inspection;

@@ -1,10 +1,10 @@
 //! The selectors and time range of a delete request, and their encoding.
 
 use crate::codec::{CodecError, Reader, Writer};
-use crate::{Labels, MatchOp, Matcher};
+use crate::{Labels, MatchOp, Matcher, TraceId};
 
 /// Selects the samples or log records to delete, by series or stream selectors and a time range. Requests to
-/// pin traces use the same type.
+/// pin or erase traces use the same type.
 #[derive(Clone, Debug, Default)]
 pub struct DeletionSpec {
     /// A series or stream is selected if it satisfies all matchers of at least one selector.
@@ -18,6 +18,8 @@ pub struct DeletionSpec {
     /// If set, nothing is deleted: the traces that match this TraceQL query are pinned, which exempts them
     /// from sampling.
     pub pin_query: Option<String>,
+    /// If not empty, all spans of these traces are erased and nothing else is deleted. The IDs are sorted.
+    pub erased_traces: Vec<TraceId>,
 }
 
 /// Format version of a sample deletion.
@@ -27,6 +29,8 @@ const LOGS_VERSION: u8 = 2;
 /// Format version of a trace pin, which ends with the TraceQL query. Version 3 is written only by data nodes,
 /// for trace sampling.
 const PINS_VERSION: u8 = 4;
+/// Format version of a trace erasure, which consists only of the trace IDs.
+const ERASURE_VERSION: u8 = 5;
 const MATCH_OPS: [MatchOp; 4] = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
 
 impl DeletionSpec {
@@ -47,6 +51,21 @@ impl DeletionSpec {
             && self.selectors.is_empty()
             && self.log_query.is_none()
             && self.pin_query.is_none()
+            && !self.is_erasure()
+    }
+
+    /// Returns the erasure of all spans of the given traces, or `None` if there are no traces.
+    #[must_use]
+    pub fn erasure(mut traces: Vec<TraceId>) -> Option<Self> {
+        traces.sort_unstable();
+        let erasure = Self { start_ms: i64::MIN, end_ms: i64::MAX, erased_traces: traces, ..Self::default() };
+        erasure.is_erasure().then_some(erasure)
+    }
+
+    /// Returns whether this is a [`DeletionSpec::erasure`].
+    #[must_use]
+    pub fn is_erasure(&self) -> bool {
+        !self.erased_traces.is_empty()
     }
 
     /// Returns whether `labels` match any selector.
@@ -58,6 +77,13 @@ impl DeletionSpec {
 
     /// Appends the encoded deletion to `out`.
     pub fn encode(&self, out: &mut Writer<'_>) {
+        if self.is_erasure() {
+            out.u8(ERASURE_VERSION);
+            out.u64(self.erased_traces.len() as u64);
+            self.erased_traces.iter().for_each(|id| out.raw(&id.0));
+            return;
+        }
+
         out.u8(match (&self.log_query, &self.pin_query) {
             (Some(_), _) => LOGS_VERSION,
             (None, Some(_)) => PINS_VERSION,
@@ -86,6 +112,13 @@ impl DeletionSpec {
     /// expression.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let version = input.u8()?;
+        if version == ERASURE_VERSION {
+            let count = input.count(size_of::<TraceId>())?;
+            let (ids, _) = input.raw(count * size_of::<TraceId>())?.as_chunks::<16>();
+            let erasure = Self::erasure(ids.iter().copied().map(TraceId).collect());
+            return erasure.ok_or(CodecError::Invalid("erasure has no trace IDs"));
+        }
+
         if ![SAMPLES_VERSION, LOGS_VERSION, PINS_VERSION].contains(&version) {
             return Err(CodecError::Invalid(
                 "unsupported deletion version; a newer release may have written it",
@@ -107,7 +140,7 @@ impl DeletionSpec {
         }
         let query = if version == SAMPLES_VERSION { None } else { Some(input.str()?.to_owned()) };
         let (log_query, pin_query) = if version == PINS_VERSION { (None, query) } else { (query, None) };
-        Ok(Self { selectors, start_ms, end_ms, log_query, pin_query })
+        Ok(Self { selectors, start_ms, end_ms, log_query, pin_query, erased_traces: Vec::new() })
     }
 }
 
@@ -121,7 +154,7 @@ mod tests {
             vec![matcher("job", MatchOp::Equal, "a"), matcher("code", MatchOp::NotRegex, "2..")],
             vec![matcher("__name__", MatchOp::Regex, "up|down"), matcher("x", MatchOp::NotEqual, "")],
         ];
-        DeletionSpec { selectors, start_ms: -5, end_ms: 1_700_000_000_000, log_query: None, pin_query: None }
+        DeletionSpec { selectors, start_ms: -5, end_ms: 1_700_000_000_000, ..DeletionSpec::default() }
     }
 
     fn encode(deletion: &DeletionSpec) -> Vec<u8> {
@@ -166,6 +199,17 @@ mod tests {
         let bytes = encode(&DeletionSpec::whole_archive());
         assert!(DeletionSpec::decode(&mut Reader::new(&bytes)).unwrap().is_whole_archive());
         assert!(!DeletionSpec { start_ms: i64::MIN, end_ms: i64::MAX, ..example() }.is_whole_archive());
+    }
+
+    #[test]
+    fn erasure_round_trips_and_is_never_an_archive_deletion() {
+        let ids = [TraceId([1; 16]), TraceId([2; 16])];
+        let bytes = encode(&DeletionSpec::erasure(vec![ids[1], ids[0]]).unwrap());
+        let decoded = DeletionSpec::decode(&mut Reader::new(&bytes)).unwrap();
+
+        assert_eq!(decoded.erased_traces, ids);
+        assert!(!decoded.is_whole_archive());
+        assert!(DeletionSpec::decode(&mut Reader::new(&[ERASURE_VERSION, 0])).is_err());
     }
 
     #[test]

@@ -181,6 +181,13 @@ fn has_deleted_data(core: &StoreCore, shard_sources: &ShardSources) -> Result<bo
                 continue;
             }
 
+            if tombstone.is_erasure() {
+                if reader.indexes_any_trace(&tombstone.deletion.erased_traces)? {
+                    return Ok(true);
+                }
+                continue;
+            }
+
             if tombstone.sampling.is_some() {
                 if tombstone.hides_traces() && reader.has_traces()? {
                     return Ok(true);

@@ -1,11 +1,12 @@
 //! Removes tombstones that no longer hide any data.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::manifest::ManifestEntry;
 use crate::shard::{Shard, put_tombstone};
 use crate::store_core::StoreCore;
-use crate::tombstone::Tombstone;
+use crate::tombstone::{ErasureStage, Tombstone};
 use crate::{Error, keys};
 
 impl Shard {
@@ -14,7 +15,7 @@ impl Shard {
     /// generation in its time range.
     ///
     /// The `lost` generations also count, because restoring a file can bring them back.
-    fn needs_tombstone(
+    pub(crate) fn needs_tombstone(
         &self,
         tombstone: &Tombstone,
         window_len_ms: i64,
@@ -55,8 +56,13 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
                 let class = core.config.retention.class_for(&tombstone.tenant);
                 tombstone.deletion.end_ms >= decision.class_before_ms(&class.name)
             };
+            let may_retire_erasure = |tombstone: &Tombstone| {
+                *tombstone.erasure_stage.lock() == ErasureStage::Complete
+                    && !core.retains_erasures.load(Ordering::Relaxed)
+            };
             let is_needed = |tombstone: &&Arc<Tombstone>| {
                 shard.needs_tombstone(tombstone, core.config.window_ms, &lost)
+                    || tombstone.is_erasure() && !may_retire_erasure(tombstone)
                     || shard.is_pin_needed(tombstone) && is_within_retention(tombstone)
             };
 

@@ -69,6 +69,7 @@ impl ShardFlush {
             existing_generations,
             window_len_ms: shard.window_len_ms(),
             classes: BTreeMap::new(),
+            tombstones: shard.tombstones.up_to(through),
         };
         Self { job, memtables, through, has_more: false, series, existing_spans: BTreeMap::new() }
     }

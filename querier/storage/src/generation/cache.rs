@@ -90,6 +90,8 @@ pub(crate) enum CacheKeyKind {
     DerivedOperations = 21,
     /// The series of a month that have no samples in a range of days.
     AbsentSeries = 22,
+    /// Whether a generation has one of a set of erased traces.
+    ErasedTraces = 23,
 }
 
 /// Builds a cache key.

@@ -2,6 +2,7 @@
 //! commit it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use tricord_model::{ShardId, Tenant};
 use tricord_rocks::{RocksDb, SstWriter};
@@ -11,6 +12,7 @@ use crate::Error;
 use crate::config::StoreConfig;
 use crate::keys::{self, GenerationId};
 use crate::manifest::ManifestEntry;
+use crate::tombstone::Tombstone;
 
 /// Describes the flush of one window of a shard, or of a day or month that has only metrics. Each signal
 /// receives it together with its tables.
@@ -26,6 +28,8 @@ pub(crate) struct FlushJob {
     pub(crate) window_len_ms: i64,
     /// The retention class number under which each tenant's data is written.
     pub(crate) classes: BTreeMap<Tenant, u8>,
+    /// The shard's tombstones up to the last entry that the flush covers.
+    pub(crate) tombstones: Vec<Arc<Tombstone>>,
 }
 
 impl FlushJob {

@@ -112,6 +112,21 @@ impl StoreReader {
         Ok(())
     }
 
+    /// Returns whether any of the traces has spans.
+    pub(super) fn has_any_trace(&self, ids: &[TraceId]) -> Result<bool, Error> {
+        let mut is_found = false;
+        for id in ids {
+            self.visit_trace_spans(id, 0, u64::MAX, &mut |_| {
+                is_found = true;
+                Ok(())
+            })?;
+            if is_found {
+                break;
+            }
+        }
+        Ok(is_found)
+    }
+
     /// Returns whether sampling dropped a trace in the time range. Call this after a lookup has found no
     /// spans.
     ///

@@ -22,7 +22,7 @@ impl Shard {
         let tombstone = Arc::new(decode_payload(&entry.payload, entry.seq)?);
         let deletion = &tombstone.deletion;
         let mut applied = ApplyStats::default();
-        if tombstone.sampling.is_some() {
+        if tombstone.sampling.is_some() || tombstone.is_erasure() {
             self.seal_for_sampling(&tombstone);
         } else if tombstone.deletes_tenant() {
             self.delete_tenant(&tombstone, entry);
@@ -44,7 +44,7 @@ impl Shard {
             }
         }
 
-        let is_about_traces = tombstone.sampling.is_some() || tombstone.is_pin();
+        let is_about_traces = tombstone.sampling.is_some() || tombstone.is_pin() || tombstone.is_erasure();
         let signals: &[Signal] = if is_about_traces { &[Signal::Traces] } else { &Signal::ALL };
         for signal in signals {
             self.changes.get_mut().record(&tombstone.tenant, *signal, entry.seq, i64::MIN);
@@ -72,9 +72,9 @@ impl Shard {
         self.changes.get_mut().invalidate_all(previous_seq);
     }
 
-    /// Seals the memtables that may hold sampled traces, to separate them from spans that arrive later. The
-    /// tombstone then hides their dropped traces as it does on disk, and they are flushed as a separate
-    /// generation.
+    /// Seals the memtables that may hold sampled or erased traces, to separate them from spans that arrive
+    /// later. The tombstone then hides their dropped traces as it does on disk, and they are flushed as a
+    /// separate generation.
     fn seal_for_sampling(&mut self, tombstone: &Tombstone) {
         let Some(tenant) = self.registry.find_tenant(&tombstone.tenant) else { return };
         let DeletionSpec { start_ms, end_ms, .. } = tombstone.deletion;

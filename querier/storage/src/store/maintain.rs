@@ -79,12 +79,17 @@ impl Store {
 
     /// Rewrites generations to remove deleted data, and log records whose retention rule has expired for the
     /// entire generation. Flush before calling this, because a tombstone stays while any older data is in
-    /// memory.
+    /// memory. Each call also advances the unfinished erasures.
     ///
     /// # Errors
     /// Same as [`Store::compact`].
     pub fn clean_tombstones(&self, now_ms: i64, throttle: ThrottleFn<'_>) -> Result<CleanupReport, Error> {
-        self.compactor.purge(now_ms, throttle)
+        self.flush_for_erasures()?;
+        let mut report = self.compactor.purge(now_ms, throttle)?;
+
+        self.advance_erasures(now_ms)?;
+        report.pending_deletes += self.erasure_progress(None).on_disk;
+        Ok(report)
     }
 }
 

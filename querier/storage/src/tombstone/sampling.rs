@@ -4,7 +4,7 @@
 //! trace is dropped. A decision consists of a threshold and *exceptions*, which are the traces whose weight
 //! is listed explicitly.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tricord_model::codec::{CodecError, Reader, Writer};
@@ -152,7 +152,8 @@ impl SamplingDecision {
     }
 }
 
-/// The sampling tombstones that affect a generation or memtable but have not been applied to it.
+/// The sampling tombstones that affect a generation or memtable but have not been applied to it. They include
+/// erasures, which give their traces the weight 0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PendingSampling(Arc<[Arc<Tombstone>]>);
 
@@ -167,11 +168,48 @@ impl PendingSampling {
         until_ms: i64,
     ) -> Self {
         let hides = |tombstone: &&Arc<Tombstone>| {
-            tombstone.hides_traces()
+            (tombstone.hides_traces() || tombstone.is_erasure())
                 && tombstone.tenant == *tenant
                 && tombstone.may_hide(applied_through, from_ms, until_ms)
         };
         Self(tombstones.filter(hides).cloned().collect())
+    }
+
+    /// Like [`PendingSampling::new`], but selects only erasures, which have no time range.
+    pub(crate) fn from_erasures(
+        tombstones: &[Arc<Tombstone>],
+        tenant: &Tenant,
+        applied_through: Seq,
+    ) -> Self {
+        let erasures = tombstones.iter().filter(|tombstone| tombstone.is_erasure());
+        Self::new(erasures, tenant, applied_through, i64::MIN, i64::MAX)
+    }
+
+    /// Returns whether there is an erasure.
+    pub(crate) fn has_erasures(&self) -> bool {
+        self.0.iter().any(|tombstone| tombstone.is_erasure())
+    }
+
+    /// Returns whether there is a sampling decision.
+    pub(crate) fn has_decisions(&self) -> bool {
+        self.0.iter().any(|tombstone| tombstone.sampling.is_some())
+    }
+
+    /// Returns the IDs of the erased traces.
+    pub(crate) fn erased_traces(&self) -> BTreeSet<TraceId> {
+        self.0.iter().flat_map(|tombstone| &tombstone.deletion.erased_traces).copied().collect()
+    }
+
+    /// Returns the first WAL entry that erases a trace, if there is one.
+    pub(crate) fn erasure_seq(&self, id: &TraceId) -> Option<Seq> {
+        let found =
+            self.0.iter().find(|tombstone| tombstone.deletion.erased_traces.binary_search(id).is_ok());
+        found.map(|tombstone| tombstone.seq)
+    }
+
+    /// Returns whether a trace is erased.
+    pub(crate) fn erases(&self, id: &TraceId) -> bool {
+        self.erasure_seq(id).is_some()
     }
 
     /// Returns whether no sampling is pending.
@@ -189,6 +227,10 @@ impl PendingSampling {
 
     /// Returns the weight of a trace's span that starts at `start_ms`, or 0 if it is dropped.
     pub(crate) fn weight(&self, id: &TraceId, start_ms: i64) -> u32 {
+        if self.erases(id) {
+            return 0;
+        }
+
         let applicable = self.0.iter().filter(|tombstone| {
             (tombstone.deletion.start_ms..=tombstone.deletion.end_ms).contains(&start_ms)
         });

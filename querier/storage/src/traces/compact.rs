@@ -57,14 +57,20 @@ impl CompactionWriter<'_, '_> {
         let mut output = SpanOutput { prefix, ..SpanOutput::default() };
         let mut sources = Vec::new();
         let mut long_spans = BTreeSet::new();
+        let mut erased_traces = BTreeSet::new();
 
         for generation in input.sources {
             let reader = input.reader(*generation, tenant);
             if !reader.has_traces()? {
                 continue;
             }
+
+            let erasures = input.pending_erasures(tenant, &generation.1);
+            erased_traces.extend(erasures.erased_traces());
             reader.scan_long_spans(0, &mut |long_span| {
-                long_spans.insert(long_span);
+                if !erasures.erases(&long_span.trace_id) {
+                    long_spans.insert(long_span);
+                }
                 true
             })?;
 
@@ -110,7 +116,7 @@ impl CompactionWriter<'_, '_> {
         }
 
         merged_traces.sort_unstable();
-        self.merge_trace_indexes(&prefix, cursors, merged_traces)
+        self.merge_trace_indexes(&prefix, cursors, merged_traces, &erased_traces)
     }
 
     /// Returns the pending sampling of each window of a source generation.
@@ -250,8 +256,10 @@ impl CompactionWriter<'_, '_> {
         prefix: &[u8],
         sampled_until_ms: Option<i64>,
     ) -> Result<(), Error> {
+        let mut erased_counts = self.count_erased_spans(input, tenant)?;
         for window in 0..usize::from(self.range.windows) {
             let mut merger = rollup::RollupMerger::default();
+            merger.erased = erased_counts.remove(&window).map(rollup::RollupBuilder::into_rollup);
             for (reader, window_index, _) in self.window_readers(input, tenant, window) {
                 merger.add(&reader, window_index)?;
             }
@@ -295,6 +303,7 @@ impl CompactionWriter<'_, '_> {
         prefix: &[u8],
         mut sources: Vec<(TraceIndexCursor<'_>, Vec<BlockRemap>)>,
         merged_traces: Vec<(TraceId, u32)>,
+        erased_traces: &BTreeSet<TraceId>,
     ) -> Result<(), Error> {
         let mut merged_traces = merged_traces.into_iter().peekable();
         loop {
@@ -303,6 +312,7 @@ impl CompactionWriter<'_, '_> {
                 next = source.peek_id().into_iter().chain(next).min();
             }
             let Some(id) = next else { return Ok(()) };
+            let trace = <[u8; 16]>::try_from(&id[..]).map(TraceId).unwrap_or_default();
 
             // A trace that sampling dropped keeps its index entry, with an empty block list.
             let mut value = Vec::new();
@@ -334,7 +344,6 @@ impl CompactionWriter<'_, '_> {
                     }
                 }
 
-                let trace = <[u8; 16]>::try_from(&id[..]).map(TraceId).unwrap_or_default();
                 for source_window in rewritten_windows {
                     if let Some(BlockRemap::Rewritten(first_blocks)) = remaps.get(source_window as usize) {
                         blocks.extend(first_blocks.get(&trace).into_iter().flatten());
@@ -343,6 +352,10 @@ impl CompactionWriter<'_, '_> {
 
                 blocks.sort_unstable();
                 blocks.into_iter().for_each(|number| ByteWriter::new(&mut value).u64(u64::from(number)));
+            }
+
+            if value.is_empty() && erased_traces.contains(&trace) {
+                continue;
             }
 
             let mut key = keys::section(prefix, KeySection::Traces);

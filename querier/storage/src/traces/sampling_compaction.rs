@@ -71,7 +71,8 @@ pub(super) fn write_sampled_blocks(
         if !block.is_empty() {
             retained.add_block(block.into(), sampling)?;
         }
-        if retained.bytes >= spans::TARGET_BLOCK_BYTES {
+        // Combining blocks can join two runs of a trace, which readers expect only in sampled windows.
+        if retained.bytes >= spans::TARGET_BLOCK_BYTES || !sampling.has_decisions() {
             write(&mut retained).map(|()| true)
         } else {
             Ok(true)

@@ -113,12 +113,15 @@ impl StoreReader {
         Ok(deleted)
     }
 
-    /// Returns whether a deletion matches any series or log stream, in the head or in a generation that
-    /// overlaps its time range.
+    /// Returns whether a deletion matches any series, log stream or trace, in the head or in a generation
+    /// that overlaps its time range.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`] if the query is canceled.
     pub fn has_matching_data(&self, deletion: &DeletionSpec) -> Result<bool, Error> {
+        if deletion.is_erasure() {
+            return self.has_any_trace(&deletion.erased_traces);
+        }
         if deletion.log_query.is_some() {
             return Ok(!self.log_labels(&LogsQuery::from_deletion(deletion))?.is_empty());
         }

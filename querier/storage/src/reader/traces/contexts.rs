@@ -43,7 +43,9 @@ impl StoreReader {
         let predicate = BlockPredicate::default();
         let mut visited = BTreeSet::new();
         for source in self.span_sources((start_ns, end_ns), &predicate)?.values().flatten() {
-            if let Some((generation, window_index)) = source.generation() {
+            if let Some((generation, window_index)) = source.generation()
+                && !self.has_erased_traces(source)?
+            {
                 // Pending sampling is ignored, so the contexts of dropped traces are still listed.
                 let cached = self
                     .generation_reader(generation, source.handle.id)

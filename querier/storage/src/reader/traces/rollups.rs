@@ -28,6 +28,12 @@ impl StoreReader {
         uses_segments: bool,
     ) -> Result<Option<WindowRollups<'s, 'a>>, Error> {
         self.check_cancel()?;
+        for source in sources {
+            if self.has_erased_traces(source)? {
+                return Ok(None);
+            }
+        }
+
         let mut window = WindowRollups::default();
 
         // Pending sampling is ignored, because roll-ups also count the dropped spans.

@@ -9,6 +9,7 @@ use tricord_model::TraceId;
 
 use super::range_to_ms;
 use crate::Error;
+use crate::generation::CacheKeyKind;
 use crate::manifest::ManifestEntry;
 use crate::reader::{StoreReader, TimeRange};
 use crate::shard::Shard;
@@ -171,6 +172,27 @@ impl StoreReader {
         }
     }
 
+    /// Returns whether a source, or another window of its generation, has a trace whose erasure is pending. An
+    /// erasure applies to all sources, but usually few of them have its traces.
+    pub(super) fn has_erased_traces(&self, source: &SpanSource<'_>) -> Result<bool, Error> {
+        if !source.sampling.has_erasures() {
+            return Ok(false);
+        }
+
+        let ids = source.sampling.erased_traces();
+        match &source.storage {
+            SourceStorage::Segment(segment, _) => Ok(ids.iter().any(|id| segment.contains_trace(id))),
+            SourceStorage::Generation(generation, _) => {
+                let reader = self.generation_reader(*generation, source.handle.id);
+                let mut key = reader.cache_key(CacheKeyKind::ErasedTraces);
+                for id in &ids {
+                    key.bytes(&id.0);
+                }
+                Ok(*self.core.cache.get_or_load(key.finish(), || reader.indexes_any_trace(&ids))?)
+            }
+        }
+    }
+
     /// Visits the blocks of a source that may have spans which start in `[start_ns, end_ns]` and satisfy
     /// `predicate`, with pending sampling applied. Returns `false` if `visit` did.
     ///
@@ -202,10 +224,11 @@ impl StoreReader {
                 && spans::bounds(block)?.overlaps(start_ns.max(predicate.min_start_ns()), end_ns))
         };
 
+        let has_hidden_spans = source.sampling.has_decisions() || self.has_erased_traces(source)?;
         let mut should_continue = true;
         let mut visit_block = |block: PartialBlock<'_>| {
             self.bytes_read.fetch_add(block.prefix.bytes.len() as u64, Ordering::Relaxed);
-            if source.sampling.is_empty() {
+            if !has_hidden_spans {
                 should_continue = visit(block)?;
             } else if let Some(sampled) = block::apply_sampling(block.load()?, &source.sampling)? {
                 should_continue = visit(StoredBlock::from(sampled.as_slice()).into())?;

@@ -246,6 +246,9 @@ impl Store {
             .then_some(HASHED_SAMPLING_SINCE);
         let tiering_format = state.tiering.iter().next().map(|_| COLD_TIER_SINCE);
         let expiry_format = state.expiry.as_ref().map(|_| EXPIRY_SINCE);
+        // Erasures have the same format version as expiry entries.
+        let erasure_format =
+            state.tombstones.iter().any(|tombstone| tombstone.is_erasure()).then_some(EXPIRY_SINCE);
 
         Ok(formats
             .flatten()
@@ -253,6 +256,7 @@ impl Store {
             .chain(sampling_format)
             .chain(tiering_format)
             .chain(expiry_format)
+            .chain(erasure_format)
             .max()
             .unwrap_or(0))
     }

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use tricord_model::ShardId;
+use tricord_model::{Seq, ShardId};
 use tricord_replication::DayContents;
 
 use crate::cold::object::ObjectPath;
@@ -42,6 +42,23 @@ impl Store {
         now_ms: i64,
         delay_ms: i64,
     ) -> Result<SweepReport, Error> {
+        let (garbage, mut report) = self.list_cold_garbage(shard, now_ms)?;
+        let cold = self.core.cold()?;
+
+        let names = garbage.iter().map(|(name, _)| name);
+        for name in cold.garbage.update(shard, &names.collect(), now_ms, delay_ms) {
+            cold.bucket.remove(&format!("{}/{name}", shard_directory(shard)))?;
+            report.removed_files += 1;
+        }
+        Ok(report)
+    }
+
+    /// Returns the name and the freeze of each file that is garbage, and a report of the missing objects.
+    pub(crate) fn list_cold_garbage(
+        &self,
+        shard: ShardId,
+        now_ms: i64,
+    ) -> Result<(Vec<(String, Seq)>, SweepReport), Error> {
         let core = &self.core;
         let handle = self.core.handle(shard)?;
 
@@ -63,9 +80,7 @@ impl Store {
             }
         }
 
-        let cold = core.cold()?;
-        let directory = shard_directory(shard);
-        let files = cold.bucket.list(&directory)?;
+        let files = core.cold()?.bucket.list(&shard_directory(shard))?;
 
         let mut unreferenced = Vec::new();
         for file in &files {
@@ -92,11 +107,7 @@ impl Store {
                 || days.get(day_ms).is_some_and(|day| day.supersedes(object.freeze))
         };
 
-        let garbage = unreferenced.into_iter().filter(|(path, _)| is_garbage(path)).map(|(_, name)| name);
-        for name in cold.garbage.update(shard, &garbage.collect(), now_ms, delay_ms) {
-            cold.bucket.remove(&format!("{directory}/{name}"))?;
-            report.removed_files += 1;
-        }
-        Ok(report)
+        let garbage = unreferenced.into_iter().filter(|(path, _)| is_garbage(path));
+        Ok((garbage.map(|(path, name)| (name.clone(), path.object.freeze)).collect(), report))
     }
 }

@@ -13,6 +13,7 @@ use super::super::spans::estimated_size;
 use super::FINEST_LEVEL;
 use crate::Error;
 use crate::generation::{DiskReadContext, FlushJob, GenerationReader, ReadCache};
+use crate::tombstone::PendingSampling;
 use crate::traces::table::SpanTable;
 
 /// If the stored spans of the traces exceed this size, deduplication is abandoned and queries read spans
@@ -48,16 +49,20 @@ impl ExistingSpans {
     }
 
     /// Reads the stored spans of the given traces. Returns `None` if they exceed [`MAX_EXISTING_BYTES`].
+    /// Omits the erased spans of each generation, because its roll-up will lose their counts.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if stored data is corrupt.
-    fn read(readers: &[GenerationReader<'_>], ids: &BTreeSet<TraceId>) -> Result<Option<Self>, Error> {
+    fn read(
+        readers: &[(GenerationReader<'_>, PendingSampling)],
+        ids: &BTreeSet<TraceId>,
+    ) -> Result<Option<Self>, Error> {
         let mut existing = Self { has_spans: !readers.is_empty(), ..Self::default() };
         let mut bytes = 0;
 
-        for reader in readers {
+        for (reader, erasures) in readers {
             let is_complete = reader.visit_traces(ids, &mut |spans| {
-                for span in spans {
+                for span in spans.into_iter().filter(|span| !erasures.erases(&span.trace_id)) {
                     bytes += estimated_size(&span);
                     existing.insert(&span);
                 }
@@ -117,7 +122,9 @@ impl ExistingSpans {
             if job.classes.get(tenant) != Some(&generation.1.class) {
                 return None;
             }
-            readers.push(reader);
+
+            let applied_through = generation.1.deletes_applied_through;
+            readers.push((reader, PendingSampling::from_erasures(&job.tombstones, tenant, applied_through)));
         }
         if readers.is_empty() {
             return Some(Self::default());

@@ -90,6 +90,8 @@ pub(crate) fn decode_best_level(
 #[derive(Clone, Default)]
 pub(crate) struct RollupMerger {
     levels: [LevelSources; LEVELS.len()],
+    /// The counts of erased spans, which are subtracted from the result.
+    pub(crate) erased: Option<SpanRollup>,
 }
 
 #[derive(Clone, Default)]
@@ -130,7 +132,12 @@ impl RollupMerger {
     pub(crate) fn encode(&self) -> EncodedLevels {
         let merge = |rollups: &[SpanRollup]| {
             let cell_s = rollups.iter().map(|rollup| rollup.cell_s).max()?;
-            Some(SpanRollup::merge(rollups, (cell_s, rollups.iter().all(|rollup| rollup.has_names))))
+            let mut merged =
+                SpanRollup::merge(rollups, (cell_s, rollups.iter().all(|rollup| rollup.has_names)));
+            if let Some(erased) = &self.erased {
+                merged.subtract(erased);
+            }
+            (!merged.groups.is_empty()).then_some(merged)
         };
         let Some(finest) = merge(&self.levels[FINEST_LEVEL].rollups) else { return EncodedLevels::default() };
         let mut encoded = match self.levels.iter().any(|level| level.is_incomplete) {

@@ -1,4 +1,4 @@
-//! Merges roll-ups and reduces their resolution.
+//! Merges and subtracts roll-ups, and reduces their resolution.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -60,5 +60,27 @@ impl SpanRollup {
             }
         }
         Self { cell_s, has_names, groups }
+    }
+
+    /// Subtracts a roll-up that has at least the same resolution, and removes the cells and groups that become
+    /// empty.
+    pub(super) fn subtract(&mut self, other: &Self) {
+        let other = Self::merge([other], (self.cell_s, self.has_names));
+        let cells_by_group: HashMap<_, _, RandomState> =
+            other.groups.into_iter().map(|group| ((group.key, group.duration_log2), group.cells)).collect();
+
+        for group in &mut self.groups {
+            let Some(subtracted) = cells_by_group.get(&(group.key.clone(), group.duration_log2)) else {
+                continue;
+            };
+
+            for (end_s, spans) in &mut group.cells {
+                if let Ok(index) = subtracted.binary_search_by_key(end_s, |cell| cell.0) {
+                    *spans = spans.saturating_sub(subtracted[index].1);
+                }
+            }
+            group.cells.retain(|(_, spans)| *spans > 0);
+        }
+        self.groups.retain(|group| !group.cells.is_empty());
     }
 }
