@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tricord_model::{TenantOverrides, TokenCredentials};
 use tricord_object_storage::StorageLocation;
+use tricord_wire::proto::datanode as pb;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::configuration::ConfigurationBackup;
@@ -152,6 +153,21 @@ pub(crate) fn is_backup_name(name: &str) -> bool {
             'x' => c.is_ascii_hexdigit() && !c.is_ascii_uppercase(),
             _ => c == expected,
         })
+}
+
+impl ShardBackup {
+    /// Returns the header of the copy's snapshot stream, without a recipient.
+    pub(crate) fn snapshot_header(&self) -> pb::SnapshotHeader {
+        pb::SnapshotHeader {
+            shard: self.shard,
+            last_seq: self.seq,
+            last_epoch: self.epoch,
+            format: self.store_format,
+            window_ms: self.window_ms,
+            classes: self.retention_classes.clone(),
+            ..Default::default()
+        }
+    }
 }
 
 impl PartFile {

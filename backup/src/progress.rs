@@ -41,7 +41,7 @@ pub struct ProgressReport {
 pub enum OperationPhase {
     /// A backup copies shards from data nodes.
     Copy,
-    /// A check reads the files of a backup.
+    /// A check reads the files of a backup, or a restore with another shard count scans its shards.
     Check,
     /// A restore verifies all files before it changes the cluster.
     Verify,

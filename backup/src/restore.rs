@@ -1,4 +1,9 @@
 //! Restores a backup into an empty cluster. All checks run before the cluster is changed.
+//!
+//! With the same shard count, each shard is replaced by its copy. Otherwise, `reshard` writes the records.
+
+mod checkpoint;
+mod reshard;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,6 +15,7 @@ use tricord_model::ShardId;
 use tricord_object_storage::StorageLocation;
 use tricord_routing::{RestoreState, STORE_FORMAT_LEVEL, ShardMap};
 use tricord_runtime::ByteThrottle;
+use tricord_wire::Resharder;
 use tricord_wire::proto::{datanode as pb, metadata};
 
 use crate::configuration::ConfigurationBackup;
@@ -17,6 +23,7 @@ use crate::manifest::{BackupManifest, ShardBackup};
 use crate::parts::{self, MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, RETRY_DELAY};
 use crate::progress::{OperationPhase, ProgressCounters, ProgressReporter};
 use crate::{node_status, repository};
+use reshard::ReshardJob;
 
 /// Poll interval while data nodes enter or leave the restoring state.
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -26,6 +33,8 @@ const STATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub struct RestoreOptions {
     /// Restore the remaining shards if some are missing or corrupt, instead of failing.
     pub allow_partial: bool,
+    /// With another shard count, also restore data whose query results change, instead of failing.
+    pub allow_approximate: bool,
     /// Rate limit for sending data, or 0 for none.
     pub max_bytes_per_s: u64,
     /// Timeout for the restored shards to reach `min_insync` replicas. `None` waits indefinitely.
@@ -39,6 +48,8 @@ struct RestoreJob<'a> {
     cluster: &'a ClusterHandle,
     location: StorageLocation,
     manifest: BackupManifest,
+    /// Whether the cluster has another shard count than the backup.
+    is_resharding: bool,
     throttle: Arc<ByteThrottle>,
     /// Timeout of each metadata request and state change.
     timeout: Duration,
@@ -46,7 +57,7 @@ struct RestoreJob<'a> {
 }
 
 /// Restores the backup `from`, or the newest backup if `from` is a location. Calling this function again
-/// resumes an interrupted restore.
+/// resumes an interrupted restore. `new_resharder` is called if the cluster has another shard count than the backup.
 ///
 /// Returns the manifest, without the shards that were skipped.
 pub async fn restore_backup(
@@ -54,8 +65,9 @@ pub async fn restore_backup(
     from: &StorageLocation,
     options: RestoreOptions,
     reporter: ProgressReporter,
+    new_resharder: impl FnOnce(&ShardMap) -> Result<Box<dyn Resharder>>,
 ) -> Result<BackupManifest> {
-    repository::with_files_pinned(from, restore_pinned(cluster, from, options, reporter)).await
+    repository::with_files_pinned(from, restore_pinned(cluster, from, options, reporter, new_resharder)).await
 }
 
 async fn restore_pinned(
@@ -63,8 +75,10 @@ async fn restore_pinned(
     from: &StorageLocation,
     options: RestoreOptions,
     reporter: ProgressReporter,
+    new_resharder: impl FnOnce(&ShardMap) -> Result<Box<dyn Resharder>>,
 ) -> Result<BackupManifest> {
-    let RestoreOptions { allow_partial, max_bytes_per_s, replication_timeout, timeout } = options;
+    let RestoreOptions { allow_partial, allow_approximate, max_bytes_per_s, replication_timeout, timeout } =
+        options;
     let (location, manifest) = repository::find_backup(from).await?;
     ensure!(
         manifest.copies.iter().any(|copy| copy.seq > 0),
@@ -88,17 +102,9 @@ async fn restore_pinned(
         "not every shard has a primary; check that the cluster is initialized (`tricord cluster init`) \
          and that its data nodes are running",
     )?;
-    if map.shard_count() != manifest.shards {
-        bail!(
-            "the backup has {} shards, but this cluster has {}; create the cluster (`cluster init`, or \
-             a single process) with --shards {}",
-            manifest.shards,
-            map.shard_count(),
-            manifest.shards
-        );
-    }
+    let is_resharding = map.shard_count() != manifest.shards;
     let throttle = Arc::new(ByteThrottle::new(max_bytes_per_s));
-    let mut job = RestoreJob { cluster, location, manifest, throttle, timeout, reporter };
+    let mut job = RestoreJob { cluster, location, manifest, is_resharding, throttle, timeout, reporter };
     match &map.restore.backup {
         None => job.check_nodes(&job.node_statuses().await?)?,
         Some(pending_backup) => ensure!(
@@ -114,9 +120,25 @@ async fn restore_pinned(
         reporter.report_message(format!("shard {shard} is skipped: {error:#}"));
         job.manifest.copies.retain(|copy| copy.shard != *shard);
     }
-    job.enter_restoring_state().await?;
+
+    let mut resharding = None;
+    if is_resharding {
+        let from = job.manifest.shards;
+        let to = map.shard_count();
+        reporter.report_message(format!(
+            "changing the shard count from {from} to {to}, which rewrites all records"
+        ));
+        resharding = Some(ReshardJob::prepare(&job, new_resharder(&map)?, allow_approximate).await?);
+    }
+    if !resharding.as_ref().is_some_and(ReshardJob::is_resumed) {
+        job.enter_restoring_state().await?;
+    }
+
     let restoring = async {
-        job.restore_shards().await?;
+        match resharding {
+            Some(resharding) => resharding.run().await?,
+            None => job.restore_shards().await?,
+        }
         job.restore_tenants(timeout)
             .await
             .context("cannot restore the limits, tokens, rules and silences of tenants")?;
@@ -131,7 +153,10 @@ async fn restore_pinned(
     if let Some(warning) = job.manifest.configuration.retention_warning(cluster).await {
         reporter.report_message(warning);
     }
-    job.wait_for_replication(replication_timeout).await?;
+    // A write is replicated before it is acknowledged.
+    if !is_resharding {
+        job.wait_for_replication(replication_timeout).await?;
+    }
     Ok(job.manifest)
 }
 
@@ -206,7 +231,9 @@ impl RestoreJob<'_> {
                 );
             }
             ensure!(
-                status.has_cold_storage || self.manifest.files().all(|file| file.cold_file.is_none()),
+                status.has_cold_storage
+                    || self.is_resharding
+                    || self.manifest.files().all(|file| file.cold_file.is_none()),
                 "the backup has data from cold storage, but node {node} has none; set --cold-storage on all \
                  data nodes"
             );
@@ -336,16 +363,9 @@ impl RestoreJob<'_> {
             let Some(primary) = config.primary else { continue };
             let header = pb::SnapshotHeader {
                 cluster_id: map.cluster_id.clone(),
-                from_node: 0,
                 to_node: primary.0,
-                shard: copy.shard,
                 epoch: config.epoch.0,
-                last_seq: copy.seq,
-                last_epoch: copy.epoch,
-                format: copy.store_format,
-                window_ms: copy.window_ms,
-                classes: copy.retention_classes.clone(),
-                is_tail: false,
+                ..copy.snapshot_header()
             };
             let node = self.cluster.data_node(primary)?;
             let (chunks, read_task) = parts::stream_shard(

@@ -345,6 +345,7 @@ impl PrimaryRequest for WriteRound<'_> {
             shards: parts.iter().map(shard).collect(),
             timeout_ms: message.timeout_ms(),
             internal: self.forwarder.is_internal,
+            ..Default::default()
         };
 
         let response = message.with_deadline(message.service.write(request)).await;

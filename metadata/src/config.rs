@@ -9,8 +9,7 @@ use tricord_wire::{Error, ErrorKind};
 
 use crate::state::BootstrapParams;
 
-/// Maximum number of shards in a new cluster. The count can never change, and each shard adds overhead on
-/// every data node.
+/// Maximum number of shards in a new cluster. Each shard adds overhead on every data node.
 const MAX_SHARDS: u32 = 4096;
 /// Maximum replication factor. More replicas would only slow down writes.
 const MAX_REPLICAS: u32 = 9;

@@ -39,7 +39,7 @@ pub const SCHEMA_VERSION: u32 = 1;
 pub struct BootstrapParams {
     /// Unique ID, generated when the cluster is created.
     pub cluster_id: String,
-    /// Number of shards. It can never change.
+    /// Number of shards. It stays the same for the life of the cluster.
     pub shards: u32,
     /// Desired number of replicas per shard.
     pub replicas: u32,

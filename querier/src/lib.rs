@@ -16,6 +16,7 @@
 //!
 //! `memory_guard` keeps resident memory near the memory limit, and `agent_states` holds the state of OpAMP
 //! agents for the control plane. `store_mirror` keeps a copy of the configuration store on disk.
+//! `reshard` converts a backup to writes for a cluster with another shard count.
 //! `tenant_purge` removes the data of deleted tenants.
 
 mod agent_states;
@@ -32,6 +33,7 @@ mod memory_guard;
 mod metrics;
 mod node;
 mod replica;
+mod reshard;
 mod sampling;
 mod service;
 mod size_limit;
@@ -45,6 +47,7 @@ pub use check::check;
 pub use config::{Config, Fsync};
 pub use error::Error;
 pub use node::{Querier, QuerierDeps, run, start, start_with_gate};
+pub use reshard::StoreResharder;
 pub use sampling::{TraceRule, TraceRules};
 pub use span_metrics::{Histograms, SpanMetricsConfig};
 pub use startup_gate::StartupGate;

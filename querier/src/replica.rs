@@ -55,7 +55,7 @@ pub(crate) struct ReplicaManager {
     pub(crate) node: NodeId,
     pub(crate) cluster_id: String,
     pub(crate) store: Arc<Store>,
-    cluster: ClusterHandle,
+    pub(crate) cluster: ClusterHandle,
     min_map_version: MinMapVersion,
     recovery_claim: RecoveryClaim,
     /// Cached series counts per tenant, reported in heartbeats.

@@ -349,7 +349,7 @@ impl SourceShard {
 
 /// Returns the unique ID of a shard's period. It includes the epoch, because a truncated entry and its
 /// replacement have the same sequence number but different epochs.
-fn period_hash(shard: ShardId, epoch: Epoch, end: Seq) -> u64 {
+pub(crate) fn period_hash(shard: ShardId, epoch: Epoch, end: Seq) -> u64 {
     let mut hash = Xxh3::new();
     hash.update(b"spans");
     hash.update(&shard.0.to_le_bytes());
@@ -375,6 +375,7 @@ impl PrimaryRequest for DeltaWrite<'_> {
             shards: shards.collect(),
             timeout_ms: message.timeout_ms(),
             internal: true,
+            ..Default::default()
         };
         message.with_deadline(message.service.write(request)).await
     }

@@ -6,6 +6,7 @@ mod commit_delay;
 mod evict_idle;
 mod group_commit;
 mod outcome;
+mod restored;
 mod span_periods;
 
 use std::sync::Arc;
@@ -68,6 +69,7 @@ struct WriteJob {
     replicas: Arc<ReplicaManager>,
     memory: Arc<MemoryGuard>,
     tenant: Tenant,
+    restore: pb::RestoreKind,
     /// The concurrency permit and memory reservation. They are held until all entries of the request are
     /// durable.
     admission: Arc<(OwnedSemaphorePermit, MemoryReservation)>,
@@ -125,7 +127,8 @@ impl ShardWriter {
         self.metrics.write_bytes.observe(bytes as f64);
 
         let shards: Vec<u32> = request.shards.iter().map(|part| part.shard).collect();
-        let job = self.admit(tenant, bytes)?;
+        let restore = request.restore();
+        let job = WriteJob { restore, ..self.admit(tenant, bytes)? };
         if job.is_throttled(request.internal) {
             self.wait_for_memory(&request, started).await?;
         }
@@ -133,8 +136,8 @@ impl ShardWriter {
         let timeout = self.effective_timeout(request.timeout_ms);
         let deadline = started + timeout;
         let run_inline = bytes <= MAX_INLINE_BYTES && self.replicas.store.is_replayed();
-        // Internal writers send requests in sequence, so the full delays would add up.
-        let may_wait = run_inline && !request.internal;
+        // Internal writers and restores send requests in sequence, so the full delays would add up.
+        let may_wait = run_inline && !request.internal && restore == pb::RestoreKind::None;
         let slot = if may_wait { self.group_commit.reserve(bytes, timeout) } else { None };
         let group = if let Some(start_at) = slot.as_ref().and_then(|slot| slot.start_at) {
             self.metrics.delayed_writes.inc();
@@ -265,7 +268,14 @@ impl ShardWriter {
         let admission = Arc::new((permit, reservation));
         let replicas = self.replicas.clone();
         let memory = self.memory.clone();
-        Ok(WriteJob { replicas, memory, tenant, admission, runtime: Handle::current() })
+        Ok(WriteJob {
+            replicas,
+            memory,
+            tenant,
+            restore: pb::RestoreKind::None,
+            admission,
+            runtime: Handle::current(),
+        })
     }
 
     fn record_result(&self, shard: u32, outcome: Result<WriteCounts, Error>) -> pb::ShardWriteResult {
@@ -316,6 +326,10 @@ impl WriteJob {
     fn try_start_write(&self, part: pb::ShardWrite, is_internal: bool) -> Result<AppendOutcome, Error> {
         let shard = ShardId(part.shard);
         let epoch = Epoch(part.epoch);
+        if self.restore != pb::RestoreKind::None {
+            return self.start_restored_write(shard, epoch, &part.batch);
+        }
+
         let handle = self.writable_replica(shard, epoch)?;
         let batch = BatchView::read(&part.batch)
             .map_err(|error| Error::new(ErrorKind::Invalid, format!("cannot decode the batch: {error}")))?;
@@ -397,7 +411,7 @@ impl WriteJob {
     }
 
     fn check_writable(&self, handle: &ReplicaHandle, epoch: Epoch) -> Result<(), Error> {
-        self.replicas.check_not_restoring()?;
+        self.check_restore_state()?;
         self.replicas.check_not_deleted(&self.tenant)?;
         let now_ms = self.replicas.now_ms();
         handle.inspect_machine(|machine: &ShardStateMachine| {

@@ -166,7 +166,7 @@ pub struct Settings {
     /// In-sync replicas that a write requires, applied when the cluster is created. Defaults to 2 in a
     /// cluster and 1 in a single process. Change it later with `tricord cluster set`.
     pub(crate) min_insync: Option<u32>,
-    /// Number of shards. Cannot be changed after the cluster is created.
+    /// Number of shards. To change it after the cluster is created, restore a backup into a new cluster.
     pub(crate) shards: u32,
     /// Retention period, such as 30d or 12h; 0 keeps data forever. If omitted, a longer period from an earlier
     /// start stays in effect.

@@ -30,8 +30,8 @@ const ALLOWED_ROLES: [(&str, &[&str]); 39] = [
     ("/tricord.metadata.v1.Metadata/ListRecordTenants", &["querier", "admin"]),
     ("/tricord.metadata.v1.Metadata/ImportRecords", &["admin"]),
     ("/tricord.datanode.v1.DataNode/ReadMirror", &["admin"]),
-    // All roles write self-monitoring data.
-    ("/tricord.datanode.v1.DataNode/Write", &["ingester", "querier", "proxy", "metadata"]),
+    // All roles write self-monitoring data, and a restore with another shard count writes the backup's records.
+    ("/tricord.datanode.v1.DataNode/Write", &["ingester", "querier", "proxy", "metadata", "admin"]),
     ("/tricord.datanode.v1.DataNode/TakeRate", &["ingester", "querier", "proxy", "metadata"]),
     ("/tricord.datanode.v1.DataNode/ClaimSamples", &["ingester"]),
     ("/tricord.datanode.v1.DataNode/ReadAgentDictionary", &["ingester"]),

@@ -59,7 +59,9 @@ impl ReplicaManager {
         if level >= LOG_BLOCKS_V2_LEVEL {
             self.store.allow_log_blocks_v2();
         }
-        if level >= DOWNSAMPLING_LEVEL {
+        if self.cluster.is_restoring() {
+            self.store.pause_downsampling();
+        } else if level >= DOWNSAMPLING_LEVEL {
             self.store.allow_downsampling();
         }
         if level >= LONG_GENERATIONS_LEVEL {

@@ -207,7 +207,7 @@ async fn send_batch(
         tenant: Tenant::DEFAULT.to_owned(),
         shards: vec![pb::ShardWrite { shard, epoch: config.epoch.0, batch: batch.into(), series: None }],
         timeout_ms,
-        internal: false,
+        ..Default::default()
     };
     let response = cluster.data_node(config.primary.unwrap())?.write(request).await?;
     match response.shards.into_iter().next().unwrap() {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tricord_model::Tenant;
 use tricord_runtime::{Shutdown, now_ms, sleep_aligned};
+use tricord_wire::proto::datanode as pb;
 
 use super::{AppendOutcome, ShardWriter, WalWakeGuard, WriteJob};
 use crate::replica::ReplicaHandle;
@@ -31,7 +32,13 @@ impl ShardWriter {
             }
             // Skip this pass if admission fails. At the concurrency limit, the writes in flight already
             // include evictions.
-            let Ok(job) = self.admit(Tenant::self_monitoring(), 0) else { continue };
+            let Ok(mut job) = self.admit(Tenant::self_monitoring(), 0) else { continue };
+
+            // A restore with another shard count replaces no shard, and needs memory for its series.
+            let map = self.replicas.cluster.map();
+            if map.restore.backup.is_some() && map.restore.epochs.is_empty() {
+                job.restore = pb::RestoreKind::Records;
+            }
             self.pool.run(move || job.evict_idle()).await;
         }
     }
@@ -41,7 +48,10 @@ impl WriteJob {
     fn evict_idle(&self) {
         let _wake = WalWakeGuard(&self.replicas.store);
         for handle in self.replicas.handles() {
-            self.evict_idle_in_shard(&handle);
+            // A restore may be about to replace a shard without client data.
+            if self.restore == pb::RestoreKind::None || self.replicas.store.has_client_data(handle.id) {
+                self.evict_idle_in_shard(&handle);
+            }
         }
     }
 

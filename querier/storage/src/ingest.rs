@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 use tricord_model::{Tenant, format_timestamp};
 
 use crate::{SeriesQuota, WriteCounts};
+pub use dedup::RetryHashes;
 pub(crate) use dedup::{DedupWindow, TenantDedupWindow};
 
 /// The maximum number of rejection reasons reported per batch. Further reasons would mostly be repetitions.

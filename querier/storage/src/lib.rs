@@ -73,7 +73,9 @@ pub use crate::format::{
     TRACE_SAMPLING_SINCE,
 };
 pub use crate::generation::CheckStats;
+pub use crate::ingest::RetryHashes;
 pub use crate::reader::StoreReader;
+pub use crate::reader::export::ExportedRecord;
 pub use crate::reader::metrics::partition::SeriesPartition;
 pub use crate::reader::profiles::ProfileVisitor;
 pub use crate::reader::traces::span_batches::{SpanBatchVisitor, TraceLocator};
@@ -84,6 +86,7 @@ pub use crate::store::Store;
 pub use crate::store::checksum::CHECKSUM_RANGE_MS;
 pub use crate::store::erasure::ErasureProgress;
 pub use crate::store::memory::MemoryUsage;
+pub use crate::store::reshard::SharedState;
 pub use crate::store::scrub::Scrub;
 pub use crate::store::snapshot::send::SnapshotChunks;
 pub use crate::store::tiering::{ColdProgress, ColdStats, ColdUpload, SweepReport};

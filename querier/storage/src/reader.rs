@@ -6,6 +6,7 @@
 
 mod catalog;
 mod changes;
+pub(crate) mod export;
 mod logs;
 pub(crate) mod metrics;
 pub(crate) mod profiles;

@@ -9,6 +9,7 @@ mod maintain;
 pub(crate) mod memory;
 mod open;
 mod primary;
+pub(crate) mod reshard;
 mod sampling;
 pub(crate) mod scrub;
 pub(crate) mod snapshot;

@@ -31,6 +31,7 @@ impl PrimaryRequest for WriteCommand<'_> {
             shards: message.parts.iter().map(shard).collect(),
             timeout_ms: message.timeout_ms(),
             internal: self.is_internal,
+            ..Default::default()
         };
         let response = message.with_deadline(message.service.write(request)).await;
         response.map_err(|error| Error { message: format!("data node {}: {error}", message.node), ..error })

@@ -29,6 +29,7 @@ pub const ALL: &[&Namespace] = &[
     &RULE_GROUPS,
     &EDIT_LOCKS,
     &RETENTION,
+    &RESTORE_CHECKPOINTS,
     &DASHBOARDS,
     &VIEWS,
     &SESSIONS,
@@ -76,6 +77,16 @@ pub const RETENTION: Namespace = Namespace {
     quota_advice: "retry later",
     // The size cutoff applies only to the disks of the cluster that computed it.
     backup_prefixes: Some(&["period"]),
+};
+
+/// The progress of a restore with another shard count, in the collection of the default tenant.
+pub const RESTORE_CHECKPOINTS: Namespace = Namespace {
+    prefix: "restore-checkpoints/",
+    description: "restore checkpoints",
+    max_tenant_bytes: 1 << 20,
+    max_total_bytes: 4 << 20,
+    quota_advice: "retry later",
+    backup_prefixes: Some(&[]),
 };
 
 /// Dashboards with their previous versions.

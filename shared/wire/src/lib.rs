@@ -8,10 +8,12 @@ pub mod agent_dictionary;
 mod data_node;
 mod error;
 mod metadata;
+mod resharder;
 
 pub use data_node::{DataNode, DataNodeServer, RemoteDataNode, ResponseStream};
 pub use error::{Error, ErrorKind};
 pub use metadata::{Metadata, MetadataServer, RemoteMetadata};
+pub use resharder::{BackupChunks, Resharder, WriteSink};
 
 /// The messages that prost generates from `proto/`.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]

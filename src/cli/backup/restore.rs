@@ -3,19 +3,24 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::Args;
 use tricord_backup::{RestoreOptions, restore_backup};
 use tricord_metadata_client::ClusterHandle;
+use tricord_querier::StoreResharder;
+use tricord_routing::ShardMap;
+use tricord_wire::Resharder;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{REPORTER, ThrottleArguments, open_location};
 use crate::cli::{self, TimeoutArguments, table};
 
 const HELP: &str = "\
-The cluster must be running, hold no data from clients, and have the same number of shards as the backup; nodes and \
-replicas may differ. Its self-monitoring data and rule results are replaced, so its processes do not need \
---own-telemetry=false. Nothing is changed until all files are verified. The cluster then rejects writes and \
-queries until the restore has finished. Run the command again to resume an interrupted restore.
+The cluster must be running and hold no data from clients. Its nodes, replicas and shard count may differ from the \
+backup's. With the same shard count, its self-monitoring data and rule results are replaced, so its processes do not \
+need --own-telemetry=false. With another count, this command rewrites every record, which takes longer. Nothing is \
+changed until all files are verified. The cluster then rejects writes and queries until the restore has finished. Run \
+the command again to resume an interrupted restore.
 
 Examples:
   tricord cluster restore --from /backup --metadata 10.0.0.1:7301
@@ -33,6 +38,12 @@ pub(crate) struct RestoreArguments {
     /// Allow restoring a backup with missing shards or cold storage files
     #[arg(long)]
     partial: bool,
+    /// With another shard count, accept that counts and averages over downsampled metrics and sampled traces change
+    #[arg(long)]
+    allow_approximate: bool,
+    /// With another shard count, the directory for a temporary copy of one shard [default: $TMPDIR or /tmp]
+    #[arg(long, value_name = "DIR")]
+    work_dir: Option<PathBuf>,
     #[command(flatten)]
     throttle: ThrottleArguments,
     /// Maximum time to wait until the restored shards have enough in-sync replicas [default: unlimited]
@@ -46,11 +57,24 @@ pub(crate) struct RestoreArguments {
 pub(crate) async fn run(cluster: &ClusterHandle, arguments: &RestoreArguments) -> Result<()> {
     let options = RestoreOptions {
         allow_partial: arguments.partial,
+        allow_approximate: arguments.allow_approximate,
         max_bytes_per_s: arguments.throttle.bytes_per_s(),
         replication_timeout: arguments.wait,
         timeout: arguments.timeout_arguments.timeout,
     };
-    let manifest = restore_backup(cluster, &open_location(&arguments.from)?, options, REPORTER).await?;
+    let new_resharder = |map: &ShardMap| -> Result<Box<dyn Resharder>> {
+        let parent = arguments.work_dir.clone().unwrap_or_else(std::env::temp_dir);
+        // The name is fixed, so that a resumed restore removes the files of the interrupted one.
+        let dir = parent.join(format!("tricord-restore-{:016x}", xxh3_64(map.cluster_id.as_bytes())));
+
+        let resharder = StoreResharder::new(dir, map.shard_count(), arguments.allow_approximate);
+        Ok(Box::new(
+            resharder.context("cannot store temporary files; set --work-dir to a writable directory")?,
+        ))
+    };
+
+    let manifest =
+        restore_backup(cluster, &open_location(&arguments.from)?, options, REPORTER, new_resharder).await?;
     table::print(&format!(
         "restored cluster {}: {} shards from the backup of cluster {} created at {}\n",
         cluster.map().cluster_id,

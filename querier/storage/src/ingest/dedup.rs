@@ -81,7 +81,27 @@ fn deletion_marker(owner: &str, number: u64) -> u64 {
     xxh3_64_with_seed(owner.as_bytes(), !number)
 }
 
+/// A sorted copy of the hashes of a shard's most recently accepted request parts.
+pub struct RetryHashes(Vec<u64>);
+
+impl RetryHashes {
+    /// Returns whether the shard has accepted a tenant's part with this hash.
+    #[must_use]
+    pub fn contains(&self, tenant: &Tenant, hash: u64) -> bool {
+        let contains = |hash: u64| self.0.binary_search(&hash).is_ok();
+        let deletions =
+            (0..).take_while(|number| contains(deletion_marker(tenant.owner_name(), *number))).count();
+        contains(hash ^ xxh3_64_with_seed(tenant.as_str().as_bytes(), deletions as u64))
+    }
+}
+
 impl DedupWindow {
+    pub(crate) fn retry_hashes(&self) -> RetryHashes {
+        let mut hashes = self.hashes.clone();
+        hashes.sort_unstable();
+        RetryHashes(hashes)
+    }
+
     /// Returns a view for one tenant.
     pub(crate) fn for_tenant(&mut self, tenant: &Tenant) -> TenantDedupWindow<'_> {
         let tenant_hash =

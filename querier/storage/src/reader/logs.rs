@@ -80,6 +80,22 @@ impl StoreReader {
         Ok(())
     }
 
+    /// Like [`StoreReader::scan_logs`] for a forward query, but visits the blocks in their stored order. Records with
+    /// the same stream and timestamp are therefore visited in arrival order.
+    pub(super) fn scan_logs_in_storage_order(
+        &self,
+        query: &LogsQuery,
+        visitor: &mut dyn LogsVisitor,
+    ) -> Result<(), Error> {
+        for sources in self.log_windows(query)?.into_values() {
+            for block in &self.select_log_blocks(query, sources)? {
+                self.check_cancel()?;
+                self.visit_log_block(query, block, &mut ProjectionCache::default(), visitor)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the record and byte counts of each stream that a query selects. Ignores the query's required
     /// strings.
     ///

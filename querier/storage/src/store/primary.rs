@@ -43,14 +43,7 @@ impl Store {
         is_internal: bool,
         now_ms: i64,
     ) -> Result<ValidatedBatch, Error> {
-        let limit = self.core.config.memory_limit_bytes;
-        let used = self.core.memory();
-        if used > limit {
-            return Err(Error::Overloaded { used, limit });
-        }
-        if let Some(error) = self.core.wal()?.failure() {
-            return Err(error);
-        }
+        self.check_accepts_batches()?;
 
         let StoreConfig { retention, max_future_ms: future_ms, count_spans, .. } = &self.core.config;
         let future_ms = *future_ms;
@@ -83,6 +76,16 @@ impl Store {
             },
             &retention.downsampling().cutoffs(tenant, now_ms),
         )
+    }
+
+    /// Fails at the memory limit, and after a failure of the WAL.
+    pub(super) fn check_accepts_batches(&self) -> Result<(), Error> {
+        let limit = self.core.config.memory_limit_bytes;
+        let used = self.core.memory();
+        if used > limit {
+            return Err(Error::Overloaded { used, limit });
+        }
+        self.core.wal()?.failure().map_or(Ok(()), Err)
     }
 
     /// Validates a delete or a trace pin on the primary. The caller has the same obligations as for

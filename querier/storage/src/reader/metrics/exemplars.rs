@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use roaring::RoaringBitmap;
 use tricord_model::{Exemplar, Labels, Matcher};
 
 use super::samples::{limit_to_usize, selectors_or_all};
 use crate::Error;
+use crate::keys::{self, KeySection};
+use crate::metrics::disk::decode_exemplar_block;
 use crate::metrics::flush::sort_exemplars;
 use crate::reader::{StoreReader, TimeRange};
 use crate::shard::handle::ShardHandle;
@@ -39,6 +42,48 @@ impl StoreReader {
         }
         let by_labels = by_labels.into_iter().filter(|(_, exemplars)| !exemplars.is_empty());
         Ok(by_labels.take(limit_to_usize(limit)).collect())
+    }
+
+    /// Visits the flushed exemplars of all series in `range`, and decodes one block at a time. A series is visited
+    /// once per generation.
+    pub(crate) fn scan_stored_exemplars(
+        &self,
+        range: TimeRange,
+        visit: &mut dyn FnMut(&Labels, &[Exemplar]),
+    ) -> Result<(), Error> {
+        for handle in self.handles.iter() {
+            let shard = self.lock_shard(handle)?;
+            let generations = self.generations(&shard, range, |_| true)?;
+            let mut deletes = self.tombstone_matcher(&shard, range);
+            drop(shard);
+
+            for generation in generations {
+                let reader = self.generation_reader(generation, handle.id);
+                let prefix = keys::section(reader.prefix(), KeySection::Exemplars);
+                reader.scan(keys::DATA, &prefix, &keys::prefix_end(&prefix), &mut |_, block| {
+                    self.check_cancel()?;
+                    let mut by_id: BTreeMap<u32, Vec<Exemplar>> =
+                        decode_exemplar_block(block)?.into_iter().collect();
+                    let ids: RoaringBitmap = by_id.keys().copied().collect();
+
+                    reader.scan_series(&ids, &mut |id, series| {
+                        let labels = series.labels()?;
+                        let applied_through = generation.1.deletes_applied_through;
+                        let deleted = deletes.deleted_ranges(labels.fingerprint(), &labels, applied_through);
+
+                        let mut exemplars = by_id.remove(&id).unwrap_or_default();
+                        exemplars.retain(|exemplar| {
+                            (range.from_ms..=range.until_ms).contains(&exemplar.t_ms)
+                                && !deleted.contains(exemplar.t_ms)
+                        });
+                        visit(&labels, &exemplars);
+                        Ok(())
+                    })?;
+                    Ok(true)
+                })?;
+            }
+        }
+        Ok(())
     }
 
     fn collect_shard_exemplars(
