@@ -5,6 +5,7 @@ mod incremental;
 mod internal_writers;
 mod legacy_format;
 mod live;
+mod reshard;
 mod storage;
 mod storage_faults;
 
@@ -290,9 +291,6 @@ async fn rejects_corrupt_or_incomplete_backup_without_changing_cluster() -> Resu
     }
     std::fs::write(&manifest, &original)?;
 
-    let five_shards = SingleProcess::builder(BINARY).flags(flags(5)).start().await?;
-    let printed = restore_error(five_shards.rpc(), &complete_backup).await?;
-    ensure!(printed.contains("has 4 shards, but this cluster has 5"), "{printed}");
     let without_retention_class = SingleProcess::builder(BINARY).flags(["--shards=4"]).start().await?;
     let printed = restore_error(without_retention_class.rpc(), &complete_backup).await?;
     ensure!(printed.contains("retention class \"long\""), "{printed}");

@@ -80,7 +80,11 @@ async fn check_moved(nodes: &[TestClient], min_objects: usize) -> Result<()> {
 }
 
 /// Moves all old data to cold storage, and waits until `nodes` have replaced their local copies.
-async fn move_to_cold(reader: &TestClient, nodes: &[TestClient], min_objects: usize) -> Result<()> {
+pub(crate) async fn move_to_cold(
+    reader: &TestClient,
+    nodes: &[TestClient],
+    min_objects: usize,
+) -> Result<()> {
     eventually(TIMEOUT, || async {
         post_admin(reader, MERGE_PATH).await?;
         check_moved(nodes, min_objects).await

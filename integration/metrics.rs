@@ -2,7 +2,7 @@
 
 mod debian_prometheus;
 pub(crate) mod differential;
-mod downsampling;
+pub(crate) mod downsampling;
 mod federate;
 mod late_and_duplicate_data;
 pub(crate) mod prometheus_api;

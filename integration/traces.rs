@@ -5,7 +5,7 @@ mod erasure;
 mod filters;
 mod grpc;
 mod large_traces;
-mod sampling;
+pub(crate) mod sampling;
 mod search;
 pub(crate) mod span_metrics;
 mod tempo_compat;

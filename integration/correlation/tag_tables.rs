@@ -155,10 +155,12 @@ async fn backup_restores_flushed_and_unflushed_tables() -> Result<()> {
     put(&original.client().with_tenant("other"), OWNERS, EXPORTED).await?;
     run_cluster_command(["backup", "--into"], &location, original.rpc()).await?;
 
-    let restored = SingleProcess::start(BINARY).await?;
-    run_cluster_command(["restore", "--from"], &location, restored.rpc()).await?;
-    for client in [restored.client(), restored.client().with_tenant("other")] {
-        eventually(TIMEOUT, || check_owners(&client)).await?;
+    for shards in ["--shards=64", "--shards=5"] {
+        let restored = SingleProcess::builder(BINARY).flags([shards]).start().await?;
+        run_cluster_command(["restore", "--from"], &location, restored.rpc()).await?;
+        for client in [restored.client(), restored.client().with_tenant("other")] {
+            eventually(TIMEOUT, || check_owners(&client)).await?;
+        }
     }
     Ok(())
 }

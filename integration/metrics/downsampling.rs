@@ -14,7 +14,8 @@ use crate::metrics::prometheus_api::sum_metric;
 
 /// The number of samples of each series: three hours at 15 seconds.
 const SCRAPES: i64 = 720;
-const RULES: &str = "downsampling: [{tenant: shop, selector: '{job=\"api\"}', after: 1d, interval: 5m}]\n";
+pub(crate) const RULES: &str =
+    "downsampling: [{tenant: shop, selector: '{job=\"api\"}', after: 1d, interval: 5m}]\n";
 const RESOLUTION: &str = "data is downsampled to a resolution of 5m";
 
 /// Queries whose results must equal the raw results.
@@ -29,7 +30,7 @@ const EXACT_QUERIES: [&str; 5] = [
 const RATE_QUERIES: [&str; 2] =
     ["sum(rate(requests_total[1h]))", "histogram_quantile(0.9, sum by (le) (rate(latency_bucket[1h])))"];
 
-fn test_series(start_ms: i64) -> Vec<RemoteSeries> {
+pub(crate) fn test_series(start_ms: i64) -> Vec<RemoteSeries> {
     let build = |name: &str, labels: &[(&str, &str)], value: fn(i64) -> i64| {
         let series = RemoteSeries::new(name, &[labels, &[("job", "api")][..]].concat());
         (0..SCRAPES)

@@ -177,9 +177,13 @@ async fn results_do_not_depend_on_topology_or_storage_state() -> Result<()> {
     ensure!(response.status == 503, "missing shards were not reported: {}", response.text());
     cluster.kill_all().await?;
 
-    let restored = start_single_process(7).await?;
-    run_tricord(&["cluster", "restore", "--from", &backup, "--metadata", restored.rpc()]).await?;
-    fixture.check_equal(&restored.client(), &expected).await.context("after the restore")
+    for shards in [7, 2] {
+        let restored = start_single_process(shards).await?;
+        run_tricord(&["cluster", "restore", "--from", &backup, "--metadata", restored.rpc()]).await?;
+        let checked = fixture.check_equal(&restored.client(), &expected).await;
+        checked.with_context(|| format!("after a restore into {shards} shards"))?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

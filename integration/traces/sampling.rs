@@ -16,14 +16,14 @@ const TRACE_COUNT: u64 = 800;
 const SPANS_PER_TRACE: u64 = 3;
 /// Traces that the test pins with a query.
 const PINNED_TRACES: std::ops::Range<u64> = 100..120;
-const RULES: &str = "\
+pub(crate) const RULES: &str = "\
 rules:
   - { name: errors, match: '{status = error}', keep: 1 }
   - { name: rest, keep: 0.2 }
 ";
 
 /// Returns a trace ID with pseudorandom low bits, like the IDs that SDKs generate.
-fn trace_id(trace: u64) -> String {
+pub(crate) fn trace_id(trace: u64) -> String {
     let mix = |salt: u64| {
         let mut number = trace.wrapping_add(salt).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -38,7 +38,7 @@ fn has_error(trace: u64) -> bool {
 }
 
 /// Returns an OTLP request with `count` traces of three spans each, starting 500 ms apart.
-fn otlp_request(from: u64, count: u64, start_ns: u64) -> String {
+pub(crate) fn otlp_request(from: u64, count: u64, start_ns: u64) -> String {
     let span = |trace: u64, index: u64| {
         let start = start_ns + trace * 500_000_000 + index;
         json!({
