@@ -51,7 +51,7 @@ pub(super) struct MovePlan<'a> {
     /// The pending copies from and to each node, including those of repairs and drains.
     sending: BTreeMap<NodeId, usize>,
     receiving: BTreeMap<NodeId, usize>,
-    /// The nodes that give up or take over a primary in this round.
+    /// The nodes that hand over or take over a primary in this round.
     handovers: BTreeSet<NodeId>,
 }
 

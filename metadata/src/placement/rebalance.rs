@@ -30,7 +30,7 @@ struct FillRule {
     min_zone_gain: i8,
     /// The minimum difference between the replica counts of the two nodes, if there is one.
     min_gap: Option<usize>,
-    /// A node gives up replicas only while it has more than this many.
+    /// Replicas leave a node only while it has more than this many.
     min_replicas: usize,
     /// A node receives replicas only while it has fewer than this many.
     max_replicas: usize,
@@ -265,7 +265,7 @@ fn find_swap(
     (high, low): (NodeId, NodeId),
     min_gain: u64,
 ) -> Option<[ShardMove; 2]> {
-    // Both shards may have the same primary, which then needs room for two copies.
+    // Both shards may have the same primary, which then must be free to send two copies.
     let ready_moves = |from, to| -> Vec<(u64, ShardMove)> {
         let moves = allowed_moves(plan, kind, from, to).into_iter();
         let moves = moves.filter(|step| plan.is_ready(*step, MAX_COPIES_PER_NODE - 1));

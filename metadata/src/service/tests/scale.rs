@@ -69,7 +69,7 @@ impl SimulatedCluster {
         }
     }
 
-    /// Stops the nodes of a zone without notice, and returns their number.
+    /// Kills the nodes of a zone, and returns their number.
     fn kill_zone(&mut self, lost_zone: &str) -> usize {
         let before = self.nodes.len();
         self.nodes.iter().filter(|(zone, ..)| *zone == lost_zone).for_each(|(.., task)| task.abort());
