@@ -66,7 +66,9 @@ pub(super) fn add_flags(root: Command) -> Command {
         let add_flag = |command: Command| command.arg(config_flag.clone());
         root = root.mut_subcommand(name, |group| add_flag(group.mut_subcommands(add_flag)));
     }
-    root = root.mut_subcommand("on-call", |group| with_flag_on_clients(group, &config_flag));
+    for name in ["on-call", "traces"] {
+        root = root.mut_subcommand(name, |group| with_flag_on_clients(group, &config_flag));
+    }
     let groups =
         [("relabel", ["get", "set", "delete"]), ("import", ["tsdb", "remote-read", "victoriametrics"])];
     for (group, names) in groups {

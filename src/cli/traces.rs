@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args, Subcommand};
 use tricord_api::client::parse_parameter;
-use tricord_api::routes::signals;
+use tricord_api::routes::admin;
 use tricord_api::types::erasure::{ErasedTrace, ErasureParams, ErasureReport};
 use tricord_model::format_timestamp;
 
@@ -106,14 +106,14 @@ async fn erase(server: &ApiClient, arguments: &EraseArguments) -> Result<()> {
     };
 
     if !arguments.dry_run && !arguments.yes {
-        let (preview, _) = server.call(signals::ERASE_TRACES.request(&params).into_form()).await?;
+        let (preview, _) = server.call(admin::ERASE_TRACES.request(&params).into_form()).await?;
         stderr::print(&render_report(&preview));
         confirm()?;
     }
 
     // A form keeps the searched value out of the access logs of reverse proxies.
     params.dry_run = Some(arguments.dry_run);
-    let (report, response) = server.call(signals::ERASE_TRACES.request(&params).into_form()).await?;
+    let (report, response) = server.call(admin::ERASE_TRACES.request(&params).into_form()).await?;
     response.print(arguments.json, render_report(&report))
 }
 
@@ -161,7 +161,7 @@ fn render_report(report: &ErasureReport) -> String {
 }
 
 async fn print_status(server: &ApiClient, as_json: bool) -> Result<ExitCode> {
-    let (status, response) = server.call(signals::ERASURE_STATUS.request(&())).await?;
+    let (status, response) = server.call(admin::ERASURE_STATUS.request(&())).await?;
     if status.complete {
         response
             .print(as_json, "Complete: no erased spans remain on disk or in cold storage.\n".to_owned())?;

@@ -2,6 +2,7 @@
 
 use crate::Opaque;
 use crate::types::admin::{ClusterView, CompactionTotals, FlushTotals, TenantUsage, TenantUsageList};
+use crate::types::erasure::{ErasureParams, ErasureReport, ErasureStatus};
 use crate::types::relabeling::{
     RelabelChangeParams, RelabelDryRunParams, RelabelReport, RelabelRevision, RelabelRules,
 };
@@ -14,6 +15,10 @@ crate::endpoint::endpoints! {
         USAGE(()) -> TenantUsage = GET ["/status/usage"], Read;
         /// [Delete series](../operate/retention.md#deleting-series-and-logs)
         DELETE_SERIES = POST|PUT ["/admin/tsdb/delete_series"], Admin;
+        /// [Erase traces](../operate/erasure.md)
+        ERASE_TRACES(ErasureParams) -> ErasureReport = POST ["/admin/traces/erase"], Admin;
+        /// [Whether erased traces are gone from disk](../operate/erasure.md#checking-that-the-bytes-are-gone)
+        ERASURE_STATUS(()) -> ErasureStatus = GET ["/admin/traces/erasure_status"], Admin;
         /// Get the [write relabeling rules](ingestion.md#relabeling-api)
         GET_RELABELING(()) -> RelabelRules = GET ["/write_relabel_configs"], Read;
         /// Replace the write relabeling rules

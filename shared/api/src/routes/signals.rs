@@ -2,7 +2,6 @@
 
 use crate::Opaque;
 use crate::types::admin::PinParams;
-use crate::types::erasure::{ErasureParams, ErasureReport, ErasureStatus};
 use crate::types::logs::{LogExportParams, LogTailParams};
 use crate::types::trace_analysis::{TraceAnalysisParams, TraceAnalysisView};
 
@@ -18,9 +17,5 @@ crate::endpoint::endpoints! {
         ANALYZE_TRACE(TraceAnalysisParams) -> TraceAnalysisView = GET ["/traces/{id}/analysis"], Read;
         /// [Pin traces](retention.md#pinning-traces)
         PIN_TRACES(PinParams) -> () = POST|PUT ["/traces/pin"], Admin;
-        /// [Erase traces](../operate/erasure.md)
-        ERASE_TRACES(ErasureParams) -> ErasureReport = POST ["/admin/traces/erase"], Admin;
-        /// [Whether erased traces are gone from disk](../operate/erasure.md#checking-that-the-bytes-are-gone)
-        ERASURE_STATUS(()) -> ErasureStatus = GET ["/admin/traces/erasure_status"], Admin;
     }
 }
