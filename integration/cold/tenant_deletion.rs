@@ -71,24 +71,29 @@ impl TwoTenants {
         let mut deleted_markers = write_configuration(&reader, metadata, DELETED).await?;
         let kept_markers = write_configuration(&reader, metadata, KEPT).await?;
 
+        // No other tenant has data on this day, so its objects become empty.
+        let unshared_ms = now_ms - 12 * DAY_MS;
+        write_signals(&writer, DELETED, unshared_ms).await?;
+
         for (tier, time_ms) in times_ms.into_iter().enumerate() {
             write_signals(&writer, DELETED, time_ms).await?;
             write_signals(&writer, KEPT, time_ms).await?;
-            deleted_markers.extend(signal_markers(DELETED, time_ms));
 
             if tier == 0 {
-                move_to_cold(&reader, nodes, 1).await?;
+                move_to_cold(&reader, nodes, 2).await?;
             } else if tier == 1 {
                 post_admin(&reader, FLUSH_PATH).await?;
             }
         }
 
+        deleted_markers.extend(times_ms[1..].iter().flat_map(|time_ms| signal_markers(DELETED, *time_ms)));
+
         // The search can only prove the absence of markers that it finds now.
-        eventually(TIMEOUT, || async { check_all_found(&dirs[1], &signal_markers(DELETED, times_ms[0])) })
-            .await?;
-        let mut local_markers = deleted_markers.clone();
-        local_markers.retain(|marker| !signal_markers(DELETED, times_ms[0]).contains(marker));
-        eventually(TIMEOUT, || async { check_all_found(&dirs[0], &local_markers) }).await?;
+        let cold_markers =
+            [unshared_ms, times_ms[0]].map(|time_ms| signal_markers(DELETED, time_ms)).concat();
+        eventually(TIMEOUT, || async { check_all_found(&dirs[1], &cold_markers) }).await?;
+        eventually(TIMEOUT, || async { check_all_found(&dirs[0], &deleted_markers) }).await?;
+        deleted_markers.extend(cold_markers);
 
         let mut fixture =
             Self { reader, times_ms, dirs, deleted_markers, kept_markers, kept_results: Vec::new() };

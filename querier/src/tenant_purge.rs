@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tricord_metadata_client::ClusterHandle;
-use tricord_model::{Epoch, ShardId, Tenant};
+use tricord_model::{ShardId, Tenant};
 use tricord_routing::{DeletionPhase, ShardConfig, ShardMap, TenantDeletion};
 use tricord_runtime::{ByteThrottle, Shutdown, blocking, now_ms};
 use tricord_storage::Scrub;
@@ -54,12 +54,13 @@ pub(crate) struct TenantPurger {
 struct PurgeProgress {
     /// The shards to which this node has appended the delete entry.
     fenced: BTreeSet<ShardId>,
-    /// The replicas to which the following fields apply.
-    replicas: Vec<(ShardId, Epoch)>,
+    /// The replicas that the scrub covers, and whether each is in sync.
+    replicas: Vec<(ShardId, bool)>,
     scrub: Option<Scrub>,
     is_scrubbed: bool,
-    /// The time on the monotonic clock by which the replaced cold objects were found to be garbage.
-    swept_ms: Option<i64>,
+    /// For the shards of which this node is primary, the time on the monotonic clock by which the replaced cold
+    /// objects were found to be garbage.
+    swept_ms: BTreeMap<ShardId, i64>,
 }
 
 impl TenantPurger {
@@ -167,12 +168,19 @@ impl TenantPurger {
     ) -> Result<RemainingWork, Error> {
         let node = self.service.replicas.node;
         let hosted = map.shards.iter().filter(|config| config.has_replica(node));
-        let replicas: Vec<(ShardId, Epoch)> = hosted.map(|config| (config.shard, config.epoch)).collect();
-        if replicas != progress.replicas {
-            *progress = PurgeProgress { replicas, ..PurgeProgress::default() };
+        let replicas: Vec<_> = hosted.map(|config| (config.shard, config.in_sync.contains(&node))).collect();
+        let primaries = self.primary_shards(map);
+        progress.swept_ms.retain(|shard, _| primaries.contains(shard));
+
+        // A shard snapshot from a replica that has not finished its cleanup brings the data back.
+        let store = Arc::clone(&self.service.replicas.store);
+        let checked_store = Arc::clone(&store);
+        if replicas != progress.replicas || blocking(move || checked_store.has_tenant_tombstones()).await {
+            progress.replicas = replicas;
+            progress.scrub = None;
+            progress.is_scrubbed = false;
         }
 
-        let store = Arc::clone(&self.service.replicas.store);
         let scrub = match progress.scrub {
             Some(scrub) => scrub,
             None => {
@@ -194,7 +202,7 @@ impl TenantPurger {
         if self.mirrored_version.load(Ordering::Acquire) < deletion.version {
             return Ok(Some("is updating its mirror of the configuration store".to_owned()));
         }
-        self.check_cold_garbage(map, progress).await
+        self.check_cold_garbage(&primaries, progress).await
     }
 
     /// Rewrites the generations and cold objects that have data of deleted tenants.
@@ -232,25 +240,26 @@ impl TenantPurger {
     /// Checks that the cold tier has deleted the objects that the rewrites have replaced.
     async fn check_cold_garbage(
         &self,
-        map: &ShardMap,
+        shards: &[ShardId],
         progress: &mut PurgeProgress,
     ) -> Result<RemainingWork, Error> {
         let Some(cold) = &self.service.cold else { return Ok(None) };
         let replicas = &self.service.replicas;
-        let shards = self.primary_shards(map);
 
-        let swept_ms = match progress.swept_ms {
-            Some(swept_ms) => swept_ms,
-            None => {
-                let swept = cold.sweep().await?;
-                if let Some(shard) = shards.iter().find(|shard| !swept.contains(shard)) {
-                    return Ok(Some(format!("cannot verify the cold objects of shard {shard}; see its log")));
-                }
-                *progress.swept_ms.insert(replicas.now_ms().cast_signed())
+        if shards.iter().any(|shard| !progress.swept_ms.contains_key(shard)) {
+            let swept = cold.sweep().await?;
+            for shard in swept {
+                progress.swept_ms.entry(shard).or_insert(replicas.now_ms().cast_signed());
             }
-        };
+        }
+        if let Some(shard) = shards.iter().find(|shard| !progress.swept_ms.contains_key(*shard)) {
+            return Ok(Some(format!("cannot verify the cold objects of shard {shard}; see its log")));
+        }
 
-        let has_garbage = shards.iter().any(|shard| replicas.store.has_cold_garbage_from(*shard, swept_ms));
+        let has_garbage = progress
+            .swept_ms
+            .iter()
+            .any(|(shard, swept_ms)| replicas.store.has_cold_garbage_from(*shard, *swept_ms));
         Ok(has_garbage
             .then(|| "waits for querier.cold_delete_delay to delete replaced cold objects".to_owned()))
     }

@@ -11,6 +11,8 @@ use tricord_wire::{Error, ErrorKind};
 pub struct Namespace {
     /// The start of the collection names, which is a stored format. It ends with a slash unless it is empty.
     pub prefix: &'static str,
+    /// Whether the collection belongs to the whole cluster. If not, the deletion of its tenant empties it.
+    pub is_cluster_wide: bool,
     /// The name of the contents in error messages.
     pub description: &'static str,
     /// Maximum size of a tenant's records. A complete read must fit in one RPC message.
@@ -39,6 +41,7 @@ pub const ALL: &[&Namespace] = &[
 /// Alerts, silences, pages, on-call overrides and the outbox.
 pub const NOTIFICATIONS: Namespace = Namespace {
     prefix: "",
+    is_cluster_wide: false,
     description: "notification state",
     max_tenant_bytes: 48 << 20,
     max_total_bytes: 128 << 20,
@@ -51,6 +54,7 @@ pub const NOTIFICATIONS: Namespace = Namespace {
 /// They are changed with `set_rule_group` instead of commits, because older releases do the same.
 pub const RULE_GROUPS: Namespace = Namespace {
     prefix: "rule-groups/",
+    is_cluster_wide: true,
     description: "rule groups",
     max_tenant_bytes: 16 << 20,
     max_total_bytes: 32 << 20,
@@ -61,6 +65,7 @@ pub const RULE_GROUPS: Namespace = Namespace {
 /// The locks that serialize edits of documents in archives.
 pub const EDIT_LOCKS: Namespace = Namespace {
     prefix: "edit-locks/",
+    is_cluster_wide: false,
     description: "edit locks",
     max_tenant_bytes: 1 << 20,
     max_total_bytes: 4 << 20,
@@ -71,6 +76,7 @@ pub const EDIT_LOCKS: Namespace = Namespace {
 /// The default retention period and the size cutoff, in the collection of the default tenant.
 pub const RETENTION: Namespace = Namespace {
     prefix: "retention/",
+    is_cluster_wide: true,
     description: "retention settings",
     max_tenant_bytes: 1 << 20,
     max_total_bytes: 4 << 20,
@@ -82,6 +88,7 @@ pub const RETENTION: Namespace = Namespace {
 /// The progress of a restore with another shard count, in the collection of the default tenant.
 pub const RESTORE_CHECKPOINTS: Namespace = Namespace {
     prefix: "restore-checkpoints/",
+    is_cluster_wide: true,
     description: "restore checkpoints",
     max_tenant_bytes: 1 << 20,
     max_total_bytes: 4 << 20,
@@ -92,6 +99,7 @@ pub const RESTORE_CHECKPOINTS: Namespace = Namespace {
 /// Dashboards with their previous versions.
 pub const DASHBOARDS: Namespace = Namespace {
     prefix: "dashboards/",
+    is_cluster_wide: false,
     description: "dashboards",
     max_tenant_bytes: 16 << 20,
     max_total_bytes: 64 << 20,
@@ -102,6 +110,7 @@ pub const DASHBOARDS: Namespace = Namespace {
 /// The saved views of the web UI.
 pub const VIEWS: Namespace = Namespace {
     prefix: "views/",
+    is_cluster_wide: false,
     description: "saved views",
     max_tenant_bytes: 1 << 20,
     max_total_bytes: 16 << 20,
@@ -112,6 +121,7 @@ pub const VIEWS: Namespace = Namespace {
 /// The sessions of the web UI, in the collection of the default tenant.
 pub const SESSIONS: Namespace = Namespace {
     prefix: "sessions/",
+    is_cluster_wide: true,
     description: "sessions",
     max_tenant_bytes: 8 << 20,
     max_total_bytes: 8 << 20,
@@ -123,6 +133,7 @@ pub const SESSIONS: Namespace = Namespace {
 /// The requests of incidents for profiles of scrape targets. They are valid for less than a minute.
 pub const PROFILE_REQUESTS: Namespace = Namespace {
     prefix: "profile-requests/",
+    is_cluster_wide: false,
     description: "profile requests",
     max_tenant_bytes: 1 << 20,
     max_total_bytes: 4 << 20,
@@ -148,7 +159,7 @@ impl Namespace {
     #[must_use]
     pub fn collection_owner(collection: &str) -> Option<&str> {
         let (namespace, tenant) = Self::parse_collection(collection).ok()?;
-        (![&RULE_GROUPS, &RETENTION, &SESSIONS].contains(&namespace)).then_some(tenant)
+        (!namespace.is_cluster_wide).then_some(tenant)
     }
 
     /// Splits a collection name into its namespace and its tenant name.

@@ -256,6 +256,21 @@ mod tests {
     }
 
     #[test]
+    fn hashes_of_a_deleted_tenant_stay_unreachable_while_the_ring_wraps() {
+        let [deleted, other] = ["shop", "shop-eu"].map(|name| Tenant::new(name).unwrap());
+        let mut window = DedupWindow::default();
+        window.for_tenant(&deleted).apply(Seq(1), 7);
+        window.for_tenant(&other).apply(Seq(2), 7);
+        window.forget_owner(Seq(3), "shop");
+        assert!(window.for_tenant(&other).contains(7));
+
+        for hash in 0..MAX_HASHES as u64 + 10 {
+            assert!(!window.for_tenant(&deleted).contains(7));
+            window.for_tenant(&other).apply(Seq(4), hash);
+        }
+    }
+
+    #[test]
     fn tenants_are_deduplicated_separately() {
         let mut window = DedupWindow::default();
         window.for_tenant(&Tenant::default()).insert(7);

@@ -129,13 +129,18 @@ fn erasures_in_stage(shard: &Shard, stage: ErasureStage) -> Vec<Arc<Tombstone>> 
     erasures.filter(|erasure| *erasure.erasure_stage.lock() == stage).cloned().collect()
 }
 
-/// Returns whether a shard has an erasure that cleanup cannot apply before a flush. The shard's base must pass the
-/// erasure and the generations to rewrite. Newer memtables are not flushed, because their generations would
-/// be ahead of the base again.
+/// Returns whether a shard has an erasure or a tenant deletion that cleanup cannot apply before a flush. The shard's
+/// base must pass its entry and the generations to rewrite. Newer memtables are not flushed, because their
+/// generations would be ahead of the base again.
 fn has_blocking_memtables(shard: &Shard) -> bool {
-    let Some(erasure) = erasures_in_stage(shard, ErasureStage::Hidden).pop() else { return false };
+    let erasures = erasures_in_stage(shard, ErasureStage::Hidden);
+    let deletions = shard.tombstones.iter().filter(|tombstone| tombstone.deletes_tenant());
+    let Some(last_seq) = erasures.iter().chain(deletions).map(|tombstone| tombstone.seq).max() else {
+        return false;
+    };
+
     let flushed_seqs = shard.manifest.values().flatten().map(|entry| entry.through);
-    let required_base = flushed_seqs.fold(erasure.seq, Seq::max);
+    let required_base = flushed_seqs.fold(last_seq, Seq::max);
 
     let mut memtables = shard.windows.values().flat_map(|window| window.memtables());
     shard.corruption.is_none() && memtables.any(|memtable| memtable.first_seq <= required_base)
