@@ -220,7 +220,7 @@ pub enum MetadataCommand {
     },
     /// Placement changes planned by the leader.
     Plan(Vec<PlacementChange>),
-    /// Independent commands that share a log entry. Requires format level 6.
+    /// Proposals and registrations that share a log entry. Requires format level 6.
     Batch(Vec<MetadataCommand>),
     /// Removes dead nodes that have no replicas.
     #[serde(rename = "Forget")]
@@ -419,7 +419,7 @@ impl ClusterState {
                 changes.into_iter().filter(|change| self.apply_change(change)).count(),
             ),
             MetadataCommand::Batch(commands) => {
-                CommandReply::Batch(commands.into_iter().map(|command| self.apply(command)).collect())
+                CommandReply::Batch(commands.into_iter().map(|command| self.dispatch(command)).collect())
             }
             MetadataCommand::RemoveNodes(nodes) => self.remove_nodes(&nodes),
             MetadataCommand::SetReplication { replicas, min_insync } => {

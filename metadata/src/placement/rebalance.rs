@@ -61,15 +61,23 @@ pub(super) fn plan_round(mut plan: MovePlan<'_>) -> Vec<PlacementChange> {
     balance_primaries(&mut plan, &nodes);
 
     let mut zones = group_by_zone(&plan, &nodes);
+    let mut filling_zones: BTreeSet<&str> = BTreeSet::new();
     if has_replicas_in_same_zone(&plan) {
-        zones.retain(|zone, receivers| fill_zone(&mut plan, &nodes, zone, receivers, by_zones));
+        // Nodes without a zone may be anywhere, so a move to them is no improvement.
+        for (zone, receivers) in zones.iter_mut().filter(|(zone, _)| !zone.is_empty()) {
+            if fill_zone(&mut plan, &nodes, zone, receivers, by_zones) {
+                filling_zones.insert(*zone);
+            }
+        }
     }
     for (zone, receivers) in &mut zones {
-        fill_zone(&mut plan, &nodes, zone, receivers, by_counts);
+        if !filling_zones.contains(zone) && fill_zone(&mut plan, &nodes, zone, receivers, by_counts) {
+            filling_zones.insert(*zone);
+        }
     }
 
     for kind in [MoveKind::Primary, MoveKind::Replica] {
-        if plan.changes.is_empty() {
+        if plan.changes.is_empty() && filling_zones.is_empty() {
             balance_load(&mut plan, &nodes, kind);
         }
     }
@@ -127,8 +135,9 @@ fn balance_primaries(plan: &mut MovePlan<'_>, nodes: &[NodeId]) {
     }
 }
 
-/// Moves replicas from the fullest of `nodes` to the emptiest of `receivers`, which are all in `zone`. Returns
-/// false if it stopped because the fullest nodes are busy: a later round would have to correct other moves.
+/// Moves replicas from the fullest of `nodes` to the emptiest of `receivers`, which are all in `zone`. If the
+/// fullest nodes are busy, it waits instead of starting moves that a later round would have to correct. Returns
+/// true if the zone is still being filled.
 fn fill_zone(
     plan: &mut MovePlan<'_>,
     nodes: &[NodeId],
@@ -151,6 +160,9 @@ fn fill_zone(
         .map(|node| (Reverse(plan.count(kind, *node)), *node))
         .filter(|(count, node)| can_give(count.0, lowest) && has_suitable_shard(*node))
         .collect();
+    if sources.is_empty() {
+        return false;
+    }
 
     // While emptier nodes are being filled, a node above the zone's mean receives nothing.
     let mut is_filling = false;
@@ -170,7 +182,7 @@ fn fill_zone(
             let eligible = eligible.take_while(|from| can_give(plan.count(kind, *from), count));
             let step = match find_source(plan, eligible, to, rule) {
                 SourceSearch::Ready(step) => step,
-                SourceSearch::Busy => return false,
+                SourceSearch::Busy => return true,
                 SourceSearch::NotFound => continue,
             };
 
@@ -180,7 +192,7 @@ fn fill_zone(
             is_filling = true;
         }
     }
-    true
+    is_filling
 }
 
 enum SourceSearch {

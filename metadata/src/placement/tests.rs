@@ -288,12 +288,25 @@ fn rebalances_while_a_node_is_dead_and_undoes_nothing_when_it_returns() {
     set_alive(&mut state, 3, false);
     join(&mut state, "");
     assert_eq!(count_replica_moves(&mut state), 16);
-    assert_eq!(replicas_on(&state, 4), 16);
+    assert_eq!(
+        [1, 2, 4].map(|node| replicas_on(&state, node)),
+        [32, 32, 16],
+        "the sources keep their replicas"
+    );
 
     set_alive(&mut state, 3, true);
     converge(&mut state, &ready_input());
     assert_eq!(count_replica_moves(&mut state), 8);
     assert_eq!(replica_count_range(&state), (24, 24));
+}
+
+#[test]
+fn node_without_a_zone_receives_only_its_share() {
+    let mut state = cluster(48, 3, 2, &["a", "b", "a", "b", "a", "b"]);
+    converge(&mut state, &ready_input());
+    join(&mut state, "");
+    count_replica_moves(&mut state);
+    assert_eq!(replica_count_range(&state), (20, 21));
 }
 
 #[test]
