@@ -113,14 +113,27 @@ async fn growth_survives_kills_and_the_original_process_can_be_retired() -> Resu
 
     machines.run_step(2).await?;
     machines.run_step(3).await?;
+
+    // A new replica must keep up for a second before it is in sync, so the kills interrupt the change.
     machines.run(set).await?;
     machines.kill(3).await?;
     machines.kill(1).await?;
+    let copy = machines.data_dir(1).with_extension("copy");
+    ensure!(Command::new("cp").arg("-R").arg(machines.data_dir(1)).arg(&copy).status()?.success());
     machines.run(&format!("{original} --replicas 2")).await?;
     machines.restart(3).await?;
     machines.run_step(4).await?;
     let log = machines.log(1)?;
     ensure!(log.contains("tricord cluster set --replicas 2"), "{log}");
+
+    let start_copy = format!(
+        "tricord all --metadata METADATA --data-dir {} --http-listen 10.0.0.4:7300 --rpc-listen 10.0.0.4:7301 \
+         --otlp-grpc-listen 127.0.0.1:0 --otlp-http-listen 127.0.0.1:0 --parent-pid {}",
+        copy.display(),
+        std::process::id()
+    );
+    let error = machines.run_command(&start_copy).await.err().context("the copy exited without an error")?;
+    ensure!(format!("{error:#}").contains("not a copy"), "{error:#}");
 
     // The original process keeps serving after its member has been removed.
     machines.run_step(5).await?;

@@ -36,6 +36,9 @@ pub struct Config {
     /// `tricord cluster init`.
     #[serde(skip)]
     pub create_among: Vec<String>,
+    /// The addresses in `--metadata`, at which a member that has moved looks for a running copy of itself.
+    #[serde(skip)]
+    pub configured_members: Vec<String>,
     /// Replicas per shard. Used only when this member creates the cluster automatically.
     #[serde(skip)]
     pub replicas: u32,
@@ -74,6 +77,7 @@ impl Default for Config {
             auto_init: false,
             data_node_cluster: None,
             create_among: Vec::new(),
+            configured_members: Vec::new(),
             replicas: 3,
             min_insync: 2,
             shards: 64,

@@ -151,6 +151,11 @@ impl LeaderController {
         }
     }
 
+    /// Returns whether `node` has sent this leader a heartbeat since it registered.
+    pub(crate) fn has_reported(&self, node: NodeId) -> bool {
+        self.last_heartbeats.get(&node).is_some_and(|heartbeat| heartbeat.has_reported)
+    }
+
     /// Returns the highest format level that a data node supports, or `None` if it has not reported one.
     pub(crate) fn format_level(&self, node: NodeId) -> Option<u32> {
         self.last_heartbeats

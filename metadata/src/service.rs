@@ -1,5 +1,6 @@
 //! A running metadata member: startup, the leader loop, and the RPCs that the other roles call.
 
+mod admission;
 mod batch;
 mod bootstrap;
 mod dead_node;
@@ -140,6 +141,7 @@ pub async fn start(
     });
 
     member.resume().await?;
+    member.check_not_a_copy().await?;
     tokio::spawn(member.clone().run_leader_loop());
     tokio::spawn(member.clone().run_deletions());
     tokio::spawn(member.clone().run_batch_writer(queued_commands));

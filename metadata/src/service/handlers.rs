@@ -40,9 +40,7 @@ impl Metadata for MetadataMember {
             ));
         }
 
-        if request.node == 0 && !info.rpc.is_empty() {
-            members::check_can_reach_single_process(&self.state(), &info.rpc)?;
-        }
+        self.check_registration(&info)?;
 
         let CommandReply::Node(node) =
             self.write_batched(&group, MetadataCommand::Register { token: request.token, info }).await?

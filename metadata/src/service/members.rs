@@ -1,16 +1,15 @@
 //! Adds, replaces and removes metadata members. The identity of the process at an address is checked first,
 //! because a process with a new disk at an old address is a different member.
 
-use std::net::SocketAddr;
-
 use tricord_routing::NodeRole;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
 use super::MetadataMember;
+use super::admission::check_reachable;
 use super::identify::PeerIdentity;
 use crate::raft::{MemberIdentity, RaftGroup};
-use crate::state::{ClusterState, CommandReply, MetadataCommand};
+use crate::state::{CommandReply, MetadataCommand};
 
 /// A member's ID, address and voter status.
 type MemberInfo = (u64, String, bool);
@@ -38,7 +37,7 @@ impl MetadataMember {
     /// Adds a member: allocates an ID, stores the identity on the new member, replicates the log and makes it
     /// a voter. Calling this again resumes an interrupted attempt.
     async fn add_member(&self, group: &RaftGroup, address: &str, replaces: Option<u64>) -> Result<(), Error> {
-        check_can_reach_single_process(&self.state(), address)?;
+        check_reachable(&self.state(), address, NodeRole::Metadata)?;
 
         let members = group.members();
         let cluster_id = &group.identity().bootstrap.cluster_id;
@@ -130,24 +129,6 @@ impl MetadataMember {
     }
 }
 
-/// Rejects a new process at `address` on another machine while a process with all roles advertises a loopback
-/// address, which it does by default. The new process would call its own machine instead.
-pub(super) fn check_can_reach_single_process(state: &ClusterState, address: &str) -> Result<(), Error> {
-    let is_loopback = |address: &str| {
-        address.starts_with("localhost:")
-            || address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
-    };
-
-    match state.data_nodes().find(|node| node.role == NodeRole::All && is_loopback(&node.rpc)) {
-        Some(node) if !is_loopback(address) => conflict(format!(
-            "node {} advertises the loopback address {}, which {address} cannot reach; restart that node \
-             with --rpc-listen or --advertise set to an address of its machine",
-            node.id, node.rpc
-        )),
-        _ => Ok(()),
-    }
-}
-
 async fn remove_member(group: &RaftGroup, member: u64) -> Result<(), Error> {
     let members = group.members();
     let Some((.., is_voter)) = members.iter().find(|(id, ..)| *id == member) else {
@@ -168,29 +149,4 @@ pub(super) fn member_statuses(group: &RaftGroup) -> Vec<pb::MemberStatus> {
         voter,
     };
     members.map(status).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::placement::tests::cluster;
-
-    #[test]
-    fn other_machines_cannot_join_a_process_with_a_loopback_address() {
-        for (advertised, joining, is_allowed) in [
-            ("127.0.0.1:7301", "192.0.2.2:7301", false),
-            ("[::1]:7301", "node-2:7301", false),
-            ("127.0.0.1:7301", "localhost:7311", true),
-            ("192.0.2.1:7301", "192.0.2.2:7301", true),
-        ] {
-            let mut state = cluster(1, 1, 1, &[""]);
-            for node in state.nodes.values_mut() {
-                node.info.role = NodeRole::All;
-                node.info.rpc = advertised.to_owned();
-            }
-
-            let result = check_can_reach_single_process(&state, joining);
-            assert_eq!(result.is_ok(), is_allowed, "{advertised} and {joining}");
-        }
-    }
 }

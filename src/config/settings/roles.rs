@@ -51,6 +51,7 @@ impl Settings {
             } else {
                 Vec::new()
             },
+            configured_members: self.metadata.clone(),
             replicas,
             min_insync: self.min_insync.unwrap_or(replicas.min(2)),
             shards: self.shards,
