@@ -7,6 +7,9 @@ jaeger_udp_listen: 127.0.0.1:8
 skywalking_listen: shop@127.0.0.1:9
 pinpoint_listen: 127.0.0.1:10
 cat_listen: 127.0.0.1:11
+kafka_brokers:
+- 127.0.0.1:12
+kafka_config: /etc/tricord/kafka.yaml
 postgres_listen: 127.0.0.1:6
 web_config: /etc/tricord/web.yaml
 access: /etc/tricord/access.yaml
@@ -216,6 +219,20 @@ rules:
     owner: Shop, and bank
   inspection_interval: 30s
   incident_notifications: critical
+operator:
+  enabled: true
+  kubeconfig: /etc/tricord/kubeconfig
+  tenant: shop
+  namespaces:
+  - shop
+  namespace_selector: team=shop
+  selector: release=monitoring
+  secret_namespaces:
+  - shop
+  file_namespaces:
+  - monitoring
+  files:
+  - /etc/tricord/token
 metadata_service:
   node_lease: 3s
   rule_lease: 8s

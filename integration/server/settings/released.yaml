@@ -8,6 +8,8 @@ jaeger_udp_listen: 127.0.0.1:8
 skywalking_listen: shop@127.0.0.1:9
 pinpoint_listen: 127.0.0.1:10
 cat_listen: 127.0.0.1:11
+kafka_brokers: [127.0.0.1:12]
+kafka_config: /etc/tricord/kafka.yaml
 postgres_listen: 127.0.0.1:6
 web_config: /etc/tricord/web.yaml
 access: /etc/tricord/access.yaml
@@ -174,6 +176,16 @@ rules:
   services: [{ service: shop, owner: 'Shop, and bank' }]
   inspection_interval: 30s
   incident_notifications: critical
+operator:
+  enabled: true
+  kubeconfig: /etc/tricord/kubeconfig
+  tenant: shop
+  namespaces: [shop]
+  namespace_selector: team=shop
+  selector: release=monitoring
+  secret_namespaces: [shop]
+  file_namespaces: [monitoring]
+  files: [/etc/tricord/token]
 metadata_service:
   node_lease_ms: 3000
   rule_lease: 8s
