@@ -67,11 +67,7 @@ async fn measure_http(signal: &str, requests: &[Vec<u8>]) -> Result<f64> {
         let headers = [("content-type", "application/x-protobuf")];
         client.post(&path, &headers, request.clone()).await?.success().map(drop)
     };
-    stream::iter(requests)
-        .map(|request| send(request))
-        .buffered(PARTITIONS as usize)
-        .try_collect::<()>()
-        .await?;
+    stream::iter(requests).map(send).buffered(PARTITIONS as usize).try_collect::<()>().await?;
     Ok(cpu_seconds(&client).await? - before)
 }
 

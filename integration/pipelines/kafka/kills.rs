@@ -88,10 +88,7 @@ async fn run_pipeline_with_kills(kills: u32) -> Result<()> {
     expected.wait_until_stored(&reference.client(), "orders").await?;
     expected.wait_until_stored(&proxy, "orders").await?;
     wait_for_equal_samples(&proxy, &reference.client()).await?;
-    check_events(&proxy, events).await?;
-
-    println!("{kills} kills: {expected:?}, and {events} JSON events");
-    Ok(())
+    check_events(&proxy, events).await
 }
 
 /// Returns the configuration of the Kafka exporter in the manual.
