@@ -23,6 +23,7 @@ use crate::manifest::{BackupManifest, ShardBackup};
 use crate::parts::{self, MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, RETRY_DELAY};
 use crate::progress::{OperationPhase, ProgressCounters, ProgressReporter};
 use crate::{node_status, repository};
+use checkpoint::Checkpoint;
 use reshard::ReshardJob;
 
 /// Poll interval while data nodes enter or leave the restoring state.
@@ -57,7 +58,8 @@ struct RestoreJob<'a> {
 }
 
 /// Restores the backup `from`, or the newest backup if `from` is a location. Calling this function again
-/// resumes an interrupted restore. `new_resharder` is called if the cluster has another shard count than the backup.
+/// resumes an interrupted restore. If the cluster has another shard count than the backup, `new_resharder` is called
+/// with the cluster's shard map and the backup's shard count.
 ///
 /// Returns the manifest, without the shards that were skipped.
 pub async fn restore_backup(
@@ -65,7 +67,7 @@ pub async fn restore_backup(
     from: &StorageLocation,
     options: RestoreOptions,
     reporter: ProgressReporter,
-    new_resharder: impl FnOnce(&ShardMap) -> Result<Box<dyn Resharder>>,
+    new_resharder: impl FnOnce(&ShardMap, u32) -> Result<Box<dyn Resharder>>,
 ) -> Result<BackupManifest> {
     repository::with_files_pinned(from, restore_pinned(cluster, from, options, reporter, new_resharder)).await
 }
@@ -75,10 +77,9 @@ async fn restore_pinned(
     from: &StorageLocation,
     options: RestoreOptions,
     reporter: ProgressReporter,
-    new_resharder: impl FnOnce(&ShardMap) -> Result<Box<dyn Resharder>>,
+    new_resharder: impl FnOnce(&ShardMap, u32) -> Result<Box<dyn Resharder>>,
 ) -> Result<BackupManifest> {
-    let RestoreOptions { allow_partial, allow_approximate, max_bytes_per_s, replication_timeout, timeout } =
-        options;
+    let RestoreOptions { allow_partial, max_bytes_per_s, replication_timeout, timeout, .. } = options;
     let (location, manifest) = repository::find_backup(from).await?;
     ensure!(
         manifest.copies.iter().any(|copy| copy.seq > 0),
@@ -128,7 +129,7 @@ async fn restore_pinned(
         reporter.report_message(format!(
             "changing the shard count from {from} to {to}, which rewrites all records"
         ));
-        resharding = Some(ReshardJob::prepare(&job, new_resharder(&map)?, allow_approximate).await?);
+        resharding = Some(ReshardJob::prepare(&job, new_resharder(&map, from)?, options).await?);
     }
     if !resharding.as_ref().is_some_and(ReshardJob::is_resumed) {
         job.enter_restoring_state().await?;
@@ -182,11 +183,16 @@ impl RestoreJob<'_> {
         let _ = self.cluster.wait_for(self.timeout, is_supported).await;
         self.cluster.set_restoring(&self.manifest.name, true, self.timeout).await?;
         let checked = self.wait_for_state(true).await.and_then(|statuses| self.check_nodes(&statuses));
-        if checked.is_err() && self.cluster.map().restore.epochs.is_empty() {
-            // No shard was replaced, so the cluster can return to service.
+        if checked.is_err() && self.is_cluster_unchanged().await? {
             self.cluster.set_restoring(&self.manifest.name, false, self.timeout).await?;
         }
         checked
+    }
+
+    /// Returns whether no process has replaced a shard or written records, so that the cluster can return to service.
+    async fn is_cluster_unchanged(&self) -> Result<bool> {
+        let has_records = self.is_resharding && Checkpoint::read(self.cluster).await?.is_some();
+        Ok(!has_records && self.cluster.map().restore.epochs.is_empty())
     }
 
     /// Waits until every data node has entered or left the restoring state. Returns their statuses.

@@ -47,7 +47,7 @@ pub use check::check;
 pub use config::{Config, Fsync};
 pub use error::Error;
 pub use node::{Querier, QuerierDeps, run, start, start_with_gate};
-pub use reshard::StoreResharder;
+pub use reshard::{ShardCounts, StoreResharder};
 pub use sampling::{TraceRule, TraceRules};
 pub use span_metrics::{Histograms, SpanMetricsConfig};
 pub use startup_gate::StartupGate;

@@ -10,7 +10,7 @@ mod router;
 mod uncounted_spans;
 
 use std::collections::BTreeSet;
-use std::fs::DirBuilder;
+use std::fs::{DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use tricord_wire::proto::datanode as pb;
 use tricord_wire::{BackupChunks, Error, Resharder, WriteSink};
 
 use bucket::DirectoryBucket;
+pub use router::ShardCounts;
 use router::{RecordRouter, stopped_error};
 use uncounted_spans::UncountedSpans;
 
@@ -42,7 +43,8 @@ const SAMPLED_NOTICE: &str = "sampled traces lose their weights and the counts o
 /// The [`Resharder`] that reads shards with a temporary store.
 pub struct StoreResharder {
     dir: PathBuf,
-    shard_count: u32,
+    _dir_lock: File,
+    counts: ShardCounts,
     allows_approximation: bool,
     /// The expiry entry of the first shard. Those of other shards differ only by the time at which they were written.
     expiry: Option<Bytes>,
@@ -52,16 +54,26 @@ pub struct StoreResharder {
 }
 
 impl StoreResharder {
-    /// Creates a resharder for a cluster with `shard_count` shards. It replaces the directory `dir`, and removes it
-    /// when it is dropped. Unless `allows_approximation` is set, it fails at the first downsampled series.
+    /// Creates a resharder that replaces the directory `dir`, and removes it when it is dropped. Unless
+    /// `allows_approximation` is set, it fails at the first downsampled series.
     ///
     /// # Errors
-    /// [`Error`] if the directory cannot be created.
-    pub fn new(dir: PathBuf, shard_count: u32, allows_approximation: bool) -> Result<Self, Error> {
+    /// [`Error`] if the directory cannot be created, or another process uses it.
+    pub fn new(dir: PathBuf, counts: ShardCounts, allows_approximation: bool) -> Result<Self, Error> {
+        if dir.is_dir() {
+            lock_directory(&dir)?;
+        }
         recreate_directory(&dir)?;
-        let uncounted_spans = UncountedSpans::create(dir.join("uncounted-spans"))?;
-        let sampling_entries = BTreeSet::new();
-        Ok(Self { dir, shard_count, allows_approximation, expiry: None, sampling_entries, uncounted_spans })
+
+        Ok(Self {
+            _dir_lock: lock_directory(&dir)?,
+            uncounted_spans: UncountedSpans::create(dir.join("uncounted-spans"))?,
+            dir,
+            counts,
+            allows_approximation,
+            expiry: None,
+            sampling_entries: BTreeSet::new(),
+        })
     }
 
     /// Installs a shard in a new store. The previous store must have been dropped.
@@ -102,7 +114,7 @@ impl StoreResharder {
         let to_part = |shard: u32| pb::ShardWrite { shard, batch: payload.clone(), ..Default::default() };
         let request = pb::WriteRequest {
             tenant: Tenant::SELF_MONITORING.to_owned(),
-            shards: (0..self.shard_count).map(to_part).collect(),
+            shards: (0..self.counts.new).map(to_part).collect(),
             restore: pb::RestoreKind::Entry.into(),
             ..Default::default()
         };
@@ -159,7 +171,7 @@ impl Resharder for StoreResharder {
         for (tenant, days) in store.days_by_tenant(shard)? {
             let reader = store.reader(&[shard], &tenant, i64::MIN);
             let mut router =
-                RecordRouter::new(tenant, pb::RestoreKind::Records, shard, self.shard_count, &mut *sink);
+                RecordRouter::new(tenant, pb::RestoreKind::Records, shard, self.counts, &mut *sink);
 
             let reader = reader.with_cancel(router.stop_flag());
             reader.export(&days, self.allows_approximation, &mut |record| router.add(record))?;
@@ -174,7 +186,7 @@ impl Resharder for StoreResharder {
         for period in self.uncounted_spans.undelivered_periods() {
             let kind = pb::RestoreKind::UncountedSpans;
             let mut router =
-                RecordRouter::new(period.tenant.clone(), kind, period.shard, self.shard_count, &mut *sink);
+                RecordRouter::new(period.tenant.clone(), kind, period.shard, self.counts, &mut *sink);
 
             for span in self.uncounted_spans.read(period)? {
                 router.add(ExportedRecord::Span(&span));
@@ -193,6 +205,18 @@ impl Drop for StoreResharder {
     fn drop(&mut self) {
         // If this fails, the next restore into the same cluster removes the directory.
         let _ = std::fs::remove_dir_all(&self.dir);
+    }
+}
+
+/// Locks a directory until the returned file is closed.
+fn lock_directory(dir: &Path) -> Result<File, storage::Error> {
+    let file = File::open(dir).map_err(|error| storage::Error::io("open", dir, &error))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => {
+            Err(storage::Error::Invalid("another process is restoring this cluster".to_owned()))
+        }
+        Err(TryLockError::Error(error)) => Err(storage::Error::io("lock", dir, &error)),
     }
 }
 

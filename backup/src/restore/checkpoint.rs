@@ -51,15 +51,16 @@ impl Checkpoint {
     /// Stores the checkpoint. Repeating the call is safe. Fails if another process has replaced `previous`.
     pub(super) async fn write(self, cluster: &ClusterHandle, previous: Option<Self>) -> Result<(), Error> {
         let precondition = match previous {
-            Some(previous) => Precondition::Matches(vec![previous.etag()?, self.etag()?]),
-            None => Precondition::Unconditional,
+            Some(previous) => Precondition::Matches(vec![previous.etag()?]),
+            None => Precondition::Absent,
         };
 
         let mut objects = ObjectCollection::<Self>::new(cluster.clone(), &Tenant::default());
-        match objects.write(KEY, Some(&self), &precondition).await? {
-            true => Ok(()),
-            false => Err(Error::new(ErrorKind::Invalid, "another process is restoring this cluster")),
+        let is_written = objects.write(KEY, Some(&self), &precondition).await?;
+        if is_written || Self::read(cluster).await? == Some(self) {
+            return Ok(());
         }
+        Err(Error::new(ErrorKind::Invalid, "another process is restoring this cluster"))
     }
 
     fn etag(self) -> Result<ETag, Error> {

@@ -19,11 +19,11 @@ use tricord_model::ShardId;
 use tricord_routing::STORE_FORMAT_LEVEL;
 use tricord_runtime::ByteThrottle;
 use tricord_wire::proto::datanode as pb;
-use tricord_wire::{Error, Resharder, WriteSink};
+use tricord_wire::{Error, ErrorKind, Resharder, WriteSink};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::RestoreJob;
 use super::checkpoint::Checkpoint;
+use super::{RestoreJob, RestoreOptions};
 use crate::manifest::ShardBackup;
 use crate::parts::{self, RETRY_DELAY};
 use crate::progress::{OperationPhase, ProgressCounters};
@@ -40,6 +40,8 @@ const DIFFERENT_WRITES: &str = "the interrupted restore wrote other data; resume
 pub(super) struct ReshardJob<'a> {
     job: &'a RestoreJob<'a>,
     resharder: Arc<Mutex<Box<dyn Resharder>>>,
+    /// Whether the restore continues if a shard rejects records.
+    allow_partial: bool,
     /// Identifies the steps of this restore.
     plan: u64,
     /// The stored checkpoint, or `None` if nothing has been written.
@@ -51,7 +53,7 @@ impl<'a> ReshardJob<'a> {
     pub(super) async fn prepare(
         job: &'a RestoreJob<'a>,
         resharder: Box<dyn Resharder>,
-        allow_approximate: bool,
+        options: RestoreOptions,
     ) -> Result<Self> {
         ensure!(
             job.manifest.missing_cold_files() == 0,
@@ -67,20 +69,30 @@ impl<'a> ReshardJob<'a> {
         let plan = job
             .non_empty_copies()
             .fold(name_hash, |plan, copy| xxh3_64_with_seed(&copy.shard.to_le_bytes(), plan));
-        let checkpoint = if job.cluster.is_restoring() { Checkpoint::read(job.cluster).await? } else { None };
-        ensure!(checkpoint.is_none_or(|checkpoint| checkpoint.plan == plan), DIFFERENT_WRITES);
 
-        let prepared = Self { job, resharder: Arc::new(Mutex::new(resharder)), plan, checkpoint };
+        let resharder = Arc::new(Mutex::new(resharder));
+        let mut prepared =
+            Self { job, resharder, allow_partial: options.allow_partial, plan, checkpoint: None };
         let notices = prepared.scan().await?;
         for notice in &notices {
             job.reporter.report_message(format!("with another shard count, {notice}"));
         }
         ensure!(
-            notices.is_empty() || allow_approximate,
+            notices.is_empty() || options.allow_approximate,
             "some query results would change; use --allow-approximate to accept that, or restore into a cluster with \
              {} shards",
             job.manifest.shards
         );
+
+        // Another process may have started or finished a restore during the scan.
+        prepared.checkpoint = Checkpoint::read(job.cluster).await?;
+        if let Some(checkpoint) = prepared.checkpoint {
+            ensure!(
+                job.cluster.is_restoring(),
+                "a backup was already restored, and a restore needs an empty cluster"
+            );
+            ensure!(checkpoint.plan == plan, DIFFERENT_WRITES);
+        }
         Ok(prepared)
     }
 
@@ -212,7 +224,7 @@ impl<'a> ReshardJob<'a> {
         Ok(reached)
     }
 
-    /// Sends a write to the primaries of its shards, and reports any records that they reject.
+    /// Sends a write to the primaries of its shards. Rejected records are an error, unless `allow_partial` is set.
     async fn send(&self, request: &pb::WriteRequest) -> Result<(), Error> {
         let parts = request.shards.iter().map(|part| (ShardId(part.shard), part.batch.clone())).collect();
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
@@ -220,9 +232,14 @@ impl<'a> ReshardJob<'a> {
 
         for result in results.into_values() {
             for reason in result?.reasons {
-                self.job
-                    .reporter
-                    .report_message(format!("tenant {}: data is not restored: {reason}", request.tenant));
+                let message = format!("the cluster has rejected data of tenant {}: {reason}", request.tenant);
+                if !self.allow_partial {
+                    return Err(Error::new(
+                        ErrorKind::Invalid,
+                        format!("{message}; use --partial to skip it"),
+                    ));
+                }
+                self.job.reporter.report_message(message);
             }
         }
         Ok(())

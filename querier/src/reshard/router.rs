@@ -17,6 +17,15 @@ const TARGET_WRITE_BYTES: usize = 4 << 20;
 /// hashes, of which it keeps 32,768.
 const TARGET_WRITE_HASHES: usize = 8192;
 
+/// The shard counts of a backup and of the cluster into which it is restored.
+#[derive(Clone, Copy, Debug)]
+pub struct ShardCounts {
+    /// The shard count of the backup.
+    pub old: u32,
+    /// The shard count of the cluster.
+    pub new: u32,
+}
+
 /// The part of the next write that goes to one shard.
 #[derive(Default)]
 struct ShardBuffer {
@@ -30,7 +39,7 @@ pub(super) struct RecordRouter<'s> {
     tenant: Tenant,
     kind: pb::RestoreKind,
     source: ShardId,
-    shard_count: u32,
+    counts: ShardCounts,
     sink: WriteSink<'s>,
     /// Set when the sink has rejected a write.
     is_stopped: Arc<AtomicBool>,
@@ -47,14 +56,14 @@ impl<'s> RecordRouter<'s> {
         tenant: Tenant,
         kind: pb::RestoreKind,
         source: ShardId,
-        shard_count: u32,
+        counts: ShardCounts,
         sink: WriteSink<'s>,
     ) -> Self {
         Self {
             tenant,
             kind,
             source,
-            shard_count,
+            counts,
             sink,
             is_stopped: Arc::default(),
             write_count: 0,
@@ -73,16 +82,16 @@ impl<'s> RecordRouter<'s> {
     pub(super) fn add(&mut self, record: ExportedRecord<'_>) {
         match record {
             ExportedRecord::Series(labels, data) => {
-                let shard = series_shard(&self.tenant, labels, self.shard_count);
+                let shard = series_shard(&self.tenant, labels, self.counts.new);
                 self.add_to_batch(shard, |batch| _ = batch.push_series(labels.iter(), &data));
             }
             ExportedRecord::Metadata(family, metadata) => {
                 // Queries merge the metadata of all shards, and a shard stores one variant per family.
-                let shard = ShardId(self.source.0 % self.shard_count.max(1));
+                let shard = ShardId(self.source.0 % self.counts.new.max(1));
                 self.add_to_batch(shard, |batch| batch.push_metadata(family, metadata));
             }
             ExportedRecord::Span(span) => {
-                let shard = trace_shard(&self.tenant, &span.trace_id, self.shard_count);
+                let shard = trace_shard(&self.tenant, &span.trace_id, self.counts.new);
                 self.buffered_bytes +=
                     size_of::<SpanRecord>() + span.span.len() + span.resource.len() + span.scope.len();
                 self.buffers.entry(shard).or_default().spans.push(span.clone());
@@ -113,7 +122,7 @@ impl<'s> RecordRouter<'s> {
         let shard = match &self.last_stream {
             Some((last, shard)) if last == stream => *shard,
             _ => {
-                let shard = series_shard(&self.tenant, stream, self.shard_count);
+                let shard = self.stream_shard(stream);
                 self.last_stream = Some((stream.clone(), shard));
                 self.buffered_hashes += 1;
                 shard
@@ -126,11 +135,22 @@ impl<'s> RecordRouter<'s> {
         self.buffered_bytes += logs.bytes() - previous_bytes;
     }
 
+    /// Returns the new shard for the source shard's records of a stream. Ingesters spread a high-volume stream over the
+    /// shards after its home shard, so the records keep their distance from it.
+    fn stream_shard(&self, stream: &Labels) -> ShardId {
+        let old_count = self.counts.old.max(1);
+        let old_home = series_shard(&self.tenant, stream, old_count);
+        let offset = (self.source.0 + old_count - old_home.0) % old_count;
+
+        let new_home = series_shard(&self.tenant, stream, self.counts.new);
+        ShardId((new_home.0 + offset) % self.counts.new.max(1))
+    }
+
     fn add_profiles(&mut self, symbols: &Symbols, profiles: Vec<Profile>) {
         self.buffered_hashes += profiles.len();
         let mut by_shard: BTreeMap<ShardId, Vec<Profile>> = BTreeMap::new();
         for profile in profiles {
-            let shard = profile_shard(&self.tenant, &profile.header.labels, self.shard_count);
+            let shard = profile_shard(&self.tenant, &profile.header.labels, self.counts.new);
             by_shard.entry(shard).or_default().push(profile);
         }
 
@@ -197,6 +217,8 @@ mod tests {
 
     use super::*;
 
+    const COUNTS: ShardCounts = ShardCounts { old: 4, new: 7 };
+
     /// Routes equal log records, and returns the hash and the record count of the stream in each write.
     fn route_equal_lines(source: u32, count: usize) -> Vec<(u64, u64)> {
         let mut streams = Vec::new();
@@ -207,8 +229,13 @@ mod tests {
             true
         };
 
-        let mut router =
-            RecordRouter::new(Tenant::default(), pb::RestoreKind::Records, ShardId(source), 3, &mut sink);
+        let mut router = RecordRouter::new(
+            Tenant::default(),
+            pb::RestoreKind::Records,
+            ShardId(source),
+            COUNTS,
+            &mut sink,
+        );
         let stream = Labels::from_pairs([("app", "shop")]);
         let line = "x".repeat(TARGET_WRITE_BYTES / 2);
         for _ in 0..count {
@@ -217,6 +244,21 @@ mod tests {
 
         router.finish().unwrap();
         streams
+    }
+
+    #[test]
+    fn spread_stream_stays_spread() {
+        let tenant = Tenant::default();
+        let stream = Labels::from_pairs([("app", "shop")]);
+        let mut sink = |_: pb::WriteRequest| true;
+
+        for offset in 0..COUNTS.old {
+            let source = ShardId((series_shard(&tenant, &stream, COUNTS.old).0 + offset) % COUNTS.old);
+            let router =
+                RecordRouter::new(tenant.clone(), pb::RestoreKind::Records, source, COUNTS, &mut sink);
+            let expected = (series_shard(&tenant, &stream, COUNTS.new).0 + offset) % COUNTS.new;
+            assert_eq!(router.stream_shard(&stream), ShardId(expected));
+        }
     }
 
     #[test]

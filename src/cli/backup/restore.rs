@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use tricord_backup::{RestoreOptions, restore_backup};
 use tricord_metadata_client::ClusterHandle;
-use tricord_querier::StoreResharder;
+use tricord_querier::{ShardCounts, StoreResharder};
 use tricord_routing::ShardMap;
 use tricord_wire::Resharder;
 use xxhash_rust::xxh3::xxh3_64;
@@ -62,15 +62,14 @@ pub(crate) async fn run(cluster: &ClusterHandle, arguments: &RestoreArguments) -
         replication_timeout: arguments.wait,
         timeout: arguments.timeout_arguments.timeout,
     };
-    let new_resharder = |map: &ShardMap| -> Result<Box<dyn Resharder>> {
+    let new_resharder = |map: &ShardMap, backup_shards: u32| -> Result<Box<dyn Resharder>> {
         let parent = arguments.work_dir.clone().unwrap_or_else(std::env::temp_dir);
         // The name is fixed, so that a resumed restore removes the files of the interrupted one.
         let dir = parent.join(format!("tricord-restore-{:016x}", xxh3_64(map.cluster_id.as_bytes())));
 
-        let resharder = StoreResharder::new(dir, map.shard_count(), arguments.allow_approximate);
-        Ok(Box::new(
-            resharder.context("cannot store temporary files; set --work-dir to a writable directory")?,
-        ))
+        let counts = ShardCounts { old: backup_shards, new: map.shard_count() };
+        let resharder = StoreResharder::new(dir, counts, arguments.allow_approximate);
+        Ok(Box::new(resharder.context("cannot use the directory for temporary files (--work-dir)")?))
     };
 
     let manifest =
