@@ -110,12 +110,13 @@ impl Tombstone {
         self.sampling.as_ref().is_some_and(|sampling| *sampling != SamplingDecision::default())
     }
 
-    /// Returns `None` for the sampling marker that each tenant keeps, whose size is negligible.
+    /// Returns `None` for the sampling marker that each tenant keeps, whose size is negligible, and for a complete
+    /// erasure.
     fn kind(&self) -> Option<TombstoneKind> {
         match self.sampling {
             Some(_) => self.hides_traces().then_some(TombstoneKind::Sampling),
             None if self.is_pin() => Some(TombstoneKind::Pin),
-            None => Some(TombstoneKind::Delete),
+            None => (*self.erasure_stage.lock() != ErasureStage::Complete).then_some(TombstoneKind::Delete),
         }
     }
 
@@ -461,7 +462,14 @@ mod tests {
             end_ms,
             ..DeletionSpec::default()
         };
-        Arc::new(Tombstone { seq: Seq(seq), tenant: Tenant::default(), deletion, sampling: None, bytes: 100 })
+        Arc::new(Tombstone {
+            seq: Seq(seq),
+            tenant: Tenant::default(),
+            deletion,
+            sampling: None,
+            erasure_stage: Mutex::default(),
+            bytes: 100,
+        })
     }
 
     #[test]
@@ -494,6 +502,7 @@ mod tests {
                         tenant: tenant.clone(),
                         deletion,
                         sampling: None,
+                        erasure_stage: Mutex::default(),
                         bytes: 1,
                     }));
                 }

@@ -127,7 +127,7 @@ impl<'a> CompactionWriter<'a, '_> {
 
     /// Writes a tenant's catalog. Call this after its series and log blocks were compacted, which adds their
     /// records without the deleted data. The records of spans are copied, so they outlast sampling, unless
-    /// the source has erased traces. Those of profiles are copied too, because profiles are never deleted
+    /// their resource has erased spans. Those of profiles are copied too, because profiles are never deleted
     /// individually.
     fn compact_catalog(&mut self, input: &CompactionInput<'_>, tenant: &Tenant) -> Result<(), Error> {
         let mut catalog = std::mem::take(&mut self.catalog);
@@ -136,18 +136,15 @@ impl<'a> CompactionWriter<'a, '_> {
             let stored = reader.stored_catalog()?;
             let erasures = input.pending_erasures(tenant, &source.1);
 
-            let has_erased_traces = reader.indexes_any_trace(&erasures.erased_traces())?;
-            if has_erased_traces {
-                reader.derive_unerased_records(&erasures, &mut catalog)?;
-            } else if stored.is_none() {
+            let erased_keys = reader.derive_erased_records(&erasures, &mut catalog, stored.is_none())?;
+            if stored.is_none() && erased_keys.is_empty() {
                 reader.derive_span_records(&mut catalog, &|| Ok(()))?;
             }
 
             let Some(stored) = stored else { continue };
             reader.attribute_corruption(visit_records(&stored, &mut |key, buckets| {
-                let signal = decode_key(key)?.0;
-                if signal == CatalogSignal::Profiles || signal == CatalogSignal::Traces && !has_erased_traces
-                {
+                let is_copied = matches!(decode_key(key)?.0, CatalogSignal::Traces | CatalogSignal::Profiles);
+                if is_copied && !erased_keys.contains(key) {
                     catalog.add_record(key, buckets);
                 }
                 Ok(())

@@ -65,10 +65,10 @@ impl Store {
         Ok(())
     }
 
-    /// Moves erasures to their next stages. Call this every minute; [`Store::clean_tombstones`] includes it.
+    /// Moves erasures to their next stages. Call this periodically; [`Store::clean_tombstones`] includes it.
     ///
     /// # Errors
-    /// [`Error::Cold`] if the bucket is unavailable; [`Error`] if the disk fails.
+    /// [`Error`] if the disk fails.
     pub fn advance_erasures(&self, now_ms: i64) -> Result<(), Error> {
         let mut running = self.erasure_scrub.lock();
         let handles = self.core.handles();
@@ -89,7 +89,9 @@ impl Store {
         }
 
         for handle in &handles {
-            self.complete_erasures(handle, now_ms)?;
+            if let Err(error) = self.complete_erasures(handle, now_ms) {
+                tracing::warn!(shard = handle.id.0, %error, "cannot check cold storage for erased traces");
+            }
         }
         retire_tombstones(&self.core, now_ms)
     }

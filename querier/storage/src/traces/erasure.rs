@@ -3,7 +3,8 @@
 //! Span blocks lose erased traces in the same way as sampled ones. Unlike sampling, an erasure must also leave no
 //! counts and no names behind.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tricord_model::{Seq, Tenant, TraceId};
 
@@ -28,22 +29,39 @@ impl GenerationReader<'_> {
         Ok(false)
     }
 
-    /// Derives catalog records from the spans that are not erased.
-    pub(crate) fn derive_unerased_records(
+    /// Derives the catalog records of the resources of erased spans from their remaining spans. Returns the keys of
+    /// those records, including the ones that have no spans left. If there are any, `derives_all` adds all other
+    /// records too.
+    pub(crate) fn derive_erased_records(
         &self,
         erasures: &PendingSampling,
         catalog: &mut CatalogBuilder,
-    ) -> Result<(), Error> {
+        derives_all: bool,
+    ) -> Result<BTreeSet<Arc<[u8]>>, Error> {
+        let mut erased_keys = BTreeSet::new();
+        self.visit_traces(&erasures.erased_traces(), &mut |spans| {
+            erased_keys.extend(spans.iter().map(|span| resource_key(&span.resource)));
+            Ok(true)
+        })?;
+        if erased_keys.is_empty() {
+            return Ok(erased_keys);
+        }
+
         self.scan_span_blocks(None, 0, u64::MAX, &mut |spans| {
             let mut records = BTreeMap::new();
             for span in spans.iter().filter(|span| !erasures.erases(&span.trace_id)) {
-                let record = *records
-                    .entry(&span.resource[..])
-                    .or_insert_with(|| catalog.resource_record(ONLY_TENANT, &resource_key(&span.resource)));
-                catalog.add_time(record, span.start_ms());
+                let record = *records.entry(&span.resource[..]).or_insert_with(|| {
+                    let key = resource_key(&span.resource);
+                    (derives_all || erased_keys.contains(&key))
+                        .then(|| catalog.resource_record(ONLY_TENANT, &key))
+                });
+                if let Some(record) = record {
+                    catalog.add_time(record, span.start_ms());
+                }
             }
             Ok(true)
-        })
+        })?;
+        Ok(erased_keys)
     }
 }
 
