@@ -143,7 +143,7 @@ fn invalid_settings_are_named_in_errors() -> Result<()> {
     let file = dir.path().join("tricord.yaml");
     std::fs::write(&file, "retntion: 90d\n")?;
     let path = file.to_string_lossy();
-    let cases: [(&[&str], &str); 20] = [
+    let cases: [(&[&str], &str); 19] = [
         (&["config", "--config", &path], "retntion"),
         (&["config", "--config", "/nowhere/tricord.yaml"], "/nowhere/tricord.yaml"),
         (&["config", "--shards", "many"], "shards"),
