@@ -37,7 +37,7 @@ const CLUSTER_COMMANDS: [(&str, &[&str]); 14] = [
 ];
 
 /// The subcommands of `tricord tenant` and the settings that each accepts.
-const TENANT_COMMANDS: [(&str, &[&str]); 7] = [
+const TENANT_COMMANDS: [(&str, &[&str]); 8] = [
     ("list", &["metadata", "rpc_listen"]),
     ("limits", &["metadata", "rpc_listen"]),
     ("import", &["metadata", "rpc_listen"]),
@@ -45,6 +45,7 @@ const TENANT_COMMANDS: [(&str, &[&str]); 7] = [
     ("tokens", &["metadata", "rpc_listen"]),
     ("token", &["metadata", "rpc_listen"]),
     ("revoke", &["metadata", "rpc_listen"]),
+    ("delete", &["metadata", "rpc_listen"]),
 ];
 
 /// The settings that the help of `tricord demo` lists.
