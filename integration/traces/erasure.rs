@@ -204,6 +204,11 @@ async fn erases_by_attribute_from_all_tiers_and_snapshots() -> Result<()> {
         );
     }
 
+    let query = format!("{{ span.user.id = \"{ERASED}\" }}");
+    let report =
+        client.post_form(ERASE_PATH, &[("q", &query), ("dry_run", "true")]).await?.success()?.json()?;
+    ensure!(report["data"]["trace_count"] == 6, "{report}");
+
     let command = ["traces", "erase", "--url", server.http(), "--attribute", &attribute];
     let preview = run_tricord(&[&command[..], &["--dry-run"]].concat()).await?;
     ensure!(preview.contains("Would erase 6 traces") && preview.contains("outage"), "{preview}");

@@ -102,8 +102,11 @@ pub(super) fn read_clusters(params: &RequestParams) -> String {
 }
 
 /// Adds the parameters that identify a change to the request's audit record, if it has one.
-fn audit_parameters(params: &RequestParams) {
-    for (name, value) in params.pairs() {
+fn audit_parameters(path: &str, params: &RequestParams) {
+    // The search of an erasure is personal data.
+    let is_erasure = path.ends_with("/admin/traces/erase");
+
+    for (name, value) in params.pairs().filter(|(name, _)| !is_erasure || matches!(*name, "start" | "end")) {
         if matches!(name, "match[]" | "q" | "start" | "end" | "name" | "service" | "percent") {
             audit_detail(name, value);
         }
@@ -160,7 +163,7 @@ impl RequestContext {
     async fn extract(request: Request, proxy: &Proxy) -> Result<Self, Error> {
         let (parts, body) = request.into_parts();
         let context = Self::parse(&parts, body).await?;
-        audit_parameters(&context.params);
+        audit_parameters(parts.uri.path(), &context.params);
 
         let tenants = resolve_tenants(proxy, &parts, &context.params, context.tenants).await?;
         let context = Self { tenants, ..context };
