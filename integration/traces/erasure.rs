@@ -156,7 +156,7 @@ fn check_marker_is_stored(dir: &Path) -> Result<()> {
 }
 
 async fn erasure_status(client: &TestClient) -> Result<Value> {
-    client.api("/api/v1/admin/traces/erasure_status", &[]).await
+    Ok(client.get("/api/v1/admin/traces/erasure_status", &[]).await?.success()?.json()?["data"].take())
 }
 
 /// Waits until the erasure is reported as complete. No file may have the marker from then on.

@@ -67,6 +67,7 @@ fn erasure_keeps_the_counts_and_weights_of_sampling() {
 
     // Sampling has kept the 20 odd traces, each with a weight of 3.
     erase(&node, 7);
+    node.store().flush().unwrap();
     clean(&node);
 
     assert_eq!(count_spans(&node, Some(&BY_MINUTE)), (39 * 3, 0, 0));
