@@ -172,6 +172,9 @@ async fn deletion_removes_all_bytes_of_one_tenant_and_frees_its_name() -> Result
     for time_ms in tenants.times_ms {
         let text = eventually(TIMEOUT, || read_signals(&client, DELETED, time_ms)).await?;
         ensure!(!tenants.deleted_markers.iter().any(|marker| text.contains(marker)), "{text}");
+    }
+
+    for time_ms in tenants.times_ms {
         write_signals(&client, DELETED, time_ms).await?;
     }
     server.kill().await?;
