@@ -146,9 +146,11 @@ fn fill_zone(
     rule: FillRule,
 ) -> bool {
     let kind = MoveKind::Replica;
-    let counts = receivers.iter().map(|node| plan.count(kind, *node));
-    let lowest = counts.clone().min().unwrap_or(0);
-    let zone_mean = counts.sum::<usize>() / receivers.len().max(1);
+    let lowest = receivers.iter().map(|node| plan.count(kind, *node)).min().unwrap_or(0);
+    let mean = |nodes: &[NodeId]| {
+        nodes.iter().map(|node| plan.count(kind, *node)).sum::<usize>().div_ceil(nodes.len().max(1))
+    };
+    let fair_share = mean(&*receivers).max(mean(nodes));
 
     let can_give =
         |from: usize, to: usize| from > rule.min_replicas && rule.min_gap.is_none_or(|gap| from >= to + gap);
@@ -164,13 +166,13 @@ fn fill_zone(
         return false;
     }
 
-    // While emptier nodes are being filled, a node above the zone's mean receives nothing.
+    // While emptier nodes are being filled, a node that has its fair share receives nothing.
     let mut is_filling = false;
     for _ in 0..MAX_COPIES_PER_NODE {
         receivers.sort_by_key(|node| plan.count(kind, *node));
         for to in receivers.iter().copied() {
             let count = plan.count(kind, to);
-            if count >= rule.max_replicas || is_filling && count > zone_mean {
+            if count >= rule.max_replicas || is_filling && count >= fair_share {
                 break;
             }
             if plan.receiving(to) >= MAX_COPIES_PER_NODE {
