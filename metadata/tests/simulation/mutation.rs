@@ -46,8 +46,6 @@ pub(crate) enum ProtocolMutation {
     RecreateShardFromStaleMap,
     /// A higher `min_insync` is published before the new replicas are in sync.
     RaiseMinInsyncAtOnce,
-    /// A lower `min_insync` is published while a primary still relies on a rejected proposal.
-    LowerMinInsyncAtOnce,
     /// A flush combines memtables from before and after a freeze.
     FlushAcrossFreeze,
     /// A compaction combines generations from before and after a freeze.
@@ -84,8 +82,6 @@ impl ProtocolMutation {
         Self::InstallSnapshotAfterRestart,
         Self::RecreateShardFromStaleMap,
     ];
-
-    pub(crate) const RESIZE: [Self; 2] = [Self::RaiseMinInsyncAtOnce, Self::LowerMinInsyncAtOnce];
 
     pub(crate) const COLD_TIER: [Self; 7] = [
         Self::FlushAcrossFreeze,

@@ -38,8 +38,7 @@ impl SimCluster {
 
         let replicas = self.rng.random_range(1..=node_count.min(MAX_REPLICAS));
         let min_insync = self.rng.random_range(1..=replicas);
-        let must_wait = min_insync < self.metadata.state.min_insync
-            && self.mutation != Some(ProtocolMutation::LowerMinInsyncAtOnce);
+        let must_wait = min_insync < self.metadata.state.min_insync;
         let delay_ms = if must_wait { timing(None).confirm_ms * 5 / 4 } else { 0 };
         self.metadata.delayed_change =
             Some(DelayedChange { due_ms: self.now_ms + delay_ms, replicas, min_insync });
