@@ -126,7 +126,7 @@ bench-notifications: build ## compares accepting and delivering alerts with Aler
 	python3 -m bench.notifications.run --tricord $(TRICORD) $(ARGS)
 
 bench-metadata: rocksdb ## measures the metadata service and placement with 125 and 500 simulated data nodes
-	$(CARGO_TEST) --lib measures_large_clusters -- --ignored --nocapture
+	$(CARGO_TEST) --test simulation measures_large_clusters -- --ignored --nocapture
 
 bench-ui: browser-deps build ## measures the web UI against its performance budgets
 	$(UI_NPM) run bench

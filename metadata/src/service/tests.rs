@@ -16,8 +16,7 @@ use crate::state::BootstrapParams;
 mod members;
 mod records;
 mod rules;
-mod scale;
-mod simulated_nodes;
+mod watch;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -12,6 +12,8 @@
 //! invariants. `resize` changes the replica count and `min_insync`, and the invariants then use the published
 //! `min_insync`.
 //!
+//! `scale` is separate and not deterministic: it runs the real metadata service with simulated data nodes.
+//!
 //! Set `SIMULATE_SEEDS=1..50000` to run seeds other than the default ones.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed simulation should panic")]
@@ -28,6 +30,7 @@ mod node;
 mod replica;
 mod resize;
 mod resync;
+mod scale;
 mod tiering;
 
 use std::ops::Range;

@@ -2,14 +2,20 @@
 //! make a primary's proposals, but store nothing: a joining replica catches up immediately. Messages are
 //! encoded as protobuf, and then delivered by direct calls.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::join_all;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::sleep;
-
-use super::*;
+use tricord_metadata::MetadataMember;
+use tricord_metadata_client::NodeAddress;
+use tricord_wire::proto::metadata as pb;
+use tricord_wire::{ErrorKind, Metadata};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The active series of each shard if 4,096 shards store one billion.
@@ -46,8 +52,12 @@ pub(super) struct MetadataGroup {
 impl MetadataGroup {
     pub(super) async fn leader(&self) -> &MetadataMember {
         loop {
-            if let Some(leader) = self.members.iter().find(|member| member.require_leader().is_ok()) {
-                return leader;
+            for member in &self.members {
+                // Only the leader checks whether the node of a heartbeat is registered.
+                let response = member.heartbeat(pb::HeartbeatRequest::default()).await;
+                if response.is_err_and(|error| error.kind == ErrorKind::NotFound) {
+                    return member;
+                }
             }
             sleep(RETRY_INTERVAL).await;
         }

@@ -1,26 +1,57 @@
 //! Takes three real metadata members and many simulated data nodes through growth and the loss of a zone. The
 //! benchmark prints the cost of each phase; `make bench-metadata` runs it.
 
-use std::collections::BTreeSet;
+#![allow(clippy::print_stdout, reason = "the benchmark prints its results")]
 
-use futures::StreamExt;
+mod nodes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use parking_lot::Mutex;
 use prost::Message;
+use tempfile::TempDir;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
-use tricord_metadata_client::convert;
+use tokio::time::sleep;
+use tricord_metadata::placement::{self, PlacementInput};
+use tricord_metadata::state::ClusterState;
+use tricord_metadata::{Config, MemberDeps, MetadataMember};
+use tricord_metadata_client::{ClusterHandle, Dialer, convert};
+use tricord_model::{HumanDuration, NodeId};
 use tricord_platform::process_cpu_time;
+use tricord_runtime::{Metrics, Shutdown};
+use tricord_wire::proto::metadata as pb;
+use tricord_wire::{DataNode, Error, ErrorKind, Metadata};
 
-use super::simulated_nodes::{MetadataGroup, SimulatedNode};
-use super::*;
-use crate::placement::{self, PlacementInput};
+use self::nodes::{MetadataGroup, SimulatedNode};
 
+const MEMBERS: [&str; 3] = ["m1:1", "m2:1", "m3:1"];
 const ZONES: [&str; 3] = ["a", "b", "c"];
 const LOST_ZONE: &str = "c";
 const PHASE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// Connects to the members in this process.
+#[derive(Default)]
+struct MemberDialer(Mutex<BTreeMap<String, Arc<MetadataMember>>>);
+
+impl Dialer for MemberDialer {
+    fn metadata(&self, address: &str) -> Result<Arc<dyn Metadata>, Error> {
+        let member: Arc<MetadataMember> = self.0.lock()[address].clone();
+        Ok(member)
+    }
+
+    fn data_node(&self, _address: &str) -> Result<Arc<dyn DataNode>, Error> {
+        Err(Error::new(ErrorKind::Unavailable, "simulated nodes serve no requests"))
+    }
+}
+
 struct SimulatedCluster {
-    fixture: Fixture,
+    _dir: TempDir,
+    shutdown: Shutdown,
     group: Arc<MetadataGroup>,
     nodes: Vec<(&'static str, Arc<SimulatedNode>, JoinHandle<()>)>,
     started_nodes: usize,
@@ -31,33 +62,37 @@ struct SimulatedCluster {
 impl SimulatedCluster {
     /// Starts members with the default settings, except that rebalancing waits for less time.
     async fn start(shards: u32) -> Self {
-        let mut fixture = Fixture::empty(&[]).await;
-        let mut members = Vec::new();
+        let dir = tempfile::tempdir().unwrap();
+        let shutdown = Shutdown::new();
+        let dialer = Arc::new(MemberDialer::default());
+        let mut group = MetadataGroup::default();
         for name in MEMBERS {
-            let dir = tempfile::tempdir().unwrap();
             let config = Config {
-                data_dir: dir.path().to_owned(),
+                data_dir: dir.path().join(name),
                 advertise: name.to_owned(),
                 calm_after: HumanDuration::from_millis(300),
                 ..Config::default()
             };
-            let dialer = Arc::new(TestDialer { network: fixture.network.clone(), from: name.to_owned() });
-            let shutdown = Shutdown::new();
-            let member = start(config, MemberDeps { dialer, metrics: Metrics::new() }, shutdown.clone())
-                .await
-                .unwrap();
-
-            fixture.network.members.lock().insert(name.to_owned(), member.clone());
-            fixture.dirs.insert(name.to_owned(), dir);
-            fixture.shutdowns.insert(name.to_owned(), shutdown);
-            members.push(member);
+            std::fs::create_dir(&config.data_dir).unwrap();
+            let deps = MemberDeps { dialer: dialer.clone(), metrics: Metrics::new() };
+            let member = tricord_metadata::start(config, deps, shutdown.clone()).await.unwrap();
+            dialer.0.lock().insert(name.to_owned(), member.clone());
+            group.members.push(member);
         }
 
-        let client = fixture.client();
-        client.init(pb::InitRequest { shards, ..init_request(&MEMBERS) }, TIMEOUT).await.unwrap();
-        client.wait_for(TIMEOUT, |map| map.format_level == tricord_routing::FORMAT_LEVEL).await.unwrap();
-        let group = Arc::new(MetadataGroup { members, ..MetadataGroup::default() });
-        Self { fixture, group, nodes: Vec::new(), started_nodes: 0, client }
+        let members = MEMBERS.map(str::to_owned).to_vec();
+        let client = ClusterHandle::with_dialer(&members, dialer).unwrap();
+        let request = pb::InitRequest { members, shards, replicas: 3, min_insync: 2, recover: None };
+        client.init(request, PHASE_TIMEOUT).await.unwrap();
+        client
+            .wait_for(PHASE_TIMEOUT, |map| map.format_level == tricord_routing::FORMAT_LEVEL)
+            .await
+            .unwrap();
+        Self { _dir: dir, shutdown, group: Arc::new(group), nodes: Vec::new(), started_nodes: 0, client }
+    }
+
+    async fn applied_index(&self) -> u64 {
+        self.client.status(PHASE_TIMEOUT).await.unwrap().raft_applied
     }
 
     fn add_nodes(&mut self, count: usize, zones: &[&'static str]) {
@@ -77,25 +112,34 @@ impl SimulatedCluster {
         before - self.nodes.len()
     }
 
-    /// Waits until the leader's state is `done` and all running nodes have its shard map, and prints the cost.
-    async fn measure(&self, phase: &str, done: impl Fn(&MetadataMember, &ClusterState) -> bool) {
-        let applied_index = |member: &MetadataMember| member.group().unwrap().leader_status().applied;
+    /// Runs `action`, waits until the leader's state is `done` and all running nodes have its shard map, and
+    /// prints the cost.
+    async fn measure(
+        &self,
+        phase: &str,
+        action: impl Future<Output = ()>,
+        done: impl Fn(&ClusterState) -> bool,
+    ) {
+        let first_index = self.applied_index().await;
+        let mut state = self.group.leader().await.state();
         let started = Instant::now();
         let cpu_before = process_cpu_time();
-        let first_index = applied_index(self.group.leader().await);
-        let mut state = self.group.leader().await.state();
         self.group.maps.take();
         self.group.proposals.take();
 
         let mut rounds = 0;
         let mut moves = 0;
-        while !done(self.group.leader().await, &state) {
+        let mut is_done = done(&state);
+        action.await;
+        while !is_done {
             assert!(started.elapsed() < PHASE_TIMEOUT, "timeout in phase {phase:?}");
-            let mut states = self.group.leader().await.states.subscribe();
-            let change = states.wait_for(|next| !Arc::ptr_eq(next, &state));
-            drop(timeout(Duration::from_secs(1), change).await);
+            sleep(POLL_INTERVAL).await;
+            let next = self.group.leader().await.state();
+            if Arc::ptr_eq(&next, &state) {
+                continue;
+            }
 
-            let next = states.borrow().clone();
+            is_done = done(&next);
             let moved =
                 state.target_nodes.iter().zip(&next.target_nodes).filter(|(old, new)| old != new).count();
             rounds += usize::from(moved > 0);
@@ -109,7 +153,7 @@ impl SimulatedCluster {
 
         let seconds = started.elapsed().as_secs_f64();
         let cpu_seconds = (process_cpu_time() - cpu_before).as_secs_f64();
-        let entries = applied_index(self.group.leader().await).saturating_sub(first_index);
+        let entries = self.applied_index().await.saturating_sub(first_index);
         let (proposals, _) = self.group.proposals.take();
         let (maps, map_bytes) = self.group.maps.take();
         println!(
@@ -127,12 +171,12 @@ impl SimulatedCluster {
     /// Waits until all running nodes are in use, each shard is in three zones, and nothing remains to be moved.
     async fn measure_rebalancing(&self, phase: &str) {
         let input = PlacementInput { may_rebalance: true, ..PlacementInput::default() };
-        self.measure(phase, |_, state| {
+        self.measure(phase, async {}, |state| {
             state.data_nodes().filter(|node| node.alive).count() == self.nodes.len()
                 && is_replicated(state, 3)
                 && state.shards.iter().all(|config| count_zones(state, &config.in_sync) == 3)
                 && placement::plan(state, &input).is_empty()
-                && state.occupied_nodes().len() == self.nodes.len()
+                && state.target_nodes.iter().flatten().collect::<BTreeSet<_>>().len() == self.nodes.len()
         })
         .await;
     }
@@ -158,14 +202,25 @@ impl SimulatedCluster {
     /// Increments the epoch of one shard, as a primary does.
     async fn measure_one_change(&self) {
         let config = self.client.map().shards[0].clone();
-        let proposal = self.client.propose(config.primary.unwrap(), config.epoch, &config, TIMEOUT);
-        let measurement = self.measure("Change one shard", |_, state| state.shards[0].epoch > config.epoch);
-        tokio::join!(biased; measurement, proposal).1.unwrap();
+        let propose = async {
+            self.client.propose(config.primary.unwrap(), config.epoch, &config, PHASE_TIMEOUT).await.unwrap();
+        };
+        self.measure("Change one shard", propose, |state| state.shards[0].epoch > config.epoch).await;
     }
 
-    fn stop(mut self) {
+    /// Declares the nodes of the lost zone permanently lost, as `tricord cluster gone` does.
+    async fn declare_zone_gone(&self) {
+        let map = self.client.map();
+        let lost = map.nodes.iter().filter(|node| node.zone == LOST_ZONE);
+        for result in join_all(lost.map(|node| self.client.mark_gone(node.id, PHASE_TIMEOUT))).await {
+            // A retry finds that the node has already been removed.
+            assert!(result.err().is_none_or(|error| error.kind == ErrorKind::NotFound));
+        }
+    }
+
+    fn stop(self) {
         self.nodes.iter().for_each(|(.., task)| task.abort());
-        MEMBERS.into_iter().for_each(|member| self.fixture.stop(member));
+        self.shutdown.trigger();
     }
 }
 
@@ -196,17 +251,13 @@ async fn grow_and_lose_a_zone(nodes: usize, shards: u32) -> SimulatedCluster {
     cluster.measure_one_change().await;
 
     let lost = cluster.kill_zone(LOST_ZONE);
-    cluster.measure("Fail over from a lost zone", |_, state| is_replicated(state, 2)).await;
-
-    let is_rebuilt = |leader: &MetadataMember, state: &ClusterState| {
-        let mut controller = leader.controller.lock();
-        state
-            .data_nodes()
-            .filter(|node| node.zone == LOST_ZONE)
-            .for_each(|node| controller.declare_gone(node.id));
-        state.nodes.len() == nodes - lost && is_replicated(state, 3)
+    let has_failed_over = |state: &ClusterState| {
+        is_replicated(state, 2) && state.data_nodes().all(|node| node.alive != (node.zone == LOST_ZONE))
     };
-    cluster.measure("Rebuild in two zones", is_rebuilt).await;
+    cluster.measure("Fail over from a lost zone", async {}, has_failed_over).await;
+
+    let is_rebuilt = |state: &ClusterState| is_replicated(state, 3);
+    cluster.measure("Rebuild in two zones", cluster.declare_zone_gone(), is_rebuilt).await;
 
     cluster.add_nodes(lost, &[LOST_ZONE]);
     cluster.measure_rebalancing("Replace the zone").await;
@@ -226,31 +277,4 @@ async fn measures_large_clusters() {
         cluster.measure_idle().await;
         cluster.stop();
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn only_watchers_that_accept_deltas_receive_them() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = Config { shards: 4, ..Config::single(dir.path().to_owned()) };
-    let shutdown = Shutdown::new();
-    let member = start(config, MemberDeps::new(Metrics::new()), shutdown.clone()).await.unwrap();
-    let client = ClusterHandle::local(member.clone()).unwrap();
-    let node = FakeDataNode::new(&client, "a").await;
-    let is_ready = |map: &tricord_routing::ShardMap| {
-        map.is_placed() && map.format_level == tricord_routing::FORMAT_LEVEL
-    };
-    client.wait_for(TIMEOUT, is_ready).await.unwrap();
-
-    for (accepts_deltas, expected_shards) in [(false, 4), (true, 1)] {
-        let mut maps = member.watch(pb::WatchRequest { accepts_deltas, ..Default::default() }).await.unwrap();
-        let first = maps.next().await.unwrap().unwrap();
-        assert_eq!((first.shards.len(), first.base_version), (4, 0));
-
-        let config = convert::config_from_proto(&first.shards[2]);
-        assert!(client.propose(node.id(), config.epoch, &config, TIMEOUT).await.unwrap().accepted);
-        let second = maps.next().await.unwrap().unwrap();
-        let expected_base = if accepts_deltas { first.version } else { 0 };
-        assert_eq!((second.shards.len(), second.base_version), (expected_shards, expected_base));
-    }
-    shutdown.trigger();
 }
