@@ -3,7 +3,7 @@
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::proto::metadata::tenant_deletion::Phase;
 
-use crate::summary::format_duration;
+use crate::format::format_duration;
 
 /// Maximum number of nodes that a description names.
 const MAX_LISTED_NODES: usize = 3;

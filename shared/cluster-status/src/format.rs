@@ -53,6 +53,15 @@ pub(crate) fn group_digits(count: impl Display) -> String {
     text
 }
 
+/// Formats a duration, rounded up: `40 s`, `14 min`, `3 h`.
+pub(crate) fn format_duration(ms: u64) -> String {
+    match ms.div_ceil(1_000) {
+        seconds if seconds < 120 => format!("{seconds} s"),
+        seconds if seconds < 7_200 => format!("{} min", seconds.div_ceil(60)),
+        seconds => format!("{} h", seconds.div_ceil(3_600)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,7 +7,7 @@ use tricord_wire::proto::metadata as pb;
 
 use crate::deletion::describe_deletion;
 use crate::disk::{DiskPressure, DiskUsage};
-use crate::format::{format_bytes, format_count, format_count_with_verb, group_digits};
+use crate::format::{format_bytes, format_count, format_count_with_verb, format_duration, group_digits};
 use crate::{ClusterView, HealthLevel, NodeView, ShardState, ShardView};
 
 /// Sets the health level, headline and notes of an otherwise complete view.
@@ -283,14 +283,5 @@ fn join_progress(shard: &ShardView, node: u64, is_alive: bool) -> String {
         Some(1) => format!("node {node} is catching up: 1 entry behind"),
         Some(lag) => format!("node {node} is catching up: {} entries behind", group_digits(lag)),
         None => format!("node {node} is catching up"),
-    }
-}
-
-/// Formats a duration, rounded up: `40 s`, `14 min`, `3 h`.
-pub(crate) fn format_duration(ms: u64) -> String {
-    match ms.div_ceil(1_000) {
-        seconds if seconds < 120 => format!("{seconds} s"),
-        seconds if seconds < 7_200 => format!("{} min", seconds.div_ceil(60)),
-        seconds => format!("{} h", seconds.div_ceil(3_600)),
     }
 }
