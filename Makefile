@@ -38,10 +38,10 @@ help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 run: build ## installs missing dependencies, then builds and starts tricord (ARGS="--retention 7d")
-	exec $(TRICORD) $(ARGS)
+	exec env -u TRICORD_UI_REQUIRED $(TRICORD) $(ARGS)
 
 demo: build ## starts tricord with a simulated shop and an incident in progress (ARGS=--help lists the options)
-	exec $(TRICORD) demo $(ARGS)
+	exec env -u TRICORD_UI_REQUIRED $(TRICORD) demo $(ARGS)
 
 build: rocksdb ## builds the release binary
 	cargo build --release --locked --bin tricord
