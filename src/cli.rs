@@ -49,6 +49,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use tricord_model::{ByteSize, HumanDuration};
 use tricord_telemetry::LogFormat;
 
+use crate::build_info;
 use crate::config::{CliOverrides, settings, web_config};
 use crate::server::process::ProcessContext;
 use crate::server::{self, ProcessRole};
@@ -86,7 +87,7 @@ Write a sample to the default single process and query it:
 /// Stores metrics, traces, logs and profiles from OTLP, Prometheus and other agents, and serves them to
 /// Grafana
 #[derive(Debug, Parser)]
-#[command(name = "tricord", version, after_help = EXAMPLES, disable_help_subcommand = true, max_term_width = 120)]
+#[command(name = "tricord", after_help = EXAMPLES, disable_help_subcommand = true, max_term_width = 120)]
 pub(crate) struct Cli {
     /// The subcommand. If absent, all roles run in one process.
     #[command(subcommand)]
@@ -157,8 +158,10 @@ pub(crate) struct TimeoutArguments {
     pub(crate) timeout: Duration,
 }
 
-/// Parses the command line of the process, runs the command and returns its exit code.
-pub fn run() -> ExitCode {
+/// Parses the command line of the process, runs the command and returns its exit code. `commit` is the Git
+/// commit that the executable was built from.
+pub fn run(commit: &'static str) -> ExitCode {
+    build_info::set_commit(commit);
     tricord_platform::disable_huge_pages();
     os::raise_open_file_limit();
     // Needed by HTTPS clients. Fails only if a provider is already installed.
@@ -365,7 +368,7 @@ fn warn_about_unknown_variables() {
 
 /// Returns the command line definition, including the flags for settings.
 pub(crate) fn command() -> clap::Command {
-    flags::add_flags(Cli::command())
+    flags::add_flags(Cli::command().version(build_info::version_with_commit()))
 }
 
 /// Parses a duration. A plain number means seconds.

@@ -5,6 +5,7 @@
 //! roles of a process, and [`config`] loads the settings and the files that they reference. The library
 //! exists for the executable and the fuzz targets; it has no stable API.
 
+mod build_info;
 mod cli;
 pub mod config;
 mod server;

@@ -216,7 +216,8 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
              exposes the zone to pods since version 1.35, so use the `zones` overlay on older versions"
         );
     }
-    tracing::info!(role = role.as_str(), version = address.version, http = address.http, "starting");
+    let commit = crate::build_info::commit();
+    tracing::info!(role = role.as_str(), version = address.version, commit, http = address.http, "starting");
 
     let BoundListeners { http, rpc, postgres, ingester_listeners } = listeners;
     // The OTLP listeners already have their authenticator, so this applies only to the HTTP port.

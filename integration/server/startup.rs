@@ -250,3 +250,30 @@ async fn startup_reports_full_disk() -> Result<()> {
     ensure!(status.is_some_and(|status| !status.success()), "{}", tricord.log());
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn version_flag_banner_and_build_metric_report_the_commit() -> Result<()> {
+    let version = env!("CARGO_PKG_VERSION");
+    let output = text(&run_tricord(&["--version"], &[]).stdout);
+    let commit =
+        output.strip_prefix(&format!("tricord {version} (")).and_then(|rest| rest.strip_suffix(")\n"));
+    let commit = commit.unwrap_or_else(|| panic!("unexpected version: {output}"));
+
+    // A source archive has no commit.
+    let git = Command::new("git").args(["-C", env!("CARGO_MANIFEST_DIR"), "rev-parse", "HEAD"]).output();
+    if git.is_ok_and(|git| git.status.success()) {
+        assert_ne!(commit, "unknown");
+    }
+
+    let tricord = SingleProcess::start(BINARY).await?;
+    let metrics = tricord.client().get("/metrics", &[]).await?.text();
+    let build_info = format!(r#"tricord_build_info{{version="{version}",revision="{commit}"}} 1"#);
+    assert!(metrics.contains(&build_info), "{metrics}");
+
+    let banner = format!("tricord {version} ({commit}) is ready");
+    eventually(TIMEOUT, || async {
+        ensure!(tricord.log().contains(&banner), "no banner in {}", tricord.log());
+        Ok(())
+    })
+    .await
+}

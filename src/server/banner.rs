@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use crate::build_info;
 use crate::config::Settings;
 
 /// Prints the banner of a single process to stderr.
@@ -57,7 +58,7 @@ pub(super) fn print(
   Press Ctrl-C to stop; no acknowledged write is lost. For more options, see tricord --help
 
 ",
-        version = env!("CARGO_PKG_VERSION"),
+        version = build_info::version_with_commit(),
         data = settings.data_dir.display(),
         retention = match settings.retention.is_zero() {
             true => "unlimited".to_owned(),

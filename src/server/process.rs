@@ -83,7 +83,7 @@ impl ProcessContext {
     /// Creates the shared state without starting any role.
     pub(crate) fn new(settings: Settings) -> Self {
         let metrics = Metrics::new();
-        tricord_runtime::register_process_metrics(&metrics);
+        tricord_runtime::register_process_metrics(&metrics, crate::build_info::commit());
         Self {
             memory: MemoryBudget::with_metrics(settings.memory_limit.bytes(), &metrics),
             query_memory: OnceLock::new(),

@@ -18,14 +18,17 @@ struct ProcessCollector {
 }
 
 /// Registers the `process_*` metrics, the metrics of the process-wide blocking pool and the build info. Call
-/// it once per registry.
-pub fn register_process_metrics(metrics: &Metrics) {
+/// it once per registry. `commit` becomes the `revision` label, as in `prometheus_build_info`.
+pub fn register_process_metrics(metrics: &Metrics, commit: &str) {
     let start_seconds = since_epoch().as_secs_f64();
-    let version = vec![("version".to_owned(), env!("CARGO_PKG_VERSION").to_owned())];
-    let info = prometheus_client::metrics::info::Info::new(version);
+    let labels = vec![
+        ("version".to_owned(), env!("CARGO_PKG_VERSION").to_owned()),
+        ("revision".to_owned(), commit.to_owned()),
+    ];
+    let info = prometheus_client::metrics::info::Info::new(labels);
     crate::pool::register_shared_pool_metrics(metrics);
     let mut registry = metrics.registry();
-    registry.register("tricord_build", "Version of the running Tricord binary", info);
+    registry.register("tricord_build", "Version and Git commit of the running Tricord binary", info);
     registry.register_collector(Box::new(ProcessCollector { start_seconds }));
 }
 
@@ -69,7 +72,7 @@ mod tests {
     #[test]
     fn exports_process_metrics() {
         let metrics = Metrics::new();
-        register_process_metrics(&metrics);
+        register_process_metrics(&metrics, "0a1b2c3");
         let text = metrics.encode();
         let value = |name: &str| -> f64 {
             let line = text.lines().find(|line| line.starts_with(name)).unwrap();
