@@ -3,6 +3,7 @@
 //! A [`RelabelRule`] deserializes from one entry of `relabel_configs` and is validated and compiled at that
 //! point. [`relabel`] applies a list of rules to any label set, such as that of a target or an alert.
 
+mod sized_labels;
 mod write_rules;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,8 @@ use regex_automata::meta::Regex;
 use serde::Deserialize;
 use tricord_model::{compile_anchored, expand_template};
 use tricord_yaml::null_as_zero;
+
+use sized_labels::SizedLabels;
 
 pub use write_rules::{RelabeledSeries, WriteRules, WriteRulesError};
 
@@ -88,10 +91,10 @@ struct RelabelConfig {
 /// Applies `rules` in order. Returns false as soon as a rule drops the label set or makes it larger than 4 MiB.
 #[must_use]
 pub fn relabel(rules: &[RelabelRule], labels: &mut LabelSet) -> bool {
-    let size = |labels: &LabelSet| labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
+    let mut labels = SizedLabels::new(labels);
     rules.iter().all(|rule| {
         let adds_labels = rule.action.has_target() || rule.action == RelabelAction::LabelMap;
-        rule.apply(labels) && (!adds_labels || size(labels) <= MAX_RELABELED_BYTES)
+        rule.apply(&mut labels) && (!adds_labels || labels.bytes() <= MAX_RELABELED_BYTES)
     })
 }
 
@@ -179,8 +182,8 @@ impl TryFrom<RelabelConfig> for RelabelRule {
 
 impl RelabelRule {
     /// Applies the rule. Returns false if it drops the label set.
-    fn apply(&self, labels: &mut LabelSet) -> bool {
-        let value = |name: &String| labels.get(name).map_or("", String::as_str);
+    fn apply(&self, labels: &mut SizedLabels<'_>) -> bool {
+        let value = |name: &String| labels.as_map().get(name).map_or("", String::as_str);
         let joined = self.source_labels.iter().map(value).collect::<Vec<_>>().join(&self.separator);
         match self.action {
             RelabelAction::Keep => return self.regex.is_match(&joined),
@@ -192,33 +195,29 @@ impl RelabelRule {
                 if let Some([name, value]) =
                     self.expand_templates([&self.target_label, &self.replacement], &joined)
                 {
-                    set_label(labels, name, value);
+                    labels.set(name, value);
                 }
             }
             RelabelAction::Lowercase => {
-                set_label(labels, self.target_label.clone(), joined.chars().map(to_lower).collect())
+                labels.set(self.target_label.clone(), joined.chars().map(to_lower).collect())
             }
             RelabelAction::Uppercase => {
-                set_label(labels, self.target_label.clone(), joined.chars().map(to_upper).collect())
+                labels.set(self.target_label.clone(), joined.chars().map(to_upper).collect())
             }
             RelabelAction::HashMod => {
-                set_label(
-                    labels,
-                    self.target_label.clone(),
-                    (md5_low_64_bits(&joined) % self.modulus).to_string(),
-                );
+                labels.set(self.target_label.clone(), (md5_low_64_bits(&joined) % self.modulus).to_string());
             }
             RelabelAction::LabelMap => {
                 let renamed = |(name, value): (&String, &String)| {
                     self.expand_templates([&self.replacement], name).map(|[name]| (name, value.clone()))
                 };
                 // Collect first, so that the new labels are not matched again.
-                for (name, value) in labels.iter().filter_map(renamed).collect::<Vec<_>>() {
-                    set_label(labels, name, value);
+                for (name, value) in labels.as_map().iter().filter_map(renamed).collect::<Vec<_>>() {
+                    labels.set(name, value);
                 }
             }
-            RelabelAction::LabelDrop => labels.retain(|name, _| !self.regex.is_match(name)),
-            RelabelAction::LabelKeep => labels.retain(|name, _| self.regex.is_match(name)),
+            RelabelAction::LabelDrop => labels.retain(|name| !self.regex.is_match(name)),
+            RelabelAction::LabelKeep => labels.retain(|name| self.regex.is_match(name)),
         }
         true
     }
@@ -230,14 +229,6 @@ impl RelabelRule {
         groups
             .is_match()
             .then(|| templates.map(|template| expand_template(template, &self.regex, &groups, text)))
-    }
-}
-
-fn set_label(labels: &mut LabelSet, name: String, value: String) {
-    if value.is_empty() {
-        labels.remove(&name);
-    } else if !name.is_empty() {
-        labels.insert(name, value);
     }
 }
 

@@ -4,6 +4,7 @@
 use serde::Deserialize;
 use tricord_model::{METRIC_NAME, with_regex_budget};
 
+use crate::sized_labels::SizedLabels;
 use crate::{LabelSet, RelabelAction, RelabelConfig, RelabelRule};
 
 const MAX_RULES: usize = 100;
@@ -112,15 +113,17 @@ impl WriteRules {
     pub fn apply(&self, original: &[(&str, &str)]) -> RelabeledSeries {
         let mut labels: LabelSet =
             original.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+
+        let mut sized = SizedLabels::new(&mut labels);
         for rule in &self.0 {
-            let bytes: usize = labels.iter().map(|(name, value)| name.len() + value.len()).sum();
-            if bytes > MAX_LABEL_SET_BYTES {
+            if sized.bytes() > MAX_LABEL_SET_BYTES {
                 return RelabeledSeries::Invalid("its labels exceed 128 KiB");
             }
-            if !rule.apply(&mut labels) {
+            if !rule.apply(&mut sized) {
                 return RelabeledSeries::Dropped;
             }
         }
+
         // Validation cannot rule out these results, because names and values may come from capture groups.
         let changes_label = |name: &str| {
             let before = original.iter().find(|(other, _)| *other == name).map(|(_, value)| *value);
