@@ -24,14 +24,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::Instant;
-use tricord_metadata_client::{ClusterHandle, PrimaryMessage, PrimaryRequest};
-use tricord_model::{Epoch, Seq, ShardId, Tenant};
+use tricord_metadata_client::{ClusterHandle, WriteCommand};
+use tricord_model::{Epoch, Seq, ShardId};
 use tricord_replication::ReplicaRole;
 use tricord_runtime::{LogLimiter, Shutdown, blocking};
 use tricord_storage as storage;
 use tricord_storage::traces::SpanEntry;
-use tricord_wire::Error;
-use tricord_wire::proto::datanode as pb;
 use xxhash_rust::xxh3::Xxh3;
 
 pub use settings::{Histograms, SpanMetricsConfig};
@@ -260,7 +258,8 @@ async fn send_message(
         return (message, BTreeSet::new());
     }
 
-    let results = cluster.call_primaries(&DeltaWrite(&message.tenant), batches, deadline).await;
+    let command = WriteCommand { tenant: &message.tenant, is_internal: true };
+    let results = cluster.call_primaries(&command, batches, deadline).await;
 
     let mut failed = BTreeSet::new();
     for (shard, result) in results {
@@ -356,27 +355,4 @@ pub(crate) fn period_hash(shard: ShardId, epoch: Epoch, end: Seq) -> u64 {
     hash.update(&epoch.0.to_le_bytes());
     hash.update(&end.0.to_le_bytes());
     hash.digest()
-}
-
-/// A request that writes a tenant's delta samples to the primaries of their series.
-struct DeltaWrite<'a>(&'a Tenant);
-
-impl PrimaryRequest for DeltaWrite<'_> {
-    async fn send(&self, message: &PrimaryMessage) -> Result<pb::WriteResponse, Error> {
-        let shards = message.parts.iter().map(|part| pb::ShardWrite {
-            shard: part.shard.0,
-            epoch: part.epoch.0,
-            batch: part.body.clone(),
-            series: None,
-        });
-        let request = pb::WriteRequest {
-            cluster_id: message.map.cluster_id.clone(),
-            tenant: self.0.as_str().to_owned(),
-            shards: shards.collect(),
-            timeout_ms: message.timeout_ms(),
-            internal: true,
-            ..Default::default()
-        };
-        message.with_deadline(message.service.write(request)).await
-    }
 }

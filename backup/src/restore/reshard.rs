@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
-use tricord_metadata_client::{PrimaryMessage, PrimaryRequest, ShardPart, is_transient};
+use tricord_metadata_client::is_transient;
 use tricord_model::ShardId;
 use tricord_routing::STORE_FORMAT_LEVEL;
 use tricord_runtime::ByteThrottle;
@@ -228,7 +228,7 @@ impl<'a> ReshardJob<'a> {
     async fn send(&self, request: &pb::WriteRequest) -> Result<(), Error> {
         let parts = request.shards.iter().map(|part| (ShardId(part.shard), part.batch.clone())).collect();
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-        let results = self.job.cluster.call_primaries(&RestoredWrite(request), parts, deadline).await;
+        let results = self.job.cluster.call_primaries(request, parts, deadline).await;
 
         for result in results.into_values() {
             for reason in result?.reasons {
@@ -266,28 +266,5 @@ impl<'a> ReshardJob<'a> {
             }
             sleep(RETRY_DELAY).await;
         }
-    }
-}
-
-/// A write of a [`Resharder`], completed with the cluster ID and the epochs of each attempt.
-struct RestoredWrite<'a>(&'a pb::WriteRequest);
-
-impl PrimaryRequest for RestoredWrite<'_> {
-    async fn send(&self, message: &PrimaryMessage) -> Result<pb::WriteResponse, Error> {
-        let to_write = |part: &ShardPart| pb::ShardWrite {
-            shard: part.shard.0,
-            epoch: part.epoch.0,
-            batch: part.body.clone(),
-            series: None,
-        };
-        let request = pb::WriteRequest {
-            cluster_id: message.map.cluster_id.clone(),
-            tenant: self.0.tenant.clone(),
-            shards: message.parts.iter().map(to_write).collect(),
-            timeout_ms: message.timeout_ms(),
-            internal: false,
-            restore: self.0.restore,
-        };
-        message.with_deadline(message.service.write(request)).await
     }
 }

@@ -9,6 +9,26 @@ use tricord_wire::proto::datanode as pb;
 
 use crate::primaries::{PrimaryMessage, PrimaryRequest, ShardPart};
 
+/// Uses the request as a template. Each attempt takes the cluster ID, the shards and the timeout from its message.
+impl PrimaryRequest for pb::WriteRequest {
+    async fn send(&self, message: &PrimaryMessage) -> Result<pb::WriteResponse, Error> {
+        let shard = |part: &ShardPart| pb::ShardWrite {
+            shard: part.shard.0,
+            epoch: part.epoch.0,
+            batch: part.body.clone(),
+            series: None,
+        };
+        let request = Self {
+            cluster_id: message.map.cluster_id.clone(),
+            tenant: self.tenant.clone(),
+            shards: message.parts.iter().map(shard).collect(),
+            timeout_ms: message.timeout_ms(),
+            ..*self
+        };
+        message.with_deadline(message.service.write(request)).await
+    }
+}
+
 /// A write without series quotas. The body of each part is an encoded batch.
 pub struct WriteCommand<'a> {
     /// The tenant to write to.
@@ -19,21 +39,12 @@ pub struct WriteCommand<'a> {
 
 impl PrimaryRequest for WriteCommand<'_> {
     async fn send(&self, message: &PrimaryMessage) -> Result<pb::WriteResponse, Error> {
-        let shard = |part: &ShardPart| pb::ShardWrite {
-            shard: part.shard.0,
-            epoch: part.epoch.0,
-            batch: part.body.clone(),
-            series: None,
-        };
-        let request = pb::WriteRequest {
-            cluster_id: message.map.cluster_id.clone(),
+        let template = pb::WriteRequest {
             tenant: self.tenant.as_str().to_owned(),
-            shards: message.parts.iter().map(shard).collect(),
-            timeout_ms: message.timeout_ms(),
             internal: self.is_internal,
             ..Default::default()
         };
-        let response = message.with_deadline(message.service.write(request)).await;
+        let response = template.send(message).await;
         response.map_err(|error| Error { message: format!("data node {}: {error}", message.node), ..error })
     }
 }
