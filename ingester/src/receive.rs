@@ -40,6 +40,7 @@ use http::HeaderMap;
 use http::header::RETRY_AFTER;
 use parking_lot::Mutex;
 use tricord_api::{BindEndpoint, routes};
+use tricord_ingest_types::writable_tenant;
 use tricord_model::Tenant;
 
 use crate::decode::otlp::OtlpSignal;
@@ -109,19 +110,6 @@ fn tenant_from_headers(headers: &HeaderMap) -> Result<Tenant, Error> {
         .to_str()
         .map_err(|_| Error::Invalid("X-Scope-OrgID header must be printable ASCII".to_owned()))?;
     writable_tenant(name, "X-Scope-OrgID")
-}
-
-/// Parses a tenant name and checks that clients may write to the tenant. `source` describes the name's origin
-/// for the error message.
-fn writable_tenant(name: &str, source: &str) -> Result<Tenant, Error> {
-    let tenant = Tenant::new(name).map_err(|error| Error::Invalid(error.to_string()))?;
-    if tenant == Tenant::self_monitoring() {
-        let message = format!(
-            "tenant {tenant} is reserved for Tricord's self-monitoring data; use a different {source}"
-        );
-        return Err(Error::Invalid(message));
-    }
-    Ok(tenant)
 }
 
 /// Counts a request as in flight until dropped, and records its duration, body size and response code.

@@ -24,6 +24,7 @@ use super::{DecodeBudget, Rejections};
 use crate::error::Error;
 
 pub(crate) use fields::{FieldText, RecordFields, push_name};
+pub(crate) use tricord_ingest_types::is_valid_label_name;
 
 /// Parses a UTC offset such as `+01:00` into seconds east of UTC.
 pub(crate) fn parse_utc_offset(zone: &str) -> Option<i64> {
@@ -125,13 +126,6 @@ pub(crate) fn is_field_or_duplicate(name: &str, field: &str) -> bool {
 /// Returns the total size of the names and values.
 fn pair_bytes(pairs: &[(&str, &str)]) -> usize {
     pairs.iter().map(|(name, value)| name.len() + value.len()).sum()
-}
-
-/// Returns whether `name` is a valid label name in LogQL.
-pub(crate) fn is_valid_label_name(name: &str) -> bool {
-    !name.starts_with(|c: char| c.is_ascii_digit())
-        && !name.is_empty()
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
 /// Inserts a `service_name` derived from [`SERVICE_NAME_FALLBACKS`] if it is missing. `labels` must be

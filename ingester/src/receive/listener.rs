@@ -8,12 +8,12 @@ use axum::Router;
 use tokio::net::{TcpListener, ToSocketAddrs, UdpSocket};
 use tricord_auth::Authenticator;
 use tricord_http_server::{serve_grpc, serve_http};
+use tricord_ingest_types::writable_tenant;
 use tricord_model::Tenant;
 use tricord_runtime::Shutdown;
 
 use super::agents::{AgentContext, cat, jaeger, pinpoint, skywalking};
 use super::syslog::run_syslog;
-use super::writable_tenant;
 use crate::error::Error;
 use crate::ingester::Ingester;
 

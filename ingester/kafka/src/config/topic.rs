@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use tricord_ingest_types::OtlpSignal;
+use tricord_ingest_types::{OtlpSignal, is_valid_label_name, writable_tenant};
 use tricord_model::Tenant;
 
 /// The topics to which the Collector's Kafka exporter writes by default.
@@ -120,11 +120,7 @@ impl TopicSection {
             ));
         }
 
-        let is_label_name = |name: &str| {
-            name.starts_with(|first: char| !first.is_ascii_digit())
-                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-        };
-        match self.labels.keys().find(|name| !is_label_name(name)) {
+        match self.labels.keys().find(|name| !is_valid_label_name(name)) {
             Some(name) => Err(format!(
                 "invalid label name {name:?}; use only letters, digits and \"_\", and do not start with a digit"
             )),
@@ -134,11 +130,7 @@ impl TopicSection {
 
     fn tenant(&self) -> Result<Tenant, String> {
         let Some(name) = &self.tenant else { return Ok(Tenant::default()) };
-        let tenant = Tenant::new(name).map_err(|error| error.to_string())?;
-        if tenant == Tenant::self_monitoring() {
-            return Err(format!("tenant {tenant} is reserved for Tricord's self-monitoring data"));
-        }
-        Ok(tenant)
+        writable_tenant(name, "tenant").map_err(|error| error.to_string())
     }
 
     fn take_format(&mut self) -> Result<MessageFormat, String> {
