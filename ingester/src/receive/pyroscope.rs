@@ -191,11 +191,7 @@ pub(crate) async fn write_pulled_profile(
     reservation: InFlightReservation,
     params: UploadParams,
 ) -> Result<(), Error> {
-    let decode = move |body: Bytes, uploads: &mut UploadDecompressor<'_>, sink: &mut dyn ProfileSink| {
-        let upload =
-            IngestUpload { format: ProfileFormat::Pprof, params: params.clone(), body, jfr_labels: None };
-        upload.decode(uploads, sink)
-    };
+    let decode = upload_decoder(ProfileFormat::Pprof, params, None);
 
     let metrics_guard = RequestMetricsGuard::new(ingester, "pprof");
     let result = write_body(&metrics_guard, tenant, body, ContentEncoding::None, reservation, decode).await;
@@ -286,15 +282,24 @@ async fn receive_ingest(
     let boundary =
         multipart::parse_boundary(header_value(request.headers(), &CONTENT_TYPE))?.map(str::to_owned);
     let (format, params) = parse_query(&pairs, boundary.is_some(), now_ns())?;
-    let decode = move |body: Bytes, uploads: &mut UploadDecompressor<'_>, sink: &mut dyn ProfileSink| {
+    receive(metrics_guard, request, upload_decoder(format, params, boundary)).await
+}
+
+/// Returns the decoder for a body with one upload. `boundary` is set if the body is multipart.
+fn upload_decoder(
+    format: ProfileFormat,
+    params: UploadParams,
+    boundary: Option<String>,
+) -> impl Fn(Bytes, &mut UploadDecompressor<'_>, &mut dyn ProfileSink) -> Result<(), Error> + Send + Sync + 'static
+{
+    move |body: Bytes, uploads: &mut UploadDecompressor<'_>, sink: &mut dyn ProfileSink| {
         let mut upload =
             IngestUpload { format: format.clone(), params: params.clone(), body, jfr_labels: None };
         if let Some(boundary) = &boundary {
             upload = upload.with_parts(boundary)?;
         }
         upload.decode(uploads, sink)
-    };
-    receive(metrics_guard, request, decode).await
+    }
 }
 
 /// An upload to `/ingest`.
