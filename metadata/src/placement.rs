@@ -87,7 +87,7 @@ pub fn plan(state: &ClusterState, input: &PlacementInput) -> Vec<PlacementChange
     let changes_targets =
         changes.iter().any(|change| matches!(change, PlacementChange::SetTargetNodes { .. }));
     if input.may_rebalance && !changes_targets {
-        changes.extend(rebalance::plan_round(moves::MovePlan::new(state, input, capacity)));
+        changes.extend(rebalance::plan_round(moves::MovePlan::new(state, input, capacity), &loads.staying));
     }
     changes
 }

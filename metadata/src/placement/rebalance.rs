@@ -37,12 +37,10 @@ struct FillRule {
 }
 
 /// Returns the changes of one rebalancing round, or none if no move is worthwhile or can start now.
-pub(super) fn plan_round(mut plan: MovePlan<'_>) -> Vec<PlacementChange> {
+/// `staying` has the data nodes that are neither draining nor permanently lost.
+pub(super) fn plan_round(mut plan: MovePlan<'_>, staying: &BTreeSet<NodeId>) -> Vec<PlacementChange> {
     let state = plan.state;
-    let gone = &plan.input.gone;
-    let staying: Vec<_> =
-        state.data_nodes().filter(|node| !node.draining && !gone.contains(&node.id)).collect();
-    let nodes: Vec<NodeId> = staying.iter().filter(|node| node.alive).map(|node| node.id).collect();
+    let nodes: Vec<NodeId> = staying.iter().copied().filter(|node| state.is_alive(*node)).collect();
     if nodes.len() < 2 {
         return Vec::new();
     }
