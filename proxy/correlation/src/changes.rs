@@ -39,9 +39,9 @@ pub async fn list_changes(session: &CorrelationSession<'_>, period: Period) -> R
     )
     .await?;
     reported.extend(events);
-    reported.extend(rollouts::load(session, &entries, range).await?);
+    let rollouts = rollouts::load(session, &entries, range).await?;
 
-    let mut changes = merge::merge_reports(detected::detect(&entries, range), reported);
+    let mut changes = merge::merge_reports(detected::detect(&entries, range), reported, rollouts);
     changes.retain(|change| (period.start_ms..=period.end_ms).contains(&change.time_ms));
     session.reserve(changes.iter().map(Change::memory_bytes).sum())?;
     changes.sort_by(|a, b| b.time_ms.cmp(&a.time_ms).then_with(|| a.sort_key().cmp(&b.sort_key())));

@@ -12,7 +12,7 @@ use crate::period::Period;
 use crate::session::CorrelationSession;
 
 /// The description of a rollout, unless another source reports it too.
-pub(super) const DESCRIPTION: &str = "Kubernetes rollout";
+const DESCRIPTION: &str = "Kubernetes rollout";
 
 /// Returns the rollouts that start in `period`. `entries` is the catalog of that period.
 pub(super) async fn load(
