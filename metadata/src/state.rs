@@ -4,6 +4,7 @@
 //! This module only rejects changes that would violate an invariant. `placement` decides where replicas
 //! belong.
 
+mod command;
 mod credentials;
 mod limits;
 mod nodes;
@@ -12,6 +13,7 @@ mod recover;
 mod replication;
 mod restore;
 mod rules;
+mod shards;
 mod tenant_deletion;
 mod write_rules;
 
@@ -19,12 +21,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tricord_model::{Epoch, LimitOverrides, NodeId, ShardId, TenantOverrides, TokenCredentials};
+use tricord_model::{Epoch, NodeId, ShardId, TenantOverrides, TokenCredentials};
 use tricord_routing::{
     NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap, TenantDeletions, TenantWriteRules,
 };
 use tricord_wire::ErrorKind;
 
+use command::rejected;
+
+pub use command::{CommandReply, MetadataCommand, PlacementChange};
 pub use credentials::CredentialChange;
 pub use records::{RecordCommit, RecordStore};
 pub use recover::RecoveryParams;
@@ -141,199 +146,6 @@ impl Default for ClusterState {
             awaits_import: false,
         }
     }
-}
-
-/// A placement change planned by the leader. Each change in a plan is applied or rejected independently.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PlacementChange {
-    /// Sets a shard's target nodes if they still equal `from`.
-    #[serde(rename = "Home")]
-    SetTargetNodes {
-        /// The shard to change.
-        shard: ShardId,
-        /// The expected current targets.
-        from: Vec<NodeId>,
-        /// The new targets.
-        to: Vec<NodeId>,
-    },
-    /// Sets a shard's configuration if its epoch still equals `expected`.
-    Configure {
-        /// The expected current epoch.
-        expected: Epoch,
-        /// The new configuration. Its epoch is ignored.
-        config: ShardConfig,
-    },
-}
-
-impl PlacementChange {
-    /// Returns the shard that the change applies to.
-    #[must_use]
-    pub fn shard(&self) -> ShardId {
-        match self {
-            Self::SetTargetNodes { shard, .. } => *shard,
-            Self::Configure { config, .. } => config.shard,
-        }
-    }
-}
-
-/// A state change, stored as an entry in the Raft log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MetadataCommand {
-    /// Creates the cluster. Rejected if the cluster already exists.
-    #[serde(rename = "Born")]
-    Bootstrap(BootstrapParams),
-    /// Registers a process or updates its address.
-    Register {
-        /// The token stored on the process's disk.
-        token: String,
-        /// The node's ID and addresses. ID 0 requests a new ID.
-        info: NodeInfo,
-    },
-    /// Marks nodes as alive (`true`) or dead (`false`).
-    Liveness(Vec<(NodeId, bool)>),
-    /// Starts or cancels the drain of a node.
-    Drain {
-        /// The node to drain.
-        node: NodeId,
-        /// Whether to cancel the drain.
-        undo: bool,
-    },
-    /// A configuration change proposed by a shard's primary.
-    Propose {
-        /// The proposing node.
-        from: NodeId,
-        /// The expected current epoch.
-        expected: Epoch,
-        /// The new configuration. Its epoch is ignored.
-        #[serde(rename = "wish")]
-        proposed: ShardConfig,
-    },
-    /// Makes the primary the only in-sync replica, regardless of `min_insync`, and turns the other replicas
-    /// into joiners. A primary proposes this before it restores a shard without client data from a backup.
-    Restore {
-        /// The proposing node.
-        from: NodeId,
-        /// The expected current epoch.
-        expected: Epoch,
-        /// The shard to restore.
-        shard: ShardId,
-    },
-    /// Placement changes planned by the leader.
-    Plan(Vec<PlacementChange>),
-    /// Proposals and registrations that share a log entry. Requires format level 6.
-    Batch(Vec<MetadataCommand>),
-    /// Removes dead nodes that have no replicas.
-    #[serde(rename = "Forget")]
-    RemoveNodes(Vec<NodeId>),
-    /// Changes the replica count and `min_insync`. Requires format level 6.
-    SetReplication {
-        /// Desired number of replicas per shard.
-        replicas: u32,
-        /// The new `min_insync`. A higher value waits until every shard has all of its replicas.
-        min_insync: u32,
-    },
-    /// Allocates the ID of a new Raft member.
-    AllocateMember,
-    /// Changes a tenant's limits.
-    Limits {
-        /// The tenant's name.
-        tenant: String,
-        /// The limits to set. Limits that are absent keep their values.
-        limits: LimitOverrides,
-        /// Whether to remove the tenant's existing overrides first.
-        clear: bool,
-    },
-    /// Initializes a group created by `tricord cluster recover`. Rejected if the cluster already exists.
-    Recover(RecoveryParams),
-    /// Raises the format level after all members and data nodes support it. The commands below require level
-    /// 2 or higher.
-    FormatLevel(u32),
-    /// Creates, changes or revokes a token.
-    Credential(CredentialChange),
-    /// Creates, replaces or deletes a rule group.
-    Rules(RuleGroupChange),
-    /// Assigns the rule buckets to rulers.
-    Rulers(RulerAssignment),
-    /// Enters or leaves the restoring state.
-    SetRestoring {
-        /// Name of the backup.
-        backup: String,
-        /// Whether to enter the state.
-        restoring: bool,
-    },
-    /// Replaces or deletes a tenant's write relabeling rules. Requires format level 5.
-    WriteRules {
-        /// The tenant's name.
-        tenant: String,
-        /// The new rules, or `None` to delete them.
-        text: Option<String>,
-        /// The expected current revision, which is 0 without rules. `None` accepts any revision.
-        expected: Option<u64>,
-    },
-    /// Changes a collection. Requires format level 5 for notification state, and otherwise level 6.
-    CommitRecords(RecordCommit),
-    /// Changes the deletion of a tenant. Requires format level 6.
-    DeleteTenant {
-        /// The tenant's name.
-        tenant: String,
-        /// The change.
-        change: DeletionChange,
-    },
-    /// Opens the configuration store of a recovered group. Requires format level 6.
-    FinishRecovery,
-}
-
-/// The result of applying a command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CommandReply {
-    /// The command succeeded and has no result.
-    Done,
-    /// The ID of the registered node.
-    Node(NodeId),
-    /// The ID of the new Raft member.
-    Member(u64),
-    /// The outcome of a primary's proposal.
-    Proposal {
-        /// Whether the proposal was accepted.
-        accepted: bool,
-        /// The shard's current configuration.
-        config: ShardConfig,
-        /// The reason if the proposal was rejected.
-        message: String,
-    },
-    /// The number of changes that were applied.
-    #[serde(rename = "Taken")]
-    AppliedCount(usize),
-    /// The revision of a rule group or of a tenant's write relabeling rules, or 0 if they do not exist.
-    Revision(u64),
-    /// The reply to each command of a batch.
-    Batch(Vec<CommandReply>),
-    /// Whether a commit of records was applied.
-    Committed(bool),
-    /// The command was rejected.
-    #[serde(rename = "Refused")]
-    Rejected {
-        /// The name of the [`ErrorKind`].
-        kind: String,
-        /// User-facing error message.
-        message: String,
-    },
-}
-
-impl CommandReply {
-    /// Converts a rejection to an error.
-    pub(crate) fn into_result(self) -> Result<Self, tricord_wire::Error> {
-        match self {
-            Self::Rejected { kind, message } => {
-                Err(tricord_wire::Error::new(kind.parse().unwrap_or(ErrorKind::Internal), message))
-            }
-            reply => Ok(reply),
-        }
-    }
-}
-
-fn rejected(kind: ErrorKind, message: impl Into<String>) -> CommandReply {
-    CommandReply::Rejected { kind: kind.as_str().to_owned(), message: message.into() }
 }
 
 impl ClusterState {
@@ -476,126 +288,6 @@ impl ClusterState {
         self.version += 1;
         CommandReply::Done
     }
-
-    fn propose(&mut self, from: NodeId, expected: Epoch, proposed: ShardConfig) -> CommandReply {
-        let Some(current) = self.shards.get(proposed.shard.0 as usize) else {
-            return rejected(ErrorKind::NotFound, format!("shard {} not found", proposed.shard));
-        };
-
-        // Accept a retry of a proposal that was applied but whose response was lost.
-        let matches_current = ShardConfig { epoch: current.epoch, ..proposed.clone() } == *current;
-        if matches_current && current.epoch == Epoch(expected.0 + 1) {
-            return CommandReply::Proposal {
-                accepted: true,
-                config: current.clone(),
-                message: String::new(),
-            };
-        }
-
-        let verdict = if current.primary == Some(from) {
-            self.validate_config(expected, &proposed, true)
-        } else {
-            Err(format!("node {from} is not the primary of shard {}", proposed.shard))
-        };
-        match verdict {
-            Ok(()) => {
-                let config = self.configure(proposed);
-                CommandReply::Proposal { accepted: true, config, message: String::new() }
-            }
-            Err(message) => CommandReply::Proposal { accepted: false, config: current.clone(), message },
-        }
-    }
-
-    fn apply_change(&mut self, change: &PlacementChange) -> bool {
-        match change {
-            PlacementChange::SetTargetNodes { shard, from, to } => {
-                match self.target_nodes.get_mut(shard.0 as usize) {
-                    Some(targets) if targets == from && all_distinct(to.iter()) => {
-                        targets.clone_from(to);
-                        true
-                    }
-                    _ => false,
-                }
-            }
-            PlacementChange::Configure { expected, config } => {
-                let is_valid = self.validate_config(*expected, config, false).is_ok();
-                if is_valid {
-                    self.configure(config.clone());
-                }
-                is_valid
-            }
-        }
-    }
-
-    fn configure(&mut self, proposed: ShardConfig) -> ShardConfig {
-        self.version += 1;
-        let config = &mut self.shards[proposed.shard.0 as usize];
-        *config = ShardConfig { epoch: Epoch(config.epoch.0 + 1), ..proposed };
-        config.clone()
-    }
-
-    /// Validates a proposed configuration. Only a primary may promote a joiner, because only it knows that
-    /// the joiner has caught up.
-    fn validate_config(
-        &self,
-        expected: Epoch,
-        proposed: &ShardConfig,
-        by_primary: bool,
-    ) -> Result<(), String> {
-        let Some(current) = self.shards.get(proposed.shard.0 as usize) else {
-            return Err(format!("shard {} not found", proposed.shard));
-        };
-        if current.epoch != expected {
-            return Err(format!(
-                "the epoch of shard {} is {}, not {expected}",
-                proposed.shard, current.epoch
-            ));
-        }
-
-        // While a shard is being restored, it has fewer than `min_insync` in-sync replicas. That is allowed
-        // as long as the set does not shrink further.
-        let min_replicas = match current.in_sync.len() {
-            0 => self.min_insync as usize,
-            count => count.min(self.min_insync as usize),
-        };
-        if proposed.in_sync.len() < min_replicas {
-            return Err(format!(
-                "{} in-sync replicas would be fewer than min_insync {}",
-                proposed.in_sync.len(),
-                self.min_insync
-            ));
-        }
-
-        if !proposed.primary.is_some_and(|primary| proposed.in_sync.contains(&primary)) {
-            return Err("the primary is not in the in-sync set".to_owned());
-        }
-        if !all_distinct(proposed.in_sync.iter().chain(&proposed.joining)) {
-            return Err("a node is listed twice".to_owned());
-        }
-        if let Some(unknown) =
-            proposed.in_sync.iter().chain(&proposed.joining).find(|node| !self.nodes.contains_key(node))
-        {
-            return Err(format!("node {unknown} not found"));
-        }
-
-        let first_placement = current.primary.is_none();
-        let has_complete_replica = |node: &NodeId| {
-            current.in_sync.contains(node)
-                || first_placement
-                || (by_primary && current.joining.contains(node))
-        };
-        if let Some(node) = proposed.in_sync.iter().find(|node| !has_complete_replica(node)) {
-            return Err(format!("node {node} has no complete replica"));
-        }
-        if by_primary && let Some(node) = proposed.joining.iter().find(|node| !current.has_replica(**node)) {
-            return Err(format!("node {node} has no replica to catch up"));
-        }
-        Ok(())
-    }
-}
-
-fn all_distinct<'a>(nodes: impl Iterator<Item = &'a NodeId> + Clone) -> bool {
-    nodes.clone().collect::<BTreeSet<_>>().len() == nodes.count()
 }
 
 #[cfg(test)]

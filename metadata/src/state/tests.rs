@@ -1,5 +1,7 @@
 //! Tests of the metadata state machine.
 
+use tricord_model::LimitOverrides;
+
 use super::limits::MAX_TENANT_OVERRIDES;
 use super::*;
 
