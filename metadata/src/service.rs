@@ -11,6 +11,7 @@ mod map_history;
 mod members;
 mod records;
 mod replication;
+mod requests;
 mod rules;
 mod superseded;
 mod tenant_deletion;

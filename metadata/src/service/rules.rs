@@ -6,7 +6,7 @@ use tricord_metadata_client::RuleKey;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
-use super::handlers::MAX_STRING_BYTES;
+use super::requests::MAX_STRING_BYTES;
 use super::{MetadataMember, log_command};
 use crate::state::{CommandReply, MetadataCommand, RuleGroupChange, RuleState};
 
