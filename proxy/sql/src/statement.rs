@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 use crate::dialect;
-use crate::dialect::calls::base_name;
+use crate::dialect::calls::function_name;
 use crate::dialect::syntax::{distinct_keys, group_keys, item_expr};
 use crate::error::SqlError;
 
@@ -191,7 +191,7 @@ impl VisitorMut for QueryChecker {
             }
             // `json_each` reads its argument once for the keys and once for the values.
             TableFactor::Table { name, .. } | TableFactor::Function { name, .. }
-                if base_name(name).contains("_each") =>
+                if function_name(name).contains("_each") =>
             {
                 self.enter(2, 1)
             }
@@ -219,9 +219,11 @@ impl VisitorMut for QueryChecker {
 
         let (uses, size) = match &*expr {
             Expr::Between { .. } => (2, 1),
-            Expr::Function(call) if ["array", "coalesce"].contains(&base_name(&call.name).as_str()) => (2, 1),
+            Expr::Function(call) if ["array", "coalesce"].contains(&function_name(&call.name).as_str()) => {
+                (2, 1)
+            }
             // Each JSON constructor becomes several nested calls, whose planning time grows with the cube of their depth.
-            Expr::Function(call) if base_name(&call.name).contains("_build_") => (2, 1),
+            Expr::Function(call) if function_name(&call.name).contains("_build_") => (2, 1),
             Expr::Value(literal) => (1, 1 + literal.to_string().len() / EXPRESSION_BYTES),
             _ => (1, 1),
         };

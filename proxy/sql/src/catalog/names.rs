@@ -13,13 +13,13 @@ use datafusion::sql::sqlparser::ast::{
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
 
-use super::pruning::{Scopes, base_name, clear_select};
+use super::pruning::{Scopes, clear_select};
 use super::schema::PG_CATALOG;
 use super::{CatalogUsage, functions};
 use crate::dialect::call_syntax;
 use crate::dialect::calls::{positional, take};
 use crate::dialect::syntax::{
-    SUFFIX_MARK, cast_column_name, item_expr, item_name, normalize, set_alias, table_alias,
+    SUFFIX_MARK, base_name, cast_column_name, item_expr, item_name, normalize, set_alias, table_alias,
 };
 
 const IDENTIFIER_TYPES: [&str; 5] = ["regclass", "regtype", "regnamespace", "regrole", "regproc"];

@@ -15,7 +15,7 @@ use datafusion::sql::sqlparser::ast::{
 use tricord_sql::functions::aggregate_functions;
 
 use super::schema::{SystemColumn, SystemTable};
-use crate::dialect::syntax::{cast_column_name, item_expr, item_name, normalize, set_alias};
+use crate::dialect::syntax::{base_name, cast_column_name, item_expr, item_name, normalize, set_alias};
 
 /// The name or alias of a table in `FROM`, and the table if it is a system table.
 type ScopeEntry = (String, Option<&'static SystemTable>);
@@ -26,11 +26,6 @@ pub(super) struct Scopes {
     /// The name of each common table expression, and whether it is empty.
     ctes: Vec<(String, bool)>,
     selects: Vec<Vec<ScopeEntry>>,
-}
-
-/// Returns the last part of a name.
-pub(super) fn base_name(name: &ObjectName) -> String {
-    name.0.last().and_then(|part| part.as_ident()).map(normalize).unwrap_or_default()
 }
 
 impl Scopes {

@@ -18,7 +18,7 @@ use tricord_sql::postgres::array::{any_function_name, element_type};
 use tricord_sql::postgres::{SqlType, find_cast};
 use tricord_sql::schema::TEXT;
 
-use super::calls::{as_call, base_name, number_syntax, reads_columns, take};
+use super::calls::{as_call, function_name, number_syntax, reads_columns, take};
 use super::syntax::{select_all, table_alias};
 use super::{RewriteContext, call, call_syntax};
 use crate::error::SqlError;
@@ -39,7 +39,7 @@ pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
                 E::UnaryOp { op: UnaryOperator::Not, expr: any(take(left), negation, take(right))?.into() };
         }
         E::Function(ast::Function { name, args: FunctionArguments::Subquery(query), .. })
-            if base_name(name) == "array" =>
+            if function_name(name) == "array" =>
         {
             *expr = array_from_query(query.clone())?;
         }

@@ -8,6 +8,8 @@ use datafusion::sql::sqlparser::ast::{
     ObjectName, Value, visit_expressions,
 };
 
+use super::syntax::base_name;
+
 /// Moves an expression out of the tree.
 pub(crate) fn take(expr: &mut Expr) -> Expr {
     std::mem::replace(expr, Expr::value(Value::Null))
@@ -40,16 +42,16 @@ pub(super) fn case_when(condition: Expr, result: Expr) -> Expr {
     }
 }
 
-/// Returns a name in lowercase and without its schema.
-pub(crate) fn base_name(name: &ObjectName) -> String {
-    name.0.last().and_then(|part| part.as_ident()).map(|name| name.value.to_lowercase()).unwrap_or_default()
+/// Returns a function's name without its schema, and in lowercase even if it is quoted.
+pub(crate) fn function_name(name: &ObjectName) -> String {
+    base_name(name).to_lowercase()
 }
 
 /// Returns the name and the positional arguments of a function call.
 pub(super) fn as_call(expr: &mut Expr) -> Option<(String, Vec<&mut Expr>)> {
     let Expr::Function(call) = expr else { return None };
     let FunctionArguments::List(list) = &mut call.args else { return None };
-    Some((base_name(&call.name), positional(&mut list.args)?))
+    Some((function_name(&call.name), positional(&mut list.args)?))
 }
 
 /// Returns the arguments if all are positional.

@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use tricord_sql::functions::scalar_function;
 
-use super::calls::{base_name, binary, take};
+use super::calls::{binary, function_name, take};
 use super::syntax::{
     SUFFIX_MARK, cast_column_name, collision_key, column_name, distinct_keys, group_keys, item_expr,
     item_name, normalize, quoted, set_alias,
@@ -60,7 +60,7 @@ fn can_use_input(key: &Expr, select: &mut Select) -> bool {
 
     for_each_part(key, |part| {
         is_usable = is_usable
-            || matches!(part, Expr::Function(call) if scalar_function(&base_name(&call.name)).is_err())
+            || matches!(part, Expr::Function(call) if scalar_function(&function_name(&call.name)).is_err())
             || (!matches!(part, Expr::Value(_)) && grouped.contains(&identify(part)));
     });
     is_usable

@@ -16,7 +16,7 @@ use tricord_sql::postgres::SqlType;
 use tricord_sql::postgres::array::parse_array;
 use tricord_sql::schema::TEXT;
 
-use super::calls::{as_call, base_name, binary, take, text_syntax};
+use super::calls::{as_call, binary, function_name, take, text_syntax};
 use super::{call, call_syntax, text_literal};
 use crate::error::SqlError;
 pub(super) use rule::JsonRule;
@@ -30,7 +30,7 @@ pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
         && let [FunctionArg::Unnamed(argument)] = list.args.as_mut_slice()
         && let FunctionArgExpr::QualifiedWildcard(table) = &*argument
         && let Some(table) = table.0.last().and_then(|part| part.as_ident())
-        && base_name(&function.name).contains("json")
+        && function_name(&function.name).contains("json")
     {
         *argument = FunctionArgExpr::Expr(ast::Expr::Identifier(table.clone()));
     }

@@ -13,7 +13,7 @@ use datafusion::sql::sqlparser::ast::{
 use tricord_sql::functions::scalar_function;
 
 use super::call_syntax;
-use super::calls::{as_call, base_name, positional, reads_columns, take};
+use super::calls::{as_call, function_name, positional, reads_columns, take};
 use super::syntax::{column_name, group_keys, item_name};
 pub(super) use planner::UnnestPlanner;
 
@@ -114,10 +114,10 @@ impl SetFunctionRewriter {
     fn rewrite_table(&self, table: &mut TableFactor) -> Option<()> {
         let (name, arguments, alias, with_ordinality) = match table {
             TableFactor::Table { name, args: Some(call), alias, with_ordinality, .. } => {
-                (base_name(name), positional(&mut call.args)?, alias, *with_ordinality)
+                (function_name(name), positional(&mut call.args)?, alias, *with_ordinality)
             }
             TableFactor::Function { name, args, alias, with_ordinality, .. } => {
-                (base_name(name), positional(args)?, alias, *with_ordinality)
+                (function_name(name), positional(args)?, alias, *with_ordinality)
             }
             TableFactor::UNNEST { array_exprs, alias, with_ordinality, with_offset: false, .. } => {
                 ("unnest".to_owned(), array_exprs.iter_mut().collect(), alias, *with_ordinality)
@@ -263,7 +263,7 @@ fn is_released_list(expr: &mut Expr, is_used_as_array: bool) -> bool {
     }
 
     let find_cast = |part: &Expr| match part {
-        Expr::Function(call) if base_name(&call.name).starts_with("json") => ControlFlow::Break(()),
+        Expr::Function(call) if function_name(&call.name).starts_with("json") => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
     };
     name == "json_array_elements"

@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 
 use datafusion::error::DataFusionError;
 use datafusion::sql::sqlparser::ast::{
-    Distinct, Expr, GroupByExpr, Ident, Join, JoinConstraint, JoinOperator, OrderBy, OrderByKind, Query,
-    SelectItem, SetExpr, TableAlias, TableFactor, TableWithJoins, visit_expressions_mut,
+    Distinct, Expr, GroupByExpr, Ident, Join, JoinConstraint, JoinOperator, ObjectName, OrderBy, OrderByKind,
+    Query, SelectItem, SetExpr, TableAlias, TableFactor, TableWithJoins, visit_expressions_mut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
@@ -17,6 +17,11 @@ pub(crate) const SUFFIX_MARK: char = '\u{2063}';
 /// Returns the name that an identifier refers to.
 pub(crate) fn normalize(name: &Ident) -> String {
     if name.quote_style.is_some() { name.value.clone() } else { name.value.to_ascii_lowercase() }
+}
+
+/// Returns a name without its schema. A quoted name keeps its case.
+pub(crate) fn base_name(name: &ObjectName) -> String {
+    name.0.last().and_then(|part| part.as_ident()).map(normalize).unwrap_or_default()
 }
 
 pub(super) fn quoted(name: impl Into<String>) -> Ident {

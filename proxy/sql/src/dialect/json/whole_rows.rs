@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::{element, enclose};
 use crate::dialect::call_syntax;
-use crate::dialect::calls::{base_name, binary, case_when, number_syntax, text_syntax};
+use crate::dialect::calls::{binary, case_when, function_name, number_syntax, text_syntax};
 use crate::dialect::joins::{InputColumn, MAX_COLUMNS, UNKNOWN_COLUMNS};
 use crate::dialect::syntax::{normalize, quoted, without_suffix};
 
@@ -71,7 +71,7 @@ fn row_argument(expr: &mut Expr) -> Option<(bool, &mut FunctionArgExpr)> {
     let Expr::Function(call) = expr else { return None };
     let FunctionArguments::List(list) = &mut call.args else { return None };
     let FunctionArg::Unnamed(argument) = list.args.first_mut()? else { return None };
-    match base_name(&call.name).as_str() {
+    match function_name(&call.name).as_str() {
         "count" if list.duplicate_treatment.is_none() => Some((true, argument)),
         // `json_agg` has become `array_agg`.
         "json_encode" | "array_agg" => Some((false, argument)),
