@@ -43,10 +43,8 @@ pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
         {
             *expr = array_from_query(query.clone())?;
         }
-        // DataFusion cannot refer to an outer query in an array constructor.
-        E::Array(array) if array.elem.iter().any(reads_columns) => {
-            *expr = call_syntax("make_array", std::mem::take(&mut array.elem));
-        }
+        // `ClauseRewriter` replaces the other constructors later, so that `= ANY` of constants becomes `IN`.
+        E::Array(_) => replace_constructor(expr, reads_columns),
         E::Cast {
             kind,
             expr: value,
@@ -83,6 +81,16 @@ pub(super) fn rewrite_syntax(expr: &mut ast::Expr) -> Result<(), SqlError> {
         _ => {}
     }
     Ok(())
+}
+
+/// Replaces `ARRAY[…]` with `make_array` if `needs_call` is true for an element. DataFusion plans the elements of
+/// a constructor without the columns of outer queries.
+pub(super) fn replace_constructor(expr: &mut ast::Expr, needs_call: fn(&ast::Expr) -> bool) {
+    if let ast::Expr::Array(array) = expr
+        && array.elem.iter().any(needs_call)
+    {
+        *expr = call_syntax("make_array", std::mem::take(&mut array.elem));
+    }
 }
 
 fn operator(operator: &BinaryOperator) -> Option<Operator> {

@@ -14,7 +14,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::calls::number_syntax;
 use super::plans::{internal_name, keys_match, project, with_row_numbers};
 use super::syntax::{distinct_keys, item_expr, sort_keys};
-use super::{RewriteContext, call_syntax, ctes};
+use super::{RewriteContext, arrays, ctes};
 use crate::error::SqlError;
 
 /// Rewrites the clauses of each query that it visits.
@@ -36,13 +36,8 @@ impl VisitorMut for ClauseRewriter {
         outcome.err().map_or(ControlFlow::Continue(()), ControlFlow::Break)
     }
 
-    /// DataFusion plans the elements of `ARRAY[…]` without the columns of outer queries.
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
-        if let Expr::Array(array) = expr
-            && array.elem.iter().any(|element| !matches!(element, Expr::Value(_)))
-        {
-            *expr = call_syntax("make_array", std::mem::take(&mut array.elem));
-        }
+        arrays::replace_constructor(expr, |element| !matches!(element, Expr::Value(_)));
         ControlFlow::Continue(())
     }
 
