@@ -18,7 +18,7 @@ use std::sync::Arc;
 use tricord_model::{Labels, Sample};
 
 pub(crate) use alerts::{ALERT_NAME_LABEL, ALERTS, ALERTS_FOR_STATE};
-pub use alerts::{Alert, AlertState, AlertTransition};
+pub use alerts::{Alert, AlertState};
 pub use notifications::AlertNotification;
 pub use outage::Outage;
 
@@ -92,7 +92,6 @@ pub struct RuleOutcome {
     eval_ms: i64,
     time_ms: i64,
     samples: Vec<VectorElement>,
-    transitions: Vec<AlertTransition>,
     next: Result<NextRuleState, RuleFailure>,
 }
 
@@ -137,12 +136,6 @@ impl RuleOutcome {
     #[must_use]
     pub fn time_ms(&self) -> i64 {
         self.time_ms
-    }
-
-    /// Returns the alerts that were created, changed state or were removed.
-    #[must_use]
-    pub fn transitions(&self) -> &[AlertTransition] {
-        &self.transitions
     }
 
     /// Returns the error if the rule failed.
@@ -196,7 +189,6 @@ impl GroupState {
             eval_ms,
             time_ms,
             samples: Vec::new(),
-            transitions: Vec::new(),
             next: Err(missing_rule_failure()),
         };
         let (Some(definition), Some(state)) = (self.group.rules.get(rule_index), self.rules.get(rule_index))
@@ -225,7 +217,6 @@ impl GroupState {
             let stale = self.find_stale_series(rule_index, &series);
             outcome.samples = samples;
             outcome.samples.extend(stale.markers());
-            outcome.transitions = alerts::transitions(&state.alerts, &alerts);
             NextRuleState { series, alerts, stale }
         });
         outcome

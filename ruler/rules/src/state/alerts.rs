@@ -78,17 +78,6 @@ pub(super) struct AlertSample {
     annotations: BTreeMap<String, String>,
 }
 
-/// The creation, state change or removal of an alert.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AlertTransition {
-    /// The labels of the alert.
-    pub labels: Labels,
-    /// The previous state, or `None` if the alert is new.
-    pub from: Option<AlertState>,
-    /// The new state, or `None` if the alert was removed.
-    pub to: Option<AlertState>,
-}
-
 /// Expands the rule's label and annotation templates for each series in `result`, and returns the alerts
 /// keyed by their labels.
 pub(super) fn alerts_in_result(
@@ -246,21 +235,4 @@ pub(super) fn samples(alerts: &AlertMap) -> Vec<VectorElement> {
         samples.push(VectorElement::float(for_state, alert.active_since_ms.div_euclid(1000) as f64));
     }
     samples
-}
-
-/// Returns the alerts whose state differs between `before` and `after`.
-pub(super) fn transitions(before: &AlertMap, after: &AlertMap) -> Vec<AlertTransition> {
-    let state = |alerts: &AlertMap, labels: &Labels| alerts.get(labels).map(|alert| alert.state);
-    let removed = before.keys().filter(|labels| !after.contains_key(*labels));
-    let transition = |labels: &Labels| AlertTransition {
-        labels: labels.clone(),
-        from: state(before, labels),
-        to: state(after, labels),
-    };
-    after
-        .keys()
-        .chain(removed)
-        .map(transition)
-        .filter(|transition| transition.from != transition.to)
-        .collect()
 }
