@@ -70,16 +70,8 @@ impl SpanRecord {
         24 + timestamp_bytes + Writer::bytes_len(self.span.len())
     }
 
-    /// Decodes the output of [`SpanRecord::encode_span`], leaving the resource and scope empty.
-    ///
-    /// # Errors
-    /// [`CodecError`] if the input is truncated.
-    pub fn decode_span(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        Self::decode_span_with(input, &Bytes::copy_from_slice)
-    }
-
-    /// Like [`SpanRecord::decode_span`], but `make_bytes` decides whether the message is copied from the
-    /// input or shares it.
+    /// Decodes the output of [`SpanRecord::encode_span`], leaving the resource and scope empty. `make_bytes`
+    /// decides whether the message is copied from the input or shares it.
     pub(crate) fn decode_span_with(
         input: &mut Reader<'_>,
         make_bytes: &dyn Fn(&[u8]) -> Bytes,

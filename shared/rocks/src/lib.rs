@@ -172,15 +172,6 @@ impl RocksDb {
         self.convert_result(self.db.get_pinned_cf(&self.family_handle(family)?, key))
     }
 
-    /// Returns the values of `keys` in one batched read. The keys must be in ascending order.
-    ///
-    /// # Errors
-    /// Returns the first error for any key.
-    pub fn get_sorted(&self, family: &str, keys: &[Vec<u8>]) -> Result<Vec<Option<PinnedValue<'_>>>, Error> {
-        let found = self.db.batched_multi_get_cf(&self.family_handle(family)?, keys.iter(), true);
-        found.into_iter().map(|value| self.convert_result(value)).collect()
-    }
-
     /// Visits the key-value pairs in `[from, to)` in order, until the visitor returns `false`.
     ///
     /// # Errors

@@ -16,9 +16,6 @@
 use tricord_model::{Labels, METRIC_NAME, ShardId, Tenant, TraceId};
 use xxhash_rust::xxh3::Xxh3;
 
-/// The version of the sharding rule that this release uses.
-pub const RULE_VERSION: u32 = 1;
-
 /// The number of adjacent shards that store the profiles of one service.
 const SHARDS_PER_PROFILED_SERVICE: u32 = 4;
 

@@ -7,7 +7,7 @@ mod hash;
 mod map;
 mod tenant_deletion;
 
-pub use hash::{RULE_VERSION, ShardResolver, profile_shard, series_shard, target_shard, trace_shard};
+pub use hash::{ShardResolver, profile_shard, series_shard, target_shard, trace_shard};
 pub use map::{
     ARCHIVES_FORMAT_LEVEL, CHANGE_PROBE_FORMAT_LEVEL, EPOCHS_PER_GROUP, FORMAT_LEVEL, NodeInfo, NodeRole,
     OPERATION_STATS_FORMAT_LEVEL, PROFILES_FORMAT_LEVEL, RestoreState, STORE_FORMAT_LEVEL, ShardConfig,

@@ -11,5 +11,5 @@ mod self_monitoring;
 pub use logging::{LogFilterError, LogFormat, check_log_filter, init_logging};
 pub use self_monitoring::{
     LineBuffer, ProcessIdentity, SelfMonitoringSink, SpanBuffer, TARGET, TENANT, TelemetryBuffers,
-    current_trace_id, current_traceparent, is_collecting_spans, run_self_monitoring,
+    current_traceparent, is_collecting_spans, run_self_monitoring,
 };

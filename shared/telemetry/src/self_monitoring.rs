@@ -22,7 +22,7 @@ use tricord_runtime::{Metrics, Shutdown, next_aligned_instant};
 pub use line::LineBuffer;
 pub(crate) use line::LineLayer;
 pub(crate) use span::SpanLayer;
-pub use span::{SpanBuffer, current_trace_id, current_traceparent, is_collecting_spans};
+pub use span::{SpanBuffer, current_traceparent, is_collecting_spans};
 
 /// The target of spans that are collected: `info_span!(target: "tricord::request", …)`.
 ///

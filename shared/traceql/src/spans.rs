@@ -197,12 +197,6 @@ impl TraceTree {
         }
     }
 
-    /// Returns the span that [`find_root`] selects.
-    #[must_use]
-    pub fn root(&self) -> Option<usize> {
-        self.root
-    }
-
     /// Returns the parent of a span if it is in the trace. A chain of parents does not always reach a root:
     /// it can end early or form a cycle.
     #[must_use]

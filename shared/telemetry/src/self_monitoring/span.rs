@@ -127,15 +127,6 @@ pub fn current_traceparent() -> String {
     current_context().map(TraceContext::traceparent).unwrap_or_default()
 }
 
-/// Returns the current trace ID as 32 hex digits, or an empty string outside a collected span.
-#[must_use]
-pub fn current_trace_id() -> String {
-    current_context()
-        .filter(|context| !context.muted)
-        .map(|context| hex::encode(context.trace_id))
-        .unwrap_or_default()
-}
-
 pub(super) fn now_ns() -> u64 {
     since_epoch().as_nanos() as u64
 }
