@@ -85,6 +85,16 @@ impl SeriesColumn {
             .ok()?;
         Some(&self.histograms[index].1)
     }
+
+    /// Removes the values at the steps that `keep` rejects.
+    pub(crate) fn retain_steps(&mut self, keep: impl Fn(usize) -> bool) {
+        for (step, value) in self.floats.iter_mut().enumerate() {
+            if !keep(step) {
+                *value = ABSENT;
+            }
+        }
+        self.histograms.retain(|(step, _)| keep(*step as usize));
+    }
 }
 
 /// The result of evaluating an expression over a grid.

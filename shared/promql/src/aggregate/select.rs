@@ -4,7 +4,7 @@ use tricord_model::Labels;
 use tricord_series::RankOrder;
 
 use crate::ast::AggregateOp;
-use crate::value::{ABSENT, SeriesColumn, is_absent};
+use crate::value::{SeriesColumn, is_absent};
 
 /// Returns the order of values for `topk` or `bottomk`.
 fn ranking(op: AggregateOp) -> RankOrder {
@@ -37,7 +37,7 @@ pub(super) fn select_series(
     if op == AggregateOp::LimitRatio {
         for column in &mut columns {
             let position = ratio_position(&column.labels);
-            retain_steps(column, |step| is_within_ratio(params[step], position));
+            column.retain_steps(|step| is_within_ratio(params[step], position));
         }
         columns.retain(|column| !column.is_empty());
         return columns;
@@ -64,19 +64,10 @@ pub(super) fn select_series(
         selected.iter().for_each(|(index, _)| chosen[*index][step] = true);
     }
     for (column, chosen) in columns.iter_mut().zip(&chosen) {
-        retain_steps(column, |step| chosen[step]);
+        column.retain_steps(|step| chosen[step]);
     }
     columns.retain(|column| !column.is_empty());
     columns
-}
-
-fn retain_steps(column: &mut SeriesColumn, keep: impl Fn(usize) -> bool) {
-    for (step, value) in column.floats.iter_mut().enumerate() {
-        if !keep(step) {
-            *value = ABSENT;
-        }
-    }
-    column.histograms.retain(|(step, _)| keep(*step as usize));
 }
 
 /// Sorts one group of an instant `topk` or `bottomk` by value, then by labels.

@@ -464,31 +464,24 @@ fn eval_set_operator(
         })
         .collect();
     let mut result: Vec<SeriesColumn> = Vec::with_capacity(lhs.len());
-    for (column, group) in lhs.into_iter().zip(lhs_groups) {
+    for (mut column, group) in lhs.into_iter().zip(lhs_groups) {
         let mask = &masks[group];
         match op {
-            BinaryOp::And => result.push(retain_steps(column, |step| mask[step])),
-            BinaryOp::Unless => result.push(retain_steps(column, |step| !mask[step])),
-            _ => result.push(column),
+            BinaryOp::And => column.retain_steps(|step| mask[step]),
+            BinaryOp::Unless => column.retain_steps(|step| !mask[step]),
+            _ => {}
         }
+        result.push(column);
     }
     if op == BinaryOp::Or {
         for (column, group) in rhs.iter().zip(rhs_groups) {
-            result.push(retain_steps(column.clone(), |step| !masks[group][step]));
+            let mut column = column.clone();
+            column.retain_steps(|step| !masks[group][step]);
+            result.push(column);
         }
     }
     result.retain(|column| !column.is_empty());
     if op == BinaryOp::Or { merge_or_operands(result) } else { Ok(result) }
-}
-
-fn retain_steps(mut column: SeriesColumn, keep: impl Fn(usize) -> bool) -> SeriesColumn {
-    for (step, value) in column.floats.iter_mut().enumerate() {
-        if !keep(step) {
-            *value = ABSENT;
-        }
-    }
-    column.histograms.retain(|(step, _)| keep(*step as usize));
-    column
 }
 
 /// Merges the results of `or` into one series per label set. If both operands have the same label set, the
