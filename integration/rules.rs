@@ -118,7 +118,8 @@ async fn records_series_and_reloads_rule_files() -> Result<()> {
     Ok(())
 }
 
-async fn ensure_metric_value(client: &TestClient, name: &str, value: &str) -> Result<()> {
+/// Checks that `/metrics` reports `value` for `name`, which includes the labels.
+pub(crate) async fn ensure_metric_value(client: &TestClient, name: &str, value: &str) -> Result<()> {
     let metrics = client.get("/metrics", &[]).await?.success()?.text();
     ensure!(metrics.lines().any(|line| line == format!("{name} {value}")), "no {name} {value} in\n{metrics}");
     Ok(())

@@ -9,6 +9,7 @@ use tricord_testkit::{RemoteSeries, TestClient, TestProfile};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::faults::oracle::now_ms;
+use crate::traces::apis::string_attribute;
 
 pub(super) const DEFAULT_TENANT: &str = "default";
 /// The tenant with its own retention class.
@@ -187,10 +188,6 @@ impl TestBatch {
             .map(|(service, spans)| json!({"resource": resource(service), "scopeSpans": [{"spans": spans}]}));
         json!({ "resourceSpans": resources })
     }
-}
-
-fn string_attribute(key: &str, value: &str) -> Value {
-    json!({"key": key, "value": {"stringValue": value}})
 }
 
 fn resource(service: &str) -> Value {

@@ -8,6 +8,7 @@ use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProces
 
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
+use crate::traces::apis::string_attribute;
 
 const GRAPH_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -25,19 +26,15 @@ fn data_time_s() -> i64 {
     now_ms() / 1000 - 120
 }
 
-fn attribute(key: &str, value: &str) -> Value {
-    json!({ "key": key, "value": { "stringValue": value } })
-}
-
 fn resource_spans(service: &str, environment: &str, spans: &[Value]) -> Value {
     let attributes = [
-        attribute("service.name", service),
-        attribute("service.namespace", "shop"),
-        attribute("service.version", "1.0"),
-        attribute("service.instance.id", &format!("{service}-{environment}")),
-        attribute("deployment.environment.name", environment),
-        attribute("k8s.namespace.name", environment),
-        attribute("k8s.pod.name", &format!("{service}-{environment}")),
+        string_attribute("service.name", service),
+        string_attribute("service.namespace", "shop"),
+        string_attribute("service.version", "1.0"),
+        string_attribute("service.instance.id", &format!("{service}-{environment}")),
+        string_attribute("deployment.environment.name", environment),
+        string_attribute("k8s.namespace.name", environment),
+        string_attribute("k8s.pod.name", &format!("{service}-{environment}")),
     ];
     json!({ "resource": { "attributes": attributes }, "scopeSpans": [{ "spans": spans }] })
 }
@@ -55,7 +52,7 @@ fn traces(time_s: i64) -> Value {
             "startTimeUnixNano": start_ns, "endTimeUnixNano": end_ns,
         })
     };
-    let (server, client, database) = (2, 3, [attribute("db.system", "redis")]);
+    let (server, client, database) = (2, 3, [string_attribute("db.system", "redis")]);
     let mut groups = Vec::new();
     for trace in 1..=10 {
         let web = [span(trace, 1, true, server, &[]), span(trace, 2, false, client, &[])];

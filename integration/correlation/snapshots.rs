@@ -9,6 +9,7 @@ use tricord_testkit::{
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
 use crate::faults::run_tricord;
+use crate::traces::apis::string_attribute;
 
 const PATH: &str = "/api/v1/snapshots";
 const JSON: [(&str, &str); 1] = [("Content-Type", "application/json")];
@@ -20,10 +21,6 @@ const RANGE_S: i64 = 120;
 const MARGIN_S: i64 = 10;
 /// More lines than fit in one page of the copy, all with the same timestamp.
 const BURST_LINES: i64 = 10_500;
-
-fn attribute(key: &str, value: &str) -> Value {
-    json!({ "key": key, "value": { "stringValue": value } })
-}
 
 fn trace_id(service: &str, offset_s: i64) -> String {
     format!("{:016x}{:016x}", service.len(), offset_s + 1_000)
@@ -55,7 +52,7 @@ impl Fixture {
                 })
             };
             let spans: Vec<Value> = (-MARGIN_S..RANGE_S + MARGIN_S).map(span).collect();
-            json!({ "resource": { "attributes": [attribute("service.name", name)] }, "scopeSpans": [{ "spans": spans }] })
+            json!({ "resource": { "attributes": [string_attribute("service.name", name)] }, "scopeSpans": [{ "spans": spans }] })
         })
     }
 
@@ -69,7 +66,7 @@ impl Fixture {
         let points: Vec<Value> = (-600..RANGE_S + MARGIN_S).step_by(15).map(point).collect();
         let sum = json!({ "isMonotonic": true, "aggregationTemporality": 2, "dataPoints": points });
         json!({
-            "resource": { "attributes": [attribute("service.name", service)] },
+            "resource": { "attributes": [string_attribute("service.name", service)] },
             "scopeMetrics": [{ "metrics": [{ "name": "requests", "sum": sum }] }],
         })
     }

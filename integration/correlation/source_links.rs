@@ -5,13 +5,9 @@ use serde_json::{Value, json};
 use tricord_testkit::SingleProcess;
 
 use crate::BINARY;
-use crate::traces::apis::{TRACE_ID, now_ns};
+use crate::traces::apis::{TRACE_ID, now_ns, string_attribute};
 
 const STACK_TRACE: &str = include_str!("../../proxy/correlation/fixtures/stack_traces/python.txt");
-
-fn attribute(key: &str, value: &str) -> Value {
-    json!({ "key": key, "value": { "stringValue": value } })
-}
 
 /// Returns the failed span number `depth` in a chain of calls, with its resource.
 fn failed_span(depth: u64, start_ns: u64, resource: &[Value]) -> Value {
@@ -24,7 +20,7 @@ fn failed_span(depth: u64, start_ns: u64, resource: &[Value]) -> Value {
         "startTimeUnixNano": (start_ns + depth).to_string(),
         "endTimeUnixNano": (start_ns + 1000 - depth).to_string(),
         "status": { "code": 2 },
-        "events": [{ "name": "exception", "attributes": [attribute("exception.stacktrace", STACK_TRACE)] }],
+        "events": [{ "name": "exception", "attributes": [string_attribute("exception.stacktrace", STACK_TRACE)] }],
     });
     json!({ "resource": { "attributes": resource }, "scopeSpans": [{ "spans": [span] }] })
 }
@@ -36,14 +32,14 @@ async fn errors_link_to_the_deployed_source() -> Result<()> {
     let tricord = SingleProcess::builder(BINARY).flags([flag]).start().await?;
     let (client, start_ns) = (tricord.client(), now_ns());
     let shop = [
-        attribute("service.name", "shop"),
-        attribute("vcs.repository.url.full", "https://ci:secret@github.com/acme/shop.git"),
-        attribute("vcs.ref.head.revision", "0a1b2c3"),
+        string_attribute("service.name", "shop"),
+        string_attribute("vcs.repository.url.full", "https://ci:secret@github.com/acme/shop.git"),
+        string_attribute("vcs.ref.head.revision", "0a1b2c3"),
     ];
     let body = json!({ "resourceSpans": [
-        failed_span(1, start_ns, &[attribute("service.name", "gateway")]),
+        failed_span(1, start_ns, &[string_attribute("service.name", "gateway")]),
         failed_span(2, start_ns, &shop),
-        failed_span(3, start_ns, &[attribute("service.name", "cart"), attribute("service.version", "v2")]),
+        failed_span(3, start_ns, &[string_attribute("service.name", "cart"), string_attribute("service.version", "v2")]),
     ] });
     client.post("/v1/traces", &[("content-type", "application/json")], body.to_string()).await?.success()?;
 

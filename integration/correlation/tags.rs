@@ -12,7 +12,7 @@ use tricord_testkit::{
 };
 
 use crate::BINARY;
-use crate::traces::apis::now_ns;
+use crate::traces::apis::{now_ns, string_attribute};
 
 const SECOND_NS: u64 = 1_000_000_000;
 const DURATION_S: u64 = 300;
@@ -35,10 +35,6 @@ fn owner(service: &str, offset_s: u64) -> &'static str {
         "cart" | "web" => "shop",
         _ => NO_OWNER,
     }
-}
-
-fn attribute(key: &str, value: &str) -> Value {
-    json!({"key": key, "value": {"stringValue": value}})
 }
 
 fn recent_start_s() -> u64 {
@@ -67,12 +63,15 @@ impl Fixture {
                     "traceId": format!("{id:032x}"), "spanId": format!("{id:016x}"), "name": "serve", "kind": 2,
                     "startTimeUnixNano": time_ns.to_string(),
                     "endTimeUnixNano": (time_ns + value * 1_000_000).to_string(),
-                    "attributes": [attribute("owner", team)],
+                    "attributes": [string_attribute("owner", team)],
                 }));
             }
             series.push(counter);
             streams.push(json!({"stream": {"service_name": service, "instance": instance}, "values": lines}));
-            let attributes = [attribute("service.name", service), attribute("service.instance.id", instance)];
+            let attributes = [
+                string_attribute("service.name", service),
+                string_attribute("service.instance.id", instance),
+            ];
             resources.push(json!({"resource": {"attributes": attributes}, "scopeSpans": [{"spans": spans}]}));
         }
         let recorded = RemoteSeries::new("team:requests", &[("tag_team", "stored")]);

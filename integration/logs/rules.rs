@@ -14,6 +14,7 @@ use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
 
 use crate::BINARY;
 use crate::logs::shippers::{check_lines, now_ns};
+use crate::rules::ensure_metric_value;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const JSON: (&str, &str) = ("Content-Type", "application/json");
@@ -71,16 +72,6 @@ async fn wait_for_lines_in_all_streams(client: &TestClient, expected: &[&str]) -
     Ok(())
 }
 
-/// Checks that `/metrics` reports `value` for `series`, which includes the name and labels.
-async fn check_metric(client: &TestClient, series: &str, value: &str) -> Result<()> {
-    let metrics = client.get("/metrics", &[]).await?.success()?.text();
-    ensure!(
-        metrics.lines().any(|line| line == format!("{series} {value}")),
-        "no {series} {value} in\n{metrics}"
-    );
-    Ok(())
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_apply_to_all_protocols_and_reload() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -100,13 +91,13 @@ async fn rules_apply_to_all_protocols_and_reload() -> Result<()> {
     let hashed = format!("password={HASHED_PASSWORD} one");
     wait_for_lines_in_all_streams(&client, &[&hashed]).await?;
     let noise = "tricord_ingester_log_rule_records_total{rule=\"noise\",result=\"dropped\"}";
-    eventually(TIMEOUT, || check_metric(&client, noise, "5")).await?;
+    eventually(TIMEOUT, || ensure_metric_value(&client, noise, "5")).await?;
 
     // An invalid file is reported in the metric and the log, and the previous rules stay active.
     let reload = "tricord_ingester_log_rules_last_reload_successful";
-    check_metric(&client, reload, "1").await?;
+    ensure_metric_value(&client, reload, "1").await?;
     mount_config_map(dir.path(), "v2", "rules: [{name: secrets, action: {mask: {find: '('}}}]")?;
-    eventually(TIMEOUT, || check_metric(&client, reload, "0")).await?;
+    eventually(TIMEOUT, || ensure_metric_value(&client, reload, "0")).await?;
     let log = tricord.log();
     let error_line =
         log.lines().find(|line| line.contains("keeping the previous configuration")).context("no error")?;
@@ -116,14 +107,14 @@ async fn rules_apply_to_all_protocols_and_reload() -> Result<()> {
     );
     ensure!(!log.contains("0123456789abcdef"), "the log contains the hash key");
     send_via_all_protocols(&tricord, &syslog, "more noise").await?;
-    eventually(TIMEOUT, || check_metric(&client, noise, "10")).await?;
+    eventually(TIMEOUT, || ensure_metric_value(&client, noise, "10")).await?;
 
     mount_config_map(
         dir.path(),
         "v3",
         "rules: [{name: new, action: {mask: {find: 'hunter2', replace: '***'}}}]",
     )?;
-    eventually(TIMEOUT, || check_metric(&client, reload, "1")).await?;
+    eventually(TIMEOUT, || ensure_metric_value(&client, reload, "1")).await?;
     send_via_all_protocols(&tricord, &syslog, "noise by hunter2").await?;
     wait_for_lines_in_all_streams(&client, &[&hashed, "noise by ***"]).await?;
     Ok(())

@@ -1,20 +1,15 @@
 //! Tests of late and duplicate OTLP deltas, and of exemplars that are too old to store.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tricord_testkit::prompb::{Exemplar, Label, Sample, TimeSeries, WriteRequest};
 use tricord_testkit::{SingleProcess, TestClient};
 
 use crate::BINARY;
+use crate::faults::oracle::now_ms;
 
 /// Length of the interval that each delta covers.
 const DELTA_INTERVAL_MS: i64 = 10_000;
-
-fn now_ms() -> Result<i64> {
-    Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64)
-}
 
 /// Sends the OTLP delta of one interval and returns the response body.
 async fn send_delta(otlp: &TestClient, start_ms: i64, value: i64) -> Result<String> {
@@ -30,7 +25,7 @@ async fn send_delta(otlp: &TestClient, start_ms: i64, value: i64) -> Result<Stri
 #[tokio::test(flavor = "multi_thread")]
 async fn deltas_count_once_in_any_arrival_order() -> Result<()> {
     let mut tricord = SingleProcess::start(BINARY).await?;
-    let start_ms = now_ms()? - 24 * DELTA_INTERVAL_MS;
+    let start_ms = now_ms() - 24 * DELTA_INTERVAL_MS;
     let mut sum = 0;
     for (index, step) in [1, 2, 5, 6, 4, 5, 9, 8, 10, 3, 7, 3, 10].into_iter().enumerate() {
         let otlp = TestClient::new(tricord.otlp_http());
@@ -55,7 +50,7 @@ async fn deltas_count_once_in_any_arrival_order() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn old_exemplar_does_not_fail_samples_in_same_request() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
-    let now_ms = now_ms()?;
+    let now_ms = now_ms();
     let exemplar = |timestamp| Exemplar { labels: vec![Label::new("trace_id", "ab")], value: 1.0, timestamp };
     let series = TimeSeries {
         labels: vec![Label::new("__name__", "orders_total")],

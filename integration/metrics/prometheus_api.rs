@@ -1,19 +1,16 @@
 //! Tests of the Prometheus API that need real data nodes: exemplars, query limits, statistics and
 //! cancellation.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
 
 use crate::BINARY;
+use crate::faults::oracle::now_ms;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exemplar_query_accepts_any_expression() -> Result<()> {

@@ -2,13 +2,14 @@
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use tricord_model::{Labels, Sample, SeriesPoints};
 use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually, free_ports, remote_write_body};
 
 use crate::BINARY;
+use crate::faults::oracle::now_ms;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const SCRAPE_INTERVAL_MS: i64 = 1000;
@@ -61,10 +62,6 @@ async fn start_tricord(failover_timeout: &str) -> Result<SingleProcess> {
     SingleProcess::builder(BINARY).flags(flags).start().await
 }
 
-fn now_ms() -> Result<i64> {
-    Ok(i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?)
-}
-
 /// Returns the sum of the series at `/metrics` whose line contains `pattern`.
 async fn metric(client: &TestClient, pattern: &str) -> Result<f64> {
     let text = client.get("/metrics", &[]).await?.success()?.text();
@@ -100,7 +97,7 @@ async fn killing_the_elected_prometheus_causes_no_gap_and_no_reset() -> Result<(
     let is_first_elected = metric(&client, r#"ha_cluster="eu",replica="a""#).await? > 0.0;
     let (elected, _standby) = if is_first_elected { (first, second) } else { (second, first) };
     drop(elected);
-    let killed_ms = now_ms()?;
+    let killed_ms = now_ms();
     let times = eventually(TIMEOUT, || async {
         let times = stored_times(&client, COUNTER).await?;
         ensure!(times.last().is_some_and(|time_ms| *time_ms > killed_ms + 5 * SCRAPE_INTERVAL_MS));
@@ -126,7 +123,7 @@ fn counter(cluster: &str, replica: &str, start_ms: i64, offsets: &[i64]) -> Remo
 #[tokio::test]
 async fn delayed_samples_do_not_interleave_across_a_failover_and_a_restart() -> Result<()> {
     let mut tricord = start_tricord("1s").await?;
-    let (client, start_ms) = (tricord.client(), now_ms()? - 60_000);
+    let (client, start_ms) = (tricord.client(), now_ms() - 60_000);
     let series = |replica: &str, offsets: &[i64]| [counter("eu", replica, start_ms, offsets)];
     client.remote_write(&series("a", &[10, 30])).await?;
     client.remote_write(&series("b", &[15, 25])).await?;
@@ -174,7 +171,7 @@ async fn delayed_samples_do_not_interleave_across_a_failover_and_a_restart() -> 
 #[tokio::test]
 async fn two_pairs_with_the_same_cluster_label_are_both_stored_once() -> Result<()> {
     let mut tricord = start_tricord("1h").await?;
-    let start_ms = now_ms()? - 60_000;
+    let start_ms = now_ms() - 60_000;
     let scrape = |site: &str, replica: &str, offset: i64| {
         // The second series is the result of a recording rule.
         [("healthy", "instance"), ("site:healthy:sum", "site")].map(|(name, label)| {

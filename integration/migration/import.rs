@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
@@ -15,6 +15,7 @@ use tricord_testkit::remote_read::{ReadQuery, ReadSeries, SAMPLES, decode_sample
 use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, TestProcess, eventually, free_ports};
 
 use crate::BINARY;
+use crate::faults::oracle::now_ms;
 
 const SERIES: i64 = 20;
 /// One sample per minute for eight hours.
@@ -22,10 +23,6 @@ const SAMPLES_PER_SERIES: i64 = 480;
 
 /// The timestamp and value bits of the float samples of each series.
 type FloatSamples = BTreeMap<String, Vec<(i64, u64)>>;
-
-fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
-}
 
 fn history_start_ms() -> i64 {
     (now_ms() / HOUR_MS - 24) * HOUR_MS

@@ -29,7 +29,7 @@ fn deploy(dir: &Path, address: &str, generations: &[&str]) -> Result<()> {
     Ok(std::fs::rename(dir.join("next"), dir.join("targets.json"))?)
 }
 
-async fn wait_for_count(client: &TestClient, selector: &str, expected: usize) -> Result<()> {
+pub(super) async fn wait_for_count(client: &TestClient, selector: &str, expected: usize) -> Result<()> {
     eventually(TIMEOUT, || async {
         let series = client.query(selector, None).await?;
         ensure!(series.len() == expected, "{selector}: {series:?}");

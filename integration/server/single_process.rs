@@ -1,16 +1,11 @@
 //! Tests of a single process: acknowledged writes are immediately queryable, and survive both a graceful stop
 //! and a kill.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use anyhow::Result;
 use tricord_testkit::{RemoteSeries, SingleProcess};
 
 use crate::BINARY;
-
-fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
-}
+use crate::faults::oracle::now_ms;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_writes_survive_stop_and_kill() -> Result<()> {

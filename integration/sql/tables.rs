@@ -7,6 +7,7 @@ use tricord_testkit::{RemoteSeries, START_TIMEOUT, SingleProcess, TestClient, ev
 
 use super::support::{BINARY, query_rows, send_query};
 use crate::faults::oracle::now_ms;
+use crate::traces::apis::string_attribute;
 
 const SQL: &str = "/api/v1/sql";
 /// More lines than one page has. All lines have the same timestamp.
@@ -20,10 +21,6 @@ struct Fixture {
     client: TestClient,
     /// The time of the first data. It is a whole minute, and all data is in the following five minutes.
     start_s: i64,
-}
-
-fn attribute(key: &str, value: &str) -> Value {
-    json!({ "key": key, "value": { "stringValue": value } })
 }
 
 fn span(trace: i64, id: i64, name: &str, start_ms: i64, attributes: &[Value]) -> Value {
@@ -84,7 +81,7 @@ impl Fixture {
 
     async fn write_spans(&self) -> Result<()> {
         let start_ms = self.start_s * 1000;
-        let route = [attribute("http.route", "/pay")];
+        let route = [string_attribute("http.route", "/pay")];
         let order = vec![span(1, 1, "order", start_ms, &[]), span(1, 2, "charge", start_ms + 1, &route)];
         let upgraded = vec![span(2, 1, "order", start_ms + 120_000, &[])];
         let wide: Vec<Value> = (1..=WIDE_TRACE_SPANS).map(|id| span(3, id, "wide", start_ms, &[])).collect();
@@ -92,7 +89,8 @@ impl Fixture {
         for (service, version, spans) in
             [("shop", "1", order), ("shop", "2", upgraded), ("load", "1", wide), ("load", "1", pings)]
         {
-            let resource = [attribute("service.name", service), attribute("service.version", version)];
+            let resource =
+                [string_attribute("service.name", service), string_attribute("service.version", version)];
             let group = json!({ "resource": { "attributes": resource }, "scopeSpans": [{ "spans": spans }] });
             self.post_json("/v1/traces", json!({ "resourceSpans": [group] })).await?;
         }

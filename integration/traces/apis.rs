@@ -19,7 +19,8 @@ pub(crate) fn now_ns() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64
 }
 
-fn string_attribute(key: &str, value: &str) -> Value {
+/// Returns an attribute in the JSON encoding of OTLP.
+pub(crate) fn string_attribute(key: &str, value: &str) -> Value {
     json!({ "key": key, "value": { "stringValue": value } })
 }
 

@@ -10,15 +10,11 @@ use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, 
 
 use crate::BINARY;
 use crate::api::otel_sdk::run_script;
-use crate::traces::apis::now_ns;
+use crate::traces::apis::{now_ns, string_attribute};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Shortens the span metrics interval so that tests do not wait for the default.
 pub(crate) const SHORT_INTERVAL_FLAG: &str = "--querier-span-metrics-interval=1s";
-
-fn string_attribute(key: &str, value: &str) -> Value {
-    json!({ "key": key, "value": { "stringValue": value } })
-}
 
 fn resource(service: &str, spans: &[Value]) -> Value {
     json!({ "resource": { "attributes": [string_attribute("service.name", service)] }, "scopeSpans": [{ "spans": spans }] })

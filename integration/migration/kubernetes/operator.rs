@@ -11,6 +11,7 @@ use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, 
 
 use super::{ControlPlane, TIMEOUT, active_targets, write_kubeconfig};
 use crate::BINARY;
+use crate::migration::scrape_staleness::wait_for_count;
 
 const TENANT: &str = "team";
 const KINDS: [&str; 3] = ["ServiceMonitor", "PodMonitor", "PrometheusRule"];
@@ -137,15 +138,6 @@ async fn wait_for_warnings(client: &TestClient, path: &str, expected: &[&str]) -
     .await
 }
 
-async fn wait_for_series(client: &TestClient, selector: &str, count: usize) -> Result<()> {
-    eventually(TIMEOUT, || async {
-        let series = client.query(selector, None).await?;
-        ensure!(series.len() == count, "{selector}: {series:?}");
-        Ok(())
-    })
-    .await
-}
-
 /// Returns the pool and the labels, except for `instance`, of each target of a monitor.
 async fn monitor_targets(client: &TestClient) -> Result<Vec<String>> {
     let mut lines = Vec::new();
@@ -207,8 +199,8 @@ async fn check_target_labels(fixture: &Fixture, client: &TestClient) -> Result<(
         Ok(())
     })
     .await?;
-    wait_for_series(client, r#"seen{job="web"}"#, 3).await?;
-    wait_for_series(client, r#"noise{job="web"}"#, 1).await
+    wait_for_count(client, r#"seen{job="web"}"#, 3).await?;
+    wait_for_count(client, r#"noise{job="web"}"#, 1).await
 }
 
 async fn check_credentials(fixture: &Fixture, client: &TestClient) -> Result<()> {
@@ -216,14 +208,14 @@ async fn check_credentials(fixture: &Fixture, client: &TestClient) -> Result<()>
     fixture.apply_pod_monitor("shop/secret", secret).await?;
     for token in ["first", "second"] {
         fixture.apply_token(&format!("{token}\n")).await?;
-        wait_for_series(client, &format!(r#"seen{{job="shop/secret", authorization="Bearer {token}"}}"#), 1)
+        wait_for_count(client, &format!(r#"seen{{job="shop/secret", authorization="Bearer {token}"}}"#), 1)
             .await?;
     }
 
     std::fs::write(fixture.path("token"), "from-file")?;
     let file = format!("bearerTokenFile: {}", fixture.path("token"));
     fixture.apply_pod_monitor("shop/file", &file).await?;
-    wait_for_series(client, r#"seen{authorization="Bearer from-file"}"#, 1).await?;
+    wait_for_count(client, r#"seen{authorization="Bearer from-file"}"#, 1).await?;
 
     fixture.apply_pod_monitor("guest/file", &file).await?;
     fixture.apply_pod_monitor("guest/secret", secret).await?;
@@ -276,7 +268,7 @@ async fn objects_load_independently_and_survive_reloads_and_outages() -> Result<
     .await?;
 
     fixture.kubernetes.delete("/apis/monitoring.coreos.com/v1/namespaces/shop/servicemonitors/web").await?;
-    wait_for_series(&client, r#"up{job="web"}"#, 0).await?;
+    wait_for_count(&client, r#"up{job="web"}"#, 0).await?;
     let targets = monitor_targets(&client).await?;
 
     // The new global interval applies to the monitors, although they cannot be read again.

@@ -46,7 +46,6 @@ pub use rollup::{
 pub use schedule::GroupSchedule;
 pub use settings::EvaluationSettings;
 pub use state::{
-    Alert, AlertNotification, AlertState, GroupState, Outage, RuleHealth, RuleOutcome,
-    RuleState,
+    Alert, AlertNotification, AlertState, GroupState, Outage, RuleHealth, RuleOutcome, RuleState,
 };
 pub use vector_element::{TemplateQueryFn, VectorElement, samples_at_step};

@@ -2,7 +2,7 @@
 //! server.
 
 mod compare;
-mod data;
+pub(crate) mod data;
 mod execute;
 mod level;
 mod needles;

@@ -2,10 +2,11 @@
 //! labels itself.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use tricord_logql::template::{Template, TemplateContext};
+
+use crate::recorded::data::read_json_lines;
 
 const SELECTOR: &str = r#"{service_name="units"} | logfmt"#;
 
@@ -39,15 +40,6 @@ impl TemplateContext for TestLine {
     fn now_ns(&self) -> i64 {
         MIDNIGHT_NS
     }
-}
-
-fn data_path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/logql").join(name)
-}
-
-fn read_json_lines(name: &str) -> Vec<Value> {
-    let text = std::fs::read_to_string(data_path(name)).unwrap();
-    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 /// Loads the stream's lines with their labels. This stream has no duplicate keys and no escape sequences.

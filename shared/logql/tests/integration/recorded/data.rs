@@ -65,7 +65,7 @@ fn data_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/logql").join(name)
 }
 
-fn read_json_lines(name: &str) -> Vec<Value> {
+pub(crate) fn read_json_lines(name: &str) -> Vec<Value> {
     let text = std::fs::read_to_string(data_path(name)).unwrap();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
