@@ -371,13 +371,9 @@ impl WriteJob {
                 return self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion));
             }
 
-            if deletion.is_erasure() {
-                self.replicas.check_erasure_supported()?;
-                // Obsolete files may still have the spans of an expired or sampled trace. Archives have neither.
-                if !self.tenant.is_archive() {
-                    return self
-                        .append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion));
-                }
+            // Obsolete files may still have the spans of an expired or sampled trace. Archives have neither.
+            if deletion.is_erasure() && !self.tenant.is_archive() {
+                return self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion));
             }
 
             // A write thread must not wait for cold storage, so uncached cold data counts as matching.

@@ -35,8 +35,6 @@ const COLD_TIER_LEVEL: u32 = 5;
 const DOWNSAMPLING_LEVEL: u32 = 5;
 /// The cluster format level at which all data nodes can apply expiry entries.
 const EXPIRY_LEVEL: u32 = 6;
-/// The cluster format level at which all data nodes can apply trace erasures.
-const ERASURE_LEVEL: u32 = 6;
 /// The cluster format level at which all data nodes can read months, and flushes of several windows.
 const LONG_GENERATIONS_LEVEL: u32 = 6;
 
@@ -173,15 +171,6 @@ impl ReplicaManager {
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
         self.check_not_restoring()
-    }
-
-    /// Rejects trace erasures until all data nodes can apply them.
-    pub(crate) fn check_erasure_supported(&self) -> Result<(), Error> {
-        if self.cluster.map().format_level < ERASURE_LEVEL {
-            let message = "cannot erase traces until all nodes are upgraded; see `tricord cluster status`";
-            return Err(Error::new(ErrorKind::Unavailable, message));
-        }
-        Ok(())
     }
 
     /// Returns whether this node is a shard's serving primary in a cluster that can use the cold tier.
