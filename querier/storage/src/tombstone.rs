@@ -124,6 +124,11 @@ impl Tombstone {
         !self.is_pin() && !self.is_erasure() && (self.sampling.is_none() || self.hides_traces())
     }
 
+    /// Returns whether this tombstone affects no other signal than traces.
+    pub(crate) fn is_about_traces(&self) -> bool {
+        self.sampling.is_some() || self.is_pin() || self.is_erasure()
+    }
+
     /// Returns whether this tombstone erases traces.
     pub(crate) fn is_erasure(&self) -> bool {
         self.deletion.is_erasure()
@@ -408,11 +413,7 @@ pub(crate) struct TombstoneMatcher {
 impl TombstoneMatcher {
     /// Creates a matcher from the tombstones that delete samples, ignoring all other kinds.
     pub(crate) fn new(mut tombstones: Vec<Arc<Tombstone>>) -> Self {
-        tombstones.retain(|tombstone| {
-            let is_about_traces =
-                tombstone.sampling.is_some() || tombstone.is_pin() || tombstone.is_erasure();
-            tombstone.deletion.log_query.is_none() && !is_about_traces
-        });
+        tombstones.retain(|tombstone| tombstone.deletion.log_query.is_none() && !tombstone.is_about_traces());
         Self { tombstones, matching: FastMap::default() }
     }
 

@@ -44,8 +44,7 @@ impl Shard {
             }
         }
 
-        let is_about_traces = tombstone.sampling.is_some() || tombstone.is_pin() || tombstone.is_erasure();
-        let signals: &[Signal] = if is_about_traces { &[Signal::Traces] } else { &Signal::ALL };
+        let signals: &[Signal] = if tombstone.is_about_traces() { &[Signal::Traces] } else { &Signal::ALL };
         for signal in signals {
             self.changes.get_mut().record(&tombstone.tenant, *signal, entry.seq, i64::MIN);
         }
