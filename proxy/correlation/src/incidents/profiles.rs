@@ -157,12 +157,16 @@ pub(super) async fn request_and_find(
 
     let Some(mut requests) = session.load_profile_requests().await? else { return Ok(Vec::new()) };
     let names: Vec<String> = requests.names().map(str::to_owned).collect();
+    let mut has_expired = false;
     for name in names {
         if requests.get(&name)?.is_some_and(|(request, _)| now_ms - request.time_ms >= REQUEST_TTL_MS) {
             requests.write(&name, None, &Precondition::Unconditional).await?;
+            has_expired = true;
         }
     }
-    requests.refresh().await?;
+    if has_expired {
+        requests.refresh().await?;
+    }
 
     let entries =
         session.list_resources(Period { start_ms: now_ms - REQUEST_TTL_MS, end_ms: now_ms }).await?;
