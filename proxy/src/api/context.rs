@@ -5,7 +5,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method};
 use axum::response::Response;
-use tricord_auth::audit_detail;
+use tricord_auth::{Route, RouteOption, audit_detail};
 use tricord_federation::CLUSTERS_HEADER;
 use tricord_metadata_client::Precondition;
 use tricord_model::Tenant;
@@ -102,11 +102,11 @@ pub(super) fn read_clusters(params: &RequestParams) -> String {
 }
 
 /// Adds the parameters that identify a change to the request's audit record, if it has one.
-fn audit_parameters(path: &str, params: &RequestParams) {
-    // The search of an erasure is personal data.
-    let is_erasure = path.ends_with("/admin/traces/erase");
+fn audit_parameters(parts: &Parts, params: &RequestParams) {
+    let Some(route) = parts.extensions.get::<&'static Route>() else { return };
+    let is_personal = route.options.contains(&RouteOption::PersonalSearch);
 
-    for (name, value) in params.pairs().filter(|(name, _)| !is_erasure || matches!(*name, "start" | "end")) {
+    for (name, value) in params.pairs().filter(|(name, _)| !is_personal || matches!(*name, "start" | "end")) {
         if matches!(name, "match[]" | "q" | "start" | "end" | "name" | "service" | "percent") {
             audit_detail(name, value);
         }
@@ -163,7 +163,7 @@ impl RequestContext {
     async fn extract(request: Request, proxy: &Proxy) -> Result<Self, Error> {
         let (parts, body) = request.into_parts();
         let context = Self::parse(&parts, body).await?;
-        audit_parameters(parts.uri.path(), &context.params);
+        audit_parameters(&parts, &context.params);
 
         let tenants = resolve_tenants(proxy, &parts, &context.params, context.tenants).await?;
         let context = Self { tenants, ..context };

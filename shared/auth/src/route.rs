@@ -35,6 +35,8 @@ pub enum RouteAccess {
 pub enum RouteOption {
     /// Requests are recorded in the audit log.
     Audited,
+    /// The search is personal data, so the audit log has only its time range.
+    PersonalSearch,
     /// Pages from untrusted origins cannot send requests.
     SameOrigin,
     /// Browser tokens are accepted.

@@ -16,7 +16,7 @@ crate::endpoint::endpoints! {
         /// [Delete series](../operate/retention.md#deleting-series-and-logs)
         DELETE_SERIES = POST|PUT ["/admin/tsdb/delete_series"], Admin;
         /// [Erase traces](../operate/erasure.md)
-        ERASE_TRACES(ErasureParams) -> ErasureReport = POST ["/admin/traces/erase"], Admin;
+        ERASE_TRACES(ErasureParams) -> ErasureReport = POST ["/admin/traces/erase"], Admin + PersonalSearch;
         /// [Whether erased traces are gone from disk](../operate/erasure.md#checking-that-the-bytes-are-gone)
         ERASURE_STATUS(()) -> ErasureStatus = GET ["/admin/traces/erasure_status"], Admin;
         /// Get the [write relabeling rules](ingestion.md#relabeling-api)
