@@ -18,6 +18,8 @@ const _: () = assert!(MAX_HASHES <= u16::MAX as usize);
 const IDLE_VALIDATED_CAPACITY: usize = 100;
 /// The size of a hash in the shard's state row.
 const HASH_BYTES: usize = 8;
+/// The bits that are set in every deletion marker, and in few other hashes.
+const MARKER_BITS: u64 = 0xff_ffff << 40;
 
 /// The hashes of the request parts that a shard accepted most recently, in WAL order. Replicas that have
 /// applied the same entries have the same hashes.
@@ -30,6 +32,8 @@ pub(crate) struct DedupWindow {
     /// The positions in `hashes`, by hash.
     positions: HashTable<u16>,
     hasher: foldhash::fast::RandomState,
+    /// The number of `hashes` with the [`MARKER_BITS`]. It is usually 0, and writes then look up no marker.
+    possible_markers: usize,
     /// On the primary, the hashes of the entries that are validated but not yet applied.
     validated: foldhash::HashSet<u64>,
     /// The low 32 bits of the sequence numbers of the newest hashes, which are not yet in the shard's state row.
@@ -78,7 +82,17 @@ impl TenantDedupWindow<'_> {
 
 /// Returns the hash that records a tenant's deletion with this number, counting from 0.
 fn deletion_marker(owner: &str, number: u64) -> u64 {
-    xxh3_64_with_seed(owner.as_bytes(), !number)
+    xxh3_64_with_seed(owner.as_bytes(), !number) | MARKER_BITS
+}
+
+/// Returns the number of an owner's deletion markers among the hashes for which `contains` is true.
+fn count_deletions(owner: &str, contains: impl Fn(u64) -> bool) -> u64 {
+    (0..).take_while(|number| contains(deletion_marker(owner, *number))).count() as u64
+}
+
+/// Returns the value that is XORed with the hashes of a tenant. Each deletion of the tenant changes it.
+fn hash_tenant(tenant: &Tenant, deletions: u64) -> u64 {
+    xxh3_64_with_seed(tenant.as_str().as_bytes(), deletions)
 }
 
 /// A sorted copy of the hashes of a shard's most recently accepted request parts.
@@ -89,9 +103,7 @@ impl RetryHashes {
     #[must_use]
     pub fn contains(&self, tenant: &Tenant, hash: u64) -> bool {
         let contains = |hash: u64| self.0.binary_search(&hash).is_ok();
-        let deletions =
-            (0..).take_while(|number| contains(deletion_marker(tenant.owner_name(), *number))).count();
-        contains(hash ^ xxh3_64_with_seed(tenant.as_str().as_bytes(), deletions as u64))
+        contains(hash ^ hash_tenant(tenant, count_deletions(tenant.owner_name(), contains)))
     }
 }
 
@@ -104,8 +116,7 @@ impl DedupWindow {
 
     /// Returns a view for one tenant.
     pub(crate) fn for_tenant(&mut self, tenant: &Tenant) -> TenantDedupWindow<'_> {
-        let tenant_hash =
-            xxh3_64_with_seed(tenant.as_str().as_bytes(), self.count_deletions(tenant.owner_name()));
+        let tenant_hash = hash_tenant(tenant, self.count_deletions(tenant.owner_name()));
         TenantDedupWindow { window: self, tenant_hash }
     }
 
@@ -117,7 +128,7 @@ impl DedupWindow {
     }
 
     fn count_deletions(&self, owner: &str) -> u64 {
-        (0..).take_while(|number| self.contains(deletion_marker(owner, *number))).count() as u64
+        if self.possible_markers == 0 { 0 } else { count_deletions(owner, |marker| self.contains(marker)) }
     }
 
     fn contains(&self, hash: u64) -> bool {
@@ -131,10 +142,13 @@ impl DedupWindow {
             return false;
         }
 
-        let Self { hashes, next_position, positions, hasher, .. } = self;
+        let Self { hashes, next_position, positions, hasher, possible_markers, .. } = self;
+        *possible_markers += usize::from(hash & MARKER_BITS == MARKER_BITS);
+
         let position = *next_position as u16;
         if let Some(slot) = hashes.get_mut(*next_position) {
             let oldest = std::mem::replace(slot, hash);
+            *possible_markers -= usize::from(oldest & MARKER_BITS == MARKER_BITS);
             if let Ok(entry) = positions.find_entry(hasher.hash_one(oldest), |other| *other == position) {
                 entry.remove();
             }
