@@ -29,7 +29,7 @@ mod traces;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{LocalCluster, TestClient};
+use tricord_testkit::{LocalCluster, TestClient, eventually};
 
 use crate::BINARY;
 
@@ -40,6 +40,25 @@ pub(crate) async fn run_tricord(args: &[&str]) -> Result<String> {
     let output = tokio::process::Command::new(BINARY).args(args).output().await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Moves the replicas of a data node to a new node, and waits until the old node has dropped them.
+pub(crate) async fn replace_data_node(cluster: &mut LocalCluster, name: &str) -> Result<()> {
+    let node = cluster.member(name)?.id.to_string();
+    let metadata = cluster.metadata_addresses();
+
+    cluster.add_node().await?;
+    let drain = ["cluster", "drain", &node, "--metadata", &metadata];
+    eventually(TIMEOUT, || run_tricord(&drain)).await?;
+
+    // A node drops its moved shards at startup, and then once a minute.
+    cluster.kill(name).await?;
+    cluster.restart(name).await?;
+    let process = &*cluster.process(name)?;
+    eventually(TIMEOUT, || async {
+        process.log().contains("dropped shards that have moved").then_some(()).context("no shard was dropped")
+    })
+    .await
 }
 
 /// Returns the output of `tricord cluster status --json`.

@@ -14,7 +14,7 @@ use super::{
     move_to_cold, post_admin, shared_flags,
 };
 use crate::faults::oracle::now_ms;
-use crate::faults::{cluster_status, run_tricord};
+use crate::faults::{cluster_status, replace_data_node, run_tricord};
 use markers::{check_all_found, read_signals, search, signal_markers, write_configuration, write_signals};
 
 const DELETED: &str = "shop";
@@ -85,6 +85,14 @@ impl TwoTenants {
                 post_admin(&reader, FLUSH_PATH).await?;
             }
         }
+
+        // A deleted snapshot has copies until the daily cleanup.
+        let owner = reader.clone().with_tenant(DELETED);
+        let start = (times_ms[1] / 1_000 - 60).to_string();
+        let snapshot = [("name", "outage"), ("service", "shop"), ("start", &start)];
+        let created = owner.post_form("/api/v1/snapshots", &snapshot).await?.success()?.json()?;
+        ensure!(created["data"]["size"]["bytes"].as_u64() > Some(0), "{created}");
+        owner.request("DELETE", "/api/v1/snapshots/outage", "").await?.success()?;
 
         deleted_markers.extend(times_ms[1..].iter().flat_map(|time_ms| signal_markers(DELETED, *time_ms)));
 
@@ -193,6 +201,8 @@ async fn deletion_waits_for_a_data_node_and_a_member_that_were_down() -> Result<
     let clients = [cluster.ingester()?, cluster.proxy()?];
     let dirs = [cluster.data_dir(), dir.path().to_owned()];
     let tenants = TwoTenants::write(clients, &data_node_clients(&cluster), metadata, dirs).await?;
+
+    replace_data_node(&mut cluster, "querier-2").await?;
 
     let node = cluster.member("querier-1")?.id;
     cluster.kill("querier-1").await?;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
 use crate::BINARY;
-use crate::faults::run_tricord;
+use crate::faults::{replace_data_node, run_tricord};
 use crate::traces::apis::now_ns;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -195,6 +195,10 @@ async fn erases_by_attribute_from_all_tiers_and_snapshots() -> Result<()> {
     write(&client, "front", 31..32, fixture.starts_s[2] + 71).await?;
     let snapshot = [("name", "outage"), ("service", "front"), ("start", &snapshot_start)];
     client.post_form("/api/v1/snapshots", &snapshot).await?.success()?;
+    let deleted = [("name", "deleted"), snapshot[1], snapshot[2]];
+    client.post_form("/api/v1/snapshots", &deleted).await?.success()?;
+    client.request("DELETE", "/api/v1/snapshots/deleted", "").await?.success()?;
+    ensure!(erasure_status(&client).await?["complete"] == false, "the status ignores the deleted snapshot");
 
     let attribute = format!("user.id={ERASED}");
     for typo in [("dryrun", "true"), ("dry_run", ""), ("trace_id", "1")] {
@@ -229,7 +233,7 @@ async fn erases_by_attribute_from_all_tiers_and_snapshots() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn erases_from_a_replica_that_was_offline() -> Result<()> {
+async fn erases_from_a_former_replica_and_one_that_was_offline() -> Result<()> {
     let cold = tempfile::tempdir()?;
     let topology =
         ClusterTopology { metadata: 1, shards: 2, flags: flags(cold.path()), ..Default::default() };
@@ -240,6 +244,10 @@ async fn erases_from_a_replica_that_was_offline() -> Result<()> {
     let mut dirs: Vec<PathBuf> =
         (1..=3).map(|node| cluster.data_dir().join(format!("querier-{node}"))).collect();
     eventually(TIMEOUT, || async { dirs.iter().try_for_each(|dir| check_marker_is_stored(dir)) }).await?;
+
+    replace_data_node(&mut cluster, "querier-1").await?;
+    let former_dir = std::mem::replace(&mut dirs[0], cluster.data_dir().join("querier-4"));
+    ensure!(!find_files(&former_dir, ERASED).is_empty(), "the former replica has no marker");
     dirs.push(cold.path().to_owned());
 
     cluster.kill("querier-3").await?;
@@ -254,5 +262,7 @@ async fn erases_from_a_replica_that_was_offline() -> Result<()> {
 
     cluster.restart("querier-3").await?;
     check_bytes_disappear(&proxy, &dirs).await?;
+    let files = find_files(&former_dir, ERASED);
+    ensure!(files.is_empty(), "the former replica still has the marker in {files:?}");
     fixture.check_queries(&proxy, false).await
 }

@@ -39,6 +39,8 @@ const PASS_INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_CLEANUP_DELAY: Duration = Duration::from_secs(60);
 /// Interval between searches for objects with erased traces, which do not wait for the daily cleanup.
 const ERASURE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Upper limit for the interval between checks that the objects of erased traces and deleted tenants are gone.
+const MAX_GARBAGE_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Upper limit for the interval between listings of the bucket.
 const MAX_SWEEP_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 /// Upper limit for the interval between checks of the claims.
@@ -167,6 +169,7 @@ impl ColdTier {
         let started = Instant::now();
         let mut last_cleanup_day = None;
         let mut next_erasure_check = started + ERASURE_CHECK_INTERVAL;
+        let mut next_garbage_check = started;
         let mut next_sweep = started + sweep_interval.min(FIRST_CLEANUP_DELAY);
 
         loop {
@@ -184,15 +187,22 @@ impl ColdTier {
             }
 
             if Instant::now() >= next_erasure_check {
-                if self.with_store(|store| store.erasure_progress(None).on_disk > 0).await {
+                if self.with_store(Store::is_scrub_due).await {
                     self.report(self.find_rewrites().await);
                 }
                 next_erasure_check = Instant::now() + ERASURE_CHECK_INTERVAL;
             }
 
             self.report(self.run_pass(writer, PassMode::Background).await);
-            if Instant::now() >= next_sweep && self.report(self.sweep().await.map(drop)) {
+            if Instant::now() >= next_sweep && self.report(self.sweep().await) {
                 next_sweep = Instant::now() + sweep_interval;
+            }
+
+            if Instant::now() >= next_garbage_check {
+                self.report(
+                    self.with_store(|store| store.complete_scrubs(now_ms())).await.map_err(Error::from),
+                );
+                next_garbage_check = Instant::now() + sweep_interval.min(MAX_GARBAGE_CHECK_INTERVAL);
             }
         }
     }
@@ -397,9 +407,8 @@ impl ColdTier {
         Ok(())
     }
 
-    /// Deletes garbage from the bucket and from the cache, and counts the objects that the bucket has lost. Returns
-    /// the shards in which it has found all garbage.
-    pub(crate) async fn sweep(&self) -> Result<Vec<ShardId>, Error> {
+    /// Deletes garbage from the bucket and from the cache, and counts the objects that the bucket has lost.
+    async fn sweep(&self) -> Result<(), Error> {
         let _step = self.step_lock.lock().await;
         let shards: Vec<ShardId> = self.primary_shards().iter().map(|handle| handle.id).collect();
         let delay_ms = self.settings.delete_delay.as_millis().cast_signed();
@@ -408,10 +417,8 @@ impl ColdTier {
         let sweep = move |store: &Store| {
             store.trim_cold_cache();
             let mut missing_objects = 0;
-            let mut swept = Vec::new();
             for shard in shards {
                 match store.sweep_cold_storage(shard, monotonic_ms, delay_ms) {
-                    Ok(report) if report.missing_objects == 0 => swept.push(shard),
                     Ok(report) => missing_objects += report.missing_objects,
                     Err(error @ storage::Error::Cold(BucketError::Unavailable(_))) => return Err(error),
                     Err(error) => {
@@ -419,12 +426,12 @@ impl ColdTier {
                     }
                 }
             }
-            Ok((swept, missing_objects))
+            Ok(missing_objects)
         };
 
-        let (swept, missing_objects) = self.with_store(sweep).await?;
+        let missing_objects = self.with_store(sweep).await?;
         self.metrics.missing_objects.set(missing_objects.cast_signed());
-        Ok(swept)
+        Ok(())
     }
 }
 

@@ -26,8 +26,6 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
 const SEGMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks for due compactions. A window ends every 30 minutes.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval between listings of the bucket while an erasure waits for the deletion of replaced objects.
-const ERASURE_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Interval between cleanups of deleted and expired data: one day.
 const CLEANUP_INTERVAL_MS: i64 = 86_400_000;
 /// Delay of the daily cleanup after midnight UTC. By then the previous day's windows are compacted and need
@@ -142,7 +140,6 @@ impl MaintenanceThreads {
             };
 
             let mut last_cleanup_day = None;
-            let mut last_erasure_check = Instant::now();
             while let Err(RecvTimeoutError::Timeout) = stop_signal.recv_timeout(COMPACTION_INTERVAL) {
                 if !store.is_replayed() {
                     continue;
@@ -158,14 +155,8 @@ impl MaintenanceThreads {
 
                 let day = cleanup_day(now_ms());
                 // Sampling may drop most of a day's traces, which is worth an immediate cleanup.
-                let is_urgent = store.has_pending_sampling() || store.erasure_progress(None).on_disk > 0;
+                let is_urgent = store.has_pending_sampling() || store.is_scrub_due();
                 if last_cleanup_day == Some(day) && !is_urgent {
-                    if last_erasure_check.elapsed() >= ERASURE_CHECK_INTERVAL {
-                        last_erasure_check = Instant::now();
-                        if let Err(error) = store.advance_erasures(now_ms()) {
-                            report_failure(error, "cannot check whether erased traces are gone");
-                        }
-                    }
                     continue;
                 }
                 match store.clean_tombstones(now_ms(), &pace) {

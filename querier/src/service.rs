@@ -175,8 +175,10 @@ impl DataNode for QuerierService {
         if !request.erasure_tenant.is_empty() {
             let tenant = Tenant::from_internal_name(&request.erasure_tenant)?;
             let store = self.replicas.store.clone();
-            let progress = blocking(move || store.erasure_progress(Some(&tenant))).await;
-            status.erasing_replicas = progress.on_disk;
+            // The store keeps a replica that is being dropped for longer than the status lists it.
+            let dropping = store.shards().len().saturating_sub(status.replicas.len());
+            let progress = blocking(move || store.request_scrub(&tenant)).await;
+            status.erasing_replicas = progress.on_disk + dropping as u64;
             status.erasing_cold_replicas = progress.in_cold_storage;
         }
 

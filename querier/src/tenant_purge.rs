@@ -1,9 +1,8 @@
 //! Removes the data of deleted tenants from this node, and reports the progress to the metadata leader.
 //!
 //! In the phase `Fencing`, the node appends a delete entry to each shard of which it is primary. In the phase
-//! `Purging`, every in-sync replica has that entry, so the data is gone when no tombstone is left. The node then
-//! removes the remaining bytes. Every step can be repeated, so the node starts again after a restart and when its
-//! replicas change.
+//! `Purging`, every in-sync replica has that entry, and the node waits for the store's scrub, as an erasure does. Every
+//! step can be repeated, so the node starts again after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -16,7 +15,7 @@ use tricord_metadata_client::ClusterHandle;
 use tricord_model::{ShardId, Tenant};
 use tricord_routing::{DeletionPhase, ShardConfig, ShardMap, TenantDeletion};
 use tricord_runtime::{ByteThrottle, Shutdown, blocking, now_ms};
-use tricord_storage::Scrub;
+use tricord_storage::ScrubProgress;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
@@ -29,6 +28,8 @@ const FILE_NAME: &str = "purged-version";
 const MIN_PAUSE: Duration = Duration::from_millis(500);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+const REWRITING: &str = "is rewriting its data";
+const DELETING_COLD_OBJECTS: &str = "waits for querier.cold_delete_delay to delete replaced cold objects";
 
 /// The latest report of each running deletion, for heartbeats.
 pub(crate) type PurgeReports = Arc<Mutex<Vec<pb::TenantPurge>>>;
@@ -49,20 +50,6 @@ pub(crate) struct TenantPurger {
     pub(crate) shutdown: Shutdown,
 }
 
-/// The finished steps of one deletion.
-#[derive(Default)]
-struct PurgeProgress {
-    /// The shards to which this node has appended the delete entry.
-    fenced: BTreeSet<ShardId>,
-    /// The replicas that the scrub covers, and whether each is in sync.
-    replicas: Vec<(ShardId, bool)>,
-    scrub: Option<Scrub>,
-    is_scrubbed: bool,
-    /// For the shards of which this node is primary, the time on the monotonic clock by which the replaced cold
-    /// objects were found to be garbage.
-    swept_ms: BTreeMap<ShardId, i64>,
-}
-
 impl TenantPurger {
     /// Runs passes while a deletion needs work, until shutdown.
     pub(crate) async fn run(self) {
@@ -75,23 +62,24 @@ impl TenantPurger {
     async fn follow_deletions(&self) {
         let mut maps = self.cluster.subscribe();
         let mut purged_version = self.purged_version().await;
-        let mut progress: BTreeMap<u64, PurgeProgress> = BTreeMap::new();
+        // For each deletion, the shards to which this node has appended the delete entry.
+        let mut fenced: BTreeMap<u64, BTreeSet<ShardId>> = BTreeMap::new();
 
         while maps.wait_for(|map| !due_deletions(map, purged_version).is_empty()).await.is_ok() {
             let started = Instant::now();
             let map = self.cluster.map();
             let due = due_deletions(&map, purged_version);
-            progress.retain(|version, _| due.iter().any(|(_, deletion)| deletion.version == *version));
+            fenced.retain(|version, _| due.iter().any(|(_, deletion)| deletion.version == *version));
 
             let mut reports = Vec::new();
             for (tenant, deletion) in due {
-                let progress = progress.entry(deletion.version).or_default();
+                let fenced = fenced.entry(deletion.version).or_default();
                 let result = match deletion.phase {
                     _ if !self.service.replicas.store.is_replayed() => {
                         Ok(Some("is replaying its WAL".to_owned()))
                     }
-                    DeletionPhase::Fencing => self.fence(&map, &tenant, progress).await.map(|()| None),
-                    _ => self.purge(&map, deletion, progress).await,
+                    DeletionPhase::Fencing => self.fence(&map, &tenant, fenced).await.map(|()| None),
+                    _ => self.purge(&map, &tenant, deletion).await,
                 };
                 let waits_for =
                     result.unwrap_or_else(|error| Some(format!("will retry after an error: {error}")));
@@ -127,16 +115,12 @@ impl TenantPurger {
         }
     }
 
-    fn primary_shards(&self, map: &ShardMap) -> Vec<ShardId> {
-        let node = self.service.replicas.node;
-        map.shards.iter().filter(|config| config.primary == Some(node)).map(|config| config.shard).collect()
-    }
-
     /// Appends the delete entry to the shards of which this node is primary. Returns the first error after trying
     /// all shards.
-    async fn fence(&self, map: &ShardMap, tenant: &str, progress: &mut PurgeProgress) -> Result<(), Error> {
-        let mut shards = self.primary_shards(map);
-        shards.retain(|shard| !progress.fenced.contains(shard));
+    async fn fence(&self, map: &ShardMap, tenant: &str, fenced: &mut BTreeSet<ShardId>) -> Result<(), Error> {
+        let primaries = map.shards.iter().filter(|config| config.primary == Some(self.service.replicas.node));
+        let shards: Vec<ShardId> =
+            primaries.map(|config| config.shard).filter(|shard| !fenced.contains(shard)).collect();
         if shards.is_empty() {
             return Ok(());
         }
@@ -152,7 +136,7 @@ impl TenantPurger {
             let handle =
                 self.service.replicas.shard(shard).ok_or_else(|| crate::replica::shard_not_hosted(shard))?;
             match self.service.writer.append_tenant_deletion(handle, Tenant::new(tenant)?).await {
-                Ok(()) => _ = progress.fenced.insert(shard),
+                Ok(()) => _ = fenced.insert(shard),
                 Err(error) => result = result.and(Err(error)),
             }
         }
@@ -163,105 +147,48 @@ impl TenantPurger {
     async fn purge(
         &self,
         map: &Arc<ShardMap>,
+        tenant: &str,
         deletion: TenantDeletion,
-        progress: &mut PurgeProgress,
     ) -> Result<RemainingWork, Error> {
-        let node = self.service.replicas.node;
-        let hosted = map.shards.iter().filter(|config| config.has_replica(node));
-        let replicas: Vec<_> = hosted.map(|config| (config.shard, config.in_sync.contains(&node))).collect();
-        let primaries = self.primary_shards(map);
-        progress.swept_ms.retain(|shard, _| primaries.contains(shard));
-
-        // A shard snapshot from a replica that has not finished its cleanup brings the data back.
-        let store = Arc::clone(&self.service.replicas.store);
-        let checked_store = Arc::clone(&store);
-        if replicas != progress.replicas || blocking(move || checked_store.has_tenant_tombstones()).await {
-            progress.replicas = replicas;
-            progress.scrub = None;
-            progress.is_scrubbed = false;
-        }
-
-        let scrub = match progress.scrub {
-            Some(scrub) => scrub,
-            None => {
-                if let Some(work) = self.remove_data(map).await? {
-                    return Ok(Some(work));
-                }
-                let store = Arc::clone(&store);
-                *progress.scrub.insert(blocking(move || store.start_scrub()).await?)
-            }
-        };
-
-        if !progress.is_scrubbed {
-            if let Some(obstacle) = blocking(move || store.finish_scrub(scrub)).await? {
-                return Ok(Some(format!("waits for {obstacle}")));
-            }
-            progress.is_scrubbed = true;
-        }
-
-        if self.mirrored_version.load(Ordering::Acquire) < deletion.version {
-            return Ok(Some("is updating its mirror of the configuration store".to_owned()));
-        }
-        self.check_cold_garbage(&primaries, progress).await
-    }
-
-    /// Rewrites the generations and cold objects that have data of deleted tenants.
-    async fn remove_data(&self, map: &Arc<ShardMap>) -> Result<RemainingWork, Error> {
         let service = Arc::clone(&self.service);
-        let shared_map = Arc::clone(map);
+        let map = Arc::clone(map);
+        let tenant = Tenant::new(tenant)?;
         let throttle = ByteThrottle::new(self.compaction_bytes_per_s);
         let shutdown = self.shutdown.clone();
 
         let clean = move || -> Result<RemainingWork, Error> {
-            if let Some(shard) = find_unsettled_shard(&service, &shared_map) {
+            if let Some(shard) = find_unsettled_shard(&service, &map) {
                 return Ok(Some(format!(
                     "waits for its replica of shard {shard} to be in sync and intact, or removed"
                 )));
             }
 
-            let is_deleted = |tenant: &Tenant| shared_map.check_not_deleted(tenant).is_err();
+            let is_deleted = |tenant: &Tenant| map.check_not_deleted(tenant).is_err();
             service.ha.remove_tenants(is_deleted);
             service.agents.remove_tenants(is_deleted);
 
             let store = &service.replicas.store;
-            if store.has_tenant_tombstones() {
-                store.clean_tombstones(now_ms(), &|bytes| pace(&throttle, bytes, &shutdown))?;
+            if store.request_scrub(&tenant).on_disk > 0 {
+                let report = store.clean_tombstones(now_ms(), &|bytes| pace(&throttle, bytes, &shutdown))?;
+                if let Some(obstacle) = report.scrub_obstacle {
+                    return Ok(Some(format!("waits for {obstacle}")));
+                }
             }
-            Ok(store.has_tenant_tombstones().then(|| "is rewriting its data".to_owned()))
+
+            let progress = store.request_scrub(&tenant);
+            let work = if progress.on_disk > 0 { REWRITING } else { DELETING_COLD_OBJECTS };
+            Ok((progress != ScrubProgress::default()).then(|| work.to_owned()))
         };
         let remaining = blocking(clean).await?;
 
-        if let Some(cold) = self.service.cold.as_ref().filter(|_| remaining.is_some()) {
+        if let Some(cold) = self.service.cold.as_ref().filter(|_| remaining.as_deref() == Some(REWRITING)) {
             cold.find_rewrites().await?;
         }
-        Ok(remaining)
-    }
 
-    /// Checks that the cold tier has deleted the objects that the rewrites have replaced.
-    async fn check_cold_garbage(
-        &self,
-        shards: &[ShardId],
-        progress: &mut PurgeProgress,
-    ) -> Result<RemainingWork, Error> {
-        let Some(cold) = &self.service.cold else { return Ok(None) };
-        let replicas = &self.service.replicas;
-
-        if shards.iter().any(|shard| !progress.swept_ms.contains_key(shard)) {
-            let swept = cold.sweep().await?;
-            for shard in swept {
-                progress.swept_ms.entry(shard).or_insert(replicas.now_ms().cast_signed());
-            }
-        }
-        if let Some(shard) = shards.iter().find(|shard| !progress.swept_ms.contains_key(*shard)) {
-            return Ok(Some(format!("cannot verify the cold objects of shard {shard}; see its log")));
-        }
-
-        let has_garbage = progress
-            .swept_ms
-            .iter()
-            .any(|(shard, swept_ms)| replicas.store.has_cold_garbage_from(*shard, *swept_ms));
-        Ok(has_garbage
-            .then(|| "waits for querier.cold_delete_delay to delete replaced cold objects".to_owned()))
+        let is_mirror_stale = self.mirrored_version.load(Ordering::Acquire) < deletion.version;
+        Ok(remaining.or_else(|| {
+            is_mirror_stale.then(|| "is updating its mirror of the configuration store".to_owned())
+        }))
     }
 }
 

@@ -93,6 +93,8 @@ pub async fn erase_traces(
             erasure::erase(engine, &archive, &ids).await?;
         }
         if !report.has_more {
+            // Former replicas and deleted snapshots receive no entry, so this starts their removal.
+            erasure::progress(engine, tenant).await?;
             return Ok(report);
         }
     }

@@ -195,7 +195,8 @@ async fn erase_in_shard(
     delete_in_shards(engine, tenant, &erasure, move |other, _| other == shard).await
 }
 
-/// Returns the progress of the erasures of a tenant and its archives.
+/// Returns the progress of the erasures of a tenant and its archives. The nodes that have the bytes of former
+/// replicas or deleted snapshots start to remove them.
 ///
 /// # Errors
 /// [`Error::Unavailable`] if the shard map is not known yet.
@@ -215,8 +216,11 @@ pub async fn progress(engine: &Engine, tenant: &Tenant) -> Result<ClusterErasure
             continue;
         };
 
-        let is_serving =
-            status.replicas.iter().all(|replica| matches!(replica.state.as_str(), "primary" | "follower"));
+        // A node may not know yet that a shard has moved away, and that it no longer receives the entries.
+        let is_serving = status.replicas.iter().all(|replica| {
+            matches!(replica.state.as_str(), "primary" | "follower")
+                && map.shard(ShardId(replica.shard)).is_some_and(|config| config.in_sync.contains(node))
+        });
         progress.unverified_nodes += u64::from(!is_serving || joining.contains(node));
         progress.on_disk += status.erasing_replicas;
         progress.in_cold_storage += status.erasing_cold_replicas;

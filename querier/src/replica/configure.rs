@@ -90,8 +90,6 @@ impl ReplicaManager {
         }
 
         self.apply_format_level(map.format_level);
-        self.store
-            .retain_erasures(map.shards.iter().any(|config| config.in_sync.len() < map.replicas as usize));
         if group_generation(map.version) > 0 {
             // If the replaced metadata group returns, its maps must not create shards.
             let replicas = self.clone();

@@ -12,9 +12,11 @@ mod repair;
 pub(crate) mod restore;
 pub(crate) mod safe_open;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use tricord_model::ShardId;
 
 use crate::error::Error;
@@ -29,11 +31,18 @@ pub(crate) struct Recovery {
     ledger: Arc<LedgerWriter>,
     /// Every round of maintenance retries a failed repair, but only the first failure is logged.
     is_repair_failure_logged: AtomicBool,
+    /// The shards whose removal is running or has failed.
+    removing: Mutex<BTreeSet<ShardId>>,
 }
 
 impl Recovery {
     pub(crate) fn new(core: Arc<StoreCore>, ledger: Arc<LedgerWriter>) -> Self {
-        Self { core, ledger, is_repair_failure_logged: AtomicBool::new(false) }
+        Self { core, ledger, is_repair_failure_logged: AtomicBool::new(false), removing: Mutex::default() }
+    }
+
+    /// Returns whether a shard that the store no longer lists may still have data.
+    pub(crate) fn is_removing(&self) -> bool {
+        !self.removing.lock().is_empty()
     }
 
     /// Removes a shard and all its data. The shard is first marked void, which makes startup erase it, and
@@ -44,16 +53,21 @@ impl Recovery {
         // The rows of a new replica of the shard must be readable.
         self.repair_rows()?;
         self.core.state_rows.mark_void(shard)?;
+        self.removing.lock().insert(shard);
         self.core.shards.remove(shard);
         self.core.corruptions.remove_shard(shard);
         self.ledger.write()?;
-        self.erase(shard)
+
+        self.erase(shard)?;
+        self.removing.lock().remove(&shard);
+        Ok(())
     }
 
     /// Deletes a shard's checkpoint and generations, then its rows, so that startup can finish an interrupted
     /// removal.
     pub(crate) fn erase(&self, shard: ShardId) -> Result<(), Error> {
         self.core.state_rows.mark_void(shard)?;
+        self.core.scrub_marker.set()?;
         checkpoint::remove(&self.core, shard)?;
         self.erase_windows(shard)?;
         let mut rows = self.core.rocks.batch();

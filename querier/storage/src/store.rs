@@ -3,7 +3,6 @@
 mod ballast;
 mod cache_warmup;
 pub(crate) mod checksum;
-pub(crate) mod erasure;
 mod expiry;
 mod maintain;
 pub(crate) mod memory;
@@ -49,7 +48,7 @@ pub struct Store {
     pub(crate) flusher: Flusher,
     pub(crate) compactor: Compactor,
     pub(crate) recovery: Recovery,
-    erasure_scrub: parking_lot::Mutex<Option<erasure::ErasureScrub>>,
+    scrub: scrub::ScrubState,
 }
 
 impl Store {
@@ -59,7 +58,7 @@ impl Store {
             flusher: Flusher::new(Arc::clone(&core), Arc::clone(&ledger)),
             compactor: Compactor::new(Arc::clone(&core), Arc::clone(&ledger)),
             recovery: Recovery::new(Arc::clone(&core), Arc::clone(&ledger)),
-            erasure_scrub: parking_lot::Mutex::default(),
+            scrub: scrub::ScrubState::default(),
             core,
             ledger,
         }

@@ -17,6 +17,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod locks;
 pub(crate) mod months;
 pub(crate) mod replay;
+mod scrub_marker;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -43,6 +44,7 @@ use crate::signal::SIGNALS;
 use crate::wal::{EntryApplier, Wal};
 use locks::MaintenanceLocks;
 use replay::ensure_replayed;
+use scrub_marker::ScrubMarker;
 
 /// Shared state of a store.
 pub(crate) struct StoreCore {
@@ -56,14 +58,13 @@ pub(crate) struct StoreCore {
     pub(crate) generations: GenerationAllocator,
     pub(crate) corruptions: CorruptionRegistry,
     pub(crate) cold: ColdConnection,
+    pub(crate) scrub_marker: ScrubMarker,
     /// Whether every node that may receive a shard can read version 2 of log blocks.
     pub(crate) allows_log_blocks_v2: AtomicBool,
     /// Whether every node that may receive a shard can read downsampled series.
     pub(crate) allows_downsampling: AtomicBool,
     /// Whether every node that may receive a shard can read months, and flushes of several windows.
     pub(crate) allows_long_generations: AtomicBool,
-    /// Whether the tombstones of complete erasures are retained for replicas that are offline.
-    pub(crate) retains_erasures: AtomicBool,
     /// Records applied since startup, by signal.
     pub(crate) applied_records: [AtomicU64; SIGNALS.len()],
     /// Samples that deletes have removed from memtables since startup.
@@ -81,6 +82,7 @@ impl StoreCore {
         Self {
             state_rows: StateRows::new(Arc::clone(&rocks), config.window_ms),
             cache: ReadCache::new(config.read_cache_bytes, config.hash_seed),
+            scrub_marker: ScrubMarker::load(&config.dir),
             config,
             rocks,
             classes,
@@ -92,7 +94,6 @@ impl StoreCore {
             allows_log_blocks_v2: AtomicBool::new(false),
             allows_downsampling: AtomicBool::new(false),
             allows_long_generations: AtomicBool::new(false),
-            retains_erasures: AtomicBool::new(false),
             applied_records: Default::default(),
             deleted_samples: AtomicU64::new(0),
             is_process_memory_low: AtomicBool::new(false),

@@ -51,13 +51,13 @@ pub(crate) enum TombstoneKind {
     Sampling,
 }
 
-/// How far a replica has removed the spans of an erasure. After a restart, the stages are checked again.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ErasureStage {
-    /// Memtables, the WAL, RocksDB's files or live cold objects may still have the spans.
+/// How far a replica has removed erased traces or a deleted tenant. After a restart, the stages are checked again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ScrubStage {
+    /// Memtables, the WAL, RocksDB's files or live cold objects may still have the data.
     #[default]
     Hidden,
-    /// Only replaced objects in the bucket may still have the spans.
+    /// Only replaced objects in the bucket may still have the data.
     Scrubbed,
     Complete,
 }
@@ -72,8 +72,8 @@ pub(crate) struct Tombstone {
     pub(crate) deletion: DeletionSpec,
     /// For a sampling tombstone, the traces that are kept in its time range.
     pub(crate) sampling: Option<SamplingDecision>,
-    /// For an erasure, the progress of this replica.
-    pub(crate) erasure_stage: Mutex<ErasureStage>,
+    /// The progress of this replica, if the tombstone requires a scrub.
+    pub(crate) scrub_stage: Mutex<ScrubStage>,
     /// Encoded size in bytes.
     bytes: usize,
 }
@@ -82,14 +82,7 @@ impl Tombstone {
     /// Creates the tombstone for a log retention rule. It has no WAL entry, and hides expired records
     /// regardless of when they were written.
     pub(crate) fn from_retention_rule(tenant: Tenant, deletion: DeletionSpec) -> Self {
-        Self {
-            seq: Seq(u64::MAX),
-            tenant,
-            deletion,
-            sampling: None,
-            erasure_stage: Mutex::default(),
-            bytes: 0,
-        }
+        Self { seq: Seq(u64::MAX), tenant, deletion, sampling: None, scrub_stage: Mutex::default(), bytes: 0 }
     }
 
     /// Returns a copy that hides nothing and only records how far traces have been sampled.
@@ -100,7 +93,7 @@ impl Tombstone {
             tenant: tenant.clone(),
             deletion: deletion.clone(),
             sampling: Some(SamplingDecision::default()),
-            erasure_stage: Mutex::default(),
+            scrub_stage: Mutex::default(),
             bytes: 0,
         }
     }
@@ -110,18 +103,26 @@ impl Tombstone {
         self.sampling.as_ref().is_some_and(|sampling| *sampling != SamplingDecision::default())
     }
 
-    /// Returns `None` for the sampling marker that each tenant keeps, whose size is negligible, and for a complete
-    /// erasure.
+    /// Returns `None` for the sampling marker that each tenant keeps, whose size is negligible.
     fn kind(&self) -> Option<TombstoneKind> {
         match self.sampling {
             Some(_) => self.hides_traces().then_some(TombstoneKind::Sampling),
             None if self.is_pin() => Some(TombstoneKind::Pin),
-            None => (*self.erasure_stage.lock() != ErasureStage::Complete).then_some(TombstoneKind::Delete),
+            None => Some(TombstoneKind::Delete),
         }
     }
 
     fn hides_anything(&self) -> bool {
-        !self.is_pin() && !self.is_erasure() && (self.sampling.is_none() || self.hides_traces())
+        !self.is_pin() && !self.requires_scrub() && (self.sampling.is_none() || self.hides_traces())
+    }
+
+    /// Returns whether this tombstone stays until no file has the bytes of its data.
+    pub(crate) fn requires_scrub(&self) -> bool {
+        self.is_erasure() || self.deletes_tenant()
+    }
+
+    pub(crate) fn stage(&self) -> ScrubStage {
+        *self.scrub_stage.lock()
     }
 
     /// Returns whether this tombstone affects no other signal than traces.
@@ -244,7 +245,7 @@ pub(crate) fn decode(bytes: &[u8], seq: Seq) -> Result<Tombstone, Error> {
     if !input.is_empty() {
         return Err(CodecError::Invalid("trailing bytes after deletion").into());
     }
-    Ok(Tombstone { seq, tenant, deletion, sampling, erasure_stage: Mutex::default(), bytes: bytes.len() })
+    Ok(Tombstone { seq, tenant, deletion, sampling, scrub_stage: Mutex::default(), bytes: bytes.len() })
 }
 
 /// The tombstones of a shard.
@@ -367,7 +368,7 @@ impl TombstoneSet {
         self.by_seq.len()
     }
 
-    /// Counts the tombstones up to entry `seq` that may hide data, except for erasures.
+    /// Counts the tombstones up to entry `seq` that may hide data, except for those that require a scrub.
     pub(crate) fn count_active(&self, seq: Seq) -> u64 {
         self.by_seq.range(..=seq).filter(|(_, tombstone)| tombstone.hides_anything()).count() as u64
     }
@@ -468,7 +469,7 @@ mod tests {
             tenant: Tenant::default(),
             deletion,
             sampling: None,
-            erasure_stage: Mutex::default(),
+            scrub_stage: Mutex::default(),
             bytes: 100,
         })
     }
@@ -503,7 +504,7 @@ mod tests {
                         tenant: tenant.clone(),
                         deletion,
                         sampling: None,
-                        erasure_stage: Mutex::default(),
+                        scrub_stage: Mutex::default(),
                         bytes: 1,
                     }));
                 }

@@ -203,14 +203,6 @@ fn chunks_of(range: &Range<u64>) -> Range<u64> {
 pub(crate) struct GarbageTracker(Mutex<HashMap<ShardId, HashMap<String, i64>>>);
 
 impl GarbageTracker {
-    /// Returns whether a shard's last listing had garbage that was first found at or before `time_ms`.
-    pub(crate) fn has_garbage_from(&self, shard: ShardId, time_ms: i64) -> bool {
-        self.0
-            .lock()
-            .get(&shard)
-            .is_some_and(|found_at| found_at.values().any(|found_ms| *found_ms <= time_ms))
-    }
-
     /// Replaces the garbage of a shard with `names`. Returns those that were found at least `delay_ms` ago.
     pub(crate) fn update(
         &self,

@@ -1,12 +1,11 @@
 //! Removes tombstones that no longer hide any data.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::manifest::ManifestEntry;
 use crate::shard::{Shard, put_tombstone};
 use crate::store_core::StoreCore;
-use crate::tombstone::{ErasureStage, Tombstone};
+use crate::tombstone::{ScrubStage, Tombstone};
 use crate::{Error, keys};
 
 impl Shard {
@@ -48,6 +47,7 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
     for handle in core.handles() {
         let mut retired = Vec::new();
         let mut sampling_markers = Vec::new();
+        let mut has_deleted_archive = false;
         {
             let lost = core.corruptions.lost_generations(handle.id);
             let shard = handle.state.read();
@@ -56,28 +56,27 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
                 let class = core.config.retention.class_for(&tombstone.tenant);
                 tombstone.deletion.end_ms >= decision.class_before_ms(&class.name)
             };
-            let may_retire_erasure = |tombstone: &Tombstone| {
-                *tombstone.erasure_stage.lock() == ErasureStage::Complete
-                    && !core.retains_erasures.load(Ordering::Relaxed)
-            };
             let is_needed = |tombstone: &&Arc<Tombstone>| {
                 shard.needs_tombstone(tombstone, core.config.window_ms, &lost)
-                    || tombstone.is_erasure() && !may_retire_erasure(tombstone)
+                    || tombstone.requires_scrub() && tombstone.stage() != ScrubStage::Complete
                     || shard.is_pin_needed(tombstone) && is_within_retention(tombstone)
             };
 
-            // The earlier pins and sampling markers of a deleted tenant leave with its tombstone.
+            // The earlier pins and sampling markers of a deleted tenant leave before its scrub.
             let purged: Vec<_> = shard
                 .tombstones
                 .iter()
-                .filter(|tombstone| tombstone.deletes_tenant() && !is_needed(tombstone))
+                .filter(|tombstone| {
+                    tombstone.deletes_tenant()
+                        && !shard.needs_tombstone(tombstone, core.config.window_ms, &lost)
+                })
                 .collect();
 
             let first_ms = shard.oldest_window();
             for tombstone in shard.tombstones.iter() {
                 if purged
                     .iter()
-                    .any(|last| last.seq >= tombstone.seq && last.deletes_all_of(&tombstone.tenant))
+                    .any(|last| last.seq > tombstone.seq && last.deletes_all_of(&tombstone.tenant))
                 {
                     retired.push(tombstone.seq);
                     continue;
@@ -85,6 +84,8 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
                 if is_needed(&tombstone) {
                     continue;
                 }
+
+                has_deleted_archive |= tombstone.deletes_archive() && !tombstone.requires_scrub();
 
                 // Keep the last sampling tombstone while older traces may exist: it records where sampling
                 // resumes.
@@ -98,6 +99,10 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
         }
         if retired.is_empty() && sampling_markers.is_empty() {
             continue;
+        }
+
+        if has_deleted_archive {
+            core.scrub_marker.set()?;
         }
 
         let mut batch = core.rocks.batch();

@@ -79,16 +79,16 @@ impl Store {
 
     /// Rewrites generations to remove deleted data, and log records whose retention rule has expired for the
     /// entire generation. Flush before calling this, because a tombstone stays while any older data is in
-    /// memory. Each call also advances the unfinished erasures.
+    /// memory. Each call also advances the scrub.
     ///
     /// # Errors
     /// Same as [`Store::compact`].
     pub fn clean_tombstones(&self, now_ms: i64, throttle: ThrottleFn<'_>) -> Result<CleanupReport, Error> {
-        self.flush_for_erasures()?;
+        self.flush_for_scrub()?;
         let mut report = self.compactor.purge(now_ms, throttle)?;
 
-        self.advance_erasures(now_ms)?;
-        report.pending_deletes += self.erasure_progress(None).on_disk;
+        report.scrub_obstacle = self.advance_scrub(now_ms)?;
+        report.pending_deletes += u64::from(self.is_scrub_due());
         Ok(report)
     }
 }

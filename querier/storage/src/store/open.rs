@@ -102,6 +102,10 @@ impl Store {
 
         // Erase only after writing the ledger: a shard that the ledger still lists must keep its void marker.
         void_shards.into_iter().try_for_each(|shard| store.recovery.erase(shard))?;
+        if format < format::CURRENT_FORMAT {
+            // Earlier formats did not record removals.
+            core.scrub_marker.set()?;
+        }
         format_file::upgrade(&core.config, format)?;
         read_ahead(core);
         Ok(store)

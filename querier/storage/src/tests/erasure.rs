@@ -14,7 +14,7 @@ fn erase(node: &TestNode, trace: u8) {
 
 fn clean(node: &TestNode) {
     assert_eq!(node.store().clean_tombstones(LATER_MS, &|_| true).unwrap().pending_deletes, 0);
-    assert_eq!(node.store().erasure_progress(None), ErasureProgress::default());
+    assert_eq!(node.store().request_scrub(&Tenant::default()), ScrubProgress::default());
 }
 
 fn trace_len(node: &TestNode, trace: u8) -> usize {
@@ -43,8 +43,8 @@ fn erasure_removes_only_the_earlier_spans_of_its_traces() {
     node.store().commit(SHARD, node.store().position(SHARD).seq);
     check(&node, "replayed");
 
-    assert_eq!(node.store().erasure_progress(Some(&Tenant::default())).on_disk, 1);
-    assert_eq!(node.store().erasure_progress(Some(&Tenant::self_monitoring())).on_disk, 0);
+    assert_eq!(node.store().request_scrub(&Tenant::default()).on_disk, 1);
+    assert_eq!(node.store().request_scrub(&Tenant::self_monitoring()).on_disk, 0);
     clean(&node);
     check(&node, "cleaned");
     node.store().compact(LATER_MS, true, &|_| true).unwrap();
@@ -73,4 +73,43 @@ fn erasure_keeps_the_counts_and_weights_of_sampling() {
     assert_eq!(count_spans(&node, Some(&BY_MINUTE)), (39 * 3, 0, 0));
     assert_eq!(count_spans(&node, None), (0, 19 * 3, 19 * 3 * 3));
     assert!(!node.reader().is_sampled_out(&TraceId([7; 16]), 0, u64::MAX / 2).unwrap());
+}
+
+#[test]
+fn progress_waits_for_the_bytes_of_removed_shards_and_archives() {
+    const MARKER: &[u8] = b"qzErased7Kx9w";
+    let has_marker = |node: &TestNode| {
+        let files = std::fs::read_dir(node.config.dir.join("rocks")).unwrap();
+        let mut contents = files.filter_map(|file| std::fs::read(file.unwrap().path()).ok());
+        contents.any(|bytes| bytes.windows(MARKER.len()).any(|window| window == MARKER))
+    };
+    let owner = Tenant::default();
+    let [deleted, kept] = ["deleted", "kept"].map(|name| owner.archive(name).unwrap());
+
+    for is_shard_removed in [false, true] {
+        let mut node = TestNode::new();
+        let marked = SpanRecord { span: Bytes::from_static(MARKER), ..span(1, 1, T0) };
+        node.write_as(&deleted, 0, Batch { spans: vec![marked], ..Batch::default() });
+        node.write_as(&kept, 1, Batch { spans: vec![span(2, 1, T0)], ..Batch::default() });
+        node.store().flush().unwrap();
+        assert_eq!(node.store().request_scrub(&owner).on_disk, 0);
+
+        if is_shard_removed {
+            node.store().drop_shard(ShardId(0)).unwrap();
+        } else {
+            node.delete_as(&deleted, 0, &DeletionSpec::whole_archive());
+            node.store().flush().unwrap();
+        }
+
+        // The daily cleanup removes the archive's tombstone, but not its bytes.
+        node.store().clean_tombstones(LATER_MS, &|_| true).unwrap();
+        node.reopen();
+        assert!(has_marker(&node));
+        assert_eq!((node.store().stats().tombstones, node.store().request_scrub(&owner).on_disk), (0, 1));
+
+        clean(&node);
+        assert!(!has_marker(&node));
+        node.reopen();
+        assert_eq!(node.store().request_scrub(&owner).on_disk, 0);
+    }
 }

@@ -23,12 +23,6 @@ pub struct SweepReport {
 }
 
 impl Store {
-    /// Returns whether the last sweep of a shard listed a file that was already garbage at `time_ms`.
-    #[must_use]
-    pub fn has_cold_garbage_from(&self, shard: ShardId, time_ms: i64) -> bool {
-        self.core.cold.get().is_some_and(|cold| cold.garbage.has_garbage_from(shard, time_ms))
-    }
-
     /// Deletes the files that have been garbage for at least `delay_ms`: replaced objects, expired objects and
     /// the remains of interrupted uploads. The delay protects running queries, backups and lagging replicas. It
     /// starts when this process first finds a file to be garbage. If the store requires expiry entries,
