@@ -63,6 +63,17 @@ fn invalid_settings_are_reported_with_their_position() -> Result<()> {
 }
 
 #[test]
+fn check_names_the_command_for_other_kinds_of_files() -> Result<()> {
+    for (args, text) in FILES.iter().filter(|(args, _)| matches!(args[0], "rules" | "check-log-rules")) {
+        let output = run(&["check"], text.as_bytes())?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        let command = format!("`tricord {} FILE`", args.join(" "));
+        ensure!(output.status.code() == Some(1) && error.contains(&command), "{error}");
+    }
+    Ok(())
+}
+
+#[test]
 fn check_recognizes_a_file_and_lists_all_of_its_problems() -> Result<()> {
     let prometheus = "scrape_configs:\n- {job_name: a, azure_sd_configs: [{}]}\n- {job_name: b, port: 1}\n";
     let alertmanager =

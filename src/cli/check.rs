@@ -57,6 +57,14 @@ impl CheckArguments {
     }
 }
 
+/// The kinds of files that other commands check, by a section that only they have.
+const OTHER_FILES: [(&str, &str, &str); 4] = [
+    ("groups", "a rule file", "rules check FILE"),
+    ("tests", "a rule test file", "rules test FILE"),
+    ("rules", "a log rules file", "check-log-rules FILE"),
+    ("escalation_chains", "an on-call file", "on-call check-config ALERTMANAGER_FILE FILE"),
+];
+
 /// Validates a file as Alertmanager's or Kafka's if it has one of their sections, and otherwise as Prometheus'.
 pub(crate) fn check_config_file(arguments: &CheckArguments) -> Result<()> {
     if arguments.json {
@@ -66,6 +74,10 @@ pub(crate) fn check_config_file(arguments: &CheckArguments) -> Result<()> {
     let path = &arguments.dir;
     let text = file::read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
     let sections: BTreeMap<String, IgnoredAny> = tricord_yaml::from_str(&text).unwrap_or_default();
+
+    if let Some((_, kind, command)) = OTHER_FILES.iter().find(|(key, ..)| sections.contains_key(*key)) {
+        bail!("{} is {kind}; check it with `tricord {command}`", path.display());
+    }
 
     if sections.contains_key("route") || sections.contains_key("receivers") {
         on_call::check_config::check_files(path, None)
