@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use tricord_api::types::causes::{CausesReport, CausesVerdict, SampledPeriod};
 use tricord_api::types::changes::Change;
 use tricord_api::types::entities::{EntityId, EntityKind};
-use tricord_model::{Signal, TraceId, is_compatible};
+use tricord_model::{Signal, TraceId, format_timestamp, is_compatible};
 use tricord_proxy_engine::Error;
 
 use super::finding::Finding;
@@ -320,7 +320,11 @@ impl<'a> Investigation<'a> {
             format!("service {}", self.filter)
         };
         let warning = if self.checked.is_empty() {
-            format!("found no traces of {subject}, and no metrics or logs, so there is nothing to compare")
+            let end = format_timestamp(window.period.end_ms);
+            format!(
+                "found no traces of {subject}, and no metrics or logs, in the window that ends at {end}, so \
+                 there is nothing to compare"
+            )
         } else if window.traces > 0 && baseline.traces == 0 {
             format!("the baseline has no traces of {subject}, so there is nothing to compare")
         } else {
