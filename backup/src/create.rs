@@ -112,7 +112,8 @@ pub async fn create_backup(
             && let Err(error) = configuration.fetch(cluster, timeout).await
         {
             reporter.report_message(format!(
-                "cannot read the configuration store; the backup may omit rule groups and silences: {error}"
+                "cannot read the configuration store; the backup may omit rule groups, silences, dashboards \
+                 and saved views: {error}"
             ));
         }
 

@@ -69,8 +69,8 @@ pub struct Config {
     pub delayed_name_removal: bool,
     /// Uses the start timestamps of samples to detect counter resets.
     pub start_timestamps: bool,
-    /// Enables the endpoints that delete series and log lines: /api/v1/admin/tsdb/delete_series,
-    /// /api/v1/admin/tsdb/clean_tombstones and /loki/api/v1/delete. Also allows changes to write relabeling rules.
+    /// Enables the endpoints that delete series, log lines, traces and expired data, such as
+    /// /api/v1/admin/tsdb/delete_series and /loki/api/v1/delete. Also allows changes to write relabeling rules.
     pub enable_admin_api: bool,
     /// Origins whose web pages may read query responses (CORS), such as `https://app.example`. `*` is a
     /// wildcard. As in Prometheus, all origins are allowed by default. Cross-origin requests cannot send

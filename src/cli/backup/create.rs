@@ -36,7 +36,7 @@ pub(crate) struct BackupArguments {
     #[arg(long, value_name = "LOCATION")]
     pub(super) into: PathBuf,
     /// Copy directly from data nodes, without the metadata group: the --rpc-listen addresses of one or more
-    /// data nodes. The backup then omits rule groups and silences
+    /// data nodes. The backup then omits rule groups, silences, dashboards and saved views
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
     pub(crate) data_nodes: Vec<String>,
     /// Skip shards that have no available replica, and unreadable cold storage files, instead of failing

@@ -22,8 +22,8 @@ Use this command if so many metadata members have lost their disks that the grou
 must be running: fewer than min_insync may be down, and none may have had contact with the old group in the last 10 s. \
 Start `tricord metadata` with empty data directories, preferably at the old addresses, and list these members in \
 --metadata. Without --confirm, the command only prints what it would do. No acknowledged data is lost, and the cluster \
-keeps its ID. Rule groups and silences are recovered from the data nodes, except for changes in the last 2 s before the \
-loss. If the command is interrupted, run it again. \
+keeps its ID. Rule groups, silences, dashboards and saved views are recovered from the data nodes, except for changes in \
+the last 2 s before the loss. If the command is interrupted, run it again. \
 If members with --create-cluster have created a new cluster \
 in their empty directories, it is discarded, provided that it never had data.
 
@@ -169,7 +169,9 @@ async fn import_mirrors(members: &[String], node_reports: &NodeReports) -> Resul
     }
 
     if ids.is_empty() {
-        table::print("rule groups and silences were not recovered, because no data node has a copy\n")?;
+        table::print(
+            "rule groups, silences, dashboards and saved views were not recovered, because no data node has a copy\n",
+        )?;
     }
 
     for id in ids {
