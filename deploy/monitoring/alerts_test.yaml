@@ -222,6 +222,23 @@ tests:
           - {labels: '{alertname="TricordSpanMetricsOverLimit"}', value: 1}
           - {labels: '{alertname="TricordWritesRefused"}', value: 1}
 
+  - name: mixed builds
+    interval: 5m
+    input_series:
+      # Version 0.1.0 reports no commit.
+      - {series: 'tricord_build_info{namespace="versions", instance="a", version="0.1.0"}', values: 1x30}
+      - {series: 'tricord_build_info{namespace="versions", instance="b", version="0.2.0", revision="0a1b"}', values: 1x30}
+      - {series: 'tricord_build_info{namespace="commits", instance="a", version="0.2.0", revision="0a1b"}', values: 1x30}
+      - {series: 'tricord_build_info{namespace="commits", instance="b", version="0.2.0", revision="2c3d"}', values: 1x30}
+      - {series: 'tricord_build_info{namespace="same", instance="a", version="0.2.0", revision="0a1b"}', values: 1x30}
+      - {series: 'tricord_build_info{namespace="same", instance="b", version="0.2.0", revision="0a1b"}', values: 1x30}
+    promql_expr_test:
+      - expr: count by (namespace) (ALERTS{alertname="TricordBuildsMixed", alertstate="firing"})
+        eval_time: 2h10m
+        exp_samples:
+          - {labels: '{namespace="versions"}', value: 1}
+          - {labels: '{namespace="commits"}', value: 1}
+
   - name: a retention period has shrunk
     interval: 1m
     input_series:

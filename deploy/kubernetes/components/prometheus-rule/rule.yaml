@@ -84,12 +84,12 @@ spec:
             runbook_url: docs/reference/runbook.md#tricordrestarts
 
         - alert: TricordBuildsMixed
-          expr: count by (cluster, namespace) (count by (cluster, namespace, version) (tricord_build_info)) > 1
+          expr: count by (cluster, namespace) (count by (cluster, namespace, version, revision) (tricord_build_info)) > 1
           for: 2h
           labels: {severity: warning}
           annotations:
-            summary: '{{ $value }} different Tricord versions are running'
-            description: The cluster has been running mixed versions for two hours. An upgrade is incomplete.
+            summary: '{{ $value }} different Tricord builds are running'
+            description: The cluster has been running mixed versions or commits for two hours. An upgrade is incomplete.
             runbook_url: docs/reference/runbook.md#tricordbuildsmixed
 
         - alert: TricordPanic
