@@ -14,6 +14,10 @@ export CARGO_BUILD_JOBS := $(shell . scripts/environment.sh && build_jobs)
 
 # scripts/rocksdb.sh provides RocksDB much faster than the crate's build script does. Set ROCKSDB_COMPILE=1 to let the crate compile it
 # instead. If you set ROCKSDB_LIB_DIR yourself, that value is used.
+# Without conda-forge's package, that script leaves parts of RocksDB unoptimized, which a distributed binary must avoid.
+ifneq ($(filter build-dist package,$(MAKECMDGOALS)),)
+ROCKSDB_COMPILE ?= $(shell . scripts/environment.sh && can_use_packaged_rocksdb || echo 1)
+endif
 ifeq ($(ROCKSDB_COMPILE)$(filter-out $(TRICORD_CACHE)/rocksdb/%,$(ROCKSDB_LIB_DIR)),)
 ROCKSDB_BUILT := $(shell TRICORD_CACHE="$(TRICORD_CACHE)" ROCKSDB_FROM_SOURCE="$(ROCKSDB_FROM_SOURCE)" scripts/rocksdb.sh dir)
 endif
@@ -23,6 +27,10 @@ export ROCKSDB_STATIC := 1
 endif
 
 TRICORD = $(CARGO_TARGET_DIR)/release/tricord
+VERSION ?= $(shell . scripts/environment.sh && workspace_version)
+# The commit that packages and images report. Unlike the binary's own detection, it marks uncommitted changes.
+COMMIT ?= $(shell git describe --always --abbrev=12 --exclude='*' --dirty 2>/dev/null)
+IMAGE ?= tricord:$(VERSION)
 CARGO_TEST = scripts/test.sh --cargo
 UI_NPM = TRICORD_BIN="$(abspath $(TRICORD))" npm --prefix proxy/ui/web
 SHELLCHECK = $(TRICORD_CACHE)/ruff/bin/shellcheck --external-sources
@@ -32,7 +40,7 @@ ARGS ?=
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run demo build test test-all test-pipelines test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-metadata bench-ui lab screenshots lint fmt package deps runner-deps test-deps pipeline-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
+.PHONY: help run demo build build-dist image image-archive check-version test test-all test-packages test-pipelines test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-metadata bench-ui lab screenshots lint fmt package deps runner-deps test-deps pipeline-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
 
 help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -46,9 +54,24 @@ demo: build ## starts tricord with a simulated shop and an incident in progress 
 build: rocksdb ## builds the release binary
 	cargo build --release --locked --bin tricord
 
-package: build ## builds a Debian package and a tarball of the release binary in dist/
+build-dist: rocksdb
+	TRICORD_COMMIT="$(COMMIT)" cargo build --profile dist --locked --bin tricord
+
+package: check-version build-dist ## builds a fully optimized Debian package and tarball, the Helm chart, an SBOM and checksums in dist/
 	@scripts/install-deps.sh package
-	TRICORD="$(TRICORD)" deploy/packages/make.sh
+	TRICORD="$(CARGO_TARGET_DIR)/dist/tricord" deploy/packages/make.sh
+
+image: ## builds a fully optimized container image with Docker (IMAGE=tricord:VERSION)
+	docker build --build-arg TRICORD_COMMIT="$(COMMIT)" --tag "$(IMAGE)" --file deploy/Dockerfile .
+
+image-archive: image ## builds the container image, checks that it starts, and saves it in dist/ for `docker load`
+	docker run --rm "$(IMAGE)" --version
+	mkdir -p dist
+	docker save --output dist/tricord-image-$(VERSION)-linux-$$(uname -m).tar "$(IMAGE)"
+	gzip --force dist/tricord-image-*.tar
+
+check-version: ## checks that the chart, the manifests, the manual, the changelog and a Git tag have Cargo.toml's version (TAG=v1.2.3)
+	@scripts/check-version.sh $(TAG)
 
 test: rocksdb ## runs the unit and end-to-end tests that need only the build tools
 	@scripts/test-suite.sh test
@@ -58,6 +81,10 @@ test-all: rocksdb test-deps browser-deps ## runs `make test`, then the tests tha
 
 test-pipelines: rocksdb pipeline-deps ## runs the tests that need Kafka, the OpenTelemetry Collector and Java agent, and pyroscope-go
 	@scripts/test-suite.sh test-pipelines
+
+test-packages: build ## packages the binary of `make build`, and installs and runs the packages in a minimal Debian system (needs root)
+	@scripts/install-deps.sh test
+	deploy/tests/packages.sh
 
 test-build: rocksdb ## compiles the binary and the integration tests
 	$(CARGO_TEST) --no-run --test integration
@@ -138,12 +165,13 @@ lab: ## records faults of a real application for scoring root cause analysis; se
 screenshots: browser-deps build ## regenerates the screenshots of the web UI
 	$(UI_NPM) run screenshots
 
-lint: ui-deps ruff-deps rocksdb ## checks formatting, clippy (warnings are errors), the web UI's types and lints, Python (ruff.toml), shell scripts and the dependency policy (deny.toml)
+lint: check-version ui-deps ruff-deps rocksdb ## checks formatting, clippy (warnings are errors), the web UI's types and lints, Python (ruff.toml), shell scripts, GitHub workflows and the dependency policy (deny.toml)
 	cargo fmt --all --check
 	$(UI_NPM) run lint
 	$(RUFF) format --check
 	$(RUFF) check
-	$(SHELLCHECK) scripts/build-plan.sh scripts/environment.sh scripts/test*.sh
+	$(SHELLCHECK) scripts/build-plan.sh scripts/environment.sh scripts/test*.sh scripts/actionlint.sh scripts/check-version.sh deploy/packages/*.sh
+	@scripts/actionlint.sh
 	cargo clippy --release --locked --workspace --all-targets -- -D warnings
 	@scripts/deny.sh
 

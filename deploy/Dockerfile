@@ -1,17 +1,18 @@
 # syntax=docker/dockerfile:1
-# Two-stage build: the final image adds only the binary, its third-party notices, CA certificates and OpenSSL to the base image.
+# Two-stage build: the final image adds only the binary, its license, notices and SBOM, CA certificates and OpenSSL to the base image.
 FROM rust:1.95-slim-bookworm AS build
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends g++ libclang-14-dev libssl-dev make nodejs npm pkg-config \
+    && apt-get install --yes --no-install-recommends g++ libclang-14-dev libssl-dev make nodejs npm pkg-config python3 \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
+# The build context has no Git repository, so `make image` passes the commit.
+ARG TRICORD_COMMIT=unknown
 # The cache mounts preserve the compiled RocksDB and dependencies between builds.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/cache \
-    TRICORD_CACHE=/cache TRICORD_UI_REQUIRED=1 make build \
-    && cp /cache/target/release/tricord /usr/local/bin/tricord \
-    && tricord generate /generated
+    TRICORD_CACHE=/cache TRICORD_UI_REQUIRED=1 make build-dist COMMIT="$TRICORD_COMMIT" \
+    && deploy/packages/stage.sh /cache/target/dist/tricord /staged
 
 FROM debian:bookworm-slim
 RUN apt-get update \
@@ -20,9 +21,12 @@ RUN apt-get update \
     && groupadd --gid 17300 tricord \
     && useradd --uid 17300 --gid 17300 --no-create-home --home-dir /var/lib/tricord tricord \
     && install --directory --owner tricord --group tricord /var/lib/tricord
-COPY --from=build /generated/third-party-notices.txt /usr/share/doc/tricord/
+ARG TRICORD_COMMIT=unknown
+LABEL org.opencontainers.image.title=tricord \
+    org.opencontainers.image.revision=$TRICORD_COMMIT
+COPY --from=build /src/LICENSE /staged/third-party-notices.txt /staged/sbom.cdx.json /usr/share/doc/tricord/
 # The binary is copied last, because deploy/tests/kubelet/image.py reads its path from the last COPY.
-COPY --from=build /usr/local/bin/tricord /usr/local/bin/tricord
+COPY --from=build /staged/tricord /usr/local/bin/tricord
 USER 17300:17300
 WORKDIR /var/lib/tricord
 VOLUME /var/lib/tricord

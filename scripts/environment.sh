@@ -19,6 +19,8 @@ fail() {
     exit 1
 }
 
+workspace_version() { sed -n '/^\[workspace.package\]/,/^\[/ s/^version = "\(.*\)"/\1/p' Cargo.toml; }
+
 # conda_create DIRECTORY PACKAGE...: installs packages from conda-forge.
 conda_create() { "$CONDA" create --quiet --yes --override-channels --channel conda-forge --prefix "$@" >&2; }
 

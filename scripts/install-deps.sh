@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs what is missing on Debian and Ubuntu: `build` (a C++ compiler, libclang, OpenSSL, Node.js, …), `test` (prometheus, faketime, a
-# Python environment with the SDKs that tests drive), `nextest` (cargo-nextest), `lint` (cargo-deny), `package` (debhelper), `bench`
-# and `clickhouse` (the peers in benchmarks), `kube` (Kubernetes' API server and Helm), `s3` (a server for object storage), `ui` (the
+# Python environment with the SDKs that tests drive), `nextest` (cargo-nextest), `lint` (cargo-deny), `actionlint`, `package` (debhelper),
+# `bench` and `clickhouse` (the peers in benchmarks), `kube` (Kubernetes' API server and Helm), `s3` (a server for object storage), `ui` (the
 # web UI's development tools), `browser` (Chromium and nginx), `profilers` (Go for its pprof, and the Node.js test clients), `ruff`
 # (the Python linter) and `pipelines` (Kafka, the OpenTelemetry Collector and Java agent, and pyroscope-go). Some come from conda-forge,
 # if micromamba is installed. Nothing is changed if everything is present.
@@ -106,6 +106,7 @@ pipeline_packages() {
 
 package_packages() {
     command -v dh >/dev/null 2>&1 || want debhelper
+    command -v python3 >/dev/null 2>&1 || want python3
 }
 
 bench_packages() {
@@ -276,6 +277,7 @@ for part in "$@"; do
         pipelines) pipeline_packages ;;
         kube | s3 | nextest) ;;
         lint) lint_tools ;;
+        actionlint) command -v actionlint >/dev/null 2>&1 || conda_environment actionlint actionlint actionlint ;;
         *) fail "unknown part $part" ;;
     esac
 done

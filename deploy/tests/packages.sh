@@ -30,6 +30,16 @@ main_job() {
   quietly inside tricord query packaged
   curl_inside http://127.0.0.1:7300/ui/overview | grep 'assets/' > "$work/log" || fail "the $1 does not include the web UI"
 }
+# run_demo PACKAGE BINARY: starts the demo in the tree, which has no checkout, and waits until its traces can be queried.
+run_demo() {
+  quietly inside systemd-run --unit demo --collect "$2" demo --http-listen 127.0.0.1:7390
+  within 120 demo_has_services || fail "the demo of the $1 has no data: $(inside journalctl --quiet --no-pager --unit demo)"
+  # A graceful stop is not under test, and can take longer.
+  quietly inside systemctl kill --signal KILL demo
+  within 30 demo_is_gone || fail "the demo of the $1 does not stop"
+}
+demo_has_services() { curl_inside http://127.0.0.1:7390/jaeger/api/services | grep '"checkout"' > "$work/log"; }
+demo_is_gone() { [ "$(inside systemctl show --property LoadState --value demo)" = not-found ]; }
 
 missing=$(what_is_missing)
 if [ -n "$missing" ]; then
@@ -40,6 +50,8 @@ fi
 # The usual compression takes half a minute.
 DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 DIST=$work/dist quietly deploy/packages/make.sh
 quietly lintian --allow-root --fail-on error,warning "$work"/dist/*.deb
+quietly env --chdir "$work/dist" sha256sum --check --strict SHA256SUMS
+quietly "$TRICORD_CACHE/venv/bin/python" deploy/tests/package_contents.py "$TRICORD" "$work/dist"
 unpack_tree
 mkdir "$tree/opt/new"
 cp "$work"/dist/*.deb "$tree/opt/new/tricord.deb"
@@ -65,6 +77,11 @@ sed -E 's/^#([a-z_]+:)/\1/' "$tree/etc/tricord/tricord.yaml" > "$tree/opt/new/al
 quietly inside tricord config --config /opt/new/all.yaml
 quietly inside test -s /usr/share/tricord/monitoring/alerts.yaml -a -s /usr/share/tricord/monitoring/dashboards/cluster.json
 quietly inside cmp /usr/share/doc/tricord/third-party-notices.txt /opt/new/third-party-notices.txt
+quietly inside cmp /usr/share/doc/tricord/sbom.cdx.json /opt/new/sbom.cdx.json
+quietly inside grep --quiet '^ RocksDB ' /usr/share/doc/tricord/copyright
+run_demo package /usr/bin/tricord
+run_demo tarball /opt/new/tricord
+say "the package and the tarball run the demo"
 
 quietly inside systemctl enable --now tricord
 main_job package

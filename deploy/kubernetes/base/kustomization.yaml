@@ -27,4 +27,4 @@ configMapGenerator:
       - TRICORD_LOG_FORMAT=json
 images:
   - name: tricord
-    newTag: 0.1.0
+    newTag: 0.2.0

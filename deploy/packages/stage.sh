@@ -1,0 +1,14 @@
+#!/bin/sh
+# stage.sh BINARY DIRECTORY: writes the files that the packages and the container image share: the stripped binary, man pages, shell
+# completions, third-party notices and the SBOM.
+set -eu
+binary=$(realpath "$1")
+mkdir -p "$2"
+directory=$(realpath "$2")
+cd "$(dirname "$0")/../.."
+. scripts/environment.sh
+
+strip -o "$directory/tricord" "$binary"
+"$binary" generate "$directory"
+[ -s "$directory/third-party-notices.txt" ] || fail "$binary was built without the web UI; install Node.js 18 or newer and run make package"
+python3 -B -m deploy.packages.third_party "$binary" "$directory"
