@@ -37,7 +37,11 @@ pub use rules::{RuleGroupChange, RuleState, RulerAssignment, RulerInfo};
 pub use tenant_deletion::DeletionChange;
 
 /// Version of the state format. Increment it when older versions can no longer read the state.
-pub const SCHEMA_VERSION: u32 = 1;
+pub const SCHEMA_VERSION: u32 = 2;
+/// The format level at which the state gets [`SCHEMA_VERSION`]. Until then, older members must be able to read it.
+pub(crate) const SCHEMA_FORMAT_LEVEL: u32 = 6;
+/// The state format that every release reads.
+const INITIAL_SCHEMA_VERSION: u32 = 1;
 
 /// Parameters for creating a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,7 +128,7 @@ pub struct ClusterState {
 impl Default for ClusterState {
     fn default() -> Self {
         Self {
-            schema: SCHEMA_VERSION,
+            schema: INITIAL_SCHEMA_VERSION,
             version: 0,
             cluster_id: String::new(),
             replicas: 0,

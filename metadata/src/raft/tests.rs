@@ -75,6 +75,25 @@ async fn vote_log_and_purge_survive_a_restart() {
 }
 
 #[tokio::test]
+async fn stored_snapshot_has_the_new_schema_once_the_format_level_allows_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_, mut machine) = open(dir.path());
+    machine.apply([command_entry(1, MetadataCommand::Bootstrap(bootstrap()))]).await.unwrap();
+    machine.apply([command_entry(2, MetadataCommand::FormatLevel(5))]).await.unwrap();
+    machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    assert_eq!(read_stored_schema(&mut machine).await, 1);
+
+    machine.apply([command_entry(3, MetadataCommand::FormatLevel(6))]).await.unwrap();
+    assert_eq!(read_stored_schema(&mut machine).await, 2);
+}
+
+async fn read_stored_schema(machine: &mut StateMachine) -> serde_json::Value {
+    let snapshot = machine.get_current_snapshot().await.unwrap().unwrap();
+    let applied: serde_json::Value = serde_json::from_slice(snapshot.snapshot.get_ref()).unwrap();
+    applied["state"]["schema"].clone()
+}
+
+#[tokio::test]
 async fn newest_snapshot_survives_restart() {
     let dir = tempfile::tempdir().unwrap();
     {
