@@ -172,6 +172,12 @@ async fn deletion_removes_all_bytes_of_one_tenant_and_frees_its_name() -> Result
         let error = format!("{:#}", result.err().context("a deleted tenant is served")?);
         ensure!(error.contains("400") && error.contains("tenant shop was deleted"), "{error}");
     }
+    for path in ["/pyroscope/render?query=process_cpu:cpu:nanoseconds:cpu:nanoseconds{}", "/api/v1/services"]
+    {
+        let response = client.clone().with_tenant(DELETED).get(path, &[]).await?;
+        let error = String::from_utf8_lossy(&response.body);
+        ensure!(response.status == 400 && error.contains("tenant shop was deleted"), "{path}: {error}");
+    }
     check_rejected(metadata, &["limits", DELETED, "--rate=5"], "was deleted").await?;
     check_rejected(metadata, &["delete", DELETED, "--cancel"], "past its grace period").await?;
 

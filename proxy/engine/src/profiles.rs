@@ -23,7 +23,7 @@ use crate::error::Error;
 use crate::lookup::LookupResult;
 use crate::resources::MAX_INLINE_MERGE_BYTES;
 use crate::scatter::{ReplicaSelection, ShardSelection};
-use crate::tenant_fanout::fetch;
+use crate::tenant_fanout::{explain_rejection, fetch};
 
 pub use parse::{parse_matchers, parse_query, parse_span_id, parse_trace_id};
 
@@ -214,7 +214,7 @@ async fn run_query<T: Send + 'static>(
     let mut resources = engine.admit(context).await?;
     let scattered = fetch(engine, context, ShardSelection::All, replicas, FragmentBody::Profiles(query))
         .await
-        .map_err(explain_rejection)?;
+        .map_err(|error| explain_rejection(engine, context, "profiles", error))?;
     resources.join(scattered.resources);
     let missing = context.check_missing(scattered.missing)?;
 
@@ -270,16 +270,6 @@ pub(crate) fn validate(ProfileQuery { selector, operation }: &ProfileQuery) -> R
         _ => return Ok(()),
     };
     Err(Error::BadData(message))
-}
-
-/// The query has been validated, so a data node rejects the fragment only if it cannot decode it.
-fn explain_rejection(error: Error) -> Error {
-    match error {
-        Error::BadData(reason) => Error::Unavailable(format!(
-            "a data node does not support profiles; upgrade all data nodes ({reason})"
-        )),
-        other => other,
-    }
 }
 
 fn unexpected_result() -> Error {

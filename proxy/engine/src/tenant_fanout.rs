@@ -44,6 +44,25 @@ pub(crate) async fn fetch(
     }
 }
 
+/// Explains why [`fetch`] rejected a valid fragment: unless a tenant was deleted, a data node is too old to
+/// decode fragments of `feature`.
+pub(crate) fn explain_rejection(
+    engine: &Engine,
+    context: &QueryContext,
+    feature: &str,
+    error: Error,
+) -> Error {
+    let map = engine.scatter().cluster().map();
+    let is_deleted = context.tenants.all().iter().any(|tenant| map.check_not_deleted(tenant).is_err());
+
+    match error {
+        Error::BadData(reason) if !is_deleted => Error::Unavailable(format!(
+            "a data node does not support {feature}; upgrade all data nodes ({reason})"
+        )),
+        other => other,
+    }
+}
+
 /// Like [`fetch`], but the data nodes treat `tags` as labels. Tags require a single tenant.
 pub(crate) async fn fetch_with_tags(
     engine: &Engine,

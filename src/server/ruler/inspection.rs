@@ -122,6 +122,9 @@ impl Inspector {
                 track_active_tenants(&mut tenants, &view, &self.proxy.engine().federation());
             }
 
+            let map = self.proxy.scatter().cluster().map();
+            tenants.retain(|tenant, _| map.check_not_deleted(tenant).is_ok());
+
             let mut inspections = Vec::new();
             for (tenant, state) in &mut tenants {
                 if !self.is_responsible(tenant, &inspectors) {

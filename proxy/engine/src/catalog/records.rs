@@ -10,7 +10,7 @@ use crate::lookup::LookupResult;
 use crate::merge::catalog::merge_records;
 use crate::resources::MAX_INLINE_MERGE_BYTES;
 use crate::scatter::{ReplicaSelection, ShardSelection};
-use crate::tenant_fanout::fetch;
+use crate::tenant_fanout::{explain_rejection, fetch};
 
 /// Returns one record for each signal and set of identity labels, sorted. The records of several tenants are
 /// merged. Takes no admission permit.
@@ -26,20 +26,10 @@ pub(crate) async fn fetch_records(
     let body = FragmentBody::Catalog(query);
     let scattered = fetch(engine, context, ShardSelection::All, ReplicaSelection::Few, body)
         .await
-        .map_err(explain_rejection)?;
+        .map_err(|error| explain_rejection(engine, context, "the resource catalog", error))?;
     let missing = context.check_missing(scattered.missing)?;
     let is_heavy = scattered.calls.iter().map(|call| call.bytes).sum::<u64>() > MAX_INLINE_MERGE_BYTES;
     let partials = scattered.partials;
     let value = tricord_runtime::blocking_when(is_heavy, move || merge_records(partials, query)).await?;
     Ok(LookupResult { value, missing, resources: scattered.resources })
-}
-
-/// Every catalog query is valid, so a data node rejects the fragment only if it cannot decode it.
-fn explain_rejection(error: Error) -> Error {
-    match error {
-        Error::BadData(reason) => Error::Unavailable(format!(
-            "a data node does not support the resource catalog; upgrade all data nodes ({reason})"
-        )),
-        other => other,
-    }
 }
