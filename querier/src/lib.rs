@@ -11,8 +11,7 @@
 //! `expiry` decides which old data may be deleted. The WAL, memtables and RocksDB are in `tricord_storage`.
 //!
 //! [`start`] opens the store, registers the node and returns a running [`Querier`]. Other roles call it
-//! through [`Querier::service`]. [`run`] also serves gRPC, for a data node in its own process. [`Config`] has
-//! the settings.
+//! through [`Querier::service`]. [`Config`] has the settings.
 //!
 //! `memory_guard` keeps resident memory near the memory limit, and `agent_states` holds the state of OpAMP
 //! agents for the control plane. `store_mirror` keeps a copy of the configuration store on disk.
@@ -46,7 +45,7 @@ mod write;
 pub use check::check;
 pub use config::{Config, Fsync};
 pub use error::Error;
-pub use node::{Querier, QuerierDeps, run, start, start_with_gate};
+pub use node::{Querier, QuerierDeps, start, start_with_gate};
 pub use reshard::{ShardCounts, StoreResharder};
 pub use sampling::{TraceRule, TraceRules};
 pub use span_metrics::{Histograms, SpanMetricsConfig};

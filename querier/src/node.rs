@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tricord_fragment::LocalNode;
 use tricord_http_server::HealthChecks;
@@ -18,7 +17,7 @@ use tricord_object_storage::StorageLocation;
 use tricord_runtime::{
     FairScheduler, MemoryBudget, Metrics as Registry, Shutdown, TokenBuckets, blocking, sleep_aligned,
 };
-use tricord_wire::{DataNode, DataNodeServer};
+use tricord_wire::DataNode;
 
 use crate::agent_states::AgentStates;
 use crate::cold::{self, ColdTier};
@@ -303,14 +302,6 @@ impl Querier {
         &self.identity
     }
 
-    /// Checks that every shard that the shard map assigns to this node is in sync.
-    ///
-    /// # Errors
-    /// Returns a description of why the node is not ready.
-    pub fn check_ready(&self) -> Result<(), String> {
-        self.replicas.check_ready()
-    }
-
     /// Starts sampling traces that are older than `sample_after`. `rules` may change while the node runs.
     pub fn sample_traces(&self, rules: watch::Receiver<Arc<TraceRules>>, sample_after: HumanDuration) {
         let sample_after_ms = i64::try_from(sample_after.as_millis()).unwrap_or(i64::MAX);
@@ -362,25 +353,6 @@ impl Querier {
         })
         .await;
     }
-}
-
-/// Runs a data node in its own process. Serves gRPC on `listener` until shutdown, then drains.
-///
-/// # Errors
-/// Returns the errors of [`start`], or [`Error::Io`] if the gRPC server fails.
-pub async fn run(
-    config: Config,
-    listener: TcpListener,
-    deps: QuerierDeps,
-    shutdown: Shutdown,
-) -> Result<(), Error> {
-    let querier = start(config, deps, shutdown.clone()).await?;
-    let routes = tonic::service::Routes::new(DataNodeServer::service(querier.service()));
-    let served =
-        tricord_http_server::serve_grpc(listener, routes, shutdown, tricord_auth::Authenticator::default())
-            .await;
-    querier.stop().await?;
-    served.map_err(|error| Error::Io(error.to_string()))
 }
 
 /// Opens the store. With `defer_replay`, the maintenance thread replays the WAL, and requests wait only for

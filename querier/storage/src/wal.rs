@@ -120,11 +120,6 @@ impl RecoveredWal {
         Ok(Self { config, files, index, segments, synced_len })
     }
 
-    /// Returns the total size of all segments in bytes.
-    pub fn bytes(&self) -> u64 {
-        self.segments.iter().map(|segment| segment.len).sum()
-    }
-
     /// Returns an error if the WAL ends before `expected_end`, the end of the WAL as recorded in the ledger.
     pub(crate) fn check_end(&self, expected_end: WalEnd) -> Result<(), Error> {
         let last_number = self.segments.last().map_or(0, |segment| segment.number);
