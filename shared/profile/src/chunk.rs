@@ -76,7 +76,6 @@ impl ProfileChunk {
 pub struct ChunkBuilder {
     interner: SymbolInterner,
     profiles: Vec<Profile>,
-    profile_bytes: usize,
 }
 
 impl ChunkBuilder {
@@ -85,7 +84,6 @@ impl ChunkBuilder {
         let mut remap = SymbolRemap::new(symbols);
         for mut profile in profiles {
             profile.renumber(&mut remap, &mut self.interner);
-            self.profile_bytes += profile.memory_bytes();
             self.profiles.push(profile);
         }
     }
@@ -94,18 +92,6 @@ impl ChunkBuilder {
     #[must_use]
     pub fn symbols(&self) -> &Symbols {
         self.interner.symbols()
-    }
-
-    /// Returns the profiles added so far.
-    #[must_use]
-    pub fn profiles(&self) -> &[Profile] {
-        &self.profiles
-    }
-
-    /// Returns the estimated memory usage in bytes.
-    #[must_use]
-    pub fn memory_bytes(&self) -> usize {
-        self.interner.memory_bytes() + self.profile_bytes
     }
 
     /// Returns the chunk.

@@ -122,12 +122,6 @@ pub struct Annotations {
 }
 
 impl Annotations {
-    /// Adds the annotations of `other`.
-    pub fn merge(&mut self, other: Self) {
-        self.warnings.extend(other.warnings);
-        self.infos.extend(other.infos);
-    }
-
     /// Keeps at most `max` warnings and `max` infos. As in Prometheus, an extra annotation reports how many
     /// were omitted.
     #[must_use]

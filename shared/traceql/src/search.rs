@@ -54,12 +54,6 @@ impl SpansetPipeline {
         }
     }
 
-    /// Returns whether the span satisfies the required filter, which makes its trace a candidate.
-    #[must_use]
-    pub fn may_match(&self, spans: &dyn SpanSource, span: usize) -> bool {
-        self.required_filter.as_ref().is_none_or(|filter| filter.matches_locally(spans, span))
-    }
-
     /// Returns a span-local condition that at least one span of every matching trace satisfies, if there is
     /// one.
     #[must_use]

@@ -166,12 +166,6 @@ impl SpanAggregator {
         }
     }
 
-    /// Returns whether the span satisfies the required filter, which makes its trace a candidate.
-    #[must_use]
-    pub fn may_match(&self, spans: &dyn SpanSource, span: usize) -> bool {
-        self.pipeline.may_match(spans, span)
-    }
-
     /// Runs the pipeline on a trace and adds the matching spans.
     pub fn add_trace(&mut self, spans: &dyn SpanSource, tree: &TraceTree) {
         let mut found: Vec<u32> =
