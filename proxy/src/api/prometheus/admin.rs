@@ -96,6 +96,10 @@ async fn flush_all_nodes(proxy: &Proxy, request: FlushRequest) -> Result<(usize,
     let cluster = proxy.scatter().cluster();
     let map = cluster.map();
     let mut nodes: Vec<NodeId> = map.shards.iter().flat_map(|shard| shard.in_sync.iter().copied()).collect();
+    if request.clean {
+        // A drained node may have erased spans in its obsolete files.
+        nodes.extend(map.nodes.iter().filter(|node| node.draining && node.alive).map(|node| node.id));
+    }
     nodes.sort_unstable();
     nodes.dedup();
     let flushes = nodes.iter().map(|node| async move {
