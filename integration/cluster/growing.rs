@@ -112,6 +112,9 @@ async fn growth_survives_kills_and_the_original_process_can_be_retired() -> Resu
     ensure!(format!("{error:#}").contains("start more data nodes"), "{error:#}");
 
     machines.run_step(2).await?;
+    let init = "tricord cluster init --metadata 10.0.0.2:7301,10.0.0.3:7301";
+    let error = machines.run(init).await.err().context("the new nodes created a second cluster")?;
+    ensure!(format!("{error:#}").contains("already exists"), "{error:#}");
     machines.run_step(3).await?;
 
     // A new replica must keep up for a second before it is in sync, so the kills interrupt the change.

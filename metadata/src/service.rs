@@ -19,7 +19,7 @@ mod unused_cluster;
 mod watch;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
@@ -90,6 +90,8 @@ pub struct MetadataMember {
     metrics: MemberMetrics,
     /// The last call from an existing cluster that arrived while this process had no identity.
     foreign_call: Mutex<Option<identify::ForeignClusterCall>>,
+    /// The ID of the cluster that the other roles of this process belong to.
+    process_cluster: OnceLock<String>,
     started: Instant,
     /// Whether a recovered group has replaced this member's group.
     superseded: AtomicBool,
@@ -135,6 +137,7 @@ pub async fn start(
         rules_lock: tokio::sync::Mutex::new(()),
         wake: Notify::new(),
         foreign_call: Mutex::default(),
+        process_cluster: config.data_node_cluster.clone().map(OnceLock::from).unwrap_or_default(),
         started: Instant::now(),
         superseded: AtomicBool::new(superseded.is_some()),
         config,

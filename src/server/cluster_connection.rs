@@ -29,11 +29,15 @@ pub(super) async fn start(
     address: &NodeAddress,
 ) -> Result<ClusterConnection> {
     let has_addresses = !process.settings.metadata.is_empty();
+    let mut joining_member = None;
     let connection = match role {
         ProcessRole::Metadata => connect_local(role, process, start_member(false, process, address).await?)?,
         ProcessRole::All if has_addresses => {
-            let member: Arc<dyn Metadata> = start_member(false, process, address).await?;
-            connect_remote(process, Some(member))?
+            let member = start_member(false, process, address).await?;
+            joining_member = Some(member.clone());
+
+            let service: Arc<dyn Metadata> = member;
+            connect_remote(process, Some(service))?
         }
         ProcessRole::All => connect_local(role, process, start_member(true, process, address).await?)?,
         _ => connect_remote(process, None)?,
@@ -46,6 +50,9 @@ pub(super) async fn start(
         tokio::select! {
             () = shutdown.cancelled() => {}
             Ok(map) = maps.wait_for(|map| map.shard_count() > 0) => {
+                if let Some(member) = joining_member {
+                    member.set_process_cluster(&map.cluster_id);
+                }
                 settings.warn_if_different(map.replicas, map.min_insync, map.shard_count());
             }
         }

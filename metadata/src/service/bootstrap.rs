@@ -237,7 +237,7 @@ impl MetadataMember {
                 ),
                 Ok(PeerIdentity::LostDisk(cluster_id)) if !is_being_recovered(cluster_id) => format!(
                     "cluster {cluster_id} already exists and expects a member at {address}, whose \
-                     directory is empty; run `tricord cluster replace`"
+                     directory is empty; run `tricord cluster replace` or `tricord cluster join`"
                 ),
                 Ok(PeerIdentity::LostDisk(_) | PeerIdentity::Empty) | Err(_) => continue,
             };

@@ -35,13 +35,20 @@ pub(super) struct ForeignClusterCall {
 pub(super) enum PeerIdentity {
     /// The process has no identity, and no cluster is calling it.
     Empty,
-    /// The process has no identity, but the cluster with this ID expects a member at its address.
+    /// The process has no identity, but the cluster with this ID expects a member at its address or includes its other
+    /// roles.
     LostDisk(String),
     /// A member. If `unused` is set, a recovery may discard its cluster.
     Member { member: u64, cluster_id: String, bootstrapped: bool, unused: bool },
 }
 
 impl MetadataMember {
+    /// Records the cluster that the other roles of this process belong to. The member then rejects requests to create
+    /// another cluster.
+    pub fn set_process_cluster(&self, cluster_id: &str) {
+        self.process_cluster.get_or_init(|| cluster_id.to_owned());
+    }
+
     /// Records a call from cluster `cluster_id` if this process has no identity.
     pub(super) fn record_foreign_call(&self, cluster_id: &str, member: Option<u64>) {
         if cluster_id.is_empty() || self.group().is_some() {
@@ -71,15 +78,22 @@ impl MetadataMember {
         self.foreign_call.lock().clone().filter(|call| call.received_at.elapsed() < CALL_TTL)
     }
 
-    /// Returns the ID of the cluster that expects a member at this process's address.
+    /// Returns the ID of the cluster that expects a member at this process's address or includes its other roles.
     pub(super) fn calling_cluster(&self) -> Option<String> {
-        self.recent_foreign_call().map(|call| call.cluster_id)
+        self.recent_foreign_call().map(|call| call.cluster_id).or_else(|| self.process_cluster.get().cloned())
     }
 
-    /// Returns instructions for the operator if this process has no identity but a cluster is calling it.
+    /// Returns instructions for the operator if this process has no identity but a cluster exists.
     pub(super) fn lost_disk_hint(&self) -> Option<String> {
-        let ForeignClusterCall { cluster_id, member, .. } = self.recent_foreign_call()?;
         let address = &self.config.advertise;
+        let Some(ForeignClusterCall { cluster_id, member, .. }) = self.recent_foreign_call() else {
+            let cluster_id = self.process_cluster.get()?;
+            return Some(format!(
+                "the process at {address} belongs to cluster {cluster_id}, but is not in its metadata group; \
+                 check that the members in --metadata are running, and add it with `tricord cluster join {address}`"
+            ));
+        };
+
         Some(match member {
             Some(member) => format!(
                 "cluster {cluster_id} expects member {member} at {address}, but its directory is empty; \
