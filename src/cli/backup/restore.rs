@@ -74,9 +74,15 @@ pub(crate) async fn run(cluster: &ClusterHandle, arguments: &RestoreArguments) -
 
     let manifest =
         restore_backup(cluster, &open_location(&arguments.from)?, options, REPORTER, new_resharder).await?;
+
+    let map = cluster.map();
+    let mut change = String::new();
+    if map.shard_count() != manifest.shards {
+        change = format!("; the shard count is now {}", map.shard_count());
+    }
     table::print(&format!(
-        "restored cluster {}: {} shards from the backup of cluster {} created at {}\n",
-        cluster.map().cluster_id,
+        "restored cluster {}: {} shards from the backup of cluster {} created at {}{change}\n",
+        map.cluster_id,
         manifest.copied_shards(),
         manifest.cluster_id,
         manifest.created
