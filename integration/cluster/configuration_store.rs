@@ -283,6 +283,13 @@ async fn old_and_new_proxies_share_configuration_during_an_upgrade() -> Result<(
     let mut names = vec!["original".to_owned()];
     eventually(TIMEOUT, || write_objects(&proxies[0], &names[0])).await?;
 
+    let metadata = format!("--metadata={}", cluster.metadata_addresses());
+    for command in ["cluster set --replicas=1", "tenant delete shop --yes"] {
+        let args: Vec<&str> = command.split(' ').chain([metadata.as_str()]).collect();
+        let error = run_tricord(&args).await.err().context(command)?;
+        ensure!(error.to_string().contains("data nodes to be upgraded"), "{error}");
+    }
+
     // The second proxy keeps running the old version.
     cluster.set_binary(BINARY);
     for process in ["proxy-1", "metadata-1", "querier-1"] {

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use tricord_testkit::{TestClient, TestProcess, eventually, free_base_port};
 
 use crate::BINARY;
+use crate::faults::run_tricord;
 use crate::security::web_config::{write_certificate, write_certificates};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -115,10 +116,9 @@ async fn rolling_restart_enables_tls_without_downtime() -> Result<()> {
     );
     set_client_auth("RequireAndVerifyClientCert")?;
     let is_rejected = async || {
-        ensure!(
-            !cluster.run_cluster_command(&["status"], &[])?,
-            "a client without a certificate is still accepted"
-        );
+        let result = run_tricord(&["cluster", "status", "--metadata", &cluster.address(0, true)]).await;
+        let error = result.err().context("a client without a certificate is still accepted")?;
+        ensure!(error.to_string().contains("--rpc-tls"), "{error}");
         Ok(())
     };
     eventually(TIMEOUT, is_rejected).await?;

@@ -12,10 +12,11 @@ mod status;
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
 use tokio::time::timeout;
 use tricord_metadata_client::{ClusterHandle, Dialer, TcpDialer};
+use tricord_routing::STORE_FORMAT_LEVEL;
 use tricord_wire::ErrorKind;
 use tricord_wire::proto::metadata as pb;
 
@@ -70,7 +71,10 @@ pub(crate) async fn run(command: ClusterCommand, settings: &Settings) -> Result<
     match command {
         ClusterCommand::Init(arguments) => init::run(&cluster, settings, addresses, &arguments).await,
         ClusterCommand::Status(arguments) => status::run(&cluster, &arguments).await,
-        ClusterCommand::Set(arguments) => set::run(&cluster, &arguments).await,
+        ClusterCommand::Set(arguments) => {
+            ensure_leader_upgraded(&cluster).await?;
+            set::run(&cluster, &arguments).await
+        }
         ClusterCommand::Backup(arguments) => backup::create::run(&cluster, &arguments).await,
         ClusterCommand::Backups(arguments) => backup::list::run(&arguments).await,
         ClusterCommand::Restore(arguments) => backup::restore::run(&cluster, &arguments).await,
@@ -108,9 +112,7 @@ async fn ensure_metadata_reachable(addresses: &[String]) -> Result<()> {
         let member = TcpDialer.metadata(address)?;
         // A member responds to this request in any state. An older version rejects it as invalid, which also
         // shows that it is reachable.
-        let identity_request =
-            pb::RaftRequest { kind: pb::raft_request::Kind::Who.into(), ..Default::default() };
-        match timeout(CONNECT_TIMEOUT, member.raft(identity_request)).await {
+        match timeout(CONNECT_TIMEOUT, member.raft(identity_request())).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(error)) if error.kind == ErrorKind::Invalid => return Ok(()),
             Ok(Err(error)) => reasons.push(format!("{address}: {error}")),
@@ -120,6 +122,31 @@ async fn ensure_metadata_reachable(addresses: &[String]) -> Result<()> {
     let reasons = reasons.join("; ");
     bail!(
         "no metadata member is reachable ({reasons}); set --metadata HOST:PORT,… to the members' \
-         --rpc-listen addresses"
+         --rpc-listen addresses, and --rpc-tls to a file with an admin certificate if they use mutual TLS"
     )
+}
+
+/// Fails if the metadata leader predates format level 6. Such a leader lacks the newer RPCs, which a command would
+/// retry until its timeout. Other failures are left to the command.
+pub(crate) async fn ensure_leader_upgraded(cluster: &ClusterHandle) -> Result<()> {
+    let Ok(status) = cluster.status(CONNECT_TIMEOUT).await else { return Ok(()) };
+    let Some(leader) = status.members.iter().find(|member| member.member == status.leader) else {
+        return Ok(());
+    };
+
+    let client = TcpDialer.metadata(&leader.rpc)?;
+    if let Ok(Ok(identity)) = timeout(CONNECT_TIMEOUT, client.raft(identity_request())).await {
+        ensure!(
+            identity.format_level >= STORE_FORMAT_LEVEL,
+            "this operation requires all metadata members and data nodes to be upgraded: metadata member {} ({}) \
+             runs an older version",
+            leader.member,
+            leader.rpc
+        );
+    }
+    Ok(())
+}
+
+fn identity_request() -> pb::RaftRequest {
+    pb::RaftRequest { kind: pb::raft_request::Kind::Who.into(), ..Default::default() }
 }
