@@ -57,18 +57,45 @@ async fn start_load(client: TestClient, tenant: &str) -> Result<OracleWriter> {
     OracleWriter::with_rates(client.with_tenant(tenant), 200.0, 20.0, 20.0).await
 }
 
+/// Extracts the archive into `dir`, and gives its data directory to the first machine.
+fn machines_with_released_data(dir: &Path) -> Result<GuideMachines> {
+    let archive =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("integration/cluster/growing/release-5cf9484.tar.gz");
+    ensure!(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir).status()?.success());
+
+    let cold_storage = format!("--cold-storage={}", dir.join("cold").display());
+    let machines = GuideMachines::new(&["--retention=0", "--cold-after=1000d", &cold_storage])?;
+    std::fs::rename(dir.join("data"), machines.data_dir(1))?;
+    Ok(machines)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_without_cold_storage_logs_why_it_gets_no_replica() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut machines = machines_with_released_data(dir.path())?;
+    machines.run_step(1).await?;
+
+    machines.flags.retain(|flag| !flag.starts_with("--cold-"));
+    let start = "tricord --metadata METADATA --data-dir /var/lib/tricord --http-listen 10.0.0.2:7300 \
+         --rpc-listen 10.0.0.2:7301";
+    machines.run(start).await?;
+    let set = "tricord cluster set --replicas 2 --no-wait --metadata METADATA";
+    eventually(TIMEOUT, || machines.run_command(set)).await?;
+
+    eventually(TIMEOUT, || async {
+        let log = machines.log(2)?;
+        ensure!(log.contains("set --cold-storage"), "{log}");
+        Ok(())
+    })
+    .await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn released_data_and_live_writes_survive_the_loss_of_the_original_disk() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let archive =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("integration/cluster/growing/release-5cf9484.tar.gz");
-    ensure!(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir.path()).status()?.success());
+    let mut machines = machines_with_released_data(dir.path())?;
     let recorded: Vec<RecordedResponse> =
         serde_json::from_slice(&std::fs::read(dir.path().join("responses.json"))?)?;
-
-    let cold_storage = format!("--cold-storage={}", dir.path().join("cold").display());
-    let mut machines = GuideMachines::new(&["--retention=0", "--cold-after=1000d", &cold_storage])?;
-    std::fs::rename(dir.path().join("data"), machines.data_dir(1))?;
 
     machines.run_step(1).await?;
     let original_load = start_load(machines.client(1), "original").await?;

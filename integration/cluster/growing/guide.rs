@@ -30,7 +30,7 @@ pub(super) struct GuideMachines {
     /// The value of `METADATA`.
     pub(super) metadata: String,
     /// Additional flags of all servers.
-    flags: Vec<String>,
+    pub(super) flags: Vec<String>,
     dir: TempDir,
 }
 

@@ -166,7 +166,11 @@ impl ReplicaManager {
         let installed = self.store.install(handle.id, position, &mut counted);
         handle.snapshot_received_bytes.store(0, Ordering::Relaxed);
 
-        if installed.is_err() {
+        if let Err(error) = &installed {
+            if let Some(suppressed) = self.snapshot_log_limiter.should_log() {
+                tracing::warn!(shard = handle.id.0, %error, suppressed, "cannot install a snapshot");
+            }
+
             // The old data is gone. Recreate the shard as empty, and store its epoch again, because this
             // replica has already responded in that epoch.
             self.store.create_shard(handle.id)?;
