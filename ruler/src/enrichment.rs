@@ -4,8 +4,9 @@
 //! one second for them; later results go out with the next notification. A failed lookup never blocks an
 //! alert.
 //!
-//! No alert waits for root cause analysis. Incident labels are fixed with the first notification, so the
-//! analysis for an alert with a `for` duration starts while the alert is still pending.
+//! No alert waits for root cause analysis. The first notification fixes the incident labels and is often the only
+//! one that a receiver gets, so the analysis for an alert with a `for` duration starts while the alert is still
+//! pending.
 
 mod alert_scope;
 mod enriched_alert;
@@ -37,6 +38,7 @@ use hints::{HintAnnotations, join_lines};
 pub(crate) use hints::{append_params, append_tenants};
 pub(crate) use incident_labels::IncidentAssignments;
 pub use incident_lookup::IncidentLookup;
+use ranking::ANALYSIS_TTL_MS;
 
 const ALERT_NAME_LABEL: &str = "alertname";
 /// How long alerts wait for the service graph and the catalog.
@@ -69,6 +71,8 @@ struct BatchContext<'a> {
     external_url: &'a str,
     /// The approximate time between two notifications of a firing alert.
     resend_ms: i64,
+    /// How long before an alert fires its analysis starts.
+    analysis_lead_ms: i64,
     now_ms: i64,
     deadline: Instant,
 }
@@ -88,8 +92,10 @@ impl AlertEnricher {
         now_ms: i64,
     ) -> Vec<Notification> {
         let interval_ms = state.group().interval_ms.unwrap_or(settings.interval_ms);
-        if self.incidents_enabled {
-            self.analyze_pending_alerts(evaluator, state, interval_ms, now_ms);
+        let analysis_lead_ms = interval_ms.max(MIN_ANALYSIS_LEAD_MS);
+        let is_enabled = self.incidents_enabled || self.hints_enabled;
+        if is_enabled {
+            self.analyze_pending_alerts(evaluator, state, analysis_lead_ms, now_ms);
         }
 
         let mut alerts: Vec<EnrichedAlert> = state
@@ -101,7 +107,7 @@ impl AlertEnricher {
         for alert in &mut alerts {
             append_tenants(&mut alert.notification.generator_url, &tenants);
         }
-        if alerts.is_empty() || !self.incidents_enabled && !self.hints_enabled {
+        if alerts.is_empty() || !is_enabled {
             return alerts.into_iter().map(|alert| alert.notification).collect();
         }
 
@@ -111,6 +117,7 @@ impl AlertEnricher {
             topology: ServiceTopology::default(),
             external_url: &settings.external_url,
             resend_ms: settings.resend_delay_ms.max(interval_ms),
+            analysis_lead_ms,
             now_ms,
             deadline: Instant::now() + ENRICHMENT_TIMEOUT,
         };
@@ -141,10 +148,10 @@ impl AlertEnricher {
         self: &Arc<Self>,
         evaluator: &GroupEvaluator,
         state: &GroupState,
-        interval_ms: i64,
+        lead_ms: i64,
         now_ms: i64,
     ) {
-        let horizon_ms = now_ms.saturating_add(interval_ms.max(MIN_ANALYSIS_LEAD_MS));
+        let horizon_ms = now_ms.saturating_add(lead_ms);
         let mut pending: Vec<Labels> = Vec::new();
         for (rule, rule_state) in state.rules() {
             let for_ms = rule.alerting().map_or(0, |alerting| alerting.for_ms);
@@ -215,8 +222,11 @@ impl AlertEnricher {
         let service = topology.resolve(identity);
 
         // An analysis is at least as old as the previous notification, which started it.
-        let since_ms =
-            starts_ms.max(now_ms.saturating_sub(batch.resend_ms)).saturating_sub(MAX_ANALYSIS_AGE_MS);
+        let current_since_ms = now_ms.saturating_sub(batch.resend_ms).saturating_sub(MAX_ANALYSIS_AGE_MS);
+        // An analysis from before the alert describes an earlier fault.
+        let own_since_ms = starts_ms.saturating_sub(batch.analysis_lead_ms).saturating_sub(ANALYSIS_TTL_MS);
+        let since_ms = current_since_ms.max(own_since_ms);
+
         let incident = match &service {
             Some(service) => {
                 let ranked =

@@ -408,8 +408,16 @@ async fn daily_group_recovers_its_missed_evaluation() {
 
 /// Evaluates the group once and returns the notifications.
 async fn evaluate_and_notify(
+    fixture: &(Ruler, Arc<MemoryBackend>, Arc<StaticGroups>, GroupKey),
+    assignments: &mut IncidentAssignments,
+) -> Vec<Notification> {
+    evaluate_and_notify_at(fixture, assignments, now_ms()).await
+}
+
+async fn evaluate_and_notify_at(
     (ruler, _, _, key): &(Ruler, Arc<MemoryBackend>, Arc<StaticGroups>, GroupKey),
     assignments: &mut IncidentAssignments,
+    time_ms: i64,
 ) -> Vec<Notification> {
     let group = ruler.context.groups.all().await.unwrap().groups[key].clone();
     let evaluator =
@@ -417,11 +425,11 @@ async fn evaluate_and_notify(
     let mut state = Arc::new(GroupState::new(group.clone(), ruler.context.settings()));
     let dependencies = RuleDependencies::from_group(&group);
     evaluator
-        .evaluate_once(&mut state, &dependencies, now_ms(), false, &mut EvaluationProgress::default())
+        .evaluate_once(&mut state, &dependencies, time_ms, false, &mut EvaluationProgress::default())
         .await
         .unwrap();
     let (state, settings) = (Arc::make_mut(&mut state), ruler.context.settings());
-    ruler.enricher.enriched_notifications(&evaluator, state, assignments, &settings, now_ms()).await
+    ruler.enricher.enriched_notifications(&evaluator, state, assignments, &settings, time_ms).await
 }
 
 const DOWN_ALERT_GROUP: &str =
@@ -457,6 +465,24 @@ async fn alerts_get_incident_labels_and_hints() {
     // The incident labels are stored for the next ruler, but not in `ALERTS`.
     assert_eq!(fixture.1.count("tricord_alert_incident{incident=\"bank\",job=\"shop\"}"), 1);
     assert_eq!(fixture.1.count("ALERTS{incident!=\"\"}"), 0);
+}
+
+#[tokio::test]
+async fn first_notification_names_the_cause_of_its_own_fault() {
+    let pending = "name: g\nrules: [{alert: Slow, expr: up == 0, for: 20s}]\n";
+
+    // The analysis of an earlier alert blames mail. The failing calls lead to bank.
+    for (analysis_age_ms, cause) in [(0, "mail"), (4 * 60_000, "bank")] {
+        let fixture = ruler_with(&Config::default(), pending);
+        let assignments = &mut IncidentAssignments::default();
+        assert!(evaluate_and_notify_at(&fixture, assignments, now_ms() - analysis_age_ms).await.is_empty());
+        eventually("the analysis", || fixture.1.has_ranked.load(Ordering::Relaxed)).await;
+
+        let group = RuleGroup::parse(DOWN_ALERT_GROUP).unwrap();
+        fixture.2.put(fixture.3.clone(), Some(group), &Precondition::Unconditional).await.unwrap();
+        let sent = evaluate_and_notify(&fixture, assignments).await;
+        assert_eq!(sent[0].annotations["incident_cause"], cause);
+    }
 }
 
 #[tokio::test]

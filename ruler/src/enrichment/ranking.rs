@@ -16,6 +16,7 @@ use crate::incidents::{RankedCause, ServiceId};
 const ANALYSIS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Minimum interval between two analyses of one service.
 const ANALYSIS_TTL: Duration = ANALYSIS_TIMEOUT;
+pub(super) const ANALYSIS_TTL_MS: i64 = ANALYSIS_TTL.as_millis() as i64;
 const MAX_CONCURRENT_ANALYSES: usize = 2;
 const MAX_CACHED_ANALYSES: usize = 1000;
 /// Maximum number of analyses that one batch of alerts starts.
