@@ -7,7 +7,9 @@ use tokio::time::Instant;
 use tricord_model::{Labels, Tenant};
 
 use super::enricher::AlertEnricher;
-use super::{ALERT_NAME_LABEL, ANALYSIS_TTL_MS, ENRICHMENT_TIMEOUT, MAX_ANALYSIS_AGE_MS, MINUTE_MS, TOPOLOGY_TIMEOUT};
+use super::{
+    ALERT_NAME_LABEL, ANALYSIS_TTL_MS, ENRICHMENT_TIMEOUT, MAX_ANALYSIS_AGE_MS, MINUTE_MS, TOPOLOGY_TIMEOUT,
+};
 use crate::incidents::{AlertIdentity, Incident, ResolvedService, ServiceId, ServiceTopology};
 
 /// An alert is analyzed at most this long after its onset. Later, the baseline would include the incident.

@@ -17,8 +17,16 @@ import type { TimeRange } from "../../lib/time";
 import { Examples } from "../../related/Examples";
 import { relatedHref } from "../../related/relatedLink";
 
+/** Returns the part of the period in which the cause was active. Failures outside it have other causes. */
+function activePeriod({ onset, recovered }: Cause, period: TimeRange): TimeRange {
+  const startMs = Math.max(period.startMs, Math.floor(onset ?? 0) * 1000);
+  const endMs = Math.min(period.endMs, Math.ceil(recovered ?? Number.POSITIVE_INFINITY) * 1000);
+  return startMs < endMs ? { startMs, endMs } : period;
+}
+
 export function ExamplesPanel({ cause, period }: { cause: Cause; period: TimeRange }): ReactElement {
-  const [series, timeParams] = [serviceLabels(cause), correlatePeriodParams(period)];
+  const series = serviceLabels(cause);
+  const timeParams = correlatePeriodParams(activePeriod(cause, period));
   const query = useApiOnce<CorrelateReport>(
     correlateRequest({ ...serviceOriginParams(cause), ...timeParams, signals: "logs,traces", limit: 1 }),
   );
