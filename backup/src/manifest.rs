@@ -40,7 +40,7 @@ pub struct BackupManifest {
     /// The cluster that was backed up.
     pub cluster_id: String,
     /// The cluster's shard count.
-    pub(crate) shards: u32,
+    pub shards: u32,
     /// The replication factor that the cluster was created with.
     pub(crate) replicas: u32,
     /// The number of in-sync replicas that a write requires.
