@@ -37,6 +37,10 @@ class Server:
         """Returns the current resident set size, including mapped files."""
         return self._status_mib("VmRSS")
 
+    def anonymous_mib(self) -> float:
+        """Returns the current resident set size without mapped files, whose eviction can hide a leak."""
+        return self._status_mib("RssAnon")
+
     def _status_mib(self, field: str) -> float:
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(status.split(f"{field}:")[1].split()[0]) / 1024

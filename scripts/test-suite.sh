@@ -65,6 +65,12 @@ run_rust_tests() { scripts/test.sh --recorded "$report" "$@"; }
 
 run_ui_unit_tests() { npm --prefix proxy/ui/web test; }
 
+run_rehearsal() {
+    bench/lab/setup.sh &&
+        "$TRICORD_CACHE/lab/venv/bin/python" -m bench.rehearsal.run "$SOAK_OLD_BINARY" "${SOAK_PACKAGE:-$TRICORD_BIN}" \
+            --minutes "${SOAK_REHEARSAL_MINUTES:-60}"
+}
+
 print_lint_result() {
     cat "$report/lint"
     return "$lint_status"
@@ -120,6 +126,11 @@ case "$suite" in
         export DAMAGE_ROUNDS=${DAMAGE_ROUNDS:-600} INCIDENT_SEEDS=${INCIDENT_SEEDS:-3} COLD_SEEDS=${COLD_SEEDS:-6}
         stage "Rust tests with all repetitions" run_rust_tests --profile soak
         stage "soak tests" run_rust_tests --profile soak --run-ignored only --filterset "$selected" --no-capture
+        if has_prerequisite SOAK_OLD_BINARY; then
+            stage "release rehearsal" run_rehearsal
+        else
+            skip expected "the release rehearsal needs SOAK_OLD_BINARY"
+        fi
         ;;
     *) fail "unknown suite $suite" ;;
 esac

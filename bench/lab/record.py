@@ -11,10 +11,12 @@ import signal
 import sys
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 from random import Random
 
 from bench.lab.faults import FAULTS, QUIET
+from bench.lab.recorder import Recorder
 from bench.lab.stack import Stack
 
 WARM_UP_S = 45
@@ -70,7 +72,9 @@ def run_lane(lane: int, names: list[str], options: argparse.Namespace) -> None:
     # PostgreSQL may run as another user.
     directory.chmod(0o755)
     frames = options.recording / f"lane{lane}.frames"
-    stack = Stack(lane, f"{options.seed} {lane}", directory, frames)
+    stack = Stack(
+        lane, f"{options.seed} {lane}", directory, partial(Recorder, file=frames)
+    )
 
     try:
         stack.start()

@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -97,7 +98,13 @@ class Process:
 
 
 class Stack:
-    def __init__(self, lane: int, seed: str, directory: Path, recording: Path) -> None:
+    def __init__(
+        self,
+        lane: int,
+        seed: str,
+        directory: Path,
+        new_recorder: Callable[[Address], Recorder],
+    ) -> None:
         self.directory = directory
         self.random = random.Random(seed)
         self.ports = itertools.count(21000 + 300 * lane)
@@ -113,7 +120,7 @@ class Stack:
         self.proxies = {
             host: Proxy(self.addresses[host]) for host in (DATABASE, *PLACEMENT)
         }
-        self.recorder = Recorder(self._new_address(), recording)
+        self.recorder = new_recorder(self._new_address())
         self.routing_api = RoutingApi(self.addresses[ROUTING_API])
         self.load = LoadGenerator(self.addresses["gateway"], seed)
 

@@ -1,0 +1,244 @@
+"""Operates Tricord's processes with the commands of the manual."""
+
+import contextlib
+import json
+import subprocess
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from bench.lab.network import Proxy, request
+from bench.rehearsal.report import check, log, wait_for
+from bench.rehearsal.settings import connect
+from bench.servers import Server, start_at
+
+# In the order of a rolling upgrade.
+ROLES = ["metadata", "querier", "ingester", "proxy"]
+ALL_ROLES = "all"
+COMMAND_TIMEOUT_S = 600
+# The pause after the upgrade of each role, in which rules and notifications run with mixed versions.
+MIXED_VERSIONS_S = 30
+
+
+def run(binary: Path, *arguments: str) -> str:
+    result = subprocess.run(
+        [binary, *arguments],
+        capture_output=True,
+        text=True,
+        timeout=COMMAND_TIMEOUT_S,
+        check=False,
+    )
+    if result.returncode:
+        raise RuntimeError(
+            f"tricord {' '.join(arguments)}: {result.stdout}{result.stderr}"
+        )
+    return result.stdout
+
+
+@dataclass
+class Process:
+    """A restartable Tricord process. It listens on `port` and the next three ports."""
+
+    role: str
+    node: str
+    port: int
+    flags: list[str]
+    # Set while the process is expected to run.
+    server: Server | None = None
+    starts: int = 0
+    lifetime: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
+
+    @property
+    def name(self) -> str:
+        return f"{self.role}-{self.node}"
+
+    @property
+    def rpc(self) -> str:
+        return f"127.0.0.1:{self.port + 1}"
+
+    def command(self, binary: Path) -> list[str]:
+        role = [] if self.role == ALL_ROLES else [self.role]
+        listeners = ["http", "rpc", "otlp-grpc", "otlp-http"]
+        addresses = [
+            f"--{listener}-listen=127.0.0.1:{port}"
+            for port, listener in enumerate(listeners, self.port)
+        ]
+        return [str(binary), *role, f"--data-dir={self.name}", *addresses, *self.flags]
+
+    def start(self, binary: Path) -> None:
+        self.starts += 1
+        output = Path(f"{self.name}.{self.starts}.log")
+        server = start_at(
+            self.command(binary), f"127.0.0.1:{self.port}", "/health/live", output
+        )
+        self.server = self.lifetime.enter_context(server)
+
+    def wait_until_ready(self) -> None:
+        address = ("127.0.0.1", self.port)
+        wait_for(
+            f"{self.name} to be ready",
+            lambda: request(address, "/health/ready")[0] == 200,
+        )
+
+    def terminate(self) -> None:
+        child = self.server.process
+        self.server = None
+
+        started = time.monotonic()
+        child.terminate()
+        check(
+            child.wait(COMMAND_TIMEOUT_S) == 0,
+            f"{self.name} exited with {child.returncode} after SIGTERM",
+        )
+        log(f"stopped {self.name} in {time.monotonic() - started:.0f} s")
+
+    def kill(self) -> None:
+        self.server = None
+        self.lifetime.close()
+
+    def read_metric(self, name: str) -> float:
+        """Returns the sum of a metric's series."""
+        lines = (
+            connect(self.server.url, "operator").send("/metrics").decode().splitlines()
+        )
+        return sum(
+            float(line.split()[-1])
+            for line in lines
+            if line.startswith((f"{name} ", f"{name}{{"))
+        )
+
+
+class Cluster:
+    """Three nodes with one process per role, behind one load balancer for writes and one for queries."""
+
+    def __init__(self, binary: Path, base_port: int) -> None:
+        self.binary = binary
+        self.base_port = base_port
+        self.balancers = {
+            "proxy": Proxy(("127.0.0.1", base_port)),
+            "ingester": Proxy(("127.0.0.1", base_port + 1)),
+        }
+        self.query_url = f"http://127.0.0.1:{base_port}"
+        self.write_url = f"http://127.0.0.1:{base_port + 1}"
+
+        self.processes: list[Process] = []
+        for role in ROLES:
+            for node in "123":
+                self.add_process(role, node, ["--config=cluster.yaml"])
+
+        self.metadata = "--metadata=" + ",".join(
+            member.rpc for member in self.processes[:3]
+        )
+        for process in self.processes:
+            process.flags.append(self.metadata)
+
+    def add_process(self, role: str, node: str, flags: list[str]) -> Process:
+        port = self.base_port + 10 * (len(self.processes) + 1)
+        self.processes.append(Process(role, node, port, flags))
+        return self.processes[-1]
+
+    def running(self, *roles: str) -> list[Process]:
+        return [
+            process
+            for process in self.processes
+            if process.server and process.role in roles
+        ]
+
+    def start(self) -> None:
+        for process in self.processes:
+            process.start(self.binary)
+        self.admin("init", "--replicas=3", "--min-insync=2", "--shards=8")
+
+        self.wait_until_healthy()
+        self.update_balancers()
+
+    def close(self) -> None:
+        for process in self.processes:
+            process.kill()
+
+    def update_balancers(self) -> None:
+        for role, balancer in self.balancers.items():
+            balancer.set_backends(
+                [process.port for process in self.running(role, ALL_ROLES)]
+            )
+
+    def admin(self, *arguments: str) -> str:
+        output = run(self.binary, "cluster", *arguments, self.metadata)
+        log(f"tricord cluster {' '.join(arguments)}\n{output}")
+        return output
+
+    def status(self) -> dict[str, Any]:
+        return json.loads(
+            run(self.binary, "cluster", "status", "--json", self.metadata)
+        )
+
+    def wait_until_healthy(self) -> None:
+        if not wait_for("a healthy cluster", lambda: self.status()["level"] == "ok"):
+            self.admin("status")
+
+    def restart(self, role: str) -> None:
+        for process in self.running(role):
+            process.terminate()
+            process.start(self.binary)
+            process.wait_until_ready()
+
+    def upgrade(self, binary: Path) -> None:
+        old_level = self.status()["format_level"]
+        self.binary = binary
+        for role in ROLES:
+            self.restart(role)
+            log(f"upgraded the role {role}")
+            time.sleep(MIXED_VERSIONS_S)
+
+        self.wait_until_healthy()
+        wait_for(
+            f"a format level above {old_level}",
+            lambda: self.status()["format_level"] > old_level,
+        )
+
+    def kill_node(self, node: str) -> None:
+        log(f"killing node {node}")
+        for process in self.processes:
+            if process.node == node:
+                process.kill()
+
+    def replace_node(self, node: str) -> None:
+        """Replaces a lost node with one process that has all roles."""
+        lost = {process.rpc for process in self.processes if process.node == node}
+        status = self.status()
+        [member] = [
+            member["id"] for member in status["members"] if member["rpc"] in lost
+        ]
+        [data_node] = [entry["id"] for entry in status["nodes"] if entry["rpc"] in lost]
+
+        new = self.add_process(ALL_ROLES, "4", ["--config=cluster.yaml", self.metadata])
+        new.start(self.binary)
+        self.admin("replace", str(member), new.rpc)
+        self.admin("gone", str(data_node))
+
+        new.wait_until_ready()
+        self.update_balancers()
+        self.wait_until_healthy()
+
+    @contextlib.contextmanager
+    def restore(self, binary: Path, settings: str, backup: str) -> Iterator[str]:
+        """Restores a backup into a separate single process, and yields its URL."""
+        copy = self.add_process(
+            ALL_ROLES, Path(settings).stem, [f"--config={settings}"]
+        )
+        copy.start(binary)
+        copy.wait_until_ready()
+
+        log(
+            run(
+                binary,
+                "cluster",
+                "restore",
+                f"--from={backup}",
+                f"--metadata={copy.rpc}",
+            )
+        )
+        yield copy.server.url
+        copy.terminate()

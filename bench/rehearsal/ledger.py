@@ -1,0 +1,196 @@
+"""Writes numbered records of all signals, and compares a tenant's stored records with the acknowledged ones.
+
+All tenants use the same series and streams, so a record that crosses tenants is found as one that was never sent.
+"""
+
+import collections
+import itertools
+import json
+import math
+import threading
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from bench.lab.network import spawn
+from bench.rehearsal.client import Client
+from bench.rehearsal.report import check, log
+from bench.rehearsal.settings import TENANTS
+
+DAY_S = 86400
+SERIES = 20
+STREAMS = 4
+SPANS_PER_TRACE = 3
+RESOURCE = {"attributes": [{"key": "service.name", "value": {"stringValue": "ledger"}}]}
+PROFILES = 'process_cpu:cpu:nanoseconds:cpu:nanoseconds{service_name="ledger"}'
+# The default sample rate of folded stacks is 100 Hz.
+PROFILE_SAMPLE_NS = 10**7
+HISTORY_DAYS = 7
+
+# The signal, the time in milliseconds, and the content.
+Record = tuple[str, int, str]
+
+
+@dataclass
+class Backup:
+    location: str
+    start_s: float
+    end_s: float
+
+
+class Ledger:
+    def __init__(self, tenant: str, client: Client) -> None:
+        self.tenant = tenant
+        self.client = client
+        # Every third batch is this many days old, so that it belongs in the cold tier.
+        self.backdate_days = 3
+        self.sent_s: dict[Record, float] = {}
+        self.acknowledged_s: dict[Record, float] = {}
+        self.stopped = threading.Event()
+        self.thread = spawn(self._write_forever)
+
+    def stop(self) -> None:
+        self.stopped.set()
+        self.thread.join()
+
+    def _write_forever(self) -> None:
+        for serial in itertools.count(TENANTS.index(self.tenant) * 10**7 + 1):
+            age_s = self.backdate_days * DAY_S if serial % 3 == 0 else 0
+            try:
+                self._write_batch(serial, int((time.time() - age_s) * 1000))
+            except RuntimeError as error:
+                check(False, f"a write of {self.tenant} failed: {error}")
+
+            if self.stopped.wait(1):
+                return
+
+    def _write(
+        self,
+        records: list[Record],
+        path: str,
+        body: str,
+        content_type: str = "application/json",
+    ) -> None:
+        self.sent_s.update(dict.fromkeys(records, time.time()))
+        response = self.client.send(path, body.encode(), content_type)
+        check(b"rejected" not in response, f"{path} rejected records: {response!r}")
+        self.acknowledged_s.update(dict.fromkeys(records, time.time()))
+
+    def _write_batch(self, serial: int, time_ms: int) -> None:
+        time_ns = str(time_ms * 10**6)
+
+        samples = [("sample", time_ms, f"{slot} {serial}") for slot in range(SERIES)]
+        text = "".join(
+            f'ledger_serial{{slot="{slot}"}} {serial} {time_ms}\n'
+            for slot in range(SERIES)
+        )
+        self._write(samples, "/api/v1/import/prometheus", text, "text/plain")
+
+        lines = [
+            ("line", time_ms, f"{self.tenant} {serial} {slot}")
+            for slot in range(STREAMS)
+        ]
+        streams = [
+            {
+                "stream": {"service_name": "ledger", "slot": str(slot)},
+                "values": [[time_ns, line]],
+            }
+            for slot, (_, _, line) in enumerate(lines)
+        ]
+        self._write(lines, "/loki/api/v1/push", json.dumps({"streams": streams}))
+
+        span_ids = [f"{serial:08x}{slot + 1:08x}" for slot in range(SPANS_PER_TRACE)]
+        spans = [
+            {
+                # The trace IDs are the same in all tenants.
+                "traceId": f"{serial % 10**7:032x}",
+                "spanId": span_id,
+                "parentSpanId": parent_id,
+                "name": "write",
+                "startTimeUnixNano": time_ns,
+                "endTimeUnixNano": str((time_ms + 5) * 10**6),
+            }
+            for parent_id, span_id in itertools.pairwise(["", *span_ids])
+        ]
+        traces = {
+            "resourceSpans": [{"resource": RESOURCE, "scopeSpans": [{"spans": spans}]}]
+        }
+        self._write(
+            [("span", time_ms, span_id) for span_id in span_ids],
+            "/v1/traces",
+            json.dumps(traces),
+        )
+
+        if serial % 5 == 0:
+            path = f"/ingest?name=ledger&from={time_ms}&until={time_ms + 1000}"
+            self._write(
+                [("profile", time_ms, str(serial))],
+                path,
+                f"main;write {serial}\n",
+                "text/plain",
+            )
+
+    def compare(self, place: str, reader: Client, backup: Backup | None = None) -> None:
+        """Checks that each record is stored once. A backup may or may not have the records that were written while it ran."""
+        due_s = backup.start_s if backup else time.time()
+        required = {
+            record
+            for record, time_s in self.acknowledged_s.copy().items()
+            if time_s < due_s
+        }
+
+        stored = collections.Counter(read_records(reader))
+        last_s = backup.end_s if backup else math.inf
+        allowed = {
+            record for record, time_s in self.sent_s.copy().items() if time_s < last_s
+        }
+
+        differences = {
+            "missing": required - stored.keys(),
+            "duplicated": {record for record, count in stored.items() if count > 1},
+            "never sent": stored.keys() - allowed,
+        }
+        for problem, records in differences.items():
+            check(
+                not records,
+                f"{place}, {self.tenant}: {len(records)} records are {problem}, such as {sorted(records)[:5]}",
+            )
+
+        counts = collections.Counter(signal for signal, _, _ in required)
+        check(len(counts) == 4, f"{place}, {self.tenant}: the ledger lacks a signal")
+        log(f"{place}, {self.tenant}: compared {dict(counts)}")
+
+
+def read_records(reader: Client) -> Iterator[Record]:
+    end_s = int(time.time()) + 1
+    period = {"start": end_s - HISTORY_DAYS * DAY_S, "end": end_s}
+
+    for series in reader.query(f"ledger_serial[{HISTORY_DAYS}d]"):
+        for time_s, value in series["values"]:
+            yield "sample", round(time_s * 1000), f"{series['metric']['slot']} {value}"
+
+    streams = reader.get(
+        "/loki/api/v1/query_range",
+        query='{service_name="ledger"}',
+        limit=50_000,
+        **period,
+    )
+    for stream in streams["data"]["result"]:
+        for time_ns, line, *_ in stream["values"]:
+            yield "line", int(time_ns) // 10**6, line
+
+    search = reader.get(
+        "/tempo/api/search",
+        q='{resource.service.name="ledger"}',
+        limit=10_000,
+        spss=100,
+        **period,
+    )
+    for trace in search["traces"]:
+        for span in trace["spanSets"][0]["spans"]:
+            yield "span", int(span["startTimeUnixNano"]) // 10**6, span["spanID"]
+
+    for profile in reader.get(
+        "/api/v1/profiles/list", query=PROFILES, limit=10_000, **period
+    )["data"]:
+        yield "profile", profile["time_ms"], str(profile["total"] // PROFILE_SAMPLE_NS)
