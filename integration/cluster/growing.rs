@@ -18,6 +18,7 @@ use tricord_testkit::{TestClient, eventually};
 use self::guide::GuideMachines;
 use crate::faults::oracle::{OracleWriter, write_probe};
 use crate::faults::{check_healthy, cluster_status};
+use crate::metrics::prometheus_api::sum_metric;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -57,45 +58,18 @@ async fn start_load(client: TestClient, tenant: &str) -> Result<OracleWriter> {
     OracleWriter::with_rates(client.with_tenant(tenant), 200.0, 20.0, 20.0).await
 }
 
-/// Extracts the archive into `dir`, and gives its data directory to the first machine.
-fn machines_with_released_data(dir: &Path) -> Result<GuideMachines> {
-    let archive =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("integration/cluster/growing/release-5cf9484.tar.gz");
-    ensure!(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir).status()?.success());
-
-    let cold_storage = format!("--cold-storage={}", dir.join("cold").display());
-    let machines = GuideMachines::new(&["--retention=0", "--cold-after=1000d", &cold_storage])?;
-    std::fs::rename(dir.join("data"), machines.data_dir(1))?;
-    Ok(machines)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_node_without_cold_storage_logs_why_it_gets_no_replica() -> Result<()> {
-    let dir = tempfile::tempdir()?;
-    let mut machines = machines_with_released_data(dir.path())?;
-    machines.run_step(1).await?;
-
-    machines.flags.retain(|flag| !flag.starts_with("--cold-"));
-    let start = "tricord --metadata METADATA --data-dir /var/lib/tricord --http-listen 10.0.0.2:7300 \
-         --rpc-listen 10.0.0.2:7301";
-    machines.run(start).await?;
-    let set = "tricord cluster set --replicas 2 --no-wait --metadata METADATA";
-    eventually(TIMEOUT, || machines.run_command(set)).await?;
-
-    eventually(TIMEOUT, || async {
-        let log = machines.log(2)?;
-        ensure!(log.contains("set --cold-storage"), "{log}");
-        Ok(())
-    })
-    .await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn released_data_and_live_writes_survive_the_loss_of_the_original_disk() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let mut machines = machines_with_released_data(dir.path())?;
+    let archive =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("integration/cluster/growing/release-5cf9484.tar.gz");
+    ensure!(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir.path()).status()?.success());
     let recorded: Vec<RecordedResponse> =
         serde_json::from_slice(&std::fs::read(dir.path().join("responses.json"))?)?;
+
+    let cold_storage = format!("--cold-storage={}", dir.path().join("cold").display());
+    let mut machines = GuideMachines::new(&["--retention=0", "--cold-after=1000d", &cold_storage])?;
+    std::fs::rename(dir.path().join("data"), machines.data_dir(1))?;
 
     machines.run_step(1).await?;
     let original_load = start_load(machines.client(1), "original").await?;
@@ -188,4 +162,38 @@ async fn growth_survives_kills_and_the_original_process_can_be_retired() -> Resu
 
     let client = machines.client(2).with_tenant("original");
     eventually(TIMEOUT, || writes.check_stored(&client)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_node_without_cold_storage_logs_why_it_gets_no_replica() -> Result<()> {
+    let cold = tempfile::tempdir()?;
+    let cold_storage = format!("--cold-storage={}", cold.path().display());
+    let mut machines = GuideMachines::new(&["--shards=1", "--retention=0", &cold_storage])?;
+    let original =
+        "tricord --data-dir /var/lib/tricord --http-listen 10.0.0.1:7300 --rpc-listen 10.0.0.1:7301";
+    machines.run(original).await?;
+
+    // A replica that catches up from the start of the WAL needs no cold storage.
+    let client = machines.client(1);
+    let first_segment = machines.data_dir(1).join("store/log/00000000000000000001.log");
+    eventually(TIMEOUT, || client.import("old 1 1700000000000\n")).await?;
+    eventually(TIMEOUT, || async {
+        client.post_form("/api/v1/admin/merge", &[]).await?.success()?;
+        ensure!(sum_metric(&client, "tricord_cold_objects").await? > 0.0, "no day has moved");
+        ensure!(!first_segment.exists(), "the WAL is not trimmed");
+        Ok(())
+    })
+    .await?;
+
+    machines.flags.retain(|flag| *flag != cold_storage);
+    machines.run(&format!("{} --metadata METADATA", original.replace("10.0.0.1", "10.0.0.2"))).await?;
+    let set = "tricord cluster set --replicas 2 --no-wait --metadata METADATA";
+    eventually(TIMEOUT, || machines.run_command(set)).await?;
+
+    eventually(TIMEOUT, || async {
+        let log = machines.log(2)?;
+        ensure!(log.contains("set --cold-storage"), "{log}");
+        Ok(())
+    })
+    .await
 }
