@@ -60,10 +60,17 @@ pub(super) fn print(
 ",
         version = build_info::version_with_commit(),
         data = settings.data_dir.display(),
-        retention = match settings.retention.is_zero() {
-            true => "unlimited".to_owned(),
-            false => settings.retention.to_string(),
-        },
+        retention = describe_retention(settings),
     );
     let _ = std::io::stderr().lock().write_all(text.as_bytes());
+}
+
+fn describe_retention(settings: &Settings) -> String {
+    if !settings.has_explicit_retention && !settings.metadata.is_empty() {
+        "that of the cluster".to_owned()
+    } else if settings.retention.is_zero() {
+        "unlimited".to_owned()
+    } else {
+        settings.retention.to_string()
+    }
 }
