@@ -40,7 +40,7 @@ class Client:
                 self.slowest_s = max(self.slowest_s, time.monotonic() - started)
                 return content
             except urllib.error.HTTPError as error:
-                problem = f"status {error.code}: {error.read().decode()}"
+                problem = f"status {error.code}: {error.read()!r}"
                 is_retryable = error.code == 503
             except (OSError, http.client.HTTPException) as error:
                 problem = repr(error)

@@ -1,6 +1,8 @@
 """Logs the rehearsal's progress, and collects its failures so that one run finds all of them."""
 
+import threading
 import time
+import traceback
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -21,6 +23,10 @@ def check(condition: object, failure: str) -> None:
     if not condition:
         failures.append(failure)
         log(f"FAILED: {failure}")
+
+
+def report_thread_failure(arguments: threading.ExceptHookArgs) -> None:
+    check(False, "".join(traceback.format_exception(arguments.exc_value)))
 
 
 def wait_for(

@@ -14,6 +14,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -28,7 +29,7 @@ from bench.rehearsal.cluster import ALL_ROLES, Cluster, run
 from bench.rehearsal.downgrade import check_downgrade_is_refused
 from bench.rehearsal.ledger import Backup, Ledger
 from bench.rehearsal.notifications import INCIDENT, Inbox
-from bench.rehearsal.report import check, failures, log, wait_for
+from bench.rehearsal.report import check, failures, log, report_thread_failure, wait_for
 from bench.rehearsal.resources import ResourceMonitor
 from bench.rehearsal.settings import RULE_INTERVAL_S, TENANTS, connect
 from bench.servers import start_at
@@ -393,6 +394,7 @@ def main() -> None:
 
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
+    threading.excepthook = report_thread_failure
     with contextlib.ExitStack() as cleanup:
         rehearsal = Rehearsal(old, new, options.base_port, cleanup)
         rehearsal.run(options.minutes * 60, options.faults.replace(",", " ").split())
