@@ -75,7 +75,8 @@ export function incidentFacts(incident: Incident, nowMs: number, timeZone: strin
     facts.push({ label: "Predicted time", value: format(cause.predicted_time), detail });
   }
 
-  const worst = incident.affected[0];
+  // The endpoints are in the order in which the incident reached them.
+  const [worst] = [...incident.affected].sort((a, b) => b.failed_share - a.failed_share);
   if (worst) {
     facts.push({
       label: "Most affected requests",
