@@ -543,7 +543,7 @@ async fn notifier_gets_relabeled_alerts_with_a_link_to_the_rule_labels() {
     assert_eq!(
         alert.annotations["investigate_url"],
         "http://t.example/ui/investigate?alert=%7B%22alertname%22%3A%22Down%22%2C%22job%22%3A%22shop%22%7D\
-         &from=5&to=now&tenant=pay"
+         &fired=3600005&from=5&to=now&tenant=pay"
     );
     sent[0].labels.insert("query".to_owned(), "x".repeat(2_000));
     assert!(!enricher.to_incoming_alerts(sent, sender, "")[0].annotations.contains_key("investigate_url"));

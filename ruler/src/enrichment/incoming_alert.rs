@@ -28,7 +28,8 @@ impl InvestigateLink<'_> {
     /// Returns the link for an alert, or `None` if it has no name or its labels are too long.
     pub(super) fn for_alert(&self, labels: &BTreeMap<String, String>) -> Option<String> {
         labels.get(ALERT_NAME_LABEL)?;
-        let url = self.with_params(&[("alert", &serde_json::to_string(labels).ok()?)]);
+        let alert = serde_json::to_string(labels).ok()?;
+        let url = self.with_params(&[("alert", &alert), ("fired", &self.starts_at_ms.to_string())]);
         (url.len() <= MAX_LINK_BYTES).then_some(url)
     }
 

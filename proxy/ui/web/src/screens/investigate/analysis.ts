@@ -34,11 +34,26 @@ export type Explanation = Pick<
   "service" | "summary" | "next_step" | "onset" | "path" | "affected" | "evidence"
 >;
 
-/** The latest period in which an alert was pending or firing. */
+/** A period in which an alert was pending or firing. */
 export interface AlertEpisode {
   onsetMs: number;
   /** Undefined while the alert is active. */
   endMs?: number;
+}
+
+/**
+ * Returns the last episode that began by `untilMs`. `activeMs` is the onset of the active alert, or NaN. The values of
+ * `history` are onsets in Unix seconds.
+ */
+export function findEpisode(
+  activeMs: number,
+  history: readonly SeriesPoint[],
+  untilMs: number,
+): AlertEpisode | undefined {
+  if (activeMs <= untilMs) return { onsetMs: activeMs };
+
+  const last = history.filter(([, onset]) => onset * 1000 <= untilMs).at(-1);
+  return last && { onsetMs: last[1] * 1000, endMs: last[0] };
 }
 
 /** Returns the end of the period to analyze: the end of the range, unless an alert began within the range. */

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Cause, QueryLanguage } from "../../api/generated";
-import type { RangeQueryLanguage } from "../../api/series";
+import type { RangeQueryLanguage, SeriesPoint } from "../../api/series";
 import {
   baselineParams,
   chooseAnalysisEndMs,
@@ -11,6 +11,7 @@ import {
   describeHarm,
   describeProblem,
   evidenceMetricQuery,
+  findEpisode,
   sumSeries,
 } from "./analysis";
 import { toMarkdown } from "./summary";
@@ -148,4 +149,17 @@ test("telemetry cannot add Markdown to the summary", () => {
     "No cause found.",
     "- Checked: spans of \\<b\\>",
   ]);
+});
+
+test("a notification's time selects its own episode of a recurring alert", () => {
+  const history: SeriesPoint[] = [
+    [120_000, 100],
+    [180_000, 100],
+    [540_000, 500],
+  ];
+
+  assert.deepEqual(findEpisode(500_000, history, 160_000), { onsetMs: 100_000, endMs: 180_000 });
+  assert.deepEqual(findEpisode(500_000, history, 600_000), { onsetMs: 500_000 });
+  assert.deepEqual(findEpisode(Number.NaN, history, 600_000), { onsetMs: 500_000, endMs: 540_000 });
+  assert.equal(findEpisode(Number.NaN, history, 90_000), undefined);
 });

@@ -8,7 +8,8 @@ import { quote, quoteLabelName } from "../../lib/escape";
 import type { Labels } from "../../lib/format";
 import { labelsKey } from "../../lib/format";
 import { chooseStepMs, type TimeRange, toDurationLiteral } from "../../lib/time";
-import type { AlertEpisode } from "./analysis";
+import { useParam } from "../../state/url";
+import { type AlertEpisode, findEpisode } from "./analysis";
 
 const HISTORY_POINTS = 240;
 /** Labels that notifications have and that the series of the alert may not have. */
@@ -55,9 +56,13 @@ export function useAlert(labels: Labels | undefined, range: TimeRange): AlertDet
   const history = useApi<MatrixData>(
     labels && rangeQueryRequest("promql", historyQuery(labels, stepMs), range, stepMs),
   );
+  // The link of a notification selects its own episode, even if the alert has fired again since.
+  const firedMs = Number(useParam("fired"));
   if (!labels) return undefined;
+
   const active = findAlert(alerts.response?.data.alerts ?? [], labels);
-  const last = history.response && toTimeSeries(history.response.data)[0]?.points.at(-1);
+  const points = (history.response && toTimeSeries(history.response.data)[0]?.points) ?? [];
+  const untilMs = firedMs > range.startMs && firedMs < range.endMs ? firedMs : range.endMs;
   const activeMs = Date.parse(active?.activeAt ?? "");
   return {
     labels,
@@ -66,8 +71,7 @@ export function useAlert(labels: Labels | undefined, range: TimeRange): AlertDet
       rules.response?.data.groups.flatMap((group) => group.rules) ?? [],
       active?.labels ?? labels,
     ),
-    episode:
-      activeMs <= range.endMs ? { onsetMs: activeMs } : last && { onsetMs: last[1] * 1000, endMs: last[0] },
+    episode: findEpisode(activeMs, points, untilMs),
     queries: [alerts, rules, history],
   };
 }
