@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from random import Random
 
-from bench.lab.faults import FAULTS
+from bench.lab.faults import FAULTS, Culprit
 from bench.lab.network import spawn
 from bench.lab.stack import Stack
 from bench.rehearsal import settings
@@ -58,6 +58,14 @@ def install(source: Path, directory: Path) -> Path:
         ["tar", "-xf", source, "-C", directory, "--strip-components=1"], check=True
     )
     return directory / "tricord"
+
+
+def is_named(culprit: Culprit, text: str) -> bool:
+    return any(name in text for name in culprit.names)
+
+
+def is_explained(culprit: Culprit, text: str) -> bool:
+    return is_named(culprit, text) and bool(re.search(culprit.explanation, text))
 
 
 class Rehearsal:
@@ -284,21 +292,16 @@ class Rehearsal:
 
         [culprit] = injection.culprits
         for alert in rules[0].alerts[:1]:
+            # The cause of a rule's alert is a service, so only the evidence can name an external API.
             cause = alert.annotations.get("incident_cause", "")
-            check(
-                any(blamed in cause for blamed in culprit.names),
-                f"the rule's alert for {name} blames {cause!r}",
-            )
+            evidence = alert.annotations.get("incident_evidence", "")
+            is_correct = is_named(culprit, cause) or is_explained(culprit, evidence)
+            check(is_correct, f"the rule's alert for {name} blames {cause}: {evidence}")
         for alert in incident.alerts[-1:]:
+            cause = alert.labels["entity"]
             summary = alert.annotations["summary"]
-            check(
-                any(blamed in alert.labels["entity"] for blamed in culprit.names),
-                f"the incident of {name} blames {alert.labels['entity']}",
-            )
-            check(
-                re.search(culprit.explanation, summary, re.IGNORECASE),
-                f"the incident of {name} does not explain it: {summary}",
-            )
+            is_correct = is_named(culprit, cause) and is_explained(culprit, summary)
+            check(is_correct, f"the incident of {name} blames {cause}: {summary}")
 
         wait_for(
             f"the alerts of {name} to be resolved",
