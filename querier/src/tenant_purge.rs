@@ -169,8 +169,10 @@ impl TenantPurger {
 
             let store = &service.replicas.store;
             if store.request_scrub(&tenant).on_disk > 0 {
-                let report = store.clean_tombstones(now_ms(), &|bytes| pace(&throttle, bytes, &shutdown))?;
-                if let Some(obstacle) = report.scrub_obstacle {
+                if store.scrub_obstacle()?.is_none() {
+                    store.clean_tombstones(now_ms(), &|bytes| pace(&throttle, bytes, &shutdown))?;
+                }
+                if let Some(obstacle) = store.scrub_obstacle()? {
                     return Ok(Some(format!("waits for {obstacle}")));
                 }
             }

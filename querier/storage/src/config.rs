@@ -255,8 +255,6 @@ pub struct CleanupReport {
     /// The number of earlier deletes that are not yet applied on disk, because this node does not know
     /// whether their entries are committed.
     pub pending_deletes: u64,
-    /// The description of the work for which a started scrub waits.
-    pub scrub_obstacle: Option<&'static str>,
 }
 
 /// On-disk statistics of a retention class, summed over all shards.

@@ -87,7 +87,7 @@ impl Store {
         self.flush_for_scrub()?;
         let mut report = self.compactor.purge(now_ms, throttle)?;
 
-        report.scrub_obstacle = self.advance_scrub(now_ms)?;
+        self.advance_scrub(now_ms)?;
         report.pending_deletes += u64::from(self.is_scrub_due());
         Ok(report)
     }

@@ -82,6 +82,14 @@ impl Store {
             || self.scrub.running.try_lock().is_none_or(|running| running.is_some())
     }
 
+    /// Returns the description of the work for which a started scrub waits. This is much cheaper than a cleanup.
+    ///
+    /// # Errors
+    /// [`Error`] if the disk fails.
+    pub fn scrub_obstacle(&self) -> Result<Option<&'static str>, Error> {
+        self.scrub.running.lock().as_ref().map_or(Ok(None), |scrub| self.find_obstacle(scrub))
+    }
+
     /// Flushes the memtables if they delay a scrub.
     pub(super) fn flush_for_scrub(&self) -> Result<(), Error> {
         let is_requested = self.scrub.is_requested.load(Ordering::Relaxed);
@@ -92,16 +100,16 @@ impl Store {
         Ok(())
     }
 
-    /// Starts a scrub if one is due, and finishes it unless it must wait. Returns the description of that obstacle.
-    pub(super) fn advance_scrub(&self, now_ms: i64) -> Result<Option<&'static str>, Error> {
+    /// Starts a scrub if one is due, and finishes it unless it must wait.
+    pub(super) fn advance_scrub(&self, now_ms: i64) -> Result<(), Error> {
         let mut running = self.scrub.running.lock();
         if running.is_none() {
             *running = self.start_scrub(now_ms)?;
         }
 
-        let Some(scrub) = &*running else { return Ok(None) };
-        if let Some(obstacle) = self.find_obstacle(scrub)? {
-            return Ok(Some(obstacle));
+        let Some(scrub) = &*running else { return Ok(()) };
+        if self.find_obstacle(scrub)?.is_some() {
+            return Ok(());
         }
 
         checkpoint::remove_expired(&self.core)?;
@@ -113,7 +121,7 @@ impl Store {
         tracing::info!("removed the bytes of deleted data from the data directory");
         *running = None;
 
-        self.complete_scrubs(now_ms).map(|()| None)
+        self.complete_scrubs(now_ms)
     }
 
     /// Flushes all memtables, so that the current WAL segments can be trimmed. Returns `None` if a scrub is not
@@ -191,13 +199,12 @@ impl Store {
             return Ok(());
         }
 
-        let (garbage, report) = match self.core.cold.get() {
+        let listing = match self.core.cold.get() {
             Some(_) => self.list_cold_garbage(handle.id, now_ms)?,
             None => Default::default(),
         };
         for tombstone in tombstones {
-            // The predecessors of a missing object are kept, and are not listed as garbage.
-            if report.missing_objects == 0 && garbage.iter().all(|(_, freeze)| *freeze > tombstone.seq) {
+            if !listing.has_data_before(tombstone.seq) {
                 *tombstone.scrub_stage.lock() = ScrubStage::Complete;
             }
         }

@@ -242,6 +242,22 @@ fn corrupt_cache_is_replaced_and_downloads_are_limited() {
 }
 
 #[test]
+fn lost_object_without_predecessors_does_not_block_an_erasure() {
+    let (node, _) = tiered_node(2);
+    let store = node.store();
+    node.delete(SHARD.0, &DeletionSpec::erasure(vec![TraceId([0xee; 16])]).unwrap());
+    store.flush().unwrap();
+    assert!(store.cold_days_to_rewrite(SHARD, LATER_MS).unwrap().is_empty());
+
+    let second_day = format!("shard-00000/{}_", DAY_START_MS + DAY_MS);
+    node.bucket.files.lock().retain(|name, _| !name.starts_with(&second_day));
+    assert_eq!(store.sweep_cold_storage(SHARD, LATER_MS, 0).unwrap().missing_objects, 1);
+
+    store.clean_tombstones(LATER_MS, &|_| true).unwrap();
+    assert_eq!(store.request_scrub(&Tenant::default()), ScrubProgress::default());
+}
+
+#[test]
 fn cleanup_rewrites_only_objects_with_deleted_data() {
     let (node, _) = tiered_node(2);
     node.delete(SHARD.0, &metric_deletion("a", DAY_START_MS, DAY_START_MS + 1_000));

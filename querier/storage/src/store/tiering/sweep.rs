@@ -3,7 +3,7 @@
 //! A file is deleted only on positive evidence: a committed record has superseded it, or its day has expired. The
 //! mere absence of a reference is not enough, so a stale or incomplete replica cannot delete live data.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use tricord_model::{Seq, ShardId};
 use tricord_replication::DayContents;
@@ -22,6 +22,24 @@ pub struct SweepReport {
     pub missing_objects: u64,
 }
 
+/// The files of a shard that no manifest entry refers to.
+#[derive(Default)]
+pub(crate) struct GarbageListing {
+    /// The name and the freeze of each file that is garbage.
+    garbage: Vec<(String, Seq)>,
+    /// The freezes of the files that are kept, because the bucket has lost an object of their day.
+    kept_freezes: Vec<Seq>,
+    missing_objects: u64,
+}
+
+impl GarbageListing {
+    /// Returns whether a listed file may have data from before the entry `seq`.
+    pub(crate) fn has_data_before(&self, seq: Seq) -> bool {
+        let freezes = self.garbage.iter().map(|(_, freeze)| freeze);
+        freezes.chain(&self.kept_freezes).any(|freeze| *freeze <= seq)
+    }
+}
+
 impl Store {
     /// Deletes the files that have been garbage for at least `delay_ms`: replaced objects, expired objects and
     /// the remains of interrupted uploads. The delay protects running queries, backups and lagging replicas. It
@@ -36,10 +54,11 @@ impl Store {
         now_ms: i64,
         delay_ms: i64,
     ) -> Result<SweepReport, Error> {
-        let (garbage, mut report) = self.list_cold_garbage(shard, now_ms)?;
+        let listing = self.list_cold_garbage(shard, now_ms)?;
         let cold = self.core.cold()?;
 
-        let names = garbage.iter().map(|(name, _)| name);
+        let mut report = SweepReport { removed_files: 0, missing_objects: listing.missing_objects };
+        let names = listing.garbage.iter().map(|(name, _)| name);
         for name in cold.garbage.update(shard, &names.collect(), now_ms, delay_ms) {
             cold.bucket.remove(&format!("{}/{name}", shard_directory(shard)))?;
             report.removed_files += 1;
@@ -47,12 +66,8 @@ impl Store {
         Ok(report)
     }
 
-    /// Returns the name and the freeze of each file that is garbage, and a report of the missing objects.
-    pub(crate) fn list_cold_garbage(
-        &self,
-        shard: ShardId,
-        now_ms: i64,
-    ) -> Result<(Vec<(String, Seq)>, SweepReport), Error> {
+    /// Compares the files in the bucket with the manifest.
+    pub(crate) fn list_cold_garbage(&self, shard: ShardId, now_ms: i64) -> Result<GarbageListing, Error> {
         let core = &self.core;
         let handle = self.core.handle(shard)?;
 
@@ -87,12 +102,14 @@ impl Store {
             }
         }
 
-        let mut report = SweepReport::default();
+        let mut listing = GarbageListing::default();
+        let mut damaged_days = HashSet::new();
         for (path, _) in live.values().filter(|(path, bytes)| *bytes != path.object.stored_bytes()) {
             tracing::error!(shard = shard.0, error = %path.corruption_at(0), "cold storage has lost data");
-            report.missing_objects += 1;
+            listing.missing_objects += 1;
             // An older object of the day may help to recover the data.
             days.remove(&path.day_ms);
+            damaged_days.insert(path.day_ms);
         }
 
         let decision = core.expiry(&handle.state.read(), now_ms).decision;
@@ -101,7 +118,13 @@ impl Store {
                 || days.get(day_ms).is_some_and(|day| day.supersedes(object.freeze))
         };
 
-        let garbage = unreferenced.into_iter().filter(|(path, _)| is_garbage(path));
-        Ok((garbage.map(|(path, name)| (name.clone(), path.object.freeze)).collect(), report))
+        for (path, name) in unreferenced {
+            if is_garbage(&path) {
+                listing.garbage.push((name.clone(), path.object.freeze));
+            } else if damaged_days.contains(&path.day_ms) {
+                listing.kept_freezes.push(path.object.freeze);
+            }
+        }
+        Ok(listing)
     }
 }
