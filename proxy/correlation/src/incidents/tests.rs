@@ -1,6 +1,6 @@
 //! Tests of how findings open, join and resolve incidents.
 
-use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
+use tricord_api::types::causes::{AffectedEndpoint, CauseEvidence, EvidenceKind};
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_api::types::inspection::{Finding, InspectionReport, Severity};
 
@@ -117,6 +117,28 @@ fn a_revised_cause_keeps_the_incident() {
     history.inspect(1..=1, &[harm("web pay", "errors", 0)]);
     history.inspect(2..=2, &[harm("web pay db", "errors", 0)]);
     history.check(&["db errors open"]);
+}
+
+#[test]
+fn the_endpoint_with_the_most_failures_is_first() {
+    let endpoint = |name: &str, failed_share| AffectedEndpoint {
+        service: ServiceId::default(),
+        endpoint: name.to_owned(),
+        failed_share,
+        added_seconds: 0.0,
+    };
+    let names = |history: &History| -> Vec<String> {
+        history.0[0].affected.iter().map(|affected| affected.endpoint.clone()).collect()
+    };
+    let mut history = History::default();
+
+    let affected = vec![endpoint("list", 0.0), endpoint("search", 0.1)];
+    history.inspect(1..=1, &[Finding { affected, ..harm("web db", "timeouts", 0) }]);
+    assert_eq!(names(&history), ["search", "list"]);
+
+    let affected = vec![endpoint("pay", 1.0)];
+    history.inspect(7..=7, &[Finding { affected, ..harm("web db", "errors", 6) }]);
+    assert_eq!(names(&history), ["pay", "search", "list"]);
 }
 
 #[test]

@@ -52,15 +52,15 @@ fn open_incident(finding: &Finding, report: &InspectionReport) -> Incident {
         id: format!("{date}-{:06x}", rand::random::<u32>() >> 8),
         status: IncidentStatus::Open,
         severity: finding.severity,
-        summary: finding.summary.clone(),
+        summary: String::new(),
         onset_s: finding.onset_s.unwrap_or(time_s),
         opened_s: time_s,
         recovered_s: None,
         resolved_s: None,
         expected_until_s: None,
-        cause: finding.clone(),
+        cause: Finding::default(),
         related: Vec::new(),
-        affected: finding.affected.clone(),
+        affected: Vec::new(),
         alerts: Vec::new(),
         changes: Vec::new(),
         profiles: Vec::new(),
@@ -68,6 +68,8 @@ fn open_incident(finding: &Finding, report: &InspectionReport) -> Incident {
         baseline: report.baseline,
         timeline: Vec::new(),
     };
+
+    set_cause(&mut incident, finding);
     add_event(&mut incident, time_s, IncidentEventKind::Opened, &finding.summary, "");
     incident
 }
@@ -84,6 +86,7 @@ fn supersedes(finding: &Finding, known: &Finding, time_s: i64) -> bool {
         || (finding.change.is_some() && known.change.is_none())
 }
 
+/// Makes a finding the cause, merges its affected endpoints into the incident's, and returns the previous cause.
 fn set_cause(incident: &mut Incident, finding: &Finding) -> Finding {
     incident.summary.clone_from(&finding.summary);
     incident.onset_s = incident.onset_s.min(finding.onset_s.unwrap_or(i64::MAX));
@@ -100,6 +103,8 @@ fn set_cause(incident: &mut Incident, finding: &Finding) -> Finding {
             None => {}
         }
     }
+    incident.affected.sort_by(|a, b| b.failed_share.total_cmp(&a.failed_share));
+
     std::mem::replace(&mut incident.cause, finding.clone())
 }
 

@@ -75,8 +75,7 @@ export function incidentFacts(incident: Incident, nowMs: number, timeZone: strin
     facts.push({ label: "Predicted time", value: format(cause.predicted_time), detail });
   }
 
-  // The endpoints are in the order in which the incident reached them.
-  const [worst] = [...incident.affected].sort((a, b) => b.failed_share - a.failed_share);
+  const [worst] = incident.affected;
   if (worst) {
     facts.push({
       label: "Most affected requests",
