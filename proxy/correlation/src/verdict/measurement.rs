@@ -3,8 +3,7 @@
 use tricord_api::types::verdict::{MeasurementKind, RegressionAssessment, VerdictMeasurement};
 
 use super::cohort::{Cohort, CohortData, UsageMetrics};
-use super::latency::{RequestDurations, assess_latency, count_slow};
-use super::requests::{RequestData, assess_calls};
+use super::requests::{RequestData, assess_calls, assess_durations};
 use super::statistics::{Comparison, assess_share, assess_traffic, assess_usage, total};
 use crate::QueryLanguage;
 use crate::significance::Proportion;
@@ -68,13 +67,6 @@ fn project<T>(data: &Comparison<CohortData>, field: fn(&CohortData) -> T) -> Com
     Comparison { candidate: field(&data.candidate), baseline: field(&data.baseline) }
 }
 
-fn durations(data: &Comparison<CohortData>) -> Comparison<&[RequestDurations]> {
-    Comparison {
-        candidate: data.candidate.requests.durations.as_slice(),
-        baseline: data.baseline.requests.durations.as_slice(),
-    }
-}
-
 fn requests_of(data: &Comparison<CohortData>) -> Comparison<&RequestData> {
     Comparison { candidate: &data.candidate.requests, baseline: &data.baseline.requests }
 }
@@ -104,8 +96,6 @@ pub(super) fn measure(
         let controls: Vec<_> = controls.iter().map(|control| project(control, field)).collect();
         (project(observed, field), controls)
     };
-    let control_durations: Vec<_> = controls.iter().map(durations).collect();
-    let slow_controls: Vec<_> = control_durations.iter().copied().map(count_slow).collect();
     let requests = levels(|data| data.requests.errors.iter().map(|minute| minute.total).collect());
     let (cpu, memory) = (levels(|data| data.cpu.clone()), levels(|data| data.memory.clone()));
     let error_logs = share(|data| data.error_logs.clone()).map(|assessment| RegressionAssessment {
@@ -114,14 +104,11 @@ pub(super) fn measure(
     });
     let request_controls: Vec<_> = controls.iter().map(requests_of).collect();
     let (endpoint, calls) = assess_calls(requests_of(observed), &request_controls).unzip();
-    let has_durations = observed.candidate.requests.has_single_durations();
+    let [latency, slow_requests] = assess_durations(requests_of(observed), &request_controls);
     let assessments = [
         (MeasurementKind::Errors, share(|data| data.requests.errors.clone())),
-        (MeasurementKind::Latency, assess_latency(durations(observed), &control_durations)),
-        (
-            MeasurementKind::SlowRequests,
-            assess_share(&count_slow(durations(observed)), &slow_controls).filter(|_| has_durations),
-        ),
+        (MeasurementKind::Latency, latency),
+        (MeasurementKind::SlowRequests, slow_requests),
         (MeasurementKind::Calls, calls),
         (MeasurementKind::Requests, assess_traffic(&requests.0, &requests.1).filter(|_| has_all_traffic)),
         (MeasurementKind::ErrorLogs, error_logs),

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use tricord_api::types::verdict::{MeasurementKind, RegressionAssessment};
 use tricord_model::duration_buckets::bucket_index;
 
-use super::latency::RequestDurations;
-use super::statistics::{Comparison, MIN_TRIALS, assess_usage, total};
+use super::latency::{RequestDurations, assess_latency, count_slow};
+use super::statistics::{Comparison, MIN_TRIALS, assess_share, assess_usage, recovery_factor, total};
 use crate::reader::{CallTarget, Operation, OperationSource};
 use crate::significance::Proportion;
 
@@ -19,7 +19,7 @@ pub(super) struct RequestData {
     /// The failed requests among all requests.
     pub(super) errors: Vec<Proportion>,
     /// The durations of successful requests.
-    pub(super) durations: Vec<RequestDurations>,
+    durations: Vec<RequestDurations>,
     /// The calls and the requests of each endpoint.
     calls: BTreeMap<String, Vec<Proportion>>,
     /// If the data comes from metrics, the query for the busiest series of each kind.
@@ -94,7 +94,7 @@ impl RequestData {
     }
 
     /// Returns whether the durations are those of single requests. Metrics have only their means.
-    pub(super) fn has_single_durations(&self) -> bool {
+    fn has_single_durations(&self) -> bool {
         self.metric_queries.is_empty()
     }
 
@@ -105,6 +105,41 @@ impl RequestData {
             minutes.iter().map(|minute| if minute.total > 0.0 { minute.share() } else { f64::NAN }).collect(),
         )
     }
+}
+
+fn durations(data: Comparison<&RequestData>) -> Comparison<&[RequestDurations]> {
+    Comparison {
+        candidate: data.candidate.durations.as_slice(),
+        baseline: data.baseline.durations.as_slice(),
+    }
+}
+
+/// Tests for a higher latency and for more slow requests, and returns the results in this order.
+///
+/// Requests that stop failing add load, and may be the expensive ones. After a recovery, neither result is a
+/// regression unless the mean latency has grown more than the share of successful requests.
+pub(super) fn assess_durations(
+    observed: Comparison<&RequestData>,
+    controls: &[Comparison<&RequestData>],
+) -> [Option<RegressionAssessment>; 2] {
+    let controls: Vec<_> = controls.iter().copied().map(durations).collect();
+    let latency = assess_latency(durations(observed), &controls);
+
+    let slow_controls: Vec<_> = controls.iter().copied().map(count_slow).collect();
+    let slow_requests = assess_share(&count_slow(durations(observed)), &slow_controls)
+        .filter(|_| observed.candidate.has_single_durations());
+
+    let factor = recovery_factor(Comparison {
+        candidate: observed.candidate.errors.as_slice(),
+        baseline: observed.baseline.errors.as_slice(),
+    });
+    let is_explained =
+        latency.zip(factor).is_some_and(|(latency, factor)| latency.value <= latency.expected * factor);
+    let discount = |assessment: RegressionAssessment| RegressionAssessment {
+        is_regression: assessment.is_regression && !is_explained,
+        ..assessment
+    };
+    [latency.map(discount), slow_requests.map(discount)]
 }
 
 /// Tests for more calls per request, and returns the endpoint that gained the most.
@@ -125,4 +160,52 @@ pub(super) fn assess_calls<'a>(
     let with_calls = assessments.filter(|(_, assessment)| assessment.value > 0.0);
     with_calls
         .max_by(|(_, a), (_, b)| a.is_regression.cmp(&b.is_regression).then(gain(a).total_cmp(&gain(b))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns minutes of 100 requests each, given their failures and the duration of the other requests.
+    fn requests(failures: &[usize], seconds: f64) -> RequestData {
+        let mut data = RequestData::default();
+        for failed in failures {
+            let successes = (100 - *failed) as f64;
+            let mut minute = RequestDurations::default();
+            if successes > 0.0 {
+                minute.add_requests("read", bucket_index((seconds * 1e9) as u64), successes);
+                minute.add_seconds("read", seconds * successes);
+            }
+
+            data.errors.push(Proportion::new(*failed, 100));
+            data.durations.push(minute);
+        }
+        data
+    }
+
+    /// Checks for a regression after a baseline of 40 ms, whose last minutes have `final_failures`.
+    #[track_caller]
+    fn check(final_failures: &[usize], failures: usize, seconds: f64, expected: bool) {
+        let baseline = requests(&[[1; 28].as_slice(), final_failures].concat(), 0.04);
+        let candidate = requests(&[failures; 5], seconds);
+
+        let results = assess_durations(Comparison { candidate: &candidate, baseline: &baseline }, &[]);
+        assert_eq!(results.iter().any(|result| result.unwrap().is_regression), expected);
+    }
+
+    #[test]
+    fn a_recovery_excuses_only_a_proportional_latency() {
+        check(&[60, 60], 1, 0.064, false);
+        check(&[100, 100], 1, 0.11, false);
+        check(&[60, 60], 1, 0.4, true);
+        check(&[100, 100], 1, 0.4, true);
+    }
+
+    #[test]
+    fn slower_requests_are_a_regression_without_a_recovery() {
+        check(&[1, 1], 1, 0.064, true);
+        check(&[60, 60], 60, 0.064, true);
+        // A restart can fail the requests of one minute.
+        check(&[1, 90], 1, 0.064, true);
+    }
 }

@@ -22,6 +22,10 @@ const LEVEL_MINUTES: usize = 3;
 /// Traffic is lost if it falls below this share of the expected traffic.
 const LOST_TRAFFIC_SHARE: f64 = 0.2;
 const MIN_REQUESTS_PER_MINUTE: f64 = 10.0;
+/// A deployment is a recovery if it lowers the share of failed requests by at least this difference.
+const MIN_RECOVERED_SHARE: f64 = 0.2;
+/// Without this limit, the end of a total outage would excuse any latency.
+const MAX_RECOVERY_FACTOR: f64 = 3.0;
 
 /// The data after and before a deployment, or of the same periods for a control.
 #[derive(Clone, Copy)]
@@ -75,6 +79,19 @@ pub(super) fn assess_share(
 
 fn final_level(minutes: &[f64]) -> Option<f64> {
     median(minutes[minutes.len().checked_sub(LEVEL_MINUTES)?..].iter().copied())
+}
+
+/// Returns the factor by which the share of successful requests has grown, if a deployment is a recovery. Only the
+/// final minutes of the baseline count, because a fault is often rolled back within minutes.
+pub(super) fn recovery_factor(errors: Comparison<&[Proportion]>) -> Option<f64> {
+    let final_minutes = errors.baseline.rchunks(LEVEL_MINUTES).next()?;
+    let active_minutes = final_minutes.iter().filter(|minute| minute.total > 0.0);
+    let before = median(active_minutes.map(|minute| minute.share()))?;
+    let after = total(errors.candidate);
+
+    let has_trials = total(final_minutes).total.min(after.total) >= MIN_TRIALS;
+    let is_recovery = has_trials && before - after.share() >= MIN_RECOVERED_SHARE;
+    is_recovery.then(|| ((1.0 - after.share()) / (1.0 - before)).min(MAX_RECOVERY_FACTOR))
 }
 
 /// Returns the median of each slice of the baseline, newest first.
