@@ -38,7 +38,6 @@ use hints::{HintAnnotations, join_lines};
 pub(crate) use hints::{append_params, append_tenants};
 pub(crate) use incident_labels::IncidentAssignments;
 pub use incident_lookup::IncidentLookup;
-use ranking::ANALYSIS_TTL_MS;
 
 const ALERT_NAME_LABEL: &str = "alertname";
 /// How long alerts wait for the service graph and the catalog.
@@ -58,8 +57,6 @@ const MIN_ANALYSIS_LEAD_MS: i64 = 30_000;
 const MAX_PENDING_ALERTS: usize = 1000;
 /// How long a firing alert is analyzed. Afterwards, the default baseline overlaps the incident.
 const ANALYSIS_PERIOD_MS: i64 = 30 * MINUTE_MS;
-/// How long the result of an analysis describes the current state. This is the length of its window.
-const MAX_ANALYSIS_AGE_MS: i64 = 5 * MINUTE_MS;
 
 /// The state that the alerts of one batch of notifications share.
 struct BatchContext<'a> {
@@ -222,15 +219,13 @@ impl AlertEnricher {
         let service = topology.resolve(identity);
 
         // An analysis is at least as old as the previous notification, which started it.
-        let current_since_ms = now_ms.saturating_sub(batch.resend_ms).saturating_sub(MAX_ANALYSIS_AGE_MS);
-        // An analysis from before the alert describes an earlier fault.
-        let own_since_ms = starts_ms.saturating_sub(batch.analysis_lead_ms).saturating_sub(ANALYSIS_TTL_MS);
-        let since_ms = current_since_ms.max(own_since_ms);
+        let previous_ms = now_ms.saturating_sub(batch.resend_ms);
+        let lead_start_ms = starts_ms.saturating_sub(batch.analysis_lead_ms);
 
         let incident = match &service {
             Some(service) => {
-                let ranked =
-                    self.rankings.latest(&batch.tenants, topology.analyzed_service(service), since_ms);
+                let analyzed = topology.analyzed_service(service);
+                let ranked = self.rankings.latest(&batch.tenants, analyzed, previous_ms, lead_start_ms);
                 topology.find_incident(name, service, ranked.as_ref())
             }
             None => Incident::named(&identity.environment, name),

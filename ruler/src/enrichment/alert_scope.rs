@@ -7,9 +7,7 @@ use tokio::time::Instant;
 use tricord_model::{Labels, Tenant};
 
 use super::enricher::AlertEnricher;
-use super::{
-    ALERT_NAME_LABEL, ANALYSIS_TTL_MS, ENRICHMENT_TIMEOUT, MAX_ANALYSIS_AGE_MS, MINUTE_MS, TOPOLOGY_TIMEOUT,
-};
+use super::{ALERT_NAME_LABEL, ENRICHMENT_TIMEOUT, MINUTE_MS, TOPOLOGY_TIMEOUT};
 use crate::incidents::{AlertIdentity, Incident, ResolvedService, ServiceId, ServiceTopology};
 
 /// An alert is analyzed at most this long after its onset. Later, the baseline would include the incident.
@@ -110,9 +108,8 @@ impl AlertEnricher {
             };
 
             let ranked = analyzed.clone().and_then(|analyzed| {
-                let current_since_ms = analysis_times.get(&analyzed)? - MAX_ANALYSIS_AGE_MS;
-                let since_ms = current_since_ms.max(alert.active_at_ms.saturating_sub(ANALYSIS_TTL_MS));
-                self.rankings.latest(tenants, analyzed, since_ms)
+                let time_ms = *analysis_times.get(&analyzed)?;
+                self.rankings.latest(tenants, analyzed, time_ms, alert.active_at_ms)
             });
             let mut incident = topology.find_incident(name, &service, ranked.as_ref());
             let mut suspect = None;

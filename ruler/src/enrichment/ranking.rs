@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tricord_model::Tenant;
+use tricord_model::time_units::MINUTE_MS;
 use tricord_runtime::{Shutdown, TenantSemaphore};
 
 use super::lookup_cache::LookupCache;
@@ -16,7 +17,9 @@ use crate::incidents::{RankedCause, ServiceId};
 const ANALYSIS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Minimum interval between two analyses of one service.
 const ANALYSIS_TTL: Duration = ANALYSIS_TIMEOUT;
-pub(super) const ANALYSIS_TTL_MS: i64 = ANALYSIS_TTL.as_millis() as i64;
+const ANALYSIS_TTL_MS: i64 = ANALYSIS_TTL.as_millis() as i64;
+/// How long the result of an analysis describes the current state. This is the length of its window.
+const MAX_ANALYSIS_AGE_MS: i64 = 5 * MINUTE_MS;
 const MAX_CONCURRENT_ANALYSES: usize = 2;
 const MAX_CACHED_ANALYSES: usize = 1000;
 /// Maximum number of analyses that one batch of alerts starts.
@@ -44,13 +47,19 @@ impl CauseRankings {
         }
     }
 
-    /// Returns the cause that the latest finished analysis found, unless it started before `since_ms`.
+    /// Returns the cause that the latest finished analysis found, unless the analysis is outdated at `time_ms`, or
+    /// describes an earlier fault than the alert whose analyses begin at `alert_start_ms`.
     pub(super) fn latest(
         &self,
         tenants: &[Tenant],
         service: ServiceId,
-        since_ms: i64,
+        time_ms: i64,
+        alert_start_ms: i64,
     ) -> Option<RankedCause> {
+        let current_since_ms = time_ms.saturating_sub(MAX_ANALYSIS_AGE_MS);
+        let own_since_ms = alert_start_ms.saturating_sub(ANALYSIS_TTL_MS);
+        let since_ms = current_since_ms.max(own_since_ms);
+
         let analysis = self.cache.latest(&(tenants.to_vec(), service))?;
         analysis.cause.clone().filter(|_| analysis.time_ms >= since_ms)
     }
