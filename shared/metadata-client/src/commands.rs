@@ -9,22 +9,28 @@ use tricord_wire::proto::datanode as pb;
 
 use crate::primaries::{PrimaryMessage, PrimaryRequest, ShardPart};
 
-/// Uses the request as a template. Each attempt takes the cluster ID, the shards and the timeout from its message.
+/// Returns a write of the message's parts to `tenant`.
+fn build_write(message: &PrimaryMessage, tenant: &str) -> pb::WriteRequest {
+    let shard = |part: &ShardPart| pb::ShardWrite {
+        shard: part.shard.0,
+        epoch: part.epoch.0,
+        batch: part.body.clone(),
+        series: None,
+    };
+    pb::WriteRequest {
+        cluster_id: message.map.cluster_id.clone(),
+        tenant: tenant.to_owned(),
+        shards: message.parts.iter().map(shard).collect(),
+        timeout_ms: message.timeout_ms(),
+        ..Default::default()
+    }
+}
+
+/// Each attempt keeps the request's tenant and flags, and takes the other fields from its message.
 impl PrimaryRequest for pb::WriteRequest {
     async fn send(&self, message: &PrimaryMessage) -> Result<pb::WriteResponse, Error> {
-        let shard = |part: &ShardPart| pb::ShardWrite {
-            shard: part.shard.0,
-            epoch: part.epoch.0,
-            batch: part.body.clone(),
-            series: None,
-        };
-        let request = Self {
-            cluster_id: message.map.cluster_id.clone(),
-            tenant: self.tenant.clone(),
-            shards: message.parts.iter().map(shard).collect(),
-            timeout_ms: message.timeout_ms(),
-            ..*self
-        };
+        let request =
+            Self { internal: self.internal, restore: self.restore, ..build_write(message, &self.tenant) };
         message.with_deadline(message.service.write(request)).await
     }
 }
@@ -39,12 +45,9 @@ pub struct WriteCommand<'a> {
 
 impl PrimaryRequest for WriteCommand<'_> {
     async fn send(&self, message: &PrimaryMessage) -> Result<pb::WriteResponse, Error> {
-        let template = pb::WriteRequest {
-            tenant: self.tenant.as_str().to_owned(),
-            internal: self.is_internal,
-            ..Default::default()
-        };
-        let response = template.send(message).await;
+        let request =
+            pb::WriteRequest { internal: self.is_internal, ..build_write(message, self.tenant.as_str()) };
+        let response = message.with_deadline(message.service.write(request)).await;
         response.map_err(|error| Error { message: format!("data node {}: {error}", message.node), ..error })
     }
 }
