@@ -34,10 +34,6 @@ UNLINKED_CRATES = {"serde_derive", "bindgen", "proptest", "windows-sys"}
 SYSTEM_LIBRARY = re.compile(r"(ld-linux.*|lib(c|m|gcc_s|stdc\+\+|ssl|crypto))\.so\.\d+")
 
 
-def output(*command: str) -> str:
-    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
-
-
 def check_sbom_and_notices(dist: Path, version: str, commit: str) -> None:
     text = next(dist.glob("*.cdx.json")).read_text(encoding="utf-8")
     error = JsonStrictValidator(SchemaVersion.V1_6).validate_str(text)
@@ -75,7 +71,7 @@ def check_chart(dist: Path, version: str, commit: str) -> None:
 
 
 def check_shared_libraries(binary: str) -> None:
-    dynamic = output("readelf", "--dynamic", binary)
+    dynamic = subprocess.check_output(["readelf", "--dynamic", binary], text=True)
     libraries = re.findall(r"\(NEEDED\).*\[(.+)\]", dynamic)
     assert libraries and all(map(SYSTEM_LIBRARY.fullmatch, libraries)), libraries
     assert "RPATH" not in dynamic and "RUNPATH" not in dynamic, dynamic
@@ -84,7 +80,8 @@ def check_shared_libraries(binary: str) -> None:
 def main() -> None:
     binary = sys.argv[1]
     dist = Path(sys.argv[2])
-    _, version, commit = re.sub("[()]", "", output(binary, "--version")).split()
+    version_line = subprocess.check_output([binary, "--version"], text=True)
+    _, version, commit = re.sub("[()]", "", version_line).split()
 
     check_sbom_and_notices(dist, version, commit)
     check_chart(dist, version, commit)

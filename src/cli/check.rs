@@ -57,12 +57,23 @@ impl CheckArguments {
     }
 }
 
-/// The kinds of files that other commands check, by a section that only they have.
-const OTHER_FILES: [(&str, &str, &str); 4] = [
-    ("groups", "a rule file", "rules check FILE"),
-    ("tests", "a rule test file", "rules test FILE"),
-    ("rules", "a log rules file", "check-log-rules FILE"),
-    ("escalation_chains", "an on-call file", "on-call check-config ALERTMANAGER_FILE FILE"),
+/// A kind of file that another command checks.
+struct OtherFile {
+    /// A section that only this kind has.
+    section: &'static str,
+    kind: &'static str,
+    command: &'static str,
+}
+
+const OTHER_FILES: [OtherFile; 4] = [
+    OtherFile { section: "groups", kind: "a rule file", command: "rules check FILE" },
+    OtherFile { section: "tests", kind: "a rule test file", command: "rules test FILE" },
+    OtherFile { section: "rules", kind: "a log rules file", command: "check-log-rules FILE" },
+    OtherFile {
+        section: "escalation_chains",
+        kind: "an on-call file",
+        command: "on-call check-config ALERTMANAGER_FILE FILE",
+    },
 ];
 
 /// Validates a file as Alertmanager's or Kafka's if it has one of their sections, and otherwise as Prometheus'.
@@ -75,8 +86,8 @@ pub(crate) fn check_config_file(arguments: &CheckArguments) -> Result<()> {
     let text = file::read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
     let sections: BTreeMap<String, IgnoredAny> = tricord_yaml::from_str(&text).unwrap_or_default();
 
-    if let Some((_, kind, command)) = OTHER_FILES.iter().find(|(key, ..)| sections.contains_key(*key)) {
-        bail!("{} is {kind}; check it with `tricord {command}`", path.display());
+    if let Some(other) = OTHER_FILES.iter().find(|other| sections.contains_key(other.section)) {
+        bail!("{} is {}; check it with `tricord {}`", path.display(), other.kind, other.command);
     }
 
     if sections.contains_key("route") || sections.contains_key("receivers") {
