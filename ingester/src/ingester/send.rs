@@ -234,7 +234,7 @@ fn shard_failure_error(
     let retry_after = failed.values().filter_map(|error| error.retry_after).max();
     let retry_after = retry_after.unwrap_or(Duration::from_secs(1));
     match shard_error.kind {
-        ErrorKind::Invalid => Error::Invalid(message),
+        ErrorKind::Invalid | ErrorKind::TenantDeleted => Error::Invalid(message),
         // The message itself exceeds a limit, so a retry would fail too.
         ErrorKind::Limit => Error::TooLarge(message),
         ErrorKind::Overloaded if written == WrittenCounts::default() => {

@@ -190,7 +190,11 @@ impl ServerMessage {
 #[must_use]
 pub fn encode_error(error: &Error) -> Vec<u8> {
     let (mut response, mut out) = (Vec::new(), Vec::new());
-    put::varint(1, if matches!(error, Error::BadData(_)) { 1 } else { 2 }, &mut response);
+    put::varint(
+        1,
+        if matches!(error, Error::BadData(_) | Error::TenantDeleted(_)) { 1 } else { 2 },
+        &mut response,
+    );
     put::bytes(2, error.to_string().as_bytes(), &mut response);
     put::bytes(2, &response, &mut out);
     out

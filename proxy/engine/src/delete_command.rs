@@ -76,7 +76,7 @@ pub(crate) fn combine_shard_errors(failed: &BTreeMap<ShardId, WireError>) -> Err
 
     match failed.values().find(|error| !error.retryable()).map(|error| error.kind) {
         Some(WireKind::Limit) => Error::Execution(message),
-        Some(WireKind::Invalid) => Error::BadData(message),
+        Some(WireKind::Invalid | WireKind::TenantDeleted) => Error::BadData(message),
         Some(WireKind::Internal | WireKind::Corrupt) => Error::Internal(message),
         _ => Error::Unavailable(message),
     }

@@ -20,6 +20,9 @@ pub enum Error {
     /// The request is invalid, so a retry cannot succeed.
     #[error("{0}")]
     BadData(String),
+    /// A tenant of the request was deleted.
+    #[error("{0}")]
+    TenantDeleted(String),
     /// The query cannot be evaluated on the selected series, or exceeds a limit.
     #[error("{0}")]
     Execution(String),
@@ -94,7 +97,7 @@ impl Error {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::BadData(_) | Self::PreconditionFailed => ErrorKind::BadData,
+            Self::BadData(_) | Self::TenantDeleted(_) | Self::PreconditionFailed => ErrorKind::BadData,
             Self::Execution(_) | Self::LogqlMatching(_) => ErrorKind::Execution,
             Self::Timeout(_) => ErrorKind::Timeout,
             Self::Canceled(_) => ErrorKind::Canceled,
@@ -158,6 +161,7 @@ impl From<tricord_wire::Error> for Error {
         let message = error.message;
         match error.kind {
             WireKind::Invalid | WireKind::Conflict => Self::BadData(message),
+            WireKind::TenantDeleted => Self::TenantDeleted(message),
             WireKind::NotFound => Self::NotFound(message),
             WireKind::StaleEpoch | WireKind::NotServing | WireKind::Unavailable => Self::Unavailable(message),
             WireKind::Overloaded => {

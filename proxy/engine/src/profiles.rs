@@ -214,7 +214,7 @@ async fn run_query<T: Send + 'static>(
     let mut resources = engine.admit(context).await?;
     let scattered = fetch(engine, context, ShardSelection::All, replicas, FragmentBody::Profiles(query))
         .await
-        .map_err(|error| explain_rejection(engine, context, "profiles", error))?;
+        .map_err(|error| explain_rejection("profiles", error))?;
     resources.join(scattered.resources);
     let missing = context.check_missing(scattered.missing)?;
 

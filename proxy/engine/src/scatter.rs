@@ -303,7 +303,7 @@ impl ScatterExecutor {
         {
             map = newer;
         }
-        map.check_not_deleted(&job.tenant).map_err(Error::BadData)?;
+        map.check_not_deleted(&job.tenant).map_err(Error::TenantDeleted)?;
         if let Some(backup) = &map.restore.backup {
             return Err(Error::Unavailable(format!("the cluster is being restored from backup {backup}")));
         }

@@ -44,19 +44,10 @@ pub(crate) async fn fetch(
     }
 }
 
-/// Explains why [`fetch`] rejected a valid fragment: unless a tenant was deleted, a data node is too old to
-/// decode fragments of `feature`.
-pub(crate) fn explain_rejection(
-    engine: &Engine,
-    context: &QueryContext,
-    feature: &str,
-    error: Error,
-) -> Error {
-    let map = engine.scatter().cluster().map();
-    let is_deleted = context.tenants.all().iter().any(|tenant| map.check_not_deleted(tenant).is_err());
-
+/// Explains why [`fetch`] rejected a valid fragment: a data node is too old to decode fragments of `feature`.
+pub(crate) fn explain_rejection(feature: &str, error: Error) -> Error {
     match error {
-        Error::BadData(reason) if !is_deleted => Error::Unavailable(format!(
+        Error::BadData(reason) => Error::Unavailable(format!(
             "a data node does not support {feature}; upgrade all data nodes ({reason})"
         )),
         other => other,

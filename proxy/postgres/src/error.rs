@@ -73,7 +73,7 @@ impl From<SqlError> for Error {
             SqlError::Execution(_) => sqlstate::DATA_EXCEPTION,
             SqlError::Limit(_) => sqlstate::PROGRAM_LIMIT_EXCEEDED,
             SqlError::Engine(error) => match error {
-                EngineError::BadData(_) | EngineError::PreconditionFailed => {
+                EngineError::BadData(_) | EngineError::TenantDeleted(_) | EngineError::PreconditionFailed => {
                     sqlstate::INVALID_PARAMETER_VALUE
                 }
                 EngineError::Execution(_) | EngineError::LogqlMatching(_) => sqlstate::DATA_EXCEPTION,

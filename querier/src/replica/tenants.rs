@@ -47,7 +47,7 @@ impl ReplicaManager {
         self.cluster
             .map()
             .check_not_deleted(tenant)
-            .map_err(|message| Error::new(ErrorKind::Invalid, message))
+            .map_err(|message| Error::new(ErrorKind::TenantDeleted, message))
     }
 }
 

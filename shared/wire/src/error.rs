@@ -15,6 +15,8 @@ use crate::proto::datanode::Failure;
 pub enum ErrorKind {
     /// The request is invalid, and a retry cannot succeed.
     Invalid,
+    /// The tenant was deleted. Earlier releases receive this kind as [`Self::Invalid`].
+    TenantDeleted,
     /// The requested item does not exist.
     NotFound,
     /// The caller's shard map is out of date. Refresh it and plan again.
@@ -42,8 +44,9 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
-    const ALL: [(Self, &'static str, Code); 13] = [
+    const ALL: [(Self, &'static str, Code); 14] = [
         (Self::Invalid, "invalid", Code::InvalidArgument),
+        (Self::TenantDeleted, "tenant_deleted", Code::InvalidArgument),
         (Self::NotFound, "not_found", Code::NotFound),
         (Self::StaleEpoch, "stale_epoch", Code::FailedPrecondition),
         (Self::NotServing, "not_serving", Code::FailedPrecondition),
@@ -127,8 +130,12 @@ impl Error {
     /// Converts the error to the `Failure` that reports it for one shard of a request.
     #[must_use]
     pub fn to_failure(&self) -> Failure {
+        let tenant_deleted = self.kind == ErrorKind::TenantDeleted;
+        let kind = if tenant_deleted { ErrorKind::Invalid } else { self.kind };
+
         Failure {
-            kind: self.kind.as_str().to_owned(),
+            kind: kind.as_str().to_owned(),
+            tenant_deleted,
             message: self.message.clone(),
             retry_after_ms: self.retry_after.map_or(0, |wait| wait.as_millis() as u64),
         }
@@ -137,7 +144,8 @@ impl Error {
 
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
-        let kind = failure.kind.parse().unwrap_or(ErrorKind::Internal);
+        let named_kind = failure.kind.parse().unwrap_or(ErrorKind::Internal);
+        let kind = if failure.tenant_deleted { ErrorKind::TenantDeleted } else { named_kind };
         let retry_after = (failure.retry_after_ms > 0).then(|| Duration::from_millis(failure.retry_after_ms));
         Self { kind, message: failure.message, retry_after }
     }
@@ -239,6 +247,13 @@ mod tests {
             "while receiving response with status",
         )));
         assert_eq!(internal.kind, ErrorKind::Internal);
+    }
+
+    #[test]
+    fn earlier_releases_receive_deleted_tenant_as_invalid() {
+        let error = Error::new(ErrorKind::TenantDeleted, "tenant shop was deleted");
+        assert_eq!(error.to_failure().kind, "invalid");
+        assert_eq!(ErrorKind::from_code(Status::from(error).code()), ErrorKind::Invalid);
     }
 
     #[test]

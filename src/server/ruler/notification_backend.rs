@@ -134,7 +134,7 @@ fn snapshot_request(
 
 fn to_error(error: EngineError) -> Error {
     match error {
-        EngineError::BadData(message) => Error::Invalid(message),
+        EngineError::BadData(message) | EngineError::TenantDeleted(message) => Error::Invalid(message),
         EngineError::Execution(message) => Error::Limit(message),
         error => Error::Unavailable(error.to_string()),
     }

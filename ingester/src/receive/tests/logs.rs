@@ -109,6 +109,21 @@ async fn push_to_older_data_node_is_retryable() {
     assert!(response.text().contains("the data node may be running an older version"), "{}", response.text());
 }
 
+#[tokio::test]
+async fn push_during_tenant_deletion_is_rejected() {
+    let setup = setup(Config::default());
+    let error =
+        tricord_wire::Error::new(tricord_wire::ErrorKind::TenantDeleted, "tenant default was deleted");
+    for node in &setup.nodes {
+        node.inject(InjectedFault::Fail(error.clone()));
+    }
+
+    let response = post(&setup, PUSH, &[JSON], TWO_LINES).await;
+    let text = response.text();
+    assert_eq!(response.status, StatusCode::BAD_REQUEST, "{text}");
+    assert!(text.contains("was deleted") && !text.contains("older version"), "{text}");
+}
+
 const OTLP: &str = r#"{"resourceLogs":[{"resource":{"attributes":[{"key":"service.name","value":{"stringValue":"shop"}}]},
     "scopeLogs":[{"logRecords":[{"timeUnixNano":"5","severityNumber":"SEVERITY_NUMBER_ERROR","body":{"stringValue":"sold out"}},
     {"timeUnixNano":"18446744073709551615","body":{"stringValue":"never"}}]}]}]}"#;

@@ -26,7 +26,7 @@ pub(crate) async fn fetch_records(
     let body = FragmentBody::Catalog(query);
     let scattered = fetch(engine, context, ShardSelection::All, ReplicaSelection::Few, body)
         .await
-        .map_err(|error| explain_rejection(engine, context, "the resource catalog", error))?;
+        .map_err(|error| explain_rejection("the resource catalog", error))?;
     let missing = context.check_missing(scattered.missing)?;
     let is_heavy = scattered.calls.iter().map(|call| call.bytes).sum::<u64>() > MAX_INLINE_MERGE_BYTES;
     let partials = scattered.partials;
