@@ -1,5 +1,6 @@
 //! Tests the life of incidents: their notes and marks, their notifications, and their survival of kills.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -115,12 +116,12 @@ async fn notes_and_marks_survive_a_kill_and_a_restore() -> Result<()> {
     Ok(())
 }
 
-/// Writes half an hour of a target that has been down for the last five minutes, and of one that is up.
-async fn write_outage(client: &TestClient) -> Result<()> {
+/// Writes a target that is down during `outage_s`, in seconds from now, and one that is always up.
+async fn write_outage(client: &TestClient, outage_s: Range<i64>) -> Result<()> {
     let now_s = now_ms() / 1000;
-    let lines = (-1800..=300).step_by(15).map(|offset_s| {
+    let lines = (outage_s.start - 1500..=300).step_by(15).map(|offset_s| {
         let time_ms = (now_s + offset_s) * 1000;
-        let up = u8::from(offset_s < -300);
+        let up = u8::from(!outage_s.contains(&offset_s));
         format!("up{{job=\"bank\",instance=\"a:80\"}} {up} {time_ms}\nup{{job=\"web\",instance=\"b:80\"}} 1 {time_ms}\n")
     });
     let text: String = lines.collect();
@@ -136,7 +137,7 @@ async fn an_incident_opens_and_keeps_a_snapshot_without_rules_and_notifies_only_
     ];
     let mut server = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = server.client();
-    write_outage(&client).await?;
+    write_outage(&client, -300..i64::MAX).await?;
 
     let incident = eventually(START_TIMEOUT, || only_incident(&client)).await?;
     ensure!(incident["cause"]["kind"] == "unavailable" && incident["severity"] == "critical", "{incident}");
@@ -182,7 +183,7 @@ async fn another_proxy_continues_the_incident_of_a_killed_proxy() -> Result<()> 
         format!("--alertmanager=http://{}", alertmanager.address),
     ]);
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
-    write_outage(&cluster.ingester()?).await?;
+    write_outage(&cluster.ingester()?, -300..i64::MAX).await?;
     let first = alertmanager.next_alert(START_TIMEOUT).await?;
 
     // The responsible proxy has done more inspections.
@@ -207,5 +208,32 @@ async fn another_proxy_continues_the_incident_of_a_killed_proxy() -> Result<()> 
         }
     }
     assert_eq!(only_incident(&proxies[0].2).await?["id"], first["labels"]["incident_id"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_inspection_resolves_the_alert_of_an_inherited_incident() -> Result<()> {
+    let mut alertmanager = MockAlertmanager::start().await?;
+    let flags = [
+        "--rules-inspection-interval=0s".to_owned(),
+        "--rules-incident-notifications=critical".to_owned(),
+        format!("--alertmanager=http://{}", alertmanager.address),
+    ];
+    let mut server = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let client = server.client();
+    write_outage(&client, -2100..-1500).await?;
+
+    // The incident opens and recovers, so that the next inspection resolves it.
+    for age_s in [1800, 900] {
+        let time_s = now_ms() / 1000 - age_s;
+        client.post_form("/api/v1/incidents", &[("time", &time_s.to_string())]).await?.success()?;
+    }
+    let incident = only_incident(&client).await?;
+    ensure!(incident["status"] == "open", "{incident}");
+
+    server.terminate().await?;
+    server.restart_with(&["--rules-inspection-interval=1s"]).await?;
+    let alert = alertmanager.next_resolved(START_TIMEOUT).await?;
+    ensure!(alert["labels"]["incident_id"] == incident["id"], "{alert}");
     Ok(())
 }

@@ -46,7 +46,7 @@ impl MockAlertmanager {
     }
 
     /// Waits for the next alert that was already resolved when it arrived.
-    pub(super) async fn next_resolved(&mut self, max_wait: Duration) -> Result<Value> {
+    pub(crate) async fn next_resolved(&mut self, max_wait: Duration) -> Result<Value> {
         timeout(max_wait, async {
             loop {
                 let (alert, received_at) =

@@ -15,7 +15,7 @@ const VALID_INTERVALS: i64 = 4;
 const MIN_VALIDITY_MS: i64 = 60_000;
 
 /// The alerts that were last sent for one tenant's incidents.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct IncidentAlerts(Vec<Notification>);
 
 fn to_map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
@@ -50,6 +50,17 @@ fn to_notification(incident: &Incident, tenant: &Tenant, external_url: &str) -> 
 }
 
 impl Ruler {
+    /// Returns the alerts of the open incidents that `rules.incident_notifications` selects, without sending them.
+    #[must_use]
+    pub fn build_incident_alerts(&self, tenant: &Tenant, open: &[Incident]) -> IncidentAlerts {
+        let min_severity = self.context.incident_notifications.min_severity();
+        let external_url = &self.context.settings().external_url;
+
+        let selected =
+            open.iter().filter(|incident| min_severity.is_some_and(|min| incident.severity >= min));
+        IncidentAlerts(selected.map(|incident| to_notification(incident, tenant, external_url)).collect())
+    }
+
     /// Sends an alert for each open incident that `rules.incident_notifications` selects, and resolves the other alerts in
     /// `sent`. If the incidents are unknown, `open` is `None`, and the alerts in `sent` keep firing.
     pub fn send_incident_alerts(
@@ -59,14 +70,9 @@ impl Ruler {
         sent: &mut IncidentAlerts,
         now_ms: i64,
     ) {
-        let Some(min_severity) = self.context.incident_notifications.min_severity() else { return };
-        let external_url = &self.context.settings().external_url;
-
         let mut due = Vec::new();
         if let Some(open) = open {
-            let selected = open.iter().filter(|incident| incident.severity >= min_severity);
-            let firing = selected.map(|incident| to_notification(incident, tenant, external_url)).collect();
-            due = std::mem::replace(&mut sent.0, firing);
+            due = std::mem::replace(sent, self.build_incident_alerts(tenant, open)).0;
             due.retain(|previous| sent.0.iter().all(|alert| alert.labels != previous.labels));
             due.iter_mut().for_each(|resolved| resolved.ends_at_ms = now_ms);
         }
@@ -79,6 +85,7 @@ impl Ruler {
         }
 
         let sender = &self.context.sender;
+        let external_url = &self.context.settings().external_url;
         if let Some(notifier) = &self.notifier {
             notifier
                 .enqueue_alerts(tenant, self.enricher.to_incoming_alerts(due.clone(), sender, external_url));

@@ -13,10 +13,11 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval_at};
 use tricord_cluster_status::ClusterView;
 use tricord_correlation::CorrelationSession;
-use tricord_correlation::incidents::{self, Incident};
+use tricord_correlation::incidents::{self, Incident, IncidentFilter, IncidentStatus};
 use tricord_correlation::inspection::InspectionRequest;
 use tricord_correlation::snapshots::SnapshotQuota;
 use tricord_model::Tenant;
+use tricord_model::period::Period;
 use tricord_proxy::Proxy;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::federation::{Federation, MemberKind};
@@ -31,6 +32,11 @@ const IDLE_GRACE_PERIOD: Duration = Duration::from_secs(15 * 60);
 /// Other proxies remember an idle tenant for as long as its outage is reported, because they may have to take it over.
 const IDLE_TENANT_TTL: Duration = Duration::from_secs(25 * 3600);
 const MAX_SNAPSHOT_ATTEMPTS: u8 = 3;
+const OPEN_INCIDENTS: IncidentFilter = IncidentFilter {
+    status: Some(IncidentStatus::Open),
+    period: Period { start_ms: 0, end_ms: i64::MAX },
+    limit: usize::MAX,
+};
 
 /// The state of a tenant that has sent data or may have open incidents.
 #[derive(Default)]
@@ -39,7 +45,8 @@ struct InspectedTenant {
     /// Whether the tenant is idle and has no open incidents, so that it is no longer inspected.
     is_dormant: bool,
     open: Vec<Incident>,
-    alerts: IncidentAlerts,
+    /// The firing alerts, or `None` until this process has taken over the tenant.
+    alerts: Option<IncidentAlerts>,
     /// The number of copies that were started for each open incident.
     snapshot_attempts: BTreeMap<String, u8>,
     has_failed: bool,
@@ -152,18 +159,24 @@ impl Inspector {
     async fn update_incidents(
         &self,
         tenant: &Tenant,
-        has_warnings: &mut bool,
+        state: &mut InspectedTenant,
     ) -> Result<Vec<Incident>, Error> {
         let now_ms = now_ms();
         let session = CorrelationSession::for_all_clusters(self.proxy.engine(), tenant.clone(), now_ms);
+
+        // The previous inspector has sent alerts for the open incidents, and this update may already resolve them.
+        if state.alerts.is_none() {
+            let inherited = incidents::list(&session, &OPEN_INCIDENTS).await?;
+            state.alerts = Some(self.ruler.build_incident_alerts(tenant, &inherited));
+        }
 
         let definitions = self.proxy.entity_definitions();
         let request = InspectionRequest { time_ms: now_ms, now_ms, baseline: None, definitions };
         let open = incidents::update(&session, &request).await?;
 
         let warnings = session.finish().warnings;
-        let had_warnings = std::mem::replace(has_warnings, !warnings.is_empty());
-        if *has_warnings && !had_warnings {
+        let had_warnings = std::mem::replace(&mut state.has_warnings, !warnings.is_empty());
+        if state.has_warnings && !had_warnings {
             tracing::warn!(%tenant, ?warnings, "inspection is incomplete");
         }
         Ok(open)
@@ -172,9 +185,12 @@ impl Inspector {
     #[tricord_runtime::boxed_future]
     async fn inspect(&self, tenant: &Tenant, state: &mut InspectedTenant) {
         let started = Instant::now();
-        let result = self.update_incidents(tenant, &mut state.has_warnings).await;
+        let result = self.update_incidents(tenant, state).await;
         self.duration_seconds.observe(started.elapsed().as_secs_f64());
-        self.ruler.send_incident_alerts(tenant, result.as_deref().ok(), &mut state.alerts, now_ms());
+
+        if let Some(alerts) = &mut state.alerts {
+            self.ruler.send_incident_alerts(tenant, result.as_deref().ok(), alerts, now_ms());
+        }
 
         let had_failed = std::mem::replace(&mut state.has_failed, result.is_err());
         match result {
