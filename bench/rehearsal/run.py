@@ -292,10 +292,9 @@ class Rehearsal:
 
         [culprit] = injection.culprits
         for alert in rules[0].alerts[:1]:
-            # The cause of a rule's alert is a node of the service graph, so only the evidence names an API or a database's host.
             cause = alert.annotations.get("incident_cause", "")
             evidence = alert.annotations.get("incident_evidence", "")
-            is_correct = is_named(culprit, cause) or is_explained(culprit, evidence)
+            is_correct = is_named(culprit, cause)
             check(is_correct, f"the rule's alert for {name} blames {cause}: {evidence}")
         for alert in incident.alerts[-1:]:
             cause = alert.labels["entity"]

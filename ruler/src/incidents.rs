@@ -47,6 +47,8 @@ pub(crate) struct Incident {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct IncidentCause {
     pub(crate) service: ResolvedService,
+    /// The name in notifications: that of the blamed entity if there is one, or else that of the service.
+    pub(crate) name: String,
     /// A human-readable description of the evidence.
     pub(crate) evidence: String,
 }
@@ -58,6 +60,8 @@ pub struct RankedCause {
     pub service: ServiceId,
     /// Whether the cause is a system without spans that the service calls, such as a database.
     pub blames_peer: bool,
+    /// The name of the blamed entity, such as a database or a host, unless it is a service.
+    pub entity: Option<String>,
     /// States what broke, since when, who is affected and the next step.
     pub summary: String,
 }
@@ -98,13 +102,13 @@ impl ServiceTopology {
         {
             let service = ranked.service.or_environment(&id.environment);
             let cause = if ranked.blames_peer { self.locate_failing_peer(&service) } else { service };
-            return self.incident_with_cause(id, cause, ranked.summary.clone());
+            return self.incident_with_cause(id, cause, ranked.entity.as_deref(), ranked.summary.clone());
         }
 
         let is_in_graph = self.graph.services(&id.name).iter().any(|other| other.is_compatible_with(id));
         match self.graph.follow_failures(id) {
             FailureOrigin::Service { service, evidence, .. } => {
-                self.incident_with_cause(id, service, evidence)
+                self.incident_with_cause(id, service, None, evidence)
             }
             FailureOrigin::Cycle(first) => Incident::named("", &self.describe(first).selector.to_string()),
             FailureOrigin::Healthy if is_in_graph => Incident::named("", &selector.to_string()),
@@ -124,15 +128,25 @@ impl ServiceTopology {
         }
     }
 
-    fn incident_with_cause(&self, service: &ServiceId, cause: ServiceId, evidence: String) -> Incident {
+    fn incident_with_cause(
+        &self,
+        service: &ServiceId,
+        cause: ServiceId,
+        entity: Option<&str>,
+        evidence: String,
+    ) -> Incident {
         let cause = self.describe(cause);
+        let id = cause.selector.to_string();
+        let name =
+            entity.map_or_else(|| id.clone(), |name| qualified_name(&cause.selector.environment, name));
+
         // A service without a namespace can call a namesake that has one.
         let is_cause = cause.id.is_compatible_with(service)
             && (cause.selector.namespace.is_empty() || cause.id.namespace == service.namespace);
         Incident {
-            id: cause.selector.to_string(),
+            id,
             role: Some(if is_cause { IncidentRole::Cause } else { IncidentRole::Symptom }),
-            cause: Some(IncidentCause { service: cause, evidence }),
+            cause: Some(IncidentCause { service: cause, name, evidence }),
         }
     }
 }

@@ -139,6 +139,7 @@ impl CorrelationBackend for MemoryBackend {
         Ok(Some(RankedCause {
             service: service("mail"),
             blames_peer: false,
+            entity: None,
             summary: "mail is slow".to_owned(),
         }))
     }

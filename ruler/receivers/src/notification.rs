@@ -39,7 +39,7 @@ impl NotifiedAlert {
 pub struct IncidentContext {
     /// The service that the alerts are about.
     pub service: String,
-    /// The service that is the likely cause.
+    /// The service, dependency or host that is the likely cause.
     pub cause: String,
     /// The evidence for the cause.
     pub evidence: String,

@@ -61,7 +61,7 @@ impl EnrichedAlert {
             self.add_if_missing("recent_changes", &assignment.recent_changes);
         }
         if let Some(cause) = self.cause.take() {
-            self.add_if_missing("incident_cause", &cause.service.selector.to_string());
+            self.add_if_missing("incident_cause", &cause.name);
             self.add_if_missing("incident_evidence", &cause.evidence);
         }
     }

@@ -154,7 +154,7 @@ impl IncidentLookup {
         let cause_id = cause.map(|cause| &cause.service.id);
 
         IncidentContext {
-            cause: cause.map(|cause| cause.service.selector.to_string()).unwrap_or_default(),
+            cause: cause.map(|cause| cause.name.clone()).unwrap_or_default(),
             evidence: cause.map(|cause| cause.evidence.clone()).unwrap_or_default(),
             recent_changes: join_lines(&topology.describe_changes(&service.id, cause_id, &changes)),
             owner: annotation("owner"),

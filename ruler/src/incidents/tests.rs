@@ -161,7 +161,8 @@ fn calls_to_a_silent_service_count_for_that_service() {
 fn ranking_takes_precedence_within_the_environment() {
     let graph = graph(&["web shop 100 50 live", "web mail 100 0 live", "shop ?orders 100 50 live"]);
     let check = |job: &str, cause: ServiceId, blames_peer: bool, expected: &str| {
-        let ranked = RankedCause { service: cause, blames_peer, summary: "it is slow".to_owned() };
+        let ranked =
+            RankedCause { service: cause, blames_peer, entity: None, summary: "it is slow".to_owned() };
         let service = graph.resolve(&alert(job, "")).unwrap();
         assert_eq!(describe(&graph.find_incident("Errors", &service, Some(&ranked))), expected);
     };
@@ -177,11 +178,34 @@ fn ranking_takes_precedence_within_the_environment() {
 fn summary_of_the_ranking_replaces_the_failing_calls_as_evidence() {
     let graph = graph(&["web shop 100 50"]);
     let summary = "shop fails 40% of its requests. Next: roll back shop to 1.";
-    let ranked =
-        RankedCause { service: service("shop", ""), blames_peer: false, summary: summary.to_owned() };
+    let ranked = RankedCause {
+        service: service("shop", ""),
+        blames_peer: false,
+        entity: None,
+        summary: summary.to_owned(),
+    };
 
     let web = graph.resolve(&alert("web", "")).unwrap();
     assert_eq!(graph.find_incident("Errors", &web, Some(&ranked)).cause.unwrap().evidence, summary);
+}
+
+#[test]
+fn cause_is_named_after_the_blamed_entity_and_the_incident_after_the_graph() {
+    let graph = graph(&["web shop 100 50 live", "shop ?orders 100 50 live"]);
+    let web = graph.resolve(&alert("web", "")).unwrap();
+
+    for (entity, blames_peer, expected) in [
+        (None, false, ("live/shop", "live/shop")),
+        (Some("db.example"), true, ("live/orders", "live/db.example")),
+        (Some("node-1"), false, ("live/shop", "live/node-1")),
+    ] {
+        let entity = entity.map(str::to_owned);
+        let ranked =
+            RankedCause { service: service("shop", "live"), blames_peer, entity, summary: String::new() };
+        let incident = graph.find_incident("Errors", &web, Some(&ranked));
+        let cause = incident.cause.unwrap();
+        assert_eq!((incident.id.as_str(), cause.name.as_str()), expected);
+    }
 }
 
 #[test]

@@ -93,7 +93,7 @@ impl CorrelationBackend for ProxyCorrelationBackend {
         for tenant in tenants {
             let found =
                 incidents::find_harming(&self.session(tenant), &to_correlation_id(service), now_ms).await;
-            if let Some(cause) = found.ok().flatten().and_then(to_ranked_cause) {
+            if let Some(cause) = found.ok().flatten().and_then(cause_of_incident) {
                 return Ok(Some(cause));
             }
         }
@@ -114,11 +114,7 @@ impl CorrelationBackend for ProxyCorrelationBackend {
             causes.extend(report.causes.into_iter().take(1));
         }
         let top = causes.into_iter().max_by(|a, b| a.score.total_cmp(&b.score));
-        Ok(top.map(|cause| RankedCause {
-            service: to_ruler_id(cause.service),
-            blames_peer: cause.peer.is_some(),
-            summary: cause.summary,
-        }))
+        Ok(top.map(|cause| to_ranked_cause(to_ruler_id(cause.service), cause.entity, cause.summary)))
     }
 
     async fn find_hints(
@@ -160,13 +156,19 @@ impl CorrelationBackend for ProxyCorrelationBackend {
     }
 }
 
-fn to_ranked_cause(incident: Incident) -> Option<RankedCause> {
+fn cause_of_incident(incident: Incident) -> Option<RankedCause> {
     let EntityId { environment, namespace, name, .. } = incident.cause.nearest_service()?.clone();
-    Some(RankedCause {
-        service: ServiceId { environment, namespace, name },
-        blames_peer: !matches!(incident.cause.entity.kind, EntityKind::Service | EntityKind::Host),
-        summary: incident.summary,
-    })
+    let service = ServiceId { environment, namespace, name };
+    Some(to_ranked_cause(service, incident.cause.entity, incident.summary))
+}
+
+fn to_ranked_cause(service: ServiceId, entity: EntityId, summary: String) -> RankedCause {
+    RankedCause {
+        service,
+        blames_peer: !matches!(entity.kind, EntityKind::Service | EntityKind::Host),
+        entity: (entity.kind != EntityKind::Service).then_some(entity.name),
+        summary,
+    }
 }
 
 fn to_ruler_id(service: tricord_correlation::ServiceId) -> ServiceId {
