@@ -241,6 +241,33 @@ async fn each_resource_series_is_compared_with_itself() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn analysis_of_an_exporter_finds_the_fault_of_its_own_system() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+
+    // The traced services call none of these systems.
+    let app = LibraryApp::new(LibraryFault::None);
+    let series = |_: i64, faulty_s: i64| {
+        let up = u8::from(faulty_s == 0);
+        vec![
+            format!(r#"redis_up{{job="sessions",instance="kv:9121"}} {up}"#),
+            format!(r#"pg_up{{job="archives",instance="archive-1:9187"}} {up}"#),
+            r#"pg_up{job="archives",instance="archive-2:9187"} 1"#.to_owned(),
+        ]
+    };
+    app.write(&client).await?;
+    app.write_metrics(&client, series).await?;
+
+    for (service, expected) in [("sessions", Some("kv")), ("archives", None), ("web", None)] {
+        let report = app.get(&client, "/api/v1/causes", &[("service", service)]).await?;
+        let causes = items(&report["causes"]).iter();
+        let names: Vec<&str> = causes.filter_map(|cause| cause["entity"]["name"].as_str()).collect();
+        ensure!(names == Vec::from_iter(expected), "{service}: {report}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn error_lines_alone_name_a_service_and_its_message() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let app = LibraryApp::new(LibraryFault::None);

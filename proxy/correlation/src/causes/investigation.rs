@@ -163,10 +163,27 @@ impl<'a> Investigation<'a> {
         related
     }
 
+    /// Returns the system that the selected service reports on, if the service is the exporter of exactly one. With
+    /// several systems, the problem of one would be blamed for an alert about another.
+    fn exported_entity(&self, metrics: &[MetricSeries]) -> Option<EntityId> {
+        let is_exported = |series: &&MetricSeries| {
+            let service = &series.process.service;
+            series.entity.kind != EntityKind::Service
+                && is_selected(self.filter, service)
+                && !self.analysis.graph.services.contains_key(service)
+        };
+
+        let mut entities = metrics.iter().filter(is_exported).map(|series| &series.entity);
+        let first = entities.next()?;
+        entities.all(|entity| entity == first).then(|| first.clone())
+    }
+
     /// Returns the abnormal series of the related entities. Without spans, the databases, caches and queues that a
     /// service uses are unknown, so all of them count.
     async fn check_metrics(&mut self, mut metrics: Vec<MetricSeries>, what: &str) -> Vec<Finding> {
-        let related = self.related_entities();
+        let mut related = self.related_entities();
+        related.extend(self.exported_entity(&metrics));
+
         let has_spans = !self.traced.is_empty();
         metrics.retain(|series| {
             let is_store = !matches!(series.entity.kind, EntityKind::Service | EntityKind::Host);
