@@ -232,6 +232,19 @@ fn the_baseline_is_frozen_for_a_day() {
 }
 
 #[test]
+fn markdown_separates_the_onset_of_a_later_cause() {
+    let mut history = History::default();
+    history.inspect(1..=1, &[Finding { severity: Severity::Warning, ..harm("web db", "slowness", 0) }]);
+    let markdown = format_markdown(&history.0[0]);
+    assert!(markdown.contains("- **Onset:** 2027-01-15 08:00 UTC"), "{markdown}");
+
+    history.inspect(7..=7, &[harm("web db", "errors", 6)]);
+    let markdown = format_markdown(&history.0[0]);
+    assert!(markdown.contains("- **First symptom:** 2027-01-15 08:00 UTC"), "{markdown}");
+    assert!(markdown.contains("- **Onset of the cause:** 2027-01-15 08:06 UTC"), "{markdown}");
+}
+
+#[test]
 fn markdown_keeps_text_as_text() {
     let mut history = History::default();
     history.inspect(1..=1, &[harm("web pay", "<img src=x> [a](b)\n# c | `d`", 0)]);
