@@ -35,13 +35,13 @@ const BURN_RATE_COLUMNS: readonly TableColumn<SloBurnRate>[] = [
   { header: "Severity", width: "80px", render: ({ severity }) => capitalize(severity) },
   {
     header: "Long window",
-    width: "1fr",
+    width: "minmax(104px, 1fr)",
     isNumeric: true,
     render: (rate) => `${formatBurnRate(rate.long_rate)} in ${rate.long_window}`,
   },
   {
     header: "Short window",
-    width: "1fr",
+    width: "minmax(104px, 1fr)",
     isNumeric: true,
     render: (rate) => `${formatBurnRate(rate.short_rate)} in ${rate.short_window}`,
   },
@@ -49,7 +49,6 @@ const BURN_RATE_COLUMNS: readonly TableColumn<SloBurnRate>[] = [
     header: "Threshold",
     width: "72px",
     isNumeric: true,
-    isOptional: true,
     render: ({ threshold }) => formatBurnRate(threshold),
   },
   {
