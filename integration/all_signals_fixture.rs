@@ -66,7 +66,16 @@ impl AllSignalsFixture {
     /// Writes the data set, so that some data is in past windows, some is flushed, and some is only in the
     /// WAL. `noise_bytes` pads each series to increase the size of the data.
     pub(crate) async fn write(writer: &TestClient, reader: &TestClient, noise_bytes: usize) -> Result<Self> {
-        let time_ms = now_ms() - 60_000;
+        Self::write_at(now_ms() - 60_000, writer, reader, noise_bytes).await
+    }
+
+    /// Like [`Self::write`], with the newest data at about `time_ms`.
+    pub(crate) async fn write_at(
+        time_ms: i64,
+        writer: &TestClient,
+        reader: &TestClient,
+        noise_bytes: usize,
+    ) -> Result<Self> {
         let fixture = Self { time_ms, has_logs: true };
         for (name, time_ms) in
             [("load", time_ms - 5 * HOUR_MS), ("load", time_ms), ("gone", time_ms), ("later", time_ms)]

@@ -7,10 +7,12 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
+use tricord_model::time_units::DAY_MS;
 use tricord_testkit::SingleProcess;
 
 use crate::BINARY;
 use crate::all_signals_fixture::{AllSignalsFixture, write_config};
+use crate::faults::oracle::now_ms;
 
 fn archive_dir() -> PathBuf {
     PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"))
@@ -89,7 +91,9 @@ async fn write_an_archive() -> Result<()> {
     let format = std::env::var("RELEASED_FORMAT").context("RELEASED_FORMAT")?;
     let dir = tempfile::tempdir()?;
     let mut single = start_with_long_retention(&binary, &dir.path().join("config.yaml")).await?;
-    let data = AllSignalsFixture::write(&single.client(), &single.client(), 0).await?;
+    // Only days that have ended can move to the cold tier, which is also tested on each archive.
+    let time_ms = now_ms() - 2 * DAY_MS;
+    let data = AllSignalsFixture::write_at(time_ms, &single.client(), &single.client(), 0).await?;
     let results = data.run_queries(&single.client()).await?;
     single.terminate().await?;
     let stored = json!({ "at_ms": data.time_ms, "has_logs": data.has_logs, "answers": results });
