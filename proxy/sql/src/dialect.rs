@@ -30,6 +30,7 @@ mod text;
 mod time;
 mod untyped;
 
+use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -43,10 +44,11 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::optimizer::{Analyzer, AnalyzerRule};
-use datafusion::sql::sqlparser::ast::{self, Query, VisitMut, visit_expressions_mut};
+use datafusion::sql::sqlparser::ast::{self, Query};
 use tricord_sql::functions;
 
 use crate::error::SqlError;
+use crate::traversal::{visit_expressions_mut, visit_mut};
 pub(crate) use clauses::count_duplicates;
 pub(crate) use json::can_read_members_early;
 pub(crate) use names::{count_values, name_columns, remove_suffixes};
@@ -92,7 +94,7 @@ struct RewriteContext<'a> {
 
 /// Rewrites the syntax tree of a query.
 pub(crate) fn rewrite_syntax(query: &mut Query) -> Result<(), SqlError> {
-    let _: ControlFlow<()> = visit_expressions_mut(query, |expr| {
+    let ControlFlow::<Infallible>::Continue(()) = visit_expressions_mut(query, |expr| {
         numbers::extend_prefix_operand(expr);
         ControlFlow::Continue(())
     });
@@ -102,7 +104,7 @@ pub(crate) fn rewrite_syntax(query: &mut Query) -> Result<(), SqlError> {
     visit_expressions_mut(query, rewrite).break_value().map_or(Ok(()), Err)?;
 
     set_functions::rewrite_query(query);
-    query.visit(&mut clauses::ClauseRewriter).break_value().map_or(Ok(()), Err)
+    visit_mut(query, &mut clauses::ClauseRewriter).break_value().map_or(Ok(()), Err)
 }
 
 fn rewrite_expr(expr: &mut ast::Expr) -> Result<(), SqlError> {

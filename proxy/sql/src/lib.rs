@@ -32,6 +32,7 @@ mod spill;
 mod statement;
 mod stored_table;
 mod tables;
+mod traversal;
 
 pub use datafusion;
 pub use engine::{SqlEngine, SqlSettings};

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::parser::{DFParserBuilder, Statement};
 use datafusion::sql::sqlparser::ast::{
-    self, Expr, ObjectName, Query, Select, SetExpr, TableFactor, VisitMut, VisitorMut,
+    self, Expr, ObjectName, Query, Select, SetExpr, TableFactor, VisitorMut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
@@ -14,6 +14,7 @@ use crate::dialect;
 use crate::dialect::calls::function_name;
 use crate::dialect::syntax::{distinct_keys, group_keys, item_expr};
 use crate::error::SqlError;
+use crate::traversal::visit_mut;
 
 const MAX_QUERY_BYTES: usize = 256 << 10;
 /// The maximum number of tokens other than literals and commas. The parser builds a chain of operators without
@@ -71,7 +72,7 @@ pub(crate) fn parse_with(
         (None, _) => return Err(SqlError::Syntax("the query is empty".to_owned())),
     };
     let query = query_mut(&mut statement).ok_or_else(not_a_query)?;
-    match query.visit(&mut QueryChecker::default()) {
+    match visit_mut(query, &mut QueryChecker::default()) {
         ControlFlow::Continue(()) => dialect::name_columns(query),
         ControlFlow::Break(error) => return Err(error),
     }

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     Array, ArrayElemTypeDef, BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
-    Ident, ObjectName, Query, Select, TableFactor, Value, VisitMut, VisitorMut,
+    Ident, ObjectName, Query, Select, TableFactor, Value, VisitorMut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
@@ -21,13 +21,14 @@ use crate::dialect::calls::{positional, take};
 use crate::dialect::syntax::{
     SUFFIX_MARK, base_name, cast_column_name, item_expr, item_name, normalize, set_alias, table_alias,
 };
+use crate::traversal::visit_mut;
 
 const IDENTIFIER_TYPES: [&str; 5] = ["regclass", "regtype", "regnamespace", "regrole", "regproc"];
 
 /// Rewrites a query of a client that is connected to `database`, and returns what it uses of the catalog.
 pub(crate) fn rewrite(query: &mut Query, database: &str) -> CatalogUsage {
     let mut resolver = NameResolver { database, scopes: Scopes::default(), usage: CatalogUsage::default() };
-    let ControlFlow::Continue(()) = query.visit(&mut resolver);
+    let ControlFlow::Continue(()) = visit_mut(query, &mut resolver);
     resolver.usage
 }
 

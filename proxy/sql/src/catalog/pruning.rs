@@ -10,12 +10,13 @@ use datafusion::common::TableReference;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, FunctionArg, FunctionArgExpr, GroupByExpr, Ident, JoinOperator, ObjectName, Query,
-    Select, SelectItem, SetExpr, SetOperator, TableFactor, TableWithJoins, Value, Visit, Visitor,
+    Select, SelectItem, SetExpr, SetOperator, TableFactor, TableWithJoins, Value, Visitor,
 };
 use tricord_sql::functions::aggregate_functions;
 
 use super::schema::{SystemColumn, SystemTable};
 use crate::dialect::syntax::{base_name, cast_column_name, item_expr, item_name, normalize, set_alias};
+use crate::traversal::visit;
 
 /// The name or alias of a table in `FROM`, and the table if it is a system table.
 type ScopeEntry = (String, Option<&'static SystemTable>);
@@ -210,7 +211,7 @@ fn may_aggregate_all_rows(select: &Select) -> bool {
     }
 
     let mut finder = AggregateFinder::default();
-    select.having.is_some() || select.projection.iter().any(|item| item.visit(&mut finder).is_break())
+    select.having.is_some() || select.projection.iter().any(|item| visit(item, &mut finder).is_break())
 }
 
 /// Breaks at the first aggregate that is not in a subquery.

@@ -5,10 +5,11 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CaseWhen, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
-    ObjectName, Value, visit_expressions,
+    ObjectName, Value,
 };
 
 use super::syntax::base_name;
+use crate::traversal::visit_expressions;
 
 /// Moves an expression out of the tree.
 pub(crate) fn take(expr: &mut Expr) -> Expr {

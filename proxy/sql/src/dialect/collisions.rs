@@ -6,9 +6,7 @@ use std::ops::ControlFlow;
 
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, Select, SelectItem, Value, visit_expressions, visit_expressions_mut,
-};
+use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Select, SelectItem, Value};
 use tricord_sql::functions::scalar_function;
 
 use super::calls::{binary, function_name, take};
@@ -16,6 +14,7 @@ use super::syntax::{
     SUFFIX_MARK, cast_column_name, collision_key, column_name, distinct_keys, group_keys, item_expr,
     item_name, normalize, quoted, set_alias,
 };
+use crate::traversal::{visit_expressions, visit_expressions_mut};
 
 /// The operator that makes the type of a cast part of its name.
 const NAME_CAST: &str = "<name cast>";

@@ -13,7 +13,7 @@ use datafusion::logical_expr::planner::{
 };
 use datafusion::logical_expr::{self, Volatility, cast};
 use datafusion::sql::sqlparser::ast::{
-    Cte, CteAsMaterialized, Expr, Query, SetExpr, TableFactor, Visit, visit_expressions, visit_relations,
+    Cte, CteAsMaterialized, Expr, ObjectName, Query, SetExpr, TableFactor, Visit, Visitor,
 };
 use tricord_sql::functions::scalar_function;
 use tricord_sql::schema::TEXT;
@@ -21,6 +21,7 @@ use tricord_sql::schema::TEXT;
 use super::plans::project;
 use super::syntax::{SUFFIX_MARK, normalize, select_all, table_alias, without_suffix};
 use crate::error::SqlError;
+use crate::traversal::{visit, visit_expressions};
 
 /// The suffix of the alias that marks a term of a recursive query. The alias starts with the query's name.
 const TERM_SUFFIX: &str = "term";
@@ -62,16 +63,24 @@ pub(super) fn rewrite_with(query: &mut Query) -> Result<(), SqlError> {
 
 /// Counts the references to each unqualified table name.
 fn table_uses(node: &impl Visit) -> HashMap<String, usize> {
-    let mut uses = HashMap::new();
-    let ControlFlow::<Infallible>::Continue(()) = visit_relations(node, |table| {
+    let mut counter = TableUseCounter(HashMap::new());
+    let ControlFlow::Continue(()) = visit(node, &mut counter);
+    counter.0
+}
+
+struct TableUseCounter(HashMap<String, usize>);
+
+impl Visitor for TableUseCounter {
+    type Break = Infallible;
+
+    fn pre_visit_relation(&mut self, table: &ObjectName) -> ControlFlow<Infallible> {
         if let [name] = table.0.as_slice()
             && let Some(name) = name.as_ident()
         {
-            *uses.entry(normalize(name)).or_default() += 1;
+            *self.0.entry(normalize(name)).or_default() += 1;
         }
         ControlFlow::Continue(())
-    });
-    uses
+    }
 }
 
 fn has_volatile_function(query: &Query) -> bool {

@@ -15,6 +15,7 @@ use super::call_syntax;
 use super::calls::{as_call, binary, take};
 use super::syntax::{constraint, item_name, normalize, quoted, set_alias};
 use crate::error::SqlError;
+use crate::traversal::visit_mut;
 
 /// The name that stands for all columns of a table whose columns are not known.
 pub(super) const UNKNOWN_COLUMNS: &str = "*";
@@ -191,7 +192,7 @@ pub(super) fn use_merged_columns(
 pub(super) fn replace_merged(node: &mut impl VisitMut, columns: &[InputColumn], subqueries: &SubqueryInputs) {
     if columns.iter().any(|column| column.merged.is_some()) {
         let mut replacer = MergedColumnReplacer { columns, subqueries, open_queries: Vec::new() };
-        let ControlFlow::Continue(()) = node.visit(&mut replacer);
+        let ControlFlow::Continue(()) = visit_mut(node, &mut replacer);
     }
 }
 

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::logical_expr::{self, LogicalPlan, Projection};
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, Expr, Query, Select, SelectItem, SetExpr, TableFactor, TableWithJoins, TrimWhereField, Visit,
-    VisitMut, Visitor, VisitorMut, visit_expressions,
+    AccessExpr, Expr, Query, Select, SelectItem, SetExpr, TableFactor, TableWithJoins, TrimWhereField,
+    Visitor, VisitorMut,
 };
 
 use super::syntax::{
@@ -22,6 +22,7 @@ use super::syntax::{
     item_expr, item_name, normalize, quoted, set_alias, sort_keys, without_suffix,
 };
 use super::text::is_text_cast;
+use crate::traversal::{visit, visit_expressions, visit_mut};
 
 /// Returns the name that PostgreSQL gives to a column without an alias.
 fn implicit_name(expr: &Expr) -> Option<String> {
@@ -68,10 +69,10 @@ fn implicit_name(expr: &Expr) -> Option<String> {
 pub(crate) fn name_columns(query: &mut Query) {
     let mut namer =
         SubqueryNamer { references: HashSet::new(), has_merged_columns: false, result: ptr::null() };
-    let ControlFlow::Continue(()) = Visit::visit(&*query, &mut namer);
+    let ControlFlow::Continue(()) = visit(&*query, &mut namer);
 
     namer.result = name_result(&mut query.body, &mut sort_keys(query.order_by.as_mut()));
-    let ControlFlow::Continue(()) = VisitMut::visit(query, &mut namer);
+    let ControlFlow::Continue(()) = visit_mut(query, &mut namer);
 }
 
 /// Names the computed columns of the result, and redirects references to their implicit names. Returns the

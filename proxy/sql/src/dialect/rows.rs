@@ -2,10 +2,11 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, visit_expressions};
+use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, UnaryOperator};
 
 use super::calls::{as_call, binary};
 use crate::error::SqlError;
+use crate::traversal::visit_expressions;
 
 /// The maximum number of expressions in a row that the rewrite repeats.
 const MAX_REPEATED_EXPRESSIONS: usize = 40;

@@ -10,7 +10,7 @@ use datafusion::execution::SessionState;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     self, Expr, Ident, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias,
-    TableAliasColumnDef, TableFactor, TableWithJoins, VisitMut, VisitorMut,
+    TableAliasColumnDef, TableFactor, TableWithJoins, VisitorMut,
 };
 
 use super::collisions;
@@ -20,12 +20,13 @@ use super::syntax::{
     table_alias, without_suffix,
 };
 use crate::error::SqlError;
+use crate::traversal::visit_mut;
 
 /// Merges the columns of `USING`, completes lists of column aliases, and makes names unique.
 pub(crate) async fn resolve_names(state: &SessionState, query: &mut Query) -> Result<(), SqlError> {
     let mut resolver = Resolver::default();
     let mut attempt = query.clone();
-    let outcome = attempt.visit(&mut resolver);
+    let outcome = visit_mut(&mut attempt, &mut resolver);
     if !resolver.needs_tables {
         *query = attempt;
         return outcome.break_value().map_or(Ok(()), Err);
@@ -40,7 +41,7 @@ pub(crate) async fn resolve_names(state: &SessionState, query: &mut Query) -> Re
                 .insert(text, plan.schema().columns().into_iter().map(|column| column.name).collect());
         }
     }
-    query.visit(&mut Resolver { table_columns, ..Resolver::default() }).break_value().map_or(Ok(()), Err)
+    visit_mut(query, &mut Resolver { table_columns, ..Resolver::default() }).break_value().map_or(Ok(()), Err)
 }
 
 #[derive(Default)]

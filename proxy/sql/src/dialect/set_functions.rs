@@ -8,13 +8,14 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Ident, Join, JoinConstraint, JoinOperator, Query, Select, SelectItem, TableAlias,
-    TableAliasColumnDef, TableFactor, TableWithJoins, VisitMut, VisitorMut, visit_expressions,
+    TableAliasColumnDef, TableFactor, TableWithJoins, VisitorMut,
 };
 use tricord_sql::functions::scalar_function;
 
 use super::call_syntax;
 use super::calls::{as_call, function_name, positional, reads_columns, take};
 use super::syntax::{column_name, group_keys, item_name};
+use crate::traversal::{visit_expressions, visit_mut};
 pub(super) use planner::UnnestPlanner;
 
 /// Returns the name of each column of a set-returning function, and the function that returns its values as an
@@ -38,8 +39,8 @@ fn function_columns(name: &str) -> Option<&'static [(&'static str, &'static str)
 /// Rewrites the set-returning functions in all select lists and `FROM` clauses.
 pub(super) fn rewrite_query(query: &mut Query) {
     let mut names = UsedNames::default();
-    let ControlFlow::Continue(()) = query.visit(&mut names);
-    let ControlFlow::Continue(()) = query.visit(&mut SetFunctionRewriter { names });
+    let ControlFlow::Continue(()) = visit_mut(query, &mut names);
+    let ControlFlow::Continue(()) = visit_mut(query, &mut SetFunctionRewriter { names });
 }
 
 /// The names that occur anywhere in a query, in lowercase.

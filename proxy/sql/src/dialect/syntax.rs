@@ -6,10 +6,12 @@ use std::ops::ControlFlow;
 use datafusion::error::DataFusionError;
 use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, GroupByExpr, Ident, Join, JoinConstraint, JoinOperator, ObjectName, OrderBy, OrderByKind,
-    Query, SelectItem, SetExpr, TableAlias, TableFactor, TableWithJoins, visit_expressions_mut,
+    Query, SelectItem, SetExpr, TableAlias, TableFactor, TableWithJoins,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
+
+use crate::traversal::visit_expressions_mut;
 
 /// An invisible character that starts the internal part of a name.
 pub(crate) const SUFFIX_MARK: char = '\u{2063}';

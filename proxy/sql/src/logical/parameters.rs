@@ -12,7 +12,7 @@ use datafusion::logical_expr::expr::Placeholder;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{self, TableFactor, Value, VisitMut, VisitorMut};
+use datafusion::sql::sqlparser::ast::{self, TableFactor, Value, VisitorMut};
 use tricord_sql::pipeline::error_message;
 use tricord_sql::postgres::SqlType;
 use tricord_sql::postgres::time::parse_value;
@@ -23,6 +23,7 @@ use crate::dialect;
 use crate::dialect::calls::cast_syntax;
 use crate::error::SqlError;
 use crate::statement::query_mut;
+use crate::traversal::visit_mut;
 
 /// The treatment of a placeholder without a value.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,7 +48,7 @@ pub(super) async fn plan_with_parameters(
     let zone = &session_zone(state.config_options())?;
     let mut arguments = TableArgumentBinder { values, zone, open_calls: Vec::new(), names: Vec::new() };
     if let Some(query) = query_mut(&mut statement) {
-        let ControlFlow::Continue(()) = query.visit(&mut arguments);
+        let ControlFlow::Continue(()) = visit_mut(query, &mut arguments);
         dialect::resolve_names(state, query).await?;
     }
     let mut parameter_types: HashMap<_, _> = arguments.names.into_iter().map(|name| (name, None)).collect();

@@ -5,7 +5,6 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, JoinOperator, Select,
-    visit_expressions_mut,
 };
 
 use super::{element, enclose};
@@ -13,6 +12,7 @@ use crate::dialect::call_syntax;
 use crate::dialect::calls::{binary, case_when, function_name, number_syntax, text_syntax};
 use crate::dialect::joins::{InputColumn, MAX_COLUMNS, UNKNOWN_COLUMNS};
 use crate::dialect::syntax::{normalize, quoted, without_suffix};
+use crate::traversal::visit_expressions_mut;
 
 /// Rewrites the select list and `HAVING`. Returns whether the result depends on `columns`.
 pub(in crate::dialect) fn expand_whole_rows(select: &mut Select, columns: &[InputColumn]) -> bool {
