@@ -16,7 +16,7 @@ pub(crate) mod rules;
 mod split;
 pub(crate) mod tombstones;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -111,12 +111,14 @@ impl Compactor {
         self.lock.lock()
     }
 
-    /// Runs the compactions that are due. See `Store::compact`.
+    /// Runs the compactions that are due, and adds the shards that must be flushed first to `starved`. See
+    /// `Store::compact`.
     pub(crate) fn compact(
         &self,
         now_ms: i64,
         forced: bool,
         throttle: ThrottleFn<'_>,
+        starved: &mut HashSet<ShardId>,
     ) -> Result<CompactionReport, Error> {
         let _compaction_guard = self.lock.lock();
         self.split_months(i64::MIN..=i64::MAX, now_ms, throttle)?;
@@ -126,7 +128,8 @@ impl Compactor {
         let mut report = CompactionReport::default();
         let mut first_corruption = None;
         for lengths in [months, self.core.config.compaction_windows.as_slice()] {
-            let plans = plan::plan_compactions(&self.core, &self.corrupt_ranges, lengths, now_ms, forced);
+            let plans =
+                plan::plan_compactions(&self.core, &self.corrupt_ranges, lengths, now_ms, forced, starved);
             let corruption = self.run_plans(plans, throttle, &mut report)?;
             first_corruption = first_corruption.or(corruption);
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
-use tricord_model::{Seq, Tenant};
+use tricord_model::{Seq, ShardId, Tenant};
 
 use crate::generation::{CompactionInput, GenerationSource, ReadCache};
 use crate::manifest::{ManifestEntry, WINDOWS_PER_MONTH, day_start};
@@ -24,6 +24,9 @@ const MIN_LATE_GENERATIONS: usize = 8;
 /// A compacted window is also compacted again if its late generations have at least `1 / LATE_DATA_DIVISOR`
 /// times as many records as the compacted generation.
 pub(crate) const LATE_DATA_DIVISOR: u64 = 8;
+/// A compaction stops waiting for the shard's base once one of its windows has this many generations. Late data
+/// that keeps arriving adds that many in an hour.
+const MAX_WAITING_GENERATIONS: usize = 12;
 
 /// The window start and manifest entry of each source generation, in WAL order.
 pub(super) type SourceGenerations = Vec<(i64, ManifestEntry)>;
@@ -113,7 +116,16 @@ struct PlannedRange {
     end_ms: i64,
 }
 
+/// The shards' generations in one retention class and time range.
+#[derive(Default)]
+struct RangeSources {
+    ready: Vec<ShardSources>,
+    /// The shards that have waited too long for their base.
+    starved: Vec<ShardId>,
+}
+
 /// Returns the compactions that are due, longest first, then oldest first. `lengths` has their window counts.
+/// The shards whose due compaction can only start after they are flushed are added to `starved`.
 ///
 /// If `forced` is set, compactions that cost more than they save are included, and compactions of the
 /// shortest length may cover a time range that has not ended yet.
@@ -123,6 +135,7 @@ pub(super) fn plan_compactions(
     lengths: &[u16],
     now_ms: i64,
     forced: bool,
+    starved: &mut HashSet<ShardId>,
 ) -> Vec<CompactionPlan> {
     let mut plans = Vec::new();
     // Skip shorter compactions within the range of a longer one.
@@ -134,7 +147,8 @@ pub(super) fn plan_compactions(
         let range_len_ms = core.config.window_ms.saturating_mul(i64::from(windows));
         let is_month = windows == WINDOWS_PER_MONTH;
         let is_shortest = !is_month && length_index + 1 == lengths.len();
-        for ((class, start_ms), shards) in group_by_range(core, windows, range_len_ms, now_ms) {
+        for ((class, start_ms), sources) in group_by_range(core, windows, range_len_ms, now_ms) {
+            let shards = sources.ready;
             if !core.allows_window_count(class, windows) || (is_month && !has_enough_days(core, &shards)) {
                 continue;
             }
@@ -148,6 +162,9 @@ pub(super) fn plan_compactions(
             };
             let is_available = !is_corrupt && planned_ranges.iter().all(is_disjoint);
 
+            if has_ended && !is_corrupt {
+                starved.extend(sources.starved);
+            }
             if is_eligible
                 && is_available
                 && (is_worthwhile(&shards, windows) || (forced && !shards.is_empty()))
@@ -161,18 +178,18 @@ pub(super) fn plan_compactions(
 }
 
 /// Groups local generations by retention class and by time range, where each range is `windows` windows long. A
-/// shard is included in a group if it has several generations in the range and all of them can be compacted.
+/// shard is ready in a group if it has several generations in the range and all of them can be compacted.
 fn group_by_range(
     core: &StoreCore,
     windows: u16,
     range_len_ms: i64,
     now_ms: i64,
-) -> BTreeMap<(u8, i64), Vec<ShardSources>> {
+) -> BTreeMap<(u8, i64), RangeSources> {
     let is_month = windows == WINDOWS_PER_MONTH;
-    let mut groups: BTreeMap<(u8, i64), Vec<ShardSources>> = BTreeMap::new();
+    let mut groups: BTreeMap<(u8, i64), RangeSources> = BTreeMap::new();
     for handle in core.handles() {
         let mut shard_groups: BTreeMap<(u8, i64), (SourceGenerations, bool)> = BTreeMap::new();
-        let tombstones = {
+        let (base, tombstones) = {
             let shard = handle.state.read();
             if shard.corruption.is_some() {
                 continue;
@@ -183,10 +200,7 @@ fn group_by_range(
                 for entry in manifest.iter().filter(|entry| entry.cold.is_none()) {
                     let group = shard_groups.entry((entry.class, start_ms));
                     let (sources, is_compactable) = group.or_insert_with(|| (Vec::new(), true));
-                    // WAL replay starts at the shard's base. If a generation has data from later entries,
-                    // replay needs its per-window manifest entry, so it cannot be compacted yet.
-                    *is_compactable &= entry.window_count <= windows && entry.through <= shard.base.seq;
-                    *is_compactable &= !shard.is_frozen(*window_ms, entry);
+                    *is_compactable &= entry.window_count <= windows && !shard.is_frozen(*window_ms, entry);
                     sources.push((*window_ms, *entry));
                 }
             }
@@ -194,7 +208,7 @@ fn group_by_range(
                 shard_groups
                     .retain(|(class, start_ms), _| core.allows_month(&shard, *class, *start_ms, now_ms));
             }
-            shard.tombstones.up_to(shard.base.seq)
+            (shard.base.seq, shard.tombstones.up_to(shard.base.seq))
         };
 
         for (group_key, (mut sources, is_compactable)) in shard_groups {
@@ -205,14 +219,31 @@ fn group_by_range(
                 start_ms,
                 start_ms.saturating_add(range_len_ms),
             );
-            if is_compactable && is_intact && sources.len() > 1 {
-                if !is_month {
-                    sources.truncate(MAX_SOURCES);
-                }
-                let shard_sources =
-                    ShardSources { handle: Arc::clone(&handle), sources, tombstones: tombstones.clone() };
-                groups.entry(group_key).or_default().push(shard_sources);
+            if !is_compactable || !is_intact || sources.len() < 2 {
+                continue;
             }
+
+            // WAL replay starts at the shard's base. If a generation has data from later entries, replay needs
+            // its per-window manifest entry, so it cannot be compacted yet.
+            let group = groups.entry(group_key).or_default();
+            if max_flushed_seq(&sources) > base {
+                let mut by_window = sources.chunk_by(|(a_ms, _), (b_ms, _)| a_ms == b_ms);
+                if by_window.any(|generations| generations.len() >= MAX_WAITING_GENERATIONS) {
+                    group.starved.push(handle.id);
+                }
+                continue;
+            }
+
+            if !is_month {
+                // The output sorts after all generations of the first window, so it must replace all of them.
+                let first_window_len = sources.partition_point(|(window_ms, _)| *window_ms == start_ms);
+                sources.truncate(MAX_SOURCES.max(first_window_len));
+            }
+            group.ready.push(ShardSources {
+                handle: Arc::clone(&handle),
+                sources,
+                tombstones: tombstones.clone(),
+            });
         }
     }
     groups

@@ -1,5 +1,6 @@
 //! Entry points for background maintenance: the periodic round, sealing, compaction and tombstone cleanup.
 
+use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
 use super::tenant_scan::refresh_flushed_tenants;
@@ -74,7 +75,15 @@ impl Store {
         forced: bool,
         throttle: ThrottleFn<'_>,
     ) -> Result<CompactionReport, Error> {
-        self.compactor.compact(now_ms, forced, throttle)
+        let mut starved = HashSet::new();
+        let report = self.compactor.compact(now_ms, forced, throttle, &mut starved)?;
+
+        // While late data keeps arriving, the base of a shard never passes its newest generation. A flush of the
+        // whole shard moves it there, and the next call compacts the range.
+        if !starved.is_empty() {
+            self.flusher.flush(&|shard, _| starved.contains(&shard.id))?;
+        }
+        Ok(report)
     }
 
     /// Rewrites generations to remove deleted data, and log records whose retention rule has expired for the

@@ -331,6 +331,31 @@ fn skips_generations_that_replay_depends_on() {
 }
 
 #[test]
+fn continuous_late_data_does_not_prevent_compaction() {
+    let node = TestNode::new();
+    let now_ms = DAY_START_MS + 15 * WINDOW_MS;
+    let mut max_generations = 0;
+    for round in 0..40 {
+        // The current window stays in memory, so the shard's base precedes each late generation.
+        let samples = [(DAY_START_MS + round, 1.0), (now_ms + round, 1.0)];
+        node.write(0, batch(vec![series("a", 1, &samples)]));
+        node.store().flusher.flush(&|_, window_ms| window_ms == DAY_START_MS).unwrap();
+
+        // Compaction runs more often than late data is flushed.
+        compact(&node, now_ms);
+        compact(&node, now_ms);
+        let late = generations(&node).iter().filter(|(window, ..)| *window == 0).count();
+        max_generations = max_generations.max(late);
+    }
+
+    assert_eq!(max_generations, 11);
+    let current = generations(&node).iter().filter(|(window, ..)| *window == 15).count();
+    assert_eq!(current, 3, "the current window is flushed once per compaction");
+    assert_eq!(node.all_samples()[&labels("a", 1)].len(), 80);
+    assert_eq!(open_crash_copy(&node).all_samples(), node.all_samples());
+}
+
+#[test]
 fn warmup_reads_newest_indexes() {
     let mut node = TestNode::new();
     let warm_up = |node: &TestNode| node.store().warm_cache(&|| true).unwrap();
