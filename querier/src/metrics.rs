@@ -298,6 +298,12 @@ impl Collector for StoreCollector {
                 "Bytes of unflushed samples that were spilled to scratch files",
                 stats.scratch_bytes,
             ),
+            (
+                "tricord_querier_block_cache_bytes",
+                "Memory used by the RocksDB block cache",
+                stats.block_cache_bytes,
+            ),
+            ("tricord_querier_read_cache_bytes", "Memory used by the read cache", stats.read_cache_bytes),
             ("tricord_querier_series_in_memory", "Series in memory", stats.series),
             ("tricord_querier_log_bytes", "Size of the WAL on disk", stats.wal_bytes),
             (

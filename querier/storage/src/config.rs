@@ -293,6 +293,10 @@ pub struct StoreStats {
     pub memory_bytes: u64,
     /// Bytes of unflushed data that were spilled to scratch files.
     pub scratch_bytes: u64,
+    /// Memory used by RocksDB's block cache, in bytes.
+    pub block_cache_bytes: u64,
+    /// Memory used by the read cache, in bytes.
+    pub read_cache_bytes: u64,
     /// Series in memory.
     pub series: u64,
     /// Samples appended to the head since startup.

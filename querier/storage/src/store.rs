@@ -344,6 +344,9 @@ impl Store {
         let mut stats = StoreStats {
             memory_bytes: self.memory(),
             scratch_bytes: sum(Shard::scratch_bytes),
+            // All column families share the cache.
+            block_cache_bytes: rocks.property(keys::DATA, "rocksdb.block-cache-usage"),
+            read_cache_bytes: self.core.cache.used_bytes(),
             series: self.shards().into_iter().map(|shard| self.series_count(shard)).sum(),
             samples: applied_records[Signal::Metrics as usize].load(Ordering::Relaxed),
             spans: applied_records[Signal::Traces as usize].load(Ordering::Relaxed),

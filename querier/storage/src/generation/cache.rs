@@ -161,6 +161,10 @@ impl ReadCache {
         }
     }
 
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.items.weight()
+    }
+
     /// Makes all items unreachable, including those that running readers are about to insert.
     pub(crate) fn invalidate(&self) {
         self.seed.fetch_add(1, Ordering::Relaxed);
