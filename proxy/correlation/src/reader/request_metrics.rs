@@ -196,16 +196,21 @@ impl<'a> RequestSource<'a> {
 
     /// Returns the operations of the services for which `is_wanted` is true.
     async fn read(&self, is_wanted: &impl Fn(&ServiceId) -> bool) -> Result<Vec<Operation>, Error> {
-        // Most services that have request metrics also have spans, and one segment is enough to find that out.
-        let Some(last) = self.reader.timeline.segments.last() else { return Ok(Vec::new()) };
-        let recent = self.query(&self.total, last).await?;
-        if !recent.is_empty() && !recent.iter().any(|column| is_wanted(&self.process(&column.labels).service))
-        {
+        // Most services that have request metrics also have spans, and one segment is enough to find that out. The
+        // first segment is needed only if the series have stopped, or if the definition's matchers select none.
+        let mut probed = Vec::new();
+        for segment in self.reader.timeline.segments.iter().rev().filter(|segment| segment.has_own_series) {
+            probed = self.query(&self.total, segment).await?;
+            if !probed.is_empty() {
+                break;
+            }
+        }
+        if !probed.iter().any(|column| is_wanted(&self.process(&column.labels).service)) {
             return Ok(Vec::new());
         }
 
         // The increases of each counter, their sums and the cells have about as many series.
-        let steps = recent.len() * self.reader.timeline.len();
+        let steps = probed.len() * self.reader.timeline.len();
         let bytes_per_step = 2 * (2 + self.durations.len()) * size_of::<f64>() + size_of::<StepCell>();
         let _memory = self.reader.session.reserve_temporarily((steps * bytes_per_step) as u64)?;
 
