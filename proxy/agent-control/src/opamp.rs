@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tricord_api::types::agents::{AgentConfigFile, AgentIdentity, ConfigStatus};
 use tricord_model::protobuf::{self, ProtoFields, WireError, put};
-use tricord_proxy_engine::Error;
+use tricord_proxy_engine::{Error, ErrorKind};
 
 /// Maximum size of an agent's message, before and after decompression.
 pub const MAX_MESSAGE_BYTES: usize = 512 << 10;
@@ -189,13 +189,12 @@ impl ServerMessage {
 /// Encodes a `ServerToAgent` message with an error of type `BadRequest` or `Unavailable`.
 #[must_use]
 pub fn encode_error(error: &Error) -> Vec<u8> {
-    let (mut response, mut out) = (Vec::new(), Vec::new());
-    put::varint(
-        1,
-        if matches!(error, Error::BadData(_) | Error::TenantDeleted(_)) { 1 } else { 2 },
-        &mut response,
-    );
+    let error_type = if error.kind() == ErrorKind::BadData { 1 } else { 2 };
+    let mut response = Vec::new();
+    put::varint(1, error_type, &mut response);
     put::bytes(2, error.to_string().as_bytes(), &mut response);
+
+    let mut out = Vec::new();
     put::bytes(2, &response, &mut out);
     out
 }

@@ -4,7 +4,7 @@ use std::io;
 
 use pgwire::error::PgWireError;
 use tricord_auth::LoginError;
-use tricord_proxy_engine::Error as EngineError;
+use tricord_proxy_engine::{Error as EngineError, ErrorKind};
 use tricord_proxy_sql::SqlError;
 use tricord_proxy_sql::datafusion::arrow::error::ArrowError;
 
@@ -72,16 +72,14 @@ impl From<SqlError> for Error {
             SqlError::NotPermitted(_) => sqlstate::READ_ONLY_SQL_TRANSACTION,
             SqlError::Execution(_) => sqlstate::DATA_EXCEPTION,
             SqlError::Limit(_) => sqlstate::PROGRAM_LIMIT_EXCEEDED,
-            SqlError::Engine(error) => match error {
-                EngineError::BadData(_) | EngineError::TenantDeleted(_) | EngineError::PreconditionFailed => {
-                    sqlstate::INVALID_PARAMETER_VALUE
-                }
-                EngineError::Execution(_) | EngineError::LogqlMatching(_) => sqlstate::DATA_EXCEPTION,
-                EngineError::Timeout(_) | EngineError::Canceled(_) => sqlstate::QUERY_CANCELED,
-                EngineError::Unavailable(_) => sqlstate::SYSTEM_ERROR,
-                EngineError::Overloaded { .. } => sqlstate::INSUFFICIENT_RESOURCES,
-                EngineError::NotFound(_) => sqlstate::UNDEFINED_OBJECT,
-                EngineError::Internal(_) => sqlstate::INTERNAL_ERROR,
+            SqlError::Engine(EngineError::Overloaded { .. }) => sqlstate::INSUFFICIENT_RESOURCES,
+            SqlError::Engine(error) => match error.kind() {
+                ErrorKind::BadData => sqlstate::INVALID_PARAMETER_VALUE,
+                ErrorKind::Execution => sqlstate::DATA_EXCEPTION,
+                ErrorKind::Timeout | ErrorKind::Canceled => sqlstate::QUERY_CANCELED,
+                ErrorKind::Unavailable => sqlstate::SYSTEM_ERROR,
+                ErrorKind::NotFound => sqlstate::UNDEFINED_OBJECT,
+                ErrorKind::Internal => sqlstate::INTERNAL_ERROR,
             },
         };
         Self::new(code, error.to_string())
