@@ -53,15 +53,24 @@ pub(crate) struct IncidentCause {
     pub(crate) evidence: String,
 }
 
+/// The entity that a root cause analysis blames, in relation to the suspected service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BlamedEntity {
+    /// The service itself.
+    Service,
+    /// The host with this name, on which the service runs.
+    Host(String),
+    /// A system without spans that the service calls, such as a database.
+    Peer(String),
+}
+
 /// The top-ranked result of a root cause analysis.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RankedCause {
     /// The suspected service.
     pub service: ServiceId,
-    /// Whether the cause is a system without spans that the service calls, such as a database.
-    pub blames_peer: bool,
-    /// The name of the blamed entity, such as a database or a host, unless it is a service.
-    pub entity: Option<String>,
+    /// The entity at fault.
+    pub entity: BlamedEntity,
     /// States what broke, since when, who is affected and the next step.
     pub summary: String,
 }
@@ -101,8 +110,12 @@ impl ServiceTopology {
             ranked.filter(|cause| is_compatible(&cause.service.environment, &id.environment))
         {
             let service = ranked.service.or_environment(&id.environment);
-            let cause = if ranked.blames_peer { self.locate_failing_peer(&service) } else { service };
-            return self.incident_with_cause(id, cause, ranked.entity.as_deref(), ranked.summary.clone());
+            let (cause, entity) = match &ranked.entity {
+                BlamedEntity::Service => (service, None),
+                BlamedEntity::Host(name) => (service, Some(name.as_str())),
+                BlamedEntity::Peer(name) => (self.locate_failing_peer(&service), Some(name.as_str())),
+            };
+            return self.incident_with_cause(id, cause, entity, ranked.summary.clone());
         }
 
         let is_in_graph = self.graph.services(&id.name).iter().any(|other| other.is_compatible_with(id));

@@ -58,8 +58,8 @@ pub use group_store::{ClusterGroupStore, RuleObjectStatus};
 pub use groups::{GroupKey, GroupMap, GroupSet, GroupStore, GroupStoreError};
 pub use incident_alerts::IncidentAlerts;
 pub use incidents::{
-    AlertIdentity, CallEdge, RankedCause, ResolvedService, ServiceCandidate, ServiceCatalog, ServiceChange,
-    ServiceId,
+    AlertIdentity, BlamedEntity, CallEdge, RankedCause, ResolvedService, ServiceCandidate, ServiceCatalog,
+    ServiceChange, ServiceId,
 };
 pub use rule_files::{parse_rule_files, parse_rule_object};
 

@@ -138,8 +138,7 @@ impl CorrelationBackend for MemoryBackend {
         self.has_ranked.store(true, Ordering::Relaxed);
         Ok(Some(RankedCause {
             service: service("mail"),
-            blames_peer: false,
-            entity: None,
+            entity: crate::BlamedEntity::Service,
             summary: "mail is slow".to_owned(),
         }))
     }

@@ -160,18 +160,17 @@ fn calls_to_a_silent_service_count_for_that_service() {
 #[test]
 fn ranking_takes_precedence_within_the_environment() {
     let graph = graph(&["web shop 100 50 live", "web mail 100 0 live", "shop ?orders 100 50 live"]);
-    let check = |job: &str, cause: ServiceId, blames_peer: bool, expected: &str| {
-        let ranked =
-            RankedCause { service: cause, blames_peer, entity: None, summary: "it is slow".to_owned() };
+    let check = |job: &str, cause: ServiceId, entity: BlamedEntity, expected: &str| {
+        let ranked = RankedCause { service: cause, entity, summary: "it is slow".to_owned() };
         let service = graph.resolve(&alert(job, "")).unwrap();
         assert_eq!(describe(&graph.find_incident("Errors", &service, Some(&ranked))), expected);
     };
-    check("web", service("mail", "live"), false, "live/mail symptom");
-    check("mail", service("mail", "live"), false, "live/mail cause");
-    check("web", service("mail", "test"), false, "live/orders symptom");
+    check("web", service("mail", "live"), BlamedEntity::Service, "live/mail symptom");
+    check("mail", service("mail", "live"), BlamedEntity::Service, "live/mail cause");
+    check("web", service("mail", "test"), BlamedEntity::Service, "live/orders symptom");
     // The ranking names the caller of a failing database.
-    check("web", service("shop", "live"), true, "live/orders symptom");
-    check("web", service("shop", "live"), false, "live/shop symptom");
+    check("web", service("shop", "live"), BlamedEntity::Peer("db".to_owned()), "live/orders symptom");
+    check("web", service("shop", "live"), BlamedEntity::Service, "live/shop symptom");
 }
 
 #[test]
@@ -180,8 +179,7 @@ fn summary_of_the_ranking_replaces_the_failing_calls_as_evidence() {
     let summary = "shop fails 40% of its requests. Next: roll back shop to 1.";
     let ranked = RankedCause {
         service: service("shop", ""),
-        blames_peer: false,
-        entity: None,
+        entity: BlamedEntity::Service,
         summary: summary.to_owned(),
     };
 
@@ -194,14 +192,12 @@ fn cause_is_named_after_the_blamed_entity_and_the_incident_after_the_graph() {
     let graph = graph(&["web shop 100 50 live", "shop ?orders 100 50 live"]);
     let web = graph.resolve(&alert("web", "")).unwrap();
 
-    for (entity, blames_peer, expected) in [
-        (None, false, ("live/shop", "live/shop")),
-        (Some("db.example"), true, ("live/orders", "live/db.example")),
-        (Some("node-1"), false, ("live/shop", "live/node-1")),
+    for (entity, expected) in [
+        (BlamedEntity::Service, ("live/shop", "live/shop")),
+        (BlamedEntity::Peer("db.example".to_owned()), ("live/orders", "live/db.example")),
+        (BlamedEntity::Host("node-1".to_owned()), ("live/shop", "live/node-1")),
     ] {
-        let entity = entity.map(str::to_owned);
-        let ranked =
-            RankedCause { service: service("shop", "live"), blames_peer, entity, summary: String::new() };
+        let ranked = RankedCause { service: service("shop", "live"), entity, summary: String::new() };
         let incident = graph.find_incident("Errors", &web, Some(&ranked));
         let cause = incident.cause.unwrap();
         assert_eq!((incident.id.as_str(), cause.name.as_str()), expected);

@@ -16,8 +16,8 @@ use tricord_model::{Labels, Tenant};
 use tricord_proxy::Proxy;
 use tricord_proxy_engine::scatter::describe_missing;
 use tricord_ruler::{
-    AlertIdentity, BackendError, CallEdge, CorrelationBackend, ErrorLogs, RankedCause, ResolvedService,
-    ServiceCandidate, ServiceCatalog, ServiceChange, ServiceHints, ServiceId,
+    AlertIdentity, BackendError, BlamedEntity, CallEdge, CorrelationBackend, ErrorLogs, RankedCause,
+    ResolvedService, ServiceCandidate, ServiceCatalog, ServiceChange, ServiceHints, ServiceId,
 };
 
 use super::backend::classify_error;
@@ -163,12 +163,12 @@ fn cause_of_incident(incident: Incident) -> Option<RankedCause> {
 }
 
 fn to_ranked_cause(service: ServiceId, entity: EntityId, summary: String) -> RankedCause {
-    RankedCause {
-        service,
-        blames_peer: !matches!(entity.kind, EntityKind::Service | EntityKind::Host),
-        entity: (entity.kind != EntityKind::Service).then_some(entity.name),
-        summary,
-    }
+    let entity = match entity.kind {
+        EntityKind::Service => BlamedEntity::Service,
+        EntityKind::Host => BlamedEntity::Host(entity.name),
+        _ => BlamedEntity::Peer(entity.name),
+    };
+    RankedCause { service, entity, summary }
 }
 
 fn to_ruler_id(service: tricord_correlation::ServiceId) -> ServiceId {
