@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tricord_alertmanager::Notification;
-use tricord_api::types::incidents::Incident;
+use tricord_api::types::incidents::{Incident, IncidentStatus};
 use tricord_model::Tenant;
 
 use crate::Ruler;
@@ -52,12 +52,12 @@ fn to_notification(incident: &Incident, tenant: &Tenant, external_url: &str) -> 
 impl Ruler {
     /// Returns the alerts of the open incidents that `rules.incident_notifications` selects, without sending them.
     #[must_use]
-    pub fn build_incident_alerts(&self, tenant: &Tenant, open: &[Incident]) -> IncidentAlerts {
+    pub fn build_incident_alerts(&self, tenant: &Tenant, incidents: &[Incident]) -> IncidentAlerts {
         let min_severity = self.context.incident_notifications.min_severity();
         let external_url = &self.context.settings().external_url;
 
-        let selected =
-            open.iter().filter(|incident| min_severity.is_some_and(|min| incident.severity >= min));
+        let open = incidents.iter().filter(|incident| incident.status == IncidentStatus::Open);
+        let selected = open.filter(|incident| min_severity.is_some_and(|min| incident.severity >= min));
         IncidentAlerts(selected.map(|incident| to_notification(incident, tenant, external_url)).collect())
     }
 

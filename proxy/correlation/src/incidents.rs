@@ -78,6 +78,15 @@ fn not_found(id: &str) -> Error {
     Error::NotFound(format!("incident {id:?} does not exist; GET /api/v1/incidents lists the incidents"))
 }
 
+/// Returns all incidents, in no particular order.
+///
+/// # Errors
+/// Fails if the shard with the tenant's incidents is missing.
+#[tricord_runtime::boxed_future]
+pub async fn load(session: &CorrelationSession<'_>) -> Result<Vec<Incident>, Error> {
+    store::load(session).await
+}
+
 /// Returns the incidents that match a filter.
 ///
 /// # Errors
@@ -145,8 +154,9 @@ fn frozen_baseline(incidents: &[Incident], time_s: i64) -> Option<Period> {
     lasting.min_by_key(|incident| incident.onset_s).map(|incident| incident.baseline)
 }
 
-/// Inspects a time, updates the incidents with the findings, and returns the open incidents. The session must come from
-/// [`CorrelationSession::for_all_clusters`]. While a member of the federation is missing, no incident recovers.
+/// Inspects a time, updates the incidents with the findings, and returns the open incidents. `known` is the result of
+/// [`load`], and the session must come from [`CorrelationSession::for_all_clusters`]. While a member of the federation is
+/// missing, no incident recovers.
 ///
 /// # Errors
 /// The errors of [`inspect`], and of writing documents.
@@ -154,8 +164,8 @@ fn frozen_baseline(incidents: &[Incident], time_s: i64) -> Option<Period> {
 pub async fn update(
     session: &CorrelationSession<'_>,
     request: &InspectionRequest,
+    known: Vec<Incident>,
 ) -> Result<Vec<Incident>, Error> {
-    let known = store::load(session).await?;
     let baseline = frozen_baseline(&known, request.time_ms.min(request.now_ms) / 1000);
     let report = inspect(session, &InspectionRequest { baseline, ..request.clone() }).await?;
     let time_s = report.window.end_ms / 1000;

@@ -13,11 +13,10 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval_at};
 use tricord_cluster_status::ClusterView;
 use tricord_correlation::CorrelationSession;
-use tricord_correlation::incidents::{self, Incident, IncidentFilter, IncidentStatus};
+use tricord_correlation::incidents::{self, Incident};
 use tricord_correlation::inspection::InspectionRequest;
 use tricord_correlation::snapshots::SnapshotQuota;
 use tricord_model::Tenant;
-use tricord_model::period::Period;
 use tricord_proxy::Proxy;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::federation::{Federation, MemberKind};
@@ -32,11 +31,6 @@ const IDLE_GRACE_PERIOD: Duration = Duration::from_secs(15 * 60);
 /// Other proxies remember an idle tenant for as long as its outage is reported, because they may have to take it over.
 const IDLE_TENANT_TTL: Duration = Duration::from_secs(25 * 3600);
 const MAX_SNAPSHOT_ATTEMPTS: u8 = 3;
-const OPEN_INCIDENTS: IncidentFilter = IncidentFilter {
-    status: Some(IncidentStatus::Open),
-    period: Period { start_ms: 0, end_ms: i64::MAX },
-    limit: usize::MAX,
-};
 
 /// The state of a tenant that has sent data or may have open incidents.
 #[derive(Default)]
@@ -165,14 +159,12 @@ impl Inspector {
         let session = CorrelationSession::for_all_clusters(self.proxy.engine(), tenant.clone(), now_ms);
 
         // The previous inspector has sent alerts for the open incidents, and this update may already resolve them.
-        if state.alerts.is_none() {
-            let inherited = incidents::list(&session, &OPEN_INCIDENTS).await?;
-            state.alerts = Some(self.ruler.build_incident_alerts(tenant, &inherited));
-        }
+        let known = incidents::load(&session).await?;
+        state.alerts.get_or_insert_with(|| self.ruler.build_incident_alerts(tenant, &known));
 
         let definitions = self.proxy.entity_definitions();
         let request = InspectionRequest { time_ms: now_ms, now_ms, baseline: None, definitions };
-        let open = incidents::update(&session, &request).await?;
+        let open = incidents::update(&session, &request, known).await?;
 
         let warnings = session.finish().warnings;
         let had_warnings = std::mem::replace(&mut state.has_warnings, !warnings.is_empty());

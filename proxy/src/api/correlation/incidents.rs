@@ -69,7 +69,8 @@ pub(super) async fn update(call: ApiCall, params: InspectParams) -> ApiResult<In
         // Incidents describe all clusters, whichever the request selects.
         let tenant = call.context.tenants.single()?.clone();
         let session = CorrelationSession::for_all_clusters(call.proxy.engine(), tenant, call.context.now_ms);
-        let incidents = incidents::update(&session, &inspection_request(&call, &params)).await?;
+        let known = incidents::load(&session).await?;
+        let incidents = incidents::update(&session, &inspection_request(&call, &params), known).await?;
 
         let list = IncidentList { incidents, inspection_enabled: call.proxy.is_inspection_enabled() };
         reply(&list, session, &call.context)
