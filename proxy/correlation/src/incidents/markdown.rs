@@ -6,9 +6,6 @@ use tricord_api::types::incidents::Incident;
 use super::is_open;
 use crate::wording::{describe_entity, format_date_and_time, format_percent, format_seconds};
 
-/// A cause that starts at least this long after its incident has its onset listed separately.
-const MIN_CAUSE_DELAY_S: i64 = 60;
-
 /// Escapes text so that it stays one line of plain text, also in a table.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
@@ -44,16 +41,14 @@ fn push_section(text: &mut String, heading: &str, lines: impl Iterator<Item = St
 #[must_use]
 pub fn format_markdown(incident: &Incident) -> String {
     let path = incident.cause.path.iter().map(describe_entity).collect::<Vec<_>>().join(" → ");
-    let later_onset_s =
-        incident.cause.onset_s.filter(|onset_s| onset_s - incident.onset_s >= MIN_CAUSE_DELAY_S);
-    let onset_label = if later_onset_s.is_some() { "First symptom" } else { "Onset" };
+    let onset_label = if incident.cause_onset_s.is_some() { "First symptom" } else { "Onset" };
     let facts = [
         ("Status", Some(if is_open(incident) { "open" } else { "resolved" }.to_owned())),
         ("Severity", Some(incident.severity.as_str().to_owned())),
         ("Cause", Some(describe_entity(&incident.cause.entity))),
         ("Path", Some(path).filter(|path| !path.is_empty())),
         (onset_label, Some(format_time(incident.onset_s))),
-        ("Onset of the cause", later_onset_s.map(format_time)),
+        ("Onset of the cause", incident.cause_onset_s.map(format_time)),
         ("Recovered", incident.recovered_s.map(format_time)),
         ("Snapshot", incident.snapshot.clone()),
     ];

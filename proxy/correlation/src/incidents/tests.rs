@@ -237,6 +237,7 @@ fn markdown_separates_the_onset_of_a_later_cause() {
     history.inspect(1..=1, &[Finding { severity: Severity::Warning, ..harm("web db", "slowness", 0) }]);
     let markdown = format_markdown(&history.0[0]);
     assert!(markdown.contains("- **Onset:** 2027-01-15 08:00 UTC"), "{markdown}");
+    assert_eq!(history.0[0].cause_onset_s, None);
 
     history.inspect(7..=7, &[harm("web db", "errors", 6)]);
     let markdown = format_markdown(&history.0[0]);

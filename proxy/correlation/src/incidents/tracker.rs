@@ -21,6 +21,8 @@ const MIN_HARM_GROWTH: f64 = 1.25;
 const MIN_PREDICTION_SHIFT: f64 = 0.2;
 /// Another finding becomes the cause only if its harm is at most this factor smaller.
 const MAX_HARM_DECLINE: f64 = 4.0;
+/// A cause that starts at least this long after its incident has its onset listed separately.
+const MIN_CAUSE_DELAY_S: i64 = 60;
 /// The most open incidents of each severity.
 const MAX_OPEN_INCIDENTS: usize = 50;
 const MAX_RELATED_FINDINGS: usize = 20;
@@ -54,6 +56,7 @@ fn open_incident(finding: &Finding, report: &InspectionReport) -> Incident {
         severity: finding.severity,
         summary: String::new(),
         onset_s: finding.onset_s.unwrap_or(time_s),
+        cause_onset_s: None,
         opened_s: time_s,
         recovered_s: None,
         resolved_s: None,
@@ -90,6 +93,8 @@ fn supersedes(finding: &Finding, known: &Finding, time_s: i64) -> bool {
 fn set_cause(incident: &mut Incident, finding: &Finding) -> Finding {
     incident.summary.clone_from(&finding.summary);
     incident.onset_s = incident.onset_s.min(finding.onset_s.unwrap_or(i64::MAX));
+    incident.cause_onset_s =
+        finding.onset_s.filter(|onset_s| onset_s - incident.onset_s >= MIN_CAUSE_DELAY_S);
 
     for endpoint in &finding.affected {
         let count = incident.affected.len();

@@ -55,6 +55,9 @@ pub struct Incident {
     pub summary: String,
     #[serde(rename = "onset")]
     pub onset_s: i64,
+    /// The onset of the current cause, if it is at least a minute after that of the incident.
+    #[serde(rename = "cause_onset", skip_serializing_if = "Option::is_none")]
+    pub cause_onset_s: Option<i64>,
     #[serde(rename = "opened")]
     pub opened_s: i64,
     /// The end of the problem. An open incident with this time is recovering.

@@ -7,8 +7,9 @@ import { incidentFacts, toExplanation } from "./incidents";
 
 test("a cause that starts after its incident has its own onset", () => {
   function check(causeOnset: number | undefined, labels: string[], marker: number): void {
-    const cause = { entity: { name: "db" }, summary: "", onset: causeOnset };
-    const incident = { onset: 600, opened: 660, cause, affected: [] } as unknown as Incident;
+    const cause = { entity: { name: "db" }, summary: "" };
+    const times = { onset: 600, cause_onset: causeOnset, opened: 660 };
+    const incident = { ...times, cause, affected: [] } as unknown as Incident;
 
     const shown = incidentFacts(incident, 1_200_000, "UTC").map(({ label }) => label);
     assert.deepEqual(shown, labels);
@@ -16,6 +17,5 @@ test("a cause that starts after its incident has its own onset", () => {
   }
 
   check(undefined, ["Onset", "Duration"], 600);
-  check(615, ["Onset", "Duration"], 600);
   check(960, ["First symptom", "Duration", "Onset of the cause"], 960);
 });

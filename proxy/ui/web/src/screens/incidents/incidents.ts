@@ -13,8 +13,6 @@ import {
 
 /** The evidence shows this much time before the onset and after the recovery. */
 const EVIDENCE_MARGIN_MS = 30 * MINUTE_MS;
-/** A cause that starts at least this long after its incident has its onset shown separately. */
-const MIN_CAUSE_DELAY_S = 60;
 
 const PREDICATES: Record<Exclude<FindingKind, "ingestion_outage">, string> = {
   harm: "harms requests",
@@ -43,15 +41,10 @@ export function describeFinding({ kind, entity, change }: Finding): string {
   return `${subject} ${PREDICATES[kind]}`;
 }
 
-/** Returns the onset of the cause if it is later than that of the incident, as when a failure joins an open warning. */
-function laterOnset({ cause, onset }: Incident): number | undefined {
-  return cause.onset !== undefined && cause.onset - onset >= MIN_CAUSE_DELAY_S ? cause.onset : undefined;
-}
-
 export function toExplanation(incident: Incident): Explanation {
   const { cause, affected } = incident;
   const { entity, summary, path = [], evidence } = cause;
-  const onset = laterOnset(incident) ?? incident.onset;
+  const onset = incident.cause_onset ?? incident.onset;
   const nextStep = /^.* Next: (.+)\.$/s.exec(summary)?.[1] ?? "";
   return { service: entity.name, summary, next_step: nextStep, onset, path, affected, evidence };
 }
@@ -65,11 +58,10 @@ export function incidentRange({ onset, recovered, resolved }: Incident, nowMs: n
 }
 
 export function incidentFacts(incident: Incident, nowMs: number, timeZone: string): Fact[] {
-  const { onset, opened, cause, snapshot } = incident;
+  const { onset, cause_onset: causeOnset, opened, cause, snapshot } = incident;
   const format = (time: number): string => formatDateTime(time * 1000, timeZone);
   const end = incident.recovered ?? incident.resolved;
   const durationMs = (end === undefined ? nowMs : end * 1000) - onset * 1000;
-  const causeOnset = laterOnset(incident);
   const onsetLabel = causeOnset === undefined ? "Onset" : "First symptom";
   const facts: Fact[] = [
     { label: onsetLabel, value: format(onset), detail: `Opened ${format(opened)}` },
