@@ -11,7 +11,7 @@ mod backfill;
 mod job;
 pub(crate) mod policy;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
@@ -56,6 +56,7 @@ pub(crate) struct Flusher {
     ledger: Arc<LedgerWriter>,
     /// The last known time, which determines the days and months that have ended.
     clock_ms: AtomicI64,
+    last_starved_flush_ms: AtomicI64,
     flushed_windows: AtomicU64,
     duplicate_samples: AtomicU64,
     /// WAL bytes that the last trim retained only for lagging replicas.
@@ -64,8 +65,15 @@ pub(crate) struct Flusher {
 
 impl Flusher {
     pub(crate) fn new(core: Arc<StoreCore>, ledger: Arc<LedgerWriter>) -> Self {
-        let (clock_ms, flushed_windows, duplicate_samples, wal_retained_bytes) = Default::default();
-        Self { core, ledger, clock_ms, flushed_windows, duplicate_samples, wal_retained_bytes }
+        Self {
+            core,
+            ledger,
+            clock_ms: AtomicI64::new(0),
+            last_starved_flush_ms: AtomicI64::new(0),
+            flushed_windows: AtomicU64::new(0),
+            duplicate_samples: AtomicU64::new(0),
+            wal_retained_bytes: AtomicU64::new(0),
+        }
     }
 
     /// Adds the flush counters to `stats`.
@@ -84,6 +92,22 @@ impl Flusher {
         self.set_clock(now_ms);
         let chosen = policy::windows_to_seal(&self.core, now_ms);
         self.flush(&|shard, window_ms| chosen.contains(&(shard.id, window_ms)))
+    }
+
+    /// Flushes all windows of the shards whose base never passes their newest generation, because late data keeps
+    /// arriving. Their compaction can then start before the next flush of late data.
+    ///
+    /// This happens at most once per window length. The base follows only after span metrics have been delivered, and
+    /// an earlier repetition would write another generation for it to pass.
+    pub(crate) fn flush_starved(&self, shards: &HashSet<ShardId>, now_ms: i64) -> Result<(), Error> {
+        let elapsed_ms = now_ms.saturating_sub(self.last_starved_flush_ms.load(Ordering::Relaxed));
+        if shards.is_empty() || (0..self.core.config.window_ms).contains(&elapsed_ms) {
+            return Ok(());
+        }
+
+        self.last_starved_flush_ms.store(now_ms, Ordering::Relaxed);
+        self.flush(&|shard, _| shards.contains(&shard.id))?;
+        Ok(())
     }
 
     /// Seals the selected windows, and flushes every sealed memtable that is committed.

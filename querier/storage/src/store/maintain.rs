@@ -77,12 +77,7 @@ impl Store {
     ) -> Result<CompactionReport, Error> {
         let mut starved = HashSet::new();
         let report = self.compactor.compact(now_ms, forced, throttle, &mut starved)?;
-
-        // While late data keeps arriving, the base of a shard never passes its newest generation. A flush of the
-        // whole shard moves it there, and the next call compacts the range.
-        if !starved.is_empty() {
-            self.flusher.flush(&|shard, _| starved.contains(&shard.id))?;
-        }
+        self.flusher.flush_starved(&starved, now_ms)?;
         Ok(report)
     }
 

@@ -330,29 +330,39 @@ fn skips_generations_that_replay_depends_on() {
     );
 }
 
-#[test]
-fn continuous_late_data_does_not_prevent_compaction() {
+/// Flushes late data 40 times, `interval_ms` apart. Returns the most generations that its window had, and the
+/// number of flushes of the current window.
+fn flush_late_data_repeatedly(interval_ms: i64) -> (usize, usize) {
     let node = TestNode::new();
-    let now_ms = DAY_START_MS + 15 * WINDOW_MS;
+    let current_ms = DAY_START_MS + 15 * WINDOW_MS;
+    let count_generations = |window| generations(&node).iter().filter(|(start, ..)| *start == window).count();
+
     let mut max_generations = 0;
     for round in 0..40 {
         // The current window stays in memory, so the shard's base precedes each late generation.
-        let samples = [(DAY_START_MS + round, 1.0), (now_ms + round, 1.0)];
+        let samples = [(DAY_START_MS + round, 1.0), (current_ms + round, 1.0)];
         node.write(0, batch(vec![series("a", 1, &samples)]));
         node.store().flusher.flush(&|_, window_ms| window_ms == DAY_START_MS).unwrap();
 
         // Compaction runs more often than late data is flushed.
-        compact(&node, now_ms);
-        compact(&node, now_ms);
-        let late = generations(&node).iter().filter(|(window, ..)| *window == 0).count();
-        max_generations = max_generations.max(late);
+        compact(&node, current_ms + round * interval_ms);
+        compact(&node, current_ms + round * interval_ms);
+        max_generations = max_generations.max(count_generations(0));
     }
 
-    assert_eq!(max_generations, 11);
-    let current = generations(&node).iter().filter(|(window, ..)| *window == 15).count();
-    assert_eq!(current, 3, "the current window is flushed once per compaction");
     assert_eq!(node.all_samples()[&labels("a", 1)].len(), 80);
     assert_eq!(open_crash_copy(&node).all_samples(), node.all_samples());
+    (max_generations, count_generations(15))
+}
+
+#[test]
+fn continuous_late_data_does_not_prevent_compaction() {
+    assert_eq!(flush_late_data_repeatedly(WINDOW_MS / 10), (11, 3));
+}
+
+#[test]
+fn starved_compaction_flushes_at_most_once_per_window_length() {
+    assert_eq!(flush_late_data_repeatedly(1), (29, 1));
 }
 
 #[test]
