@@ -5,7 +5,7 @@ cd "$(dirname "$0")/.."
 . scripts/environment.sh
 
 # The measurements in CONTRIBUTING.md, in CPU-seconds.
-CARGO_SECONDS=3600
+CARGO_SECONDS=3700
 ROCKSDB_SECONDS=350
 ROCKSDB_CRATE_SECONDS=1800
 # More jobs do not shorten the longest chain of crates.
