@@ -111,25 +111,26 @@ impl Compactor {
         self.lock.lock()
     }
 
-    /// Runs the compactions that are due, and adds the shards that must be flushed first to `starved`. See
+    /// Runs the compactions that are due, and returns the shards that must be flushed first with the report. See
     /// `Store::compact`.
     pub(crate) fn compact(
         &self,
         now_ms: i64,
         forced: bool,
         throttle: ThrottleFn<'_>,
-        starved: &mut HashSet<ShardId>,
-    ) -> Result<CompactionReport, Error> {
+    ) -> Result<(CompactionReport, HashSet<ShardId>), Error> {
         let _compaction_guard = self.lock.lock();
         self.split_months(i64::MIN..=i64::MAX, now_ms, throttle)?;
 
         // Months are planned separately, because they cover only the shards whose data is sparse.
         let months: &[u16] = if self.core.writes_long_generations() { &[WINDOWS_PER_MONTH] } else { &[] };
         let mut report = CompactionReport::default();
+        let mut all_starved = HashSet::new();
         let mut first_corruption = None;
         for lengths in [months, self.core.config.compaction_windows.as_slice()] {
-            let plans =
-                plan::plan_compactions(&self.core, &self.corrupt_ranges, lengths, now_ms, forced, starved);
+            let (plans, starved) =
+                plan::plan_compactions(&self.core, &self.corrupt_ranges, lengths, now_ms, forced);
+            all_starved.extend(starved);
             let corruption = self.run_plans(plans, throttle, &mut report)?;
             first_corruption = first_corruption.or(corruption);
         }
@@ -139,7 +140,7 @@ impl Compactor {
             // RocksDB deletes its own WAL after every column family is flushed.
             keys::FAMILIES.iter().try_for_each(|family| self.core.rocks.flush(family.name))?;
         }
-        first_corruption.map_or(Ok(report), Err)
+        first_corruption.map_or(Ok((report, all_starved)), Err)
     }
 
     /// Runs compactions in order, and returns the first corruption that one of them found.

@@ -15,8 +15,8 @@ use crate::store_core::months::MIN_DAYS_PER_MONTH;
 use crate::tombstone::Tombstone;
 use crate::{Error, keys};
 
-/// Maximum source generations per shard. The next compaction handles the rest. A month is limited by its
-/// samples instead.
+/// Maximum source generations per shard, unless the first window alone has more. The next compaction handles the
+/// rest. A month is limited by its samples instead.
 const MAX_SOURCES: usize = 256;
 /// A compacted window is compacted again if it has this many late generations, which hold data that arrived
 /// after the compaction.
@@ -125,7 +125,7 @@ struct RangeSources {
 }
 
 /// Returns the compactions that are due, longest first, then oldest first. `lengths` has their window counts.
-/// The shards whose due compaction can only start after they are flushed are added to `starved`.
+/// Also returns the starved shards, whose due compaction can only start after they are flushed.
 ///
 /// If `forced` is set, compactions that cost more than they save are included, and compactions of the
 /// shortest length may cover a time range that has not ended yet.
@@ -135,9 +135,9 @@ pub(super) fn plan_compactions(
     lengths: &[u16],
     now_ms: i64,
     forced: bool,
-    starved: &mut HashSet<ShardId>,
-) -> Vec<CompactionPlan> {
+) -> (Vec<CompactionPlan>, HashSet<ShardId>) {
     let mut plans = Vec::new();
+    let mut starved = HashSet::new();
     // Skip shorter compactions within the range of a longer one.
     let mut planned_ranges: Vec<PlannedRange> = Vec::new();
     let mut lengths = lengths.to_vec();
@@ -174,7 +174,7 @@ pub(super) fn plan_compactions(
             }
         }
     }
-    plans
+    (plans, starved)
 }
 
 /// Groups local generations by retention class and by time range, where each range is `windows` windows long. A

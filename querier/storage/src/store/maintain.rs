@@ -1,6 +1,5 @@
 //! Entry points for background maintenance: the periodic round, sealing, compaction and tombstone cleanup.
 
-use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
 use super::tenant_scan::refresh_flushed_tenants;
@@ -75,8 +74,7 @@ impl Store {
         forced: bool,
         throttle: ThrottleFn<'_>,
     ) -> Result<CompactionReport, Error> {
-        let mut starved = HashSet::new();
-        let report = self.compactor.compact(now_ms, forced, throttle, &mut starved)?;
+        let (report, starved) = self.compactor.compact(now_ms, forced, throttle)?;
         self.flusher.flush_starved(&starved, now_ms)?;
         Ok(report)
     }

@@ -366,6 +366,21 @@ fn starved_compaction_flushes_at_most_once_per_window_length() {
 }
 
 #[test]
+fn compaction_replaces_all_generations_of_its_first_window() {
+    let node = TestNode::new();
+    // The window has more generations than a compaction normally reads, and each overwrites the same sample.
+    for round in 0..260 {
+        node.write(0, batch(vec![series("a", 1, &[(DAY_START_MS, f64::from(round))])]));
+        node.store().flush().unwrap();
+    }
+    let expected = node.all_samples();
+
+    compact(&node, DAY_START_MS + 14 * WINDOW_MS);
+    assert_eq!(generations(&node).len(), 1);
+    assert_eq!(node.all_samples(), expected);
+}
+
+#[test]
 fn warmup_reads_newest_indexes() {
     let mut node = TestNode::new();
     let warm_up = |node: &TestNode| node.store().warm_cache(&|| true).unwrap();
