@@ -145,6 +145,35 @@ async fn request_metrics_lead_from_the_entry_to_the_failing_api() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn request_metrics_that_exist_only_in_the_baseline_are_read() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    let app = LibraryApp::new(LibraryFault::None);
+    let series = |elapsed_s: i64, faulty_s: i64| {
+        let parts = ["count", "sum"].into_iter().filter(|_| faulty_s == 0);
+        let format_sample =
+            |part| format!(r#"http_server_request_duration_seconds_{part}{{job="loans"}} {}"#, 4 * elapsed_s);
+        parts.map(format_sample).collect()
+    };
+    app.write_metrics(&client, series).await?;
+
+    // The window starts after the lookback of the last sample has ended.
+    let times = [-BASELINE_S, 0, 2 * WINDOW_S].map(|offset_s| (app.start_s + offset_s).to_string());
+    let [baseline_start, baseline_end, time] = times.each_ref().map(String::as_str);
+    let parameters = [
+        ("baseline_start", baseline_start),
+        ("baseline_end", baseline_end),
+        ("time", time),
+        ("window", "4m"),
+    ];
+    let report = client.api("/api/v1/causes", &parameters).await?;
+
+    let cause = &report["causes"][0];
+    ensure!(cause["service"] == "loans" && cause["symptom"] == "missing requests", "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_resource_series_is_compared_with_itself() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let app = LibraryApp::new(LibraryFault::None);

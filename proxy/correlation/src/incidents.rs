@@ -30,6 +30,7 @@ use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 pub use markdown::format_markdown;
 pub use snapshot::{needs_snapshot, preserve_evidence};
+pub use store::load;
 use tracker::{MAX_BASELINE_AGE_S, add_event};
 
 /// The default baseline would soon include an incident of this age.
@@ -78,22 +79,13 @@ fn not_found(id: &str) -> Error {
     Error::NotFound(format!("incident {id:?} does not exist; GET /api/v1/incidents lists the incidents"))
 }
 
-/// Returns all incidents, in no particular order.
-///
-/// # Errors
-/// Fails if the shard with the tenant's incidents is missing.
-#[tricord_runtime::boxed_future]
-pub async fn load(session: &CorrelationSession<'_>) -> Result<Vec<Incident>, Error> {
-    store::load(session).await
-}
-
 /// Returns the incidents that match a filter.
 ///
 /// # Errors
 /// Fails if the shard with the tenant's incidents is missing.
 #[tricord_runtime::boxed_future]
 pub async fn list(session: &CorrelationSession<'_>, filter: &IncidentFilter) -> Result<Vec<Incident>, Error> {
-    let mut incidents = store::load(session).await?;
+    let mut incidents = load(session).await?;
     incidents.retain(|incident| {
         filter.status.is_none_or(|status| status == incident.status)
             && incident.onset_s * 1000 <= filter.period.end_ms
@@ -114,7 +106,7 @@ pub async fn list(session: &CorrelationSession<'_>, filter: &IncidentFilter) -> 
 /// [`Error::NotFound`] if there is none. Also fails if the shard with the tenant's incidents is missing.
 #[tricord_runtime::boxed_future]
 pub async fn find(session: &CorrelationSession<'_>, id: &str) -> Result<Incident, Error> {
-    store::load(session).await?.into_iter().find(|incident| incident.id == id).ok_or_else(|| not_found(id))
+    load(session).await?.into_iter().find(|incident| incident.id == id).ok_or_else(|| not_found(id))
 }
 
 /// Returns the most urgent incident that harmed the requests of a service at `time_ms`.
@@ -127,7 +119,7 @@ pub async fn find_harming(
     service: &ServiceId,
     time_ms: i64,
 ) -> Result<Option<Incident>, Error> {
-    let mut incidents = store::load(session).await?;
+    let mut incidents = load(session).await?;
     sort(&mut incidents);
 
     let service = service_entity(service);

@@ -15,7 +15,12 @@ const MAX_INCIDENTS: usize = 500;
 /// A change to the incidents of a tenant. It may run more than once.
 type IncidentChange<'a, R> = &'a (dyn Fn(&mut Vec<Incident>) -> R + Sync);
 
-pub(super) async fn load(session: &CorrelationSession<'_>) -> Result<Vec<Incident>, Error> {
+/// Returns all incidents, in no particular order.
+///
+/// # Errors
+/// Fails if the shard with the tenant's incidents is missing.
+#[tricord_runtime::boxed_future]
+pub async fn load(session: &CorrelationSession<'_>) -> Result<Vec<Incident>, Error> {
     let documents = session.list_documents(DOCUMENT_KIND).await?;
     Ok(documents.into_iter().map(|(_, incident)| incident).collect())
 }

@@ -239,6 +239,10 @@ fn markdown_separates_the_onset_of_a_later_cause() {
     assert!(markdown.contains("- **Onset:** 2027-01-15 08:00 UTC"), "{markdown}");
     assert_eq!(history.0[0].cause_onset_s, None);
 
+    history.inspect(2..=2, &[Finding { onset_s: Some(START_S + 15), ..harm("web db", "slowness", 0) }]);
+    assert_eq!(history.0[0].cause.onset_s, Some(START_S + 15));
+    assert_eq!(history.0[0].cause_onset_s, None);
+
     history.inspect(7..=7, &[harm("web db", "errors", 6)]);
     let markdown = format_markdown(&history.0[0]);
     assert!(markdown.contains("- **First symptom:** 2027-01-15 08:00 UTC"), "{markdown}");
