@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use tricord_api::types::causes::Cause;
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_correlation::alerts::{
     self, AlertCatalog, AlertSubject, CallCounts, ErrorLines, HintRequest, ServiceMatch,
@@ -110,11 +111,18 @@ impl CorrelationBackend for ProxyCorrelationBackend {
         };
         let mut causes = Vec::new();
         for tenant in tenants {
-            let report = find_causes(&self.session(tenant), &request).await.map_err(classify_error)?;
-            causes.extend(report.causes.into_iter().take(1));
+            let session = self.session(tenant);
+            let mut report = find_causes(&session, &request).await.map_err(classify_error)?;
+            let known = incidents::load(&session).await.unwrap_or_default();
+            for cause in &mut report.causes {
+                cause.recovered = cause.recovered.or_else(|| find_recovery(cause, &known, now_ms));
+            }
+            causes.extend(select_cause(report.causes));
         }
-        let top = causes.into_iter().max_by(|a, b| a.score.total_cmp(&b.score));
-        Ok(top.map(|cause| to_ranked_cause(to_ruler_id(cause.service), cause.entity, cause.summary)))
+
+        causes.sort_by(|a, b| b.score.total_cmp(&a.score));
+        let selected = select_cause(causes);
+        Ok(selected.map(|cause| to_ranked_cause(to_ruler_id(cause.service), cause.entity, cause.summary)))
     }
 
     async fn find_hints(
@@ -156,6 +164,28 @@ impl CorrelationBackend for ProxyCorrelationBackend {
     }
 }
 
+/// Returns when the incident of a cause recovered, in Unix seconds. The analysis itself reports no recovery if any minor
+/// symptom lacks a clear end.
+fn find_recovery(cause: &Cause, incidents: &[Incident], now_ms: i64) -> Option<f64> {
+    let since_onset = cause.onset? as i64..=now_ms / 1000;
+    let own = incidents.iter().filter(|incident| incident.cause.entity == cause.entity);
+    let recovered_s =
+        own.filter_map(|incident| incident.recovered_s).find(|time_s| since_onset.contains(time_s))?;
+    Some(recovered_s as f64)
+}
+
+/// Returns the cause of an active alert from a ranked list. A fault that has ended can rank first for minutes, so a
+/// fault that still harms requests takes its place.
+fn select_cause(ranked: Vec<Cause>) -> Option<Cause> {
+    let mut causes = ranked.into_iter();
+    let top = causes.next()?;
+    if top.recovered.is_none() {
+        return Some(top);
+    }
+
+    causes.find(|cause| cause.recovered.is_none() && cause.harm.is_some()).or(Some(top))
+}
+
 fn cause_of_incident(incident: Incident) -> Option<RankedCause> {
     let EntityId { environment, namespace, name, .. } = incident.cause.nearest_service()?.clone();
     let service = ServiceId { environment, namespace, name };
@@ -187,4 +217,52 @@ fn to_candidate(found: ServiceMatch) -> ServiceCandidate {
 fn to_identity(subject: AlertSubject) -> AlertIdentity {
     let candidates = subject.services.into_iter().map(to_candidate).collect();
     AlertIdentity { environment: subject.environment, candidates, has_pod: subject.has_pod }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tricord_api::types::inspection::Finding;
+
+    use super::*;
+
+    /// Returns a cause whose summary says whether it has ended, and whether it is harmless.
+    fn cause(summary: &str) -> Cause {
+        let recovered = summary.contains("ended").then_some(160.0);
+        let harm = (!summary.contains("harmless")).then_some(0.1);
+        let fields = json!({
+            "kind": "service", "service": "pay", "entity": { "kind": "service", "name": "pay" }, "score": 1.0,
+            "evidence": [], "summary": summary, "onset": 100.0, "recovered": recovered, "harm": harm,
+        });
+        serde_json::from_value(fields).unwrap()
+    }
+
+    #[test]
+    fn ongoing_harm_replaces_only_a_cause_that_has_ended() {
+        let select =
+            |summaries: &[&str]| select_cause(summaries.iter().copied().map(cause).collect()).unwrap();
+
+        assert_eq!(select(&["ended first", "ended second", "harmless", "ongoing"]).summary, "ongoing");
+        assert_eq!(select(&["ended first", "ended second", "harmless"]).summary, "ended first");
+        assert_eq!(select(&["harmless", "ongoing"]).summary, "harmless");
+    }
+
+    #[test]
+    fn a_cause_ends_with_its_own_incident() {
+        let find = |name: &str, recovered_s: i64| {
+            let entity = EntityId { name: name.to_owned(), ..EntityId::default() };
+            let fields = json!({
+                "id": "1", "status": "open", "severity": "critical", "summary": "", "onset": 0, "opened": 0,
+                "recovered": recovered_s, "cause": Finding { entity, ..Finding::default() }, "related": [],
+                "affected": [], "alerts": [], "changes": [], "baseline": { "start": 0, "end": 1 }, "timeline": [],
+            });
+            let incident = serde_json::from_value(fields).unwrap();
+            find_recovery(&cause("ongoing"), &[incident], 200_000)
+        };
+
+        assert_eq!(find("pay", 150), Some(150.0));
+        assert_eq!(find("web", 150), None, "the incident has another cause");
+        assert_eq!(find("pay", 50), None, "the incident belongs to an earlier fault");
+        assert_eq!(find("pay", 250), None, "the incident recovered after the analyzed time");
+    }
 }
