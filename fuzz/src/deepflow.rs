@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use tricord_correlation::trace_completion::link_captures;
 use tricord_ingester::decode::DecodeBudget;
 use tricord_ingester::decode::otlp::{OtlpSignal, decode_traces, to_protobuf};
 use tricord_model::protobuf::{self, ProtoFields};
+use tricord_trace_analysis::completion::link_captures;
 
 use crate::target::FuzzTarget;
 

@@ -5,7 +5,6 @@ use axum::body::Body;
 use axum::http::Request;
 use futures::executor::block_on;
 use tricord_api::time::parse_duration;
-use tricord_correlation::source_links::fuzz_stack_trace;
 use tricord_correlation::tags::fuzz_tag_table;
 use tricord_logql::ast::Expr;
 use tricord_logql::pipeline::{Pipeline, RequiredLabels};
@@ -16,6 +15,7 @@ use tricord_proxy::api::params::RequestParams;
 use tricord_proxy::api::{GrafanaOrigin, RequestContext, fuzz_connect_request, fuzz_parameters};
 use tricord_proxy::is_read_request;
 use tricord_testkit::remote_read::{ReadQuery, remote_read_body};
+use tricord_trace_analysis::source_links::fuzz_stack_trace;
 
 use crate::target::{FuzzTarget, fixture_query_seeds, text_seeds, with_text};
 
@@ -42,10 +42,10 @@ const TAG_TABLES: [&str; 3] = [
 ];
 
 const STACK_TRACES: [&str; 4] = [
-    include_str!("../../proxy/correlation/fixtures/stack_traces/java.txt"),
-    include_str!("../../proxy/correlation/fixtures/stack_traces/node.txt"),
-    include_str!("../../proxy/correlation/fixtures/stack_traces/python.txt"),
-    include_str!("../../proxy/correlation/fixtures/stack_traces/rust.txt"),
+    include_str!("../../proxy/trace-analysis/fixtures/stack_traces/java.txt"),
+    include_str!("../../proxy/trace-analysis/fixtures/stack_traces/node.txt"),
+    include_str!("../../proxy/trace-analysis/fixtures/stack_traces/python.txt"),
+    include_str!("../../proxy/trace-analysis/fixtures/stack_traces/rust.txt"),
 ];
 
 const PROMQL: [&str; 9] = [

@@ -15,7 +15,7 @@ const PATH: &str = "/api/v1/correlate";
 const CHECKOUT_ALERT: &str =
     r#"{alertname="Slow", job="shop/checkout", deployment_environment_name="production"}"#;
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
-const STACK_TRACE: &str = include_str!("../../proxy/correlation/fixtures/stack_traces/python.txt");
+const STACK_TRACE: &str = include_str!("../../proxy/trace-analysis/fixtures/stack_traces/python.txt");
 
 type Parameters = Vec<(&'static str, String)>;
 

@@ -99,6 +99,23 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
             "yaml",
             "metadata-client",
             "proxy-engine",
+            "trace-analysis",
+        ],
+    ),
+    ("trace-analysis", "proxy", &["api", "model", "proxy-engine", "runtime", "traceql"]),
+    (
+        "incidents",
+        "proxy",
+        &[
+            "api",
+            "correlation",
+            "metadata-client",
+            "model",
+            "profile",
+            "promql",
+            "proxy-engine",
+            "runtime",
+            "yaml",
         ],
     ),
     (

@@ -61,10 +61,10 @@ use periods::{AnalysisPeriods, default_baseline, history_of};
 use request_analysis::{RequestAnalysis, is_selected};
 
 /// Newer data is not analyzed. Its spans and log lines may still be in transit, and would seem to have vanished.
-pub(crate) const EXPORT_DELAY_MS: i64 = 15_000;
+pub const EXPORT_DELAY_MS: i64 = 15_000;
 
 /// The symptom of a cause whose requests or messages are missing.
-pub(crate) const SILENCE_SYMPTOM: &str = "missing requests";
+pub const SILENCE_SYMPTOM: &str = "missing requests";
 
 /// The problem to explain.
 #[derive(Clone, Debug)]
@@ -118,7 +118,7 @@ impl CausesRequest {
 
 /// How far an analysis searches if requests show no clear harm.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AnalysisDepth {
+pub enum AnalysisDepth {
     /// Searches all signals, because a user has observed a problem.
     Thorough,
     /// Omits sampled traces, metrics without a definition and the profiles of unsuspected services, so that it can run
@@ -127,12 +127,15 @@ pub(crate) enum AnalysisDepth {
 }
 
 /// The causes, and the data that other checks need too.
-pub(crate) struct SystemAnalysis {
-    pub(crate) report: CausesReport,
-    pub(crate) directory: EntityDirectory,
-    pub(crate) timeline: Timeline,
+pub struct SystemAnalysis {
+    /// The ranked causes.
+    pub report: CausesReport,
+    /// The entities that the analysis covered.
+    pub directory: EntityDirectory,
+    /// The steps at which the analysis read its series.
+    pub timeline: Timeline,
     /// The series that are meaningful without a baseline.
-    pub(crate) states: Vec<MetricSeries>,
+    pub states: Vec<MetricSeries>,
 }
 
 /// Ranks the likely causes of a problem.
@@ -148,8 +151,9 @@ pub async fn find_causes(
     Ok(analyze_system(session, request, AnalysisDepth::Thorough).await?.report)
 }
 
+/// Runs root cause analysis, and returns its report together with the data that it read.
 #[tricord_runtime::boxed_future]
-pub(crate) async fn analyze_system(
+pub async fn analyze_system(
     session: &CorrelationSession<'_>,
     request: &CausesRequest,
     depth: AnalysisDepth,

@@ -19,8 +19,8 @@ use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 
-pub(crate) use detected::{entry_query, split_image};
-pub(crate) use merge::{MAX_REPORT_DISTANCE_MS, is_same_version};
+pub use detected::{entry_query, split_image};
+pub use merge::{MAX_REPORT_DISTANCE_MS, is_same_version};
 pub use recorded::{NewChange, record_change};
 pub use tricord_api::types::changes::Change;
 

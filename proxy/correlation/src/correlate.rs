@@ -43,13 +43,13 @@ use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::services::{query_request_counters, resolve_edges};
 use crate::session::CorrelationSession;
-use crate::source_links::SourceLinkOverride;
 use calls::CallGraph;
 use groups::ResourceGroup;
 use id_search::IdSearch;
 use neighbor::{Neighbor, NeighborSearch};
 use scope::EnvironmentScope;
 use start::ResolvedStart;
+use tricord_trace_analysis::source_links::SourceLinkOverride;
 
 /// Changes are listed from this long before the period.
 const CHANGE_LOOKBACK_MS: i64 = 3_600_000;

@@ -142,13 +142,19 @@ pub(crate) enum HarmfulDirection {
 /// The unit of a metric's values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum MetricUnit {
+pub enum MetricUnit {
+    /// A value without a unit.
     #[default]
     Number,
+    /// A fraction, shown as a percentage.
     Ratio,
+    /// A size in bytes.
     Bytes,
+    /// A duration in seconds.
     Seconds,
+    /// CPU usage in cores.
     Cores,
+    /// A rate of events.
     PerSecond,
 }
 
@@ -169,9 +175,9 @@ impl MetricUnit {
 /// A metric that shows the health of an entity.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct MetricDefinition {
+pub struct MetricDefinition {
     /// A noun phrase, such as `CPU usage`.
-    pub(crate) title: String,
+    pub title: String,
     /// The spellings of the metric. The query runs for each that exists.
     pub(crate) names: Vec<String>,
     /// PromQL with the placeholders `$metric`, `$filter` for label matchers, and `$resource` for a `by` list.
@@ -185,21 +191,23 @@ pub(crate) struct MetricDefinition {
     /// The labels that name the entity, if its identity labels do not.
     #[serde(default)]
     pub(crate) name_labels: Vec<String>,
-    pub(crate) role: MetricRole,
+    /// What the metric indicates about its entity.
+    pub role: MetricRole,
+    /// The unit in which values are shown.
     #[serde(default)]
-    pub(crate) unit: MetricUnit,
+    pub unit: MetricUnit,
     #[serde(default)]
     pub(crate) harmful: HarmfulDirection,
     /// A smaller change is never abnormal.
     pub(crate) min_change: f64,
     /// The value at which the resource is exhausted. It enables forecasts.
-    pub(crate) limit: Option<f64>,
+    pub limit: Option<f64>,
     /// Whether the value also rises between two garbage collections, so that a short rise predicts little.
     #[serde(default)]
-    pub(crate) includes_garbage: bool,
+    pub includes_garbage: bool,
     /// `$name` is the name of the entity.
     #[serde(default)]
-    pub(crate) next_step: String,
+    pub next_step: String,
 }
 
 fn default_query() -> String {

@@ -4,12 +4,10 @@
 //! and reporting of missing shards. A request creates a [`CorrelationSession`], which runs its queries and
 //! collects their warnings. The crate knows no client protocol.
 //!
-//! Each feature is a module. `correlate`, `services`, `tags` and `source_links` connect data to its context.
+//! Each feature is a module. `correlate`, `services`, `tags` and `trace_completion` connect data to its context.
 //! `causes`, `compare`, `impact`, `changes` and `verdict` analyze incidents and deployments, and `snapshots`
-//! preserves their data. `trace_analysis`, `trace_completion` and `trace_repair` work on loaded traces, and
-//! `alerts` has the lookups for alert enrichment. `entities`, `causes` and `verdict` get their series from one `reader`,
-//! which `definitions` configure. `inspection` finds problems without rules, including those of `slos`, and `incidents`
-//! tracks them over time.
+//! preserves their data. `alerts` has the lookups for alert enrichment. `entities`, `causes` and `verdict` get their
+//! series from one `reader`, which `definitions` configure.
 
 pub mod alerts;
 pub mod causes;
@@ -17,31 +15,24 @@ pub mod changes;
 mod cluster_events;
 pub mod compare;
 pub mod correlate;
-mod definitions;
+pub mod definitions;
 pub mod entities;
 pub mod erasure;
 pub mod impact;
-pub mod incidents;
-pub mod inspection;
 mod log_fields;
-mod period;
-mod reader;
+pub mod period;
+pub mod reader;
 mod remote_calls;
-mod resource;
+pub mod resource;
 mod service_graph;
 pub mod services;
-mod session;
-mod significance;
-pub mod slos;
+pub mod session;
+pub mod significance;
 pub mod snapshots;
-pub mod source_links;
 pub mod tags;
-pub mod trace_analysis;
 pub mod trace_completion;
-pub mod trace_repair;
-mod union_find;
 pub mod verdict;
-mod wording;
+pub mod wording;
 
 pub use definitions::EntityDefinitions;
 pub use period::Period;

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use tricord_model::logs::DETECTED_LEVEL;
+use tricord_trace_analysis::source_links::CodeLocations;
 
 use crate::resource::any_of;
 
@@ -59,6 +60,11 @@ impl LogFields {
 
     pub(crate) fn values(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|(_, value)| value.as_str())
+    }
+
+    /// Returns the code locations in these fields and in the record's `line`.
+    pub(crate) fn code_locations(&self, line: &str) -> CodeLocations {
+        CodeLocations::from_log(|names| self.first(names).to_owned(), self.values(), line)
     }
 
     fn add(&mut self, name: &str, value: String) {

@@ -2,7 +2,7 @@
 
 pub use tricord_model::period::Period;
 
-pub(crate) use tricord_model::time_units::{DAY_MS, HOUR_MS, MINUTE_MS, NANOS_PER_MS};
+pub use tricord_model::time_units::{DAY_MS, HOUR_MS, MINUTE_MS, NANOS_PER_MS};
 
 /// A process without data for this long has stopped. This is the default interval of Prometheus' scrapes and of
 /// OpenTelemetry's metric exports, plus a margin.

@@ -22,17 +22,17 @@ use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::definitions::EntityDefinitions;
 use crate::session::CorrelationSession;
-pub(crate) use directory::{EntityDirectory, host_entity, host_name, service_entity, workload_name};
+pub use directory::{EntityDirectory, host_entity, host_name, service_entity, workload_name};
 pub(crate) use example::{FailureExample, load_log_example, load_span_example};
-pub(crate) use health_metrics::{MetricSeries, assign_exporters};
+pub use health_metrics::{MetricSeries, assign_exporters};
 pub(crate) use operation::{CallTarget, Operation, OperationSource, PeerSystem, StepCell};
-pub(crate) use timeline::{Timeline, TimelineSegment};
+pub use timeline::{Timeline, TimelineSegment};
 
 /// The number of queries that a reader runs concurrently.
 const QUERY_CONCURRENCY: usize = 4;
 
 /// Reads the series of one timeline.
-pub(crate) struct SystemReader<'a> {
+pub struct SystemReader<'a> {
     pub(crate) session: &'a CorrelationSession<'a>,
     pub(crate) definitions: &'a EntityDefinitions,
     pub(crate) directory: &'a EntityDirectory,
@@ -43,22 +43,24 @@ pub(crate) struct SystemReader<'a> {
 
 /// Selects the operations to read.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct OperationOptions<'a> {
+pub struct OperationOptions<'a> {
     /// The name of the only service to read. Its calls are then resolved only by their addresses.
-    pub(crate) service: Option<&'a str>,
+    pub service: Option<&'a str>,
     /// Whether cells are bucketed by self time instead of by duration.
-    pub(crate) buckets_self_time: bool,
+    pub buckets_self_time: bool,
 }
 
 /// The requests and calls of the services.
-pub(crate) struct OperationSet {
-    pub(crate) operations: Vec<Operation>,
+pub struct OperationSet {
+    /// The operations that were read.
+    pub operations: Vec<Operation>,
     /// Whether the counts of the last segment are extrapolated from a sample of the stored traces.
     pub(crate) is_sampled: bool,
 }
 
 impl<'a> SystemReader<'a> {
-    pub(crate) async fn new(
+    /// Creates a reader, and lists the metric names that have data in the timeline.
+    pub async fn new(
         session: &'a CorrelationSession<'a>,
         definitions: &'a EntityDefinitions,
         directory: &'a EntityDirectory,
@@ -77,7 +79,7 @@ impl<'a> SystemReader<'a> {
     }
 
     /// Returns the requests and calls of all services.
-    pub(crate) async fn read_operations(&self, options: OperationOptions<'_>) -> Result<OperationSet, Error> {
+    pub async fn read_operations(&self, options: OperationOptions<'_>) -> Result<OperationSet, Error> {
         let mut set = spans::read(self, options).await?;
 
         let has_requested_service = options.service.is_some() && !set.operations.is_empty();

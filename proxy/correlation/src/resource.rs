@@ -1,22 +1,19 @@
 //! The identity of a service and of its processes, and the selectors that find their data in each signal.
 
 pub use tricord_api::types::correlation::ServiceId;
+use tricord_model::escape_regexp;
 use tricord_model::text::quote;
-use tricord_model::{Labels, Signal, SpanRecord, escape_regexp, identity_names, protobuf};
-use tricord_proxy_engine::catalog::{ResourceIdentity, resolve_attributes};
+pub(crate) use tricord_trace_analysis::span_resource::{ResourceId, resource_labels};
 
 /// Resource attributes that name the environment: the current one, then its deprecated predecessor.
 pub(crate) const ENVIRONMENT_ATTRIBUTES: [&str; 2] =
     ["deployment.environment.name", "deployment.environment"];
 
 /// Selects the spans through which requests enter a service, in a form that roll-ups can serve.
-pub(crate) const REQUEST_SPAN: &str = "(kind = server || kind = consumer || nestedSetParent < 0)";
-
-/// The field number of `attributes` in an OTLP resource.
-const RESOURCE_ATTRIBUTES: u32 = 1;
+pub const REQUEST_SPAN: &str = "(kind = server || kind = consumer || nestedSetParent < 0)";
 
 /// Builds the queries that select the data of a service.
-pub(crate) trait ServiceSelectors {
+pub trait ServiceSelectors {
     /// Returns the TraceQL condition, without braces, for the spans that [`ServiceId::matches`] accepts.
     fn span_condition(&self) -> String;
 
@@ -62,42 +59,6 @@ impl ServiceSelectors for ServiceId {
 pub(crate) fn any_of<T: AsRef<str>>(values: impl IntoIterator<Item = T>) -> String {
     let escaped: Vec<String> = values.into_iter().map(|value| escape_regexp(value.as_ref())).collect();
     quote(&escaped.join("|"))
-}
-
-/// A process of a service. Fields that its resource does not have are empty.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ResourceId {
-    pub(crate) service: ServiceId,
-    /// `service.instance.id`, or else the pod or the host.
-    pub(crate) instance: String,
-    pub(crate) node: String,
-    /// `service.version`, or else the image tag.
-    pub(crate) version: String,
-}
-
-impl From<ResourceIdentity> for ResourceId {
-    fn from(identity: ResourceIdentity) -> Self {
-        let ResourceIdentity { environment, namespace, service, instance, node, version, .. } = identity;
-        Self { service: ServiceId { environment, namespace, name: service }, instance, node, version }
-    }
-}
-
-impl ResourceId {
-    /// Reads the identity from an encoded OTLP resource.
-    pub(crate) fn from_otlp(resource: &[u8]) -> Self {
-        resolve_attributes(|key| protobuf::attribute_text(resource, RESOURCE_ATTRIBUTES, key)).into()
-    }
-}
-
-/// Returns the attributes of a span's resource that the catalog keeps.
-pub(crate) fn resource_labels(span: &SpanRecord) -> Labels {
-    let attributes: Vec<_> = identity_names(Signal::Traces)
-        .iter()
-        .filter_map(|name| {
-            Some((*name, protobuf::attribute_text(&span.resource, RESOURCE_ATTRIBUTES, name)?))
-        })
-        .collect();
-    Labels::from_pairs(attributes.iter().map(|(name, value)| (*name, &**value)))
 }
 
 #[cfg(test)]

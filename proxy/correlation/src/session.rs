@@ -29,12 +29,12 @@ use tricord_proxy_engine::scatter::{MemberGap, MissingReason, MissingShard};
 use tricord_proxy_engine::traceql::TraceQueryExecutor;
 use tricord_proxy_engine::{Engine, Error, QueryContext};
 use tricord_series::StepGrid;
+use tricord_trace_analysis::analysis::MAX_INLINE_SPANS;
 use tricord_traceql::ast::Body;
 use tricord_traceql::metric::{PartialSeries, TimeSeries};
 
 use crate::period::Period;
-use crate::trace_analysis::MAX_INLINE_SPANS;
-pub(crate) use profiles::ProfileSelection;
+pub use profiles::ProfileSelection;
 pub(crate) use span_counts::SpanGroup;
 
 /// The number of traces that one request loads concurrently.
@@ -85,7 +85,8 @@ impl<'a> CorrelationSession<'a> {
         self.outcome.into_inner()
     }
 
-    pub(crate) fn warn(&self, warning: String) {
+    /// Adds a warning to the session's outcome.
+    pub fn warn(&self, warning: String) {
         self.outcome.lock().warnings.insert(warning);
     }
 
@@ -95,7 +96,7 @@ impl<'a> CorrelationSession<'a> {
     }
 
     /// Returns whether data was missing that a later query may return.
-    pub(crate) fn has_outage(&self) -> bool {
+    pub fn has_outage(&self) -> bool {
         let is_permanent =
             |reason| matches!(reason, MissingReason::Member(MemberGap::Unsupported | MemberGap::Skipped));
         self.outcome.lock().missing.iter().any(|missing| !is_permanent(missing.reason))
@@ -112,11 +113,7 @@ impl<'a> CorrelationSession<'a> {
     }
 
     /// Turns an exceeded query limit into a warning that `what` was skipped. Other errors are returned.
-    pub(crate) fn skip_over_limit<T>(
-        &self,
-        what: &str,
-        result: Result<T, Error>,
-    ) -> Result<Option<T>, Error> {
+    pub fn skip_over_limit<T>(&self, what: &str, result: Result<T, Error>) -> Result<Option<T>, Error> {
         match result {
             Err(Error::Execution(reason)) => {
                 self.warn(format!("skipped {what}: {reason}"));
@@ -199,7 +196,7 @@ impl<'a> CorrelationSession<'a> {
     }
 
     /// Evaluates a TraceQL metric query for each of `steps` equal parts of `period`.
-    pub(crate) async fn evaluate_traceql_in_steps(
+    pub async fn evaluate_traceql_in_steps(
         &self,
         query: &str,
         period: Period,
@@ -308,16 +305,12 @@ impl<'a> CorrelationSession<'a> {
     }
 
     /// Evaluates a PromQL query that returns an instant vector. A selector looks back one step.
-    pub(crate) async fn evaluate_promql(
-        &self,
-        query: &str,
-        grid: EvalGrid,
-    ) -> Result<Vec<SeriesColumn>, Error> {
+    pub async fn evaluate_promql(&self, query: &str, grid: EvalGrid) -> Result<Vec<SeriesColumn>, Error> {
         self.evaluate_promql_with_lookback(query, grid, grid.step_ms).await
     }
 
     /// Evaluates a PromQL query that returns an instant vector.
-    pub(crate) async fn evaluate_promql_with_lookback(
+    pub async fn evaluate_promql_with_lookback(
         &self,
         query: &str,
         grid: EvalGrid,

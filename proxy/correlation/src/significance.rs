@@ -49,7 +49,7 @@ impl std::iter::Sum for Proportion {
 }
 
 /// Returns the smallest value that `share` of the values do not exceed. NaN values are ignored.
-pub(crate) fn quantile(values: impl Iterator<Item = f64>, share: f64) -> Option<f64> {
+pub fn quantile(values: impl Iterator<Item = f64>, share: f64) -> Option<f64> {
     let mut values: Vec<f64> = values.filter(|value| !value.is_nan()).collect();
     let rank = ((values.len() as f64 * share).ceil() as usize).clamp(1, values.len().max(1));
     (!values.is_empty()).then(|| *values.select_nth_unstable_by(rank - 1, f64::total_cmp).1)

@@ -9,7 +9,7 @@ use crate::definitions::MetricUnit;
 const MAX_DECIMALS: isize = 6;
 
 /// Formats a number with two or three significant digits.
-pub(crate) fn format_number(value: f64) -> String {
+pub fn format_number(value: f64) -> String {
     let decimals: isize = match value.abs() {
         _ if value.fract() == 0.0 => 0,
         ..0.1 => 1 - value.abs().log10().floor() as isize,
@@ -23,12 +23,14 @@ pub(crate) fn format_number(value: f64) -> String {
     format!("{:.decimals$}", value + 0.0)
 }
 
-pub(crate) fn format_percent(share: f64) -> String {
+/// Formats a fraction as a percentage, with one decimal below 1%.
+pub fn format_percent(share: f64) -> String {
     let percent = share * 100.0;
     if percent > 0.0 && percent < 1.0 { format!("{percent:.1}%") } else { format!("{:.0}%", percent + 0.0) }
 }
 
-pub(crate) fn format_seconds(seconds: f64) -> String {
+/// Formats a duration in milliseconds, seconds or days.
+pub fn format_seconds(seconds: f64) -> String {
     match seconds {
         ..1.0 => format!("{} ms", format_number(seconds * 1e3)),
         ..172_800.0 => format!("{} s", format_number(seconds)),
@@ -36,7 +38,8 @@ pub(crate) fn format_seconds(seconds: f64) -> String {
     }
 }
 
-pub(crate) fn format_value(value: f64, unit: MetricUnit) -> String {
+/// Formats a metric value with its unit.
+pub fn format_value(value: f64, unit: MetricUnit) -> String {
     const MIB: f64 = 1_048_576.0;
     match unit {
         MetricUnit::Number => format_number(value),
@@ -50,23 +53,24 @@ pub(crate) fn format_value(value: f64, unit: MetricUnit) -> String {
 }
 
 /// Formats a time as `14:02 UTC`.
-pub(crate) fn format_time_of_day(time_ms: i64) -> String {
+pub fn format_time_of_day(time_ms: i64) -> String {
     let minutes = time_ms.div_euclid(60_000).rem_euclid(24 * 60);
     format!("{:02}:{:02} UTC", minutes / 60, minutes % 60)
 }
 
 /// Formats a time as `2026-03-04 14:02 UTC`.
-pub(crate) fn format_date_and_time(time_ms: i64) -> String {
+pub fn format_date_and_time(time_ms: i64) -> String {
     let time = jiff::Timestamp::from_millisecond(time_ms).unwrap_or_default();
     time.strftime("%Y-%m-%d %H:%M UTC").to_string()
 }
 
-pub(crate) fn count_of(count: usize, noun: &str) -> String {
+/// Formats a count with a noun that has a regular plural, such as `2 pods`.
+pub fn count_of(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Returns the name of an entity, with its kind unless that is obvious.
-pub(crate) fn describe_entity(entity: &EntityId) -> String {
+pub fn describe_entity(entity: &EntityId) -> String {
     let kind = match entity.kind {
         EntityKind::Database => "database",
         EntityKind::Cache => "cache",
@@ -79,12 +83,7 @@ pub(crate) fn describe_entity(entity: &EntityId) -> String {
 }
 
 /// Returns a finding whose summary is the description of its evidence and the next step, which may be empty.
-pub(crate) fn new_finding(
-    kind: FindingKind,
-    entity: EntityId,
-    evidence: CauseEvidence,
-    next_step: &str,
-) -> Finding {
+pub fn new_finding(kind: FindingKind, entity: EntityId, evidence: CauseEvidence, next_step: &str) -> Finding {
     let mut summary = format!("{}.", evidence.description);
     let starts_with_word = ["the ", "since ", "no "].iter().any(|word| summary.starts_with(word));
     if starts_with_word {

@@ -1,11 +1,11 @@
 //! `GET /api/v1/traces/{id}/analysis`: summarizes a trace so that users do not have to inspect every span.
 
 use tricord_api::types::trace_analysis::{TraceAnalysisParams, TraceAnalysisView};
-use tricord_correlation::trace_analysis::{
-    BYTES_PER_SPAN, ListLimit, MAX_INLINE_SPANS, TraceAnalyzer, summarize_calls, summarize_trace,
-};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
+use tricord_trace_analysis::analysis::{
+    BYTES_PER_SPAN, ListLimit, MAX_INLINE_SPANS, TraceAnalyzer, summarize_calls, summarize_trace,
+};
 
 use super::reply::{JsonReply, to_json};
 use super::traces::{TraceLookup, parse_trace_id};

@@ -11,8 +11,8 @@ use tricord_correlation::alerts::{
     self, AlertCatalog, AlertSubject, CallCounts, ErrorLines, HintRequest, ServiceMatch,
 };
 use tricord_correlation::causes::{CausesRequest, find_causes};
-use tricord_correlation::incidents::{self, Incident};
 use tricord_correlation::{CorrelationSession, Period, changes};
+use tricord_incidents::incidents::{self, Incident};
 use tricord_model::{Labels, Tenant};
 use tricord_proxy::Proxy;
 use tricord_proxy_engine::scatter::describe_missing;

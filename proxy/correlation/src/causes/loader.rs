@@ -7,12 +7,12 @@ use tricord_fragment::log::LogLines;
 use tricord_model::TraceId;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
+use tricord_trace_analysis::analysis::{self, TraceAnalyzer, TraceProfile};
 
 use super::sample::{SampledTrace, TraceSample};
 use crate::period::{NANOS_PER_MS, Period};
 use crate::resource::{ServiceId, any_of};
 use crate::session::CorrelationSession;
-use crate::trace_analysis::{self, TraceAnalyzer, TraceProfile};
 
 /// The limits of one time slice. They bound the cost of a request regardless of the traffic.
 const MAX_SLICE_TRACES: u32 = 20;
@@ -80,8 +80,7 @@ async fn load_traces(
         return Ok(Vec::new());
     }
     session.reserve(u64::from(span_count) * BYTES_PER_SPAN)?;
-    let _analyzer_memory =
-        session.reserve_temporarily(u64::from(span_count) * trace_analysis::BYTES_PER_SPAN)?;
+    let _analyzer_memory = session.reserve_temporarily(u64::from(span_count) * analysis::BYTES_PER_SPAN)?;
     let traces = session.load_traces(ids, |id, records| {
         let profile = TraceProfile::new(&TraceAnalyzer::new(records)?);
         Ok(SampledTrace { id, events: vec![Vec::new(); profile.spans.len()], profile, has_all_lines: false })

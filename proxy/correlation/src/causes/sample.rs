@@ -11,12 +11,12 @@ use tricord_fragment::log::{LineLabels, LogLines};
 use tricord_model::TraceId;
 use tricord_model::logs::DETECTED_LEVEL;
 use tricord_model::text::quote;
+use tricord_trace_analysis::analysis::{CalledPeer, SpanProfile, TraceProfile};
 
 use super::phrases::phrases;
 use crate::log_fields::ERROR_LEVELS;
 use crate::period::Period;
 use crate::resource::{ResourceId, ServiceId, ServiceSelectors};
-use crate::trace_analysis::{CalledPeer, SpanProfile, TraceProfile};
 
 /// Example lines are truncated to this many characters.
 const MAX_EXAMPLE_CHARS: usize = 200;

@@ -45,7 +45,7 @@ impl VersionRun<'_> {
 }
 
 /// Splits an image reference into its name and its tag, or else its digest.
-pub(crate) fn split_image(image: &str) -> (&str, &str) {
+pub fn split_image(image: &str) -> (&str, &str) {
     let (reference, digest) = image.split_once('@').unwrap_or((image, ""));
     reference.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((reference, digest))
 }
@@ -166,7 +166,7 @@ fn evidence(entry: &CatalogEntry, time_ms: i64) -> ChangeEvidence {
 }
 
 /// Returns a query for the data of a catalog entry, in the language of its signal.
-pub(crate) fn entry_query(entry: &CatalogEntry) -> String {
+pub fn entry_query(entry: &CatalogEntry) -> String {
     let (prefix, separator) = if entry.signal == Signal::Traces { ("resource.", " && ") } else { ("", ", ") };
     let conditions: Vec<String> =
         entry.labels.iter().map(|(name, value)| format!("{prefix}{name} = {}", quote(value))).collect();

@@ -8,7 +8,7 @@ use tricord_model::is_compatible;
 use crate::period::MINUTE_MS;
 
 /// Reports of one deployment are at most this far apart. A pipeline reports it before or after the rollout.
-pub(crate) const MAX_REPORT_DISTANCE_MS: i64 = 15 * MINUTE_MS;
+pub const MAX_REPORT_DISTANCE_MS: i64 = 15 * MINUTE_MS;
 
 /// The kind of a report, which determines whether its description replaces that of a known change.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,7 +20,7 @@ enum ReportKind {
 }
 
 /// Returns whether two versions are equal, ignoring the prefix of a tag such as `v1.2`.
-pub(crate) fn is_same_version(a: &str, b: &str) -> bool {
+pub fn is_same_version(a: &str, b: &str) -> bool {
     !a.is_empty() && a.trim_start_matches('v') == b.trim_start_matches('v')
 }
 

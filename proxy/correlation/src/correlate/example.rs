@@ -6,12 +6,12 @@ use tricord_model::logs::DETECTED_LEVEL;
 use tricord_model::text::truncate_chars;
 use tricord_model::{Labels, Signal, SpanRecord, protobuf};
 use tricord_proxy_engine::catalog::{ResourceIdentity, resolve_labels};
+use tricord_trace_analysis::source_links::CodeLocations;
 
 use super::trace_reference::find_trace_reference;
 use crate::log_fields::LogFields;
 use crate::period::NANOS_PER_MS;
 use crate::resource::resource_labels;
-use crate::source_links::CodeLocations;
 
 /// Log lines and status messages are truncated to this many characters.
 const MAX_TEXT_CHARS: usize = 2_000;
@@ -54,7 +54,7 @@ impl Example {
                 .map(|reference| reference.trace_id.to_string()),
             line: truncate_chars(&line.text, MAX_TEXT_CHARS).to_owned(),
         };
-        Self::new(record, resource, CodeLocations::from_log(&fields, &line.text))
+        Self::new(record, resource, fields.code_locations(&line.text))
     }
 
     pub(super) fn from_span(span: &SpanRecord) -> Self {

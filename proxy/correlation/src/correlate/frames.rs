@@ -6,11 +6,11 @@ use tricord_profile::SERVICE_LABEL;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::resolve_labels;
 use tricord_proxy_engine::profiles::parse_query;
+use tricord_trace_analysis::source_links::{CodeLocations, SourceLinkOverride, SourceOrigin};
 
 use super::origin::complete_origin;
 use crate::period::Period;
 use crate::session::CorrelationSession;
-use crate::source_links::{CodeLocations, SourceLinkOverride, SourceOrigin};
 
 /// A function and one of its lines, as a profile records them.
 #[derive(Clone, Copy, Debug)]

@@ -4,6 +4,7 @@ use tricord_api::types::changes::Change;
 use tricord_model::agreed_value;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
+use tricord_trace_analysis::source_links::{SourceLinkOverride, SourceOrigin};
 
 use super::example::Example;
 use super::neighbor::Neighbor;
@@ -11,7 +12,6 @@ use crate::changes::list_recorded_changes;
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
-use crate::source_links::{SourceLinkOverride, SourceOrigin};
 
 /// The change event of a version is searched from this long before the period.
 const DEPLOYMENT_LOOKBACK_MS: i64 = 30 * 86_400_000;

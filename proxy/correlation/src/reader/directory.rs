@@ -15,7 +15,7 @@ use crate::resource::{ResourceId, ServiceId};
 const GENERATED_CHARACTERS: &str = "bcdfghjklmnpqrstvwxz2456789";
 
 /// Returns the entity of a service.
-pub(crate) fn service_entity(service: &ServiceId) -> EntityId {
+pub fn service_entity(service: &ServiceId) -> EntityId {
     EntityId {
         kind: EntityKind::Service,
         environment: service.environment.clone(),
@@ -26,7 +26,7 @@ pub(crate) fn service_entity(service: &ServiceId) -> EntityId {
 }
 
 /// Returns the entity of a host.
-pub(crate) fn host_entity(environment: &str, name: &str) -> EntityId {
+pub fn host_entity(environment: &str, name: &str) -> EntityId {
     EntityId {
         kind: EntityKind::Host,
         environment: environment.to_owned(),
@@ -50,12 +50,12 @@ pub(super) fn is_loopback(host: &str) -> bool {
 }
 
 /// Returns the node of a resource, or else the host of its scrape address.
-pub(crate) fn host_name(resource: &ResourceIdentity) -> &str {
+pub fn host_name(resource: &ResourceIdentity) -> &str {
     if resource.node.is_empty() { split_address(&resource.instance).0 } else { &resource.node }
 }
 
 /// Returns the Deployment that the labels name, or else the name of the pod without its generated suffixes.
-pub(crate) fn workload_name<'a>(labels: &'a Labels, pod: &'a str) -> &'a str {
+pub fn workload_name<'a>(labels: &'a Labels, pod: &'a str) -> &'a str {
     if let Some(name) = labels.get("k8s.deployment.name").or(labels.get("k8s_deployment_name")) {
         return name;
     }
@@ -72,7 +72,7 @@ pub(crate) fn workload_name<'a>(labels: &'a Labels, pod: &'a str) -> &'a str {
 }
 
 /// The catalog entries of a timeline, with indexes.
-pub(crate) struct EntityDirectory {
+pub struct EntityDirectory {
     entries: Vec<CatalogEntry>,
     by_labels: HashMap<(Signal, Labels), usize>,
     /// The services with spans, by their [`SERVICE_ATTRIBUTES`].
@@ -82,7 +82,7 @@ pub(crate) struct EntityDirectory {
 
 impl EntityDirectory {
     /// Creates a directory. A pod that belongs to no service is assigned to a service with its workload's name.
-    pub(crate) fn new(mut entries: Vec<CatalogEntry>) -> Self {
+    pub fn new(mut entries: Vec<CatalogEntry>) -> Self {
         let mut by_labels = HashMap::new();
         let mut by_service_labels = HashMap::new();
         let mut by_name: HashMap<String, BTreeSet<ServiceId>> = HashMap::new();
@@ -102,7 +102,8 @@ impl EntityDirectory {
         Self { entries, by_labels, by_service_labels, by_name }
     }
 
-    pub(crate) fn entries(&self) -> &[CatalogEntry] {
+    /// Returns the catalog entries that the directory was built from.
+    pub fn entries(&self) -> &[CatalogEntry] {
         &self.entries
     }
 

@@ -4,11 +4,11 @@ use tricord_fragment::operation_stats::SpanExample;
 use tricord_model::text::truncate_chars;
 use tricord_model::{SpanRecord, TraceId, protobuf};
 use tricord_proxy_engine::Error;
+use tricord_trace_analysis::source_links::CodeLocations;
 
 use crate::log_fields::LogFields;
 use crate::period::Period;
 use crate::session::CorrelationSession;
-use crate::source_links::CodeLocations;
 
 /// Field numbers of OTLP messages.
 const SPAN_PARENT_ID: u32 = 4;
@@ -123,7 +123,7 @@ pub(crate) async fn load_log_example(
     let messages =
         [fields.first(&["exception.message", "error", "err"]), fields.first(&["message", "msg"]), &line.text];
     let message = messages.into_iter().find(|message| !message.is_empty()).unwrap_or_default();
-    let locations = CodeLocations::from_log(&fields, &line.text);
+    let locations = fields.code_locations(&line.text);
     let stack_trace = fields.first(&["exception.stacktrace"]);
     Ok(Some(FailureExample::new(fields.first(&["exception.type"]), message, stack_trace, &locations)))
 }

@@ -32,17 +32,21 @@ type MetricFilter = fn(&MetricDefinition) -> bool;
 
 /// One series of a metric definition.
 #[derive(Clone, Debug)]
-pub(crate) struct MetricSeries {
-    pub(crate) definition: Arc<MetricDefinition>,
+pub struct MetricSeries {
+    /// The definition that selected the series.
+    pub definition: Arc<MetricDefinition>,
     /// Whether the definition comes from the definitions file, and not from the name of the metric.
     pub(crate) is_defined: bool,
-    pub(crate) metric: Arc<str>,
-    pub(crate) entity: EntityId,
+    /// The metric name.
+    pub metric: Arc<str>,
+    /// The entity that the series describes.
+    pub entity: EntityId,
     /// The process that the series is about, or the exporter of another kind of entity.
-    pub(crate) process: ResourceId,
-    pub(crate) labels: Labels,
+    pub process: ResourceId,
+    /// The labels of the series.
+    pub labels: Labels,
     /// One value for each step of the timeline. NaN marks a step without a value.
-    pub(crate) values: Vec<f64>,
+    pub values: Vec<f64>,
 }
 
 /// Returns the value of the first of `names` that is set, or an empty string.
@@ -62,19 +66,19 @@ impl MetricSeries {
     }
 
     /// Returns the labels that distinguish the series of one process, such as a memory pool or a mount point.
-    pub(crate) fn detail_labels(&self) -> Labels {
+    pub fn detail_labels(&self) -> Labels {
         self.labels.filtered(|name| !self.is_identity_label(name))
     }
 
     /// Describes the metric and its entity, as in `the disk utilization {mountpoint="/"} of host web-1`.
-    pub(crate) fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         let details = self.detail_labels();
         let details = if details.is_empty() { String::new() } else { format!(" {details}") };
         format!("the {}{details} of {}", self.definition.title, describe_entity(&self.entity))
     }
 
     /// Returns the PromQL query of the series, together with the other series of its process.
-    pub(crate) fn query(&self) -> String {
+    pub fn query(&self) -> String {
         let identity = self.labels.filtered(|name| self.is_identity_label(name));
         let mut names: Vec<&str> = identity.iter().map(|(name, _)| name).collect();
         if names.is_empty() {
@@ -123,10 +127,7 @@ impl SystemReader<'_> {
 
     /// Returns the series of some defined metrics.
     #[tricord_runtime::boxed_future]
-    pub(crate) async fn read_selected_metrics(
-        &self,
-        is_selected: MetricFilter,
-    ) -> Result<Vec<MetricSeries>, Error> {
+    pub async fn read_selected_metrics(&self, is_selected: MetricFilter) -> Result<Vec<MetricSeries>, Error> {
         let mut metrics = Vec::new();
         for definition in self.definitions.metrics.iter().filter(|definition| is_selected(definition)) {
             let existing = definition.names.iter().filter(|name| self.metric_names.contains(*name));
@@ -279,7 +280,7 @@ impl SystemReader<'_> {
 
 /// Assigns the series of exporters to the databases, caches and queues that `operations` use. An exporter belongs to
 /// the system with its host or, if there is only one exporter and one system of a product, to that system.
-pub(crate) fn assign_exporters(series: &mut [MetricSeries], operations: &[Operation]) {
+pub fn assign_exporters(series: &mut [MetricSeries], operations: &[Operation]) {
     let peers: BTreeSet<&PeerSystem> =
         operations.iter().filter_map(|operation| operation.target.peer()).collect();
     let is_exporter =

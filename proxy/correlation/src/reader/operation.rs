@@ -50,13 +50,13 @@ impl CallTarget {
 
 /// Some requests or calls in one step. Counts and sums are extrapolated if traces were sampled.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct StepCell {
-    pub(crate) step: u16,
+pub struct StepCell {
+    pub step: u16,
     /// The [bucket](tricord_model::duration_buckets) of the spans. It is 0 for metrics.
     pub(crate) bucket: u16,
     /// The number of observations behind `count`, on which statistical tests rely.
     pub(crate) samples: f32,
-    pub(crate) count: f64,
+    pub count: f64,
     pub(crate) seconds: f64,
     /// The time that was not spent waiting for a call or a callee. It is 0 for metrics.
     pub(crate) self_seconds: f64,
@@ -76,9 +76,9 @@ pub(crate) enum OperationSource {
 
 /// The requests, messages or calls of one process that have the same operation, target and outcome.
 #[derive(Debug)]
-pub(crate) struct Operation {
+pub struct Operation {
     pub(crate) process: Arc<ResourceId>,
-    pub(crate) role: OperationRole,
+    pub role: OperationRole,
     /// The endpoint that was requested, or that made the call. It is empty if it is unknown.
     pub(crate) endpoint: Arc<str>,
     /// The statement of a database call, or else the span name.
@@ -90,12 +90,12 @@ pub(crate) struct Operation {
     pub(crate) outcome: OperationOutcome,
     /// The exception type or the status of a failure, such as `KeyError` or `status 429`. It may be empty.
     pub(crate) failure: Arc<str>,
-    pub(crate) cells: Vec<StepCell>,
+    pub cells: Vec<StepCell>,
     pub(crate) source: OperationSource,
 }
 
 impl Operation {
-    pub(crate) fn service(&self) -> &ServiceId {
+    pub fn service(&self) -> &ServiceId {
         &self.process.service
     }
 

@@ -8,7 +8,7 @@ use crate::period::Period;
 
 /// A period that is divided into equal steps, and is read with one query.
 #[derive(Clone, Debug)]
-pub(crate) struct TimelineSegment {
+pub struct TimelineSegment {
     pub(crate) period: Period,
     pub(crate) step_ms: i64,
     /// The indexes of its steps in the timeline.
@@ -32,21 +32,16 @@ impl TimelineSegment {
 
 /// A list of steps. A step includes its end.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Timeline {
+pub struct Timeline {
     pub(crate) segments: Vec<TimelineSegment>,
-    pub(crate) steps: Vec<Period>,
+    /// The period of each step.
+    pub steps: Vec<Period>,
 }
 
 impl Timeline {
     /// Appends up to `max_steps` steps of about `step_ms` that end with `period`, and returns their indexes. The
     /// first step may start a few milliseconds after the period.
-    pub(crate) fn push(
-        &mut self,
-        period: Period,
-        step_ms: i64,
-        max_steps: i64,
-        max_spans: u64,
-    ) -> Range<usize> {
+    pub fn push(&mut self, period: Period, step_ms: i64, max_steps: i64, max_spans: u64) -> Range<usize> {
         let count = ((period.duration_ms() + step_ms / 2) / step_ms).clamp(1, max_steps);
         let step_ms = period.duration_ms() / count;
         let start_ms = period.end_ms - count * step_ms;

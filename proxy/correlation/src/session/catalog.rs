@@ -8,7 +8,7 @@ use crate::period::Period;
 
 impl CorrelationSession<'_> {
     /// Returns the catalog entries of `period`. Their memory stays reserved until the session ends.
-    pub(crate) async fn list_resources(&self, period: Period) -> Result<Vec<CatalogEntry>, Error> {
+    pub async fn list_resources(&self, period: Period) -> Result<Vec<CatalogEntry>, Error> {
         let query = CatalogQuery { start_ms: period.start_ms, end_ms: period.end_ms };
         let result = catalog::list_resources(self.engine, &self.next_context(), query).await?;
         self.record_missing(result.missing);

@@ -11,10 +11,7 @@ use super::CorrelationSession;
 impl CorrelationSession<'_> {
     /// Returns the names and contents of the documents of a kind, sorted by name. A document that this version cannot
     /// parse is skipped with a warning. A snapshot has no documents.
-    pub(crate) async fn list_documents<T: DeserializeOwned>(
-        &self,
-        kind: &str,
-    ) -> Result<Vec<(String, T)>, Error> {
+    pub async fn list_documents<T: DeserializeOwned>(&self, kind: &str) -> Result<Vec<(String, T)>, Error> {
         let mut parsed = Vec::new();
         if self.context.single_tenant()?.archive_owner().is_some() {
             return Ok(parsed);
@@ -31,22 +28,18 @@ impl CorrelationSession<'_> {
     }
 
     /// Creates or replaces a document. It is durable on return.
-    pub(crate) async fn put_document(
-        &self,
-        kind: &str,
-        name: &str,
-        content: &impl Serialize,
-    ) -> Result<(), Error> {
+    pub async fn put_document(&self, kind: &str, name: &str, content: &impl Serialize) -> Result<(), Error> {
         let body = serde_json::to_vec(content).map_err(|error| Error::Internal(error.to_string()))?;
         documents::put(self.engine, &self.context, kind, name, body.into()).await
     }
 
-    pub(crate) async fn remove_document(&self, kind: &str, name: &str) -> Result<(), Error> {
+    /// Deletes a document of the session's tenant.
+    pub async fn remove_document(&self, kind: &str, name: &str) -> Result<(), Error> {
         documents::remove(self.engine, &self.context, kind, name).await.map(drop)
     }
 
     /// Runs `edit` while no other request changes the tenant's documents of a kind. `edit` must check `precondition`.
-    pub(crate) async fn edit_documents(
+    pub async fn edit_documents(
         &self,
         kind: &'static str,
         precondition: &Precondition,

@@ -6,10 +6,10 @@ use tricord_profile::ProfileSelector;
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::traceql::TraceQueryExecutor;
 use tricord_proxy_engine::{Error, lookup, profiles};
+use tricord_trace_analysis::analysis::MAX_INLINE_SPANS;
 
 use super::CorrelationSession;
 use crate::period::Period;
-use crate::trace_analysis::MAX_INLINE_SPANS;
 
 impl CorrelationSession<'_> {
     /// Returns the result of `inspect` for the spans of a trace, which are sorted by start time. There are no

@@ -16,19 +16,21 @@ use super::CorrelationSession;
 use crate::period::Period;
 
 /// The profiles of one type whose labels satisfy all matchers.
-pub(crate) struct ProfileSelection {
-    pub(crate) profile_type: ProfileType,
-    pub(crate) matchers: Vec<Matcher>,
+pub struct ProfileSelection {
+    /// The type of the selected profiles.
+    pub profile_type: ProfileType,
+    /// The label matchers that the profiles must satisfy.
+    pub matchers: Vec<Matcher>,
 }
 
 impl ProfileSelection {
     /// Returns whether the values are nanoseconds of CPU time.
-    pub(crate) fn is_cpu_time(&self) -> bool {
+    pub fn is_cpu_time(&self) -> bool {
         is_cpu_time(&self.profile_type)
     }
 
     /// Returns the query in [`QueryLanguage::Pyroscope`](crate::QueryLanguage::Pyroscope).
-    pub(crate) fn query(&self) -> String {
+    pub fn query(&self) -> String {
         format!("{}{}", self.profile_type, format_selector(&self.matchers))
     }
 
@@ -83,7 +85,7 @@ impl CorrelationSession<'_> {
     }
 
     /// Returns the totals of the profiles without reading their rows, or nothing if the query was skipped.
-    pub(crate) async fn total_profiles(
+    pub async fn total_profiles(
         &self,
         selection: &ProfileSelection,
         period: Period,
@@ -96,9 +98,7 @@ impl CorrelationSession<'_> {
     }
 
     /// Returns the tenant's requests for profiles, or `None` if no scraper of the tenant is known to be running.
-    pub(crate) async fn load_profile_requests(
-        &self,
-    ) -> Result<Option<ObjectCollection<ProfileRequest>>, Error> {
+    pub async fn load_profile_requests(&self) -> Result<Option<ObjectCollection<ProfileRequest>>, Error> {
         let cluster = self.engine.scatter().cluster();
         let tenant = self.context.single_tenant()?;
         let scrapers = cluster.scrapers().await.unwrap_or_default();

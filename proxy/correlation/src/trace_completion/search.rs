@@ -11,11 +11,12 @@ use tricord_model::text::quote;
 use tricord_model::{SpanRecord, TraceId};
 use tricord_proxy_engine::Error;
 use tricord_runtime::blocking_when;
-
-use super::capture::{
+use tricord_trace_analysis::completion::MAX_CAPTURES;
+use tricord_trace_analysis::completion::capture::{
     Capture, REQUEST_IDS, SearchKey, is_application_trace, is_valid_request_id, parse_captures,
 };
-use super::{MAX_CAPTURES, MAX_INLINE_COMPARED_SPANS};
+
+use super::MAX_INLINE_COMPARED_SPANS;
 use crate::period::{NANOS_PER_MS, Period};
 use crate::session::CorrelationSession;
 

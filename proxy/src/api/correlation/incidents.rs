@@ -6,9 +6,9 @@ use tricord_api::types::incidents::{
     Incident, IncidentList, IncidentNote, IncidentParams, IncidentStatus, IncidentsParams,
 };
 use tricord_api::types::inspection::{InspectParams, InspectionReport};
-use tricord_correlation::incidents::{self, IncidentEdit, IncidentFilter};
-use tricord_correlation::inspection::{self, InspectionRequest};
 use tricord_correlation::{CorrelationSession, Period};
+use tricord_incidents::incidents::{self, IncidentEdit, IncidentFilter};
+use tricord_incidents::inspection::{self, InspectionRequest};
 use tricord_proxy_engine::Error;
 
 use super::request::{read_small_body, reply, resolve_limit, run_in_session, start_session};

@@ -6,9 +6,9 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 use tricord_api::time::{DurationParam, TimeParam};
 use tricord_api::types::correlation::ServiceParams;
-use tricord_correlation::source_links::SourceLinkOverride;
 use tricord_correlation::{CorrelationSession, Period, ServiceId};
 use tricord_proxy_engine::Error;
+use tricord_trace_analysis::source_links::SourceLinkOverride;
 
 use crate::api::context::RequestContext;
 use crate::api::reply::{JsonReply, to_json};

@@ -3,7 +3,8 @@
 use axum::body::Body;
 use axum::http::header;
 use tricord_api::types::slos::{Slo, SloList, SloParams};
-use tricord_correlation::{CorrelationSession, slos};
+use tricord_correlation::CorrelationSession;
+use tricord_incidents::slos;
 
 use super::request::{read_small_body, reply, run_in_session, start_session};
 use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};

@@ -1,0 +1,247 @@
+//! Incidents: one record for each problem that [inspection](crate::inspection) finds, from its onset to its resolution.
+//!
+//! Each incident is a document of the tenant, so it is replicated and backed up like telemetry, and any process can continue
+//! it. The [`tracker`] assigns findings to incidents, and [`context`] adds the alerts and changes of their services.
+//! [`profiles`] has their causes profiled, and [`preserve_evidence`] copies their data to snapshots. A document is written
+//! only if its incident has changed.
+
+mod context;
+mod markdown;
+mod matching;
+mod profiles;
+mod snapshot;
+mod store;
+#[cfg(test)]
+mod tests;
+mod tracker;
+
+use std::cmp::Reverse;
+
+pub use tricord_api::types::incidents::{Incident, IncidentStatus};
+use tricord_api::types::incidents::{IncidentEventKind, IncidentNote};
+use tricord_api::types::inspection::{FindingKind, Severity};
+use tricord_proxy_engine::Error;
+
+use crate::inspection::{InspectionRequest, inspect};
+pub use markdown::format_markdown;
+pub use snapshot::{needs_snapshot, preserve_evidence};
+pub use store::load;
+use tracker::{MAX_BASELINE_AGE_S, add_event};
+use tricord_correlation::causes::SILENCE_SYMPTOM;
+use tricord_correlation::period::Period;
+use tricord_correlation::reader::service_entity;
+use tricord_correlation::resource::ServiceId;
+use tricord_correlation::session::CorrelationSession;
+
+/// The default baseline would soon include an incident of this age.
+const MIN_FROZEN_AGE_S: i64 = 20 * 60;
+const EXPECTED_DURATION_S: i64 = 30 * 86_400;
+const MAX_NOTE_BYTES: usize = 4_096;
+const MAX_AUTHOR_BYTES: usize = 256;
+const MAX_NOTES: usize = 100;
+
+/// Selects incidents.
+#[derive(Clone, Debug)]
+pub struct IncidentFilter {
+    /// The only status to list.
+    pub status: Option<IncidentStatus>,
+    /// The incidents must overlap this period.
+    pub period: Period,
+    /// The maximum number of incidents.
+    pub limit: usize,
+}
+
+/// A user's change to an incident.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IncidentEdit {
+    /// Adds a note to the timeline.
+    AddNote,
+    /// Resolves the incident, and prevents its repetition.
+    MarkExpected,
+    /// Removes that mark. If the problem persists, the next inspection opens an incident.
+    UnmarkExpected,
+}
+
+fn is_open(incident: &Incident) -> bool {
+    incident.status == IncidentStatus::Open
+}
+
+/// Sorts the open incidents first, by severity, and otherwise the newest first.
+fn sort(incidents: &mut [Incident]) {
+    incidents.sort_by_key(|incident| {
+        let urgency = is_open(incident).then_some((incident.recovered_s.is_none(), incident.severity));
+        Reverse((urgency, incident.onset_s))
+    });
+}
+
+fn not_found(id: &str) -> Error {
+    let id: String = id.chars().take(64).collect();
+    Error::NotFound(format!("incident {id:?} does not exist; GET /api/v1/incidents lists the incidents"))
+}
+
+/// Returns the incidents that match a filter.
+///
+/// # Errors
+/// Fails if the shard with the tenant's incidents is missing.
+#[tricord_runtime::boxed_future]
+pub async fn list(session: &CorrelationSession<'_>, filter: &IncidentFilter) -> Result<Vec<Incident>, Error> {
+    let mut incidents = load(session).await?;
+    incidents.retain(|incident| {
+        filter.status.is_none_or(|status| status == incident.status)
+            && incident.onset_s * 1000 <= filter.period.end_ms
+            && incident.resolved_s.is_none_or(|resolved_s| resolved_s * 1000 >= filter.period.start_ms)
+    });
+
+    sort(&mut incidents);
+    if incidents.len() > filter.limit {
+        session.warn(format!("listing only the first {} of {} incidents", filter.limit, incidents.len()));
+        incidents.truncate(filter.limit);
+    }
+    Ok(incidents)
+}
+
+/// Returns one incident.
+///
+/// # Errors
+/// [`Error::NotFound`] if there is none. Also fails if the shard with the tenant's incidents is missing.
+#[tricord_runtime::boxed_future]
+pub async fn find(session: &CorrelationSession<'_>, id: &str) -> Result<Incident, Error> {
+    load(session).await?.into_iter().find(|incident| incident.id == id).ok_or_else(|| not_found(id))
+}
+
+/// Returns the most urgent incident that harmed the requests of a service at `time_ms`.
+///
+/// # Errors
+/// Fails if the shard with the tenant's incidents is missing.
+#[tricord_runtime::boxed_future]
+pub async fn find_harming(
+    session: &CorrelationSession<'_>,
+    service: &ServiceId,
+    time_ms: i64,
+) -> Result<Option<Incident>, Error> {
+    let mut incidents = load(session).await?;
+    sort(&mut incidents);
+
+    let service = service_entity(service);
+    Ok(incidents.into_iter().find(|incident| {
+        let end_s = incident.recovered_s.or(incident.resolved_s).unwrap_or(i64::MAX);
+        incident.cause.kind == FindingKind::Harm
+            && (incident.onset_s..end_s).contains(&(time_ms / 1000))
+            && matching::involved_services(incident).iter().any(|own| matching::is_same_entity(own, &service))
+    }))
+}
+
+/// Returns the baseline of the oldest problem that would otherwise become the normal state.
+fn frozen_baseline(incidents: &[Incident], time_s: i64) -> Option<Period> {
+    let lasting = incidents.iter().filter(|incident| {
+        // An unconfirmed drop of the traffic is more likely the end of a peak.
+        let cause = &incident.cause;
+        let is_drop = cause.symptom == SILENCE_SYMPTOM && incident.severity < Severity::Critical;
+        is_open(incident)
+            && matches!(cause.kind, FindingKind::IngestionOutage | FindingKind::Harm | FindingKind::Anomaly)
+            && !is_drop
+            && incident.opened_s <= time_s
+            && (MIN_FROZEN_AGE_S..MAX_BASELINE_AGE_S).contains(&(time_s - incident.onset_s))
+    });
+    lasting.min_by_key(|incident| incident.onset_s).map(|incident| incident.baseline)
+}
+
+/// Inspects a time, updates the incidents with the findings, and returns the open incidents. `known` is the result of
+/// [`load`], and the session must come from [`CorrelationSession::for_all_clusters`]. While a member of the federation is
+/// missing, no incident recovers.
+///
+/// # Errors
+/// The errors of [`inspect`], and of writing documents.
+#[tricord_runtime::boxed_future]
+pub async fn update(
+    session: &CorrelationSession<'_>,
+    request: &InspectionRequest,
+    known: Vec<Incident>,
+) -> Result<Vec<Incident>, Error> {
+    let baseline = frozen_baseline(&known, request.time_ms.min(request.now_ms) / 1000);
+    let report = inspect(session, &InspectionRequest { baseline, ..request.clone() }).await?;
+    let time_s = report.window.end_ms / 1000;
+
+    let track = |incidents: &mut Vec<Incident>| {
+        if let Some(warning) = tracker::track(incidents, &report, session.has_outage()) {
+            session.warn(warning);
+        }
+    };
+    let incidents = store::edit_if_changed(session, known, &track).await?;
+
+    let contexts = context::load(session, &incidents, time_s).await?;
+    // Missing profiles must not delay the notifications of an incident.
+    let profiles =
+        profiles::request_and_find(session, &incidents, request.now_ms).await.unwrap_or_else(|error| {
+            session.warn(format!("skipped the profiles of incidents: {error}"));
+            Vec::new()
+        });
+    let add_contexts = |incidents: &mut Vec<Incident>| {
+        contexts.iter().for_each(|context| context.add_to(incidents));
+        profiles.iter().for_each(|found| found.add_to(incidents));
+    };
+    let mut incidents = store::edit_if_changed(session, incidents, &add_contexts).await?;
+
+    incidents.retain(is_open);
+    sort(&mut incidents);
+    Ok(incidents)
+}
+
+fn apply_edit(
+    incident: &mut Incident,
+    edit: IncidentEdit,
+    note: &IncidentNote,
+    now_s: i64,
+) -> Result<(), Error> {
+    let notes = incident.timeline.iter().filter(|event| event.kind == IncidentEventKind::Note).count();
+    if edit == IncidentEdit::AddNote && notes >= MAX_NOTES {
+        return Err(Error::BadData(format!("the incident has reached the limit of {MAX_NOTES} notes")));
+    }
+
+    let (kind, text) = match edit {
+        IncidentEdit::AddNote => (IncidentEventKind::Note, note.text.clone()),
+        IncidentEdit::MarkExpected => {
+            incident.expected_until_s = Some(now_s + EXPECTED_DURATION_S);
+            incident.status = IncidentStatus::Resolved;
+            incident.resolved_s.get_or_insert(now_s);
+            (IncidentEventKind::Expected, format!("Marked as expected for 30 days. {}", note.text))
+        }
+        IncidentEdit::UnmarkExpected if incident.expected_until_s.is_none() => return Ok(()),
+        IncidentEdit::UnmarkExpected => {
+            incident.expected_until_s = None;
+            (IncidentEventKind::Expected, "No longer marked as expected.".to_owned())
+        }
+    };
+    add_event(incident, now_s, kind, text.trim(), &note.by);
+    Ok(())
+}
+
+/// Applies a user's change, and returns the incident. `note.by` is the name of the user.
+///
+/// # Errors
+/// [`Error::BadData`] if the note is empty or too long, and the errors of [`find`] and of writing documents.
+#[tricord_runtime::boxed_future]
+pub async fn edit(
+    session: &CorrelationSession<'_>,
+    id: &str,
+    edit: IncidentEdit,
+    note: &IncidentNote,
+    now_ms: i64,
+) -> Result<Incident, Error> {
+    if edit == IncidentEdit::AddNote && note.text.trim().is_empty() {
+        return Err(Error::BadData("the text of a note must not be empty".to_owned()));
+    }
+    if note.text.len() > MAX_NOTE_BYTES || note.by.len() > MAX_AUTHOR_BYTES {
+        return Err(Error::BadData(format!(
+            "a note may have up to {MAX_NOTE_BYTES} bytes of text, and its author up to {MAX_AUTHOR_BYTES} bytes"
+        )));
+    }
+
+    let apply = |incidents: &mut Vec<Incident>| {
+        let incident =
+            incidents.iter_mut().find(|incident| incident.id == id).ok_or_else(|| not_found(id))?;
+        apply_edit(incident, edit, note, now_ms / 1000)
+    };
+    let incidents = store::edit(session, &apply).await?;
+    incidents.into_iter().find(|incident| incident.id == id).ok_or_else(|| not_found(id))
+}

@@ -1,0 +1,149 @@
+//! The times at which the sources of a tenant sent data, according to the resource catalog.
+//!
+//! The catalog has the first and the last time in each bucket of 10 minutes. The pause across the boundary of two buckets
+//! is therefore exact, and serves as a sample of the pauses that are usual for a source.
+
+use std::collections::BTreeMap;
+
+use tricord_api::types::entities::EntityId;
+use tricord_correlation::period::{MINUTE_MS, Period};
+use tricord_correlation::reader::{EntityDirectory, host_entity, host_name, service_entity};
+use tricord_correlation::resource::ServiceId;
+use tricord_correlation::session::CorrelationSession;
+use tricord_model::Signal;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::CatalogEntry;
+
+const BUCKET_MS: i64 = 10 * MINUTE_MS;
+/// The number of boundaries at which pauses are sampled.
+const SAMPLED_BOUNDARIES: i64 = 3;
+/// Silence must be this multiple of the longest sampled pause. Metrics are periodic, and other signals are not.
+const METRIC_PAUSE_FACTOR: i64 = 3;
+const EVENT_PAUSE_FACTOR: i64 = 10;
+/// The sources of one outage stop within this time of each other.
+const MAX_STOP_SPREAD_MS: i64 = 3 * MINUTE_MS;
+/// The share of the sources that an outage stops. Others may use a different path, such as scraping.
+const MIN_OUTAGE_SHARE: f64 = 0.75;
+
+/// The data of a service or of a host, in one signal or in all.
+#[derive(Clone, Debug)]
+pub(super) struct SourceActivity<'a> {
+    pub(super) entity: EntityId,
+    pub(super) first_seen_ms: i64,
+    /// The entry with the newest data.
+    pub(super) latest: &'a CatalogEntry,
+}
+
+impl SourceActivity<'_> {
+    pub(super) fn last_seen_ms(&self) -> i64 {
+        self.latest.last_seen_ms
+    }
+}
+
+/// Returns the sources that sent `signal`, or any signal, sorted by their last data.
+pub(super) fn list_sources(entries: &[CatalogEntry], signal: Option<Signal>) -> Vec<SourceActivity<'_>> {
+    let mut sources: BTreeMap<EntityId, SourceActivity<'_>> = BTreeMap::new();
+    let sent = entries
+        .iter()
+        .filter(|entry| !entry.is_span_metrics() && signal.is_none_or(|own| own == entry.signal));
+    for entry in sent {
+        let resource = &entry.resource;
+        let entity = match resource.service.as_str() {
+            "" => host_entity(&resource.environment, host_name(resource)),
+            _ => service_entity(&ServiceId::from(resource)),
+        };
+
+        let new =
+            || SourceActivity { entity: entity.clone(), first_seen_ms: entry.first_seen_ms, latest: entry };
+        let source = sources.entry(entity.clone()).or_insert_with(new);
+        source.first_seen_ms = source.first_seen_ms.min(entry.first_seen_ms);
+        if entry.last_seen_ms > source.last_seen_ms() {
+            source.latest = entry;
+        }
+    }
+
+    let mut sources: Vec<_> = sources.into_values().filter(|source| !source.entity.name.is_empty()).collect();
+    sources.sort_by_key(SourceActivity::last_seen_ms);
+    sources
+}
+
+/// Returns the sources that stopped together before `silent_since_ms`, if they were nearly all that ran then or run now.
+pub(super) fn find_common_stop<'a, 'b>(
+    sources: &'a [SourceActivity<'b>],
+    silent_since_ms: i64,
+) -> Option<&'a [SourceActivity<'b>]> {
+    let silent = sources.partition_point(|source| source.last_seen_ms() < silent_since_ms);
+    let groups = (0..silent).map(|last| {
+        let earliest_ms = sources[last].last_seen_ms() - MAX_STOP_SPREAD_MS;
+        sources.partition_point(|source| source.last_seen_ms() < earliest_ms)..last + 1
+    });
+
+    let outages =
+        groups.filter(|group| group.len() as f64 >= MIN_OUTAGE_SHARE * (sources.len() - group.start) as f64);
+    outages.max_by_key(ExactSizeIterator::len).map(|group| &sources[group])
+}
+
+/// The first and the last time of each source and signal in one bucket.
+type BucketActivity = BTreeMap<(EntityId, Signal), Period>;
+
+/// Tests whether silence is unusual. It loads each bucket at most once.
+pub(super) struct PauseSampler<'a> {
+    session: &'a CorrelationSession<'a>,
+    time_ms: i64,
+    buckets: BTreeMap<i64, BucketActivity>,
+}
+
+impl<'a> PauseSampler<'a> {
+    pub(super) fn new(session: &'a CorrelationSession<'a>, time_ms: i64) -> Self {
+        Self { session, time_ms, buckets: BTreeMap::new() }
+    }
+
+    async fn load_bucket(&self, index: i64) -> Result<BucketActivity, Error> {
+        let period = Period { start_ms: index * BUCKET_MS, end_ms: (index + 1) * BUCKET_MS - 1 };
+        let directory = EntityDirectory::new(self.session.list_resources(period).await?);
+
+        let mut activity = BucketActivity::new();
+        for signal in Signal::ALL {
+            for source in list_sources(directory.entries(), Some(signal)) {
+                let period = Period { start_ms: source.first_seen_ms, end_ms: source.last_seen_ms() };
+                activity.insert((source.entity, signal), period);
+            }
+        }
+        Ok(activity)
+    }
+
+    /// Returns whether a source has been silent for much longer than it used to pause in one of `signals`. It must have run
+    /// across at least `min_boundaries` boundaries.
+    pub(super) async fn is_overdue(
+        &mut self,
+        source: &SourceActivity<'_>,
+        signals: &[Signal],
+        min_boundaries: i64,
+    ) -> Result<bool, Error> {
+        let last = source.last_seen_ms() / BUCKET_MS;
+        let first = (source.first_seen_ms / BUCKET_MS).max(last - SAMPLED_BOUNDARIES);
+        if last - first < min_boundaries {
+            return Ok(false);
+        }
+
+        for index in first..=last {
+            if !self.buckets.contains_key(&index) {
+                let activity = self.load_bucket(index).await?;
+                self.buckets.insert(index, activity);
+            }
+        }
+
+        let silence_ms = self.time_ms - source.last_seen_ms();
+        let is_overdue = |signal: &Signal| {
+            let key = (source.entity.clone(), *signal);
+            let factor = if *signal == Signal::Metrics { METRIC_PAUSE_FACTOR } else { EVENT_PAUSE_FACTOR };
+            (first..last).all(|index| {
+                let [before, after] = [index, index + 1].map(|index| self.buckets[&index].get(&key));
+                before
+                    .zip(after)
+                    .is_some_and(|(before, after)| factor * (after.start_ms - before.end_ms) <= silence_ms)
+            })
+        };
+        Ok(signals.iter().any(is_overdue))
+    }
+}

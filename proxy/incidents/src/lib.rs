@@ -1,0 +1,9 @@
+//! Finds problems without rules, and tracks them over time.
+//!
+//! `inspection` examines a tenant at one time and returns findings, including the burn rates of `slos`. `incidents`
+//! keeps one record for each problem, from its onset to its resolution. All queries run in a
+//! [`CorrelationSession`](tricord_correlation::CorrelationSession).
+
+pub mod incidents;
+pub mod inspection;
+pub mod slos;
