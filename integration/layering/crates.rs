@@ -179,6 +179,28 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     ),
 ];
 
+/// Crates that only the root package uses, each with its permitted dependencies.
+const ROOT_SUBCRATES: &[(&str, &[&str])] = &[(
+    "ruler-backend",
+    &[
+        "api",
+        "cluster-status",
+        "correlation",
+        "fragment",
+        "incidents",
+        "logql",
+        "model",
+        "notifications",
+        "object-storage",
+        "promql",
+        "proxy-engine",
+        "proxy-sql",
+        "ruler",
+        "rules",
+        "runtime",
+    ],
+)];
+
 /// These crates depend only on `shared/` and their own subcrates, never on each other.
 const ROLES: &[&str] = &["ingester", "querier", "proxy", "metadata", "ruler", "backup"];
 
@@ -204,7 +226,11 @@ fn forbidden_edges(edges: &DependencyGraph) -> Vec<String> {
     let mut violations = Vec::new();
     for (name, uses) in edges.iter().filter(|(name, _)| !UNRESTRICTED.contains(&name.as_str())) {
         let subcrates = ROLE_SUBCRATES.iter().map(|(subcrate, _, allowed)| (subcrate, allowed));
-        let mut listed = SHARED_CRATES.iter().map(|(shared, allowed)| (shared, allowed)).chain(subcrates);
+        let mut listed = SHARED_CRATES
+            .iter()
+            .chain(ROOT_SUBCRATES)
+            .map(|(listed, allowed)| (listed, allowed))
+            .chain(subcrates);
         let allowed: BTreeSet<&str> = match listed.find(|(listed, _)| *listed == name) {
             Some((_, allowed)) => allowed.iter().copied().collect(),
             None if name == "bench" => BTreeSet::from(["model", "platform", "testkit"]),

@@ -170,6 +170,12 @@ impl Proxy {
         &self.0.engine
     }
 
+    /// Returns the query engine, for clients in this process that keep a reference to it.
+    #[must_use]
+    pub fn shared_engine(&self) -> Arc<Engine> {
+        Arc::clone(&self.0.engine)
+    }
+
     /// Returns the SQL engine, for clients in this process.
     #[cfg(feature = "sql")]
     #[must_use]

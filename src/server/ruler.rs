@@ -2,16 +2,9 @@
 //! files of this process.
 
 mod alerting;
-mod backend;
-mod correlation;
 mod files;
-mod inspection;
-mod notification_backend;
 mod notification_store;
-mod rollup;
-mod scheduled;
-#[cfg(feature = "sql")]
-mod sql;
+mod result_writer;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +18,9 @@ use tricord_model::Tenant;
 use tricord_notifications::{Notifier, NotifierDeps};
 use tricord_proxy::{Proxy, RuleRoutes};
 use tricord_ruler::{ClusterGroupStore, GroupStore, Ruler, RulerDeps};
+use tricord_ruler_backend::{
+    Inspector, ProxyCorrelationBackend, ProxyNotificationBackend, ProxyQueryBackend, ProxyScheduledBackend,
+};
 
 use crate::config::Settings;
 use crate::config::notifications::{self, NotificationFiles};
@@ -32,13 +28,9 @@ use crate::server::process::ProcessContext;
 use crate::server::self_monitoring::internal_ingester;
 
 use alerting::AlertingSources;
-use backend::{IngesterResultWriter, ProxyQueryBackend};
-use correlation::ProxyCorrelationBackend;
 use files::RuleSources;
-use inspection::Inspector;
-use notification_backend::ProxyNotificationBackend;
 use notification_store::ClusterStateStore;
-use scheduled::ProxyScheduledBackend;
+use result_writer::IngesterResultWriter;
 
 /// How long queued alerts are still sent during shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -77,13 +69,16 @@ pub(crate) fn start(
 
     let deps = RulerDeps {
         groups: groups.clone(),
-        queries: Arc::new(ProxyQueryBackend(proxy.clone())),
+        queries: Arc::new(ProxyQueryBackend(proxy.shared_engine())),
         scheduled: Arc::new(ProxyScheduledBackend {
-            proxy: proxy.clone(),
+            engine: proxy.shared_engine(),
             #[cfg(feature = "sql")]
-            sql: sql::SqlRuleRunner::new(&proxy, &process.settings.rules)?,
+            sql: tricord_ruler_backend::SqlRuleRunner::new(Arc::clone(proxy.sql()), &process.settings.rules)?,
         }),
-        correlation: Arc::new(ProxyCorrelationBackend(proxy.clone())),
+        correlation: Arc::new(ProxyCorrelationBackend {
+            engine: proxy.shared_engine(),
+            definitions: proxy.entity_definitions(),
+        }),
         writer: Arc::new(IngesterResultWriter(internal_ingester(process, cluster.clone()))),
         sender: sender.clone(),
         metrics: process.metrics.clone(),
@@ -136,8 +131,14 @@ fn start_inspection(
     }
 
     let quota = snapshot_quota(&process.settings);
-    let inspector =
-        Inspector::new(proxy.clone(), ruler.clone(), address.http.clone(), quota, &process.metrics);
+    let inspector = Inspector::new(
+        proxy.shared_engine(),
+        proxy.entity_definitions(),
+        ruler.clone(),
+        address.http.clone(),
+        quota,
+        &process.metrics,
+    );
     let mut initial = notifier.tenants();
     initial.push(Tenant::default());
 
@@ -161,7 +162,7 @@ fn create_notifier(
     external_url: &str,
 ) -> Notifier {
     let backend = ProxyNotificationBackend {
-        proxy: proxy.clone(),
+        engine: proxy.shared_engine(),
         incidents: ruler.incident_lookup(external_url),
         snapshot_quota: snapshot_quota(&process.settings),
     };

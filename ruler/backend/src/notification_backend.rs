@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 
 use tricord_correlation::Period;
 use tricord_correlation::snapshots::{self, SnapshotQuota, SnapshotRequest, SnapshotState};
@@ -11,11 +12,10 @@ use tricord_model::{Labels, Tenant};
 use tricord_notifications::{
     Error, HISTORY_LABEL, HistoryLine, IncidentContext, NotificationBackend, NotifiedAlert,
 };
-use tricord_proxy::Proxy;
 use tricord_proxy_engine::logql::LogQueryExecutor;
 use tricord_proxy_engine::plan::logql::{LogRange, build_lines_query};
 use tricord_proxy_engine::write::{LogRecord, write_logs};
-use tricord_proxy_engine::{Error as EngineError, TenantSet};
+use tricord_proxy_engine::{Engine, Error as EngineError, TenantSet};
 use tricord_ruler::{IncidentLookup, ServiceId};
 
 /// The suffixes of the names that are tried for one snapshot. A copy that was interrupted by a crash keeps its
@@ -23,10 +23,13 @@ use tricord_ruler::{IncidentLookup, ServiceId};
 const SNAPSHOT_SUFFIXES: [&str; 3] = ["", "-2", "-3"];
 
 /// Runs the notifier's queries and writes in the proxy of this process.
-pub(super) struct ProxyNotificationBackend {
-    pub(super) proxy: Proxy,
-    pub(super) incidents: IncidentLookup,
-    pub(super) snapshot_quota: SnapshotQuota,
+pub struct ProxyNotificationBackend {
+    /// The query engine of this process.
+    pub engine: Arc<Engine>,
+    /// Provides the incident context of alerts.
+    pub incidents: IncidentLookup,
+    /// The limits on each tenant's snapshots.
+    pub snapshot_quota: SnapshotQuota,
 }
 
 #[async_trait::async_trait]
@@ -42,7 +45,7 @@ impl NotificationBackend for ProxyNotificationBackend {
                 metadata: Vec::new(),
             })
             .collect();
-        write_logs(self.proxy.engine(), tenant, &records).await.map_err(to_error)
+        write_logs(&self.engine, tenant, &records).await.map_err(to_error)
     }
 
     async fn read_history(
@@ -58,7 +61,7 @@ impl NotificationBackend for ProxyNotificationBackend {
         let [start_ns, end_ns] = [range_ms.start, range_ms.end].map(|ms| ms.saturating_mul(NANOS_PER_MS));
         let limit = u32::try_from(limit).unwrap_or(u32::MAX);
         let query = build_lines_query(&log, LogRange { start_ns, end_ns }, limit, false);
-        let engine = self.proxy.engine();
+        let engine = &self.engine;
         let context = engine.context(TenantSet::from(tenant.clone()), tricord_runtime::now_ms());
         let executor = LogQueryExecutor::start(engine, context).await.map_err(to_error)?;
         let found = executor.query_lines(query).await.map_err(to_error)?;
@@ -81,7 +84,7 @@ impl NotificationBackend for ProxyNotificationBackend {
         range_ms: Range<i64>,
     ) -> Result<String, Error> {
         let mut names = SNAPSHOT_SUFFIXES.map(|suffix| format!("{name}{suffix}")).to_vec();
-        for existing in snapshots::list(self.proxy.engine(), tenant).await.map_err(to_error)? {
+        for existing in snapshots::list(&self.engine, tenant).await.map_err(to_error)? {
             if existing.state == SnapshotState::Ready && names.contains(&existing.name) {
                 return Ok(existing.name);
             }
@@ -94,12 +97,11 @@ impl NotificationBackend for ProxyNotificationBackend {
         let services = self.incidents.find_services(tenant, alerts).await;
         let request = snapshot_request(name, &services, range_ms)?;
 
-        let proxy = self.proxy.clone();
+        let engine = Arc::clone(&self.engine);
         let tenant = tenant.clone();
         let quota = self.snapshot_quota;
         // The copy continues if the caller times out, because a canceled copy would stay incomplete.
-        let copy =
-            tokio::spawn(async move { snapshots::create(proxy.engine(), &tenant, request, quota).await });
+        let copy = tokio::spawn(async move { snapshots::create(&engine, &tenant, request, quota).await });
         let result = copy.await.map_err(|error| Error::Unavailable(format!("the copy failed: {error}")))?;
         Ok(result.map_err(to_error)?.name)
     }

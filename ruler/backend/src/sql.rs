@@ -7,7 +7,6 @@ use std::sync::Arc;
 use anyhow::Context;
 use tricord_model::Tenant;
 use tricord_object_storage::StorageLocation;
-use tricord_proxy::Proxy;
 use tricord_proxy_engine::scheduled_jobs::JobStore;
 use tricord_proxy_sql::{ScheduledJob, SqlEngine};
 use tricord_ruler::{Config, PeriodOutput};
@@ -16,20 +15,21 @@ use tricord_rules::{ScheduledRule, SqlSink};
 const NO_LOCATION: &str = "the server has no location for Parquet files; set rules.parquet_location";
 
 /// Runs SQL rules in the proxy's SQL engine.
-pub(super) struct SqlRuleRunner {
+pub struct SqlRuleRunner {
     sql: Arc<SqlEngine>,
     files: Option<StorageLocation>,
 }
 
 impl SqlRuleRunner {
-    pub(super) fn new(proxy: &Proxy, config: &Config) -> anyhow::Result<Self> {
+    /// Creates a runner. Fails if `rules.parquet_location` cannot be opened.
+    pub fn new(sql: Arc<SqlEngine>, config: &Config) -> anyhow::Result<Self> {
         let location = Some(config.parquet_location.as_str()).filter(|location| !location.is_empty());
         let files = location.map(|location| StorageLocation::open(Path::new(location), std::env::vars_os()));
-        Ok(Self { sql: Arc::clone(proxy.sql()), files: files.transpose().context("rules.parquet_location")? })
+        Ok(Self { sql, files: files.transpose().context("rules.parquet_location")? })
     }
 
     /// Implements [`run_period`](tricord_ruler::ScheduledBackend::run_period) for a SQL rule.
-    pub(super) async fn run_period(
+    pub(crate) async fn run_period(
         &self,
         store: JobStore<'_>,
         rule: &ScheduledRule,

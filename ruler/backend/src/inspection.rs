@@ -4,6 +4,7 @@
 //! change under the edit lock, so two proxies that briefly disagree only repeat work.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, stream};
@@ -12,14 +13,13 @@ use prometheus_client::metrics::histogram::Histogram;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval_at};
 use tricord_cluster_status::ClusterView;
-use tricord_correlation::CorrelationSession;
 use tricord_correlation::snapshots::SnapshotQuota;
+use tricord_correlation::{CorrelationSession, EntityDefinitions};
 use tricord_incidents::incidents::{self, Incident};
 use tricord_incidents::inspection::InspectionRequest;
 use tricord_model::Tenant;
-use tricord_proxy::Proxy;
-use tricord_proxy_engine::Error;
 use tricord_proxy_engine::federation::{Federation, MemberKind};
+use tricord_proxy_engine::{Engine, Error};
 use tricord_ruler::{IncidentAlerts, Ruler};
 use tricord_runtime::{Metrics, now_ms};
 use xxhash_rust::xxh3::xxh3_64;
@@ -75,8 +75,9 @@ fn list_inspectors(view: &ClusterView) -> Vec<&str> {
 }
 
 /// The continuous inspection of one process.
-pub(super) struct Inspector {
-    proxy: Proxy,
+pub struct Inspector {
+    engine: Arc<Engine>,
+    definitions: Arc<EntityDefinitions>,
     ruler: Ruler,
     /// The HTTP address of this process.
     address: String,
@@ -86,8 +87,10 @@ pub(super) struct Inspector {
 }
 
 impl Inspector {
-    pub(super) fn new(
-        proxy: Proxy,
+    /// Creates the inspector of the proxy at the HTTP address `address`, and registers its metrics.
+    pub fn new(
+        engine: Arc<Engine>,
+        definitions: Arc<EntityDefinitions>,
         ruler: Ruler,
         address: String,
         snapshot_quota: SnapshotQuota,
@@ -100,12 +103,12 @@ impl Inspector {
         );
         let failures =
             metrics.counter("tricord_inspection_failures_total", "Inspections of a tenant that failed");
-        Self { proxy, ruler, address, snapshot_quota, duration_seconds, failures }
+        Self { engine, definitions, ruler, address, snapshot_quota, duration_seconds, failures }
     }
 
     /// Inspects at every interval, and never returns. The `initial` tenants are inspected once even if they are idle,
     /// because their data may have stopped before this process started.
-    pub(super) async fn run(self, interval: Duration, initial: Vec<Tenant>) {
+    pub async fn run(self, interval: Duration, initial: Vec<Tenant>) {
         let mut tenants: BTreeMap<Tenant, InspectedTenant> =
             initial.into_iter().map(|tenant| (tenant, InspectedTenant::default())).collect();
         let mut inspectors = Vec::new();
@@ -117,13 +120,13 @@ impl Inspector {
             ticks.tick().await;
 
             // Without a metadata quorum, the previous tenants and proxies still apply.
-            if let Ok(status) = self.proxy.scatter().cluster().status(STATUS_TIMEOUT).await {
+            if let Ok(status) = self.engine.scatter().cluster().status(STATUS_TIMEOUT).await {
                 let view = ClusterView::new(&status);
                 inspectors = list_inspectors(&view).into_iter().map(str::to_owned).collect();
-                track_active_tenants(&mut tenants, &view, &self.proxy.engine().federation());
+                track_active_tenants(&mut tenants, &view, &self.engine.federation());
             }
 
-            let map = self.proxy.scatter().cluster().map();
+            let map = self.engine.scatter().cluster().map();
             tenants.retain(|tenant, _| map.check_not_deleted(tenant).is_ok());
 
             let mut inspections = Vec::new();
@@ -156,13 +159,13 @@ impl Inspector {
         state: &mut InspectedTenant,
     ) -> Result<Vec<Incident>, Error> {
         let now_ms = now_ms();
-        let session = CorrelationSession::for_all_clusters(self.proxy.engine(), tenant.clone(), now_ms);
+        let session = CorrelationSession::for_all_clusters(&self.engine, tenant.clone(), now_ms);
 
         // The previous inspector has sent alerts for the open incidents, and this update may already resolve them.
         let known = incidents::load(&session).await?;
         state.alerts.get_or_insert_with(|| self.ruler.build_incident_alerts(tenant, &known));
 
-        let definitions = self.proxy.entity_definitions();
+        let definitions = Arc::clone(&self.definitions);
         let request = InspectionRequest { time_ms: now_ms, now_ms, baseline: None, definitions };
         let open = incidents::update(&session, &request, known).await?;
 
@@ -206,10 +209,10 @@ impl Inspector {
             .find_map(|(tenant, state)| Some((state.take_snapshot_turn()?, tenant.clone())));
         let Some((incident, tenant)) = due else { return };
 
-        let proxy = self.proxy.clone();
+        let engine = Arc::clone(&self.engine);
         let quota = self.snapshot_quota;
         tasks.spawn(async move {
-            if let Err(error) = incidents::preserve_evidence(proxy.engine(), &tenant, &incident, quota).await {
+            if let Err(error) = incidents::preserve_evidence(&engine, &tenant, &incident, quota).await {
                 tracing::warn!(%tenant, incident = incident.id, %error, "cannot create the snapshot of an incident");
             }
         });

@@ -4,6 +4,7 @@
 //! lookup runs for one tenant after another, and the results are combined.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use tricord_api::types::causes::Cause;
 use tricord_api::types::entities::{EntityId, EntityKind};
@@ -11,28 +12,33 @@ use tricord_correlation::alerts::{
     self, AlertCatalog, AlertSubject, CallCounts, ErrorLines, HintRequest, ServiceMatch,
 };
 use tricord_correlation::causes::{CausesRequest, find_causes};
-use tricord_correlation::{CorrelationSession, Period, changes};
+use tricord_correlation::{CorrelationSession, EntityDefinitions, Period, changes};
 use tricord_incidents::incidents::{self, Incident};
 use tricord_model::{Labels, Tenant};
-use tricord_proxy::Proxy;
+use tricord_proxy_engine::Engine;
 use tricord_proxy_engine::scatter::describe_missing;
 use tricord_ruler::{
     AlertIdentity, BackendError, BlamedEntity, CallEdge, CorrelationBackend, ErrorLogs, RankedCause,
     ResolvedService, ServiceCandidate, ServiceCatalog, ServiceChange, ServiceHints, ServiceId,
 };
 
-use super::backend::classify_error;
+use crate::query::classify_error;
 
 /// The window of a root cause analysis.
 const WINDOW_MS: i64 = 5 * 60_000;
 
 /// Runs the ruler's correlation lookups in the proxy's query engine.
-pub(super) struct ProxyCorrelationBackend(pub(super) Proxy);
+pub struct ProxyCorrelationBackend {
+    /// The query engine of this process.
+    pub engine: Arc<Engine>,
+    /// The entity definitions for root cause analysis.
+    pub definitions: Arc<EntityDefinitions>,
+}
 
 impl ProxyCorrelationBackend {
     /// Returns a session in which a missing local shard is an error.
     fn session(&self, tenant: &Tenant) -> CorrelationSession<'_> {
-        CorrelationSession::for_all_clusters(self.0.engine(), tenant.clone(), tricord_runtime::now_ms())
+        CorrelationSession::for_all_clusters(&self.engine, tenant.clone(), tricord_runtime::now_ms())
     }
 }
 
@@ -101,7 +107,7 @@ impl CorrelationBackend for ProxyCorrelationBackend {
 
         let window = Period::new("window", now_ms.saturating_sub(WINDOW_MS), now_ms)
             .map_err(|error| classify_error(error.into()))?;
-        let definitions = self.0.entity_definitions();
+        let definitions = Arc::clone(&self.definitions);
         let request = CausesRequest {
             service: to_correlation_id(service),
             window,

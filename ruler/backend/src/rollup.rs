@@ -31,16 +31,16 @@ const MAX_SLICE_MS: i64 = 60_000;
 const MIN_SLICE_MS: i64 = 1_000;
 
 /// A roll-up with its stored state.
-pub(super) struct RollupJob<'a> {
-    pub(super) store: JobStore<'a>,
-    pub(super) rule: &'a ScheduledRule,
-    pub(super) rollup: &'a Rollup,
-    pub(super) interval_ms: i64,
+pub(crate) struct RollupJob<'a> {
+    pub(crate) store: JobStore<'a>,
+    pub(crate) rule: &'a ScheduledRule,
+    pub(crate) rollup: &'a Rollup,
+    pub(crate) interval_ms: i64,
 }
 
 impl RollupJob<'_> {
     /// Implements [`run_period`](tricord_ruler::ScheduledBackend::run_period) for a roll-up.
-    pub(super) async fn run_period(&self, period: Range<i64>) -> Result<PeriodOutput, Error> {
+    pub(crate) async fn run_period(&self, period: Range<i64>) -> Result<PeriodOutput, Error> {
         self.store.save_info(self.interval_ms, JOURNAL_RETENTION_MS, Default::default()).await?;
         match self.rollup.kind.is_cumulative() {
             true => self.run_cumulative(period).await,

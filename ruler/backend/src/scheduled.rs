@@ -2,25 +2,28 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 
 use tricord_model::Tenant;
-use tricord_proxy::Proxy;
+use tricord_proxy_engine::Engine;
 use tricord_proxy_engine::scheduled_jobs::{self, JobStore};
 use tricord_ruler::{PeriodOutput, ScheduledBackend};
 use tricord_rules::{ScheduledRule, ScheduledTask};
 
-use super::rollup::RollupJob;
+use crate::rollup::RollupJob;
 
 /// Runs scheduled rules in the proxy of this process.
-pub(super) struct ProxyScheduledBackend {
-    pub(super) proxy: Proxy,
+pub struct ProxyScheduledBackend {
+    /// The query engine of this process.
+    pub engine: Arc<Engine>,
+    /// Runs the periods of SQL rules.
     #[cfg(feature = "sql")]
-    pub(super) sql: super::sql::SqlRuleRunner,
+    pub sql: crate::sql::SqlRuleRunner,
 }
 
 impl ProxyScheduledBackend {
     fn store<'a>(&'a self, tenant: &'a Tenant, rule: &ScheduledRule) -> JobStore<'a> {
-        JobStore { engine: self.proxy.engine(), tenant, id: rule.id() }
+        JobStore { engine: &self.engine, tenant, id: rule.id() }
     }
 }
 
@@ -58,7 +61,7 @@ impl ScheduledBackend for ProxyScheduledBackend {
     }
 
     async fn remove_expired(&self, tenant: &Tenant, active_ids: &BTreeSet<String>) -> Result<(), String> {
-        scheduled_jobs::remove_expired(self.proxy.engine(), tenant, active_ids)
+        scheduled_jobs::remove_expired(&self.engine, tenant, active_ids)
             .await
             .map_err(|error| error.to_string())
     }
