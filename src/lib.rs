@@ -9,6 +9,5 @@ mod build_info;
 mod cli;
 pub mod config;
 mod server;
-mod tokens;
 
 pub use cli::run;

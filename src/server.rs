@@ -12,7 +12,6 @@ mod cluster_connection;
 mod credentials;
 pub(crate) mod data_dir;
 mod heartbeat;
-mod identity_provider;
 mod json_file;
 mod kafka;
 mod mcp;
@@ -28,13 +27,10 @@ mod rpc_authorization;
 mod ruler;
 mod scrape;
 mod self_monitoring;
-mod sign_in;
 mod stored_retention;
 mod targets;
-mod token_api;
 mod trace_sampling;
 mod watched_file;
-mod whoami;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,13 +39,15 @@ use anyhow::{Context, Result, bail};
 use axum::Router;
 use tokio::net::TcpListener;
 use tonic::service::Routes;
+use tricord_api::types::whoami::OtlpPorts;
 use tricord_auth::Authenticator;
 use tricord_http_server::{bind, serve_grpc};
-use tricord_ingester::{Ingester, ProtocolListener};
+use tricord_ingester::{Ingester, IngesterListeners, ProtocolListener};
 use tricord_metadata_client::{ClusterHandle, NodeAddress};
 use tricord_proxy::Proxy;
 use tricord_querier::{Querier, StartupGate};
 use tricord_runtime::Shutdown;
+use tricord_sessions::{sign_in, token_api, whoami};
 use tricord_wire::{DataNodeServer, MetadataServer};
 
 use self::browser_policy::WebUiPolicy;
@@ -57,7 +55,6 @@ use self::cluster_connection::ClusterConnection;
 use self::process::ProcessContext;
 pub(crate) use self::role::ProcessRole;
 use self::role_files::RoleFiles;
-use self::sign_in::SessionStore;
 use crate::config::{AccessFile, LogRulesFile, Settings, WebConfigFile, web_config};
 
 /// The listeners of a process. They are bound first, so that a port conflict is reported before the WAL
@@ -66,7 +63,7 @@ struct BoundListeners {
     http: TcpListener,
     rpc: Option<TcpListener>,
     postgres: Option<TcpListener>,
-    ingester_listeners: Option<tricord_ingester::IngesterListeners>,
+    ingester_listeners: Option<IngesterListeners>,
 }
 
 impl BoundListeners {
@@ -80,7 +77,7 @@ impl BoundListeners {
             for (protocol, address) in settings.optional_listeners()? {
                 optional.push(ProtocolListener::bind(protocol, address).await?);
             }
-            Some(tricord_ingester::IngesterListeners {
+            Some(IngesterListeners {
                 otlp_grpc: bind(&settings.otlp_grpc_listen, "--otlp-grpc-listen").await?,
                 otlp_http: bind(&settings.otlp_http_listen, "--otlp-http-listen").await?,
                 optional,
@@ -246,7 +243,7 @@ async fn start_roles(
     address: &NodeAddress,
     rpc: Option<TcpListener>,
     #[cfg_attr(not(feature = "sql"), expect(unused_variables))] postgres_listener: Option<TcpListener>,
-    ingester_listeners: Option<tricord_ingester::IngesterListeners>,
+    ingester_listeners: Option<IngesterListeners>,
     files: RoleFiles,
 ) -> Result<()> {
     let trace_rules = files.trace_rules.map(|file| trace_sampling::watch_rules(file, process));
@@ -286,7 +283,7 @@ async fn start_roles(
     }
 
     let mut routes = Router::new();
-    let otlp_ports = ingester_listeners.as_ref().map(whoami::otlp_ports).transpose()?;
+    let otlp_ports = ingester_listeners.as_ref().map(otlp_ports).transpose()?;
     let ingester = match role.has_ingester() {
         true => start_ingester(process, &cluster, ingester_listeners, files.log_rules, &mut routes),
         false => self_monitoring::internal_ingester(process, cluster.clone()),
@@ -299,11 +296,11 @@ async fn start_roles(
 
     // A proxy forwards the user's session when it lists the scrape targets of an ingester.
     if role == ProcessRole::Ingester {
-        SessionStore::start(process, &cluster);
+        credentials::watch_sessions(process, &cluster);
     }
 
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
-        let sessions = SessionStore::start(process, &cluster);
+        let sessions = credentials::watch_sessions(process, &cluster);
         routes = routes.merge(sign_in::routes(process.client_auth.clone(), sessions));
         routes = routes.merge(token_api::routes(cluster.clone(), process.client_auth.clone()));
 
@@ -330,7 +327,8 @@ async fn start_roles(
             });
         }
 
-        routes = routes.merge(whoami::routes(&process.settings, proxy.clone(), otlp_ports));
+        routes =
+            routes.merge(whoami::routes(proxy.clone(), process.settings.proxy.enable_admin_api, otlp_ports));
         routes = routes.merge(trace_sampling::routes(&proxy, trace_rules));
         if let Some(is_replayed) = replay_check {
             proxy.set_replay_check(is_replayed);
@@ -393,7 +391,7 @@ async fn start_querier(
 fn start_ingester(
     process: &mut ProcessContext,
     cluster: &ClusterHandle,
-    listeners: Option<tricord_ingester::IngesterListeners>,
+    listeners: Option<IngesterListeners>,
     log_rules: Option<LogRulesFile>,
     routes: &mut Router,
 ) -> Arc<Ingester> {
@@ -478,4 +476,11 @@ async fn print_banner(process: &ProcessContext, cluster: &ClusterHandle, address
         if process.client_auth.has_tls() { "https" } else { "http" },
         process.client_auth.has_basic_auth(),
     );
+}
+
+fn otlp_ports(listeners: &IngesterListeners) -> Result<OtlpPorts> {
+    Ok(OtlpPorts {
+        grpc_port: listeners.otlp_grpc.local_addr()?.port(),
+        http_port: listeners.otlp_http.local_addr()?.port(),
+    })
 }

@@ -180,26 +180,29 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
 ];
 
 /// Crates that only the root package uses, each with its permitted dependencies.
-const ROOT_SUBCRATES: &[(&str, &[&str])] = &[(
-    "ruler-backend",
-    &[
-        "api",
-        "cluster-status",
-        "correlation",
-        "fragment",
-        "incidents",
-        "logql",
-        "model",
-        "notifications",
-        "object-storage",
-        "promql",
-        "proxy-engine",
-        "proxy-sql",
-        "ruler",
-        "rules",
-        "runtime",
-    ],
-)];
+const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
+    ("sessions", &["api", "auth", "metadata-client", "model", "proxy", "runtime", "wire"]),
+    (
+        "ruler-backend",
+        &[
+            "api",
+            "cluster-status",
+            "correlation",
+            "fragment",
+            "incidents",
+            "logql",
+            "model",
+            "notifications",
+            "object-storage",
+            "promql",
+            "proxy-engine",
+            "proxy-sql",
+            "ruler",
+            "rules",
+            "runtime",
+        ],
+    ),
+];
 
 /// These crates depend only on `shared/` and their own subcrates, never on each other.
 const ROLES: &[&str] = &["ingester", "querier", "proxy", "metadata", "ruler", "backup"];

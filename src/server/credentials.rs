@@ -1,5 +1,5 @@
-//! Keeps the client ports up to date with the tokens in the metadata group and the keys of identity
-//! providers.
+//! Keeps the client ports up to date with the tokens and sessions in the metadata group, and the keys of
+//! identity providers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures::TryFutureExt;
 use tricord_auth::Authenticator;
 use tricord_metadata_client::{ClusterHandle, convert};
+use tricord_sessions::identity_provider::fetch_keys;
+use tricord_sessions::sign_in::SessionStore;
 
-use crate::server::identity_provider::fetch_keys;
 use crate::server::process::ProcessContext;
 
 /// Timeout for refreshing the tokens from the metadata group. A client request is blocked during the refresh.
@@ -41,6 +42,22 @@ pub(crate) fn watch_tokens(process: &mut ProcessContext, cluster: &ClusterHandle
             }
         }
     });
+}
+
+/// Keeps the sessions of the client ports up to date until shutdown.
+pub(crate) fn watch_sessions(process: &mut ProcessContext, cluster: &ClusterHandle) -> Arc<SessionStore> {
+    let store = SessionStore::new(cluster, &process.client_auth);
+
+    let watcher = Arc::clone(&store);
+    let shutdown = process.frontend_shutdown.clone();
+    process.spawn_frontend(async move {
+        tokio::select! {
+            () = shutdown.cancelled() => {}
+            () = watcher.watch() => shutdown.cancelled().await,
+        }
+        Ok(())
+    });
+    store
 }
 
 /// Fetches the current tokens from the metadata group and applies them. Returns whether the fetch succeeded.

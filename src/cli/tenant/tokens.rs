@@ -7,11 +7,11 @@ use clap::Args;
 use serde_json::json;
 use tricord_metadata_client::{ClusterHandle, convert};
 use tricord_model::Permission;
+use tricord_sessions::tokens::{generate_token, list_tokens};
 use tricord_wire::proto::metadata as pb;
 
 use crate::cli::TimeoutArguments;
 use crate::cli::{stderr, table};
-use crate::tokens::{generate_token, list_tokens};
 
 const HELP: &str = "\
 The token is printed once and cannot be retrieved later. To rotate it, run the command again with the same name: both \

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::Result;
 use axum::extract::{Query, State};
 use axum::{Extension, Router};
 use tokio::time::timeout;
@@ -12,23 +11,13 @@ use tricord_api::types::access::SignInMethod;
 use tricord_api::types::whoami::{OtlpPorts, ServerFeatures, Whoami};
 use tricord_api::{ApiError, BindEndpoint, Endpoint, Envelope, routes};
 use tricord_auth::{ClientIdentity, SessionCredential};
-use tricord_ingester::IngesterListeners;
 use tricord_model::Tenant;
 use tricord_proxy::Proxy;
-
-use crate::config::Settings;
 
 /// Timeout for listing the tenants. It is short, because the UI cannot start without the response.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of tenants in a response.
 const MAX_TENANTS: usize = 1000;
-
-pub(super) fn otlp_ports(listeners: &IngesterListeners) -> Result<OtlpPorts> {
-    Ok(OtlpPorts {
-        grpc_port: listeners.otlp_grpc.local_addr()?.port(),
-        http_port: listeners.otlp_http.local_addr()?.port(),
-    })
-}
 
 #[derive(Clone)]
 struct WhoamiState {
@@ -39,8 +28,8 @@ struct WhoamiState {
 }
 
 /// Returns the route for a process with a proxy.
-pub(super) fn routes(settings: &Settings, proxy: Proxy, otlp: Option<OtlpPorts>) -> Router {
-    let state = WhoamiState { proxy, has_admin_api: settings.proxy.enable_admin_api, otlp };
+pub fn routes(proxy: Proxy, has_admin_api: bool, otlp: Option<OtlpPorts>) -> Router {
+    let state = WhoamiState { proxy, has_admin_api, otlp };
     let endpoint: &Endpoint<(), Whoami> = &routes::server::WHOAMI;
     Router::new().bind(endpoint, whoami).with_state(state)
 }

@@ -20,7 +20,7 @@ use tricord_api::{ApiError, BindEndpoint, Envelope};
 use tricord_auth::{Authenticator, OidcSignInConfig, Session, SessionSource, find_cookie, set_cookie};
 
 use self::oidc_flow::{OidcFlow, PendingSignIn};
-pub(super) use self::session_store::SessionStore;
+pub use self::session_store::SessionStore;
 
 const PENDING_COOKIE_PREFIX: &str = "tricord_oidc_";
 /// The time that a user has to sign in at the provider.
@@ -33,7 +33,7 @@ struct SignInApi {
 }
 
 /// Returns the routes for a process with a proxy.
-pub(super) fn routes(authenticator: Authenticator, sessions: Arc<SessionStore>) -> Router {
+pub fn routes(authenticator: Authenticator, sessions: Arc<SessionStore>) -> Router {
     Router::new()
         .bind(&routes::SIGN_IN_METHODS, list_methods)
         .bind(&routes::START_SESSION, start_session)

@@ -20,7 +20,7 @@ use tricord_api::ApiError;
 use tricord_api::types::access::OidcRedirect;
 use tricord_auth::{KeySource, OidcSignInConfig, OidcSignInResponse, generate_secret};
 
-use crate::server::identity_provider::{ProviderClient, ProviderError};
+use crate::identity_provider::{ProviderClient, ProviderError};
 
 /// The age after which the provider's endpoints are discovered again.
 const DISCOVERY_TTL: Duration = Duration::from_secs(300);

@@ -14,8 +14,6 @@ use tricord_metadata_client::{ClusterHandle, ObjectCollection, Precondition, Sto
 use tricord_model::Tenant;
 use tricord_wire::{Error, ErrorKind};
 
-use crate::server::process::ProcessContext;
-
 /// Timeout for an operation, including the wait for the operations before it.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +31,7 @@ impl StoredObject for SessionRecord {
 }
 
 /// The sessions of all users, by the hashes of their secrets.
-pub(crate) struct SessionStore {
+pub struct SessionStore {
     cluster: ClusterHandle,
     authenticator: Authenticator,
     records: Mutex<ObjectCollection<SessionRecord>>,
@@ -52,25 +50,15 @@ impl SessionSource for SessionStore {
 }
 
 impl SessionStore {
-    /// Keeps the sessions of the client ports up to date until shutdown.
-    pub(crate) fn start(process: &mut ProcessContext, cluster: &ClusterHandle) -> Arc<Self> {
+    /// Creates a store and registers it as the authenticator's source of sessions. The caller must run [`Self::watch`].
+    pub fn new(cluster: &ClusterHandle, authenticator: &Authenticator) -> Arc<Self> {
         let store = Arc::new(Self {
             cluster: cluster.clone(),
-            authenticator: process.client_auth.clone(),
+            authenticator: authenticator.clone(),
             records: Mutex::new(ObjectCollection::new(cluster.clone(), &Tenant::default())),
         });
 
-        process.client_auth.set_session_source(store.clone());
-
-        let watcher = Arc::clone(&store);
-        let shutdown = process.frontend_shutdown.clone();
-        process.spawn_frontend(async move {
-            tokio::select! {
-                () = shutdown.cancelled() => {}
-                () = watcher.watch() => shutdown.cancelled().await,
-            }
-            Ok(())
-        });
+        authenticator.set_session_source(store.clone());
         store
     }
 
@@ -111,7 +99,7 @@ impl SessionStore {
 
     /// Refreshes the sessions after each change to the store. The last copy stays valid while the metadata group is
     /// unavailable.
-    async fn watch(&self) {
+    pub async fn watch(&self) {
         let mut changes = self.cluster.subscribe_store();
         loop {
             let is_enabled = self.authenticator.has_basic_auth() || self.authenticator.has_access_policy();

@@ -19,25 +19,25 @@ const MAX_REDIRECTS: usize = 5;
 /// A failed request to the provider.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:#}")]
-pub(super) struct ProviderError(#[from] anyhow::Error);
+pub struct ProviderError(#[from] anyhow::Error);
 
 /// A client that connects only over HTTPS, or to a loopback address.
 #[derive(Clone)]
-pub(super) struct ProviderClient(Client);
+pub(crate) struct ProviderClient(Client);
 
 impl ProviderClient {
-    pub(super) fn new(redirects: Policy) -> Result<Self, ProviderError> {
+    pub(crate) fn new(redirects: Policy) -> Result<Self, ProviderError> {
         let builder = Client::builder().timeout(REQUEST_TIMEOUT).redirect(redirects);
         Ok(Self(builder.build().context("cannot create an HTTP client")?))
     }
 
     /// Fetches the discovery document of `issuer`.
-    pub(super) async fn discover<T: DeserializeOwned>(&self, issuer: &str) -> Result<T, ProviderError> {
+    pub(crate) async fn discover<T: DeserializeOwned>(&self, issuer: &str) -> Result<T, ProviderError> {
         let issuer = issuer.trim_end_matches('/');
         self.fetch_json(&format!("{issuer}/.well-known/openid-configuration"), None).await
     }
 
-    pub(super) async fn fetch_json<T: DeserializeOwned>(
+    pub(crate) async fn fetch_json<T: DeserializeOwned>(
         &self,
         url: &str,
         access_token: Option<&str>,
@@ -48,7 +48,7 @@ impl ProviderClient {
     }
 
     /// Sends a request of the OAuth library.
-    pub(super) async fn send_oauth(self, request: HttpRequest) -> Result<HttpResponse, ProviderError> {
+    pub(crate) async fn send_oauth(self, request: HttpRequest) -> Result<HttpResponse, ProviderError> {
         let response = self.send(request.try_into().context("invalid request")?).await?;
         let status = response.status();
         let headers = response.headers().clone();
@@ -74,7 +74,7 @@ impl ProviderClient {
 }
 
 /// Fetches a provider's signing keys (JWKS). Uses OIDC discovery if no keys URL is configured.
-pub(super) async fn fetch_keys(source: KeySource) -> Result<String, ProviderError> {
+pub async fn fetch_keys(source: KeySource) -> Result<String, ProviderError> {
     #[derive(Deserialize)]
     struct KeyLocation {
         jwks_uri: String,

@@ -26,7 +26,7 @@ struct TokenApi {
 }
 
 /// Returns the routes for a process with a proxy.
-pub(super) fn routes(cluster: ClusterHandle, authenticator: Authenticator) -> Router {
+pub fn routes(cluster: ClusterHandle, authenticator: Authenticator) -> Router {
     Router::new()
         .bind(&routes::LIST_TOKENS, list)
         .bind(&routes::CREATE_TOKEN, create)

@@ -8,12 +8,12 @@ use tricord_model::TokenCredential;
 use tricord_wire::proto::metadata as pb;
 
 /// Returns a new secret. Its prefix lets secret scanners recognize it.
-pub(crate) fn generate_token() -> String {
+pub fn generate_token() -> String {
     format!("tricord_{}", tricord_auth::generate_secret())
 }
 
 /// Lists the tokens in a cluster status, with the last use of each secret.
-pub(crate) fn list_tokens(status: pb::MetadataStatusResponse) -> TokenList {
+pub fn list_tokens(status: pb::MetadataStatusResponse) -> TokenList {
     let last_uses: BTreeMap<(String, String), i64> =
         status.credentials.into_iter().map(|used| ((used.name, used.secret), used.last_used_s)).collect();
 
