@@ -1,44 +1,21 @@
-//! The command line: argument parsing, dispatch, and one module per command. [`flags`] adds a flag for each
-//! setting.
+//! The command line: argument parsing, dispatch, and one module for each command that needs the server's
+//! settings or data directory. The other commands are in [`tricord_cli`]. [`flags`] adds a flag for each setting.
 
-mod agents;
 mod backup;
-mod changes;
 mod check;
 mod check_log_rules;
 mod check_scrape_config;
 mod check_web_config;
-mod client;
 mod cluster;
 mod demo;
 mod disk_recovery;
 mod flags;
 mod generate;
 mod help;
-mod import;
-mod incidents;
-mod inspect;
-mod investigate;
 mod local_cluster;
-mod logs;
-mod mcp;
-mod on_call;
 mod os;
-mod progress;
 mod prometheus_flags;
-mod query;
-mod relabel;
-mod remote_write;
-mod retry;
-mod rules;
-mod server_checks;
-mod services;
-mod slo;
-mod sql;
-mod stderr;
-mod table;
 mod tenant;
-mod traces;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -46,7 +23,10 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use tricord_model::{ByteSize, HumanDuration};
+use tricord_cli::{
+    agents, changes, import, incidents, init_command_logging, inspect, investigate, logs, mcp, on_call,
+    parse_duration, query, relabel, rules, services, shutdown_on_signals, slo, sql, stderr, table, traces,
+};
 use tricord_telemetry::LogFormat;
 
 use crate::build_info;
@@ -236,7 +216,7 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         }
         CliCommand::Logs(arguments) => {
             init_command_logging()?;
-            logs::run(&arguments, overrides, os::shutdown_on_signals()?).await?;
+            logs::run(&arguments, overrides, shutdown_on_signals()?).await?;
         }
         CliCommand::Services(arguments) => {
             init_command_logging()?;
@@ -280,7 +260,7 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         }
         CliCommand::Import(arguments) => {
             init_command_logging()?;
-            return import::run(&arguments, overrides, os::shutdown_on_signals()?).await;
+            return import::run(&arguments, overrides, shutdown_on_signals()?).await;
         }
         CliCommand::Mcp(arguments) => {
             init_command_logging()?;
@@ -312,12 +292,12 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         }
         CliCommand::Demo(arguments) => {
             os::prepare_server(arguments.parent.pid)?;
-            demo::run(&arguments, overrides, os::shutdown_on_signals()?).await?;
+            demo::run(&arguments, overrides, shutdown_on_signals()?).await?;
         }
         CliCommand::LocalCluster(arguments) => {
             os::prepare_server(arguments.parent.pid)?;
             tricord_telemetry::init_logging(LogFormat::Text, "info", None)?;
-            local_cluster::run(&arguments, os::shutdown_on_signals()?).await?;
+            local_cluster::run(&arguments, shutdown_on_signals()?).await?;
         }
         CliCommand::All(parent) => run_role(ProcessRole::All, parent, overrides).await?,
         CliCommand::Ingester(parent) => run_role(ProcessRole::Ingester, parent, overrides).await?,
@@ -326,11 +306,6 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         CliCommand::Metadata(parent) => run_role(ProcessRole::Metadata, parent, overrides).await?,
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Logs only warnings and errors, for commands that print their result.
-fn init_command_logging() -> Result<()> {
-    Ok(tricord_telemetry::init_logging(LogFormat::Text, "warn", None)?)
 }
 
 async fn run_role(role: ProcessRole, parent: ParentArguments, overrides: &CliOverrides) -> Result<()> {
@@ -344,7 +319,7 @@ async fn run_role(role: ProcessRole, parent: ParentArguments, overrides: &CliOve
     let telemetry_buffers = settings.own_telemetry.then(|| process.telemetry_buffers.clone());
     tricord_telemetry::init_logging(settings.log_format, &settings.log, telemetry_buffers)?;
     warn_about_unknown_variables();
-    let shutdown = os::shutdown_on_signals()?;
+    let shutdown = shutdown_on_signals()?;
 
     // After a restart in place, a pipe would read as an empty configuration, which may disable authentication.
     let security_files = [&settings.web_config, &settings.access, &settings.rpc_tls];
@@ -369,21 +344,4 @@ fn warn_about_unknown_variables() {
 /// Returns the command line definition, including the flags for settings.
 pub(crate) fn command() -> clap::Command {
     flags::add_flags(Cli::command().version(build_info::version_with_commit()))
-}
-
-/// Parses a duration. A plain number means seconds.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let parsed = text.parse().map(HumanDuration::from_secs).or_else(|_| text.parse::<HumanDuration>());
-    parsed.map(Duration::from).map_err(|error| error.to_string())
-}
-
-/// Returns a parser for byte sizes that rejects values below `minimum`.
-pub(crate) fn min_size_parser(minimum: ByteSize) -> impl Fn(&str) -> Result<ByteSize, String> + Clone {
-    move |text| match text.parse::<ByteSize>() {
-        Ok(size) if size >= minimum => Ok(size),
-        Ok(_) => {
-            Err(format!("{text} is below the minimum of {} bytes; use {minimum} or more", minimum.as_u64()))
-        }
-        Err(error) => Err(error.to_string()),
-    }
 }

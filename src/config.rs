@@ -6,7 +6,6 @@
 mod dashboards;
 mod federation;
 pub(crate) mod file;
-pub(crate) mod glob;
 mod kafka;
 mod log_rules;
 pub(crate) mod notifications;
@@ -15,6 +14,8 @@ mod prometheus_file;
 pub(crate) mod settings;
 mod trace_rules;
 pub(crate) mod web_config;
+
+pub(crate) use tricord_config_file::glob;
 
 pub(crate) use self::dashboards::DashboardDirectory;
 pub use self::federation::FederationFile;

@@ -14,6 +14,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("routing", &["model"]),
     ("profile", &["model"]),
     ("yaml", &["model"]),
+    ("config-file", &["file-io", "model", "yaml"]),
     ("remote-read", &["model"]),
     ("promql", &["model", "series"]),
     ("template", &["model", "series"]),
@@ -181,6 +182,31 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
 
 /// Crates that only the root package uses, each with its permitted dependencies.
 const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
+    (
+        "cli",
+        &[
+            "alert-routing",
+            "api",
+            "cluster-status",
+            "config-file",
+            "correlation",
+            "file-io",
+            "import",
+            "ingester",
+            "logql",
+            "mcp",
+            "model",
+            "notifications",
+            "promql",
+            "promqltest",
+            "rules",
+            "runtime",
+            "series",
+            "telemetry",
+            "traceql",
+            "yaml",
+        ],
+    ),
     ("sessions", &["api", "auth", "metadata-client", "model", "proxy", "runtime", "wire"]),
     (
         "ruler-backend",

@@ -11,10 +11,9 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use tricord_backup::{OperationPhase, ProgressEvent, ProgressReport, ProgressReporter};
+use tricord_cli::{stderr, table};
 use tricord_model::ByteSize;
 use tricord_object_storage::StorageLocation;
-
-use crate::cli::{self, stderr, table};
 
 /// The lowest rate limit. Below it, data nodes would time out between two chunks.
 const MIN_BYTES_PER_S: ByteSize = ByteSize::kib(128);
@@ -27,7 +26,7 @@ pub(super) const REPORTER: ProgressReporter =
 #[derive(Clone, Copy, Debug, Args)]
 struct ThrottleArguments {
     /// Maximum transfer rate in bytes per second [default: unlimited]
-    #[arg(long, value_name = "BYTES", value_parser = cli::min_size_parser(MIN_BYTES_PER_S))]
+    #[arg(long, value_name = "BYTES", value_parser = tricord_cli::min_size_parser(MIN_BYTES_PER_S))]
     max_bytes_per_s: Option<ByteSize>,
 }
 

@@ -13,11 +13,12 @@ use clap::Args;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use tricord_backup::{BackupFinding, CheckSummary, check_backups, is_backup};
+use tricord_cli::{on_call, stderr, table};
 use tricord_querier::{CheckFinding, CheckProgress, CheckReport};
 use tricord_wire::ErrorKind;
 
-use crate::cli::{backup, check_scrape_config, on_call, stderr, table};
-use crate::config::{KafkaConfigFile, file};
+use crate::cli::{backup, check_scrape_config};
+use crate::config::{CliOverrides, KafkaConfigFile, file};
 use crate::server::data_dir;
 
 /// Minimum interval between progress messages.
@@ -91,7 +92,7 @@ pub(crate) fn check_config_file(arguments: &CheckArguments) -> Result<()> {
     }
 
     if sections.contains_key("route") || sections.contains_key("receivers") {
-        on_call::check_config::check_files(path, None)
+        on_call::check_config::check_files(path, None, &CliOverrides::default())
     } else if ["topics", "group", "tls", "sasl", "properties"].iter().any(|key| sections.contains_key(*key)) {
         let topics = KafkaConfigFile::load(path)?.parsed.topics().len();
         table::print(&format!(

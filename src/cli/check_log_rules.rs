@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use tricord_cli::{stderr, table};
 use tricord_model::Tenant;
 
-use crate::cli::{stderr, table};
 use crate::config::LogRulesFile;
 
 const HELP: &str = "\

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::Args;
+use tricord_cli::table;
 
-use crate::cli::table;
 use crate::config::check_prometheus_file;
 
 /// Validates a --scrape-config file, including its scrape_config_files, rule_files and alerting section

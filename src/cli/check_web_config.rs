@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
+use tricord_cli::table;
 
-use crate::cli::table;
 use crate::config::{AccessFile, WebConfigFile};
 
 const HELP: &str = "\

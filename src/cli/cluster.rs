@@ -15,12 +15,13 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
 use tokio::time::timeout;
+use tricord_cli::client;
 use tricord_metadata_client::{ClusterHandle, Dialer, TcpDialer};
 use tricord_routing::STORE_FORMAT_LEVEL;
 use tricord_wire::ErrorKind;
 use tricord_wire::proto::metadata as pb;
 
-use crate::cli::{backup, client};
+use crate::cli::backup;
 use crate::config::Settings;
 
 /// Timeout for a metadata member to respond to the reachability probe.

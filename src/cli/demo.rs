@@ -15,13 +15,14 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use tokio::sync::mpsc;
+use tricord_cli::client::ClientOptions;
+use tricord_cli::{init_command_logging, stderr, table};
 use tricord_demo::{Incident, Showcase};
 use tricord_runtime::{Shutdown, now_ms};
 
 use self::local_server::LocalServer;
 use self::target::{EncodedBatch, Target};
-use crate::cli::client::ClientOptions;
-use crate::cli::{ParentArguments, init_command_logging, stderr, table};
+use crate::cli::ParentArguments;
 use crate::config::{CliOverrides, settings};
 
 const LIVE_INTERVAL: Duration = Duration::from_secs(1);

@@ -15,6 +15,7 @@ use clap::Args;
 use reqwest::StatusCode;
 use rustix::process::Signal;
 use tokio::time::Instant;
+use tricord_cli::table;
 use tricord_metadata_client::ClusterHandle;
 use tricord_runtime::Shutdown;
 use tricord_wire::ErrorKind;
@@ -23,7 +24,6 @@ use tricord_wire::proto::metadata::InitRequest;
 use self::children::ChildSupervisor;
 use self::nodes::DrainedNodes;
 use self::plan::{ChildProcess, ClusterTopology};
-use crate::cli::table;
 use crate::cli::{self, ParentArguments};
 use crate::config::CliOverrides;
 use crate::config::Settings;
@@ -69,7 +69,7 @@ pub(crate) struct LocalClusterArguments {
     #[arg(long, value_name = "N", default_value_t = 64)]
     shards: u32,
     /// Timeout for all processes to become ready
-    #[arg(long, visible_alias = "ready-timeout-s", value_name = "DURATION", default_value = "2m", value_parser = cli::parse_duration)]
+    #[arg(long, visible_alias = "ready-timeout-s", value_name = "DURATION", default_value = "2m", value_parser = tricord_cli::parse_duration)]
     ready_timeout: Duration,
     /// Do not restart processes that exit
     #[arg(long)]

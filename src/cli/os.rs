@@ -5,10 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Resource, Rlimit, getppid, getrlimit, setrlimit};
-use tokio::signal::unix::{SignalKind, signal};
-use tricord_runtime::Shutdown;
 
-use crate::cli::stderr;
 use crate::server::reload;
 
 /// The variable with jemalloc's options.
@@ -74,27 +71,4 @@ fn exit_with_parent(parent: Option<i32>) -> Result<()> {
         bail!("parent process {parent} has already exited");
     }
     Ok(())
-}
-
-/// Returns a [`Shutdown`] that is triggered by the first SIGINT or SIGTERM. A second signal exits
-/// immediately.
-pub(super) fn shutdown_on_signals() -> Result<Shutdown> {
-    let shutdown = Shutdown::new();
-    let mut interrupt = signal(SignalKind::interrupt()).context("cannot install the signal handler")?;
-    let mut terminate = signal(SignalKind::terminate()).context("cannot install the signal handler")?;
-    let task_shutdown = shutdown.clone();
-    tokio::spawn(async move {
-        loop {
-            tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-            }
-            if task_shutdown.is_triggered() {
-                stderr::print("tricord: received a second signal; exiting immediately\n");
-                std::process::exit(130);
-            }
-            task_shutdown.trigger();
-        }
-    });
-    Ok(shutdown)
 }

@@ -1,13 +1,17 @@
 //! Settings from the command line, which override the settings file and the environment.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
+use tricord_cli::ServerConfig;
+use tricord_cli::client::connect_address;
+use tricord_notifications::TenantConfig;
 
 use crate::config::settings::{self, Settings, SettingsSources};
+use crate::config::{notifications, web_config};
 
 /// The settings file and the settings flags of a command line, from before or after the command.
 #[derive(Debug, Default)]
@@ -96,6 +100,22 @@ impl CliOverrides {
             has_config_flag: matches.value_source("config") == Some(ValueSource::CommandLine),
             flags,
         }
+    }
+}
+
+impl ServerConfig for CliOverrides {
+    fn server_url(&self) -> Result<Option<String>> {
+        if !self.has_config_flag {
+            return Ok(None);
+        }
+
+        let settings = self.load_settings()?;
+        let scheme = if web_config::has_tls(&settings.web_config) { "https" } else { "http" };
+        Ok(Some(format!("{scheme}://{}", connect_address(&settings.http_listen))))
+    }
+
+    fn load_notification_config(&self, alertmanager: &Path, on_call: Option<&Path>) -> Result<TenantConfig> {
+        notifications::load_tenant_config(alertmanager, on_call)
     }
 }
 

@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use tricord_backup::{BackupManifest, BackupOptions, ProgressReporter, create_backup};
+use tricord_cli::{stderr, table};
 use tricord_metadata_client::{ClusterHandle, TcpDialer, discover_nodes};
 use tricord_model::ByteSize;
 use tricord_routing::ShardMap;
 
 use super::{REPORTER, ThrottleArguments, open_location};
-use crate::cli::{self, TimeoutArguments, stderr, table};
+use crate::cli::TimeoutArguments;
 
 const HELP: &str = "\
 The backup contains every write that was acknowledged before the command started. Each shard is copied from one in-sync \
@@ -51,7 +52,7 @@ pub(crate) struct BackupArguments {
     #[command(flatten)]
     throttle: ThrottleArguments,
     /// Maximum uncompressed size of each backup file, up to 64MiB
-    #[arg(long, value_name = "BYTES", default_value = "8MiB", value_parser = cli::min_size_parser(ByteSize::kib(64)))]
+    #[arg(long, value_name = "BYTES", default_value = "8MiB", value_parser = tricord_cli::min_size_parser(ByteSize::kib(64)))]
     part_bytes: ByteSize,
     #[command(flatten)]
     timeout_arguments: TimeoutArguments,
@@ -69,7 +70,7 @@ pub(crate) struct ScheduleArguments {
 }
 
 fn parse_interval(text: &str) -> Result<Duration, String> {
-    match cli::parse_duration(text)? {
+    match tricord_cli::parse_duration(text)? {
         interval if interval < Duration::from_secs(1) => Err("the interval must be at least 1s".to_owned()),
         interval => Ok(interval),
     }

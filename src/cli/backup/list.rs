@@ -6,9 +6,9 @@ use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
 use tricord_backup::{BackupManifest, list_backups};
+use tricord_cli::table;
 
 use super::open_location;
-use crate::cli::table;
 
 const HELP: &str = "\
 Each backup can be restored independently: pass LOCATION/NAME to `tricord cluster restore --from`, or LOCATION for the \

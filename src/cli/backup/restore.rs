@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use tricord_backup::{RestoreOptions, restore_backup};
+use tricord_cli::table;
 use tricord_metadata_client::ClusterHandle;
 use tricord_querier::{ShardCounts, StoreResharder};
 use tricord_routing::ShardMap;
@@ -13,7 +14,7 @@ use tricord_wire::Resharder;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{REPORTER, ThrottleArguments, open_location};
-use crate::cli::{self, TimeoutArguments, table};
+use crate::cli::TimeoutArguments;
 
 const HELP: &str = "\
 The cluster must be running and hold no data from clients. Its nodes, replicas and shard count may differ from the \
@@ -47,7 +48,7 @@ pub(crate) struct RestoreArguments {
     #[command(flatten)]
     throttle: ThrottleArguments,
     /// Maximum time to wait until the restored shards have enough in-sync replicas [default: unlimited]
-    #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = cli::parse_duration)]
+    #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = tricord_cli::parse_duration)]
     wait: Option<Duration>,
     #[command(flatten)]
     timeout_arguments: TimeoutArguments,

@@ -7,13 +7,13 @@ use anyhow::{Context, Result};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use tricord_backup::{ProgressReporter, newest_backup_time};
+use tricord_cli::stderr;
 use tricord_http_server::{bind, serve_http};
 use tricord_metadata_client::ClusterHandle;
 use tricord_runtime::Metrics;
 
 use super::create::{BackupArguments, create_from_arguments, print_summary, wait_for_map};
 use super::{REPORTER, open_location};
-use crate::cli::{os, stderr};
 use crate::config::{AccessFile, Settings, WebConfigFile, web_config};
 use crate::server::auth;
 use crate::server::process::ProcessContext;
@@ -62,7 +62,7 @@ pub(crate) async fn run(
     let interval = arguments.schedule.every.context("--every is required")?;
     // Fail immediately on an invalid location, because retrying cannot fix it.
     open_location(&arguments.into)?;
-    let shutdown = os::shutdown_on_signals()?;
+    let shutdown = tricord_cli::shutdown_on_signals()?;
     let mut process = ProcessContext::new(settings.clone());
     process.reload_on_sighup()?;
     let metrics = BackupMetrics::new(&process.metrics);

@@ -2,10 +2,11 @@
 
 use anyhow::Result;
 use clap::Args;
+use tricord_cli::table;
 use tricord_metadata_client::ClusterHandle;
 use tricord_proxy_engine::expiry;
 
-use crate::cli::{TimeoutArguments, table};
+use crate::cli::TimeoutArguments;
 
 /// Deletes the data that a shorter retention or a clock jump has hidden, without waiting for the grace period
 #[derive(Debug, Args)]

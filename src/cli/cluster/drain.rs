@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use clap::Args;
+use tricord_cli::table;
 use tricord_metadata_client::ClusterHandle;
 use tricord_wire::proto::metadata::DrainRequest;
 
 use crate::cli::TimeoutArguments;
-use crate::cli::{self, table};
 
 /// Poll interval for the drain's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -25,7 +25,7 @@ pub(crate) struct DrainArguments {
     #[arg(long)]
     no_wait: bool,
     /// Maximum time to wait for the drain to finish [default: unlimited]
-    #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = cli::parse_duration, conflicts_with = "no_wait")]
+    #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = tricord_cli::parse_duration, conflicts_with = "no_wait")]
     wait: Option<Duration>,
     /// Drain even if shards end up with fewer replicas than --replicas
     #[arg(long)]

@@ -3,12 +3,12 @@
 
 use anyhow::Result;
 use clap::Args;
+use tricord_cli::table;
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::NodeId;
 use tricord_wire::proto::metadata::GoneResponse;
 
 use crate::cli::TimeoutArguments;
-use crate::cli::table;
 
 /// Marks an unreachable data node as permanently lost and immediately re-replicates its shards
 #[derive(Debug, Args)]

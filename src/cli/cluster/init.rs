@@ -6,13 +6,13 @@ use anyhow::{Context, Result};
 use clap::Args;
 use serde_json::json;
 use tokio::time::timeout;
+use tricord_cli::table;
 use tricord_metadata_client::ClusterHandle;
 use tricord_wire::ErrorKind;
 use tricord_wire::proto::metadata as pb;
 
 use super::members;
 use crate::cli::TimeoutArguments;
-use crate::cli::table;
 use crate::config::Settings;
 
 /// How long to keep waiting for the init response after the cluster is known to exist.

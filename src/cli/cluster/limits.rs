@@ -4,12 +4,12 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
+use tricord_cli::table;
 use tricord_metadata_client::{ClusterHandle, convert};
 use tricord_model::{ByteSize, HumanDuration, LimitOverrides};
 use tricord_wire::proto::metadata as pb;
 
 use crate::cli::TimeoutArguments;
-use crate::cli::table;
 
 const HELP: &str = "\
 Ingesters apply changes within about a second, and keep them while the metadata group is unavailable. Limits without an \

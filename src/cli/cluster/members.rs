@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
+use tricord_cli::table;
 use tricord_metadata_client::ClusterHandle;
 use tricord_wire::proto::metadata as pb;
 
 use crate::cli::TimeoutArguments;
-use crate::cli::table;
 
 /// A member counts as unreachable if the leader has had no response from it for this many milliseconds. The
 /// leader sends several heartbeats per second.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use prost::Message;
+use tricord_cli::table;
 use tricord_metadata_client::{ClusterHandle, Dialer, NodeReports, TcpDialer, convert, discover_nodes};
 use tricord_routing::STORE_FORMAT_LEVEL;
 use tricord_wire::proto::datanode::{ReadMirrorRequest, ReadMirrorResponse};
@@ -15,7 +16,6 @@ use tricord_wire::proto::metadata as pb;
 
 use super::members;
 use crate::cli::TimeoutArguments;
-use crate::cli::table;
 
 const HELP: &str = "\
 Use this command if so many metadata members have lost their disks that the group cannot regain a quorum. The data nodes \

@@ -4,11 +4,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
+use tricord_cli::table;
 use tricord_cluster_status::{ClusterView, HealthLevel, ShardState, ShardView, format_count};
 use tricord_metadata_client::ClusterHandle;
 use tricord_wire::proto::metadata::{SetReplicationRequest, SetReplicationResponse};
 
-use crate::cli::{self, TimeoutArguments, table};
+use crate::cli::TimeoutArguments;
 
 /// Poll interval for the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -31,7 +32,7 @@ pub(crate) struct SetArguments {
     #[arg(long)]
     no_wait: bool,
     /// Maximum time to wait for the change to finish [default: unlimited]
-    #[arg(long, value_name = "DURATION", value_parser = cli::parse_duration, conflicts_with = "no_wait")]
+    #[arg(long, value_name = "DURATION", value_parser = tricord_cli::parse_duration, conflicts_with = "no_wait")]
     wait: Option<Duration>,
     #[command(flatten)]
     timeout_arguments: TimeoutArguments,

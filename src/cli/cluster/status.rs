@@ -3,11 +3,11 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
+use tricord_cli::table;
 use tricord_cluster_status::{ClusterView, NodeView, ProcessView, ShardState};
 use tricord_metadata_client::ClusterHandle;
 
 use crate::cli::TimeoutArguments;
-use crate::cli::table;
 
 /// Shows nodes, shards, in-sync replicas and replication lag
 #[derive(Debug, Args)]

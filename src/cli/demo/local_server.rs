@@ -6,10 +6,10 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use tempfile::TempDir;
 use tokio::sync::Notify;
+use tricord_cli::client::connect_address;
 use tricord_runtime::Shutdown;
 
 use super::notifications;
-use crate::cli::client::connect_address;
 use crate::config::{CliOverrides, Settings, web_config};
 use crate::server::process::ProcessContext;
 use crate::server::{self, ProcessRole};

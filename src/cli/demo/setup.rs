@@ -11,11 +11,11 @@ use tricord_api::types::changes::NewChangeParams;
 use tricord_api::types::correlation::ServiceParams;
 use tricord_api::types::inspection::InspectParams;
 use tricord_api::types::tags::TagUploadParams;
+use tricord_cli::remote_write;
 use tricord_demo::{NAMESPACE, SHOWCASE_ENVIRONMENT, Showcase};
 use tricord_model::{Labels, METRIC_NAME, Sample};
 
 use super::target::Target;
-use crate::cli::remote_write;
 
 const TAG_TABLE: &str = "demo_owners";
 const RULE_NAMESPACE: &str = "tricord-demo";

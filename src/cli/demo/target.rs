@@ -10,14 +10,14 @@ use tricord_api::Endpoint;
 use tricord_api::client::ApiRequest;
 use tricord_api::client::prometheus::QueryResult;
 use tricord_api::routes::{ingestion, prometheus};
+use tricord_cli::client::{ApiClient, ClientOptions};
+use tricord_cli::remote_write::{
+    ProtoExemplar, ProtoLabel, ProtoMetadata, ProtoSample, TimeSeries, WriteRequest,
+};
 use tricord_demo::{Exemplar, MetricFamily, MetricType, Series, ShowcaseBatch};
 use tricord_runtime::{Backoff, LogLimiter};
 
 use super::pprof::encode_push_request;
-use crate::cli::client::{ApiClient, ClientOptions};
-use crate::cli::remote_write::{
-    ProtoExemplar, ProtoLabel, ProtoMetadata, ProtoSample, TimeSeries, WriteRequest,
-};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);

@@ -9,12 +9,12 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
+use tricord_cli::table;
 use tricord_metadata_client::ClusterHandle;
 
 use super::children::ChildSupervisor;
 use super::plan::{self, ClusterTopology};
 use super::{ensure_ports_free, update_process_ids, wait_ready};
-use crate::cli::table;
 use crate::server::data_dir;
 
 /// Timeout for a new node to become ready.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use tricord_cli::table;
 use tricord_cluster_status::describe_deletion;
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::{HumanDuration, Tenant};
@@ -12,7 +13,7 @@ use tricord_wire::proto::metadata as pb;
 use tricord_wire::proto::metadata::delete_tenant_request::Action;
 use tricord_wire::proto::metadata::tenant_deletion::Phase;
 
-use crate::cli::{TimeoutArguments, table};
+use crate::cli::TimeoutArguments;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

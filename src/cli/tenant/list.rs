@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use clap::Args;
 use serde_json::json;
+use tricord_cli::table;
 use tricord_cluster_status::{deletion_state, describe_deletion};
 use tricord_metadata_client::{ClusterHandle, TenantUse, convert};
 use tricord_model::LimitOverrides;
 use tricord_wire::proto::metadata as pb;
 
 use crate::cli::TimeoutArguments;
-use crate::cli::table;
 
 const HELP: &str = "\
 Columns: `series` counts active series, `items/s` is the rate of samples, spans and log records over the last minute, and \

@@ -7,12 +7,12 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_yaml_ng::Value;
+use tricord_cli::{stderr, table};
 use tricord_metadata_client::{ClusterHandle, convert};
 use tricord_model::LimitOverrides;
 use tricord_wire::proto::metadata as pb;
 
 use crate::cli::TimeoutArguments;
-use crate::cli::{stderr, table};
 use crate::config::file;
 
 /// Pairs of a Mimir limit name and the equivalent Tricord name.

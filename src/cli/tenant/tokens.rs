@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::json;
+use tricord_cli::{stderr, table};
 use tricord_metadata_client::{ClusterHandle, convert};
 use tricord_model::Permission;
 use tricord_sessions::tokens::{generate_token, list_tokens};
 use tricord_wire::proto::metadata as pb;
 
 use crate::cli::TimeoutArguments;
-use crate::cli::{stderr, table};
 
 const HELP: &str = "\
 The token is printed once and cannot be retrieved later. To rotate it, run the command again with the same name: both \
