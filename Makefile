@@ -1,5 +1,5 @@
-# The run, test and lint targets share one Cargo profile (release) and one target directory. The directory is outside the
-# checkout, so a fresh clone reuses the build cache.
+# The run, test and lint targets share Cargo's dev profile; with RELEASE=1, they run and test the optimized build. Benchmarks are always
+# optimized. The target directory is outside the checkout, so a fresh clone reuses the build cache.
 
 TRICORD_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tricord
 CARGO_TARGET_DIR ?= $(TRICORD_CACHE)/target
@@ -9,24 +9,10 @@ export TRICORD_CACHE CARGO_TARGET_DIR
 export PATH := $(TRICORD_CACHE)/node/bin:$(PATH):$(HOME)/.cargo/bin:$(TRICORD_CACHE)/nextest/bin:/usr/sbin
 # Unlike plain Cargo, fail if the web UI cannot be built. Changing this variable does not cause a rebuild.
 export TRICORD_UI_REQUIRED ?= 1
-# Cargo would start one compiler per core, whatever the memory.
-export CARGO_BUILD_JOBS := $(shell . scripts/environment.sh && build_jobs)
+export RELEASE
 
-# scripts/rocksdb.sh provides RocksDB much faster than the crate's build script does. Set ROCKSDB_COMPILE=1 to let the crate compile it
-# instead. If you set ROCKSDB_LIB_DIR yourself, that value is used.
-# Without conda-forge's package, that script leaves parts of RocksDB unoptimized, which a distributed binary must avoid.
-ifneq ($(filter build-dist package,$(MAKECMDGOALS)),)
-ROCKSDB_COMPILE ?= $(shell . scripts/environment.sh && can_use_packaged_rocksdb || echo 1)
-endif
-ifeq ($(ROCKSDB_COMPILE)$(filter-out $(TRICORD_CACHE)/rocksdb/%,$(ROCKSDB_LIB_DIR)),)
-ROCKSDB_BUILT := $(shell TRICORD_CACHE="$(TRICORD_CACHE)" ROCKSDB_FROM_SOURCE="$(ROCKSDB_FROM_SOURCE)" scripts/rocksdb.sh dir)
-endif
-ifneq ($(ROCKSDB_BUILT),)
-export ROCKSDB_LIB_DIR := $(ROCKSDB_BUILT)
-export ROCKSDB_STATIC := 1
-endif
-
-TRICORD = $(CARGO_TARGET_DIR)/release/tricord
+PROFILE = $(if $(filter 1,$(RELEASE)),release,dev)
+TRICORD = $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)/tricord
 VERSION ?= $(shell . scripts/environment.sh && workspace_version)
 # The commit that packages and images report. Unlike the binary's own detection, it marks uncommitted changes.
 COMMIT ?= $(shell git describe --always --abbrev=12 --exclude='*' --dirty 2>/dev/null)
@@ -40,22 +26,31 @@ ARGS ?=
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run demo build build-dist image image-archive check-version test test-all test-packages test-pipelines test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-metadata bench-ui lab screenshots lint fmt package deps runner-deps test-deps pipeline-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
+.PHONY: help run demo binary build build-dist image image-archive check-version test test-all test-packages test-pipelines test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-metadata bench-ui lab screenshots lint check-without-sql fmt package deps runner-deps test-deps pipeline-deps ui-deps ruff-deps browser-deps clean-data
 
 help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-run: build ## installs missing dependencies, then builds and starts tricord (ARGS="--retention 7d")
+run: binary ## installs missing dependencies, then builds and starts the development build (ARGS="--retention 7d" RELEASE=1)
 	exec env -u TRICORD_UI_REQUIRED $(TRICORD) $(ARGS)
 
-demo: build ## starts tricord with a simulated shop and an incident in progress (ARGS=--help lists the options)
+demo: binary ## starts tricord with a simulated shop and an incident in progress (ARGS=--help lists the options)
 	exec env -u TRICORD_UI_REQUIRED $(TRICORD) demo $(ARGS)
 
-build: rocksdb ## builds the release binary
-	cargo build --release --locked --bin tricord
+binary: deps ## builds the binary of `make run` without starting it
+	cargo build --profile $(PROFILE) --locked --package tricord
 
-build-dist: rocksdb
-	TRICORD_COMMIT="$(COMMIT)" cargo build --profile dist --locked --bin tricord
+build build-dist soak bench: override RELEASE = 1
+bench-%: override RELEASE = 1
+
+build: deps ## builds the optimized binary, for deployments and measurements
+	cargo build --release --locked --package tricord
+
+# The crate compiles RocksDB, so that a distributed binary does not depend on whether the machine has a client for conda-forge.
+build-dist:
+	@ROCKSDB_COMPILE=1 scripts/install-deps.sh build
+	ROCKSDB_COMPILE=1 CARGO_BUILD_JOBS=$$(. scripts/environment.sh && build_jobs) \
+		TRICORD_COMMIT="$(COMMIT)" cargo build --profile dist --locked --package tricord
 
 package: check-version build-dist ## builds a fully optimized Debian package and tarball, the Helm chart, an SBOM and checksums in dist/
 	@scripts/install-deps.sh package
@@ -73,45 +68,45 @@ image-archive: image ## builds the container image, checks that it starts, and s
 check-version: ## checks that the chart, the manifests, the manual, the changelog and a Git tag have Cargo.toml's version (TAG=v1.2.3)
 	@scripts/check-version.sh $(TAG)
 
-test: rocksdb ## runs the unit and end-to-end tests that need only the build tools
+test: deps ## runs the unit and end-to-end tests that need only the build tools
 	@scripts/test-suite.sh test
 
-test-all: rocksdb test-deps browser-deps ## runs `make test`, then the tests that need peers, SDKs, a browser, object storage and Kubernetes
+test-all: deps test-deps browser-deps ## runs `make test`, then the tests that need peers, SDKs, a browser, object storage and Kubernetes
 	@scripts/test-suite.sh test-all
 
-test-pipelines: rocksdb pipeline-deps ## runs the tests that need Kafka, the OpenTelemetry Collector and Java agent, and pyroscope-go
+test-pipelines: deps pipeline-deps ## runs the tests that need Kafka, the OpenTelemetry Collector and Java agent, and pyroscope-go
 	@scripts/test-suite.sh test-pipelines
 
-test-packages: build ## packages the binary of `make build`, and installs and runs the packages in a minimal Debian system (needs root)
+test-packages: binary ## packages the binary of `make run`, and installs and runs the packages in a minimal Debian system (needs root)
 	@scripts/install-deps.sh test
-	deploy/tests/packages.sh
+	TRICORD="$(TRICORD)" deploy/tests/packages.sh
 
-test-build: rocksdb ## compiles the binary and the integration tests
+test-build: deps ## compiles the binary and the integration tests
 	$(CARGO_TEST) --no-run --test integration
 
-test-ui: browser-deps build ## runs the web UI's unit tests and its acceptance walks in Chromium
+test-ui: browser-deps binary ## runs the web UI's unit tests and its acceptance walks in Chromium
 	$(UI_NPM) test
 	$(UI_NPM) run walks
 
 # The benchmark package has no library, so --lib builds nothing from it. Selecting it enables the same features as `make test`.
-test-unit: rocksdb runner-deps ## runs the unit tests of one crate (CRATE=proxy ARGS=part_of_a_name)
-	cargo nextest run --release --locked --package tricord-$(CRATE) --package tricord-bench --lib $(ARGS)
+test-unit: deps runner-deps ## runs the unit tests of one crate (CRATE=proxy ARGS=part_of_a_name)
+	cargo nextest run --cargo-profile $(PROFILE) --locked --package tricord-$(CRATE) --package tricord-bench --lib $(ARGS)
 
-fuzz-promql: test-deps rocksdb ## compares random queries with Debian's Prometheus and fuzzes the parser (SEEDS=1..30 QUERIES=400)
+fuzz-promql: test-deps deps ## compares random queries with Debian's Prometheus and fuzzes the parser (SEEDS=1..30 QUERIES=400)
 	FUZZ_SEED=$(firstword $(subst ., ,$(SEEDS))) FUZZ_TEXTS=5000000 \
 		$(CARGO_TEST) --test parser_fuzz -- --nocapture
 	FUZZ_SEEDS=$(SEEDS) FUZZ_QUERIES=$(QUERIES) \
 		$(CARGO_TEST) --test integration differential -- --include-ignored --nocapture
 
 fuzz: SECONDS = 600
-fuzz: rocksdb ## runs coverage-guided fuzzing on all decoders and parsers (SECONDS=600 TARGET=promql)
+fuzz: deps ## runs coverage-guided fuzzing on all decoders and parsers (SECONDS=600 TARGET=promql)
 	scripts/fuzz.sh $(SECONDS) $(TARGET)
 
 simulate: SEEDS = 1..20000
-simulate: rocksdb ## simulates the shard protocol and placement with random faults and injected bugs (SEEDS=1..20000)
+simulate: deps ## simulates the shard protocol and placement with random faults and injected bugs (SEEDS=1..20000)
 	SIMULATE_SEEDS=$(SEEDS) $(CARGO_TEST) --test simulation -- --nocapture
 
-soak: rocksdb test-deps pipeline-deps ## repeats the randomized tests, and runs long tests of kills, partitions, shard moves and upgrades (SOAK_SEED=1 SOAK_OLD_BINARY=…)
+soak: deps test-deps pipeline-deps ## repeats the randomized tests, and runs long tests of kills, partitions, shard moves and upgrades (SOAK_SEED=1 SOAK_OLD_BINARY=…)
 	@scripts/test-suite.sh soak
 
 bench-tool: build
@@ -122,13 +117,13 @@ bench: bench-tool ## compares ingestion, queries, memory and restart time with V
 	cargo test --release --locked --workspace --bin tricord-bench
 	$(CARGO_TARGET_DIR)/release/tricord-bench --tricord $(TRICORD) --dir $(TRICORD_CACHE)/bench $(ARGS)
 
-bench-parts: rocksdb ## runs microbenchmarks of decoding, codecs, the head and series selection (ARGS=head filters, ARGS=--quick runs each once)
+bench-parts: deps ## runs microbenchmarks of decoding, codecs, the head and series selection (ARGS=head filters, ARGS=--quick runs each once)
 	cargo bench --profile release --locked --package tricord-bench --bench decode --bench storage -- $(ARGS)
 
-bench-blocks: rocksdb ## measures the size of log blocks, and their encoding and decoding throughput
+bench-blocks: deps ## measures the size of log blocks, and their encoding and decoding throughput
 	cargo bench --profile release --locked --package tricord-bench --bench events
 
-bench-promql: rocksdb ## benchmarks the PromQL engine on in-memory data (ARGS=range/1000/ filters, ARGS=--quick runs each once)
+bench-promql: deps ## benchmarks the PromQL engine on in-memory data (ARGS=range/1000/ filters, ARGS=--quick runs each once)
 	cargo bench --profile release --locked --package tricord-bench --bench promql -- $(ARGS)
 
 bench-sql: build ## compares SQL with ClickHouse (ARGS="--spans 1000000 --recent --dir DIRECTORY --only lines")
@@ -152,7 +147,7 @@ bench-notifications: build ## compares accepting and delivering alerts with Aler
 	@scripts/install-deps.sh test
 	python3 -m bench.notifications.run --tricord $(TRICORD) $(ARGS)
 
-bench-metadata: rocksdb ## measures the metadata service and placement with 125 and 500 simulated data nodes
+bench-metadata: deps ## measures the metadata service and placement with 125 and 500 simulated data nodes
 	$(CARGO_TEST) --test simulation measures_large_clusters -- --ignored --nocapture
 
 bench-ui: browser-deps build ## measures the web UI against its performance budgets
@@ -162,34 +157,31 @@ lab: ## records faults of a real application for scoring root cause analysis; se
 	bench/lab/setup.sh
 	$(TRICORD_CACHE)/lab/venv/bin/python -m bench.lab.record $(ARGS)
 
-screenshots: browser-deps build ## regenerates the screenshots of the web UI
+screenshots: browser-deps binary ## regenerates the screenshots of the web UI
 	$(UI_NPM) run screenshots
 
-lint: check-version ui-deps ruff-deps rocksdb ## checks formatting, clippy (warnings are errors), the web UI's types and lints, Python (ruff.toml), shell scripts, GitHub workflows and the dependency policy (deny.toml)
+lint: check-version ui-deps ruff-deps deps ## checks formatting, clippy (warnings are errors), the web UI's types and lints, Python (ruff.toml), shell scripts, GitHub workflows and the dependency policy (deny.toml)
 	cargo fmt --all --check
 	$(UI_NPM) run lint
 	$(RUFF) format --check
 	$(RUFF) check
-	$(SHELLCHECK) scripts/build-plan.sh scripts/environment.sh scripts/test*.sh scripts/actionlint.sh scripts/check-version.sh deploy/packages/*.sh
+	$(SHELLCHECK) scripts/build-plan.sh scripts/configure-cargo.sh scripts/*-wrapper.sh scripts/environment.sh scripts/test*.sh scripts/actionlint.sh scripts/check-version.sh deploy/packages/*.sh
 	@scripts/actionlint.sh
-	cargo clippy --release --locked --workspace --all-targets -- -D warnings
+	cargo clippy --locked --workspace --all-targets -- -D warnings
 	@scripts/deny.sh
+
+check-without-sql: deps ## checks that the binary compiles without the Cargo feature sql
+	cargo check --locked --package tricord --no-default-features
 
 fmt: ui-deps ruff-deps ## formats the code
 	cargo fmt --all
 	$(UI_NPM) run format
 	$(RUFF) format
 
-deps:
+deps: ## installs the system packages and RocksDB, and configures plain Cargo and editors to share make's build
 	@scripts/install-deps.sh build
-
-# Builds the RocksDB library that Cargo links in the targets above.
-rocksdb: deps
-	@[ -z "$(ROCKSDB_BUILT)" ] || scripts/rocksdb.sh build
-
-env: ## prints the environment variables for running cargo directly: eval "$$(make -s env)"
-	@echo 'export CARGO_TARGET_DIR="$(CARGO_TARGET_DIR)" CARGO_BUILD_JOBS=$(CARGO_BUILD_JOBS)'
-	@[ -z "$(ROCKSDB_BUILT)" ] || echo 'export ROCKSDB_LIB_DIR="$(ROCKSDB_LIB_DIR)" ROCKSDB_STATIC=1'
+	@scripts/rocksdb.sh build
+	@scripts/configure-cargo.sh
 
 runner-deps:
 	@scripts/install-deps.sh nextest

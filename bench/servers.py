@@ -110,9 +110,18 @@ def start_at(
         process.wait()
 
 
+def reject_development_build(binary: str) -> None:
+    """Exits if the binary is only partly optimized, unless ALLOW_DEV_BUILD is 1."""
+    version = subprocess.check_output([binary, "--version"], stderr=subprocess.STDOUT)
+    if b"development build" in version and os.environ.get("ALLOW_DEV_BUILD") != "1":
+        raise SystemExit(f"{binary} is a development build; run make build")
+
+
 def start_tricord(
     binary: str, directory: Path, flags: list[str]
 ) -> contextlib.AbstractContextManager[Server]:
+    reject_development_build(binary)
+
     listeners = ["--rpc-listen", "--otlp-grpc-listen", "--otlp-http-listen"]
     command = [binary, *flags]
     given = {flag.split("=")[0] for flag in flags}

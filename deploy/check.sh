@@ -21,11 +21,11 @@ validate() {
   echo "$1: $(grep -c '^kind:' "$folder/built") resources are valid"
 }
 
-export TRICORD_BINARY="${TRICORD_BINARY:-${CARGO_TARGET_DIR:-$cache/target}/release/tricord}"
+export TRICORD_BINARY="${TRICORD_BINARY:-${CARGO_TARGET_DIR:-$cache/target}/debug/tricord}"
 
 run_processes() {
   if ! [ -x "$TRICORD_BINARY" ]; then
-    echo "SKIPPED: running the pods as processes, as there is no build at $TRICORD_BINARY (make build)" >&2
+    echo "SKIPPED: running the pods as processes, as there is no build at $TRICORD_BINARY (make binary)" >&2
   elif ! unshare --mount --net --pid --fork ip netns list > /dev/null 2>&1; then
     echo "SKIPPED: running the pods as processes, which needs root, namespaces and ip" >&2
   else

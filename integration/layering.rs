@@ -18,11 +18,13 @@ fn cargo(args: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+fn metadata() -> serde_json::Value {
+    serde_json::from_str(&cargo("metadata --no-deps --format-version 1")).unwrap()
+}
+
 /// Returns the packages of the workspace as `cargo metadata` describes them.
 fn packages() -> Vec<serde_json::Value> {
-    let metadata: serde_json::Value =
-        serde_json::from_str(&cargo("metadata --no-deps --format-version 1")).unwrap();
-    metadata["packages"].as_array().unwrap().clone()
+    metadata()["packages"].as_array().unwrap().clone()
 }
 
 /// Returns a package's name without `tricord-`. The root package has the empty name.

@@ -5,20 +5,24 @@ cd "$(dirname "$0")/.."
 . scripts/environment.sh
 
 # The measurements in CONTRIBUTING.md, in CPU-seconds.
-CARGO_SECONDS=3700
+DEV_SECONDS=2000
+RELEASE_SECONDS=3700
 ROCKSDB_SECONDS=350
 ROCKSDB_CRATE_SECONDS=1800
 # More jobs do not shorten the longest chain of crates.
 MIN_MINUTES=6
 
-[ ! -e "$CARGO_TARGET_DIR/release/tricord" ] || exit 0
+[ ! -e "$BUILT_BINARY" ] || exit 0
 
-seconds=$CARGO_SECONDS
-if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
+seconds=$DEV_SECONDS
+[ "$BUILD_PROFILE" = dev ] || seconds=$RELEASE_SECONDS
+
+library=${ROCKSDB_LIB_DIR:-$(scripts/rocksdb.sh dir)}
+if [ -z "$library" ]; then
     rocksdb="compile RocksDB"
     seconds=$((seconds + ROCKSDB_CRATE_SECONDS))
-elif [ -d "$ROCKSDB_LIB_DIR" ]; then
-    rocksdb="link the RocksDB library in $ROCKSDB_LIB_DIR"
+elif [ -d "$library" ]; then
+    rocksdb="link the RocksDB library in $library"
 elif can_use_packaged_rocksdb; then
     rocksdb="download RocksDB from conda-forge"
 else

@@ -6,6 +6,16 @@
 export TRICORD_CACHE CARGO_TARGET_DIR
 PATH="$TRICORD_CACHE/node/bin:$PATH:$HOME/.cargo/bin:$TRICORD_CACHE/nextest/bin:/usr/sbin"
 
+# RELEASE=1 selects the optimized build instead of the development build.
+# shellcheck disable=SC2034
+if [ "${RELEASE:-}" = 1 ]; then
+    BUILD_PROFILE=release
+    BUILT_BINARY="$CARGO_TARGET_DIR/release/tricord"
+else
+    BUILD_PROFILE=dev
+    BUILT_BINARY="$CARGO_TARGET_DIR/debug/tricord"
+fi
+
 # The installed client for conda-forge, if there is one.
 CONDA=$(command -v micromamba || command -v mamba || command -v conda || true)
 

@@ -13,21 +13,13 @@ cd "$(dirname "$0")/.."
 total_seconds=${1:?usage: scripts/fuzz.sh SECONDS [TARGET]}
 targets=${2:-}
 dir="$TRICORD_CACHE/fuzz"
-host=$(rustc -vV | sed -n 's/^host: //p')
-fuzzer="$dir/target/$host/release/tricord-fuzz"
+fuzzer="$CARGO_TARGET_DIR/debug/tricord-fuzz"
 
-# --config adds to the flags in .cargo/config.toml, which RUSTFLAGS would replace. --target keeps build scripts
-# uninstrumented. Instrumented code can fail to link with several codegen units.
-unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS FUZZ_TARGET
-CARGO_INCREMENTAL=0 cargo build --release --locked --package tricord-fuzz --features libfuzzer \
-    --target "$host" --target-dir "$dir/target" --config "target.$host.rustflags = [
-        '-Ccodegen-units=1',
-        '-Cpasses=sancov-module',
-        '-Cllvm-args=-sanitizer-coverage-level=4',
-        '-Cllvm-args=-sanitizer-coverage-inline-8bit-counters',
-        '-Cllvm-args=-sanitizer-coverage-pc-table',
-        '-Cllvm-args=-sanitizer-coverage-trace-compares',
-    ]"
+# The dev profile has overflow checks. Only the workspace is instrumented, so the dependencies of `make run` are reused. Cargo
+# keeps the crates that it compiles with a workspace wrapper apart from the others.
+unset FUZZ_TARGET
+CARGO_INCREMENTAL=0 RUSTC_WORKSPACE_WRAPPER="$PWD/scripts/fuzz-wrapper.sh" \
+    cargo build --locked --package tricord-fuzz --features libfuzzer
 
 [ -n "$targets" ] || targets=$("$fuzzer")
 count=$(echo "$targets" | wc -l)

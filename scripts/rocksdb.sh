@@ -5,7 +5,7 @@
 # Compiled one by one, as librocksdb-sys does it, the sources spend four fifths of their time on reading the same headers again; here
 # they are included by a few files. The flags are those of the crate (its build.rs).
 #
-#   scripts/rocksdb.sh dir     prints the library's folder, or nothing where the crate has to compile RocksDB itself
+#   scripts/rocksdb.sh dir     prints the library's folder, or nothing if the crate compiles RocksDB or ROCKSDB_LIB_DIR is set
 #   scripts/rocksdb.sh build   builds the library unless it is there
 set -eu
 cd "$(dirname "$0")/.."
@@ -29,6 +29,7 @@ flags() {
 }
 
 folder() {
+    [ -z "${ROCKSDB_COMPILE:-}${ROCKSDB_LIB_DIR:-}" ] || return 0
     # Whoever gives rustc flags of their own, or another target, wants them for RocksDB too: the crate passes them on.
     [ -z "${RUSTFLAGS:-}${CARGO_ENCODED_RUSTFLAGS:-}${CARGO_BUILD_TARGET:-}" ] || return 0
     flags=$(flags) || return 0

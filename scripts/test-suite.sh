@@ -12,7 +12,7 @@ cd "$(dirname "$0")/.."
 . scripts/test-report.sh
 
 suite=${1:?usage: scripts/test-suite.sh test|test-all|test-pipelines|soak}
-export TRICORD_BIN="$CARGO_TARGET_DIR/release/tricord"
+export TRICORD_BIN="$BUILT_BINARY"
 
 # Succeeds unless a prerequisite that `make test-all` cannot always install is missing. Any other missing program fails its tests.
 has_prerequisite() {
@@ -85,7 +85,7 @@ if [ "$suite" = test-all ]; then
     # These stages need only the binary and leave much of the CPU idle, so the remaining tests are compiled meanwhile.
     nice -n 19 scripts/test.sh --cargo --no-run &
     compiler_pid=$!
-    stage "deployment checks" deploy/check.sh
+    stage "deployment checks" env TRICORD_BINARY="$BUILT_BINARY" TRICORD="$BUILT_BINARY" deploy/check.sh
     stage "web UI unit tests" run_ui_unit_tests
     wait "$compiler_pid"
 else

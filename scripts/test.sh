@@ -8,10 +8,10 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/environment.sh
 export TRICORD_VENV="$TRICORD_CACHE/venv"
-export PROPTEST_CASES=${PROPTEST_CASES:-64}
 PATH="$TRICORD_VENV/bin:$PATH"
 
-packages=(--release --locked --workspace --exclude tricord-bench)
+packages=(--locked --workspace --exclude tricord-bench)
+[ "$BUILD_PROFILE" = dev ] || packages+=(--release)
 case "${1:-}" in
     --cargo) exec cargo test "${packages[@]}" "${@:2}" ;;
     --record)

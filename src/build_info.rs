@@ -1,6 +1,13 @@
-//! The version and Git commit of the running binary.
+//! The version, Git commit and Cargo profile of the running binary.
 
 use std::sync::OnceLock;
+
+/// Whether the binary was built with Cargo's `dev` profile, which optimizes only some crates.
+pub(crate) const IS_DEV_BUILD: bool = cfg!(debug_assertions);
+
+/// The benchmarks and the packaging scripts look for "development build" in the output of `--version`.
+pub(crate) const DEV_BUILD_NOTICE: &str =
+    "This development build is only partly optimized; deploy and measure the binary of `make build`.";
 
 static COMMIT: OnceLock<&'static str> = OnceLock::new();
 

@@ -152,6 +152,11 @@ pub fn run(commit: &'static str) -> ExitCode {
     }
     let matches = match command.try_get_matches_from_mut(std::env::args_os()) {
         Ok(matches) => matches,
+        Err(error) if error.kind() == ErrorKind::DisplayVersion && build_info::IS_DEV_BUILD => {
+            // Scripts parse the standard output, so it is the same in all builds.
+            stderr::print(&format!("{}\n", build_info::DEV_BUILD_NOTICE));
+            error.exit()
+        }
         Err(error) => explain_unknown_flags(error, &mut command).exit(),
     };
     let overrides = match CliOverrides::from_matches(&command, &matches) {

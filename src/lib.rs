@@ -1,5 +1,5 @@
-//! The `tricord` program. This is the only package that reads configuration files and the environment, and
-//! the only one that depends on all roles.
+//! The `tricord` program. This is the only package that loads the server's settings, and the only one that
+//! depends on all roles.
 //!
 //! Dependencies point one way: `cli` parses the command line and runs commands, `server` starts and stops the
 //! roles of a process, and [`config`] loads the settings and the files that they reference. The library

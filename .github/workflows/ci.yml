@@ -19,9 +19,10 @@ jobs:
       fail-fast: false
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
-        target: [lint, test, test-packages]
+        target: [lint, check-without-sql, test, test-packages]
         exclude:
           - {runner: ubuntu-24.04-arm, target: lint}
+          - {runner: ubuntu-24.04-arm, target: check-without-sql}
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     container:

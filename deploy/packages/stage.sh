@@ -8,6 +8,10 @@ directory=$(realpath "$2")
 cd "$(dirname "$0")/../.."
 . scripts/environment.sh
 
+if [ "${ALLOW_DEV_BUILD:-}" != 1 ] && "$binary" --version 2>&1 | grep -q "development build"; then
+    fail "$binary is a development build; run make package"
+fi
+
 strip -o "$directory/tricord" "$binary"
 "$binary" generate "$directory"
 [ -s "$directory/third-party-notices.txt" ] || fail "$binary was built without the web UI; install Node.js 18 or newer and run make package"

@@ -33,7 +33,7 @@ CERTIFICATE = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_param
 
 def binary():
     target = os.environ.get("CARGO_TARGET_DIR") or os.path.expanduser("~/.cache/tricord/target")
-    return os.environ.get("TRICORD_BINARY") or f"{target}/release/tricord"
+    return os.environ.get("TRICORD_BINARY") or f"{target}/debug/tricord"
 
 
 def http(url, body=None, **headers):

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Installs the packages of the release binary (TRICORD) as users do, in a bare Debian tree, and stores and queries a metric
+# Installs the packages of a binary (TRICORD) as users do, in a bare Debian tree, and stores and queries a metric
 # there: with the Debian package, after its upgrade, and with the tarball once the package is gone.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 : "${TRICORD_CACHE:=${XDG_CACHE_HOME:-$HOME/.cache}/tricord}"
-: "${TRICORD:=${CARGO_TARGET_DIR:-$TRICORD_CACHE/target}/release/tricord}"
+: "${TRICORD:=${CARGO_TARGET_DIR:-$TRICORD_CACHE/target}/debug/tricord}"
 export TRICORD
 . deploy/tests/tree.sh
 
@@ -46,6 +46,12 @@ if [ -n "$missing" ]; then
   echo "SKIPPED: installing the packages, because $missing" >&2
   exit 0
 fi
+
+# These packages are not distributed, so they may contain the development build.
+case "$TRICORD" in
+  */debug/tricord) ! deploy/packages/stage.sh "$TRICORD" "$work/refused" 2> /dev/null || fail "packaging accepted the development build" ;;
+esac
+export ALLOW_DEV_BUILD=1
 
 # The usual compression takes half a minute.
 DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 DIST=$work/dist quietly deploy/packages/make.sh

@@ -35,7 +35,7 @@ INSIDE = "TRICORD_WORKLOADS_INSIDE"
 def arguments():
     """What was asked for."""
     target = Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/tricord/target"))
-    binary = os.environ.get("TRICORD_BINARY", target / "release/tricord")
+    binary = os.environ.get("TRICORD_BINARY", target / "debug/tricord")
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("kustomizations", nargs="*", default=["base"], help="base (the default), overlays/single, …")
     parser.add_argument("--component", action="append", default=[], help="cert-manager, …; may be repeated")

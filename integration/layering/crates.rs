@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{DependencyGraph, packages, short_name};
+use super::{DependencyGraph, metadata, packages, short_name};
 
 /// The crates in `shared/`, each with its permitted dependencies.
 const SHARED_CRATES: &[(&str, &[&str])] = &[
@@ -296,6 +296,13 @@ fn crates_depend_only_on_permitted_crates() {
     );
     assert!(edges["storage"].contains("rocks"), "a known dependency is missing from the graph: {edges:?}");
     assert_eq!(forbidden_edges(&edges), Vec::<String>::new());
+}
+
+#[test]
+fn plain_cargo_selects_every_package() {
+    let metadata = metadata();
+    let ids = |list: &str| -> BTreeSet<String> { serde_json::from_value(metadata[list].clone()).unwrap() };
+    assert_eq!(ids("workspace_default_members"), ids("workspace_members"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Checks that tests reuse the libraries that `make build` has compiled.
+//! Checks that tests reuse the libraries that `make run` has compiled.
 
 use std::collections::BTreeSet;
 

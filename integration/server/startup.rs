@@ -267,7 +267,8 @@ async fn version_flag_banner_and_build_metric_report_the_commit() -> Result<()> 
 
     let tricord = SingleProcess::start(BINARY).await?;
     let metrics = tricord.client().get("/metrics", &[]).await?.text();
-    let build_info = format!(r#"tricord_build_info{{version="{version}",revision="{commit}"}} 1"#);
+    let profile = if cfg!(debug_assertions) { r#",profile="dev""# } else { "" };
+    let build_info = format!(r#"tricord_build_info{{version="{version}",revision="{commit}"{profile}}} 1"#);
     assert!(metrics.contains(&build_info), "{metrics}");
 
     let banner = format!("tricord {version} ({commit}) is ready");
@@ -276,4 +277,30 @@ async fn version_flag_banner_and_build_metric_report_the_commit() -> Result<()> 
         Ok(())
     })
     .await
+}
+
+#[tokio::test]
+async fn only_the_development_build_says_so_in_its_version_and_banner() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
+    let banner = eventually(TIMEOUT, || async {
+        let log = tricord.log();
+        ensure!(log.contains("Press Ctrl-C"), "no banner in {log}");
+        Ok(log)
+    })
+    .await?;
+    let version = text(&run_tricord(&["--version"], &[]).stderr);
+
+    for output in [banner, version] {
+        assert_eq!(output.contains("development build"), cfg!(debug_assertions), "{output}");
+    }
+    Ok(())
+}
+
+#[test]
+fn jemalloc_reads_the_compiled_options() {
+    let output = run_tricord(&["--version"], &[("_RJEM_MALLOC_CONF", "confirm_conf:true")]);
+
+    let report = text(&output.stderr);
+    assert!(report.contains("Set conf value: dirty_decay_ms:2000"), "{report}");
+    assert!(!report.contains("Invalid conf"), "{report}");
 }

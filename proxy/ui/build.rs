@@ -135,6 +135,11 @@ fn file_table(dist: &Path) -> Result<String> {
 
 /// Runs a command and returns its standard output.
 fn run(command: &mut Command) -> Result<String> {
+    // If the system's Node.js is too old, `make deps` has installed another in the cache.
+    if let (Ok(cache), Ok(path)) = (env::var("TRICORD_CACHE"), env::var("PATH")) {
+        command.env("PATH", format!("{cache}/node/bin:{path}"));
+    }
+
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.output().map_err(|error| format!("cannot run {program}: {error}"))?;
     if !output.status.success() {

@@ -41,9 +41,15 @@ pub(super) fn print(
         "" => String::new(),
         address => format!("\n  SQL    psql postgresql://{login}{address}/default"),
     };
+    let build_notice = if build_info::IS_DEV_BUILD {
+        format!("\n  {}", build_info::DEV_BUILD_NOTICE)
+    } else {
+        String::new()
+    };
+
     let text = format!(
         "
-  tricord {version} is ready; data is in {data}, retention is {retention}
+  tricord {version} is ready; data is in {data}, retention is {retention}{build_notice}
 
   Web UI {scheme}://{http}/ui/
   Write  {curl} --data-binary 'hello{{from=\"me\"}} 42' {scheme}://{http}/api/v1/import/prometheus

@@ -19,6 +19,7 @@ use tricord_http_server::HealthChecks;
 use tricord_runtime::{FairScheduler, MemoryBudget, Metrics, Shutdown};
 use tricord_telemetry::TelemetryBuffers;
 
+use crate::build_info;
 use crate::config::Settings;
 use crate::server::reload::{self, FileReloader};
 use crate::server::role::ProcessRole;
@@ -83,7 +84,7 @@ impl ProcessContext {
     /// Creates the shared state without starting any role.
     pub(crate) fn new(settings: Settings) -> Self {
         let metrics = Metrics::new();
-        tricord_runtime::register_process_metrics(&metrics, crate::build_info::commit());
+        tricord_runtime::register_process_metrics(&metrics, build_info::commit(), build_info::IS_DEV_BUILD);
         Self {
             memory: MemoryBudget::with_metrics(settings.memory_limit.bytes(), &metrics),
             query_memory: OnceLock::new(),

@@ -1,14 +1,27 @@
 //! Installs the global allocator: jemalloc, with the per-thread byte count of [`tricord_model::allocation`].
 //!
-//! jemalloc's options are in `.cargo/config.toml`. It does not replace `malloc` for RocksDB and zstd, because the
-//! process would then deadlock at startup under libfaketime, which the clock tests use.
+//! jemalloc does not replace `malloc` for RocksDB and zstd, because the process would then deadlock at startup
+//! under libfaketime, which the clock tests use.
 //!
 //! This is a separate crate so that all other crates can forbid unsafe code.
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::CStr;
 
 use tikv_jemallocator::Jemalloc;
 use tricord_model::allocation;
+
+/// jemalloc returns freed pages within two seconds instead of ten. Large buffers follow the same delay, so that
+/// queries reuse them. One arena per core and small thread caches keep fewer free blocks.
+const OPTIONS: &CStr =
+    c"dirty_decay_ms:2000,oversize_threshold:0,max_background_threads:1,narenas_ratio:1,tcache_max:4096";
+
+// SAFETY: jemalloc defines this symbol as a weak `const char *`, which programs replace. A reference to an array has
+// the layout of that pointer, and the array ends with a null byte.
+#[expect(unsafe_code, reason = "jemalloc finds its options by the name of the symbol")]
+#[unsafe(export_name = "_rjem_malloc_conf")]
+#[used]
+static MALLOC_CONF: Option<&[u8; OPTIONS.count_bytes() + 1]> = OPTIONS.to_bytes_with_nul().first_chunk();
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;

@@ -19,12 +19,17 @@ struct ProcessCollector {
 
 /// Registers the `process_*` metrics, the metrics of the process-wide blocking pool and the build info. Call
 /// it once per registry. `commit` becomes the `revision` label, as in `prometheus_build_info`.
-pub fn register_process_metrics(metrics: &Metrics, commit: &str) {
+pub fn register_process_metrics(metrics: &Metrics, commit: &str, is_dev_build: bool) {
     let start_seconds = since_epoch().as_secs_f64();
-    let labels = vec![
+    let mut labels = vec![
         ("version".to_owned(), env!("CARGO_PKG_VERSION").to_owned()),
         ("revision".to_owned(), commit.to_owned()),
     ];
+    // Optimized builds omit the label, so that their series keep the released labels.
+    if is_dev_build {
+        labels.push(("profile".to_owned(), "dev".to_owned()));
+    }
+
     let info = prometheus_client::metrics::info::Info::new(labels);
     crate::pool::register_shared_pool_metrics(metrics);
     let mut registry = metrics.registry();
@@ -72,7 +77,7 @@ mod tests {
     #[test]
     fn exports_process_metrics() {
         let metrics = Metrics::new();
-        register_process_metrics(&metrics, "0a1b2c3");
+        register_process_metrics(&metrics, "0a1b2c3", false);
         let text = metrics.encode();
         let value = |name: &str| -> f64 {
             let line = text.lines().find(|line| line.starts_with(name)).unwrap();

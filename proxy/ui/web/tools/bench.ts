@@ -1,6 +1,7 @@
 // `npm run bench -- [--runs N] [PART...]`: measures the UI of TRICORD_BIN against its performance budgets, and
 // prints a Markdown table.
 
+import { spawnSync } from "node:child_process";
 import { basename } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { parseArgs } from "node:util";
@@ -10,7 +11,7 @@ import { bundle } from "../build.mjs";
 import { formatCount } from "../src/lib/format";
 import { closeBrowser, settle, walk } from "../walks/support/browser";
 import { sendMegabyteLine, sendOrderLines, sendSpanChain } from "../walks/support/largeData";
-import { startDemo, startServer, type TestServer } from "../walks/support/server";
+import { startDemo, startServer, type TestServer, tricordBinary } from "../walks/support/server";
 import { post, sendSamples } from "../walks/support/telemetry";
 import { type Measurement, measure, type Timing } from "./measure";
 
@@ -228,6 +229,13 @@ if (!Number.isInteger(runs) || runs < 1 || positionals.some((name) => !PARTS.has
   console.error(`usage: npm run bench -- [--runs N] [${[...PARTS.keys()].join("|")}]...`);
   process.exit(2);
 }
+
+const isDevBuild = String(spawnSync(tricordBinary(), ["--version"]).stderr).includes("development build");
+if (isDevBuild && process.env.ALLOW_DEV_BUILD !== "1") {
+  console.error(`${tricordBinary()} is a development build; run make build`);
+  process.exit(2);
+}
+
 console.log(`| Item | Budget | Median of ${runs} | Main thread CPU |\n|---|--:|--:|--:|`);
 try {
   for (const [name, bench] of PARTS) {
