@@ -2,6 +2,7 @@
 
 mod compression;
 mod dashboards;
+mod depth_limits;
 mod grafana;
 mod grafana_provisioning;
 mod malformed_requests;

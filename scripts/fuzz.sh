@@ -29,7 +29,7 @@ seconds=$((total_seconds > count ? total_seconds / count : 1))
 scratch=$(mktemp -d -p /dev/shm 2>/dev/null || mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 trap 'exit 130' INT TERM
-# Match the 2 MiB stacks of the server's threads.
+# Match the smallest stacks of the server's threads.
 # shellcheck disable=SC3045
 ulimit -s 2048
 

@@ -34,6 +34,10 @@ use crate::config::{CliOverrides, settings, web_config};
 use crate::server::process::ProcessContext;
 use crate::server::{self, ProcessRole};
 
+/// The stack size of the runtime's threads. Without optimization, a query at the depth limit needs more than the
+/// default of 2 MiB. Only the pages that a thread touches use memory.
+const THREAD_STACK_BYTES: usize = 8 << 20;
+
 const EXAMPLES: &str = "\
 Examples:
   tricord                                   run all roles in one process, with data in ./tricord-data
@@ -185,6 +189,7 @@ fn explain_unknown_flags(error: clap::Error, command: &mut clap::Command) -> cla
 
 fn run_blocking(cli: Cli, overrides: &CliOverrides) -> Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
+        .thread_stack_size(THREAD_STACK_BYTES)
         .enable_all()
         .build()
         .context("cannot start the async runtime")?;
