@@ -78,8 +78,10 @@ pub fn check_log_filter(filter: &str) -> Result<(), LogFilterError> {
     parse_filter(filter).map(|_| ())
 }
 
-/// Modules of `tricord_runtime` in released versions, and the crates that now contain their code.
-const MOVED_TARGETS: [(&str, &str); 3] = [
+/// Modules of released versions, and the crates that now contain some or all of their code.
+const MOVED_TARGETS: [(&str, &str); 5] = [
+    ("tricord::server::ruler", "tricord_ruler_backend"),
+    ("tricord::server::sign_in", "tricord_sessions"),
     ("tricord_runtime::server", "tricord_http_server"),
     ("tricord_runtime::telemetry", "tricord_telemetry"),
     ("tricord_runtime::web", "tricord_auth"),
@@ -91,7 +93,8 @@ fn with_moved_targets(filter: &str) -> String {
     for directive in filter.split(',') {
         let (target, level) = directive.split_once('=').unwrap_or((directive, "trace"));
         for (old, new) in MOVED_TARGETS {
-            if target == "tricord_runtime" || target.starts_with(old) {
+            let is_parent = old.strip_prefix(target).is_some_and(|rest| rest.starts_with("::"));
+            if is_parent || target.starts_with(old) {
                 directives.push(format!("{new}={level}"));
             }
         }
@@ -123,9 +126,10 @@ mod tests {
 
     #[test]
     fn filters_on_released_targets_match_the_moved_code() {
-        let filter = parse_filter("warn,tricord_runtime::server=debug").unwrap();
+        let filter = parse_filter("warn,tricord_runtime::server=debug,tricord::server=debug").unwrap();
         tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
             assert!(tracing::enabled!(target: "tricord_http_server::server", Level::DEBUG));
+            assert!(tracing::enabled!(target: "tricord_ruler_backend::inspection", Level::DEBUG));
             assert!(!tracing::enabled!(target: "tricord_auth::oidc", Level::DEBUG));
         });
     }
