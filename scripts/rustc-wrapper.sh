@@ -3,6 +3,8 @@
 # Only adjust thresholds here. A custom pass list with LLVM's fast instruction selection miscompiles safe code.
 
 case " $* " in
+    # The cluster simulation computes for much longer than it takes to optimize it.
+    *" --crate-name simulation "*) exec "$@" -C opt-level=2 -C codegen-units=1 -C llvm-args=-inline-threshold=50 ;;
     # A profile applies to a package's library and its unit tests alike, so the tests would optimize the same code a second time.
     *" opt-level="*" --test "*)
         case "$CARGO_CRATE_NAME" in

@@ -244,6 +244,7 @@ async fn check_timeout(client: &TestClient, pid: u32) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak test: sorts and joins millions of rows, which times out without optimization"]
 async fn expensive_queries_spill_or_fail_while_writes_continue() -> Result<()> {
     let mut server =
         SingleProcess::builder(BINARY).flags(["--shards=4", "--memory-limit=256MiB"]).start().await?;

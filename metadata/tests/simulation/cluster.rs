@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tricord_model::{NodeId, Seq, ShardId};
@@ -101,7 +101,7 @@ impl RunStats {
 }
 
 pub(crate) struct SimCluster {
-    pub(crate) rng: StdRng,
+    pub(crate) rng: SmallRng,
     pub(crate) now_ms: u64,
     pub(crate) params: ClusterParams,
     pub(crate) nodes: BTreeMap<NodeId, SimNode>,
@@ -141,7 +141,7 @@ pub(crate) fn run(seed: u64, mutation: Option<ProtocolMutation>) -> Result<RunSt
 
 impl SimCluster {
     fn new(seed: u64, mutation: Option<ProtocolMutation>) -> Self {
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = SmallRng::seed_from_u64(seed);
         let is_resized = seed >= RESIZE_SEEDS.start;
         let starts_alone = is_resized && seed.is_multiple_of(2);
         let choices = [(3, 2), (3, 2), (3, 2), (3, 1), (2, 2), (3, 3), (2, 1), (5, 3), (1, 1)];

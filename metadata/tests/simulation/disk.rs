@@ -2,7 +2,7 @@
 //! entries represent flushed data, which is still stored but can no longer be read from the WAL.
 
 use rand::Rng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use tricord_model::{Epoch, Seq};
 use tricord_replication::LogPosition;
 
@@ -74,7 +74,7 @@ impl SimDisk {
 
     /// Simulates a crash, which loses a random suffix of the unsynced entries. To simulate a bug,
     /// `extra_lost_entries` more entries are lost even if they were synced.
-    pub(crate) fn crash(&mut self, rng: &mut StdRng, extra_lost_entries: usize) {
+    pub(crate) fn crash(&mut self, rng: &mut SmallRng, extra_lost_entries: usize) {
         let surviving = rng.random_range(self.durable..=self.entries.len());
         self.entries.truncate(surviving - extra_lost_entries.min(surviving - self.trimmed));
         self.store.crash();
@@ -83,7 +83,7 @@ impl SimDisk {
     }
 
     /// Flushes the committed entries and trims a random prefix of them from the WAL.
-    pub(crate) fn flush(&mut self, committed: Seq, rng: &mut StdRng) {
+    pub(crate) fn flush(&mut self, committed: Seq, rng: &mut SmallRng) {
         self.committed = self.committed.max(committed.min(self.durable()));
         self.trimmed = rng.random_range(self.trimmed..=self.committed.0 as usize);
     }

@@ -2,7 +2,7 @@
 //! combinations.
 
 use rand::Rng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 use tricord_model::{NodeId, ShardId};
 use tricord_routing::ShardConfig;
@@ -105,11 +105,11 @@ pub(crate) struct FaultSchedule {
 }
 
 impl FaultSchedule {
-    pub(crate) fn new(rng: &mut StdRng) -> (Self, NetworkFaults) {
+    pub(crate) fn new(rng: &mut SmallRng) -> (Self, NetworkFaults) {
         let mut all = FaultKind::ALL;
         all.shuffle(rng);
         let enabled = all[..rng.random_range(2..=FaultKind::ALL.len())].to_vec();
-        let random_probability = |rng: &mut StdRng, max: f64| {
+        let random_probability = |rng: &mut SmallRng, max: f64| {
             if rng.random_bool(0.6) { rng.random_range(0.0..max) } else { 0.0 }
         };
         let network_faults = NetworkFaults {

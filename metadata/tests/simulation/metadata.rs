@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use rand::Rng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use tricord_metadata::placement::{self, PlacementInput};
 use tricord_metadata::state::{
     BootstrapParams, ClusterState, CommandReply, MetadataCommand, PlacementChange,
@@ -136,7 +136,7 @@ impl SimMetadata {
     pub(crate) fn tick(
         &mut self,
         now_ms: u64,
-        rng: &mut StdRng,
+        rng: &mut SmallRng,
         mutation: Option<ProtocolMutation>,
     ) -> Option<Arc<SimShardMap>> {
         if self.state.version != self.version {
@@ -185,7 +185,7 @@ impl SimMetadata {
     }
 
     /// Returns a recently published map, as a lagging member would serve it.
-    pub(crate) fn stale_map(&self, rng: &mut StdRng) -> Option<Arc<SimShardMap>> {
+    pub(crate) fn stale_map(&self, rng: &mut SmallRng) -> Option<Arc<SimShardMap>> {
         let index = rng.random_range(0..self.published_maps.len().max(1));
         self.published_maps.get(index).cloned()
     }
@@ -230,7 +230,7 @@ impl SimMetadata {
 
     /// Tries to make a random in-sync replica the primary. The old primary may be removed from the in-sync
     /// set.
-    pub(crate) fn change_primary(&mut self, shard: ShardId, rng: &mut StdRng) {
+    pub(crate) fn change_primary(&mut self, shard: ShardId, rng: &mut SmallRng) {
         let Some(config) = self.state.shards.get(shard.0 as usize).cloned() else { return };
         if config.in_sync.is_empty() {
             return;

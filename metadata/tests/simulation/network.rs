@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use rand::Rng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
 use tricord_replication::{AppendAck, AppendMessage, HeartbeatHeader, ProposalOutcome, ReplicaConfig};
 
@@ -141,7 +141,7 @@ impl SimNetwork {
     pub(crate) fn send(
         &mut self,
         now_ms: u64,
-        rng: &mut StdRng,
+        rng: &mut SmallRng,
         from: NodeId,
         to: NodeId,
         message: SimMessage,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rand::Rng;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
 use tricord_replication::{
     HeartbeatAck, HeartbeatHeader, HeartbeatReceiver, HeartbeatSender, HeartbeatVerdict, PeerLatencies,
@@ -32,7 +32,7 @@ pub(crate) struct StepContext<'a> {
     pub(crate) sync_ms: u64,
     pub(crate) wal_failed: bool,
     pub(crate) mutation: Option<ProtocolMutation>,
-    pub(crate) rng: &'a mut StdRng,
+    pub(crate) rng: &'a mut SmallRng,
     pub(crate) stats: &'a mut RunStats,
     pub(crate) outbox: Vec<(NodeId, SimMessage)>,
     pub(crate) events: Vec<ReplicaEvent>,
@@ -108,7 +108,7 @@ impl SimNode {
         self.disks.get(&shard).is_some_and(|disk| disk.lock().corrupt)
     }
 
-    pub(crate) fn crash(&mut self, rng: &mut StdRng, mutation: Option<ProtocolMutation>) {
+    pub(crate) fn crash(&mut self, rng: &mut SmallRng, mutation: Option<ProtocolMutation>) {
         if !self.is_up {
             return;
         }
@@ -123,7 +123,7 @@ impl SimNode {
     pub(crate) fn crash_losing_shard(
         &mut self,
         shard: ShardId,
-        rng: &mut StdRng,
+        rng: &mut SmallRng,
         mutation: Option<ProtocolMutation>,
     ) {
         self.raise_min_map_version(mutation);

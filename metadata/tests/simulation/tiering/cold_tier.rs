@@ -1,7 +1,7 @@
 //! The bucket of one simulated shard, and the steps that its replicas take. Mirrors `querier/src/cold.rs` and
 //! `querier/storage/src/store/tiering`.
 
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tricord_model::{Epoch, Seq, ShardId};
 use tricord_replication::{LogPosition, TieringStep};
@@ -39,7 +39,7 @@ pub(super) struct ReplicaView {
 
 /// The cold tier of one shard.
 pub(crate) struct SimColdTier {
-    rng: StdRng,
+    rng: SmallRng,
     mutation: Option<ProtocolMutation>,
     /// Whether requests fail and old days receive writes.
     has_faults: bool,
@@ -57,7 +57,7 @@ fn find_content(contents: &[EntryContent], payload: u64) -> Option<&EntryContent
 
 impl SimColdTier {
     pub(super) fn new(seed: u64, shard: ShardId, mutation: Option<ProtocolMutation>) -> Self {
-        let mut rng = StdRng::seed_from_u64(!seed ^ (u64::from(shard.0) << 32));
+        let mut rng = SmallRng::seed_from_u64(!seed ^ (u64::from(shard.0) << 32));
         let failure_probability = [0.0, 0.1, 0.4][rng.random_range(0..3)];
         Self {
             rng,
