@@ -2,6 +2,11 @@
 # Shortens compilation in ways that a Cargo profile cannot express (see .cargo/config.toml).
 # Only adjust thresholds here. A custom pass list with LLVM's fast instruction selection miscompiles safe code.
 
+# Record which checkout compiles into the cache, for scripts/reuse-build.sh. Cargo runs the compiler in the workspace's root.
+case "${CARGO_PKG_NAME:-}:${TRICORD_CACHE:-}" in
+    tricord*:?*) grep -qsxF "$(pwd -P)" "$TRICORD_CACHE/last-checkout" || pwd -P >"$TRICORD_CACHE/last-checkout" ;;
+esac
+
 case " $* " in
     # The cluster simulation computes for much longer than it takes to optimize it.
     *" --crate-name simulation "*) exec "$@" -C opt-level=2 -C codegen-units=1 -C llvm-args=-inline-threshold=50 ;;
