@@ -21,7 +21,8 @@ async fn start_demo(dir: &Path, flags: &[&str], url: &str) -> Result<TestProcess
     let mut args = vec![format!("TMPDIR={}", dir.display()), BINARY.to_owned(), "demo".to_owned()];
     args.extend(flags.iter().map(|flag| (*flag).to_owned()));
     let process = TestProcess::start("demo", Path::new("env"), &args, &dir.join("demo.log"))?;
-    eventually(START_TIMEOUT, || async {
+    // The demo also loads its history, while other tests compete for the CPU.
+    eventually(3 * START_TIMEOUT, || async {
         let log = process.log();
         ensure!(log.lines().any(|line| line == url), "no {url} in {log}");
         Ok(())

@@ -70,7 +70,7 @@ pub(super) async fn run(
     let work = async {
         target.ensure_no_demo_data().await?;
         stderr::print(&setup::describe_writes(arguments.client.tenant()));
-        simulate(&target, arguments).await
+        simulate(&target, arguments, || ()).await
     };
     tokio::select! {
         result = work => result,
@@ -79,23 +79,26 @@ pub(super) async fn run(
 }
 
 async fn run_locally(arguments: &DemoArguments, overrides: &CliOverrides, shutdown: Shutdown) -> Result<()> {
-    let server = LocalServer::new(overrides, arguments.client.tenant())?;
+    let mut server = LocalServer::new(overrides, arguments.client.tenant())?;
+    let inspection_start = server.delay_inspection();
     let target = Target::new(&arguments.client, &server.url(), None)?;
     let work = async {
         target.ensure_no_demo_data().await?;
-        simulate(&target, arguments).await
+        simulate(&target, arguments, || inspection_start.notify_one()).await
     };
     stderr::print("Loading a simulated shop. Press Ctrl-C to stop.\n");
     server.run_with(work, shutdown).await
 }
 
-/// Sends the history and then live data. Returns only if a request fails permanently.
-async fn simulate(target: &Target, arguments: &DemoArguments) -> Result<()> {
+/// Sends the history, calls `on_loaded`, and then sends live data. Returns only if a request fails permanently.
+async fn simulate(target: &Target, arguments: &DemoArguments, on_loaded: impl FnOnce()) -> Result<()> {
     let incident = arguments.scenario;
     // Whole seconds give the changes the same times as the first data of the new versions.
     let start_ms = (now_ms() - LIVE_DELAY_MS) / 1_000 * 1_000;
     let showcase = tokio::task::spawn_blocking(move || Showcase::new(incident, start_ms)).await?;
     let showcase = send_until(target, showcase, start_ms).await?;
+    on_loaded();
+
     setup::record_changes(target, &showcase).await;
     setup::upload_owners(target, &showcase).await?;
     let has_rules = setup::install_rules(target, showcase.detail_start_ms()).await?;

@@ -55,6 +55,8 @@ pub(crate) struct ProcessContext {
     pub(crate) backend_shutdown: Shutdown,
     /// If set, a single process notifies this when it is ready, instead of printing its banner.
     pub(crate) on_ready: Option<Arc<Notify>>,
+    /// If set, continuous inspection starts only after this is notified.
+    pub(crate) inspection_start: Option<Arc<Notify>>,
     pub(super) reloader: FileReloader,
     /// Named steps, such as flushing the data node, that run in order between the frontend and backend
     /// shutdowns.
@@ -99,6 +101,7 @@ impl ProcessContext {
             frontend_shutdown: Shutdown::new(),
             backend_shutdown: Shutdown::new(),
             on_ready: None,
+            inspection_start: None,
             reloader: FileReloader::default(),
             close_steps: VecDeque::new(),
             frontend_tasks: JoinSet::new(),

@@ -142,10 +142,18 @@ fn start_inspection(
     let mut initial = notifier.tenants();
     initial.push(Tenant::default());
 
+    let start = process.inspection_start.clone();
+    let inspection = async move {
+        if let Some(start) = start {
+            start.notified().await;
+        }
+        inspector.run(interval, initial).await;
+    };
+
     let shutdown = process.frontend_shutdown.clone();
     process.spawn_frontend(async move {
         tokio::select! {
-            () = inspector.run(interval, initial) => {}
+            () = inspection => {}
             () = shutdown.cancelled() => {}
         }
         Ok(())

@@ -56,6 +56,11 @@ impl LocalServer {
         Ok(Self { process, directory })
     }
 
+    /// Delays inspection until the result is notified. A half-loaded history would look like data that has stopped.
+    pub(super) fn delay_inspection(&mut self) -> Arc<Notify> {
+        Arc::clone(self.process.inspection_start.get_or_insert_default())
+    }
+
     /// Returns the base URL of the HTTP listener.
     pub(super) fn url(&self) -> String {
         let settings = &self.process.settings;

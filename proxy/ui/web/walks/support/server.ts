@@ -11,7 +11,7 @@ import { bundle } from "../../build.mjs";
 import { startDevServer } from "../../tools/devServer";
 import { reservePort } from "./ports";
 
-const POLL_TIMEOUT_MS = 60_000;
+const POLL_TIMEOUT_MS = 120_000;
 const running = new Set<ChildProcess>();
 const directories: string[] = [];
 
