@@ -7,6 +7,9 @@ case "${CARGO_PKG_NAME:-}:${TRICORD_CACHE:-}" in
     tricord*:?*) grep -qsxF "$(pwd -P)" "$TRICORD_CACHE/last-checkout" || pwd -P >"$TRICORD_CACHE/last-checkout" ;;
 esac
 
+# The compiler allocates with jemalloc. With transparent huge pages, it needs about 8% less CPU time and 10% more memory.
+[ ! -d /sys/kernel/mm/transparent_hugepage ] || export MALLOC_CONF=thp:always,metadata_thp:always
+
 case " $* " in
     # The cluster simulation computes for much longer than it takes to optimize it.
     *" --crate-name simulation "*) exec "$@" -C opt-level=2 -C codegen-units=1 -C llvm-args=-inline-threshold=50 ;;
