@@ -63,8 +63,6 @@ select_ignored_tests() {
 
 run_rust_tests() { scripts/test.sh --recorded "$report" "$@"; }
 
-run_ui_unit_tests() { npm --prefix proxy/ui/web test; }
-
 run_rehearsal() {
     bench/lab/setup.sh &&
         "$TRICORD_CACHE/lab/venv/bin/python" -m bench.rehearsal.run "$SOAK_OLD_BINARY" "${SOAK_PACKAGE:-$TRICORD_BIN}" \
@@ -78,20 +76,20 @@ print_lint_result() {
 
 # Installing the test runners is mostly serial, so it overlaps with the compilation.
 scripts/install-deps.sh nextest ui &
-if [ "$suite" = test-all ]; then
-    scripts/test.sh --cargo --no-run --test integration
-    wait $!
+scripts/test.sh --cargo --no-run --test integration
+wait $!
+scripts/test.sh --record "$report" --test integration
 
-    # These stages need only the binary and leave much of the CPU idle, so the remaining tests are compiled meanwhile.
-    nice -n 19 scripts/test.sh --cargo --no-run &
-    compiler_pid=$!
-    stage "deployment checks" env TRICORD_BINARY="$BUILT_BINARY" TRICORD="$BUILT_BINARY" deploy/check.sh
-    stage "web UI unit tests" run_ui_unit_tests
-    wait "$compiler_pid"
-else
-    scripts/test.sh --cargo --no-run
-    wait $!
-fi
+# These stages need nothing else and leave much of the CPU idle, so the remaining tests are compiled meanwhile.
+nice -n 19 scripts/test.sh --cargo --no-run &
+compiler_pid=$!
+case "$suite" in
+    test) stage "Rust integration tests" run_rust_tests ;;
+    test-all) stage "deployment checks" env TRICORD_BINARY="$BUILT_BINARY" TRICORD="$BUILT_BINARY" deploy/check.sh ;;
+esac
+[[ $suite =~ soak|pipelines ]] || stage "web UI unit tests" npm --prefix proxy/ui/web test
+wait "$compiler_pid"
+
 scripts/test.sh --record "$report"
 select_ignored_tests
 
@@ -107,8 +105,7 @@ fi
 case "$suite" in
     test)
         export SIMULATE_SEEDS=${SIMULATE_SEEDS:-0..300}
-        stage "Rust tests" run_rust_tests
-        stage "web UI unit tests" run_ui_unit_tests
+        stage "other Rust tests" run_rust_tests --filterset 'not binary(=integration)'
         skip expected "the web UI's walks need Chromium (make test-all)"
         skip expected "the deployment checks need Kubernetes and packaging tools (make test-all)"
         ;;
