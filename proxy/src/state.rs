@@ -166,14 +166,8 @@ impl Proxy {
 
     /// Returns the query engine, for clients in this process.
     #[must_use]
-    pub fn engine(&self) -> &Engine {
+    pub fn engine(&self) -> &Arc<Engine> {
         &self.0.engine
-    }
-
-    /// Returns the query engine, for clients in this process that keep a reference to it.
-    #[must_use]
-    pub fn shared_engine(&self) -> Arc<Engine> {
-        Arc::clone(&self.0.engine)
     }
 
     /// Returns the SQL engine, for clients in this process.

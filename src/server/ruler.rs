@@ -69,14 +69,14 @@ pub(crate) fn start(
 
     let deps = RulerDeps {
         groups: groups.clone(),
-        queries: Arc::new(ProxyQueryBackend(proxy.shared_engine())),
+        queries: Arc::new(ProxyQueryBackend(Arc::clone(proxy.engine()))),
         scheduled: Arc::new(ProxyScheduledBackend {
-            engine: proxy.shared_engine(),
+            engine: Arc::clone(proxy.engine()),
             #[cfg(feature = "sql")]
             sql: tricord_ruler_backend::SqlRuleRunner::new(Arc::clone(proxy.sql()), &process.settings.rules)?,
         }),
         correlation: Arc::new(ProxyCorrelationBackend {
-            engine: proxy.shared_engine(),
+            engine: Arc::clone(proxy.engine()),
             definitions: proxy.entity_definitions(),
         }),
         writer: Arc::new(IngesterResultWriter(internal_ingester(process, cluster.clone()))),
@@ -132,7 +132,7 @@ fn start_inspection(
 
     let quota = snapshot_quota(&process.settings);
     let inspector = Inspector::new(
-        proxy.shared_engine(),
+        Arc::clone(proxy.engine()),
         proxy.entity_definitions(),
         ruler.clone(),
         address.http.clone(),
@@ -170,7 +170,7 @@ fn create_notifier(
     external_url: &str,
 ) -> Notifier {
     let backend = ProxyNotificationBackend {
-        engine: proxy.shared_engine(),
+        engine: Arc::clone(proxy.engine()),
         incidents: ruler.incident_lookup(external_url),
         snapshot_quota: snapshot_quota(&process.settings),
     };
