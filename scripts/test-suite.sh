@@ -100,11 +100,10 @@ if [ -n "${WITH_LINT:-}" ]; then
     lint_pid=$!
 fi
 
-[ "$suite" = test ] || export DEMO_SCENARIOS=5 LEASE_SEEDS=${LEASE_SEEDS:-60}
+[ "$suite" = test ] || export DEMO_SCENARIOS=5 LEASE_SEEDS=${LEASE_SEEDS:-60} SIMULATE_SEEDS=${SIMULATE_SEEDS:-0..2000}
 
 case "$suite" in
     test)
-        export SIMULATE_SEEDS=${SIMULATE_SEEDS:-0..300}
         stage "other Rust tests" run_rust_tests --filterset 'not binary(=integration)'
         skip expected "the web UI's walks need Chromium (make test-all)"
         skip expected "the deployment checks need Kubernetes and packaging tools (make test-all)"

@@ -43,7 +43,7 @@ use mutation::ProtocolMutation;
 use resize::RESIZE_SEEDS;
 use tiering::TieringEvent;
 
-/// Two million steps, which take about ten seconds.
+/// Two million steps.
 const DEFAULT_SEEDS: Range<u64> = 0..2_000;
 /// Number of seeds within which each mutation must be detected. Most are detected within 100.
 const MUTANT_SEEDS: u64 = 4_000;
