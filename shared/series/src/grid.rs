@@ -81,8 +81,12 @@ impl StepGrid {
     #[must_use]
     #[inline]
     pub fn bucket_index(&self, time_ns: i64) -> Option<usize> {
-        let offset_ns = time_ns.checked_sub(self.after_ns())?;
-        let index = usize::try_from(offset_ns.checked_sub(1)?.div_euclid(self.step_ns)).ok()?;
+        if time_ns <= self.after_ns() {
+            return None;
+        }
+
+        let offset_ns = time_ns.max(self.start_ns).abs_diff(self.start_ns);
+        let index = usize::try_from(offset_ns.div_ceil(self.step_ns.unsigned_abs())).ok()?;
         (index < self.points).then_some(index)
     }
 
@@ -97,7 +101,7 @@ impl StepGrid {
     #[must_use]
     #[inline]
     pub fn until_ns(&self) -> i64 {
-        self.after_ns().saturating_add(self.step_ns.saturating_mul(self.points as i64))
+        self.points.checked_sub(1).map_or(self.after_ns(), |last| self.time(last))
     }
 }
 
@@ -114,6 +118,14 @@ mod tests {
             [None, Some(0), Some(0), Some(1), Some(5), None]
         );
         assert_eq!(StepGrid::covering(0, 1800, 300).points, 7);
+    }
+
+    #[test]
+    fn buckets_of_a_huge_step_cover_the_range() {
+        let grid = StepGrid::covering(100, 200, i64::MAX - 1);
+
+        assert_eq!(grid.until_ns(), i64::MAX - 1);
+        assert_eq!(grid.bucket_index(150), Some(1));
     }
 
     #[test]

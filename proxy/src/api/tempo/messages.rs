@@ -106,7 +106,7 @@ pub(super) fn to_series(grid: &StepGrid, series: &TimeSeries) -> pb::Series {
 
 /// Returns the timestamp of the samples at `step`.
 pub(super) fn step_timestamp_ms(grid: &StepGrid, step: usize) -> i64 {
-    (grid.start_ns + step as i64 * grid.step_ns) / 1_000_000
+    grid.time(step) / 1_000_000
 }
 
 /// Converts an exemplar of a range query.

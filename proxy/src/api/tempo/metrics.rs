@@ -193,10 +193,14 @@ fn parse_time_range(context: &RequestContext) -> Result<(i64, i64), Error> {
         ("", since) => end_ns.saturating_sub(parse_duration_ns("since", since)?),
         (text, _) => parse_timestamp_ns("start", text)?,
     };
-    match start_ns < end_ns {
-        true => Ok((start_ns, end_ns)),
-        false => Err(Error::invalid_parameter("end", "end must be after start")),
+
+    if end_ns <= start_ns {
+        return Err(Error::invalid_parameter("end", "end must be after start"));
     }
+    if end_ns.checked_sub(start_ns).is_none() {
+        return Err(Error::invalid_parameter("start", "the time range must not exceed 292 years"));
+    }
+    Ok((start_ns, end_ns))
 }
 
 /// Parses `step`. The default is a round duration that yields about 240 points.
@@ -231,6 +235,7 @@ mod tests {
     use super::*;
     use crate::api::context::GrafanaOrigin;
     use crate::api::params::RequestParams;
+    use crate::api::tempo::messages::step_timestamp_ms;
 
     fn context(text: &str) -> RequestContext {
         let params = RequestParams::parse(&[text.as_bytes()]);
@@ -260,6 +265,22 @@ mod tests {
             assert_eq!(MetricsQuery::parse_range(&context).unwrap().exemplars, expected, "{suffix}");
             assert_eq!(MetricsQuery::parse_instant(&context).unwrap().exemplars, Some(0), "{suffix}");
         }
+    }
+
+    #[test]
+    fn rejects_a_range_whose_length_overflows() {
+        let context = context("start=-9000000000&end=1800000000");
+
+        for result in [instant_grid(&context), range_grid(&context)] {
+            assert!(result.unwrap_err().to_string().contains("292 years"));
+        }
+    }
+
+    #[test]
+    fn timestamps_ascend_up_to_the_greatest_end() {
+        let grid = range_grid(&context(&format!("start=1&end={}", i64::MAX))).unwrap();
+
+        assert!((0..grid.points).map(|step| step_timestamp_ms(&grid, step)).is_sorted());
     }
 
     #[test]
