@@ -43,7 +43,8 @@ binary: deps ## builds the binary of `make run` without starting it
 build build-dist soak bench: override RELEASE = 1
 bench-%: override RELEASE = 1
 
-build: binary ## builds the optimized binary, for deployments and measurements
+build: deps ## builds the optimized binary, for deployments and measurements
+	cargo build --release --locked --package tricord
 
 # The crate compiles RocksDB, so that a distributed binary does not depend on whether the machine has a client for conda-forge.
 build-dist:
