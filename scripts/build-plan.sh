@@ -5,8 +5,8 @@ cd "$(dirname "$0")/.."
 . scripts/environment.sh
 
 # The measurements in CONTRIBUTING.md, in CPU-seconds.
-DEV_SECONDS=2000 # An estimate.
-RELEASE_SECONDS=3700
+DEV_SECONDS=3020
+RELEASE_SECONDS=6040
 ROCKSDB_SECONDS=350
 ROCKSDB_CRATE_SECONDS=1800
 # More jobs do not shorten the longest chain of crates.
@@ -38,5 +38,5 @@ say "the first build takes about $((minutes > MIN_MINUTES ? minutes : MIN_MINUTE
     [ -z "$1" ] || echo "  - install these system packages, which needs root or sudo:$1"
     echo "  - download Rust crates and the web UI's npm packages"
     echo "  - $rocksdb"
-    echo "  - write up to 6 GB to $TRICORD_CACHE"
+    echo "  - write about 4 GB to $TRICORD_CACHE"
 } >&2

@@ -80,7 +80,7 @@ scripts/test.sh --cargo --no-run --test integration
 wait $!
 scripts/test.sh --record "$report" --test integration
 
-# These stages need nothing else and leave much of the CPU idle, so the remaining tests are compiled meanwhile.
+# These stages need nothing else, so the remaining tests are compiled whenever they leave a core idle.
 nice -n 19 scripts/test.sh --cargo --no-run &
 compiler_pid=$!
 case "$suite" in
