@@ -17,10 +17,13 @@ tree=$(clean_tree .) || exit 0
 
 say "reusing the build of $previous, which has the same files"
 git ls-tree -r -t --name-only HEAD | while read -r path; do
-    reference="$previous/$path"
     # shellcheck disable=SC3013
-    [ "$reference" -nt "$marker" ] || reference=$marker
-    touch -c -r "$reference" "$path"
+    if [ "$previous/$path" -nt "$marker" ]; then
+        touch -c -r "$previous/$path" "$path"
+    else
+        # Cargo records the start of the first compilation just before the wrapper writes the marker.
+        touch -c -r "$marker" -d '-1 second' "$path"
+    fi
 done
 
 # These files embed the path of the checkout.
