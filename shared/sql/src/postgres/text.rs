@@ -93,9 +93,14 @@ fn initcap(text: &str) -> String {
 /// Cuts or fills text to `length` characters. The function's cap has checked that length.
 fn pad(text: &str, length: i64, fill: &str, is_left: bool) -> String {
     let length = usize::try_from(length).unwrap_or(0);
-    let kept = text.chars().take(length);
-    let padding = fill.chars().cycle().take(length - kept.clone().count());
-    if is_left { padding.chain(kept).collect() } else { kept.chain(padding).collect() }
+    let kept: String = text.chars().take(length).collect();
+    let missing = length - kept.chars().count();
+
+    let fill_length = fill.chars().count().max(1);
+    let mut padding = fill.repeat(missing / fill_length);
+    padding.extend(fill.chars().take(missing % fill_length));
+
+    if is_left { padding + &kept } else { kept + &padding }
 }
 
 /// Returns the standard form of a UUID.
