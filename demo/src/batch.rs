@@ -10,6 +10,7 @@ use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs, S
 use opentelemetry_proto::tonic::metrics::v1::{Metric, ResourceMetrics, ScopeMetrics};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
+use prost::Message;
 
 use crate::scenario::Scenario;
 use crate::topology::{LogFormat, NAMESPACE, Pod};
@@ -23,6 +24,14 @@ pub struct Telemetry {
     pub logs: ExportLogsServiceRequest,
     /// The body for `/v1/metrics`.
     pub metrics: ExportMetricsServiceRequest,
+}
+
+impl Telemetry {
+    /// Returns the Protobuf bodies of the traces, the logs and the metrics, in that order.
+    #[must_use]
+    pub fn encode(&self) -> [Vec<u8>; 3] {
+        [self.traces.encode_to_vec(), self.logs.encode_to_vec(), self.metrics.encode_to_vec()]
+    }
 }
 
 /// Identifies a span.

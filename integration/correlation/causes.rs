@@ -1,7 +1,6 @@
 //! Tests `/api/v1/causes` against the ground truth of simulated incidents.
 
 use anyhow::{Context, Result, bail, ensure};
-use prost::Message;
 use serde_json::Value;
 use tricord_demo::{Culprit, ENTRY_SERVICE, FaultKind, Scenario};
 use tricord_testkit::{
@@ -39,11 +38,9 @@ impl Incident {
     async fn write_range(&self, client: &TestClient, start_s: i64, end_s: i64) -> Result<()> {
         let range_ms = (self.start_s + start_s) * 1_000..(self.start_s + end_s) * 1_000;
         let telemetry = tricord_demo::generate(&self.scenario, range_ms);
-        for (path, body) in [
-            ("/v1/traces", telemetry.traces.encode_to_vec()),
-            ("/v1/logs", telemetry.logs.encode_to_vec()),
-            ("/api/v1/otlp/v1/metrics", telemetry.metrics.encode_to_vec()),
-        ] {
+        let [traces, logs, metrics] = telemetry.encode();
+        for (path, body) in [("/v1/traces", traces), ("/v1/logs", logs), ("/api/v1/otlp/v1/metrics", metrics)]
+        {
             let headers = [("content-type", "application/x-protobuf")];
             // A new cluster rejects writes until its shards have primaries.
             let write = || async { client.post(path, &headers, body.clone()).await?.success() };

@@ -5,7 +5,6 @@ use std::ops::Range;
 use anyhow::{Context, Result, ensure};
 use opentelemetry_proto::tonic::common::v1::any_value;
 use opentelemetry_proto::tonic::resource::v1::Resource;
-use prost::Message;
 use serde_json::{Value, json};
 use tricord_demo::{ENTRY_SERVICE, FaultKind, Regression, Rollout, Scenario, Telemetry};
 use tricord_testkit::{
@@ -47,11 +46,8 @@ async fn check_queries(client: &TestClient, evidence: Vec<Value>) -> Result<()> 
 }
 
 async fn write_telemetry(client: &TestClient, telemetry: &Telemetry) -> Result<()> {
-    for (path, body) in [
-        ("/v1/traces", telemetry.traces.encode_to_vec()),
-        ("/v1/logs", telemetry.logs.encode_to_vec()),
-        ("/api/v1/otlp/v1/metrics", telemetry.metrics.encode_to_vec()),
-    ] {
+    let [traces, logs, metrics] = telemetry.encode();
+    for (path, body) in [("/v1/traces", traces), ("/v1/logs", logs), ("/api/v1/otlp/v1/metrics", metrics)] {
         post(client, path, &[("content-type", "application/x-protobuf")], body).await?;
     }
     Ok(())

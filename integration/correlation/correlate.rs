@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail, ensure};
-use prost::Message;
 use serde_json::{Value, json};
 use tricord_demo::{FaultKind, Scenario};
 use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually};
@@ -43,11 +42,8 @@ async fn post(client: &TestClient, path: &str, content_type: &str, body: Vec<u8>
 async fn write_shop(client: &TestClient, seed: u64, environment: &str, time_s: i64) -> Result<()> {
     let scenario = Scenario::new(seed, environment, time_s * 1_000, Some(FaultKind::BadDeployment));
     let telemetry = tricord_demo::generate(&scenario, (time_s - 300) * 1_000..(time_s + 180) * 1_000);
-    for (path, body) in [
-        ("/v1/traces", telemetry.traces.encode_to_vec()),
-        ("/v1/logs", telemetry.logs.encode_to_vec()),
-        ("/api/v1/otlp/v1/metrics", telemetry.metrics.encode_to_vec()),
-    ] {
+    let [traces, logs, metrics] = telemetry.encode();
+    for (path, body) in [("/v1/traces", traces), ("/v1/logs", logs), ("/api/v1/otlp/v1/metrics", metrics)] {
         post(client, path, "application/x-protobuf", body).await?;
     }
     Ok(())

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use prost::Message;
 use reqwest::StatusCode;
 use tricord_api::Endpoint;
 use tricord_api::client::ApiRequest;
@@ -37,10 +36,11 @@ pub(super) struct EncodedBatch {
 impl EncodedBatch {
     pub(super) fn new(batch: ShowcaseBatch) -> Result<Self> {
         let ShowcaseBatch { telemetry, series, profiles } = batch;
+        let [traces, logs, metrics] = telemetry.encode();
         let otlp = [
-            (&ingestion::OTLP_TRACES, telemetry.traces.encode_to_vec()),
-            (&ingestion::OTLP_LOGS, telemetry.logs.encode_to_vec()),
-            (&ingestion::OTLP_METRICS, telemetry.metrics.encode_to_vec()),
+            (&ingestion::OTLP_TRACES, traces),
+            (&ingestion::OTLP_LOGS, logs),
+            (&ingestion::OTLP_METRICS, metrics),
         ];
         let remote_write = if series.is_empty() { Vec::new() } else { encode_series(series)? };
         Ok(Self { otlp, remote_write, profiles: encode_push_request(&profiles) })
