@@ -7,7 +7,6 @@ use anyhow::{Context, Result, bail};
 use flate2::read::MultiGzDecoder;
 use reqwest::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE};
 use serde_json::Value;
-
 use tricord_model::{Labels, SeriesPoints};
 
 use crate::remote_write::{RemoteSeries, remote_write_body};
@@ -18,7 +17,9 @@ use crate::remote_write_v2::remote_write_v2_body;
 pub fn http_client_builder() -> reqwest::ClientBuilder {
     // reqwest cannot build a client without a process-wide crypto provider.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    reqwest::Client::builder()
+
+    // No test server has a public certificate, and parsing the system's roots for each client is slow.
+    reqwest::Client::builder().tls_certs_only([])
 }
 
 /// An HTTP client for one `host:port` and one tenant.
