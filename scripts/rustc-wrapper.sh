@@ -10,6 +10,12 @@ esac
 # The compiler allocates with jemalloc. With transparent huge pages, it needs about 8% less CPU time and 10% more memory.
 [ ! -d /sys/kernel/mm/transparent_hugepage ] || export MALLOC_CONF=thp:always,metadata_thp:always
 
+# An unoptimized position-independent executable spends most of its startup on a million relocations, and the tests start thousands
+# of processes. The optimized builds keep address space layout randomization.
+case " $* " in
+    *" --test "*"/debug/deps "* | *" --crate-type bin "*"/debug/deps "*) [ "$(uname)" != Linux ] || set -- "$@" -C relocation-model=static ;;
+esac
+
 case " $* " in
     # The cluster simulation computes for much longer than it takes to optimize it.
     *" --crate-name simulation "*) exec "$@" -C opt-level=2 -C codegen-units=1 -C llvm-args=-inline-threshold=50 ;;

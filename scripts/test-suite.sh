@@ -74,11 +74,13 @@ print_lint_result() {
     return "$lint_status"
 }
 
-# Installing the test runners is mostly serial, so it overlaps with the compilation.
-scripts/install-deps.sh nextest ui &
-scripts/test.sh --cargo --no-run --test integration
-wait $!
-scripts/test.sh --record "$report" --test integration
+# Much of this compilation uses a single core, so the work that needs no Rust runs meanwhile.
+scripts/test.sh --cargo --no-run --test integration &
+compiler_pid=$!
+scripts/install-deps.sh nextest ui
+[[ $suite =~ soak|pipelines ]] || stage "web UI unit tests" npm --prefix proxy/ui/web test
+wait "$compiler_pid"
+[ "$suite" != test ] || scripts/test.sh --record "$report" --test integration
 
 # These stages need nothing else, so the remaining tests are compiled whenever they leave a core idle.
 nice -n 19 scripts/test.sh --cargo --no-run &
@@ -87,7 +89,6 @@ case "$suite" in
     test) stage "Rust integration tests" run_rust_tests ;;
     test-all) stage "deployment checks" env TRICORD_BINARY="$BUILT_BINARY" TRICORD="$BUILT_BINARY" deploy/check.sh ;;
 esac
-[[ $suite =~ soak|pipelines ]] || stage "web UI unit tests" npm --prefix proxy/ui/web test
 wait "$compiler_pid"
 
 scripts/test.sh --record "$report"

@@ -43,11 +43,12 @@ use mutation::ProtocolMutation;
 use resize::RESIZE_SEEDS;
 use tiering::TieringEvent;
 
-/// Two million steps.
-const DEFAULT_SEEDS: Range<u64> = 0..2_000;
+const DEFAULT_SEEDS: Range<u64> = 0..300;
+/// The seeds of `make test-all`. Their two million steps must cover every fault and event.
+const COVERAGE_SEEDS: Range<u64> = 0..2_000;
 /// Number of seeds within which each mutation must be detected. Most are detected within 100.
 const MUTANT_SEEDS: u64 = 4_000;
-/// The minimum count of each event of the cold tier in the default seeds.
+/// The minimum count of each event of the cold tier in [`COVERAGE_SEEDS`].
 const MIN_TIERING_EVENTS: [(TieringEvent, u64); 13] = [
     (TieringEvent::CommittedRecord, 5_000),
     (TieringEvent::InstalledRecord, 10_000),
@@ -100,10 +101,10 @@ fn run_all(seeds: Range<u64>, mutation: Option<ProtocolMutation>) -> Result<RunS
 #[test]
 fn invariants_hold_and_cluster_recovers() {
     let seeds = seeds();
-    let is_default = seeds == DEFAULT_SEEDS;
+    let checks_coverage = seeds.start == COVERAGE_SEEDS.start && seeds.end >= COVERAGE_SEEDS.end;
     let total = run_all(seeds, None).unwrap_or_else(|violation| panic!("{violation}"));
     println!("{total:#?}");
-    if is_default {
+    if checks_coverage {
         assert!(total.steps >= 2_000_000, "{total:?}");
         assert!(total.acknowledged > 100_000 && total.reads > 1_000_000, "{total:?}");
         assert!(total.epochs > 10_000 && total.snapshots > 1_000 && total.truncations > 100, "{total:?}");
