@@ -2,6 +2,9 @@
 
 pub(crate) mod access;
 pub(crate) mod browsers;
+mod identity_provider;
+mod oidc;
+mod revocation;
 mod route_table;
 mod rpc_tls;
 mod sessions;

@@ -52,5 +52,6 @@ for login, expected in [
 # Revoking a token ends the sessions that use it.
 session = connect("token", "abc", "pay")
 (DIRECTORY / "access.yaml").write_text(USERS)
-eventually(lambda: "invalid user name, password or token" in str(read(lambda: session)))
+eventually(lambda: read(lambda: session) != 3 and session.closed)
+assert "invalid user name, password or token" in read_as("token", "abc", "pay")
 print("{}")

@@ -10,12 +10,12 @@ use super::whoami::basic_auth;
 use crate::BINARY;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const SESSION_PATH: &str = "/api/v1/session";
-const QUERY_PATH: &str = "/api/v1/query?query=1";
-const UI_HEADER: (&str, &str) = ("X-Tricord-UI", "https");
+pub(super) const SESSION_PATH: &str = "/api/v1/session";
+pub(super) const QUERY_PATH: &str = "/api/v1/query?query=1";
+pub(super) const UI_HEADER: (&str, &str) = ("X-Tricord-UI", "https");
 
 /// Starts a session, and returns the value of the `Cookie` header.
-async fn sign_in(address: &str, authorization: &str) -> Result<String> {
+pub(super) async fn sign_in(address: &str, authorization: &str) -> Result<String> {
     let headers = [("Authorization", authorization), UI_HEADER];
     let response = send(address, "POST", SESSION_PATH, &headers).await?.success()?;
 
@@ -95,11 +95,15 @@ async fn session_rejects_forged_requests_and_follows_its_credential() -> Result<
     let token = sign_in(address, "Bearer abc").await?;
 
     let cookie = ("Cookie", operator.as_str());
+    let proxy_password = basic_auth("gateway");
     let repeated = format!("{reader}; {operator}");
     for (method, path, headers, expected) in [
         ("GET", QUERY_PATH, vec![("Cookie", repeated.as_str()), UI_HEADER], 401),
         ("GET", QUERY_PATH, vec![("Cookie", operator.trim_start_matches("__Host-")), UI_HEADER], 401),
         ("GET", QUERY_PATH, vec![cookie, UI_HEADER], 200),
+        ("GET", QUERY_PATH, vec![cookie, UI_HEADER, ("Authorization", &proxy_password)], 200),
+        ("GET", QUERY_PATH, vec![cookie, ("Authorization", &proxy_password)], 401),
+        ("POST", SESSION_PATH, vec![cookie, UI_HEADER, ("Authorization", &proxy_password)], 401),
         ("GET", QUERY_PATH, vec![cookie], 401),
         ("GET", QUERY_PATH, vec![cookie, UI_HEADER, ("Sec-Fetch-Site", "same-site")], 401),
         ("POST", "/api/v1/changes", vec![cookie, UI_HEADER, ("Origin", "http://other.example")], 401),
@@ -132,5 +136,26 @@ async fn tokens_cannot_be_managed_without_an_access_file() -> Result<()> {
 
     let response = tricord_testkit::http_client_builder().build()?.post(url).json(&definition).send().await?;
     ensure!(response.status() == 409 && response.text().await?.contains("--access"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn administrator_ends_the_sessions_of_one_user_or_of_all() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let tricord = SingleProcess::builder(BINARY).flags(write_auth_files(dir.path())?).start().await?;
+    let address = tricord.http();
+    let reader = sign_in(address, &basic_auth("reader")).await?;
+    let operator = sign_in(address, &basic_auth("operator")).await?;
+
+    for (name, status, reader_status, operator_status) in
+        [("read", 404, 200, 200), ("reader", 204, 401, 200), ("*", 204, 401, 401)]
+    {
+        let path = format!("/api/v1/admin/sessions/{name}");
+        let response = send_with_cookie(address, "DELETE", &path, &operator).await?;
+        ensure!(response.status == status, "{name}: {}", response.text());
+
+        check_query_status(address, &reader, reader_status).await?;
+        check_query_status(address, &operator, operator_status).await?;
+    }
     Ok(())
 }

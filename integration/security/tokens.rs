@@ -1,12 +1,11 @@
-//! Tests of OIDC tokens and of tokens stored in the metadata group. A stored token is valid in all processes
-//! as soon as it is created. While the metadata group is down, an unknown token gets a retryable error
-//! instead of 401.
+//! Tests of tokens stored in the metadata group. A stored token is valid in all processes as soon as it is created.
+//! While the metadata group is down, an unknown token gets a retryable error instead of 401.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, eventually};
 
 use crate::BINARY;
 use crate::faults::run_tricord;
@@ -14,7 +13,7 @@ use crate::faults::run_tricord;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends a POST if there is a body and a GET otherwise. Returns the status and the response body.
-async fn send_with_token(
+pub(super) async fn send_with_token(
     address: &str,
     token: &str,
     path: &str,
@@ -29,7 +28,7 @@ async fn send_with_token(
     Ok((response.status().as_u16(), response.text().await?))
 }
 
-const IMPORT_PATH: &str = "/api/v1/import/prometheus";
+pub(super) const IMPORT_PATH: &str = "/api/v1/import/prometheus";
 const QUERY_PATH: &str = "/api/v1/query?query=orders";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,71 +103,4 @@ async fn token_is_valid_everywhere_from_creation_until_revocation() -> Result<()
     let (status, text) = send_with_token(&ingester, "tricord_new", IMPORT_PATH, Some("orders 11\n")).await?;
     ensure!(status == 503, "{status} {text}");
     Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn accepts_oidc_tokens() -> Result<()> {
-    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-    let (issuer, server) = start_issuer(&key).await?;
-    let dir = tempfile::tempdir()?;
-    let access = dir.path().join("access.yaml");
-    let grants = "[{claim: groups, value: shop, tenants: [shop], rights: [write]}]";
-    std::fs::write(&access, format!("oidc: {{issuer: '{issuer}', audience: tricord, grants: {grants}}}"))?;
-    let tricord =
-        SingleProcess::builder(BINARY).flags([format!("--access={}", access.display())]).start().await?;
-    let token = |groups: &str| {
-        let claims = serde_json::json!({
-            "iss": issuer, "aud": "tricord", "groups": [groups], "exp": jiff::Timestamp::now().as_second() + 600,
-        });
-        let header = jsonwebtoken::Header {
-            kid: Some("one".to_owned()),
-            ..jsonwebtoken::Header::new(jsonwebtoken::Algorithm::ES256)
-        };
-        jsonwebtoken::encode(&header, &claims, &jsonwebtoken::EncodingKey::from_ec_der(&key.serialize_der()))
-    };
-    let (status, text) =
-        send_with_token(tricord.http(), &token("shop")?, IMPORT_PATH, Some("orders 7\n")).await?;
-    ensure!(status < 300, "{status} {text}");
-    // The first rejection is logged with its reason and without the token. Further ones are rate limited.
-    let (valid, guest) = (token("shop")?, token("guests")?);
-    let (payload, _) = valid.rsplit_once('.').context("no signature")?;
-    let (_, signature) = guest.rsplit_once('.').context("no signature")?;
-    let (status, text) =
-        send_with_token(tricord.http(), &format!("{payload}.{signature}"), IMPORT_PATH, Some("orders 7\n"))
-            .await?;
-    ensure!(status == 401, "{status} {text}");
-    let (status, text) = send_with_token(tricord.http(), &guest, IMPORT_PATH, Some("orders 7\n")).await?;
-    ensure!(status == 403, "{status} {text}");
-    let log = tricord.log();
-    ensure!(log.matches("OIDC token rejected").count() == 1 && log.contains("invalid signature"), "{log}");
-    ensure!(!log.contains(payload) && !log.contains(signature), "{log}");
-    server.abort();
-    Ok(())
-}
-
-/// Starts a mock OIDC provider that publishes `key`. Returns its issuer URL and its server task.
-async fn start_issuer(key: &rcgen::KeyPair) -> Result<(String, tokio::task::JoinHandle<()>)> {
-    use base64::Engine as _;
-    let point = key.public_key_raw();
-    let [x, y] = [&point[1..33], &point[33..65]]
-        .map(|part| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(part));
-    let keys = serde_json::json!({"keys": [{"kty": "EC", "crv": "P-256", "alg": "ES256", "kid": "one", "x": x, "y": y}]});
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-    let issuer = format!("http://{}", listener.local_addr()?);
-    let discovery = serde_json::json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys")});
-    let serve_json = |value: Value| axum::routing::get(move || std::future::ready(value.to_string()));
-    let router = axum::Router::new()
-        .route("/.well-known/openid-configuration", serve_json(discovery))
-        .route("/keys", serve_json(keys));
-    let server = tokio::spawn(async move {
-        let shutdown = tricord_runtime::Shutdown::new();
-        let served = tricord_http_server::serve_http(
-            listener,
-            router,
-            shutdown,
-            tricord_auth::Authenticator::default(),
-        );
-        served.await.expect("the mock OIDC provider failed");
-    });
-    Ok((issuer, server))
 }

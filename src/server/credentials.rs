@@ -15,7 +15,7 @@ use crate::server::process::ProcessContext;
 /// Timeout for refreshing the tokens from the metadata group. A client request is blocked during the refresh.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Keeps the authenticator of the client ports in sync with the cluster's tokens until shutdown.
+/// Keeps the authenticator of the client ports in sync with the cluster's tokens and the OIDC keys until shutdown.
 pub(crate) fn watch_tokens(process: &mut ProcessContext, cluster: &ClusterHandle) {
     let client_auth = process.client_auth.clone();
     let refresh_cluster = cluster.clone();
@@ -31,11 +31,13 @@ pub(crate) fn watch_tokens(process: &mut ProcessContext, cluster: &ClusterHandle
     let mut maps = cluster.subscribe();
     let shutdown = process.frontend_shutdown.clone();
     process.spawn_frontend(async move {
+        let mut key_watcher = Box::pin(client_auth.watch_oidc_keys());
         loop {
             let map = maps.borrow_and_update().clone();
             client_auth.set_tokens(map.version, &map.credentials);
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
+                () = &mut key_watcher => return Ok(()),
                 changed = maps.changed() => if changed.is_err() {
                     return Ok(());
                 },

@@ -132,7 +132,7 @@ pub(crate) async fn read(
         };
 
         let Some(frame) = frame else { return Ok(buffer.freeze()) };
-        let frame = frame.map_err(|error| Error::Invalid(format!("cannot read request body: {error}")))?;
+        let frame = frame.map_err(read_error)?;
         let Ok(data) = frame.into_data() else { continue };
         if buffer.len() + data.len() > limit {
             discard(body, deadline).await;
@@ -165,7 +165,7 @@ pub(super) async fn next_data_frame(body: &mut Body, timeout: Duration) -> Resul
             ))
         })?;
         let Some(frame) = frame else { return Ok(None) };
-        let frame = frame.map_err(|error| Error::Invalid(format!("cannot read request body: {error}")))?;
+        let frame = frame.map_err(read_error)?;
         if let Ok(data) = frame.into_data() {
             return Ok(Some(data));
         }
@@ -294,4 +294,20 @@ pub(super) fn with_snappy_decoded<R>(
         DECOMPRESSION_BUFFER.set(buffer);
     }
     result
+}
+
+/// Converts the failure of a body. The authenticator interrupts an upload with a retryable status.
+fn read_error(error: axum::Error) -> Error {
+    let status = tonic::Status::from_error(error.into_inner());
+    let message = format!("cannot read request body: {}", status.message());
+
+    match status.code() {
+        tonic::Code::Unavailable => Error::Unavailable {
+            message,
+            retry_after: Duration::from_secs(1),
+            written: Box::default(),
+            rejected: Box::default(),
+        },
+        _ => Error::Invalid(message),
+    }
 }

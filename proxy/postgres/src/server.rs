@@ -127,6 +127,8 @@ async fn serve_client(
     let cancel = state.cancellations.register();
     let settings = startup::finish(transport, &request, &client, cancel.key)?;
     let tenant = deps.scheduler.context(client.tenant.as_str());
+    let login = client.login.clone();
+    let database = client.tenant.clone();
     let runner = QueryRunner {
         sql: Arc::clone(&deps.sql),
         authenticator: deps.authenticator.clone(),
@@ -135,5 +137,9 @@ async fn serve_client(
         settings: Arc::new(SharedSettings::new(settings)),
     };
     let session = Session::new(transport, cancel, runner);
-    fair_scheduler::with_tenant(tenant, session.run(&deps.shutdown)).await
+
+    tokio::select! {
+        result = fair_scheduler::with_tenant(tenant, session.run(&deps.shutdown)) => result,
+        reason = deps.authenticator.wait_for_revocation(&login, &database) => Err(reason.into()),
+    }
 }

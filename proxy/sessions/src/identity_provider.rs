@@ -1,11 +1,12 @@
 //! The HTTP client for an OpenID Connect provider.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use oauth2::{HttpRequest, HttpResponse};
 use reqwest::redirect::{Action, Attempt, Policy};
-use reqwest::{Client, Response};
+use reqwest::{Certificate, Client, Response, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tricord_auth::KeySource;
@@ -13,6 +14,8 @@ use tricord_runtime::redact_url;
 
 /// Timeout for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// This expires first, which distinguishes an unreachable provider from a slow one.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 const MAX_REDIRECTS: usize = 5;
 
@@ -21,13 +24,31 @@ const MAX_REDIRECTS: usize = 5;
 #[error("{0:#}")]
 pub struct ProviderError(#[from] anyhow::Error);
 
+impl ProviderError {
+    /// Returns whether the provider is reachable, but overloaded or failing.
+    pub(crate) fn is_transient(&self) -> bool {
+        self.0.downcast_ref::<reqwest::Error>().is_some_and(|error| match error.status() {
+            Some(status) => status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS,
+            None => !error.is_connect(),
+        })
+    }
+}
+
 /// A client that connects only over HTTPS, or to a loopback address.
 #[derive(Clone)]
 pub(crate) struct ProviderClient(Client);
 
 impl ProviderClient {
-    pub(crate) fn new(redirects: Policy) -> Result<Self, ProviderError> {
-        let builder = Client::builder().timeout(REQUEST_TIMEOUT).redirect(redirects);
+    pub(crate) fn new(source: &KeySource, redirects: Policy) -> Result<Self, ProviderError> {
+        let mut builder =
+            Client::builder().connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT).redirect(redirects);
+
+        if let Some(path) = &source.ca_file {
+            let roots =
+                read_certificates(path).with_context(|| format!("oidc: ca_file {}", path.display()))?;
+            builder = builder.tls_certs_only(roots);
+        }
+
         Ok(Self(builder.build().context("cannot create an HTTP client")?))
     }
 
@@ -80,12 +101,18 @@ pub async fn fetch_keys(source: KeySource) -> Result<String, ProviderError> {
         jwks_uri: String,
     }
 
-    let client = ProviderClient::new(Policy::custom(redirect_policy))?;
+    let client = ProviderClient::new(&source, Policy::custom(redirect_policy))?;
     let url = match source.keys_url {
         Some(url) => url,
         None => client.discover::<KeyLocation>(&source.issuer).await?.jwks_uri,
     };
     Ok(String::from_utf8_lossy(&client.fetch(&url, None).await?).into_owned())
+}
+
+fn read_certificates(path: &Path) -> Result<Vec<Certificate>> {
+    let certificates = Certificate::from_pem_bundle(&std::fs::read(path)?)?;
+    ensure!(!certificates.is_empty(), "the file contains no certificate");
+    Ok(certificates)
 }
 
 /// Follows a redirect only to a URL that is allowed as a key source.

@@ -9,7 +9,7 @@ mod session_store;
 use std::sync::Arc;
 
 use axum::extract::rejection::JsonRejection;
-use axum::extract::{Query, State};
+use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse, Response};
 use axum::{Extension, Json, Router};
@@ -38,6 +38,7 @@ pub fn routes(authenticator: Authenticator, sessions: Arc<SessionStore>) -> Rout
         .bind(&routes::SIGN_IN_METHODS, list_methods)
         .bind(&routes::START_SESSION, start_session)
         .bind(&routes::END_SESSION, end_session)
+        .bind(&routes::END_USER_SESSIONS, end_user_sessions)
         .bind(&routes::START_OIDC, start_oidc)
         .bind(&routes::FINISH_OIDC, finish_oidc)
         .with_state(SignInApi { authenticator, sessions })
@@ -96,6 +97,18 @@ async fn end_session(State(api): State<SignInApi>, headers: HeaderMap) -> Result
     // The browser deletes the cookie even if the metadata group is unavailable.
     let cookie = set_cookie(&headers, &name, "", 0);
     Ok(([cookie], result.map(|()| StatusCode::NO_CONTENT)).into_response())
+}
+
+async fn end_user_sessions(
+    State(api): State<SignInApi>,
+    Path(name): Path<String>,
+) -> Result<StatusCode, ApiError> {
+    let is_match = |session: &Session| name == "*" || session.user_name() == Some(&name);
+
+    match api.sessions.delete_matching(is_match).await.map_err(store_error)? {
+        0 => Err(ApiError::new(StatusCode::NOT_FOUND, format!("user {name:?} has no session"))),
+        _ => Ok(StatusCode::NO_CONTENT),
+    }
 }
 
 async fn start_oidc(

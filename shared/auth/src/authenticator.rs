@@ -1,20 +1,22 @@
 //! Authenticates and authorizes each request against a listener's current configuration.
 
+mod credential_check;
+mod revocation;
 mod sessions;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{OriginalUri, Request};
 use axum::http::{HeaderValue, Method, Uri, header};
 use axum::response::Response;
 use parking_lot::RwLock;
-use sha2::{Digest, Sha256};
-use tokio::time::Instant;
 use tricord_model::{Tenant, TokenCredentials};
 use tricord_runtime::Metrics;
 
+pub use self::revocation::RevocationWatcher;
 use crate::access::AccessPolicy;
 use crate::agent_listener::AgentListener;
 use crate::audit::{self, AuditRecord};
@@ -23,17 +25,17 @@ use crate::browser_token;
 use crate::credentials::{CredentialLastUse, Principal, TokenTable};
 use crate::identity::{ClientIdentity, ClientName, needs_identity};
 use crate::login::{Login, LoginError, request_tenant};
-use crate::oidc::{self, FetchKeysFn};
+use crate::oidc::FetchKeysFn;
 use crate::refresh::{RefreshCoalescer, RefreshFuture};
 use crate::rejection::{AuthRejection, RejectionMetrics};
 use crate::route::{Route, RouteAccess, RouteLookup, required_access};
 use crate::rules::WebRules;
-use crate::session::{self, SESSION_LIFETIME, Session, SessionCredential, SessionSource, SessionTable};
+use crate::session::{SessionSource, SessionTable};
 use crate::tls::{PeerRoles, ServerTls};
-use crate::users::AuthResult;
 
 /// The user name under which protocols other than HTTP send a token as the password.
 const TOKEN_USER: &str = "token";
+const KEY_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Fetches the latest tokens and passes them to [`Authenticator::set_tokens`]. Returns whether it succeeded.
 pub type RefreshTokensFn = Box<dyn Fn() -> RefreshFuture<bool> + Send + Sync>;
@@ -96,22 +98,26 @@ impl ActiveConfig {
         is_allowed.then(|| origin.clone())
     }
 
+    fn requires_credentials(&self) -> bool {
+        self.access.is_some() || !self.rules.users.is_empty()
+    }
+
     /// Authorizes the request of a user whose password was correct. `name` is `None` if no users are configured.
-    fn authorize_user(&self, name: Option<String>, mut request: Request) -> Result<Request, AuthRejection> {
-        ClientName::attach(&mut request, name.as_deref());
+    fn authorize_user(&self, name: Option<String>, request: &mut Request) -> Result<(), AuthRejection> {
+        ClientName::attach(request, name.as_deref());
         let Some(access) = &self.access else {
-            if needs_identity(&request) {
+            if needs_identity(request) {
                 request.extensions_mut().insert(ClientIdentity::unrestricted(name));
             }
-            return Ok(request);
+            return Ok(());
         };
 
         let name = name.ok_or(AuthRejection::Unauthenticated)?;
         match access.user(&name) {
             Some(principal) => principal.authorize(request),
-            None if needs_identity(&request) => {
+            None if needs_identity(request) => {
                 request.extensions_mut().insert(ClientIdentity::from_grants(Some(name.as_str()), []));
-                Ok(request)
+                Ok(())
             }
             None => Err(AuthRejection::Forbidden(
                 "the user has no tenants or permissions in the access file".to_owned(),
@@ -193,7 +199,7 @@ impl Authenticator {
         }
     }
 
-    /// Replaces the rules. Open connections stay open, and the new rules apply to their next requests.
+    /// Replaces the rules. Open connections stay open, and the new rules apply to their requests.
     pub fn set_rules(&self, mut rules: WebRules) {
         let mut active = self.active.write();
         rules.users.inherit_state(&active.rules.users);
@@ -228,6 +234,19 @@ impl Authenticator {
     /// Only the first call has an effect.
     pub fn set_credential_sources(&self, refresh_tokens: RefreshTokensFn, fetch_keys: FetchKeysFn) {
         let _ = (self.sources.refresh_tokens.set(refresh_tokens), self.sources.fetch_keys.set(fetch_keys));
+    }
+
+    /// Refreshes the OIDC provider's keys forever, so that an idle process also learns of a withdrawn key.
+    pub async fn watch_oidc_keys(&self) {
+        loop {
+            tokio::time::sleep(KEY_REFRESH_INTERVAL).await;
+
+            let access = self.snapshot().access;
+            let oidc = access.as_ref().and_then(|access| access.oidc());
+            if let Some((oidc, fetch)) = oidc.zip(self.sources.fetch_keys.get()) {
+                oidc.refresh_keys(|| false, fetch).await;
+            }
+        }
     }
 
     /// Returns the last use of each credential that has been used since the process started.
@@ -311,7 +330,8 @@ impl Authenticator {
             None => match self.authorize(&config, request).await {
                 Ok(request) => {
                     audit::record_tenant(request.headers());
-                    next(request).await
+                    let watcher = RevocationWatcher::from_extensions(request.extensions());
+                    next(request).await.map(|body| watcher.guard_body(body))
                 }
                 Err(rejection) => reject(rejection),
             },
@@ -353,6 +373,14 @@ impl Authenticator {
         }
     }
 
+    /// Waits until `login` may no longer read `tenant`, and returns the reason.
+    pub async fn wait_for_revocation(&self, login: &Login, tenant: &Tenant) -> LoginError {
+        match login.read_request(Some(tenant)).map(|request| RevocationWatcher::new(self, &request)) {
+            Ok(watcher) => watcher.revoked().await,
+            Err(error) => error,
+        }
+    }
+
     /// Authenticates and authorizes a request, and returns it if it may proceed.
     async fn authorize(&self, config: &ActiveConfig, mut request: Request) -> Result<Request, AuthRejection> {
         let required = required_access(&request);
@@ -380,70 +408,15 @@ impl Authenticator {
         if required == RouteAccess::Public {
             return Ok(request);
         }
-        if config.access.is_none() && config.rules.users.is_empty() {
-            return config.authorize_user(None, request);
+        if !config.requires_credentials() {
+            return config.authorize_user(None, &mut request).map(|()| request);
         }
 
-        if let Some(secret) = session::session_secret(&request, self.sources.sessions.get())? {
-            // This future and the next two are boxed, because otherwise every request would copy their state.
-            return Box::pin(self.authorize_session(config, &secret, request)).await;
-        }
+        // This future is boxed, because otherwise every request would copy its state.
+        Box::pin(self.check_credentials(config, &mut request)).await?;
 
-        let authorization = request.headers().get(header::AUTHORIZATION).cloned();
-        let access = config.access.as_deref();
-        if let Some((access, token)) = access.zip(authorization.as_ref().and_then(bearer_token)) {
-            let digest = Sha256::digest(token).into();
-            let principal = match (config.token(&digest), access.oidc()) {
-                (Some(principal), _) => Arc::clone(principal),
-                (None, Some(oidc)) if oidc::is_jwt(token) => {
-                    Box::pin(oidc.authorize(token, self.sources.fetch_keys.get(), &mut request)).await?;
-                    return Ok(request);
-                }
-                (None, _) => Box::pin(self.find_token(&digest)).await?,
-            };
-            offer_session(&mut request, || Some(SessionCredential::Token { sha256: hex::encode(digest) }));
-            return principal.authorize(request);
-        }
-
-        let name = match config.rules.users.authenticate(authorization.as_ref()).await {
-            AuthResult::Authenticated(name) => name,
-            AuthResult::Unauthenticated => return Err(AuthRejection::Unauthenticated),
-            AuthResult::Busy => return Err(AuthRejection::Busy),
-        };
-        offer_session(&mut request, || {
-            let user = name.clone()?;
-            Some(SessionCredential::Password { fingerprint: config.rules.users.fingerprint(&user)?, user })
-        });
-        config.authorize_user(name, request)
+        let watcher = RevocationWatcher::new(self, &request);
+        request.extensions_mut().insert(watcher.clone());
+        Ok(request.map(|body| watcher.guard_body(body)))
     }
-
-    /// Looks up a token. Refreshes the tokens first if it is unknown, because it may have just been created.
-    async fn find_token(&self, digest: &[u8; 32]) -> Result<Arc<Principal>, AuthRejection> {
-        let lookup = || self.snapshot().token(digest).map(Arc::clone);
-        if lookup().is_none()
-            && let Some(refresh) = self.sources.refresh_tokens.get()
-        {
-            let refresher = &self.sources.token_refresher;
-            if !refresher.ensure_fresh(Instant::now(), || lookup().is_some(), async || refresh().await).await
-            {
-                return Err(AuthRejection::Unverifiable);
-            }
-        }
-        lookup().ok_or(AuthRejection::Unauthenticated)
-    }
-}
-
-/// Attaches the session that the request's credential may start, if the route can start one.
-fn offer_session(request: &mut Request, credential: impl FnOnce() -> Option<SessionCredential>) {
-    if needs_identity(request)
-        && let Some(credential) = credential()
-    {
-        request.extensions_mut().insert(Session::new(credential, SESSION_LIFETIME));
-    }
-}
-
-/// Returns the bearer token in an `Authorization` header.
-fn bearer_token(authorization: &HeaderValue) -> Option<&str> {
-    let (scheme, token) = authorization.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }

@@ -44,20 +44,20 @@ impl Principal {
     }
 
     /// Records the use of this credential and checks that it permits the request.
-    pub(crate) fn authorize(&self, mut request: Request) -> Result<Request, AuthRejection> {
+    pub(crate) fn authorize(&self, request: &mut Request) -> Result<(), AuthRejection> {
         self.last_used_s.store(now_ms() / 1000, Ordering::Relaxed);
         if let Some(origins) = &self.origins {
-            origins.authorize(&request).map_err(AuthRejection::Forbidden)?;
+            origins.authorize(request).map_err(AuthRejection::Forbidden)?;
         }
 
-        ClientName::attach(&mut request, Some(&self.name));
-        if needs_identity(&request) {
+        ClientName::attach(request, Some(&self.name));
+        if needs_identity(request) {
             let identity = ClientIdentity::from_grants(Some(self.name.as_str()), [&self.permissions]);
             request.extensions_mut().insert(identity);
         } else {
-            self.permissions.authorize(&mut request).map_err(AuthRejection::Forbidden)?;
+            self.permissions.authorize(request).map_err(AuthRejection::Forbidden)?;
         }
-        Ok(request)
+        Ok(())
     }
 
     pub(crate) fn last_use(&self) -> Option<CredentialLastUse> {

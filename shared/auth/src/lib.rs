@@ -29,7 +29,7 @@ mod users;
 
 pub use access::AccessPolicy;
 pub use audit::audit_detail;
-pub use authenticator::{Authenticator, RefreshTokensFn};
+pub use authenticator::{Authenticator, RefreshTokensFn, RevocationWatcher};
 pub use browser::BrowserPolicy;
 pub use config::WebConfig;
 pub use cookie::{find_cookie, set_cookie};
@@ -37,7 +37,7 @@ pub use credentials::CredentialLastUse;
 pub use error::WebConfigError;
 pub use identity::{ClientIdentity, ClientName};
 pub use login::{Login, LoginError};
-pub use oidc::{FetchKeysFn, KeySource, OidcSignInConfig, OidcSignInResponse};
+pub use oidc::{FetchKeysFn, KeySource, OidcSignInConfig, OidcSignInResponse, UserInfoFailure};
 pub use route::{Route, RouteAccess, RouteLookup, RouteOption};
 pub use rules::WebRules;
 pub use session::{

@@ -1,11 +1,12 @@
 //! Validates OpenID Connect tokens against the identity provider's keys, and maps their claims to the grants
 //! in the access file.
 
+mod grant;
 mod sign_in;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,26 +19,22 @@ use parking_lot::RwLock;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
-use tricord_model::Permission;
 use tricord_runtime::{LogLimiter, redact_url};
 
+use self::grant::{OidcGrant, discard_unverified, explain_missing_claim};
 use self::sign_in::SignInSection;
-pub use self::sign_in::{OidcSignInConfig, OidcSignInResponse};
+pub use self::sign_in::{OidcSignInConfig, OidcSignInResponse, UserInfoFailure};
 use crate::error::{WebConfigError, invalid_config};
 use crate::identity::{ClientIdentity, ClientName, needs_identity};
 use crate::permissions::Permissions;
-use crate::refresh::{RefreshCoalescer, RefreshFuture, spawn_background};
+use crate::refresh::{RefreshCoalescer, RefreshFuture};
 use crate::rejection::AuthRejection;
-use crate::session::{OidcUser, SESSION_LIFETIME, Session, SessionCredential};
+use crate::session::{OidcUser, Session, SessionCredential};
 
-/// The age after which cached keys are refreshed.
-const JWKS_TTL: Duration = Duration::from_secs(300);
 /// The tolerated clock skew, in seconds.
 const LEEWAY_S: u64 = 60;
 /// Minimum time between two log lines about rejected tokens.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// Claims that OAuth defines as space-separated lists. In any other claim a space is part of the value.
-const SPACE_SEPARATED_CLAIMS: [&str; 2] = ["scope", "scp"];
 /// The claims that can name the user, in order of preference.
 const NAME_CLAIMS: [&str; 3] = ["preferred_username", "email", "sub"];
 /// The accepted signature algorithms. All of them are asymmetric.
@@ -64,28 +61,19 @@ pub(crate) struct OidcConfig {
     /// The JWKS URL, if it should not be discovered from the issuer.
     #[serde(default)]
     keys_url: Option<String>,
+    /// A PEM file with the CA of the provider, which replaces the system's roots.
+    #[serde(default)]
+    ca_file: Option<PathBuf>,
     /// The client with which users sign in to the web UI.
     #[serde(default)]
     sign_in: Option<SignInSection>,
     grants: Vec<OidcGrant>,
 }
 
-/// The permissions for tokens that have a given claim value.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct OidcGrant {
-    /// The name of the claim. Dots select nested claims.
-    claim: String,
-    /// The value that the claim must equal or contain as an element.
-    value: String,
-    tenants: BTreeSet<String>,
-    rights: BTreeSet<Permission>,
-}
-
 /// The token validator for one identity provider.
 #[derive(Debug)]
 pub(crate) struct OidcValidator {
-    config: Arc<OidcConfig>,
+    config: OidcConfig,
     /// The permissions of each grant, in the order of the grants.
     permissions: Vec<Permissions>,
     keys: Arc<JwksCache>,
@@ -94,7 +82,7 @@ pub(crate) struct OidcValidator {
 
 #[derive(Debug, Default)]
 struct JwksCache {
-    cached: RwLock<Option<(Instant, Arc<JwkSet>)>>,
+    cached: RwLock<Option<Arc<JwkSet>>>,
     refresher: RefreshCoalescer,
 }
 
@@ -108,6 +96,8 @@ pub struct KeySource {
     pub issuer: String,
     /// The URL of the keys, if it is configured.
     pub keys_url: Option<String>,
+    /// A PEM file with the CA of the provider, which replaces the system's roots.
+    pub ca_file: Option<PathBuf>,
 }
 
 impl KeySource {
@@ -140,25 +130,36 @@ impl OidcValidator {
                 "oidc: audience and grants must not be empty, otherwise no token can be accepted",
             );
         }
+        if config.ca_file.as_ref().is_some_and(|path| path.is_relative()) {
+            return invalid_config("oidc: ca_file must be an absolute path");
+        }
         if let Some(sign_in) = &config.sign_in {
             sign_in.validate()?;
         }
 
-        let to_permissions =
-            |grant: &OidcGrant| Permissions::new(grant.tenants.clone(), grant.rights.clone());
-        let permissions = config.grants.iter().map(to_permissions).collect();
+        config.grants.iter().for_each(OidcGrant::warn_about_editable_claims);
+
+        let permissions = config.grants.iter().map(OidcGrant::to_permissions).collect();
         let rejection_log = LogLimiter::new(REJECTION_LOG_INTERVAL);
-        Ok(Self { config: Arc::new(config), permissions, keys: Arc::default(), rejection_log })
+        Ok(Self { config, permissions, keys: Arc::default(), rejection_log })
     }
 
     pub(crate) fn permissions(&self) -> impl Iterator<Item = &Permissions> {
         self.permissions.iter()
     }
 
-    /// Carries over the cached keys if the issuer and the key URL are unchanged.
+    fn key_source(&self) -> KeySource {
+        let config = &self.config;
+        KeySource {
+            issuer: config.issuer.clone(),
+            keys_url: config.keys_url.clone(),
+            ca_file: config.ca_file.clone(),
+        }
+    }
+
+    /// Carries over the cached keys if their source is unchanged.
     pub(crate) fn inherit_state(&mut self, previous: &Self) {
-        let key_source = |oidc: &Self| (oidc.config.issuer.clone(), oidc.config.keys_url.clone());
-        if key_source(self) == key_source(previous) {
+        if self.key_source() == previous.key_source() {
             self.keys = Arc::clone(&previous.keys);
         }
     }
@@ -172,10 +173,15 @@ impl OidcValidator {
     ) -> Result<(), AuthRejection> {
         let claims = self.validate_token(token, &self.config.audience, fetch).await?;
         let user = self.user_from_claims(&claims);
-        self.authorize_user(&user, request)?;
+        self.authorize_user(&user, request).map_err(|rejection| {
+            match self.explain_missing_claims(&claims) {
+                Some(cause) => AuthRejection::Forbidden(format!("{}; {cause}", rejection.message())),
+                None => rejection,
+            }
+        })?;
 
         if needs_identity(request) && !user.claims.is_empty() {
-            let mut session = Session::new(SessionCredential::Oidc(user), SESSION_LIFETIME);
+            let mut session = Session::new(SessionCredential::Oidc(user), self.session_lifetime());
             session.expires_s = session.expires_s.min(claims["exp"].as_f64().unwrap_or_default() as i64);
             request.extensions_mut().insert(session);
         }
@@ -187,8 +193,17 @@ impl OidcValidator {
         OidcUser {
             issuer: self.config.issuer.clone(),
             name: NAME_CLAIMS.iter().find_map(|claim| claims.get(*claim)?.as_str()).map(str::to_owned),
-            claims: grants.map(|grant| (grant.claim.clone(), grant.value.clone())).collect(),
+            claims: grants
+                .flat_map(OidcGrant::conditions)
+                .map(|(name, value)| (name.clone(), value.clone()))
+                .collect(),
         }
+    }
+
+    /// Returns the claims that a grant needs and that the provider has not sent.
+    fn explain_missing_claims(&self, claims: &Value) -> Option<String> {
+        let mut missing = self.config.grants.iter().flat_map(|grant| grant.missing_claims(claims));
+        missing.find_map(|name| explain_missing_claim(claims, name))
     }
 
     /// Checks that one of the current grants for the user's claims permits the request.
@@ -197,26 +212,29 @@ impl OidcValidator {
             return Err(AuthRejection::Unauthenticated);
         }
 
-        let has_claim = |grant: &OidcGrant| {
-            user.claims.iter().any(|(claim, value)| *claim == grant.claim && *value == grant.value)
-        };
-        let grants = self.config.grants.iter().zip(&self.permissions).filter(|(grant, _)| has_claim(grant));
+        let has_claim = |condition| user.claims.iter().any(|(name, value)| (name, value) == condition);
+        let grants = self.config.grants.iter().zip(&self.permissions);
+        let matching = grants.filter(|(grant, _)| grant.conditions().all(has_claim));
+        let granted: Vec<&Permissions> = matching.map(|(_, permissions)| permissions).collect();
 
         ClientName::attach(request, user.name.as_deref());
         if needs_identity(request) {
-            let permissions = grants.map(|(_, permissions)| permissions);
-            request.extensions_mut().insert(ClientIdentity::from_grants(user.name.as_deref(), permissions));
+            request.extensions_mut().insert(ClientIdentity::from_grants(user.name.as_deref(), granted));
             return Ok(());
         }
 
         let mut denial = None;
         // Each grant is checked separately, so that the rights of one never apply to the tenants of another.
-        for (_, permissions) in grants {
+        for permissions in &granted {
             match permissions.authorize(request) {
                 Ok(()) => return Ok(()),
                 Err(reason) => denial = denial.or(Some(reason)),
             }
         }
+        if Permissions::combine_reads(&granted).authorize(request).is_ok() {
+            return Ok(());
+        }
+
         self.log_rejection(denial.as_deref().unwrap_or("no grant matches the claims"));
         Err(AuthRejection::Forbidden(
             denial.unwrap_or_else(|| "no OIDC grant matches the token's claims".to_owned()),
@@ -230,7 +248,7 @@ impl OidcValidator {
         }
     }
 
-    /// Validates a token and returns its claims.
+    /// Validates a token and returns its trustworthy claims.
     async fn validate_token(
         &self,
         token: &str,
@@ -255,7 +273,15 @@ impl OidcValidator {
         validation.leeway = LEEWAY_S;
         validation.validate_nbf = true;
         let decoded = decode::<Value>(token, &key, &validation);
-        decoded.map(|token| token.claims).map_err(|error| reject(rejection_reason(error.kind())))
+        let mut claims = decoded.map_err(|error| reject(rejection_reason(error.kind())))?.claims;
+
+        // The library ignores this claim if it is not a number (CVE-2026-25537).
+        if !matches!(claims["nbf"], Value::Null | Value::Number(_)) {
+            return Err(reject("the start of validity (nbf) is not a number"));
+        }
+
+        discard_unverified(&mut claims);
+        Ok(claims)
     }
 
     /// Returns the issuer's keys. Refreshes them first if the key `id` is missing, because it may be new.
@@ -264,28 +290,36 @@ impl OidcValidator {
         id: Option<&str>,
         fetch: Option<&FetchKeysFn>,
     ) -> Result<Arc<JwkSet>, AuthRejection> {
-        let now = Instant::now();
         let cached = || self.keys.cached.read().clone();
-        if let Some((fetched_at, keys)) = cached().filter(|(_, keys)| find_key(keys, id).is_some()) {
-            if let Some(fetch) = fetch.filter(|_| fetched_at.elapsed() > JWKS_TTL) {
-                let (config_and_cache, fetch) = (self.config_and_cache(), Arc::clone(fetch));
-                // The cached keys stay in use during the refresh, and also if the issuer is unreachable.
-                spawn_background(async move {
-                    refresh_keys(&config_and_cache, now, || false, &fetch).await;
-                });
-            }
+        let with_key = || cached().filter(|keys| find_key(keys, id).is_some());
+        if let Some(keys) = with_key() {
             return Ok(keys);
         }
+
         let fetch = fetch.ok_or(AuthRejection::Unverifiable)?;
-        let has_key = || cached().is_some_and(|(_, keys)| find_key(&keys, id).is_some());
-        if !refresh_keys(&self.config_and_cache(), now, has_key, fetch).await {
+        if !self.refresh_keys(|| with_key().is_some(), fetch).await {
             return Err(AuthRejection::Unverifiable);
         }
-        cached().map(|(_, keys)| keys).ok_or(AuthRejection::Unverifiable)
+        cached().ok_or(AuthRejection::Unverifiable)
     }
 
-    fn config_and_cache(&self) -> (Arc<OidcConfig>, Arc<JwksCache>) {
-        (Arc::clone(&self.config), Arc::clone(&self.keys))
+    /// Fetches the keys, unless `has_key` finds that a concurrent refresh got the required key. Returns `false` if the
+    /// fetch fails or a recent failure prevents it. The cached keys then stay in use.
+    pub(crate) async fn refresh_keys(&self, has_key: impl Fn() -> bool, fetch: &FetchKeysFn) -> bool {
+        let source = self.key_source();
+        let refresh = async || match fetch(source).await.and_then(|text| parse_jwks(&text)) {
+            Ok(set) => {
+                *self.keys.cached.write() = Some(Arc::new(set));
+                true
+            }
+            Err(error) => {
+                let issuer = redact_url(&self.config.issuer);
+                tracing::warn!(issuer, error, "cannot fetch keys from the OIDC provider");
+                false
+            }
+        };
+
+        self.keys.refresher.ensure_fresh(Instant::now(), has_key, refresh).await
     }
 }
 
@@ -301,32 +335,6 @@ fn rejection_reason(error: &ErrorKind) -> &'static str {
         ErrorKind::InvalidAlgorithm => "the signature algorithm (alg) does not match the key",
         _ => "malformed token",
     }
-}
-
-/// Fetches the keys, unless they were fetched after `since` or `has_key` finds the required key. Returns
-/// `false` if the fetch fails or a recent failure prevents it.
-async fn refresh_keys(
-    (config, keys): &(Arc<OidcConfig>, Arc<JwksCache>),
-    since: Instant,
-    has_key: impl Fn() -> bool,
-    fetch: &FetchKeysFn,
-) -> bool {
-    let source = KeySource { issuer: config.issuer.clone(), keys_url: config.keys_url.clone() };
-    let refresh = async || {
-        let started_at = Instant::now();
-        match fetch(source).await.and_then(|text| parse_jwks(&text)) {
-            Ok(set) => {
-                *keys.cached.write() = Some((started_at, Arc::new(set)));
-                true
-            }
-            Err(error) => {
-                let issuer = redact_url(&config.issuer);
-                tracing::warn!(issuer, error, "cannot fetch keys from the OIDC provider");
-                false
-            }
-        }
-    };
-    keys.refresher.ensure_fresh(since, has_key, refresh).await
 }
 
 /// Parses a JWKS response. Skips keys of unknown types, which providers may publish for other purposes.
@@ -347,24 +355,6 @@ fn find_key<'a>(keys: &'a JwkSet, id: Option<&str>) -> Option<&'a jsonwebtoken::
         (Some(id), _) => keys.find(id),
         (None, [only]) => Some(only),
         (None, _) => None,
-    }
-}
-
-impl OidcGrant {
-    fn matches_claims(&self, claims: &Value) -> bool {
-        // The name itself may contain dots, for example if it is a URL.
-        let direct = claims.get(&self.claim);
-        let nested = || self.claim.split('.').try_fold(claims, |inner, name| inner.get(name));
-        match direct.or_else(nested) {
-            Some(Value::String(text)) => {
-                let is_list = SPACE_SEPARATED_CLAIMS.contains(&self.claim.as_str());
-                *text == self.value || is_list && text.split(' ').any(|word| word == self.value)
-            }
-            Some(Value::Array(elements)) => {
-                elements.iter().any(|element| element.as_str() == Some(&self.value))
-            }
-            _ => false,
-        }
     }
 }
 

@@ -25,6 +25,13 @@ impl Permissions {
         Self { tenants, rights }
     }
 
+    /// Returns the permission to read all tenants that any of `grants` may read, for queries across them.
+    pub(crate) fn combine_reads(grants: &[&Self]) -> Self {
+        let readers = grants.iter().filter(|grant| grant.rights.contains(&Permission::Read));
+        let tenants = readers.flat_map(|grant| grant.tenants.iter().cloned()).collect();
+        Self::new(tenants, BTreeSet::from([Permission::Read]))
+    }
+
     fn has_tenant(&self, tenant: &str) -> bool {
         self.tenants.contains(ALL_TENANTS) || self.tenants.contains(tenant)
     }

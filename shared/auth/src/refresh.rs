@@ -71,11 +71,6 @@ impl RefreshCoalescer {
     }
 }
 
-/// Runs a refresh that no request waits for.
-pub(crate) fn spawn_background(work: impl Future<Output = ()> + Send + 'static) {
-    tokio::spawn(work);
-}
-
 #[cfg(test)]
 impl RefreshCoalescer {
     /// Creates a refresher that never delays a refresh.

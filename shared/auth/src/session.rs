@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::http::{HeaderValue, header};
+use axum::http::header;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ use crate::refresh::RefreshFuture;
 use crate::rejection::AuthRejection;
 
 /// The `Authorization` scheme with which a process passes a session on to a peer.
-const SESSION_SCHEME: &str = "Session ";
+pub(crate) const SESSION_SCHEME: &str = "Session ";
 /// The lifetime of a session for a password or an API token.
 pub(crate) const SESSION_LIFETIME: HumanDuration = HumanDuration::from_days(7);
 
@@ -86,6 +86,16 @@ impl Session {
         Self { credential, expires_s: now_ms().saturating_add_unsigned(lifetime.as_millis()) / 1000 }
     }
 
+    /// Returns the name of the user, unless an API token started the session.
+    #[must_use]
+    pub fn user_name(&self) -> Option<&str> {
+        match &self.credential {
+            SessionCredential::Password { user, .. } => Some(user),
+            SessionCredential::Oidc(user) => user.name.as_deref(),
+            SessionCredential::Token { .. } => None,
+        }
+    }
+
     /// Returns the number of seconds until the session ends, or 0 if it has ended.
     #[must_use]
     pub fn remaining_s(&self) -> i64 {
@@ -105,22 +115,17 @@ pub fn hash_secret(secret: &str) -> String {
     hex::encode(Sha256::digest(secret))
 }
 
-/// Returns the session secret in a request.
+/// Returns the session secret in a request's cookie.
 ///
 /// The cookie counts only if the web UI sent the request from the server's own origin. This prevents cross-site
 /// request forgery (CSRF), also from the other ports and subdomains that `SameSite` treats as the same site.
 ///
 /// While the process starts, a cookie cannot be verified. A 401 response would send the user to the sign-in form.
-pub(crate) fn session_secret(
+pub(crate) fn cookie_secret(
     request: &Request,
     source: Option<&Arc<dyn SessionSource>>,
 ) -> Result<Option<String>, AuthRejection> {
     let headers = request.headers();
-    if let Some(authorization) = headers.get(header::AUTHORIZATION) {
-        let secret = authorization.to_str().ok().and_then(|text| text.strip_prefix(SESSION_SCHEME));
-        return Ok(secret.map(str::to_owned));
-    }
-
     let has_ui_cookie = headers.contains_key(UI_HEADER) && headers.contains_key(header::COOKIE);
     if !has_ui_cookie || browser::is_cross_origin(request) {
         return Ok(None);
@@ -128,12 +133,4 @@ pub(crate) fn session_secret(
 
     let name = source.and_then(|source| source.cookie_name()).ok_or(AuthRejection::Unverifiable)?;
     Ok(find_cookie(headers, &name).map(str::to_owned))
-}
-
-/// Copies a session's secret into the `Authorization` header, which handlers forward to peers.
-pub(crate) fn set_authorization(request: &mut Request, secret: &str) {
-    if let Ok(mut value) = HeaderValue::from_str(&format!("{SESSION_SCHEME}{secret}")) {
-        value.set_sensitive(true);
-        request.headers_mut().insert(header::AUTHORIZATION, value);
-    }
 }

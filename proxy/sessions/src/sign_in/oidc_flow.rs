@@ -7,9 +7,9 @@ use oauth2::basic::{
     BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
 };
 use oauth2::{
-    AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointNotSet, EndpointSet,
-    ExtraTokenFields, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RequestTokenError, Scope,
-    StandardRevocableToken, StandardTokenResponse, TokenResponse, TokenUrl,
+    AccessToken, AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointNotSet,
+    EndpointSet, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RefreshToken, RequestTokenError, Scope,
+    StandardRevocableToken, TokenResponse, TokenUrl,
 };
 use parking_lot::Mutex;
 use reqwest::redirect::Policy;
@@ -18,24 +18,50 @@ use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tricord_api::ApiError;
 use tricord_api::types::access::OidcRedirect;
-use tricord_auth::{KeySource, OidcSignInConfig, OidcSignInResponse, generate_secret};
+use tricord_auth::{KeySource, OidcSignInConfig, OidcSignInResponse, UserInfoFailure, generate_secret};
 
 use crate::identity_provider::{ProviderClient, ProviderError};
 
 /// The age after which the provider's endpoints are discovered again.
 const DISCOVERY_TTL: Duration = Duration::from_secs(300);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 const MAX_CONCURRENT_REQUESTS: usize = 64;
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct IdTokenField {
+/// The fields of a token response that a sign-in needs. Providers deviate from the standard in the others: Entra ID
+/// can send `expires_in` as a string.
+#[derive(Debug, Serialize, Deserialize)]
+struct IssuedTokens {
+    access_token: AccessToken,
     id_token: Option<String>,
 }
 
-impl ExtraTokenFields for IdTokenField {}
+impl TokenResponse for IssuedTokens {
+    type TokenType = BasicTokenType;
+
+    fn access_token(&self) -> &AccessToken {
+        &self.access_token
+    }
+
+    fn token_type(&self) -> &BasicTokenType {
+        &BasicTokenType::Bearer
+    }
+
+    fn expires_in(&self) -> Option<Duration> {
+        None
+    }
+
+    fn refresh_token(&self) -> Option<&RefreshToken> {
+        None
+    }
+
+    fn scopes(&self) -> Option<&Vec<Scope>> {
+        None
+    }
+}
 
 type OauthClient<Endpoint = EndpointSet> = oauth2::Client<
     BasicErrorResponse,
-    StandardTokenResponse<IdTokenField, BasicTokenType>,
+    IssuedTokens,
     BasicTokenIntrospectionResponse,
     StandardRevocableToken,
     BasicRevocationErrorResponse,
@@ -59,7 +85,7 @@ struct ProviderEndpoints {
 /// A provider's endpoints, and a client for them.
 #[derive(Clone)]
 struct Provider {
-    issuer: String,
+    source: KeySource,
     discovered_at: Instant,
     http: ProviderClient,
     endpoints: ProviderEndpoints,
@@ -67,22 +93,22 @@ struct Provider {
 
 impl Provider {
     /// Returns the cached provider, or discovers it. Anyone can start a sign-in, so that must not cause requests.
-    async fn get(issuer: &str) -> Result<Self, ApiError> {
+    async fn get(source: &KeySource) -> Result<Self, ApiError> {
         static CACHE: Mutex<Option<Provider>> = Mutex::new(None);
 
         let is_valid =
-            |cached: &Self| cached.issuer == issuer && cached.discovered_at.elapsed() < DISCOVERY_TTL;
+            |cached: &Self| cached.source == *source && cached.discovered_at.elapsed() < DISCOVERY_TTL;
         if let Some(cached) = CACHE.lock().clone().filter(is_valid) {
             return Ok(cached);
         }
 
         // A redirect would send the authorization code and the client's secret to another host.
         let _permit = acquire_permit()?;
-        let http = ProviderClient::new(Policy::none()).map_err(provider_error)?;
-        let endpoints: ProviderEndpoints = http.discover(issuer).await.map_err(provider_error)?;
+        let http = ProviderClient::new(source, Policy::none()).map_err(provider_error)?;
+        let endpoints: ProviderEndpoints = http.discover(&source.issuer).await.map_err(provider_error)?;
         KeySource::check_url(&endpoints.authorization_endpoint).map_err(provider_error)?;
 
-        let provider = Self { issuer: issuer.to_owned(), discovered_at: Instant::now(), http, endpoints };
+        let provider = Self { source: source.clone(), discovered_at: Instant::now(), http, endpoints };
         *CACHE.lock() = Some(provider.clone());
         Ok(provider)
     }
@@ -120,7 +146,7 @@ impl OidcFlow {
         let redirect_url = RedirectUrl::new(redirect_uri)
             .map_err(|error| ApiError::bad_request(format!("invalid redirect_uri: {error}")))?;
 
-        let Provider { http, endpoints, .. } = Provider::get(&config.issuer).await?;
+        let Provider { http, endpoints, .. } = Provider::get(&config.provider).await?;
 
         let methods = &endpoints.token_endpoint_auth_methods_supported;
         let accepts_basic_auth =
@@ -172,22 +198,27 @@ impl OidcFlow {
             other => provider_error(other),
         })?;
 
-        let id_token = tokens.extra_fields().id_token.clone();
-        let id_token =
-            id_token.ok_or_else(|| provider_error("the response has no ID token; add the scope openid"))?;
-        let userinfo = self.fetch_userinfo(tokens.access_token().secret()).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot fetch the OIDC user info; using only the claims of the ID token");
-            Value::Null
-        });
+        let id_token = tokens
+            .id_token
+            .ok_or_else(|| provider_error("the response has no ID token; add the scope openid"))?;
+        let userinfo = self.fetch_userinfo(tokens.access_token.secret()).await;
         Ok(OidcSignInResponse { id_token, nonce: pending.nonce, userinfo })
     }
 
-    /// Fetches the user's claims. Some providers put the groups only there.
-    async fn fetch_userinfo(&self, access_token: &str) -> Result<Value, ProviderError> {
-        match &self.userinfo_url {
-            Some(url) => self.http.fetch_json(url, Some(access_token)).await,
-            None => Ok(Value::Null),
+    /// Fetches the user's claims, with one retry. Some providers put the groups only there.
+    async fn fetch_userinfo(&self, access_token: &str) -> Result<Value, UserInfoFailure> {
+        let Some(url) = &self.userinfo_url else { return Ok(Value::Null) };
+
+        let mut result = self.http.fetch_json(url, Some(access_token)).await;
+        if result.as_ref().is_err_and(ProviderError::is_transient) {
+            tokio::time::sleep(RETRY_DELAY).await;
+            result = self.http.fetch_json(url, Some(access_token)).await;
         }
+
+        result.map_err(|error| UserInfoFailure {
+            message: error.to_string(),
+            is_transient: error.is_transient(),
+        })
     }
 }
 

@@ -89,9 +89,25 @@ impl SessionStore {
             return Ok(());
         }
 
+        self.delete_record(&hash_secret(secret)).await
+    }
+
+    /// Ends the sessions that match, and returns their number.
+    pub(super) async fn delete_matching(&self, is_match: impl Fn(&Session) -> bool) -> Result<usize, Error> {
+        with_timeout(self.fetch_changes()).await?;
+        let mut sessions = parse_sessions(&*self.records.lock().await);
+        sessions.retain(|_, session| session.remaining_s() > 0 && is_match(session));
+
+        for hash in sessions.keys() {
+            self.delete_record(hash).await?;
+        }
+        Ok(sessions.len())
+    }
+
+    async fn delete_record(&self, hash: &str) -> Result<(), Error> {
         with_timeout(async {
             let mut records = self.records.lock().await;
-            records.write(&hash_secret(secret), None, &Precondition::Unconditional).await?;
+            records.write(hash, None, &Precondition::Unconditional).await?;
             self.refresh_locked(&mut records).await
         })
         .await

@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use tokio::time::timeout;
 use tricord_agent_control::{AgentMessage, MAX_MESSAGE_BYTES, encode_error};
+use tricord_auth::RevocationWatcher;
 use tricord_model::Tenant;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
@@ -28,7 +29,7 @@ const SOCKET_BUFFER_BYTES: usize = 4096;
 /// An idle socket is pinged at this interval. Each pong marks the agent as seen and delivers policy changes.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_UNANSWERED_PINGS: u32 = 12;
-/// Agents must reconnect after this time, so that a revoked token stops working.
+/// Agents must reconnect after this time, so that their client certificates are checked again.
 const MAX_SOCKET_AGE: Duration = Duration::from_secs(3600);
 
 /// `POST /v1/opamp`
@@ -61,6 +62,7 @@ async fn exchange(proxy: &Proxy, headers: &HeaderMap, body: Body) -> Result<Vec<
 pub(super) async fn connect(
     State(proxy): State<Proxy>,
     headers: HeaderMap,
+    watcher: RevocationWatcher,
     upgrade: WebSocketUpgrade,
 ) -> Result<Response, ErrorReply> {
     // CORS does not apply to WebSockets, so any web page could otherwise read configurations.
@@ -73,6 +75,7 @@ pub(super) async fn connect(
     let serve = move |mut socket: WebSocket| async move {
         tokio::select! {
             _ = timeout(MAX_SOCKET_AGE, serve_socket(&proxy, &tenant, &mut socket)) => {}
+            _ = watcher.revoked() => {}
             () = proxy.shutdown().cancelled() => {}
         }
         send(&mut socket, Message::Close(None)).await;

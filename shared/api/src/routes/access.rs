@@ -18,6 +18,8 @@ crate::endpoint::endpoints! {
         START_OIDC(OidcStartParams) -> OidcRedirect = POST ["/session/oidc"], Public + SameOrigin;
         /// Exchange the provider's authorization code for a session cookie
         FINISH_OIDC((), OidcCallback) -> () = POST ["/session/oidc/callback"], Public + SameOrigin + Audited;
+        /// End all [sessions](security.md#sessions) of a user, or of everyone if the name is `*`
+        END_USER_SESSIONS(()) -> () = DELETE ["/admin/sessions/{name}"], Cluster;
         /// List the [tokens in the metadata group](../operate/security.md#managing-tokens)
         LIST_TOKENS(()) -> TokenList = GET ["/admin/tokens"], Cluster;
         /// Create a token, and return its secret

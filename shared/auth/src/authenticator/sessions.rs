@@ -9,7 +9,7 @@ use super::{ActiveConfig, Authenticator};
 use crate::login::LoginError;
 use crate::oidc::{OidcSignInConfig, OidcSignInResponse};
 use crate::rejection::AuthRejection;
-use crate::session::{self, Session, SessionCredential, SessionSource, SessionTable, hash_secret};
+use crate::session::{Session, SessionCredential, SessionSource, SessionTable, hash_secret};
 
 impl Authenticator {
     /// Enables sessions. Only the first call has an effect.
@@ -79,10 +79,9 @@ impl Authenticator {
         &self,
         config: &ActiveConfig,
         secret: &str,
-        mut request: Request,
-    ) -> Result<Request, AuthRejection> {
+        request: &mut Request,
+    ) -> Result<(), AuthRejection> {
         let session = self.find_session(secret).await.ok_or(AuthRejection::Unauthenticated)?;
-        session::set_authorization(&mut request, secret);
         request.extensions_mut().insert(session.credential.clone());
 
         match session.credential {
@@ -99,8 +98,7 @@ impl Authenticator {
             }
             SessionCredential::Oidc(user) => {
                 let oidc = config.access.as_ref().and_then(|access| access.oidc());
-                oidc.ok_or(AuthRejection::Unauthenticated)?.authorize_user(&user, &mut request)?;
-                Ok(request)
+                oidc.ok_or(AuthRejection::Unauthenticated)?.authorize_user(&user, request)
             }
         }
     }

@@ -6,7 +6,8 @@ use serde::Deserialize;
 use serde_json::Value;
 use tricord_model::HumanDuration;
 
-use super::{FetchKeysFn, OidcValidator};
+use super::grant::discard_unverified;
+use super::{FetchKeysFn, KeySource, OidcValidator};
 use crate::audit;
 use crate::error::{WebConfigError, invalid_config};
 use crate::rejection::AuthRejection;
@@ -56,8 +57,8 @@ impl SignInSection {
 
 /// The OAuth client with which users sign in.
 pub struct OidcSignInConfig {
-    /// The base URL for discovery.
-    pub issuer: String,
+    /// The provider's URL and CA.
+    pub provider: KeySource,
     /// The client's ID, which is the audience of its ID tokens.
     pub client_id: String,
     /// The secret of a confidential client.
@@ -72,19 +73,34 @@ pub struct OidcSignInResponse {
     pub id_token: String,
     /// The nonce that was sent at the start of the sign-in.
     pub nonce: String,
-    /// The response of the UserInfo endpoint, or null.
-    pub userinfo: Value,
+    /// The response of the UserInfo endpoint, or null if the provider has none.
+    pub userinfo: Result<Value, UserInfoFailure>,
+}
+
+/// A failed request to the UserInfo endpoint.
+#[derive(Debug, thiserror::Error)]
+#[error("the OIDC provider's UserInfo endpoint failed: {message}")]
+pub struct UserInfoFailure {
+    /// The cause.
+    pub message: String,
+    /// Whether a later sign-in may succeed. In some setups, the endpoint never works and is not needed.
+    pub is_transient: bool,
 }
 
 impl OidcValidator {
     pub(crate) fn sign_in_config(&self) -> Option<OidcSignInConfig> {
         let section = self.config.sign_in.as_ref()?;
         Some(OidcSignInConfig {
-            issuer: self.config.issuer.clone(),
+            provider: self.key_source(),
             client_id: self.client_id(section).to_owned(),
             client_secret: section.client_secret.clone(),
             scopes: section.scopes.clone(),
         })
+    }
+
+    /// Returns the greatest length of a session, also for one that starts with a token.
+    pub(super) fn session_lifetime(&self) -> HumanDuration {
+        self.config.sign_in.as_ref().unwrap_or(&SignInSection::default()).session_lifetime
     }
 
     fn client_id<'a>(&'a self, section: &'a SignInSection) -> &'a str {
@@ -107,12 +123,15 @@ impl OidcValidator {
             return Err(AuthRejection::Unauthenticated);
         }
 
-        if let (Some(claims), Some(userinfo)) = (claims.as_object_mut(), response.userinfo.as_object())
-            && userinfo.get("sub") == claims.get("sub")
-        {
-            for (name, value) in userinfo {
-                claims.entry(name).or_insert_with(|| value.clone());
+        let needs_userinfo = self.config.grants.iter().any(|grant| grant.needs_userinfo(&claims));
+        match &response.userinfo {
+            Ok(userinfo) => merge_userinfo(&mut claims, userinfo.clone()),
+            // The session would otherwise have the wrong permissions until it ends.
+            Err(failure) if failure.is_transient && needs_userinfo => {
+                self.log_rejection(&failure.to_string());
+                return Err(AuthRejection::Forbidden(format!("{failure}; try again later")));
             }
+            Err(failure) => tracing::warn!(%failure, "using only the claims of the ID token"),
         }
 
         let user = self.user_from_claims(&claims);
@@ -120,11 +139,29 @@ impl OidcValidator {
 
         // A public provider has any number of users, whose sessions would otherwise fill the store.
         if user.claims.is_empty() {
+            let failure = response.userinfo.as_ref().err().map(UserInfoFailure::to_string);
+            let cause = self.explain_missing_claims(&claims).or(failure);
             return Err(AuthRejection::Forbidden(format!(
-                "no OIDC grant matches the claims of {}; an administrator must add one to the access file",
-                user.name.as_deref().unwrap_or("this user")
+                "no OIDC grant matches the claims of {}; {}",
+                user.name.as_deref().unwrap_or("this user"),
+                cause.as_deref().unwrap_or("an administrator must add one to the access file")
             )));
         }
         Ok(Session::new(SessionCredential::Oidc(user), section.session_lifetime))
     }
+}
+
+/// Adds the claims that the ID token lacks. Either source can mark a claim as unverified.
+fn merge_userinfo(claims: &mut Value, mut userinfo: Value) {
+    discard_unverified(&mut userinfo);
+
+    if let (Some(claims), Value::Object(userinfo)) = (claims.as_object_mut(), userinfo)
+        && userinfo.get("sub") == claims.get("sub")
+    {
+        for (name, value) in userinfo {
+            claims.entry(name).or_insert(value);
+        }
+    }
+
+    discard_unverified(claims);
 }

@@ -1,5 +1,6 @@
 //! Tests of token validation against a fake identity provider.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use axum::body::Body;
@@ -7,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{EncodingKey, Header, encode};
 use serde_json::json;
+use tricord_model::Permission;
 use tricord_runtime::now_ms;
 
 use super::*;
@@ -80,22 +82,6 @@ fn errors_redact_url_passwords() {
 }
 
 #[test]
-fn only_scope_claims_are_split_at_spaces() {
-    for (claim, value, text, expected) in [
-        ("groups", "sre", "former sre staff", false),
-        ("groups", "sre", "sre", true),
-        ("groups", "site reliability", "site reliability", true),
-        ("scope", "metrics", "openid metrics", true),
-        ("scp", "metrics", "metrics openid", true),
-        ("scope", "metrics", "openid metrics:read", false),
-    ] {
-        let (tenants, rights) = (BTreeSet::new(), BTreeSet::new());
-        let grant = OidcGrant { claim: claim.to_owned(), value: value.to_owned(), tenants, rights };
-        assert_eq!(grant.matches_claims(&json!({ claim: text })), expected, "{claim}: {text}");
-    }
-}
-
-#[test]
 fn skips_unknown_key_types() {
     let mut keys: Value = serde_json::from_str(&FakeIssuer::new("one").keys()).unwrap();
     keys["keys"]
@@ -153,6 +139,7 @@ async fn rejects_invalid_tokens() {
         ("expired", issuer.token(|claims| claims["exp"] = past.into())),
         ("no expiry", issuer.token(|claims| drop(claims.as_object_mut().unwrap().remove("exp")))),
         ("not valid yet", issuer.token(|claims| claims["nbf"] = (past + 1200).into())),
+        ("not valid yet, as text", issuer.token(|claims| claims["nbf"] = (past + 1200).to_string().into())),
         ("another issuer", issuer.token(|claims| claims["iss"] = "https://other.example".into())),
         ("another audience", issuer.token(|claims| claims["aud"] = "other".into())),
         ("truncated", issuer.token(|_| {})[..80].to_owned()),
@@ -178,7 +165,7 @@ async fn sign_in_checks_the_client_the_nonce_and_the_subject() {
                 json!({"iss": claims["iss"], "exp": claims["exp"], "aud": "ui", "sub": "1", "nonce": "n"});
             claims[claim] = value.into();
         });
-        let response = OidcSignInResponse { id_token, nonce: "n".to_owned(), userinfo };
+        let response = OidcSignInResponse { id_token, nonce: "n".to_owned(), userinfo: Ok(userinfo) };
         match oidc().verify_sign_in(&response, Some(&fetch)).await.ok()?.credential {
             SessionCredential::Oidc(user) => Some(user.claims.len()),
             _ => None,

@@ -27,8 +27,7 @@ use crate::api::loki::render::{export_lines, format_timestamp};
 use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 use crate::panics::guard_task;
 
-/// Maximum duration of a response. Credentials are checked per request, so this limits how long a client can
-/// read after they are revoked.
+/// Maximum duration of a response.
 const MAX_DURATION_MS: i64 = 300_000;
 /// Maximum time without output.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);

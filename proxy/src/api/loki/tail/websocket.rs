@@ -6,6 +6,7 @@ use axum::extract::State;
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
+use tricord_auth::RevocationWatcher;
 use tricord_proxy_engine::Error;
 
 use super::poller::TailPoller;
@@ -25,22 +26,30 @@ const MAX_CLOSE_REASON_BYTES: usize = 123;
 pub(in crate::api::loki) async fn tail_over_websocket(
     State(proxy): State<Proxy>,
     headers: HeaderMap,
+    watcher: RevocationWatcher,
     upgrade: WebSocketUpgrade,
     context: RequestContext,
 ) -> Result<Response, LokiError> {
     let poller = TailPoller::new(&proxy, context)?;
     let (encoding, panics) = (EncodingFlags::from_headers(&headers), proxy.metrics().panics.clone());
-    Ok(upgrade.on_upgrade(move |socket| guard_task(run(poller, socket, encoding), panics)).into_response())
+
+    let serve = move |mut socket: WebSocket| async move {
+        tokio::select! {
+            () = run(poller, &mut socket, encoding) => {}
+            reason = watcher.revoked() => close(&mut socket, close_code::POLICY, reason.to_string()).await,
+        }
+    };
+    Ok(upgrade.on_upgrade(move |socket| guard_task(serve(socket), panics)).into_response())
 }
 
-async fn run(mut poller: TailPoller, mut socket: WebSocket, encoding: EncodingFlags) {
+async fn run(mut poller: TailPoller, socket: &mut WebSocket, encoding: EncodingFlags) {
     let mut reported_warning: Option<String> = None;
     loop {
         let lines = poller.poll().await;
         if reported_warning.as_deref() != poller.warning() {
             reported_warning = poller.warning().map(str::to_owned);
             let message = serde_json::json!({ "streams": [], "warnings": reported_warning.as_slice() });
-            if !send(&mut socket, Message::text(message.to_string())).await {
+            if !send(socket, Message::text(message.to_string())).await {
                 return;
             }
         }
@@ -51,7 +60,7 @@ async fn run(mut poller: TailPoller, mut socket: WebSocket, encoding: EncodingFl
                 let text = (!streams.is_empty())
                     .then(|| collect_to_string(render::tail_message(streams, &encoding)));
                 if let Some(Ok(text)) = text
-                    && !send(&mut socket, Message::text(text)).await
+                    && !send(socket, Message::text(text)).await
                 {
                     return;
                 }
@@ -59,9 +68,9 @@ async fn run(mut poller: TailPoller, mut socket: WebSocket, encoding: EncodingFl
             }
             // Retry at the next poll, so that the user does not have to restart the tail.
             Err(error) if error.retryable() => false,
-            Err(error) => return close_with_error(&mut socket, &error).await,
+            Err(error) => return close(socket, close_code::ERROR, error.to_string()).await,
         };
-        if !has_backlog && !wait_for_next_poll(&mut socket).await {
+        if !has_backlog && !wait_for_next_poll(socket).await {
             return;
         }
     }
@@ -78,12 +87,11 @@ async fn send(socket: &mut WebSocket, message: Message) -> bool {
     matches!(tokio::time::timeout(WRITE_TIMEOUT, socket.send(message)).await, Ok(Ok(())))
 }
 
-async fn close_with_error(socket: &mut WebSocket, error: &Error) {
-    let mut reason = error.to_string();
+async fn close(socket: &mut WebSocket, code: u16, mut reason: String) {
     while reason.len() > MAX_CLOSE_REASON_BYTES {
         reason.pop();
     }
-    let frame = CloseFrame { code: close_code::ERROR, reason: reason.into() };
+    let frame = CloseFrame { code, reason: reason.into() };
     send(socket, Message::Close(Some(frame))).await;
 }
 

@@ -2,7 +2,7 @@
 
 import { createPersistentStore, createStore } from "../lib/store";
 import { openHref } from "../state/url";
-import { fetchApi, sendRequest } from "./client";
+import { ApiError, fetchApi, sendRequest } from "./client";
 import { authorization, isSignInRequired, requireSignIn } from "./credentials";
 import type { OidcRedirect } from "./generated";
 
@@ -19,10 +19,15 @@ export const signInFailure = createStore("");
 
 /** Signs in with the value of an Authorization header. */
 export async function signIn(credentials: string): Promise<void> {
+  let hasSession = false;
   try {
     await sendRequest({ path: SESSION_PATH, method: "POST" }, { authorization: credentials });
+    hasSession = true;
     await sendRequest(WHOAMI, { authorization: "" });
-  } catch {
+  } catch (error) {
+    // The cookie of an earlier session would make the next request succeed with wrong credentials.
+    if (!hasSession && error instanceof ApiError && error.status === 401) throw error;
+
     // The UI must also work while the metadata group is down, or if the browser blocks cookies.
     await sendRequest(WHOAMI, { authorization: credentials });
     authorization.set(credentials);
