@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod browsers;
+mod exposure;
 mod identity_provider;
 mod oidc;
 mod revocation;

@@ -11,6 +11,7 @@ mod class_assignments;
 mod cluster_connection;
 mod credentials;
 pub(crate) mod data_dir;
+mod exposure;
 mod heartbeat;
 mod json_file;
 mod kafka;
@@ -190,9 +191,13 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
     let web_config = WebConfigFile::open(&process.settings.web_config)?;
     let access = AccessFile::open(&process.settings.access)?;
     let rpc_tls = web_config::load_rpc_tls(&process.settings.rpc_tls)?;
-    let listeners = BoundListeners::bind(role, &process.settings, &process.client_auth).await?;
     let requires_auth =
         access.is_some() || web_config.as_ref().is_some_and(|file| file.parsed.requires_authentication());
+    if requires_auth {
+        exposure::restrict_default_rpc_address(role, &mut process.settings);
+    }
+
+    let listeners = BoundListeners::bind(role, &process.settings, &process.client_auth).await?;
     listeners.warn_if_unauthenticated(requires_auth, rpc_tls.is_some())?;
 
     // Apply TLS and authentication before any port serves requests.
@@ -346,7 +351,7 @@ async fn start_roles(
         routes = routes.merge(tricord_ui::routes(tricord_proxy::not_found));
     }
 
-    heartbeat::start(process, cluster.clone(), address.clone(), ingester.clone());
+    heartbeat::start(role, process, cluster.clone(), address.clone(), ingester.clone());
     self_monitoring::start(process, role.as_str(), address.http.clone(), ingester);
     process.set_routes(role, routes);
     if role == ProcessRole::All {

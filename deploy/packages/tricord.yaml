@@ -16,3 +16,7 @@ data_dir: /var/lib/tricord
 #otlp_http_listen: 0.0.0.0:4318
 #web_config: /etc/tricord/web.yaml
 #access: /etc/tricord/access.yaml
+
+proxy:
+  # Origins whose web pages may read query responses. The web UI and Grafana need none.
+  cors_origins: []

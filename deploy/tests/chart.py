@@ -68,7 +68,7 @@ def check_value(name, kustomized):
 def check_cluster_monitoring():
     """The chart also creates the agents' namespace, and their network policy only together with Tricord's."""
     overlay = objects("kubectl", "kustomize", DEPLOY / "kubernetes" / "overlays" / "cluster-monitoring")
-    expected = [item for item in yaml.safe_load_all("\n".join(overlay)) if item["kind"] != "NetworkPolicy"]
+    expected = [item for item in yaml.safe_load_all("\n".join(overlay)) if (item["kind"], item["metadata"]["name"]) != ("NetworkPolicy", "agents")]
     expected.append(yaml.safe_load((DEPLOY / "kubernetes" / "agents" / "namespace.yaml").read_text()))
     check_value("clusterMonitoring", comparable(expected))
 
@@ -112,7 +112,8 @@ def check_network_policies():
         }
 
     policies = DEPLOY / "kubernetes" / "components" / "network-policies" / "policies.yaml"
-    component = rules(yaml.safe_load_all(policies.read_text()))
+    # The component empties the policy of the base.
+    component = rules(yaml.safe_load_all(policies.read_text())) | {"tricord-rpc": []}
     flags = [f"--set={name}.enabled=true" for name in ["networkPolicy", "scraping", "notifications"]]
     flags.append("--set=settings.TRICORD_KAFKA_BROKERS=kafka:9092")
     chart = rules(yaml.safe_load_all("\n".join(objects(*TEMPLATE, *flags))))

@@ -2,11 +2,16 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
+use tricord_auth::KeySource;
+use tricord_sessions::identity_provider::fetch_keys;
+use tricord_testkit::{START_TIMEOUT, TestProcess, eventually, free_ports, http_client_builder};
 
 use super::browsers::send;
 use super::identity_provider::MockProvider;
 use super::sessions::{QUERY_PATH, SESSION_PATH, UI_HEADER};
 use super::tokens::{IMPORT_PATH, send_with_token};
+use super::web_config::write_certificate;
+use crate::BINARY;
 
 const SIGNED_IN: &str = "204 No Content";
 const GRANTS: &[&str] = &[
@@ -111,5 +116,32 @@ async fn session_lifetime_applies_to_a_long_lived_token() -> Result<()> {
     let max_age_s: u64 =
         attributes.find_map(|text| text.strip_prefix("Max-Age=")).context("no lifetime")?.parse()?;
     ensure!(max_age_s.div_ceil(3600) == 12, "{max_age_s}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn provider_with_a_private_ca_needs_the_ca_file() -> Result<()> {
+    // This installs the TLS provider of the test process.
+    drop(http_client_builder());
+
+    // Any HTTPS server can stand in for the provider.
+    let dir = tempfile::tempdir()?;
+    let [port] = free_ports()?;
+    let web_config = dir.path().join("web.yaml");
+    write_certificate(dir.path())?;
+    std::fs::write(&web_config, "tls_server_config: {cert_file: cert.pem, key_file: key.pem}")?;
+    let arguments = [
+        "proxy".to_owned(),
+        "--metadata=127.0.0.1:1".to_owned(),
+        format!("--http-listen=127.0.0.1:{port}"),
+        format!("--web-config={}", web_config.display()),
+    ];
+    let _server = TestProcess::start("provider", BINARY.as_ref(), &arguments, &dir.path().join("log"))?;
+
+    let keys_url = Some(format!("https://127.0.0.1:{port}/health/live"));
+    let source = KeySource { issuer: String::new(), keys_url, ca_file: Some(dir.path().join("ca.pem")) };
+    eventually(START_TIMEOUT, || async { Ok(fetch_keys(source.clone()).await?) }).await?;
+
+    ensure!(fetch_keys(KeySource { ca_file: None, ..source }).await.is_err());
     Ok(())
 }

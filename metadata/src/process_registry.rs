@@ -1,7 +1,7 @@
 //! The leader's registry of running processes, including those that store no shards, with the tenant and
 //! token usage that they report. It is not replicated, because live processes report again within seconds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tricord_wire::proto::metadata as pb;
@@ -16,6 +16,8 @@ const MAX_STRING_BYTES: usize = 256;
 const MAX_TRACKED_SECRETS: usize = 100_000;
 /// Maximum number of tenants in the cluster status.
 const MAX_TENANTS: usize = 1000;
+/// Maximum number of warnings in the cluster status.
+const MAX_WARNINGS: usize = 100;
 
 /// The latest heartbeat of each process, and the last use of each token.
 #[derive(Debug, Default)]
@@ -91,6 +93,13 @@ impl ProcessRegistry {
             |report: &pb::ProcessReport| report.address.clone().map(|address| (address.role, address.http));
         reports.sort_by_cached_key(sort_key);
         reports
+    }
+
+    /// Returns the distinct warnings of all processes.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let distinct: BTreeSet<&String> =
+            self.heartbeats().flat_map(|heartbeat| &heartbeat.warnings).collect();
+        distinct.into_iter().take(MAX_WARNINGS).cloned().collect()
     }
 
     /// Returns the latest heartbeat of each process.

@@ -435,8 +435,7 @@ fn build_report(replicas: &Arc<ReplicaManager>, dir: &Path) -> HeartbeatReport {
         disk_total_bytes,
         followed_version: replicas.followed_version(),
         tenants: replicas.tenants.report(replicas),
-        tenant_purges: Vec::new(),
-        credentials: Vec::new(),
+        ..HeartbeatReport::default()
     }
 }
 

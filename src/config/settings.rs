@@ -174,6 +174,9 @@ pub struct Settings {
     /// Size of the stored data on each data node above which the oldest days expire, such as 500GiB; 0 is
     /// unlimited. A new value deletes data only after querier.retention_grace.
     pub(crate) retention_size: ByteSize,
+    /// Whether a file, variable or flag sets `rpc_listen` or `advertise`.
+    #[serde(skip)]
+    pub(crate) has_explicit_rpc_address: bool,
     /// Whether a file, variable or flag sets `shards`.
     #[serde(skip)]
     pub(crate) has_explicit_shards: bool,
@@ -270,6 +273,7 @@ impl Default for Settings {
             shards: 64,
             retention: HumanDuration::from_days(30),
             retention_size: ByteSize::default(),
+            has_explicit_rpc_address: false,
             has_explicit_shards: false,
             has_explicit_retention: false,
             has_explicit_traces_full_retention: false,

@@ -9,6 +9,8 @@ use tricord_auth::CredentialLastUse;
 use tricord_ingester::Ingester;
 use tricord_metadata_client::{ClusterHandle, CredentialUse, HeartbeatReport, NodeAddress};
 
+use crate::server::ProcessRole;
+use crate::server::exposure::ExposureMonitor;
 use crate::server::process::ProcessContext;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -19,6 +21,7 @@ struct CredentialLabels {
 
 /// Sends a heartbeat to the metadata group every few seconds until shutdown.
 pub(crate) fn start(
+    role: ProcessRole,
     process: &mut ProcessContext,
     cluster: ClusterHandle,
     address: NodeAddress,
@@ -30,6 +33,7 @@ pub(crate) fn start(
          token's hash",
     );
 
+    let exposure = ExposureMonitor::new(role, process);
     let client_auth = process.client_auth.clone();
     let shutdown = process.frontend_shutdown.clone();
     let report = move || {
@@ -47,6 +51,7 @@ pub(crate) fn start(
         HeartbeatReport {
             tenants: ingester.tenant_usage(),
             credentials: last_uses.into_iter().map(credential).collect(),
+            warnings: Vec::from_iter(exposure.check().map(str::to_owned)),
             ..HeartbeatReport::default()
         }
     };

@@ -91,6 +91,7 @@ ingress:
 # Put the label on a namespace, or on a pod in Tricord's namespace.
 networkPolicy:
   enabled: false
+  rpc: true                    # if enabled is false, still closes the RPC port to other namespaces
   cloudCredentials: true       # lets data nodes and backups fetch object storage credentials from the cloud's metadata service
   federationPorts: [7300, 9090, 3100, 3200]  # the ports other than 443 on which the proxies can reach federation members
   kafkaPorts: [9092, 9093, 9094, 9096]       # the brokers' ports, which ingesters can reach if a TRICORD_KAFKA_ variable is set

@@ -6,6 +6,7 @@ resources:
   - querier.yaml
   - ingester.yaml
   - proxy.yaml
+  - rpc-policy.yaml
 # These labels are also used in selectors and volume claim templates, which are immutable after deployment.
 labels:
   - pairs:

@@ -173,6 +173,7 @@ impl Metadata for MetadataMember {
             tenants: process_registry::aggregate_tenant_usage(controller.all_heartbeats()),
             credentials: controller.processes.credential_usage(),
             behind: upgrade_blockers,
+            warnings: controller.processes.warnings(),
             pending_min_insync: state.pending_min_insync,
         })
     }

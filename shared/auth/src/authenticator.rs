@@ -267,6 +267,13 @@ impl Authenticator {
         self.active.read().rules.has_tls()
     }
 
+    /// Returns whether clients need a password, a token or a certificate.
+    #[must_use]
+    pub fn requires_authentication(&self) -> bool {
+        let active = self.active.read();
+        active.access.is_some() || active.rules.requires_authentication()
+    }
+
     /// Returns whether basic authentication is configured.
     #[must_use]
     pub fn has_basic_auth(&self) -> bool {

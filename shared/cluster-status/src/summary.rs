@@ -24,6 +24,8 @@ pub(super) fn summarize(view: &mut ClusterView, status: &pb::MetadataStatusRespo
     messages.extend(map.tenant_deletions.iter().filter_map(deletion_message));
     messages.extend(status.pending_min_insync.map(pending_min_insync_message));
     messages.extend(upgrade_message(&status.behind));
+    // Scripts wait for the level `ok`, so a setting that the operator may intend does not change it.
+    messages.extend(status.warnings.iter().map(|warning| (HealthLevel::Ok, format!("warning: {warning}"))));
     let level = messages.iter().map(|(level, _)| *level).max().unwrap_or(HealthLevel::Ok);
     if level == HealthLevel::Ok {
         let text = format!(

@@ -45,6 +45,8 @@ pub struct HeartbeatReport {
     pub tenant_purges: Vec<pb::TenantPurge>,
     /// The last use of each token on this process.
     pub credentials: Vec<CredentialUse>,
+    /// Problems with the settings of this process, for the cluster status.
+    pub warnings: Vec<String>,
 }
 
 /// Handle to the heartbeat thread. Dropping it stops the heartbeats without deregistering, so the node is
@@ -162,6 +164,7 @@ impl HeartbeatSender {
             tenants: report.tenants,
             tenant_purges: report.tenant_purges,
             credentials: report.credentials,
+            warnings: report.warnings,
             session: 0,
         };
         match member.heartbeat(request).await {

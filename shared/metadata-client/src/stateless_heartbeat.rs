@@ -53,6 +53,7 @@ impl StatelessHeartbeatSender {
             format_level: FORMAT_LEVEL,
             tenants: report.tenants,
             credentials: report.credentials,
+            warnings: report.warnings,
             session,
             ..Default::default()
         };

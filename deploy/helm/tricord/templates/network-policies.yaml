@@ -159,3 +159,28 @@ spec:
         {{- end }}
 {{- end }}
 {{- end }}
+{{- if ne (toString .Values.networkPolicy.rpc) "false" }}
+---
+# Without mutual TLS, the RPC port bypasses authentication, so only the pods of Tricord's namespace may reach it.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "tricord.fullname" . }}-rpc
+  labels: {{- include "tricord.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "tricord.selectorLabels" . | nindent 6 }}
+    matchExpressions:
+      - {key: app.kubernetes.io/component, operator: In, values: [metadata, querier]}
+  policyTypes: [Ingress]
+  {{- if not .Values.networkPolicy.enabled }}
+  ingress:
+    - from:
+        - podSelector: {}
+      ports:
+        - port: 7301
+    # Health checks and metrics.
+    - ports:
+        - port: 7300
+  {{- end }}
+{{- end }}

@@ -4,3 +4,7 @@ kind: Component
 namespace: tricord
 resources:
   - policies.yaml
+# Policies add up, so the base's wider policy must allow nothing. `kubectl apply` would not remove an omitted object.
+patches:
+  - target: {kind: NetworkPolicy, name: tricord-rpc}
+    patch: '[{"op": "remove", "path": "/spec/ingress"}]'

@@ -54,7 +54,7 @@ spec:
         - name: tricord
           image: tricord
           args:
-            - --advertise=tricord:7301
+            - all
           envFrom:
             - configMapRef:
                 name: tricord-cluster

@@ -4,7 +4,7 @@ kind: Kustomization
 resources:
   - ../../../base
 patches:
-  - target: {kind: ConfigMap|Service|Deployment|PodDisruptionBudget}
+  - target: {kind: ConfigMap|Service|Deployment|PodDisruptionBudget|NetworkPolicy}
     patch: &delete |-
       $patch: delete
       apiVersion: v1
