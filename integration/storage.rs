@@ -5,4 +5,5 @@ mod deletes;
 pub(crate) mod expiry;
 pub(crate) mod released;
 pub(crate) mod retention;
+mod retries;
 mod spill_files;

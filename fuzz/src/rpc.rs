@@ -266,7 +266,7 @@ fn log_chunk_seed() -> Vec<u8> {
 fn fuzz_log_chunk(input: &[u8]) {
     if let Ok(chunk) = LogsChunk::read(Bytes::copy_from_slice(input)) {
         let (_, retained) =
-            (chunk.row_keys(), chunk.retain(&|stream, time_ns| (i64::from(stream) ^ time_ns) & 1 == 0));
+            (chunk.row_keys(), chunk.retain(&mut |stream, row| (i64::from(stream) ^ row.time_ns) & 1 == 0));
         if let Ok(Some(retained)) = retained {
             LogsChunk::read(retained.into()).expect("cannot decode the retained rows");
         }

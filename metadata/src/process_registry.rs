@@ -95,17 +95,18 @@ impl ProcessRegistry {
         reports
     }
 
-    /// Returns the distinct warnings of all processes.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let distinct: BTreeSet<&String> =
-            self.heartbeats().flat_map(|heartbeat| &heartbeat.warnings).collect();
-        distinct.into_iter().take(MAX_WARNINGS).cloned().collect()
-    }
-
     /// Returns the latest heartbeat of each process.
     pub(crate) fn heartbeats(&self) -> impl Iterator<Item = &pb::HeartbeatRequest> {
         self.sessions.values().map(|(_, heartbeat)| heartbeat)
     }
+}
+
+/// Returns the distinct warnings of all heartbeats.
+pub(crate) fn collect_warnings<'a>(
+    heartbeats: impl Iterator<Item = &'a pb::HeartbeatRequest>,
+) -> Vec<String> {
+    let distinct: BTreeSet<&String> = heartbeats.flat_map(|heartbeat| &heartbeat.warnings).collect();
+    distinct.into_iter().take(MAX_WARNINGS).cloned().collect()
 }
 
 /// Sums the per-tenant usage over all heartbeats. If there are too many tenants, returns those with the most

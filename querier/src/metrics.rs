@@ -329,6 +329,11 @@ impl Collector for StoreCollector {
                 stats.tombstones,
             ),
             (
+                "tricord_querier_retry_detection_seconds",
+                "Time for which all shards detect the retries of all tenants, up to 600",
+                stats.retry_covered_ms / 1000,
+            ),
+            (
                 "tricord_cold_objects",
                 "Objects in cold storage that this node's shards refer to",
                 cold.objects,

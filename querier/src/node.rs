@@ -428,7 +428,13 @@ fn build_report(replicas: &Arc<ReplicaManager>, dir: &Path) -> HeartbeatReport {
     replicas.metrics.disk_free.set(i64::try_from(disk_free_bytes).unwrap_or(i64::MAX));
     replicas.metrics.disk_total.set(i64::try_from(disk_total_bytes).unwrap_or(i64::MAX));
 
+    let retry_warning = (stats.retry_covered_ms < tricord_storage::RETRY_PERIOD_MS.unsigned_abs()).then_some(
+        "a data node detects retries of its busiest tenant for less than 10 minutes \
+         (tricord_querier_retry_detection_seconds); send larger batches or raise memory_limit",
+    );
+
     HeartbeatReport {
+        warnings: Vec::from_iter(retry_warning.map(str::to_owned)),
         replicas: replicas.handles().into_iter().map(replica_report).collect(),
         disk_used_bytes: stats.disk_bytes + stats.wal_bytes,
         disk_free_bytes,

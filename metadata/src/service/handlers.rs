@@ -173,7 +173,7 @@ impl Metadata for MetadataMember {
             tenants: process_registry::aggregate_tenant_usage(controller.all_heartbeats()),
             credentials: controller.processes.credential_usage(),
             behind: upgrade_blockers,
-            warnings: controller.processes.warnings(),
+            warnings: process_registry::collect_warnings(controller.all_heartbeats()),
             pending_min_insync: state.pending_min_insync,
         })
     }

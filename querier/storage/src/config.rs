@@ -337,4 +337,6 @@ pub struct StoreStats {
     pub tombstones: u64,
     /// Samples that deletes have removed from memory, or from disk during compaction or cleanup.
     pub deleted_samples: u64,
+    /// The time for which all shards detect the retries of all tenants, up to [`crate::RETRY_PERIOD_MS`].
+    pub retry_covered_ms: u64,
 }

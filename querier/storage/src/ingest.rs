@@ -11,8 +11,8 @@ use std::ops::RangeInclusive;
 use tricord_model::{Tenant, format_timestamp};
 
 use crate::{SeriesQuota, WriteCounts};
-pub use dedup::RetryHashes;
 pub(crate) use dedup::{DedupWindow, TenantDedupWindow};
+pub use dedup::{RETRY_PERIOD_MS, RetryHashes};
 
 /// The maximum number of rejection reasons reported per batch. Further reasons would mostly be repetitions.
 pub(crate) const MAX_REASONS: usize = 5;

@@ -73,7 +73,7 @@ pub use crate::format::{
     TRACE_SAMPLING_SINCE,
 };
 pub use crate::generation::CheckStats;
-pub use crate::ingest::RetryHashes;
+pub use crate::ingest::{RETRY_PERIOD_MS, RetryHashes};
 pub use crate::reader::StoreReader;
 pub use crate::reader::export::ExportedRecord;
 pub use crate::reader::metrics::partition::SeriesPartition;

@@ -361,6 +361,7 @@ impl Store {
             corruptions_detected: corruption.detections,
             tombstones: sum(|shard| shard.tombstones.count_active(Seq(u64::MAX))),
             deleted_samples: deleted_samples.load(Ordering::Relaxed),
+            retry_covered_ms: self.core.retry_covered_ms.load(Ordering::Relaxed),
             ..StoreStats::default()
         };
 

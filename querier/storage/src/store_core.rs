@@ -35,6 +35,7 @@ use crate::error::Error;
 use crate::expiry::{ExpiryDecision, ExpiryEntry, ExpiryTarget};
 use crate::generation::corruption::CorruptionRegistry;
 use crate::generation::{DiskReadContext, ReadCache};
+use crate::ingest::RETRY_PERIOD_MS;
 use crate::log_block::LogBlockVersion;
 use crate::manifest::{GenerationAllocator, IsSuspectFn, RetentionClasses, StoredManifest};
 use crate::shard::Shard;
@@ -69,6 +70,8 @@ pub(crate) struct StoreCore {
     pub(crate) applied_records: [AtomicU64; SIGNALS.len()],
     /// Samples that deletes have removed from memtables since startup.
     pub(crate) deleted_samples: AtomicU64,
+    /// The time for which all shards detect retries, as of the last round of maintenance.
+    pub(crate) retry_covered_ms: AtomicU64,
     /// Whether the resident memory of the process is near its limit.
     pub(crate) is_process_memory_low: AtomicBool,
     /// Unset until startup has restored the shards.
@@ -96,6 +99,7 @@ impl StoreCore {
             allows_long_generations: AtomicBool::new(false),
             applied_records: Default::default(),
             deleted_samples: AtomicU64::new(0),
+            retry_covered_ms: AtomicU64::new(RETRY_PERIOD_MS.unsigned_abs()),
             is_process_memory_low: AtomicBool::new(false),
             wal: OnceLock::new(),
         }

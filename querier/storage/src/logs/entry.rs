@@ -7,10 +7,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tricord_model::BatchView;
-use tricord_model::codec::{Reader, Writer};
-use tricord_model::logs::LogsChunk;
+use tricord_model::codec::{CodecError, Reader, Writer};
+use tricord_model::logs::{ChunkStream, LogsChunk};
+use tricord_model::{BatchView, LogRow};
 
+use super::LogDeleteFilter;
 use super::segment::BufferedChunk;
 use super::stream_times::StreamTimes;
 use super::table::LogTable;
@@ -32,7 +33,6 @@ pub(crate) fn validate<'a>(
     }
 
     counts.accepted_log_range_ms = Some(rules.accepted_range());
-    let malformed = |error| Error::Invalid(format!("cannot decode log records: {error}"));
     let chunks: Vec<LogsChunk> = encoded_chunks
         .into_iter()
         .map(|chunk| LogsChunk::read(Bytes::copy_from_slice(chunk)))
@@ -42,7 +42,7 @@ pub(crate) fn validate<'a>(
     let mut section = Vec::new();
     let mut accepted_chunks = Vec::new();
     for chunk in chunks {
-        if let Some(accepted) = filter_chunk(chunk, &context.dedup, rules, counts).map_err(malformed)? {
+        if let Some(accepted) = filter_chunk(chunk, &context.dedup, rules, counts)? {
             Writer::new(&mut section).bytes(accepted.encoded());
             accepted_chunks.push(accepted);
         }
@@ -83,11 +83,12 @@ fn filter_chunk(
     dedup: &TenantDedupWindow<'_>,
     rules: ValidationRules,
     counts: &mut WriteCounts,
-) -> Result<Option<LogsChunk>, tricord_model::codec::CodecError> {
+) -> Result<Option<LogsChunk>, Error> {
+    let mut retries = Vec::with_capacity(chunk.streams().len());
     let mut is_fully_accepted = true;
     for stream in chunk.streams() {
-        if dedup.contains(stream.hash) {
-            counts.duplicates += stream.rows;
+        let retry = detect_retry(stream, dedup)?;
+        if retry.is_some() {
             is_fully_accepted = false;
         } else if let Some(reason) =
             [stream.min_ns, stream.max_ns].iter().find_map(|ns| rules.rejection_reason(ns_to_ms(*ns)))
@@ -95,28 +96,52 @@ fn filter_chunk(
             add_rejection_reason(counts, &stream.labels, &reason);
             is_fully_accepted = false;
         }
+        retries.push(retry);
     }
 
     if is_fully_accepted {
         counts.logs += chunk.rows() as u64;
         return Ok(Some(chunk));
     }
-
-    for (stream, time_ns) in chunk.row_keys()? {
-        if dedup.contains(chunk.streams()[stream as usize].hash) {
-            continue;
-        }
-        match rules.rejection_reason(ns_to_ms(time_ns)) {
-            None => counts.logs += 1,
-            Some(_) => counts.rejected_logs += 1,
-        }
+    if retries.iter().all(|retry| retry.as_ref().is_some_and(LogDeleteFilter::is_empty)) {
+        counts.duplicates += chunk.rows() as u64;
+        return Ok(None);
     }
 
-    let should_keep = |stream: u32, time_ns: i64| {
-        !dedup.contains(chunk.streams()[stream as usize].hash)
-            && rules.rejection_reason(ns_to_ms(time_ns)).is_none()
+    let accepted_range = rules.accepted_range();
+    let mut should_keep = |stream: u32, row: &LogRow<'_>| {
+        if retries[stream as usize].as_mut().is_some_and(|deletes| !deletes.is_deleted(row)) {
+            counts.duplicates += 1;
+            return false;
+        }
+
+        let is_accepted = accepted_range.contains(&ns_to_ms(row.time_ns));
+        counts.logs += u64::from(is_accepted);
+        counts.rejected_logs += u64::from(!is_accepted);
+        is_accepted
     };
-    chunk.retain(&should_keep)?.map(|encoded| LogsChunk::read(Bytes::from(encoded))).transpose()
+
+    let retained = chunk.retain(&mut should_keep).map_err(malformed)?;
+    retained.map(|encoded| LogsChunk::read(Bytes::from(encoded))).transpose().map_err(malformed)
+}
+
+/// If the shard has accepted the same records before, returns a filter for those that were deleted since.
+fn detect_retry(
+    stream: &ChunkStream,
+    dedup: &TenantDedupWindow<'_>,
+) -> Result<Option<LogDeleteFilter>, Error> {
+    let Some(deletes) = dedup.deletes_since(stream.hash) else { return Ok(None) };
+    let tombstones = deletes.iter().filter_map(|delete| delete.logs.clone());
+    let matching: Vec<_> =
+        tombstones.filter(|tombstone| tombstone.deletion.matches(&stream.labels)).collect();
+
+    let mut filter = LogDeleteFilter::new(&matching)?;
+    filter.set_stream(&stream.labels);
+    Ok(Some(filter))
+}
+
+fn malformed(error: CodecError) -> Error {
+    Error::Invalid(format!("cannot decode log records: {error}"))
 }
 
 /// Converts a timestamp to milliseconds, rounding down. The result determines a record's window and its

@@ -49,6 +49,7 @@ impl Shard {
             self.changes.get_mut().record(&tombstone.tenant, *signal, entry.seq, i64::MIN);
         }
 
+        self.dedup.apply_delete(&tombstone);
         self.pending_rows.push(entry.seq, PendingRow::Tombstone(entry.seq));
         self.tombstones.insert(tombstone);
         Ok(applied)
@@ -67,7 +68,6 @@ impl Shard {
 
         self.metadata.retain(|(tenant, _), _| tenant.owner_name() != owner);
         self.family_counts.retain(|tenant, _| tenant.owner_name() != owner);
-        self.dedup.forget_owner(entry.seq, owner);
         self.changes.get_mut().invalidate_all(previous_seq);
     }
 

@@ -13,6 +13,7 @@ use super::memtable::HeadWindow;
 use super::payload::{decode_metadata, encode_metadata};
 use super::{PendingRow, Shard};
 use crate::expiry::ExpiryEntry;
+use crate::ingest::DedupWindow;
 use crate::keys::{self, StateRowKind};
 use crate::metrics::delta::DeltaState;
 use crate::metrics::intervals::CountedIntervals;
@@ -301,7 +302,7 @@ impl StateRows {
         }
 
         if let Some(row) = self.rocks.get(keys::STATE, &keys::row(id, StateRowKind::RetryHashes))? {
-            shard.dedup.restore(row_reader(&row)?.rest());
+            shard.dedup = DedupWindow::from_row(row_reader(&row)?.rest())?;
         }
         Ok(shard)
     }
@@ -419,7 +420,7 @@ impl StateRows {
             _ => shard.base,
         };
 
-        let dedup_row = shard.dedup.updated_row(base.seq, || self.read_dedup_row(shard.id));
+        let dedup_row = shard.dedup.updated_row(base.seq);
         let has_other_changes =
             dedup_row.is_some() || shard.pending_rows.evicted_through(base.seq).next().is_some();
         if base == shard.base && !has_other_changes && shard.can_defer_rows(through) {
@@ -448,15 +449,6 @@ impl StateRows {
         let (key, value) = encode_meta_row(shard.id, ShardMeta { base, ..ShardMeta::from_shard(shard) });
         batch.put(keys::STATE, &key, &value);
         Some((through, base))
-    }
-
-    /// Reads a shard's stored deduplication hashes. If the row is unreadable, records any corruption and
-    /// returns no hashes.
-    fn read_dedup_row(&self, shard: ShardId) -> Vec<u8> {
-        let read =
-            self.rocks.get(keys::STATE, &keys::row(shard, StateRowKind::RetryHashes)).map_err(Error::from);
-        let row = self.health.observe(read).ok().flatten();
-        row.and_then(|row| Some(row_reader(&row).ok()?.rest().to_vec())).unwrap_or_default()
     }
 }
 

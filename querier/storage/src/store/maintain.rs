@@ -10,6 +10,7 @@ use crate::config::{CleanupReport, CompactionReport, FlushReport};
 use crate::error::Error;
 use crate::flusher::policy::HIGH_WATERMARK_PERCENT;
 use crate::generation::ThrottleFn;
+use crate::ingest::RETRY_PERIOD_MS;
 use crate::metrics::idle::IdleThresholds;
 use crate::parallel::parallel_map;
 use crate::segments::MaintenanceMode;
@@ -22,6 +23,8 @@ const IDLE_SCAN_INTERVAL_MS: i64 = 10_000;
 const LOW_MEMORY_IDLE_TIMEOUT_MS: i64 = 2 * 60_000;
 /// A client that has sent nothing for this long is assumed not to be backfilling old data.
 const BACKFILL_QUIET_PERIOD_MS: i64 = 15_000;
+/// Retry detection may use the memory limit for unflushed data divided by this value.
+const RETRY_MEMORY_DIVISOR: u64 = 8;
 
 impl Store {
     /// Runs one round of maintenance: applies retention, spills large memtables, flushes windows that have
@@ -32,6 +35,7 @@ impl Store {
     /// [`Error`] if the disk is full or fails. The next call retries.
     pub fn maintain(&self, now_ms: i64) -> Result<FlushReport, Error> {
         let core = &self.core;
+        expire_retry_hashes(core, now_ms);
         apply_retention(&self.compactor, now_ms)?;
         // Continue after a failed spill, because the following steps free space on a full disk.
         let spill_result = core.handles().iter().map(|handle| core.spill(handle)).fold(Ok(()), Result::and);
@@ -93,6 +97,20 @@ impl Store {
         report.pending_deletes += u64::from(self.is_scrub_due());
         Ok(report)
     }
+}
+
+/// Gives each shard's retry hashes an equal part of their memory budget.
+fn expire_retry_hashes(core: &StoreCore, now_ms: i64) {
+    let handles = core.handles();
+    let budget_bytes = core.config.memory_limit_bytes / RETRY_MEMORY_DIVISOR / handles.len().max(1) as u64;
+
+    let mut covered_ms = RETRY_PERIOD_MS;
+    for handle in handles {
+        let dedup = &mut handle.state.write().dedup;
+        dedup.maintain(now_ms, budget_bytes);
+        covered_ms = covered_ms.min(dedup.covered_ms());
+    }
+    core.retry_covered_ms.store(covered_ms.unsigned_abs(), Ordering::Relaxed);
 }
 
 /// Finds idle series for the primary to evict. A flushed series is idle if it has not been written for two

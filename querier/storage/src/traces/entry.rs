@@ -48,7 +48,12 @@ pub(crate) fn validate<'a>(
     let mut hasher = Xxh3::new();
     [&spans, receipts.bytes()].into_iter().for_each(|bytes| hasher.update(bytes));
     let hash = hasher.digest();
-    if context.dedup.contains(hash) {
+    if let Some(deletes) = context.dedup.deletes_since(hash) {
+        // An erasure may have removed some of the spans, but not their span metrics.
+        if deletes.iter().any(|delete| delete.logs.is_none()) {
+            return Ok(SectionChunks(vec![spans]));
+        }
+
         // Skip the spans of a retried request. Queries deduplicate spans, but span metrics would count
         // them twice.
         counts.duplicates += counts.spans;

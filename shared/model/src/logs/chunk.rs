@@ -98,30 +98,29 @@ impl LogsChunk {
         LogRows::read(self.row_keys()?, input)
     }
 
-    /// Re-encodes the chunk with only the rows for which `keep(stream, time_ns)` is true, or returns `None`
+    /// Re-encodes the chunk with only the rows for which `keep(stream, row)` is true, or returns `None`
     /// if no row remains. The remaining streams keep their hashes, so that a retried request is still
     /// detected.
     ///
     /// # Errors
     /// [`CodecError`] if the chunk is corrupt.
-    pub fn retain(&self, keep: &dyn Fn(u32, i64) -> bool) -> Result<Option<Vec<u8>>, CodecError> {
-        let retained_count =
-            self.row_keys()?.iter().filter(|(stream, time_ns)| keep(*stream, *time_ns)).count();
-        if retained_count == 0 {
-            return Ok(None);
-        }
-        if retained_count == self.rows {
-            return Ok(Some(self.encoded.to_vec()));
-        }
+    pub fn retain(
+        &self,
+        keep: &mut dyn FnMut(u32, &LogRow<'_>) -> bool,
+    ) -> Result<Option<Vec<u8>>, CodecError> {
         let labels: Vec<Vec<(&str, &str)>> =
             self.streams.iter().map(|stream| stream.labels.iter().collect()).collect();
         let (mut writer, mut is_retained) = (LogsWriter::new(), vec![false; labels.len()]);
         self.decompress()?.for_each(|stream, row: &LogRow<'_>| {
-            if keep(stream, row.time_ns) {
+            if keep(stream, row) {
                 writer.push(&labels[stream as usize], row);
                 is_retained[stream as usize] = true;
             }
         });
+        if !is_retained.contains(&true) {
+            return Ok(None);
+        }
+
         for ((stream, labels), _) in
             self.streams.iter().zip(&labels).zip(is_retained).filter(|(_, is_retained)| *is_retained)
         {

@@ -81,7 +81,7 @@ proptest! {
         let keep = |stream: u32, time_ns: i64| (u64::from(stream) ^ time_ns as u64 ^ seed) & 5 != 0;
         let original = read(chunk.encoded()).unwrap();
         let expected: Vec<_> = original.into_iter().filter(|(_, row)| keep(row.0 as u32, row.1)).collect();
-        let Some(retained) = chunk.retain(&keep).unwrap() else {
+        let Some(retained) = chunk.retain(&mut |stream, row| keep(stream, row.time_ns)).unwrap() else {
             prop_assert!(expected.is_empty());
             return Ok(());
         };
@@ -150,7 +150,7 @@ proptest! {
         contents.iter().for_each(|content| frame::write(1, content, &mut malformed));
         let _ = read(&malformed);
         if let Ok(chunk) = LogsChunk::read(malformed.into()) {
-            let _ = chunk.retain(&|_, time_ns| time_ns % 2 == 0);
+            let _ = chunk.retain(&mut |_, row| row.time_ns % 2 == 0);
         }
     }
 

@@ -7,6 +7,7 @@ use tricord_rocks::RocksDb;
 
 use super::{CheckFinding, RESTORE_DIRECTORY_ADVICE, RESYNC_SHARD_ADVICE, StoreChecker};
 use crate::expiry::ExpiryEntry;
+use crate::ingest::DedupWindow;
 use crate::keys::{self, StateRowKind};
 use crate::shard::payload::decode_metadata;
 use crate::shard::state::{
@@ -111,6 +112,8 @@ impl StoreChecker<'_> {
         })?;
         scan_rows(StateRowKind::Expiry, &|_, row| ExpiryEntry::decode_row(&mut row_reader(row)?).map(drop))?;
         scan_rows(StateRowKind::Metadata, &|_, row| decode_metadata(&mut row_reader(row)?).map(drop))?;
-        scan_rows(StateRowKind::RetryHashes, &|_, row| row_reader(row).map(drop))
+        scan_rows(StateRowKind::RetryHashes, &|_, row| {
+            DedupWindow::from_row(row_reader(row)?.rest()).map(drop)
+        })
     }
 }
