@@ -1,6 +1,7 @@
 //! Tests of stored data: deletes, retention, corruption and the formats of released versions.
 
 mod check;
+mod delete_selection;
 mod deletes;
 pub(crate) mod expiry;
 pub(crate) mod released;

@@ -111,6 +111,11 @@ async fn notes_and_marks_survive_a_kill_and_a_restore() -> Result<()> {
     let restored = target.client();
     assert_eq!(eventually(START_TIMEOUT, || only_incident(&restored)).await?, only_incident(&client).await?);
 
+    let path = format!("/api/v1/incidents/{id}");
+    for (method, status) in [("DELETE", 200), ("GET", 404), ("DELETE", 404)] {
+        assert_eq!(restored.request(method, &path, "").await?.status, status, "{method}");
+    }
+
     run(&["incidents", "expect", id, "--undo"]).await?;
     assert_eq!(replay(&client, &app).await?.len(), 1);
     Ok(())

@@ -261,7 +261,7 @@ async fn snapshots_are_private_and_read_only() -> Result<()> {
     }
     let upload = shop.request("PUT", "/api/v1/tags/owners?snapshot=outage", "service,team\npay,a\n").await?;
     check_error(&upload, 400, "read-only")?;
-    shop.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "requests_total")]).await?.success()?;
+    other.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "requests_total")]).await?.success()?;
     fixture.check_results(&shop, "outage", &expected).await?;
 
     for (parameters, message) in [

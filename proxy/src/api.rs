@@ -7,6 +7,7 @@ mod analysis;
 mod boxed_handler;
 mod context;
 mod correlation;
+mod deletion;
 mod erasure;
 mod explain;
 mod fallback;

@@ -1,13 +1,51 @@
 //! Entry points for deletes and trace pins.
 
+use std::time::Duration;
+
+use tricord_fragment::LabelQuery;
+use tricord_fragment::log::LogLinesQuery;
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{DeletionSpec, Tenant};
 use tricord_runtime::now_ms;
 
 use crate::delete_command::delete_in_shards;
 use crate::engine::Engine;
 use crate::error::Error;
+use crate::logql::LogQueryExecutor;
+use crate::lookup::list_series;
 use crate::plan::virtual_label::CLUSTER_LABEL;
 use crate::tags::check_deletion;
+
+/// The longest time by which the search for a match delays a delete.
+const MATCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns `false` if a complete search finds no log line or series that `deletion` selects.
+#[tricord_runtime::boxed_future]
+pub async fn may_match(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> bool {
+    let result = tokio::time::timeout(MATCH_TIMEOUT, has_match(engine, tenant, deletion)).await;
+    !matches!(result, Ok(Ok(false)))
+}
+
+async fn has_match(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<bool, Error> {
+    let context = engine.context(tenant.clone().into(), now_ms());
+    let DeletionSpec { start_ms, end_ms, .. } = *deletion;
+
+    let Some(query) = deletion.log_query.clone() else {
+        let query = LabelQuery { matchers: deletion.selectors.clone(), start_ms, end_ms, limit: 1 };
+        return Ok(!list_series(engine, &context, query).await?.value.items.is_empty());
+    };
+
+    let query = LogLinesQuery {
+        query,
+        start_ns: start_ms.saturating_mul(NANOS_PER_MS),
+        end_ns: end_ms.saturating_add(1).saturating_mul(NANOS_PER_MS),
+        limit: 1,
+        forward: false,
+        cursor: None,
+    };
+    let executor = LogQueryExecutor::start(engine, context).await?;
+    Ok(!executor.query_lines(query).await?.lines.is_empty())
+}
 
 /// Applies a client's `deletion` on all shards, unless it selects by tags. Downsampled series lose whole
 /// intervals.

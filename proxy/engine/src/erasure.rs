@@ -12,7 +12,7 @@ use tricord_fragment::trace::{
     ComparisonOp, ConditionValue, SearchQuery, SpanCondition, SpanField, TraceById, TraceSummary,
     TraceqlSearch,
 };
-use tricord_model::{DeletionSpec, NodeId, ShardId, SpanRecord, Tenant, TraceId, protobuf};
+use tricord_model::{DeletionSpec, NodeId, ShardId, SpanRecord, Tenant, TraceId, escape_regexp, protobuf};
 use tricord_routing::{NodeRole, STORE_FORMAT_LEVEL, trace_shard};
 use tricord_runtime::now_ms;
 use tricord_wire::proto::datanode::{NodeStatusRequest, NodeStatusResponse};
@@ -107,11 +107,7 @@ pub async fn find(
             return Ok(found.into_iter().flatten().collect());
         }
         TraceSelection::Attribute { name, value, range } => FragmentBody::TraceSearch(SearchQuery {
-            conditions: vec![SpanCondition::new(
-                SpanField::Anywhere(name.clone()),
-                ComparisonOp::Equal,
-                ConditionValue::Text(value.clone()),
-            )],
+            conditions: vec![attribute_condition(name, value)],
             start_ns: range.0,
             end_ns: range.1,
             min_trace_ns: 0,
@@ -138,6 +134,18 @@ pub async fn find(
         return Err(Error::Execution(message.to_owned()));
     }
     merge_traces(scattered.partials, MAX_FOUND_TRACES)
+}
+
+/// Returns a condition that compares an attribute's text with `value`. The equality of a search would convert `value`
+/// to the attribute's type, so that `04711` would match the number 4711.
+fn attribute_condition(name: &str, value: &str) -> SpanCondition {
+    let is_convertible = value.parse::<f64>().is_ok() || value.to_ascii_lowercase().parse::<bool>().is_ok();
+    let (op, operand) = match is_convertible {
+        true => (ComparisonOp::Regex, escape_regexp(value)),
+        false => (ComparisonOp::Equal, value.to_owned()),
+    };
+
+    SpanCondition::new(SpanField::Anywhere(name.to_owned()), op, ConditionValue::Text(operand))
 }
 
 /// Returns the summary of a trace, if it exists. It counts only the loaded spans of a very large trace.

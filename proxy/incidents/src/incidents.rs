@@ -109,6 +109,17 @@ pub async fn find(session: &CorrelationSession<'_>, id: &str) -> Result<Incident
     load(session).await?.into_iter().find(|incident| incident.id == id).ok_or_else(|| not_found(id))
 }
 
+/// Deletes an incident, and returns it. Its snapshot remains.
+///
+/// # Errors
+/// Same as [`find`].
+#[tricord_runtime::boxed_future]
+pub async fn delete(session: &CorrelationSession<'_>, id: &str) -> Result<Incident, Error> {
+    let incident = find(session, id).await?;
+    store::remove(session, id).await?;
+    Ok(incident)
+}
+
 /// Returns the most urgent incident that harmed the requests of a service at `time_ms`.
 ///
 /// # Errors

@@ -45,6 +45,7 @@ pub(super) fn routes() -> Router<Proxy> {
         .bind_typed(&routes::incidents::LIST, incidents::list)
         .bind_typed(&routes::incidents::UPDATE, incidents::update)
         .bind_typed(&routes::incidents::GET_INCIDENT, incidents::find)
+        .bind_typed(&routes::incidents::DELETE_INCIDENT, incidents::delete)
         .bind_upload(&routes::incidents::ADD_NOTE, incidents::add_note)
         .bind_upload(&routes::incidents::MARK_EXPECTED, incidents::mark_expected)
         .bind_typed(&routes::incidents::UNMARK_EXPECTED, incidents::unmark_expected)

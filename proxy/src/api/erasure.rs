@@ -9,6 +9,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::erasure::{self, TraceSelection};
 use tricord_traceql::ast::Body;
 
+use super::deletion::{TimeUnits, reject_ambiguous_times};
 use super::traces::parse_trace_id;
 use super::typed_handler::{ApiCall, ApiResult, TypedReply};
 
@@ -20,6 +21,7 @@ pub(super) async fn erase_traces(call: ApiCall, params: ErasureParams) -> ApiRes
     call.context.reject_clusters()?;
     let tenant = call.context.tenants.single()?;
     reject_ignored_parameters(call.context.params.as_slice())?;
+    reject_ambiguous_times(&call.context.params, TimeUnits::Seconds)?;
 
     let is_dry_run = params.dry_run.unwrap_or(false);
     let selection = parse_selection(params)?;
@@ -31,7 +33,7 @@ pub(super) async fn erase_traces(call: ApiCall, params: ErasureParams) -> ApiRes
     }
 
     let report =
-        tricord_correlation::erasure::erase_traces(call.proxy.engine(), tenant, &selection, is_dry_run)
+        tricord_correlation::deletion::erase_traces(call.proxy.engine(), tenant, &selection, is_dry_run)
             .await?;
     audit_detail("traces", &report.trace_count.to_string());
     TypedReply::new(&report)

@@ -71,8 +71,10 @@ pub(super) struct FakeNode {
     pub(super) logs: Mutex<MemoryLogs>,
     /// Per-tenant data. Tenants without an entry share `shards` and `logs`.
     tenant_data: Mutex<HashMap<String, TenantData>>,
-    /// Errors for upcoming execute and delete calls. Each call pops one.
+    /// Errors for upcoming execute calls. Each call pops one.
     pub(super) injected_errors: Mutex<Vec<WireError>>,
+    /// The same for delete calls.
+    pub(super) delete_errors: Mutex<Vec<WireError>>,
     /// Shards for which this node reports corruption.
     pub(super) corrupt_shards: Mutex<Vec<ShardId>>,
     /// Whether the node has lost its lease, and so serves only requests that accept stale data.
@@ -237,7 +239,7 @@ impl DataNode for FakeNode {
     }
 
     async fn delete(&self, request: pb::DeleteRequest) -> Result<pb::WriteResponse, WireError> {
-        if let Some(error) = self.injected_errors.lock().pop() {
+        if let Some(error) = self.delete_errors.lock().pop() {
             return Err(error);
         }
         let success_result = |shard_epoch: &pb::ShardEpoch| pb::ShardWriteResult {

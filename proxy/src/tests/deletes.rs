@@ -90,7 +90,7 @@ async fn rejects_invalid_requests_without_contacting_nodes() {
 async fn retries_transient_errors_and_reports_persistent_errors() {
     let cluster = cluster_with_admin_api();
     let inject_errors = |kind, times| {
-        *cluster.nodes[1].injected_errors.lock() = vec![WireError::new(kind, "refused by the test"); times];
+        *cluster.nodes[1].delete_errors.lock() = vec![WireError::new(kind, "refused by the test"); times];
     };
     inject_errors(ErrorKind::NotServing, 2);
     assert_eq!(delete(&cluster, "POST", "match[]=up").await.0, StatusCode::NO_CONTENT);
@@ -107,7 +107,7 @@ async fn retries_transient_errors_and_reports_persistent_errors() {
 async fn retries_overloaded_node_despite_permanent_error_on_another() {
     let cluster = cluster_with_admin_api();
     let inject_errors = |node: usize, kind| {
-        *cluster.nodes[node].injected_errors.lock() = vec![WireError::new(kind, "refused by the test"); 2];
+        *cluster.nodes[node].delete_errors.lock() = vec![WireError::new(kind, "refused by the test"); 2];
     };
     inject_errors(0, ErrorKind::Overloaded);
     inject_errors(1, ErrorKind::Limit);

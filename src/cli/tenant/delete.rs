@@ -1,7 +1,7 @@
 //! `tricord tenant delete`: schedules or cancels the deletion of a tenant, or releases its name.
 
 use std::io::BufRead;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -16,6 +16,8 @@ use tricord_wire::proto::metadata::tenant_deletion::Phase;
 use crate::cli::TimeoutArguments;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The time within which the nodes report a tenant after its first write.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(6);
 
 const HELP: &str = "\
 During the grace period, the tenant works as usual and --cancel loses nothing. Afterwards, its writes and queries are \
@@ -66,17 +68,38 @@ pub(super) async fn run(cluster: &ClusterHandle, arguments: &DeleteArguments) ->
         return table::print(&format!("the name {tenant} can be used again\n"));
     }
 
-    if !arguments.yes {
-        confirm(&cluster.status(timeout).await?, arguments).await?;
+    let usage = find_usage(cluster, arguments).await?;
+    if usage.is_none() {
+        table::print(&format!(
+            "warning: no node reports data of tenant {tenant}; check the name in `tricord tenant list`\n"
+        ))?;
     }
+    if !arguments.yes {
+        confirm(usage, arguments).await?;
+    }
+
     cluster.delete_tenant(request(Action::Schedule), timeout).await?;
     print_progress(cluster, arguments).await
 }
 
+/// Returns the usage that the nodes report for the tenant.
+async fn find_usage(cluster: &ClusterHandle, arguments: &DeleteArguments) -> Result<Option<pb::TenantUse>> {
+    let started = Instant::now();
+    loop {
+        let status = cluster.status(arguments.timeout_arguments.timeout).await?;
+        let usage = status.tenants.into_iter().find(|usage| usage.tenant == arguments.tenant);
+
+        if usage.is_some() || started.elapsed() > USAGE_TIMEOUT {
+            return Ok(usage);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Reads the tenant's name from standard input.
-async fn confirm(status: &pb::MetadataStatusResponse, arguments: &DeleteArguments) -> Result<()> {
+async fn confirm(usage: Option<pb::TenantUse>, arguments: &DeleteArguments) -> Result<()> {
     let DeleteArguments { tenant, grace, .. } = arguments;
-    let usage = match status.tenants.iter().find(|usage| usage.tenant == *tenant) {
+    let usage = match usage {
         Some(usage) => {
             format!("has {} active series and writes {:.0} items/s", usage.series, usage.items_per_s)
         }

@@ -42,6 +42,12 @@ async fn remove_oldest(session: &CorrelationSession<'_>, incidents: &[Incident])
     Ok(())
 }
 
+/// Deletes an incident under the edit lock, so that no concurrent edit stores it again.
+pub(super) async fn remove(session: &CorrelationSession<'_>, id: &str) -> Result<(), Error> {
+    let removal = Box::pin(session.remove_document(DOCUMENT_KIND, id));
+    session.edit_documents(DOCUMENT_KIND, &Precondition::Unconditional, removal).await
+}
+
 /// Applies a change to the current incidents under the edit lock, and returns the result.
 pub(super) async fn edit(
     session: &CorrelationSession<'_>,

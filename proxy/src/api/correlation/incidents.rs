@@ -126,3 +126,7 @@ pub(super) async fn mark_expected(call: ApiCall, (): (), body: Body) -> ApiResul
 pub(super) async fn unmark_expected(call: ApiCall, (): ()) -> ApiResult<Incident> {
     edit(call, IncidentEdit::UnmarkExpected, Body::empty()).await
 }
+
+pub(super) async fn delete(call: ApiCall, (): ()) -> ApiResult<Incident> {
+    run_in_session(&call, Ok(call.name.clone()), |session, id| Box::pin(incidents::delete(session, id))).await
+}

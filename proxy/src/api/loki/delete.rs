@@ -2,17 +2,17 @@
 //! lines, and data nodes remove them from disk during compaction.
 
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::response::Response;
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
 use tricord_model::DeletionSpec;
 use tricord_model::time_units::NANOS_PER_MS;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::delete::delete;
 
 use super::params;
 use super::response::LokiError;
 use crate::api::context::RequestContext;
+use crate::api::deletion::{TimeUnits, delete_records, reject_ambiguous_times};
 use crate::api::response::ApiResponse;
 use crate::response_body::bytes_writer;
 use crate::state::Proxy;
@@ -21,7 +21,7 @@ use crate::state::Proxy;
 pub(super) async fn create(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<StatusCode, LokiError> {
+) -> Result<Response, LokiError> {
     proxy.check_admin()?;
     context.reject_clusters()?;
     let tenant = context.tenants.single()?;
@@ -32,6 +32,7 @@ pub(super) async fn create(
     let matchers: Vec<String> = log.matchers.iter().map(ToString::to_string).collect();
     tricord_auth::audit_detail("selector", &format!("{{{}}}", matchers.join(",")));
 
+    reject_ambiguous_times(&context.params, TimeUnits::SecondsOrNanoseconds)?;
     let start_ns = params::parse_time_param(&context.params, "start")?;
     let start_ns = start_ns.ok_or_else(|| Error::invalid_parameter("start", "a start time is required"))?;
     let end_ns =
@@ -46,9 +47,9 @@ pub(super) async fn create(
         log_query: Some(log.to_string()),
         ..DeletionSpec::default()
     };
-    delete(proxy.engine(), tenant, &deletion).await?;
+    let response = delete_records(&proxy, tenant, &deletion).await?;
     tracing::info!(%tenant, start_ms = deletion.start_ms, end_ms = deletion.end_ms, "deleted log lines");
-    Ok(StatusCode::NO_CONTENT)
+    Ok(response)
 }
 
 /// `GET /delete`: always returns an empty list, because deletes are never pending.

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
 use futures::future::join_all;
 use tricord_api::types::admin::{CompactionTotals, FlushTotals};
 use tricord_model::{DeletionSpec, NodeId};
-use tricord_proxy_engine::delete::delete;
 use tricord_proxy_engine::{Error, expiry};
 use tricord_wire::proto::datanode::{FlushRequest, FlushResponse};
 
 use super::params::{parse_match_selectors, parse_time_range};
 use crate::api::context::RequestContext;
+use crate::api::deletion::{TimeUnits, delete_records, reject_ambiguous_times};
 use crate::api::reply::ErrorReply;
 use crate::api::typed_handler::{ApiResult, TypedReply};
 use crate::state::Proxy;
@@ -23,7 +24,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn delete_series(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<StatusCode, ErrorReply> {
+) -> Result<Response, ErrorReply> {
     proxy.check_admin()?;
     context.reject_clusters()?;
     let tenant = context.tenants.single()?;
@@ -32,18 +33,19 @@ pub(super) async fn delete_series(
     if selectors.is_empty() {
         return Err(Error::BadData("no match[] parameter provided".to_owned()).into());
     }
+    reject_ambiguous_times(&context.params, TimeUnits::Seconds)?;
     let (start_ms, end_ms) = parse_time_range(&context)?;
     if end_ms < start_ms {
         return Err(Error::invalid_parameter("end", "end timestamp must not be before start time").into());
     }
     let deletion = DeletionSpec { selectors, start_ms, end_ms, ..DeletionSpec::default() };
-    delete(proxy.engine(), tenant, &deletion).await?;
+    let response = delete_records(&proxy, tenant, &deletion).await?;
     tracing::info!(
         %tenant, start_ms, end_ms,
         selectors = context.params.all("match[]").collect::<Vec<_>>().join(" "),
         "deleted series"
     );
-    Ok(StatusCode::NO_CONTENT)
+    Ok(response)
 }
 
 /// `POST|PUT /admin/tsdb/clean_tombstones`: makes every data node remove deleted data from disk.

@@ -16,6 +16,8 @@ crate::endpoint::endpoints! {
         UPDATE(InspectParams) -> IncidentList = POST ["/incidents"], Admin;
         /// Get an incident, or its summary in Markdown
         GET_INCIDENT(IncidentParams) -> Incident = GET ["/incidents/{id}"], Read;
+        /// Delete an incident, and return it
+        DELETE_INCIDENT(()) -> Incident = DELETE ["/incidents/{id}"], Admin;
         /// Add a note to the timeline
         ADD_NOTE((), IncidentNote) -> Incident = POST ["/incidents/{id}/notes"], Responder;
         /// Mark an incident as expected, which resolves it and prevents its repetition for 30 days

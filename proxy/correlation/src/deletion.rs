@@ -1,4 +1,4 @@
-//! Erases traces from a tenant's live data and from all of its snapshots.
+//! Deletes series, log lines and traces from a tenant's live data and from all of its snapshots.
 //!
 //! Snapshots outlive retention, so each is searched separately. A search finds a limited number of traces. Erased
 //! traces no longer match, so repeating the search finds the next ones.
@@ -8,14 +8,39 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_api::types::erasure::{ErasedTrace, ErasureReport};
 use tricord_fragment::trace::TraceSummary;
-use tricord_model::{Tenant, TraceId};
+use tricord_model::{DeletionSpec, Tenant, TraceId};
 use tricord_proxy_engine::erasure::{self, MAX_FOUND_TRACES, TraceSelection};
-use tricord_proxy_engine::{Engine, Error};
+use tricord_proxy_engine::{Engine, Error, delete};
 
 use crate::snapshots::list_archives;
 
 /// Maximum number of times that one request searches and erases.
 const MAX_ROUNDS: usize = 10;
+
+/// Deletes samples or log lines, and returns `false` if it is certain that nothing matched.
+///
+/// # Errors
+/// Fails if a shard is missing or a snapshot is being copied. Some data may then be deleted, and the request can be
+/// repeated.
+#[tricord_runtime::boxed_future]
+pub async fn delete_records(
+    engine: &Engine,
+    tenant: &Tenant,
+    deletion: &DeletionSpec,
+) -> Result<bool, Error> {
+    let mut has_matched = delete::may_match(engine, tenant, deletion).await;
+    delete::delete(engine, tenant, deletion).await?;
+
+    // A snapshot that starts after this point cannot copy the data. Each delete counts toward the quota of
+    // tombstones, so it is sent only to the snapshots that need it.
+    for (_, archive) in list_archives(engine, tenant).await? {
+        if delete::may_match(engine, &archive, deletion).await {
+            delete::delete_unchecked(engine, &archive, deletion).await?;
+            has_matched = true;
+        }
+    }
+    Ok(has_matched)
+}
 
 /// The result of searching the live data and all snapshots once.
 #[derive(Default)]
