@@ -145,7 +145,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     (
         "foreign-backends",
         "proxy",
-        &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "remote-read"],
+        &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "remote-read", "yaml"],
     ),
     ("mcp", "proxy", &["api", "model", "runtime", "traceql"]),
     ("postgres", "proxy", &["model", "runtime", "auth", "sql", "proxy-engine", "proxy-sql"]),

@@ -120,7 +120,7 @@ impl HttpSource {
         let response = send(self.request(Method::GET, url).timeout(REQUEST_TIMEOUT)).await?;
         let body = response.bytes().await.map_err(reqwest::Error::without_url)?;
         let ConfigText { yaml } = decode_data(&body).context("the response has no configuration")?;
-        let config: PrometheusConfig = serde_yaml_ng::from_str(&yaml)?;
+        let config: PrometheusConfig = tricord_yaml::from_str(&yaml)?;
         Ok(config.global.external_labels.into_iter().collect())
     }
 

@@ -11,6 +11,7 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Unexpecte
 use serde_yaml_ng::Value;
 
 use crate::fields::{MapEntry, parse_boolean};
+use crate::flow_depth::may_nest_too_deeply;
 use crate::tree::{has_syntax_error, strip_byte_order_marks};
 use crate::{Error, FieldReader, NodeKind, YamlNode};
 
@@ -46,7 +47,10 @@ pub(crate) fn deserialize_root<T: DeserializeOwned>(root: &YamlNode, state: &Rea
 pub(crate) fn from_lenient_syntax<T: DeserializeOwned>(text: &str) -> Option<T> {
     let text = strip_byte_order_marks(text);
     // `Value` rejects duplicate keys; `T` might not.
-    if !has_syntax_error(&text) || serde_yaml_ng::from_str::<Value>(&text).is_err() {
+    if may_nest_too_deeply(&text)
+        || !has_syntax_error(&text)
+        || serde_yaml_ng::from_str::<Value>(&text).is_err()
+    {
         return None;
     }
     serde_yaml_ng::from_str(&text).ok()

@@ -13,6 +13,7 @@ mod deserializer;
 mod encoding;
 mod error;
 mod fields;
+mod flow_depth;
 mod prometheus;
 #[cfg(test)]
 mod tests;

@@ -179,7 +179,7 @@ async fn fetch_external_labels(session: &mut BackendSession<'_>) -> Result<Label
         return Ok(LabelMap::new());
     }
     let config = parse_data::<ConfigData>(session, response).await?.unwrap_or_default();
-    let parse = move || serde_yaml_ng::from_str::<PrometheusConfig>(&config.yaml).unwrap_or_default();
+    let parse = move || tricord_yaml::from_str::<PrometheusConfig>(&config.yaml).unwrap_or_default();
     Ok(session.compute(parse).await.global.external_labels)
 }
 
