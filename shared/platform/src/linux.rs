@@ -21,24 +21,30 @@ fn read_field(path: &str, name: &str) -> Option<u64> {
 
 /// Returns the lowest memory limit of the process's cgroup (for example, that of a systemd service) and its
 /// ancestors.
-fn cgroup_memory_limit() -> Option<u64> {
-    let root = Path::new("/sys/fs/cgroup");
-    let memberships = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    // In a container, the process's cgroup is the root.
-    let own_path = memberships.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
+fn cgroup_memory_limit(root: &Path, memberships: &str) -> Option<u64> {
+    let read_limit = |(controller, file): (&str, &str)| {
+        let own_path = memberships.lines().find_map(|line| {
+            let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+            controllers.split(',').any(|name| name == controller).then_some(path)
+        });
 
-    root.join(own_path)
-        .ancestors()
-        .take_while(|group| group.starts_with(root))
-        .filter_map(|group| fs::read_to_string(group.join("memory.max")).ok()?.trim().parse().ok())
-        .min()
+        // In a container, the process's cgroup is the root of the hierarchy.
+        let hierarchy = root.join(controller);
+        let own_group = hierarchy.join(own_path.unwrap_or_default());
+        let groups = own_group.ancestors().take_while(|group| group.starts_with(&hierarchy));
+        groups.filter_map(|group| fs::read_to_string(group.join(file)).ok()?.trim().parse::<u64>().ok()).min()
+    };
+
+    // Version 2 has a single hierarchy, and version 1 has one for each controller.
+    [("", "memory.max"), ("memory", "memory.limit_in_bytes")].into_iter().filter_map(read_limit).min()
 }
 
 /// Returns the lower of the machine's memory and this process's cgroup limit.
 #[must_use]
 pub fn total_memory_bytes() -> Option<u64> {
     let machine = read_field("/proc/meminfo", "MemTotal:").map(|kib| kib * 1024);
-    machine.into_iter().chain(cgroup_memory_limit()).min()
+    let memberships = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    machine.into_iter().chain(cgroup_memory_limit(Path::new("/sys/fs/cgroup"), &memberships)).min()
 }
 
 /// Returns the resident memory of this process.
@@ -102,4 +108,32 @@ pub fn evict_from_page_cache(file: &File) {
 /// Limits the unsent data that the kernel buffers for a TCP socket, if the kernel supports that.
 pub fn limit_unsent_bytes(socket: BorrowedFd<'_>, bytes: u32) {
     let _ = SockRef::from(&socket).set_tcp_notsent_lowat(bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_the_lowest_limit_of_both_cgroup_versions() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, limit) in [
+            ("slice/memory.max", "100"),
+            ("slice/unit/memory.max", "max"),
+            ("memory/memory.limit_in_bytes", "300"),
+            ("memory/pod/memory.limit_in_bytes", "200"),
+        ] {
+            let path = root.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, format!("{limit}\n")).unwrap();
+        }
+
+        for (memberships, expected) in [
+            ("0::/slice/unit", 100),
+            ("5:cpu,cpuacct:/slice\n4:memory:/pod\n0::/", 200),
+            ("4:memory:/docker/abc", 300),
+        ] {
+            assert_eq!(cgroup_memory_limit(root.path(), memberships), Some(expected), "{memberships}");
+        }
+    }
 }
