@@ -21,10 +21,10 @@ pub struct Config {
     pub max_queued_queries: usize,
     /// Maximum duration of a query. A request's `timeout` parameter can only shorten it.
     pub query_timeout: HumanDuration,
-    /// Maximum number of raw samples that one query may read. Unless it is set explicitly, the PromQL
+    /// Maximum number of raw samples that one query may read. With the default value, the PromQL
     /// aggregations that run on data nodes may read any number of samples, within the memory limit and the timeout.
     pub max_samples: u64,
-    /// Whether `max_samples` was set. If so, it also limits the samples that aggregations read.
+    /// Whether `max_samples` differs from its default. If so, it also limits the samples that aggregations read.
     #[serde(skip)]
     pub has_explicit_max_samples: bool,
     /// Maximum number of series that a selector may match on one data node. Also limits the number of results

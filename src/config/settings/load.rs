@@ -68,7 +68,9 @@ pub fn load(sources: &SettingsSources<'_>) -> Result<Settings> {
     settings.has_explicit_shards = merged.find_ref("shards").is_some();
     settings.has_explicit_retention = merged.find_ref("retention").is_some();
     settings.has_explicit_traces_full_retention = merged.find_ref("traces_full_retention").is_some();
-    settings.proxy.has_explicit_max_samples = merged.find_ref("proxy.max_samples").is_some();
+    // A settings file that was copied from `tricord config` must behave like the defaults.
+    settings.proxy.has_explicit_max_samples =
+        settings.proxy.max_samples != tricord_proxy::Config::default().max_samples;
 
     settings.validate()?;
     Ok(settings)
@@ -229,4 +231,20 @@ fn find_unknown(fields: &Map<String, Value>, prefix: &str) -> Option<String> {
             _ => Some(path),
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_changed_max_samples_limits_aggregations() {
+        let default = Settings::default().proxy.max_samples;
+
+        for (max_samples, expected) in [(default, false), (default + 1, true)] {
+            let flags = BTreeMap::from([("proxy.max_samples".to_owned(), max_samples.to_string())]);
+            let settings = load(&SettingsSources { file: None, environment: &|_| None, flags }).unwrap();
+            assert_eq!(settings.proxy.has_explicit_max_samples, expected);
+        }
+    }
 }
