@@ -1,5 +1,6 @@
 //! Tests of startup, settings, memory use, self-monitoring and the web UI of a process.
 
+mod check_files;
 pub(crate) mod demo;
 mod heavy_queries;
 mod help;

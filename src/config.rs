@@ -17,7 +17,7 @@ pub(crate) mod web_config;
 
 pub(crate) use tricord_config_file::glob;
 
-pub(crate) use self::dashboards::DashboardDirectory;
+pub(crate) use self::dashboards::{DashboardDirectory, check_dashboard};
 pub use self::federation::FederationFile;
 pub use self::file::{FileContent, WatchedFile};
 pub(crate) use self::kafka::KafkaConfigFile;

@@ -64,7 +64,7 @@ fn invalid_settings_are_reported_with_their_position() -> Result<()> {
 
 #[test]
 fn check_names_the_command_for_other_kinds_of_files() -> Result<()> {
-    for (args, text) in FILES.iter().filter(|(args, _)| matches!(args[0], "rules" | "check-log-rules")) {
+    for (args, text) in FILES.iter().filter(|(args, _)| args[0] == "rules") {
         let output = run(&["check"], text.as_bytes())?;
         let error = String::from_utf8_lossy(&output.stderr);
         let command = format!("`tricord {} FILE`", args.join(" "));

@@ -1,8 +1,9 @@
 //! `tricord check PATH`: checks backups, or the data directory of a stopped process, for corruption. A file is validated
-//! as a configuration of Prometheus, Alertmanager or the Kafka consumer.
+//! as a configuration.
+
+mod config_file;
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -10,15 +11,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use serde::de::IgnoredAny;
 use serde_json::json;
 use tricord_backup::{BackupFinding, CheckSummary, check_backups, is_backup};
-use tricord_cli::{on_call, stderr, table};
+use tricord_cli::{stderr, table};
 use tricord_querier::{CheckFinding, CheckProgress, CheckReport};
 use tricord_wire::ErrorKind;
 
-use crate::cli::{backup, check_scrape_config};
-use crate::config::{CliOverrides, KafkaConfigFile, file};
+use crate::cli::backup;
 use crate::server::data_dir;
 
 /// Minimum interval between progress messages.
@@ -30,8 +29,8 @@ const EXIT_CHECK_FAILED: u8 = 2;
 
 const HELP: &str = "\
 The check is read-only. Exit codes: 0 if no corruption is found, 1 if data is corrupt or a backup is missing shards, \
-2 if the directory cannot be checked. For a prometheus.yml or alertmanager.yml, the command lists all invalid and \
-unsupported parts, and exits with 1 if there are any.
+2 if the directory cannot be checked. The kind of a configuration file follows from its keys, and the exit code is 1 if it \
+is invalid. For a prometheus.yml or alertmanager.yml, the command lists all invalid and unsupported parts.
 
 Examples:
   tricord check /etc/prometheus/prometheus.yml
@@ -39,7 +38,7 @@ Examples:
   tricord check --json /srv/tricord
   tricord check s3://bucket/tricord         (all backups in this location)";
 
-/// Checks a prometheus.yml, alertmanager.yml or Kafka file, the data directory of a stopped process, or backups
+/// Checks a configuration file, the data directory of a stopped process, or backups
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct CheckArguments {
@@ -58,51 +57,13 @@ impl CheckArguments {
     }
 }
 
-/// A kind of file that another command checks.
-struct OtherFile {
-    /// A section that only this kind has.
-    section: &'static str,
-    kind: &'static str,
-    command: &'static str,
-}
-
-const OTHER_FILES: [OtherFile; 4] = [
-    OtherFile { section: "groups", kind: "a rule file", command: "rules check FILE" },
-    OtherFile { section: "tests", kind: "a rule test file", command: "rules test FILE" },
-    OtherFile { section: "rules", kind: "a log rules file", command: "check-log-rules FILE" },
-    OtherFile {
-        section: "escalation_chains",
-        kind: "an on-call file",
-        command: "on-call check-config ALERTMANAGER_FILE FILE",
-    },
-];
-
-/// Validates a file as Alertmanager's or Kafka's if it has one of their sections, and otherwise as Prometheus'.
+/// Validates a configuration file.
 pub(crate) fn check_config_file(arguments: &CheckArguments) -> Result<()> {
     if arguments.json {
         bail!("--json is not available for configuration files");
     }
 
-    let path = &arguments.dir;
-    let text = file::read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let sections: BTreeMap<String, IgnoredAny> = tricord_yaml::from_str(&text).unwrap_or_default();
-
-    if let Some(other) = OTHER_FILES.iter().find(|other| sections.contains_key(other.section)) {
-        bail!("{} is {}; check it with `tricord {}`", path.display(), other.kind, other.command);
-    }
-
-    if sections.contains_key("route") || sections.contains_key("receivers") {
-        on_call::check_config::check_files(path, None, &CliOverrides::default())
-    } else if ["topics", "group", "tls", "sasl", "properties"].iter().any(|key| sections.contains_key(*key)) {
-        let topics = KafkaConfigFile::load(path)?.parsed.topics().len();
-        table::print(&format!(
-            "{}: {}, no errors\n",
-            path.display(),
-            table::format_count(topics as u64, "topic")
-        ))
-    } else {
-        check_scrape_config::check_file(path)
-    }
+    config_file::check(&arguments.dir)
 }
 
 /// Checks stored data. The exit code is 0 if the data is intact, 1 if it is corrupt, and 2 if the check could

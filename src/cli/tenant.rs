@@ -8,6 +8,7 @@ mod tokens;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
+pub(super) use self::overrides::check_overrides;
 use crate::cli::cluster::{connect, ensure_leader_upgraded, limits};
 use crate::config::Settings;
 

@@ -100,3 +100,8 @@ impl FileContent for DashboardFiles {
         Ok((self.tenant.clone(), dashboards))
     }
 }
+
+/// Validates one file of the directory.
+pub(crate) fn check_dashboard(path: &Path, text: &str) -> Result<()> {
+    add_dashboard(&mut BTreeMap::new(), path, &Ok(text.into()))
+}

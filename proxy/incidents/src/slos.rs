@@ -17,7 +17,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::edit_lock::{ETag, Precondition, check_precondition};
 
 use counter::{EventCounter, EventCounts};
-pub use definition::parse_definition;
+pub use definition::{check_definition, parse_definition};
 
 const DOCUMENT_KIND: &str = "slos";
 const MAX_SLOS: usize = 200;

@@ -117,6 +117,15 @@ pub(super) async fn export(cluster: &ClusterHandle, arguments: &ExportArguments)
     table::print(&serde_yaml_ng::to_string(&OverridesFile { overrides })?)
 }
 
+/// Validates an overrides file.
+pub(crate) fn check_overrides(text: &str) -> Result<()> {
+    let OverridesFile { overrides } = tricord_yaml::from_str(text)?;
+    for (tenant, limits) in &overrides {
+        from_mimir_limits(limits).with_context(|| format!("tenant {tenant}"))?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

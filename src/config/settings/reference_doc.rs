@@ -34,6 +34,7 @@ ingester:
 
 All processes of a cluster can share one file, because each role reads only its own settings. An unknown key is an error, and an
 unknown environment variable logs a warning. `tricord config` accepts the same flags and prints the effective settings as YAML.
+`tricord check FILE` validates a settings file or any other configuration file, or names the command that does.
 
 - **Durations** are numbers with a unit (`ms`, `s`, `m`, `h`, `d`, `w` or `y`), such as `250ms`, `1h30m` or `30d`.
 - **Sizes** are byte counts with an optional unit. `KiB`, `MiB`, `GiB` and `TiB` are powers of 1,024; `KB`, `MB`,

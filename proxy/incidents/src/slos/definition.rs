@@ -90,6 +90,14 @@ fn find_problem(name: &str, definition: &SloDefinition) -> Result<(), String> {
     check_query("total_query", &definition.total_query)
 }
 
+/// Validates a definition that has no name yet.
+///
+/// # Errors
+/// [`Error::BadData`] with the invalid field.
+pub fn check_definition(body: &[u8]) -> Result<(), Error> {
+    validate("unnamed", &parse_definition(body)?)
+}
+
 pub(super) fn validate(name: &str, definition: &SloDefinition) -> Result<(), Error> {
     find_problem(name, definition).map_err(|problem| Error::BadData(format!("invalid SLO: {problem}")))
 }
