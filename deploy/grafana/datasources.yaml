@@ -13,6 +13,8 @@ datasources:
     url: http://127.0.0.1:7300
     isDefault: true
     jsonData:
+      # OpenTelemetry's default export interval. With Grafana's default of 15s, the rates of such metrics are empty.
+      timeInterval: 60s
       exemplarTraceIdDestinations:
         # Span metrics use traceID. OTLP metrics and most Prometheus clients use trace_id.
         - {name: traceID, datasourceUid: tricord-traces}

@@ -26,7 +26,9 @@ const samples = Array.from({ length: 20 }, (_, minute) => {
     `orders_total{service_name="cart"} ${minute * 120} ${timeMs}`,
   ];
 });
-await sendSamples(target, samples.flat());
+// Another job is scraped every 15 seconds, which must not shorten the rate interval.
+const scraped = Array.from({ length: 20 }, (_, step) => `orders_total{job="a"} 0 ${nowMs - step * 15_000}`);
+await sendSamples(target, [...samples.flat(), ...scraped]);
 await sendLogs(target, { service_name: "cart" }, [[msToNanos(nowMs - 60_000), "card declined"]]);
 
 const QUEUE = { expr: 'queue_bytes{service_name=~"$service"}', legendFormat: "{{service_name}}" };
@@ -42,7 +44,7 @@ const PANELS = [
   {
     type: "graph",
     title: "Orders",
-    targets: [{ expr: "rate(orders_total[$__rate_interval])" }],
+    targets: [{ expr: 'rate(orders_total{job=""}[$__rate_interval])' }],
     yaxes: [{ format: "ops" }],
     legend: { values: true, max: true },
   },

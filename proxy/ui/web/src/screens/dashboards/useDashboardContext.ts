@@ -18,8 +18,9 @@ import type { QueryContext } from "./model/targets";
 import { resolveVariables } from "./model/variables";
 
 const RATE_METRIC = /([a-zA-Z_:][\w:]*)\s*(?:\{(?:[^}"]|"(?:[^"\\]|\\.)*")*\})?\s*\[\$\{?__rate_interval/g;
-const MAX_PROBED_METRICS = 5;
+const MAX_PROBED_METRICS = 20;
 const DEFAULT_SCRAPE_MS = 15_000;
+const LONGEST_SCRAPE_MS = 60_000;
 const PROBE_WINDOW_MS = 300_000;
 
 export interface DashboardContext extends QueryContext {
@@ -30,7 +31,7 @@ export interface DashboardContext extends QueryContext {
 }
 
 /**
- * Measures the interval between the samples of a few metrics that the dashboard takes rates of. A fixed default
+ * Measures the longest interval between the samples of the metrics that the dashboard takes rates of. A fixed default
  * would either empty the rates of OpenTelemetry's 60-second exports, or smooth those of 15-second scrapes.
  */
 function useScrapeMs(dashboard: DashboardJson, { endMs }: TimeRange): number | undefined {
@@ -42,8 +43,18 @@ function useScrapeMs(dashboard: DashboardJson, { endMs }: TimeRange): number | u
     const names = targets.flatMap(({ expr }) =>
       [...String(expr).matchAll(RATE_METRIC)].map((match) => match[1]),
     );
-    const probed = [...new Set(names)].slice(0, MAX_PROBED_METRICS);
-    return probed.map((name) => `max(count_over_time(${name}[${PROBE_WINDOW_MS}ms]))`).join(" or ");
+    // A selector without a plain metric name cannot be measured. The result 0 selects the longest interval.
+    const uses = targets.flatMap(({ expr }) => String(expr).match(/\[\$\{?__rate_interval/g) ?? []);
+    if (names.length === 0) return uses.length > 0 ? "vector(0)" : "";
+
+    // Dashboards group their metrics by source, so the sample is spread over all panels.
+    const distinct = [...new Set(names)];
+    const stride = Math.ceil(distinct.length / MAX_PROBED_METRICS);
+    const counts = distinct
+      .filter((_, index) => index % stride === 0)
+      .map((name) => `max by (job) (count_over_time(${name}[${PROBE_WINDOW_MS}ms]))`)
+      .map((count, index) => `label_replace(${count}, "metric", "${index}", "", "")`);
+    return `min(${counts.join(" or ")})`;
   }, [dashboard]);
 
   const isProbed = !configuredMs && query !== "";
@@ -54,7 +65,7 @@ function useScrapeMs(dashboard: DashboardJson, { endMs }: TimeRange): number | u
   if (!probe.response && !probe.error) return undefined;
 
   const measuredMs = PROBE_WINDOW_MS / Number(probe.response?.data.result[0]?.value[1]);
-  return [DEFAULT_SCRAPE_MS, 30_000].find((ms) => measuredMs < 1.4 * ms) ?? 60_000;
+  return [DEFAULT_SCRAPE_MS, 30_000].find((ms) => measuredMs < 1.4 * ms) ?? LONGEST_SCRAPE_MS;
 }
 
 function useMarkers(range: TimeRange): ChartMarker[] {
