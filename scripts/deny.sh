@@ -12,7 +12,7 @@ if ! command -v cargo-deny >/dev/null 2>&1; then
 fi
 cargo deny --locked check bans licenses sources
 if timeout 60 cargo deny --locked fetch db >/dev/null 2>&1; then
-    cargo deny --locked check --disable-fetch advisories
+    cargo deny --locked check advisories
 else
     echo "tricord: NOT CHECKED: known weaknesses of dependencies, as github.com/RustSec/advisory-db cannot be reached" >&2
 fi

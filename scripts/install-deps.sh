@@ -116,7 +116,7 @@ bench_packages() {
 
 # From conda-forge, as no cargo has it without minutes of compiling. Who lacks it is told by scripts/deny.sh.
 lint_tools() {
-    command -v cargo-deny >/dev/null 2>&1 || conda_environment lint cargo-deny cargo-deny
+    command -v cargo-deny >/dev/null 2>&1 || conda_environment lint cargo-deny cargo-deny=0.19
 }
 
 install_packages() {
