@@ -348,3 +348,34 @@ async fn restarted_processes_take_no_work_until_they_have_listed_the_objects() -
     })
     .await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Kubernetes"]
+async fn invalid_edit_keeps_the_last_valid_version() -> Result<()> {
+    let fixture = Fixture::start().await?;
+    fixture.write_scrape_config("1s", 1)?;
+    fixture.install_definitions().await?;
+    let server = SingleProcess::builder(BINARY).flags(fixture.flags()).start().await?;
+    let client = server.client().with_tenant(TENANT);
+
+    fixture.apply_alert("shop/a", "", "vector(1)").await?;
+    fixture.apply_pod_monitor("shop/pods", "newField: true").await?;
+    wait_for_warnings(
+        &client,
+        "/api/v1/targets",
+        &["shop/pods has unknown fields, which are ignored: newField"],
+    )
+    .await?;
+    let alerts = wait_for_alerts(&client, 1).await?;
+
+    for expression in ["up(", "down("] {
+        fixture.apply_alert("shop/a", "", expression).await?;
+        wait_for_warnings(&client, "/api/v1/rules", &["its last valid version still runs"]).await?;
+    }
+    fixture.apply_alert("shop/b", "", "vector(1)").await?;
+    ensure!(wait_for_alerts(&client, 2).await?[0] == alerts[0]);
+
+    fixture.kubernetes.delete("/apis/monitoring.coreos.com/v1/namespaces/shop/prometheusrules/a").await?;
+    ensure!(wait_for_alerts(&client, 1).await? != alerts);
+    Ok(())
+}

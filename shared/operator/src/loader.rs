@@ -67,6 +67,8 @@ pub async fn watch_objects<P: DocumentParser>(
         cache: HashMap::new(),
         hasher: RandomState::new(),
         is_pending: false,
+        is_parser_new: false,
+        fallbacks: HashMap::new(),
     };
 
     loop {
@@ -84,7 +86,7 @@ pub async fn watch_objects<P: DocumentParser>(
             () = loader.watches.changed() => {}
             Ok(()) = parsers.changed() => {
                 loader.parser = parsers.borrow_and_update().clone();
-                loader.cache.clear();
+                loader.is_parser_new = true;
             }
         }
     }
@@ -97,11 +99,16 @@ struct ObjectLoader<P: DocumentParser> {
     parser: P,
     /// By object ID.
     cache: HashMap<String, ParsedObject<P::Item>>,
+    /// The last valid versions of the rejected objects, by object ID.
+    fallbacks: HashMap<String, ParsedObject<P::Item>>,
     hasher: RandomState,
+    /// Whether the current update must parse all objects again.
+    is_parser_new: bool,
     /// Whether an object of the current update waits for Secrets or ConfigMaps.
     is_pending: bool,
 }
 
+#[derive(Clone)]
 struct ParsedObject<T> {
     object: Arc<KubernetesObject>,
     /// Whether the documents can change while `object` does not.
@@ -109,6 +116,7 @@ struct ParsedObject<T> {
     /// The hash of the documents, or of the reason why there are none.
     document_hash: u64,
     document_bytes: usize,
+    ignored_fields: Vec<String>,
     items: Result<Vec<T>, String>,
 }
 
@@ -116,13 +124,20 @@ impl<P: DocumentParser> ObjectLoader<P> {
     fn load_all(&mut self) -> LoadedObjects<P::Item> {
         let listing = self.watches.list();
         let mut previous = std::mem::take(&mut self.cache);
+        let mut fallbacks = std::mem::take(&mut self.fallbacks);
         self.is_pending = false;
 
         let mut items = Vec::new();
         let mut document_bytes = 0;
         let mut outcomes = Vec::new();
         for (kind, object) in listing.objects {
-            let mut outcome = ObjectOutcome { kind, object: object.metadata.clone(), rejection: None };
+            let mut outcome = ObjectOutcome {
+                kind,
+                object: object.metadata.clone(),
+                rejection: None,
+                has_fallback: false,
+                ignored_fields: Vec::new(),
+            };
             if items.len() >= MAX_ITEMS || document_bytes >= MAX_DOCUMENT_BYTES {
                 outcome.rejection = Some(format!(
                     "older objects have reached the limit of {MAX_ITEMS} jobs or rule groups, or of \
@@ -133,18 +148,31 @@ impl<P: DocumentParser> ObjectLoader<P> {
             }
 
             let id = kind.object_id(&object.metadata);
-            let Some(parsed) = self.load(kind, object, previous.remove(&id)) else { continue };
-            match &parsed.items {
-                Ok(loaded) => {
-                    items.extend_from_slice(loaded);
-                    document_bytes += parsed.document_bytes;
-                }
-                Err(reason) => outcome.rejection = Some(reason.clone()),
+            let previous = previous.remove(&id);
+            let is_replaced =
+                |old: &&ParsedObject<_>| old.items.is_ok() && !Arc::ptr_eq(&old.object, &object);
+            let last_valid = previous.as_ref().filter(is_replaced).cloned().or(fallbacks.remove(&id));
+            let Some(parsed) = self.load(kind, object, previous) else { continue };
+
+            // The last valid version is loaded like any other, so it stops if its Secret is withdrawn.
+            let last_valid = last_valid.filter(|_| parsed.items.is_err());
+            let fallback =
+                last_valid.and_then(|valid| self.load(kind, Arc::clone(&valid.object), Some(valid)));
+            let effective = fallback.as_ref().unwrap_or(&parsed);
+            if let Ok(loaded) = &effective.items {
+                items.extend_from_slice(loaded);
+                document_bytes += effective.document_bytes;
+                outcome.has_fallback = fallback.is_some();
             }
+
+            outcome.rejection = parsed.items.as_ref().err().cloned();
+            outcome.ignored_fields.clone_from(&parsed.ignored_fields);
+            self.fallbacks.extend(fallback.map(|fallback| (id.clone(), fallback)));
             outcomes.push(outcome);
             self.cache.insert(id, parsed);
         }
 
+        self.is_parser_new = false;
         let warnings = self.reporter.report(&outcomes, &self.watches.errors());
         LoadedObjects { items, warnings, is_complete: listing.is_complete && !self.is_pending }
     }
@@ -156,6 +184,7 @@ impl<P: DocumentParser> ObjectLoader<P> {
         object: Arc<KubernetesObject>,
         previous: Option<ParsedObject<P::Item>>,
     ) -> Option<ParsedObject<P::Item>> {
+        let previous = previous.filter(|_| !self.is_parser_new);
         if previous.as_ref().is_some_and(|parsed| Arc::ptr_eq(&parsed.object, &object) && !parsed.uses_data) {
             return previous;
         }
@@ -164,6 +193,7 @@ impl<P: DocumentParser> ObjectLoader<P> {
             ReferenceResolver::new(&self.config, &object.metadata.namespace, &mut self.watches);
         let translated = translate(kind, &object, &mut resolver);
         let uses_data = resolver.has_used_data;
+        let ignored_fields = Vec::from_iter(resolver.ignored_fields);
         let documents = match translated {
             Ok(documents) => Ok(documents),
             Err(TranslationError::Invalid(reason)) => Err(reason),
@@ -182,7 +212,7 @@ impl<P: DocumentParser> ObjectLoader<P> {
                 with_regex_budget(parse).map_err(|error| error.to_string())?
             }),
         };
-        Some(ParsedObject { object, uses_data, document_hash, document_bytes, items })
+        Some(ParsedObject { object, uses_data, document_hash, document_bytes, ignored_fields, items })
     }
 
     fn parse(&self, kind: ObjectKind, id: &str, documents: &[String]) -> Result<Vec<P::Item>, String> {

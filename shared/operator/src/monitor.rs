@@ -38,6 +38,9 @@ pub(crate) fn translate(
     };
     check_limit(endpoints.len(), MAX_ENDPOINTS, "endpoints")?;
 
+    let in_endpoints = endpoints.iter().flat_map(|endpoint| endpoint.unknown_fields.keys());
+    resolver.ignored_fields.extend(spec.unknown_fields.keys().chain(in_endpoints).cloned());
+
     let discovery = section(json!({
         "role": role,
         "kubeconfig_file": resolver.config.kubeconfig.to_string_lossy(),

@@ -1,7 +1,7 @@
 //! Access control for everything outside a monitor that it can refer to: Secrets, ConfigMaps, files and the
 //! environment. A monitor chooses its targets, so its author can extract whatever it may read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -42,11 +42,20 @@ pub(crate) struct ReferenceResolver<'a> {
     referenced_bytes: usize,
     /// Whether the translation depends on a Secret or ConfigMap.
     pub(crate) has_used_data: bool,
+    /// The unknown fields of the object.
+    pub(crate) ignored_fields: BTreeSet<String>,
 }
 
 impl<'a> ReferenceResolver<'a> {
     pub(crate) fn new(config: &'a Config, namespace: &'a str, watches: &'a mut Watches) -> Self {
-        Self { config, namespace, watches, referenced_bytes: 0, has_used_data: false }
+        Self {
+            config,
+            namespace,
+            watches,
+            referenced_bytes: 0,
+            has_used_data: false,
+            ignored_fields: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn secret(&mut self, field: &str, selector: &KeySelector) -> Result<String> {

@@ -29,6 +29,9 @@ pub(crate) struct ObjectOutcome {
     pub(crate) kind: ObjectKind,
     pub(crate) object: ObjectIdentity,
     pub(crate) rejection: Option<String>,
+    /// Whether an earlier version runs in place of the rejected one.
+    pub(crate) has_fallback: bool,
+    pub(crate) ignored_fields: Vec<String>,
 }
 
 /// Reports the results of one loader. The loaders of a process share the metric families.
@@ -76,12 +79,20 @@ impl Reporter {
             }
             problems.push(problem);
         }
-        for ObjectOutcome { kind, object, rejection } in outcomes {
-            let Some(reason) = rejection.as_deref().map(shorten) else { continue };
+        for ObjectOutcome { kind, object, rejection, has_fallback, ignored_fields } in outcomes {
             let ObjectIdentity { namespace, name, .. } = object;
-            let problem = format!("{} {namespace}/{name} is rejected: {reason}", kind.name());
+            let (state, reason) = match rejection {
+                Some(reason) if *has_fallback => {
+                    ("is rejected", shorten(reason) + "; its last valid version still runs")
+                }
+                Some(reason) => ("is rejected", shorten(reason)),
+                None if ignored_fields.is_empty() => continue,
+                None => ("has unknown fields, which are ignored", shorten(&ignored_fields.join(", "))),
+            };
+
+            let problem = format!("{} {namespace}/{name} {state}: {reason}", kind.name());
             if !self.logged.contains(&problem) {
-                tracing::warn!(kind = kind.name(), namespace, name, reason, "rejected an operator object");
+                tracing::warn!(kind = kind.name(), namespace, name, reason, "an operator object {state}");
             }
             problems.push(problem);
         }

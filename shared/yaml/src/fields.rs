@@ -15,6 +15,8 @@ pub struct FieldReader {
     pub errors: Vec<YamlError>,
     /// Whether unknown fields are skipped instead of reported.
     pub ignore_unknown_fields: bool,
+    /// Whether an empty duration counts as unset, as in Kubernetes resources.
+    pub ignore_empty_durations: bool,
 }
 
 /// The fields of a map.
@@ -155,6 +157,10 @@ impl FieldReader {
     /// Reads a duration such as `1h30m`, in milliseconds.
     pub fn duration_ms(&mut self, fields: &MapFields<'_>, name: &str) -> Option<i64> {
         let (text, _, position) = self.scalar(fields, name, "a duration")?;
+        if text.is_empty() && self.ignore_empty_durations {
+            return None;
+        }
+
         // Prometheus stores durations as 64-bit nanoseconds, which overflow after 292 years.
         let max_ms = i64::MAX as u64 / 1_000_000;
         let ms = if text == "0" { Some(0) } else { parse_duration_ms(text).filter(|ms| *ms <= max_ms) };

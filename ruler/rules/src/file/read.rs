@@ -160,6 +160,7 @@ impl RuleFileParser {
         // The resource definition allows this Thanos field, and Prometheus ignores it.
         let known_fields = [GROUP_FIELDS.as_slice(), ["partial_response_strategy"].as_slice()].concat();
         let (mut groups, mut names) = (Vec::new(), BTreeSet::new());
+        self.with_reader(|reader| reader.ignore_empty_durations = true);
         for resource in self.with_reader(|reader| kubernetes::rule_resources(reader, documents)) {
             for mut group in self.parse_groups(resource.groups, &known_fields) {
                 // Kubernetes requires group names to be unique only within a resource, but the ruler requires

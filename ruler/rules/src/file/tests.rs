@@ -143,7 +143,7 @@ fn resource(name: &str) -> String {
     format!(
         "{{apiVersion: monitoring.coreos.com/v1, kind: PrometheusRule, \
          metadata: {{name: {name}, namespace: prod, labels: {{a: b}}}}, \
-         spec: {{groups: [{{name: g, partial_response_strategy: warn, rules: [{{alert: A, expr: up}}]}}]}}}}"
+         spec: {{groups: [{{name: g, partial_response_strategy: warn, interval: '', rules: [{{alert: A, expr: up, for: ''}}]}}]}}}}"
     )
 }
 

@@ -5,14 +5,19 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::references::{KeySelector, SecretOrConfigMap};
 
 /// Defines structs with optional camelCase fields. As in Go, an empty string means that a field is unset.
+///
+/// A newer CRD may add a field with a default to all monitors or endpoints, so those two only report unknown fields.
+/// Ignoring a part of a selector or of the credentials would be unsafe.
 macro_rules! spec_structs {
-    ($($name:ident { $($(#[$attribute:meta])* $field:ident: $field_type:ty,)* })*) => {$(
+    ($($(#[$strictness:meta])? $name:ident { $($(#[$attribute:meta])* $field:ident: $field_type:ty,)* })*) => {$(
         #[derive(Default, Deserialize)]
-        #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+        #[serde(default, rename_all = "camelCase")]
+        $(#[$strictness])?
         pub(super) struct $name {
             $($(#[$attribute])* pub(super) $field: $field_type,)*
         }
@@ -21,6 +26,8 @@ macro_rules! spec_structs {
 
 spec_structs! {
     MonitorSpec {
+        #[serde(flatten)]
+        unknown_fields: BTreeMap<String, IgnoredAny>,
         endpoints: Vec<Endpoint>,
         pod_metrics_endpoints: Vec<Endpoint>,
         selector: Option<LabelSelector>,
@@ -50,12 +57,18 @@ spec_structs! {
         label_value_length_limit: Option<u64>,
         keep_dropped_targets: Option<u64>,
     }
+    #[serde(deny_unknown_fields)]
     LabelSelector { match_labels: BTreeMap<String, String>, match_expressions: Vec<LabelRequirement>, }
+    #[serde(deny_unknown_fields)]
     LabelRequirement { key: String, operator: String, values: Vec<String>, }
+    #[serde(deny_unknown_fields)]
     NamespaceSelector { any: bool, match_names: Vec<String>, }
+    #[serde(deny_unknown_fields)]
     AttachMetadata { node: bool, }
 
     Endpoint {
+        #[serde(flatten)]
+        unknown_fields: BTreeMap<String, IgnoredAny>,
         port: String,
         port_number: Option<u16>,
         target_port: String,
@@ -83,6 +96,7 @@ spec_structs! {
         proxy_from_environment: bool,
         proxy_connect_header: BTreeMap<String, Vec<KeySelector>>,
     }
+    #[serde(deny_unknown_fields)]
     Relabeling {
         action: String,
         source_labels: Vec<String>,
@@ -92,8 +106,11 @@ spec_structs! {
         target_label: String,
         replacement: Option<String>,
     }
+    #[serde(deny_unknown_fields)]
     BasicAuth { username: KeySelector, password: KeySelector, }
+    #[serde(deny_unknown_fields)]
     Authorization { r#type: String, credentials: KeySelector, }
+    #[serde(deny_unknown_fields)]
     OAuth2 {
         client_id: SecretOrConfigMap,
         client_secret: KeySelector,
@@ -106,6 +123,7 @@ spec_structs! {
         proxy_from_environment: bool,
         proxy_connect_header: BTreeMap<String, Vec<KeySelector>>,
     }
+    #[serde(deny_unknown_fields)]
     TlsConfig {
         ca: SecretOrConfigMap,
         cert: SecretOrConfigMap,
