@@ -25,7 +25,14 @@ pub(super) fn start(file: Option<KafkaConfigFile>, process: &mut ProcessContext,
     let brokers = process.settings.kafka_brokers.join(",");
     let writer = kafka_writer(ingester.clone());
     let shutdown = process.frontend_shutdown.clone();
-    let consumer = tricord_kafka::consume(brokers, configs, writer, process.metrics.clone(), shutdown);
+    let consumer = tricord_kafka::consume(
+        brokers,
+        configs,
+        writer,
+        process.metrics.clone(),
+        process.memory.clone(),
+        shutdown,
+    );
     process.spawn_frontend(async move {
         consumer.await;
         Ok(())

@@ -7,17 +7,21 @@ mod topic;
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::BaseConsumer;
 use rdkafka::error::KafkaError;
 use serde::{Deserialize, Deserializer};
+use tricord_model::HumanDuration;
 
 use self::topic::TopicSection;
 pub use self::topic::{FieldNames, MessageFormat, TopicConfig};
 
 const DEFAULT_GROUP: &str = "tricord";
+/// A longer round would delay rebalances and shutdowns.
+const MAX_COMMIT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The properties that differ from librdkafka's defaults. The file can override them.
 const DEFAULT_PROPERTIES: [(&str, &str); 11] = [
@@ -38,6 +42,10 @@ const DEFAULT_PROPERTIES: [(&str, &str); 11] = [
     ("fetch.queue.backoff.ms", "10"),
     ("statistics.interval.ms", "2000"),
 ];
+
+/// With Kafka 4's `group.protocol: consumer`, the broker sets these, and librdkafka rejects them.
+const CLASSIC_PROTOCOL_PROPERTIES: [&str; 3] =
+    ["partition.assignment.strategy", "session.timeout.ms", "heartbeat.interval.ms"];
 
 /// The properties that the file must not set, each with the reason.
 const RESERVED_PROPERTIES: [(&str, &str); 7] = [
@@ -65,6 +73,7 @@ type ReadFile<'a> = &'a dyn Fn(&Path) -> Result<String, String>;
 #[serde(default, deny_unknown_fields)]
 struct ConfigFile {
     group: Option<String>,
+    commit_interval: Option<HumanDuration>,
     topics: Option<Vec<TopicSection>>,
     #[serde(deserialize_with = "enabled_if_present")]
     tls: Option<TlsSection>,
@@ -101,13 +110,19 @@ struct SaslSection {
 #[derive(Clone, PartialEq)]
 pub struct KafkaConfig {
     pub(crate) topics: Vec<Arc<TopicConfig>>,
+    /// The minimum duration of a round.
+    pub(crate) commit_interval: Duration,
     properties: BTreeMap<String, String>,
 }
 
 impl Default for KafkaConfig {
     /// Returns the configuration for the OpenTelemetry Collector's default topics.
     fn default() -> Self {
-        let mut config = Self { topics: topic::collector_topics(), properties: BTreeMap::new() };
+        let mut config = Self {
+            topics: topic::collector_topics(),
+            commit_interval: Duration::ZERO,
+            properties: BTreeMap::new(),
+        };
         for (name, value) in DEFAULT_PROPERTIES {
             config.set(name, value);
         }
@@ -151,6 +166,14 @@ impl KafkaConfig {
         &self.topics
     }
 
+    /// Returns the size of librdkafka's queue and of one fetch, before decompression.
+    pub(crate) fn prefetch_bytes(&self) -> u64 {
+        let number = |name: &str| {
+            self.properties.get(name).and_then(|text| text.parse::<u32>().ok()).map_or(0, u64::from)
+        };
+        number("queued.max.messages.kbytes") * 1024 + number("fetch.max.bytes")
+    }
+
     pub(crate) fn client_config(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
         config.set_log_level(RDKafkaLogLevel::Warning);
@@ -190,7 +213,17 @@ impl KafkaConfig {
         {
             return Err(format!("properties: {name} cannot be set; {reason}"));
         }
+        if file.properties.get("group.protocol").is_some_and(|name| name.eq_ignore_ascii_case("consumer")) {
+            config.properties.retain(|name, _| !CLASSIC_PROTOCOL_PROPERTIES.contains(&name.as_str()));
+        }
         config.properties.extend(file.properties);
+
+        config.commit_interval = file
+            .commit_interval
+            .map_or(Duration::ZERO, |interval| Duration::from_millis(interval.as_millis()));
+        if config.commit_interval > MAX_COMMIT_INTERVAL {
+            return Err(format!("commit_interval must not exceed {MAX_COMMIT_INTERVAL:?}"));
+        }
         Ok(config)
     }
 

@@ -1,8 +1,9 @@
 //! The state of the assigned partitions, and librdkafka's callbacks, which run inside a poll.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -45,6 +46,10 @@ pub(crate) struct GroupContext {
     pub(crate) topics: Vec<Arc<TopicConfig>>,
     /// Only the session's thread locks this, and never across a poll.
     pub(crate) partitions: Mutex<HashMap<PartitionId, AssignedPartition>>,
+    /// The assigned partitions for which the group is known to have an offset.
+    committed: Mutex<HashSet<PartitionId>>,
+    /// Whether one of those offsets has disappeared. The session must then end without another commit.
+    pub(crate) has_lost_offsets: AtomicBool,
     pub(crate) metrics: ConsumerMetrics,
     pub(crate) write_log_limiter: LogLimiter,
     error_log_limiter: LogLimiter,
@@ -55,6 +60,8 @@ impl GroupContext {
         Self {
             topics,
             partitions: Mutex::default(),
+            committed: Mutex::default(),
+            has_lost_offsets: AtomicBool::new(false),
             metrics,
             write_log_limiter: LogLimiter::new(LOG_INTERVAL),
             error_log_limiter: LogLimiter::new(LOG_INTERVAL),
@@ -88,6 +95,32 @@ impl GroupContext {
         Ok(last.map(|last| first..=last))
     }
 
+    /// Fails if the group has lost the offset of an assigned partition, which Kafka deletes together with its topic.
+    /// If the topic is created again, librdkafka keeps its position, and would skip the messages before it.
+    pub(crate) fn verify_offsets(&self, consumer: &GroupConsumer, timeout: Duration) -> KafkaResult<()> {
+        let offsets = consumer.committed(timeout)?;
+        let mut committed = self.committed.lock();
+
+        for entry in offsets.elements().iter().filter(|entry| entry.error().is_ok()) {
+            let Some(id) = self.partition_id(entry.topic(), entry.partition()) else { continue };
+            if matches!(entry.offset(), Offset::Offset(_)) {
+                committed.insert(id);
+            } else if committed.remove(&id) {
+                tracing::warn!(
+                    topic = entry.topic(),
+                    partition = id.1,
+                    "Kafka has deleted the group's offset; starting again at the oldest message"
+                );
+                self.has_lost_offsets.store(true, Ordering::Relaxed);
+            }
+        }
+
+        match self.has_lost_offsets.load(Ordering::Relaxed) {
+            true => Err(KafkaError::OffsetFetch(RDKafkaErrorCode::NoOffset)),
+            false => Ok(()),
+        }
+    }
+
     /// Commits the offsets of the written batches, and the boundaries of the batches that are about to be written.
     /// The broker rejects the commit if the partitions have moved to another consumer.
     pub(crate) fn commit(
@@ -109,7 +142,12 @@ impl GroupContext {
         }
 
         if list.count() > 0 {
-            consumer.commit(&list, CommitMode::Sync).inspect_err(|error| self.record_commit_error(error))?;
+            let result = self
+                .verify_offsets(consumer, REQUEST_TIMEOUT)
+                .and_then(|()| consumer.commit(&list, CommitMode::Sync));
+            result.inspect_err(|error| self.record_commit_error(error))?;
+
+            self.committed.lock().extend(starting.keys());
             partitions.values_mut().for_each(|state| state.uncommitted = None);
         }
         Ok(())
@@ -183,6 +221,7 @@ impl ConsumerContext for GroupContext {
             self.metrics.remove_lag(entry.topic(), entry.partition());
             if let Some(id) = self.partition_id(entry.topic(), entry.partition()) {
                 partitions.remove(&id);
+                self.committed.lock().remove(&id);
             }
         }
     }

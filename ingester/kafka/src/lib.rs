@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
-use tricord_runtime::{Metrics, Shutdown};
+use tricord_runtime::{MemoryBudget, Metrics, Shutdown};
 
 pub use config::{ConfigError, FieldNames, KafkaConfig, MessageFormat, TopicConfig};
 pub use partition::{Batch, Message, MessageGroup};
@@ -39,6 +39,7 @@ pub async fn consume(
     mut configs: watch::Receiver<KafkaConfig>,
     writer: BatchWriter,
     metrics: Metrics,
+    memory: MemoryBudget,
     shutdown: Shutdown,
 ) {
     let metrics = ConsumerMetrics::new(&metrics);
@@ -50,6 +51,7 @@ pub async fn consume(
             config: configs.borrow_and_update().clone(),
             writer: writer.clone(),
             metrics: metrics.clone(),
+            memory: memory.clone(),
             runtime: Handle::current(),
             stop: stop.clone(),
         };

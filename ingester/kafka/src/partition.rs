@@ -92,6 +92,10 @@ impl PartitionBuffer {
         Self { topic, partition, closed: Vec::new(), closed_bytes: 0, open: None, replay }
     }
 
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.closed_bytes + self.open.as_ref().map_or(0, |open| open.bytes)
+    }
+
     /// Discards all messages, and expects those of a failed batch next.
     pub(crate) fn rewind(&mut self, offsets: RangeInclusive<i64>) {
         *self = Self::new(self.topic.clone(), self.partition, Some(offsets));

@@ -5,6 +5,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Message as _};
 use tokio::runtime::Handle;
 use tricord_ingest_types::Error as WriteError;
-use tricord_runtime::Shutdown;
+use tricord_runtime::{MemoryBudget, Shutdown};
 
 use crate::config::KafkaConfig;
 use crate::group_context::{AssignedPartition, GroupConsumer, GroupContext, PartitionId, REQUEST_TIMEOUT};
@@ -36,6 +37,8 @@ const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(10);
 const STARVATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// librdkafka reports a denied topic only once, so a new session checks it again after this time.
 const DENIED_TOPIC_BACKOFF: Duration = Duration::from_secs(120);
+/// Interval between checks that the group still has its offsets.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Writes a batch durably.
 pub type BatchWriter = Arc<dyn Fn(Batch) -> BoxFuture<'static, BatchOutcome> + Send + Sync>;
@@ -56,6 +59,7 @@ pub(crate) struct ConsumerSession {
     pub(crate) config: KafkaConfig,
     pub(crate) writer: BatchWriter,
     pub(crate) metrics: ConsumerMetrics,
+    pub(crate) memory: MemoryBudget,
     pub(crate) runtime: Handle,
     pub(crate) stop: Shutdown,
 }
@@ -73,13 +77,38 @@ impl ConsumerSession {
         topics.iter().for_each(|topic| self.metrics.record_messages(topic, 0, 0));
         tracing::info!(brokers = self.brokers, topics = topics.join(","), "starting the Kafka consumer");
 
+        let context = consumer.context();
+        let mut reservation = self.memory.empty_reservation();
+        let mut verified = Instant::now();
         let mut end = None;
         while !self.stop.is_triggered() && end.is_none_or(|end| Instant::now() < end) {
+            let started = Instant::now();
             resume_partitions(&consumer)?;
             poll_messages(&consumer, &mut end)?;
+
+            // If the process is out of memory, the writes fail too, which pauses their partitions and frees the buffers.
+            let _ = reservation.try_resize(self.buffer_bytes(context));
             self.write_batches(&consumer)?;
+
+            // Each commit verifies the offsets, but a partition whose position is too high may have nothing to commit.
+            if verified.elapsed() >= VERIFY_INTERVAL {
+                let _ = context.verify_offsets(&consumer, VERIFY_INTERVAL);
+                verified = Instant::now();
+            }
+            if context.has_lost_offsets.load(Ordering::Relaxed) {
+                break;
+            }
+
+            std::thread::sleep(self.config.commit_interval.saturating_sub(started.elapsed()));
         }
         Ok(())
+    }
+
+    /// Returns the memory to reserve for prefetched and buffered messages. It always leaves room for their writes.
+    fn buffer_bytes(&self, context: &GroupContext) -> u64 {
+        let buffered: usize =
+            context.partitions.lock().values().map(|partition| partition.buffer.memory_bytes()).sum();
+        (self.config.prefetch_bytes() + buffered as u64).min(self.memory.limit() / 4)
     }
 
     fn write_batches(&self, consumer: &GroupConsumer) -> KafkaResult<()> {

@@ -8,6 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use tricord_kafka::{
     Batch, BatchOutcome, BatchWriter, FieldNames, Message, MessageFormat, MessageGroup, TopicConfig,
 };
@@ -137,7 +139,9 @@ async fn write_repaired(
         }
         MessageFormat::OtlpProtobuf(signal) => (signal, OtlpEncoding::Protobuf),
         MessageFormat::OtlpJson(signal) => (signal, OtlpEncoding::Json),
-        MessageFormat::JsonLogs(_) | MessageFormat::TextLogs => return Ok(Some(reason.to_owned())),
+        MessageFormat::JsonLogs(_) | MessageFormat::TextLogs | MessageFormat::RawLogs => {
+            return Ok(Some(reason.to_owned()));
+        }
     };
 
     let body = message.payload.clone();
@@ -263,6 +267,22 @@ fn route_logs(
     Ok(invalid)
 }
 
+/// Returns the documents of a message in the form `{"records": […]}`, in which Azure exports logs to Event Hubs.
+fn unwrap_records(text: &str) -> Option<Vec<&RawValue>> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct RecordEnvelope<'a> {
+        #[serde(borrow)]
+        records: Vec<&'a RawValue>,
+    }
+
+    // This spares all other messages the cost of an error.
+    text.trim_start().strip_prefix('{')?.trim_start().strip_prefix(r#""records""#)?;
+
+    let RecordEnvelope { records } = serde_json::from_str(text).ok()?;
+    records.iter().all(|record| record.get().starts_with('{')).then_some(records)
+}
+
 /// Decodes the messages of a log topic.
 enum LogDecoder<'a> {
     Otlp,
@@ -282,7 +302,7 @@ impl<'a> LogDecoder<'a> {
                 mapping.set_parameter("ignore_fields", &ignore.join(","));
                 Ok(Self::Json(mapping))
             }
-            MessageFormat::TextLogs => {
+            MessageFormat::TextLogs | MessageFormat::RawLogs => {
                 let labels = topic.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
                 let mut stream = LogStream::new(labels.collect()).map_err(Error::Internal)?;
                 stream.set_default_service_name(&topic.name);
@@ -302,12 +322,21 @@ impl<'a> LogDecoder<'a> {
             _ if message.payload.is_empty() => {}
             Self::Otlp => logs::otlp::decode(&protobuf_request(topic, message)?, collector)?,
             Self::Json(mapping) => {
-                json_documents::decode_lines(&String::from_utf8_lossy(&message.payload), mapping, collector)?;
+                let text = String::from_utf8_lossy(&message.payload);
+                match unwrap_records(&text) {
+                    Some(records) => records.iter().try_for_each(|record| {
+                        json_documents::decode_lines(record.get(), mapping, collector)
+                    })?,
+                    None => json_documents::decode_lines(&text, mapping, collector)?,
+                }
                 return Ok(std::mem::take(&mut collector.rejected).reasons.into_iter().next());
             }
             Self::Text(stream) => {
                 let text = String::from_utf8_lossy(&message.payload);
-                let line = text.trim_end_matches(['\r', '\n']);
+                let is_quoted = topic.format == MessageFormat::RawLogs && text.starts_with('"');
+                let unquoted: Option<String> = is_quoted.then(|| serde_json::from_str(&text).ok()).flatten();
+
+                let line = unquoted.as_deref().unwrap_or(&text).trim_end_matches(['\r', '\n']);
                 collector.push_record(stream, collector.now_ns, line, &[], &RecordFields::default())?;
             }
         }

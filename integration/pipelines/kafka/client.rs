@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
+use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
@@ -54,6 +55,14 @@ impl KafkaClient {
 
         let committed = self.config.create::<BaseConsumer>()?.committed_offsets(list, REQUEST_TIMEOUT)?;
         Ok(committed.elements()[0].offset())
+    }
+
+    pub(super) async fn delete_topic(&self, topic: &str) -> Result<()> {
+        let admin: AdminClient<_> = self.config.create()?;
+        for result in admin.delete_topics(&[topic], &AdminOptions::new()).await? {
+            result.map_err(|(_, code)| anyhow!(code))?;
+        }
+        Ok(())
     }
 
     /// Sets the group's offset in partition 0 to the start. The group must have no members.

@@ -248,3 +248,23 @@ async fn rate_limit_pauses_only_its_tenant_and_loses_nothing() -> Result<()> {
     ensure!(count_lines(&limited, r#"{service_name="limited"}"#).await? == 200);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn decodes_event_hubs_records_and_raw_bodies_within_the_memory_limit() -> Result<()> {
+    let (brokers, kafka) = start_brokers(&["azure", "raw"], "none")?;
+    let envelopes =
+        [r#"{"records": [{"message": "a"}, {"message": "b"}]}"#, r#"{"records": [{}, {}], "message": "c"}"#];
+    kafka.send("azure", 0, now_ms(), envelopes).await?;
+    kafka.send("raw", 0, now_ms(), [r#""d \"1\"""#, r#""e" 2"#]).await?;
+
+    let dir = TempDir::new()?;
+    let config =
+        "{commit_interval: 300ms, topics: [{name: azure, encoding: json}, {name: raw, encoding: raw}]}";
+    let tricord = start_consumer(&brokers.bootstrap_servers(), dir.path(), config).await?;
+    wait_for_lines(&tricord.client(), r#"{service_name=~".+"} |~ `^(a|b|c|d "1"|"e" 2)$`"#, 5).await?;
+
+    let reserved =
+        crate::server::memory::metric_value(&tricord.client(), "tricord_memory_reserved_bytes").await?;
+    ensure!(reserved >= f64::from(20 << 20), "{reserved}");
+    Ok(())
+}

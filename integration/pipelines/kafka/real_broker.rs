@@ -70,3 +70,27 @@ async fn rewinding_the_offsets_duplicates_no_lines() -> Result<()> {
     ensure!(count_lines(&tricord.client(), LINES_QUERY).await? == 300);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the pipeline programs"]
+async fn recreated_topic_is_consumed_from_its_start() -> Result<()> {
+    let broker = KafkaBroker::start().await?;
+    let connect = || KafkaClient::new(&broker.address, "none");
+    connect()?.send("lines", 0, now_ms(), numbered_lines(0..100)).await?;
+
+    let mut tricord =
+        start_consumer(&broker.address, broker.dir.path(), "topics: [{name: lines, encoding: text}]").await?;
+    wait_for_lines(&tricord.client(), LINES_QUERY, 100).await?;
+
+    // The new topic has more messages than the previous one, then as many, and then fewer.
+    for lines in [100..250, 250..400, 400..410] {
+        let kafka = connect()?;
+        tricord.process().pause()?;
+        kafka.delete_topic("lines").await?;
+        kafka.send("lines", 0, now_ms(), numbered_lines(lines.clone())).await?;
+        tricord.process().resume()?;
+
+        wait_for_lines(&tricord.client(), LINES_QUERY, lines.end).await?;
+    }
+    Ok(())
+}

@@ -28,7 +28,7 @@ fn signal_follows_from_a_default_topic_or_a_log_encoding() {
 
     assert_eq!(config.topics[0].format, MessageFormat::OtlpProtobuf(OtlpSignal::Traces));
     assert_eq!(config.topics[0].tenant.as_str(), "shop");
-    assert_eq!(config.topics[1].format, MessageFormat::TextLogs);
+    assert_eq!(config.topics[1].format, MessageFormat::RawLogs);
 }
 
 #[test]
@@ -47,6 +47,7 @@ fn sections_become_properties() {
 #[test]
 fn invalid_files_are_explained() {
     let cases = [
+        ("commit_interval: 1m", "must not exceed 2s"),
         ("topics: []", "topics is empty"),
         ("topics: [{name: a}]", "topic \"a\": set signal"),
         ("topics: [{name: '^a.*', signal: logs}]", "patterns are not supported"),
@@ -70,4 +71,11 @@ fn invalid_files_are_explained() {
         let error = parse(text).err().map(|error| error.to_string()).unwrap_or_default();
         assert!(error.contains(expected) && !error.contains("secret"), "{text}: {error}");
     }
+}
+
+#[test]
+fn consumer_protocol_omits_the_classic_defaults() {
+    let config = parse("properties: {group.protocol: consumer}").unwrap();
+
+    assert_eq!(config.client_config().get("session.timeout.ms"), None);
 }

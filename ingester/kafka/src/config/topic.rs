@@ -39,6 +39,8 @@ pub enum MessageFormat {
     JsonLogs(FieldNames),
     /// The text of one log record.
     TextLogs,
+    /// The body of one log record from the Collector, which encodes a string as JSON.
+    RawLogs,
 }
 
 /// The roles of the fields in JSON log documents. An empty list selects the default.
@@ -70,9 +72,8 @@ enum EncodingName {
     OtlpProto,
     OtlpJson,
     Json,
-    /// The Collector's exporter calls this encoding `raw`.
-    #[serde(alias = "raw")]
     Text,
+    Raw,
 }
 
 /// A topic as written in the file.
@@ -146,6 +147,7 @@ impl TopicSection {
             }
             (EncodingName::Json, _) => Ok(MessageFormat::JsonLogs(self.fields.take().unwrap_or_default())),
             (EncodingName::Text, _) => Ok(MessageFormat::TextLogs),
+            (EncodingName::Raw, _) => Ok(MessageFormat::RawLogs),
         }
     }
 
