@@ -2,7 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod browsers;
-mod exposure;
+pub(crate) mod exposure;
 mod identity_provider;
 mod oidc;
 mod revocation;

@@ -128,6 +128,7 @@ pub async fn create_backup(
             missing,
             copies,
             limits: map.limits.clone(),
+            derives_instances: map.derives_instances,
             write_rules: map
                 .write_rules
                 .iter()

@@ -55,6 +55,9 @@ pub struct BackupManifest {
     /// Write relabeling rules in YAML, by tenant.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) write_rules: BTreeMap<String, String>,
+    /// Whether the cluster derived `instance` for services without `service.instance.id`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) derives_instances: bool,
     /// Tokens. Only the hashes of their secrets are stored.
     #[serde(default, skip_serializing_if = "TokenCredentials::is_empty")]
     pub(crate) credentials: TokenCredentials,

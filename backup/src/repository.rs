@@ -401,6 +401,7 @@ mod tests {
             copies: vec![copy],
             limits: Default::default(),
             write_rules: Default::default(),
+            derives_instances: false,
             credentials: Default::default(),
             configuration: Default::default(),
         };

@@ -143,7 +143,11 @@ async fn restore_pinned(
         job.restore_tenants(timeout)
             .await
             .context("cannot restore the limits, tokens, rules and silences of tenants")?;
-        anyhow::Ok(cluster.set_restoring(&job.manifest.name, false, timeout).await?)
+        anyhow::Ok(
+            cluster
+                .set_restoring(&job.manifest.name, false, Some(job.manifest.derives_instances), timeout)
+                .await?,
+        )
     };
     restoring.await.context("the restore has not finished; run the command again to resume it")?;
     if let Err(error) = job.wait_for_state(false).await {
@@ -181,10 +185,10 @@ impl RestoreJob<'_> {
         // A new cluster raises its format level within seconds. If it does not, the next call fails with an
         // error that lists the outdated processes.
         let _ = self.cluster.wait_for(self.timeout, is_supported).await;
-        self.cluster.set_restoring(&self.manifest.name, true, self.timeout).await?;
+        self.cluster.set_restoring(&self.manifest.name, true, None, self.timeout).await?;
         let checked = self.wait_for_state(true).await.and_then(|statuses| self.check_nodes(&statuses));
         if checked.is_err() && self.is_cluster_unchanged().await? {
-            self.cluster.set_restoring(&self.manifest.name, false, self.timeout).await?;
+            self.cluster.set_restoring(&self.manifest.name, false, None, self.timeout).await?;
         }
         checked
     }

@@ -26,6 +26,7 @@ use crate::metrics::IngesterMetrics;
 use crate::outcome::{WriteOutcome, WrittenCounts};
 use crate::route::stream_spreading::StreamSpreader;
 use crate::route::{RecordIdentity, ShardRouter};
+use crate::translate::CollisionDetector;
 use crate::usage::{SignalCounts, UsageTracker};
 use crate::write_rules::WriteRuleCache;
 
@@ -60,6 +61,7 @@ pub struct Ingester {
     pub(crate) ha: Option<Arc<HaTracker>>,
     pub(crate) in_flight: InFlightLimiter,
     pub(crate) label_cache: Arc<LabelCache>,
+    pub(crate) collisions: Arc<CollisionDetector>,
     spreader: Option<Arc<StreamSpreader>>,
     log_rules: RwLock<Option<Arc<LogRules>>>,
     write_rules: WriteRuleCache,
@@ -104,6 +106,7 @@ impl Ingester {
             forwarder,
             ha: HaTracker::new(&config, &deps.metrics),
             in_flight,
+            collisions: Arc::new(CollisionDetector::new()),
             label_cache,
             spreader: StreamSpreader::new(
                 config.spread_streams_above.as_u64(),
@@ -217,6 +220,12 @@ impl Ingester {
             .with_spreader(request_spreader)
             .with_write_rules(write_rules);
         Ok(router.with_log_rules(self.log_rules.read().clone(), tenant))
+    }
+
+    /// Returns a warning if several processes of a service have recently written to the same series.
+    #[must_use]
+    pub fn collision_warning(&self) -> Option<&'static str> {
+        self.collisions.warning()
     }
 
     /// Returns the accepted and rejected usage of each tenant in this process, with its configured limits.

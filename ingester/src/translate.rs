@@ -3,6 +3,7 @@
 //!
 //! The translation follows that of Prometheus, so that the same dashboards work with both.
 
+mod collisions;
 mod histogram;
 mod instance;
 mod label_key;
@@ -12,6 +13,7 @@ mod names;
 mod target;
 mod walker;
 
+pub(crate) use collisions::CollisionDetector;
 pub use names::{SuffixKind, label_name, metric_name, unit_name};
 pub use walker::translate;
 
@@ -47,6 +49,19 @@ impl TranslationStrategy {
     }
 }
 
+/// When a service without `service.instance.id` gets a derived `instance` label.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum InstanceDerivation {
+    /// As recorded when the cluster was created. The ingester resolves this before it translates a request.
+    #[default]
+    Auto,
+    /// In any cluster.
+    Always,
+    /// In no cluster, as in Prometheus.
+    Never,
+}
+
 /// Settings for translating OTLP metrics to Prometheus series.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -68,6 +83,20 @@ pub struct TranslationConfig {
     /// Whether to store OTLP explicit-bucket histograms as native histograms with custom buckets instead of
     /// one series per bucket.
     pub convert_histograms_to_nhcb: bool,
+    /// Whether a service without `service.instance.id` gets an `instance` label from its host, pod and process: `always`,
+    /// `never`, or `auto`, which does so unless release 0.2.0 or earlier created the cluster or its restored backup.
+    pub derive_instance: InstanceDerivation,
+}
+
+impl TranslationConfig {
+    /// Returns whether a resource attribute becomes a label of every series.
+    fn is_promoted(&self, key: &str) -> bool {
+        let is_listed = |keys: &[String]| keys.iter().any(|listed| listed == key);
+        match self.promote_all_resource_attributes {
+            true => !is_listed(&self.ignore_resource_attributes),
+            false => is_listed(&self.promote_resource_attributes),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::BINARY;
 
 const STATUS_PATH: &str = "/api/v1/status/cluster";
 
-async fn wait_for_text(client: &TestClient, path: &str, expected: &str) -> Result<()> {
+pub(crate) async fn wait_for_text(client: &TestClient, path: &str, expected: &str) -> Result<()> {
     eventually(START_TIMEOUT, || async {
         let text = client.get(path, &[]).await?.text();
         ensure!(text.contains(expected), "no {expected:?} in {text}");
@@ -41,6 +41,7 @@ async fn image_keeps_rpc_on_loopback_with_authentication_unless_the_user_opens_i
         variables.map(|word| word.replace("7301", &rpc.to_string()).replace('"', "")).collect();
     command.extend([
         BINARY.to_owned(),
+        "all".to_owned(),
         "--shards=1".to_owned(),
         format!("--data-dir={}", dir.path().join("data").display()),
         format!("--http-listen={address}"),

@@ -167,6 +167,7 @@ impl Config {
             replicas: self.replicas,
             min_insync: self.min_insync,
             members: vec![self.advertise.clone()],
+            derives_instances: true,
         }
     }
 }

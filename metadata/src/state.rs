@@ -57,6 +57,9 @@ pub struct BootstrapParams {
     /// `host:port` of each initial member of the Raft group. Member IDs are assigned in this order, starting
     /// at 1.
     pub members: Vec<String>,
+    /// See [`ShardMap::derives_instances`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub derives_instances: bool,
 }
 
 /// A registered process.
@@ -102,6 +105,9 @@ pub struct ClusterState {
     /// Per-tenant write relabeling rules.
     #[serde(default, skip_serializing_if = "TenantWriteRules::is_empty")]
     pub write_rules: TenantWriteRules,
+    /// See [`ShardMap::derives_instances`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub derives_instances: bool,
     /// The tenants whose deletion is scheduled, running or finished.
     #[serde(default, skip_serializing_if = "TenantDeletions::is_empty")]
     pub tenant_deletions: TenantDeletions,
@@ -141,6 +147,7 @@ impl Default for ClusterState {
             next_member: 1,
             limits: TenantOverrides::new(),
             write_rules: TenantWriteRules::new(),
+            derives_instances: false,
             tenant_deletions: TenantDeletions::new(),
             format_level: 0,
             credentials: TokenCredentials::new(),
@@ -165,6 +172,7 @@ impl ClusterState {
             min_insync: self.min_insync,
             limits: self.limits.clone(),
             write_rules: self.write_rules.clone(),
+            derives_instances: self.derives_instances,
             tenant_deletions: self.tenant_deletions.clone(),
             format_level: self.format_level,
             credentials: self.credentials.clone(),
@@ -257,7 +265,9 @@ impl ClusterState {
             MetadataCommand::Credential(change) => self.change_credential(change),
             MetadataCommand::Rules(change) => self.change_rules(change),
             MetadataCommand::Rulers(assignment) => self.assign_rules(assignment),
-            MetadataCommand::SetRestoring { backup, restoring } => self.set_restoring(backup, restoring),
+            MetadataCommand::SetRestoring { backup, restoring, derives_instances } => {
+                self.set_restoring(backup, restoring, derives_instances)
+            }
             MetadataCommand::WriteRules { tenant, text, expected } => {
                 self.set_write_rules(tenant, text, expected)
             }
@@ -286,6 +296,7 @@ impl ClusterState {
         self.cluster_id = bootstrap.cluster_id;
         self.replicas = bootstrap.replicas;
         self.min_insync = bootstrap.min_insync;
+        self.derives_instances = bootstrap.derives_instances;
         self.shards = (0..bootstrap.shards).map(unplaced).collect();
         self.target_nodes = vec![Vec::new(); bootstrap.shards as usize];
         self.next_member = bootstrap.members.len() as u64 + 1;

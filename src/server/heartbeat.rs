@@ -51,7 +51,12 @@ pub(crate) fn start(
         HeartbeatReport {
             tenants: ingester.tenant_usage(),
             credentials: last_uses.into_iter().map(credential).collect(),
-            warnings: Vec::from_iter(exposure.check().map(str::to_owned)),
+            warnings: exposure
+                .check()
+                .into_iter()
+                .chain(ingester.collision_warning())
+                .map(str::to_owned)
+                .collect(),
             ..HeartbeatReport::default()
         }
     };

@@ -230,7 +230,8 @@ pub(super) fn decode_protobuf(
             let expected = body.len();
             reservation.grow(expected)?;
             let reserve = &mut |bytes: usize| reservation.grow(bytes);
-            routing.with_label_cache(|sink| translate(body, translation, &mut budget, reserve, sink))?;
+            let translation = routing.resolve_translation(translation, body);
+            routing.with_label_cache(|sink| translate(body, &translation, &mut budget, reserve, sink))?;
             reservation.grow(routing.router.bytes().saturating_sub(expected))
         }
         OtlpSignal::Traces => {

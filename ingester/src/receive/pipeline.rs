@@ -13,17 +13,41 @@ use crate::in_flight::InFlightReservation;
 use crate::label_cache::{CachingRouter, LabelCache, SeriesKeyMode};
 use crate::outcome::WriteOutcome;
 use crate::route::{RoutedRequest, ShardRouter};
+use crate::translate::{CollisionDetector, InstanceDerivation, TranslationConfig};
 
 /// The router and label cache that a decoder writes a tenant's request to.
 pub(super) struct RoutingContext<'a> {
     label_cache: &'a LabelCache,
     tenant: &'a Tenant,
     key_mode: SeriesKeyMode,
+    collisions: &'a CollisionDetector,
+    /// The setting in the shard map.
+    derives_instances: bool,
     /// Used directly for spans and logs, which do not use the label cache.
     pub(super) router: &'a mut ShardRouter,
 }
 
 impl RoutingContext<'_> {
+    /// Returns the settings for an OTLP metrics request. If they derive no `instance`, reports the consequences.
+    pub(super) fn resolve_translation(
+        &self,
+        configured: &TranslationConfig,
+        request: &[u8],
+    ) -> TranslationConfig {
+        let mut translation = configured.clone();
+        if translation.derive_instance == InstanceDerivation::Auto && self.derives_instances {
+            translation.derive_instance = InstanceDerivation::Always;
+        }
+
+        // A request that is decoded again would seem to recur.
+        if translation.derive_instance != InstanceDerivation::Always
+            && self.key_mode == SeriesKeyMode::ByFingerprint
+        {
+            self.collisions.observe_request(self.tenant, request, &translation);
+        }
+        translation
+    }
+
     /// Calls `work` with a sink that looks up series in the label cache before routing them.
     pub(super) fn with_label_cache<R>(&mut self, work: impl FnOnce(&mut CachingRouter<'_>) -> R) -> R {
         self.label_cache.with_sink(self.tenant, self.key_mode, self.router, work)
@@ -120,11 +144,19 @@ where
         let ingester = self.metrics_guard.ingester;
         let mut router = ingester.new_router(self.tenant, self.estimated_bytes, self.deadline).await?;
         let label_cache = ingester.label_cache.clone();
+        let collisions = Arc::clone(&ingester.collisions);
+        let derives_instances = ingester.forwarder.cluster.map().derives_instances;
         let tenant = self.tenant.clone();
         let decode = self.decode.clone();
         let work = move || {
-            let routing =
-                RoutingContext { label_cache: &label_cache, tenant: &tenant, key_mode, router: &mut router };
+            let routing = RoutingContext {
+                label_cache: &label_cache,
+                tenant: &tenant,
+                key_mode,
+                collisions: &collisions,
+                derives_instances,
+                router: &mut router,
+            };
             let size = decode(&mut reservation, routing)?;
             Ok((router.finish(), size, reservation))
         };

@@ -1,4 +1,4 @@
-//! Derives the `instance` label of a resource that has no service identity.
+//! Derives the `instance` label of a resource that has no `service.instance.id`.
 //!
 //! Infrastructure receivers of the OpenTelemetry Collector (hostmetrics, kubeletstats, k8s_cluster) identify
 //! a host, pod or volume only by resource attributes. Without a label for those, all such resources would
@@ -39,8 +39,9 @@ const MAX_INSTANCE_BYTES: usize = 115;
 /// Length of the `~` and the 16 hex digits that end a truncated value.
 const HASH_SUFFIX_BYTES: usize = 17;
 
-/// Returns the `instance` label for a resource, or an empty string if no attribute identifies it.
-pub(super) fn derive_instance(attributes: &[KeyValue]) -> String {
+/// Returns the `instance` label for a resource, or an empty string if no attribute identifies it. The label of a
+/// service has only the place where it runs.
+pub(super) fn derive_instance(attributes: &[KeyValue], is_service: bool) -> String {
     let first_value = |keys: &[&str]| {
         keys.iter().find_map(|key| {
             let attribute = attributes.iter().find(|attribute| attribute.key == *key)?;
@@ -53,6 +54,10 @@ pub(super) fn derive_instance(attributes: &[KeyValue]) -> String {
         if let Some(value) = first_value(keys) {
             push_segment(&mut path, kind, &value);
         }
+    }
+
+    if is_service {
+        return truncate_with_hash(path);
     }
 
     // Other named objects, such as `k8s.deployment.name` or `postgresql.table.name`.
@@ -79,9 +84,14 @@ fn object_kind(key: &str, is_pod: bool) -> Option<&str> {
     // For a pod, other Kubernetes names are ignored. The pod's name is already unique in its namespace, and
     // the names of its owners appear only after a Collector processor has seen the pod.
     let is_redundant = (is_pod && key.starts_with("k8s."))
-        || SEGMENTS.iter().any(|(_, keys)| keys.contains(&key))
+        || is_location_key(key)
         || DESCRIPTIVE_PREFIXES.iter().any(|prefix| key.starts_with(*prefix));
     if is_redundant { None } else { object.rsplit('.').next() }
+}
+
+/// Returns whether an attribute names the host, pod, container or process of a resource.
+pub(super) fn is_location_key(key: &str) -> bool {
+    SEGMENTS.iter().any(|(_, keys)| keys.contains(&key))
 }
 
 fn push_segment(path: &mut String, kind: Option<&str>, value: &str) {
@@ -117,7 +127,7 @@ mod tests {
             let value = Some(AnyValue { value: Some(Value::StringValue(value.to_owned())) });
             KeyValue { key: key.to_owned(), value, ..KeyValue::default() }
         };
-        derive_instance(&pairs.split(' ').map(attribute).collect::<Vec<_>>())
+        derive_instance(&pairs.split(' ').map(attribute).collect::<Vec<_>>(), false)
     }
 
     #[test]

@@ -7,7 +7,7 @@ use tricord_model::{Sample, SeriesData};
 
 use super::instance::derive_instance;
 use super::labels::{LabelPairs, attribute_to_string, invalid_key_reason};
-use super::{TranslationConfig, label_name};
+use super::{InstanceDerivation, TranslationConfig, label_name};
 use crate::decode::SeriesSink;
 use crate::decode::wire_labels::push_label;
 
@@ -27,8 +27,7 @@ pub(super) const TARGET_INFO: &str = "target_info";
 pub(super) struct ResourceTarget<'a> {
     job: String,
     instance: String,
-    /// The `instance` for series that would otherwise have neither `job` nor `instance`. Empty if the
-    /// resource supplies one of these labels or has no identifying attribute.
+    /// The `instance` for series that have no identity of their own, or empty if none is derived.
     derived_instance: String,
     promoted: LabelPairs<'a>,
     info: LabelPairs<'a>,
@@ -58,11 +57,7 @@ impl<'a> ResourceTarget<'a> {
             (_, name) => name.unwrap_or_default().into_owned(),
         };
 
-        let promoted =
-            attributes.iter().filter(|attribute| match translation.promote_all_resource_attributes {
-                true => !translation.ignore_resource_attributes.contains(&attribute.key),
-                false => translation.promote_resource_attributes.contains(&attribute.key),
-            });
+        let promoted = attributes.iter().filter(|attribute| translation.is_promoted(&attribute.key));
 
         let is_identifying = |attribute: &&KeyValue| IDENTIFYING_ATTRIBUTES.contains(&attribute.key.as_str());
         // An attribute with an invalid key is omitted from `target_info`, and causes no rejection unless it
@@ -76,11 +71,17 @@ impl<'a> ResourceTarget<'a> {
 
         let instance = find(IDENTIFYING_ATTRIBUTES[2]).unwrap_or_default().into_owned();
         let promoted = LabelPairs::from_promoted(promoted, translation.strategy)?;
-        let is_anonymous = job.is_empty() && instance.is_empty() && !has_identity(&promoted);
+        let is_service = !job.is_empty();
+        let is_enabled = !is_service || translation.derive_instance == InstanceDerivation::Always;
+        let is_derived = is_enabled && instance.is_empty() && needs_instance(is_service, &promoted);
         Ok(Self {
             job,
             instance,
-            derived_instance: if is_anonymous { derive_instance(attributes) } else { String::new() },
+            derived_instance: if is_derived {
+                derive_instance(attributes, is_service)
+            } else {
+                String::new()
+            },
             promoted,
             info: LabelPairs::from_attributes(info_attributes, translation.strategy)?,
             has_extra_attributes: attributes.iter().any(|attribute| !is_identifying(&attribute)),
@@ -102,7 +103,7 @@ impl<'a> ResourceTarget<'a> {
         if !self.instance.is_empty() {
             pairs.set("instance", &*self.instance);
         }
-        if !self.derived_instance.is_empty() && !has_identity(pairs) {
+        if !self.derived_instance.is_empty() && needs_instance(!self.job.is_empty(), pairs) {
             pairs.set("instance", &*self.derived_instance);
         }
         pairs.overlay(scope);
@@ -112,10 +113,9 @@ impl<'a> ResourceTarget<'a> {
     /// [`Self::merge_resource_labels`]. Returns `false` if a label is too long to cache.
     pub(super) fn append_cache_key(&self, key: &mut Vec<u8>) -> bool {
         if !self.derived_instance.is_empty() {
-            // A point with its own `job` does not get the derived instance, so it must not use this key.
-            // Adding an empty `job` here gives that point's key two `job` labels, and a key with a repeated
-            // name is never cached.
-            return push_label("job", "", key)
+            // A point with its own `job` or `instance` may not get the derived instance, so it must not use this
+            // key. Adding both here, even an empty `job`, repeats a name in that point's key, which is then never cached.
+            return push_label("job", &self.job, key)
                 && push_label("instance", &self.derived_instance, key)
                 && self.promoted.append_cache_key(key);
         }
@@ -169,6 +169,11 @@ impl<'a> ResourceTarget<'a> {
             sink.set_auxiliary(false);
         }
     }
+}
+
+/// Returns whether labels lack the identity that a derived `instance` would supply.
+fn needs_instance(is_service: bool, pairs: &LabelPairs<'_>) -> bool {
+    if is_service { !pairs.contains("instance") } else { !has_identity(pairs) }
 }
 
 /// Returns whether the labels include `job` or `instance`.

@@ -102,6 +102,7 @@ ingester:
     keep_identifying_resource_attributes: true
     promote_scope_metadata: true
     convert_histograms_to_nhcb: true
+    derive_instance: always
   limits:
     unnamed:
       rate: 1.0

@@ -20,6 +20,7 @@ impl Fixture {
         let mut state = ClusterState::default();
         let bootstrap = BootstrapParams {
             cluster_id: "c".into(),
+            derives_instances: true,
             shards: 6,
             replicas: 3,
             min_insync: 2,

@@ -9,8 +9,14 @@ use crate::state::{BootstrapParams, CommandReply, MetadataCommand};
 
 pub(crate) fn cluster(shards: u32, replicas: u32, min_insync: u32, zones: &[&str]) -> ClusterState {
     let mut state = ClusterState::default();
-    let bootstrap =
-        BootstrapParams { cluster_id: "c".into(), shards, replicas, min_insync, members: vec!["m:1".into()] };
+    let bootstrap = BootstrapParams {
+        cluster_id: "c".into(),
+        derives_instances: true,
+        shards,
+        replicas,
+        min_insync,
+        members: vec!["m:1".into()],
+    };
     state.apply(MetadataCommand::Bootstrap(bootstrap));
     for zone in zones {
         join(&mut state, zone);

@@ -40,6 +40,7 @@ fn passes_openraft_storage_suite() {
 fn bootstrap() -> BootstrapParams {
     BootstrapParams {
         cluster_id: "c".into(),
+        derives_instances: true,
         shards: 4,
         replicas: 1,
         min_insync: 1,

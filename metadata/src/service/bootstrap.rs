@@ -163,6 +163,7 @@ impl MetadataMember {
             replicas: request.replicas,
             min_insync: request.min_insync,
             members: request.members,
+            derives_instances: true,
         };
         if let Some(recovery) = &recovery {
             bootstrap.cluster_id.clone_from(&recovery.cluster_id);
@@ -267,8 +268,11 @@ impl MetadataMember {
             ));
         }
 
-        let requested_params =
-            BootstrapParams { cluster_id: existing.cluster_id.clone(), ..requested_params.clone() };
+        let requested_params = BootstrapParams {
+            cluster_id: existing.cluster_id.clone(),
+            derives_instances: existing.derives_instances,
+            ..requested_params.clone()
+        };
         // Compare the shards too: if the old group was running in the meantime, the in-sync sets may have
         // changed.
         let existing_shards = recovery.as_ref().map(|params| &params.shards);

@@ -380,14 +380,16 @@ impl Metadata for MetadataMember {
         let group = self.require_leader()?;
         audit_detail("request", &format!("{request:?}"));
         self.require_level(&group, RestoreState::FORMAT_LEVEL)?;
-        let pb::SetRestoringRequest { backup, restoring } = request;
+        let pb::SetRestoringRequest { backup, restoring, derives_instances } = request;
         if backup.len() > MAX_STRING_BYTES {
             return Err(Error::new(
                 ErrorKind::Invalid,
                 format!("the backup name exceeds {MAX_STRING_BYTES} bytes"),
             ));
         }
-        group.write(MetadataCommand::SetRestoring { backup: backup.clone(), restoring }).await?;
+        group
+            .write(MetadataCommand::SetRestoring { backup: backup.clone(), restoring, derives_instances })
+            .await?;
         tracing::info!(backup, restoring, "restoring state changed");
         Ok(pb::SetRestoringResponse {})
     }

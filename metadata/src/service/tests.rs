@@ -285,8 +285,14 @@ async fn interrupted_bootstrap_resumes() {
     assert!(member.group().is_none(), "nothing may be written before all members respond");
     // Simulate a crash after the member stored its own identity.
     let members = MEMBERS.map(str::to_owned).to_vec();
-    let bootstrap =
-        BootstrapParams { cluster_id: "half".into(), shards: 8, replicas: 3, min_insync: 2, members };
+    let bootstrap = BootstrapParams {
+        cluster_id: "half".into(),
+        derives_instances: true,
+        shards: 8,
+        replicas: 3,
+        min_insync: 2,
+        members,
+    };
     member.adopt_identity(MemberIdentity::initial(0, &bootstrap, None)).await.unwrap();
     let other = pb::InitRequest { shards: 99, ..init_request(&MEMBERS) };
     assert_eq!(member.init(other).await.unwrap_err().kind, ErrorKind::Conflict);

@@ -127,6 +127,9 @@ pub enum MetadataCommand {
         backup: String,
         /// Whether to enter the state.
         restoring: bool,
+        /// The setting of the backup's cluster, if the restore has finished.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        derives_instances: Option<bool>,
     },
     /// Replaces or deletes a tenant's write relabeling rules. Requires format level 5.
     WriteRules {

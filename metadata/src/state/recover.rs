@@ -38,6 +38,9 @@ pub struct RecoveryParams {
     /// Per-tenant write relabeling rules.
     #[serde(default, skip_serializing_if = "TenantWriteRules::is_empty")]
     pub write_rules: TenantWriteRules,
+    /// See [`ShardMap::derives_instances`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub derives_instances: bool,
     /// The deletions of tenants.
     #[serde(default, skip_serializing_if = "TenantDeletions::is_empty")]
     pub tenant_deletions: TenantDeletions,
@@ -82,6 +85,7 @@ impl RecoveryParams {
             min_insync: map.min_insync,
             limits: map.limits,
             write_rules: map.write_rules,
+            derives_instances: map.derives_instances,
             tenant_deletions: map.tenant_deletions,
             credentials: map.credentials,
             restore: map.restore,
@@ -130,6 +134,7 @@ impl ClusterState {
         self.min_insync = recovery.min_insync;
         self.limits = recovery.limits;
         self.write_rules = recovery.write_rules;
+        self.derives_instances = recovery.derives_instances;
         self.tenant_deletions = recovery.tenant_deletions;
         self.credentials = recovery.credentials;
         self.restore = recovery.restore;

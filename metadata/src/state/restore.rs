@@ -7,7 +7,12 @@ use tricord_wire::ErrorKind;
 use super::{ClusterState, CommandReply, rejected};
 
 impl ClusterState {
-    pub(super) fn set_restoring(&mut self, backup: String, restoring: bool) -> CommandReply {
+    pub(super) fn set_restoring(
+        &mut self,
+        backup: String,
+        restoring: bool,
+        derives_instances: Option<bool>,
+    ) -> CommandReply {
         if let Some(other) = self.restore.backup.as_ref().filter(|current| **current != backup) {
             return rejected(ErrorKind::Conflict, format!("the restore of backup {other} has not finished"));
         }
@@ -19,6 +24,7 @@ impl ClusterState {
         }
         if self.restore.backup.is_some() != restoring {
             self.restore.backup = restoring.then_some(backup);
+            self.derives_instances = derives_instances.unwrap_or(self.derives_instances);
             self.version += 1;
         }
         CommandReply::Done
@@ -65,7 +71,7 @@ mod tests {
     fn restores_only_one_backup_once() {
         let mut state = ClusterState::default();
         let is_accepted = |state: &mut ClusterState, backup: &str, restoring| {
-            state.set_restoring(backup.into(), restoring) == CommandReply::Done
+            state.set_restoring(backup.into(), restoring, None) == CommandReply::Done
         };
         // A restore that replaced no shard can be canceled and started again.
         assert!(is_accepted(&mut state, "a", true) && is_accepted(&mut state, "a", false));

@@ -8,6 +8,7 @@ use super::*;
 fn bootstrap() -> BootstrapParams {
     BootstrapParams {
         cluster_id: "c".into(),
+        derives_instances: true,
         shards: 2,
         replicas: 3,
         min_insync: 2,

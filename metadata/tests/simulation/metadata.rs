@@ -55,6 +55,7 @@ impl SimMetadata {
         let mut state = ClusterState::default();
         let bootstrap = BootstrapParams {
             cluster_id: "simulated".to_owned(),
+            derives_instances: true,
             shards,
             replicas,
             min_insync,

@@ -44,6 +44,7 @@ pub fn map_to_proto(map: &ShardMap) -> pb::ShardMap {
         min_insync: map.min_insync,
         limits: map.limits.iter().map(tenant_limits_to_proto).collect(),
         write_rules: map.write_rules.iter().map(write_rules_to_proto).collect(),
+        derives_instances: map.derives_instances,
         tenant_deletions: map.tenant_deletions.iter().map(deletion_to_proto).collect(),
         format_level: map.format_level,
         credentials: map
@@ -83,6 +84,7 @@ pub fn map_from_proto(map: pb::ShardMap) -> Result<ShardMap, Error> {
         min_insync: map.min_insync,
         limits: map.limits.into_iter().map(tenant_limits_from_proto).collect(),
         write_rules: map.write_rules.into_iter().map(write_rules_from_proto).collect(),
+        derives_instances: map.derives_instances,
         tenant_deletions: map.tenant_deletions.into_iter().map(deletion_from_proto).collect(),
         format_level: map.format_level,
         credentials: map.credentials.into_iter().map(credential_from_proto).collect(),
@@ -297,6 +299,7 @@ mod tests {
             limits: [("shop".to_owned(), LimitOverrides { rate: Some(5), ..LimitOverrides::default() })]
                 .into(),
             write_rules: [("shop".to_owned(), StoredWriteRules { revision: 7, text: "[]".into() })].into(),
+            derives_instances: true,
             tenant_deletions: [(
                 "pay".to_owned(),
                 TenantDeletion { phase: DeletionPhase::Purging, version: 8, remaining_ms: 3 },

@@ -186,6 +186,10 @@ pub struct ShardMap {
     /// Per-tenant write relabeling rules.
     #[serde(default, skip_serializing_if = "TenantWriteRules::is_empty")]
     pub write_rules: TenantWriteRules,
+    /// Whether ingesters derive `instance` for services without `service.instance.id`. Clusters of release 0.2.0 and
+    /// earlier do not, so that their series keep their labels.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub derives_instances: bool,
     /// The tenants whose deletion is scheduled, running or finished.
     #[serde(default, skip_serializing_if = "TenantDeletions::is_empty")]
     pub tenant_deletions: TenantDeletions,

@@ -107,6 +107,7 @@ async fn recovered_group_uses_higher_versions_epochs_and_ids() {
     let member = fixture.network.members.lock()["m1:1"].clone();
     let bootstrap = BootstrapParams {
         cluster_id: before.cluster_id.clone(),
+        derives_instances: true,
         shards: 8,
         replicas: 3,
         min_insync: 2,

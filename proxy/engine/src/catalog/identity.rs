@@ -131,6 +131,9 @@ impl<'a> ParsedLabels<'a> {
         } else if signal != Signal::Traces {
             parsed.read_service(labels);
         }
+        if is_target_info && labels.get("job").is_some() && labels.get("service_instance_id").is_none() {
+            shorten_derived_instance(&mut parsed.resource, labels);
+        }
         parsed
     }
 
@@ -194,6 +197,14 @@ impl<'a> ParsedLabels<'a> {
             }
         }
         resource
+    }
+}
+
+/// Replaces an `instance` that the ingester has derived, such as `host/pid`, with the name that spans and logs resolve to.
+fn shorten_derived_instance(resource: &mut ResourceIdentity, labels: &Labels) {
+    let name = first_label(labels, &["k8s_pod_name", "host_name"]);
+    if !name.is_empty() && resource.instance.split('/').any(|segment| segment == name) {
+        name.clone_into(&mut resource.instance);
     }
 }
 

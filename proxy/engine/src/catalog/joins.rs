@@ -170,6 +170,12 @@ impl<'a> JoinIndex<'a> {
             if !resource.pod.is_empty() {
                 prefer(&mut targets, |target| target.resource.pod == resource.pod);
             }
+            if resource.instance == instance
+                && let Some(resolved) =
+                    agreed_value(targets.iter().map(|target| target.resource.instance.as_str()))
+            {
+                resolved.clone_into(&mut resource.instance);
+            }
             resource.fill_all(&resources(&targets));
         }
 

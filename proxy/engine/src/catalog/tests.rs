@@ -85,6 +85,17 @@ fn image_tags_give_the_version_and_the_image() {
 }
 
 #[test]
+fn derived_instance_is_the_same_process_as_its_spans() {
+    let entries = resolve(
+        "traces service.name=cart host.name=web
+metrics __name__=target_info job=cart instance=web/41 host_name=web
+metrics job=cart instance=web/41",
+    );
+
+    assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.resource.instance.as_str())), ["web"; 3]);
+}
+
+#[test]
 fn every_spelling_resolves_to_its_service() {
     for (line, entry) in CATALOG.trim().lines().zip(resolve(CATALOG)) {
         assert_eq!(format_service(&entry.resource), line.split_once(" -> ").unwrap().1, "{line}");

@@ -84,14 +84,21 @@ impl ClusterHandle {
         self.send_proposal(request, timeout).await
     }
 
-    /// Enters or leaves the restoring state for the named backup. The call is idempotent.
+    /// Enters or leaves the restoring state for the named backup. The call is idempotent. A finished restore passes
+    /// the backup's `derives_instances`.
     ///
     /// # Errors
     /// `Conflict` while another backup is being restored or the cluster runs mixed versions, or the errors of
     /// [`ClusterHandle::propose`].
-    pub async fn set_restoring(&self, backup: &str, restoring: bool, timeout: Duration) -> Result<(), Error> {
+    pub async fn set_restoring(
+        &self,
+        backup: &str,
+        restoring: bool,
+        derives_instances: Option<bool>,
+        timeout: Duration,
+    ) -> Result<(), Error> {
         let rpc = |member: Arc<dyn Metadata>| {
-            let request = pb::SetRestoringRequest { backup: backup.to_owned(), restoring };
+            let request = pb::SetRestoringRequest { backup: backup.to_owned(), restoring, derives_instances };
             async move { member.set_restoring(request).await }
         };
         self.call_leader(timeout, rpc).await.map(drop)
