@@ -37,3 +37,23 @@ async fn generated_expressions_equal_postgres() -> Result<()> {
     ensure!(summary["entry_equal"].as_u64() > Some(0), "{summary}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL and the Python clients"]
+async fn generated_queries_equal_postgres() -> Result<()> {
+    let [port] = free_ports::<1>()?;
+    let flags = [format!("--postgres-listen=127.0.0.1:{port}"), "--shards=3".to_owned()];
+    let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+
+    let count = env_number("SQL_QUERY_COUNT", 300_u64);
+    let arguments = [
+        format!("--tricord=postgresql://postgres@127.0.0.1:{port}/default"),
+        format!("--write-url={}", tricord.client().url("")),
+        format!("--seed={}", env_number("SQL_QUERY_SEED", 1_u64)),
+        format!("--count={count}"),
+    ];
+    let summary =
+        run_script("postgres_differential/run_queries.py", &arguments.each_ref().map(String::as_str))?;
+    ensure!(summary["equal"].as_u64() >= Some(count * 97 / 100), "{summary}");
+    Ok(())
+}

@@ -49,3 +49,5 @@ SELECT i, w FROM (VALUES (1, 'a b'), (2, 'c')) t(i, line) JOIN regexp_split_to_t
 -- rows: [[1, "b"], [2, "c"]]
 SELECT array_ndims('{}'::int[]), array_ndims(ARRAY[[1]]), NULL::int[] && '{}', array_agg(x ORDER BY 1, x DESC) FROM (VALUES (1), (2)) t(x)
 -- rows: [[null, 2, null, [2, 1]]]
+SELECT ARRAY[s] FROM (SELECT generate_series(1, 3) s) t ORDER BY s
+-- rows: [[[1]], [[2]], [[3]]]

@@ -76,6 +76,34 @@ SELECT x, count(*) FROM (VALUES (1), (2)) t(x) GROUP BY ROLLUP (1) ORDER BY 1
 SELECT DISTINCT ON (1) x, y FROM (VALUES (1, 1), (1, 2), (2, 3)) t(x, y) ORDER BY 1, y DESC
 -- rows: [[1, 2], [2, 3]]
 
+-- LIMIT applies after window functions and expressions.
+SELECT k, count(*) OVER () FROM generate_series(1, 9) t(k) GROUP BY k ORDER BY k DESC LIMIT 2
+-- rows: [[9, 9], [8, 9]]
+SELECT k, count(*) OVER () FROM (VALUES (3), (1), (2), (1)) t(k) GROUP BY k ORDER BY k LIMIT 1
+-- rows: [[1, 3]]
+SELECT -k AS k FROM (VALUES (3), (1), (2), (1)) t(k) GROUP BY t.k ORDER BY 1 LIMIT 1
+-- rows: [[-3]]
+
+-- A subquery sorts by its own result, even if the outer query has a column of that name.
+WITH t(a) AS (VALUES (1), (3), (2)) SELECT (SELECT x.a FROM t x, t y ORDER BY a DESC LIMIT 1) FROM t
+-- rows: [[3], [3], [3]]
+WITH t(a) AS (VALUES (1), (3), (2)) SELECT (SELECT x.* FROM t x, t y ORDER BY a DESC LIMIT 1) FROM t
+-- rows: [[3], [3], [3]]
+
+-- A false condition without columns removes a total.
+SELECT * FROM (SELECT 'total' k, count(*) FROM (VALUES (1)) t(a) UNION ALL SELECT 'other', 5) u WHERE k = 'other'
+-- rows: [["other", 5]]
+SELECT a, count(*) FROM (VALUES (1)) t(a) GROUP BY ROLLUP (a) HAVING (SELECT max(b) FROM (VALUES (2)) u(b)) = 0
+-- rows: []
+
+-- Expressions that differ only in parentheses.
+SELECT sum((a + b) * c), sum(a + b * c), max(a - (b - c)) x, max(a - b - c) y FROM (VALUES (1, 2, 3)) t(a, b, c)
+-- rows: [[9, 7, 2, -4]]
+SELECT (a + b) * c, a + b * c FROM (VALUES (1, 2, 3)) t(a, b, c) GROUP BY (a + b) * c, (a + b * c)
+-- rows: [[9, 7]]
+SELECT sum((a + b) * c) OVER (), sum(a + b * c) OVER () FROM (VALUES (1, 2, 3)) t(a, b, c)
+-- rows: [[9, 7]]
+
 -- Forms that PostgreSQL rejects.
 SELECT k, sum(x) AS x, repeat('#', sum(x) / 2) FROM (VALUES (1, 3::bigint), (2, 5)) v(k, x) GROUP BY k ORDER BY -x
 -- tricord rows: [[2, 5, "##"], [1, 3, "#"]]

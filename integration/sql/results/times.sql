@@ -78,3 +78,9 @@ SELECT date_bin('3 months', timestamp '2025-03-04')::text, (timestamp '2025-03-0
 -- tricord rows: [["2025-01-01 00:00:00", "2025-03-03 23:00:00"]]
 SELECT g::text FROM (VALUES (date '2025-03-04')) t(d), generate_series(d, d + 2, interval '36 hours') g ORDER BY 1
 -- rows: [["2025-03-04 00:00:00+00"], ["2025-03-05 12:00:00+00"]]
+
+-- Open time ranges.
+SELECT t BETWEEN '0001-01-01' AND '9999-12-31', t < 'infinity', '-infinity' >= t, t > date '3000-01-01', t < timestamp '9999-12-31 23:59:59' FROM (VALUES (now())) v(t)
+-- rows: [[true, true, false, false, true]]
+SELECT count(*) FROM logs WHERE time > 'infinity' OR time <= '-infinity'
+-- tricord rows: [[0]]

@@ -114,7 +114,7 @@ fn rewrite_expr(expr: &mut ast::Expr) -> Result<(), SqlError> {
 /// Returns all expression planners, in the order in which they must be tried.
 pub(crate) fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
     let mut planners: Vec<Arc<dyn ExprPlanner>> = vec![
-        Arc::new(collisions::CastNamePlanner),
+        Arc::new(collisions::ExactNamePlanner),
         Arc::new(text::TextPlanner),
         Arc::new(arrays::ArrayPlanner),
         Arc::new(json::JsonPlanner),
@@ -203,7 +203,10 @@ impl AnalyzerRule for TypedRewriteRule {
         let rewrite_node = |node: LogicalPlan| {
             let schema = merge_schema(&node.inputs());
             let context = RewriteContext { schema: &schema };
-            let node = rewrite_parts(node, |part| rewrite_typed(part, &context))?;
+            // The bounds must be replaced before their casts are.
+            let node = rewrite_parts(node, time::clamp_bounds)?;
+            let node =
+                node.transform_data(|node| rewrite_parts(node, |part| rewrite_typed(part, &context)))?;
             // A function's result is nullable even if the expression that it replaces was not.
             node.map_data(LogicalPlan::recompute_schema)
         };

@@ -17,6 +17,7 @@ mod cluster_condition;
 mod dialect;
 mod engine;
 mod error;
+mod filter_pushdown;
 mod logical;
 pub mod output;
 pub mod parquet_upload;

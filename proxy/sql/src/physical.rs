@@ -9,7 +9,9 @@ mod pushdown;
 mod recursion;
 mod remote_rows;
 mod table_scan;
+mod top_groups;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -30,7 +32,12 @@ pub(crate) async fn plan(
     plan: &LogicalPlan,
     is_cancelled: &Arc<AtomicBool>,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    guards::add_guards(state.query_planner().create_physical_plan(plan, state).await?, is_cancelled)
+    let mut state = Cow::Borrowed(state);
+    if top_groups::can_discard_groups(plan)? {
+        state.to_mut().config_mut().options_mut().optimizer.enable_topk_aggregation = true;
+    }
+
+    guards::add_guards(state.query_planner().create_physical_plan(plan, &*state).await?, is_cancelled)
 }
 
 /// Returns all physical optimizer rules, in the order in which they run.

@@ -43,6 +43,7 @@ pub(crate) fn template(partitions: usize, memory: &MemoryBudget) -> SessionState
         .with_expr_planners(dialect::expr_planners())
         .with_relation_planners(dialect::relation_planners())
         .with_analyzer_rules(dialect::analyzer_rules())
+        .with_optimizer_rules(crate::filter_pushdown::optimizer_rules())
         .with_physical_optimizer_rules(physical::optimizer_rules())
         .build()
 }

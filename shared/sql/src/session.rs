@@ -38,6 +38,8 @@ pub fn session_config(partitions: usize) -> SessionConfig {
     options.optimizer.enable_topk_dynamic_filter_pushdown = false;
     options.optimizer.enable_join_dynamic_filter_pushdown = false;
     options.optimizer.enable_aggregate_dynamic_filter_pushdown = false;
+    // The proxy enables this for the plans in which it is correct.
+    options.optimizer.enable_topk_aggregation = false;
     options.explain.physical_plan_only = true;
     config
 }

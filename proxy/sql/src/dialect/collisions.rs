@@ -2,11 +2,15 @@
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
+use std::mem::discriminant;
 use std::ops::ControlFlow;
 
 use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Select, SelectItem, Value};
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Expr, Select, SelectItem, SelectItemQualifiedWildcardKind, Value,
+};
 use tricord_sql::functions::scalar_function;
 
 use super::calls::{binary, function_name, take};
@@ -16,8 +20,8 @@ use super::syntax::{
 };
 use crate::traversal::{visit_expressions, visit_expressions_mut};
 
-/// The operator that makes the type of a cast part of its name.
-const NAME_CAST: &str = "<name cast>";
+/// The operator that makes the type of a cast, or a pair of parentheses, part of a name.
+const EXACT_NAME: &str = "<exact name>";
 
 /// Adds a suffix to the aliases that hide an input column from an expression in `ORDER BY`. In PostgreSQL, only a
 /// key that is nothing but a name refers to the result first.
@@ -49,6 +53,31 @@ pub(super) fn uncover_input_columns(
     }
 }
 
+/// Adds the table to a sort key that names a result column. If joined tables share the name, DataFusion would otherwise
+/// sort by the column of an outer query. `wildcards` has the expansion of each item.
+pub(super) fn qualify_sort_keys(select: &mut Select, order: &mut [&mut Expr], wildcards: &[Vec<String>]) {
+    for key in order.iter_mut().map(|key| &mut **key).chain(distinct_keys(&mut select.distinct)) {
+        let Expr::Identifier(reference) = &*key else { continue };
+        let name = normalize(reference);
+
+        let column = select.projection.iter().zip(wildcards).find_map(|(item, names)| match item {
+            SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(table), _)
+                if names.contains(&name) =>
+            {
+                let parts = table.0.iter().filter_map(|part| part.as_ident()).chain([reference]);
+                Some(Expr::CompoundIdentifier(parts.cloned().collect()))
+            }
+            _ => {
+                let expr = item_expr(item)?;
+                (item_name(item)? == name && column_name(expr)? == name).then(|| expr.clone())
+            }
+        });
+        if let Some(column) = column {
+            *key = column;
+        }
+    }
+}
+
 /// Returns whether a sort key may refer to input columns. With `GROUP BY`, it needs a grouped value or an aggregate.
 fn can_use_input(key: &Expr, select: &mut Select) -> bool {
     let identify = |expr: &Expr| column_name(expr).unwrap_or_else(|| collision_key(expr));
@@ -74,8 +103,8 @@ pub(super) fn number_duplicates(select: &mut Select, mut taken: HashSet<String>)
     }
 }
 
-/// Includes the type in the names of casts if two calls or keys differ only in a cast.
-pub(super) fn name_casts(select: &mut Select, order: &mut [&mut Expr]) {
+/// Includes casts and parentheses in all names if two calls or keys differ only in those, which DataFusion omits.
+pub(super) fn use_exact_names(select: &mut Select, order: &mut [&mut Expr]) {
     let mut keys = group_keys(&mut select.group_by);
     keys.extend(distinct_keys(&mut select.distinct));
     let mut key_count = keys.len();
@@ -96,10 +125,15 @@ pub(super) fn name_casts(select: &mut Select, order: &mut [&mut Expr]) {
         return;
     }
 
-    for expr in exprs {
+    for mut expr in exprs {
+        // A key must equal the same expression without the outer parentheses.
+        while let Expr::Nested(inner) = expr {
+            expr = inner;
+        }
+
         let ControlFlow::<Infallible>::Continue(()) = visit_expressions_mut(expr, |part| {
-            if matches!(&*part, Expr::Cast { expr, .. } if !matches!(**expr, Expr::Value(_))) {
-                let op = BinaryOperator::Custom(NAME_CAST.to_owned());
+            if is_omitted_from_names(part) {
+                let op = BinaryOperator::Custom(EXACT_NAME.to_owned());
                 *part = binary(take(part), op, Expr::value(Value::Null));
             }
             ControlFlow::Continue(())
@@ -114,25 +148,40 @@ pub(super) fn name_casts(select: &mut Select, order: &mut [&mut Expr]) {
     }
 }
 
+fn is_omitted_from_names(expr: &Expr) -> bool {
+    match expr {
+        Expr::Cast { expr, .. } => !matches!(**expr, Expr::Value(_)),
+        Expr::Nested(inner) => matches!(**inner, Expr::BinaryOp { .. } | Expr::UnaryOp { .. }),
+        _ => false,
+    }
+}
+
 /// Returns whether the first `key_count` expressions, or the calls in any, collide.
 fn has_collision(exprs: &[&mut Expr], key_count: usize) -> bool {
-    let casts = |expr: &Expr| {
-        let mut types = Vec::new();
+    // The kinds of the parts in prefix order determine the parentheses.
+    let outline = |expr: &Expr| {
+        let mut parts = Vec::new();
         for_each_part(expr, |part| match part {
-            Expr::Cast { data_type, .. } => types.push(Some(data_type.clone())),
-            _ => types.extend(column_name(part).map(|_| None)),
+            Expr::Nested(_) => {}
+            Expr::Cast { data_type, .. } => parts.push((None, Some(data_type.clone()))),
+            _ => parts.push((column_name(part).is_none().then(|| discriminant(part)), None)),
         });
-        types
+        parts
     };
-    if !exprs.iter().any(|expr| casts(expr).iter().any(Option::is_some)) {
+
+    let mut has_omitted_parts = false;
+    for expr in exprs {
+        for_each_part(expr, |part| has_omitted_parts |= is_omitted_from_names(part));
+    }
+    if !has_omitted_parts {
         return false;
     }
 
     let mut known = HashMap::new();
     let mut collides = false;
     let mut add = |expr: &Expr| {
-        let types = casts(expr);
-        collides |= *known.entry(collision_key(expr)).or_insert_with(|| types.clone()) != types;
+        let parts = outline(expr);
+        collides |= *known.entry(collision_key(expr)).or_insert_with(|| parts.clone()) != parts;
     };
     for (position, expr) in exprs.iter().enumerate() {
         if position < key_count && !matches!(**expr, Expr::Value(_)) {
@@ -154,16 +203,19 @@ fn for_each_part(expr: &Expr, mut visit: impl FnMut(&Expr)) {
     });
 }
 
-/// Plans the operator [`NAME_CAST`].
+/// Plans the operator [`EXACT_NAME`].
 #[derive(Debug)]
-pub(super) struct CastNamePlanner;
+pub(super) struct ExactNamePlanner;
 
-impl ExprPlanner for CastNamePlanner {
+impl ExprPlanner for ExactNamePlanner {
     fn plan_binary_op(&self, expr: RawBinaryExpr, _: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
-        if !matches!(&expr.op, BinaryOperator::Custom(name) if name == NAME_CAST) {
+        if !matches!(&expr.op, BinaryOperator::Custom(name) if name == EXACT_NAME) {
             return Ok(PlannerResult::Original(expr));
         }
-        let name = expr.left.to_string();
+        let name = match &expr.left {
+            logical_expr::Expr::Cast(_) | logical_expr::Expr::TryCast(_) => expr.left.to_string(),
+            other => format!("({})", other.schema_name()),
+        };
         Ok(PlannerResult::Planned(expr.left.alias(name)))
     }
 }

@@ -153,7 +153,13 @@ impl Resolver {
         }
         collisions::uncover_input_columns(select, &mut order, is_input);
         collisions::number_duplicates(select, wildcards.iter().flatten().cloned().collect());
-        collisions::name_casts(select, &mut order);
+        collisions::use_exact_names(select, &mut order);
+
+        if !order.is_empty() && select.from.iter().map(|table| 1 + table.joins.len()).sum::<usize>() > 1 {
+            collisions::qualify_sort_keys(select, &mut order, &wildcards);
+            needs_input |=
+                select.projection.iter().any(|item| matches!(item, ast::SelectItem::QualifiedWildcard(..)));
+        }
 
         needs_input |= wildcards.len() > 1 && wildcards.iter().any(|names| !names.is_empty());
         self.needs_tables |= needs_input && columns.iter().any(|column| column.name == UNKNOWN_COLUMNS);

@@ -66,7 +66,10 @@ impl VisitorMut for UsedNames {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
-        if let Some((_, arguments)) = as_call(expr).filter(|(name, _)| takes_arrays(name)) {
+        // `ARRAY[column]` has become `make_array`, which says nothing about the type of the column.
+        if let Some((_, arguments)) =
+            as_call(expr).filter(|(name, _)| takes_arrays(name) && name != "make_array")
+        {
             self.arrays.extend(arguments.first().and_then(|array| column_name(array)));
         }
 

@@ -1,5 +1,6 @@
 //! Plans the operators and casts of dates, times and intervals.
 
+mod bounds;
 mod interval_order;
 mod operands;
 mod syntax;
@@ -16,6 +17,7 @@ use tricord_sql::postgres::SqlType::{
 use tricord_sql::postgres::time::parse_interval;
 
 use super::{RewriteContext, call, text_literal};
+pub(super) use bounds::clamp_bounds;
 pub(super) use interval_order::{IntervalOrderRule, compare_by_length};
 pub(super) use operands::cast_operands;
 pub(super) use syntax::rewrite_syntax;

@@ -33,7 +33,7 @@ use input::{parse_date, parse_time, parse_timestamp};
 use interval::{Unit, add_intervals, justify_days, multiply, multiply_exactly, saturate};
 
 pub use fields::truncate_interval;
-pub use input::parse_value;
+pub use input::{clamp_distant_time, parse_value};
 pub(crate) use interval::{divide, from_length, length, new_interval};
 pub use interval::{justify_hours, negate};
 pub use interval_input::parse_interval;

@@ -27,6 +27,19 @@ pub fn parse_value(text: &str, sql_type: SqlType, zone: &TimeZone) -> Result<Sca
     })
 }
 
+/// Returns the first or last timestamp if `text` is infinite, or a time beyond it in every zone.
+#[must_use]
+pub fn clamp_distant_time(text: &str) -> Option<i64> {
+    let date = match text.trim().to_ascii_lowercase().as_str() {
+        "infinity" | "+infinity" => i128::MAX,
+        "-infinity" => i128::MIN,
+        _ => parse_with(text, "timestamp", TextFields::into_time).ok()?.date,
+    };
+
+    let is_distant = date.saturating_abs() > i128::from(i64::MAX) + 2 * i128::from(DAY);
+    is_distant.then_some(if date > 0 { i64::MAX } else { i64::MIN })
+}
+
 pub(super) fn parse_date(text: &str) -> Result<i64> {
     to_date(parse_with(text, "date", TextFields::into_time)?.date)
 }
