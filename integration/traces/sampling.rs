@@ -196,3 +196,39 @@ async fn sampling_old_traces_preserves_counts() -> Result<()> {
     })
     .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edited_rules_drop_nothing_during_the_grace_period() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("rules.yaml");
+    fs::write(&file, "rules: [{name: all, keep: 1}]")?;
+    let flags = ["--shards=1", "--proxy-enable-admin-api", &format!("--trace-rules={}", file.display())];
+    let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let client = tricord.client();
+    let post = async |path: &str| client.post(path, &[], "").await?.success();
+
+    post("/api/v1/admin/confirm_expiry").await?;
+    fs::write(&file, "rules: [{name: all, keep: 0}]")?;
+    post("/-/reload").await?;
+    let request = otlp_request(0, 1, super::apis::now_ns() - 10 * 86_400_000_000_000);
+    client.post("/v1/traces", &[("content-type", "application/json")], request).await?.success()?;
+    post("/api/v1/admin/flush").await?;
+
+    tricord.kill().await?;
+    tricord.restart().await?;
+    let wait_for_state = async |is_pending: bool| {
+        eventually(TIMEOUT, || async {
+            let pending =
+                crate::server::memory::metric_value(&client, "tricord_querier_expiry_pending_records")
+                    .await?;
+            let status = client.get(&format!("/tempo/api/traces/{}", trace_id(0)), &[]).await?.status;
+            ensure!((pending > 0.0) == is_pending && (status == 200) == is_pending, "{pending} {status}");
+            Ok(())
+        })
+        .await
+    };
+
+    wait_for_state(true).await?;
+    post("/api/v1/admin/confirm_expiry").await?;
+    wait_for_state(false).await
+}

@@ -2,7 +2,7 @@
 //! removed after the grace period.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use prometheus_client::metrics::gauge::Gauge;
@@ -13,6 +13,7 @@ use tricord_storage::{ExpiryAges, ExpiryDecision, ExpiryTarget, Store};
 use tricord_wire::Error;
 
 use crate::replica::ReplicaManager;
+use crate::trace_rules::TraceRules;
 use crate::write::ShardWriter;
 
 /// Interval between checks for due entries.
@@ -59,6 +60,7 @@ struct ExpiryPlanner {
     settings: ExpirySettings,
     /// The cluster's cutoff for this node's size limit, if it has one.
     size_cutoff: watch::Receiver<Option<SizeCutoff>>,
+    trace_rules: Option<Arc<TraceRules>>,
     /// The start of the node on the monotonic clock and on the wall clock.
     started: Instant,
     started_ms: i64,
@@ -85,6 +87,8 @@ pub(crate) struct ExpiryScheduler {
     planner: Arc<Mutex<ExpiryPlanner>>,
     /// Whether any log retention rule or downsampling rule is configured.
     has_rules: bool,
+    /// The trace rules, after sampling has started.
+    pub(crate) trace_rules: OnceLock<watch::Receiver<Arc<TraceRules>>>,
 }
 
 impl ExpiryScheduler {
@@ -99,6 +103,7 @@ impl ExpiryScheduler {
             store: replicas.store.clone(),
             settings,
             size_cutoff,
+trace_rules: None,
             started: Instant::now(),
             started_ms: now_ms(),
             observed: BTreeMap::new(),
@@ -111,7 +116,7 @@ impl ExpiryScheduler {
                  shards for which this node is primary, except those that an upgrade or a short downtime explains",
             ),
         };
-        Self { replicas, planner: Arc::new(Mutex::new(planner)), has_rules }
+        Self { replicas, planner: Arc::new(Mutex::new(planner)), has_rules, trace_rules: OnceLock::new() }
     }
 
     /// Runs passes until shutdown.
@@ -156,6 +161,7 @@ impl ExpiryScheduler {
         replicas.check_expiry_supported()?;
 
         let mut planner = Arc::clone(&self.planner).lock_owned().await;
+        planner.trace_rules = self.trace_rules.get().map(|rules| Arc::clone(&rules.borrow()));
         let mut handles = replicas.handles();
         handles
             .retain(|handle| handle.inspect_machine(|machine| machine.view().primary == Some(replicas.node)));
@@ -212,6 +218,11 @@ impl ExpiryPlanner {
         let elapsed_ms = i64::try_from(base_age.as_millis()).unwrap_or(0);
         let grace_ms = if confirmation == Some(Confirmation::All) { 0 } else { self.settings.grace_ms };
         let mut next = base.advance(&ages, now_ms, elapsed_ms, grace_ms);
+
+        // A dry run drops nothing, so it needs no grace period.
+        let rules = self.trace_rules.as_deref();
+        let edit_grace_ms = if rules.is_some_and(|rules| rules.dry_run) { 0 } else { grace_ms };
+        next.set_sampling_rules(&base, rules.map(TraceRules::digest).as_deref(), edit_grace_ms);
         if confirmation == Some(Confirmation::Rules) {
             next.confirm_rules();
         }

@@ -40,6 +40,7 @@ mod span_metrics;
 mod startup_gate;
 mod store_mirror;
 mod tenant_purge;
+mod trace_rules;
 mod write;
 
 pub use check::check;
@@ -47,7 +48,7 @@ pub use config::{Config, Fsync};
 pub use error::Error;
 pub use node::{Querier, QuerierDeps, start, start_with_gate};
 pub use reshard::{ShardCounts, StoreResharder};
-pub use sampling::{TraceRule, TraceRules};
 pub use span_metrics::{Histograms, SpanMetricsConfig};
 pub use startup_gate::StartupGate;
+pub use trace_rules::{TraceRule, TraceRules};
 pub use tricord_storage::{CheckFinding, CheckProgress, CheckReport, CheckStats};

@@ -30,13 +30,14 @@ use crate::maintenance::{MaintenanceThreads, replay_progress_logger};
 use crate::memory_guard::MemoryGuard;
 use crate::metrics::{QuerierMetrics, StoreCollector};
 use crate::replica::{ReplicaDeps, ReplicaManager};
-use crate::sampling::{self, TraceRules};
+use crate::sampling;
 use crate::service::QuerierService;
 use crate::size_limit::SizeLimiter;
 use crate::span_metrics;
 use crate::startup_gate::StartupGate;
 use crate::store_mirror::StoreMirror;
 use crate::tenant_purge::{PurgeReports, TenantPurger};
+use crate::trace_rules::TraceRules;
 use crate::write::ShardWriter;
 use tricord_storage::{FlushReport, Store};
 
@@ -305,6 +306,7 @@ impl Querier {
     /// Starts sampling traces that are older than `sample_after`. `rules` may change while the node runs.
     pub fn sample_traces(&self, rules: watch::Receiver<Arc<TraceRules>>, sample_after: HumanDuration) {
         let sample_after_ms = i64::try_from(sample_after.as_millis()).unwrap_or(i64::MAX);
+        self.service.expiry.trace_rules.get_or_init(|| rules.clone());
         tokio::spawn(sampling::run(self.service.clone(), rules, sample_after_ms, self.shutdown.clone()));
     }
 

@@ -15,53 +15,15 @@ use tricord_replication::ReplicaRole;
 use tricord_runtime::{Shutdown, blocking, now_ms};
 use tricord_storage::traces::{EmptyRangeCache, RandomnessSource, SamplingDecision, SamplingRange};
 use tricord_storage::{self as storage, ExpiryTarget};
-pub use tricord_traceql::sampling::SamplingRuleConfig as TraceRule;
-use tricord_traceql::sampling::{SamplingRule, SamplingRules};
+use tricord_traceql::sampling::SamplingRules;
 
-use crate::error::Error;
 use crate::execution::sample::{RuleStats, SamplingResult, evaluate_rules};
 use crate::replica::ReplicaHandle;
 use crate::service::QuerierService;
+use crate::trace_rules::TraceRules;
 
 /// Interval between checks for traces that are due for sampling.
 const SAMPLING_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The trace sampling rules and their options.
-#[derive(Clone, Debug, Default)]
-pub struct TraceRules {
-    /// The rules, in evaluation order.
-    pub rules: Vec<SamplingRule>,
-    /// If set, no traces are dropped, but the metrics report what would be dropped.
-    pub dry_run: bool,
-    /// Whether clients sample at the ratio from [`TraceRules::head_sampling_ratio`] without recording it in
-    /// the trace state.
-    pub sampled_by_senders: bool,
-}
-
-impl TraceRules {
-    /// Compiles the rules.
-    ///
-    /// # Errors
-    /// Returns the name of the first invalid rule and the reason.
-    pub fn new(rules: Vec<TraceRule>) -> Result<Self, Error> {
-        let compile = |config: TraceRule| {
-            let name = config.name.clone();
-            SamplingRule::new(config).map_err(|reason| Error::Config(format!("rule {name:?}: {reason}")))
-        };
-        Ok(Self { rules: rules.into_iter().map(compile).collect::<Result<_, _>>()?, ..Self::default() })
-    }
-
-    fn for_tenant(&self, tenant: &Tenant) -> SamplingRules {
-        SamplingRules::for_tenant(&self.rules, tenant).with_sampled_by_senders(self.sampled_by_senders)
-    }
-
-    /// Returns the fraction of traces starting at `service` that clients must send, so that the rules receive
-    /// every trace that they would keep.
-    #[must_use]
-    pub fn head_sampling_ratio(&self, tenant: &Tenant, service: &str) -> f64 {
-        if self.dry_run { 1.0 } else { self.for_tenant(tenant).head_sampling_rate(service) }
-    }
-}
 
 /// State from earlier sampling passes. It is reset when the rules change.
 #[derive(Default)]
@@ -125,7 +87,9 @@ async fn sample_shard(
     let (due_ranges, scan_cache) = blocking(move || {
         let mut before_ms = now_ms().saturating_sub(sample_after_ms);
         if let Some(decision) = scan_store.last_expiry(shard).filter(|_| !scan_rules.dry_run) {
-            before_ms = before_ms.min(decision.before_ms(&ExpiryTarget::TraceSampling).max(0));
+            let is_permitted = decision.permits_sampling_rules(&scan_rules.digest());
+            let cutoff_ms = if is_permitted { decision.before_ms(&ExpiryTarget::TraceSampling) } else { 0 };
+            before_ms = before_ms.min(cutoff_ms.max(0));
         }
 
         let has_rules = |tenant: &Tenant| !tenant.is_archive() && !scan_rules.for_tenant(tenant).is_empty();

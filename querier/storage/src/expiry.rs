@@ -37,7 +37,7 @@ pub(crate) fn encode(decision: &ExpiryDecision, out: &mut Writer<'_>) {
     for (target, cutoff) in &decision.cutoffs {
         let (kind, name) = match target {
             ExpiryTarget::Clock => (0, ""),
-            ExpiryTarget::TraceSampling => (1, ""),
+            ExpiryTarget::TraceSampling => (1, decision.sampling_rules.as_str()),
             ExpiryTarget::Class(name) => (2, name.as_str()),
             ExpiryTarget::LogRule(rule) => (3, rule.as_str()),
             ExpiryTarget::DownsamplingRule(rule) => (4, rule.as_str()),
@@ -65,12 +65,16 @@ impl ExpiryEntry {
         }
 
         let mut cutoffs = BTreeMap::new();
+        let mut sampling_rules = String::new();
         for _ in 0..input.count(5)? {
             let kind = input.u8()?;
             let name = input.str()?.to_owned();
             let target = match kind {
                 0 => ExpiryTarget::Clock,
-                1 => ExpiryTarget::TraceSampling,
+                1 => {
+                    sampling_rules = name;
+                    ExpiryTarget::TraceSampling
+                }
                 2 => ExpiryTarget::Class(name),
                 3 => ExpiryTarget::LogRule(name),
                 4 => ExpiryTarget::DownsamplingRule(name),
@@ -87,7 +91,7 @@ impl ExpiryEntry {
             cutoffs.insert(target, Cutoff { age_ms, before_ms, pending });
         }
 
-        Ok(Self { seq, decision: Arc::new(ExpiryDecision { cutoffs }) })
+        Ok(Self { seq, decision: Arc::new(ExpiryDecision { cutoffs, sampling_rules }) })
     }
 
     /// Encodes the entry's state row, after the version byte.

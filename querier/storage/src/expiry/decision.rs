@@ -140,6 +140,8 @@ impl Cutoff {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExpiryDecision {
     pub(super) cutoffs: BTreeMap<ExpiryTarget, Cutoff>,
+    /// The digest of the trace rules to which the cutoff of sampling applies, or empty if it is unknown.
+    pub(super) sampling_rules: String,
 }
 
 impl ExpiryDecision {
@@ -147,7 +149,7 @@ impl ExpiryDecision {
     #[must_use]
     pub fn new(ages: &ExpiryAges, now_ms: i64) -> Self {
         let cutoffs = ages.iter().map(|(target, age_ms)| (target.clone(), Cutoff::new(*age_ms, now_ms)));
-        Self { cutoffs: cutoffs.collect() }
+        Self { cutoffs: cutoffs.collect(), sampling_rules: String::new() }
     }
 
     /// Returns the decision that follows this one after `elapsed_ms` on a monotonic clock.
@@ -179,6 +181,24 @@ impl ExpiryDecision {
         self.cutoffs.insert(target, Cutoff { age_ms: 0, before_ms, pending });
     }
 
+    /// Records the digest of the trace rules, if they are loaded. After an edit, sampling pauses for the grace period.
+    pub fn set_sampling_rules(&mut self, previous: &Self, digest: Option<&str>, grace_ms: i64) {
+        let Some(cutoff) = self.cutoffs.get_mut(&ExpiryTarget::TraceSampling) else { return };
+        digest.unwrap_or(&previous.sampling_rules).clone_into(&mut self.sampling_rules);
+
+        if grace_ms > 0 && !previous.permits_sampling_rules(&self.sampling_rules) {
+            let before_ms = cutoff.pending.map_or(cutoff.before_ms, |pending| pending.before_ms);
+            cutoff.pending = Some(PendingCutoff { before_ms, waited_ms: 0 });
+            cutoff.before_ms = i64::MIN;
+        }
+    }
+
+    /// Returns whether the cutoff of sampling applies to the trace rules with this digest.
+    #[must_use]
+    pub fn permits_sampling_rules(&self, digest: &str) -> bool {
+        self.sampling_rules.is_empty() || self.sampling_rules == digest
+    }
+
     /// Ends the grace period of new rules, but not that of a clock jump.
     pub fn confirm_rules(&mut self) {
         let now_ms = self.before_ms(&ExpiryTarget::Clock);
@@ -194,7 +214,8 @@ impl ExpiryDecision {
             old.pending.is_some() == new.pending.is_some()
                 && old.before_ms.abs_diff(new.before_ms) <= MAX_STEP_MS.unsigned_abs()
         };
-        self.cutoffs.keys().eq(next.cutoffs.keys())
+        self.sampling_rules == next.sampling_rules
+            && self.cutoffs.keys().eq(next.cutoffs.keys())
             && self.cutoffs.values().zip(next.cutoffs.values()).all(is_close)
     }
 
