@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
@@ -18,8 +18,12 @@ use super::formats::fetch_format;
 use super::{ReplicaHandle, ReplicaManager, shard_not_hosted};
 use tricord_storage as storage;
 
-/// Timeout for transferring an entire snapshot.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// Timeout for a transfer without progress. It is long, because the receiver may be installing other snapshots first.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+async fn wait_for_stall(mut progress: watch::Receiver<()>, limit: Duration) {
+    while let Ok(Ok(())) = timeout(limit, progress.changed()).await {}
+}
 
 impl ReplicaManager {
     /// Sends a shard's committed state to a joining replica.
@@ -64,9 +68,16 @@ impl ReplicaManager {
             replicas.read_snapshot(shard, epoch, peer_and_format, &sender)
         });
 
-        let sent =
-            timeout(SNAPSHOT_TIMEOUT, node.install_snapshot(ReceiverStream::new(receiver).boxed())).await;
-        let sent = sent.map_err(|_| Error::new(ErrorKind::Timeout, "snapshot transfer timed out"))?;
+        let (progress, observed) = watch::channel(());
+        let reporter = progress.clone();
+        let chunks = ReceiverStream::new(receiver).inspect(move |_| reporter.send_replace(()));
+        let sent = tokio::select! {
+            sent = node.install_snapshot(chunks.boxed()) => sent,
+            () = wait_for_stall(observed, STALL_TIMEOUT) => return Err(Error::new(ErrorKind::Timeout, "snapshot transfer timed out")),
+        };
+
+        // The receiver may need time after the last chunk, so the channel stays open until here.
+        drop(progress);
         match sent {
             // A receiver that already has the data may respond before the last chunk is read.
             Ok(response) => Ok(Seq(response.durable_seq)),
@@ -180,5 +191,24 @@ impl ReplicaManager {
         let end = if installed.is_ok() { end } else { LogPosition::default() };
         self.with_machine(handle, |machine, _| machine.on_snapshot_installed(end));
         Ok(installed?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn transfer_times_out_only_without_progress() {
+        let (progress, observed) = watch::channel(());
+        let limit = Duration::from_millis(5);
+        let mut stall = Box::pin(wait_for_stall(observed, limit));
+
+        for _ in 0..5 {
+            progress.send_replace(());
+            assert!(futures::FutureExt::now_or_never(&mut stall).is_none());
+            tokio::time::sleep(limit).await;
+        }
+        stall.await;
     }
 }
