@@ -3,6 +3,7 @@
 
 mod assign;
 mod call;
+mod cold_gaps;
 mod hedge;
 mod local;
 mod missing;
@@ -102,6 +103,16 @@ pub struct ScatterResult {
     pub calls: Vec<CallReport>,
     /// The memory reservation of the partials.
     pub(crate) resources: QueryResources,
+}
+
+impl ScatterResult {
+    fn extend(&mut self, responses: impl IntoIterator<Item = NodeResponse>) {
+        for NodeResponse { partial, report, resources } in responses {
+            self.partials.push(partial);
+            self.calls.push(report);
+            self.resources.join(resources);
+        }
+    }
 }
 
 impl ScatterResult {
@@ -247,13 +258,7 @@ impl ScatterExecutor {
             state.waiting = assigned.unassigned;
 
             match in_flight.next().await {
-                Some(Ok(responses)) => {
-                    for NodeResponse { partial, report, resources } in responses {
-                        result.partials.push(partial);
-                        result.calls.push(report);
-                        result.resources.join(resources);
-                    }
-                }
+                Some(Ok(responses)) => result.extend(responses),
                 Some(Err(failure)) => self.handle_failure(failure, &mut state)?,
                 None => {
                     let timeout =
@@ -266,6 +271,7 @@ impl ScatterExecutor {
             }
         }
 
+        self.fill_cold_gaps(job, &encoded, &state, &mut result).await;
         self.run_stale_reads(job, &encoded, &mut state, &mut result).await?;
         result.missing.extend(collect_missing(state)?);
         result.missing.extend(MissingShard::from_cold_gaps(&result.calls));

@@ -75,6 +75,8 @@ pub(super) struct FakeNode {
     pub(super) injected_errors: Mutex<Vec<WireError>>,
     /// The same for delete calls.
     pub(super) delete_errors: Mutex<Vec<WireError>>,
+    /// Whether this node reports a gap in the cold data of every shard.
+    pub(super) lacks_cold_data: AtomicBool,
     /// Shards for which this node reports corruption.
     pub(super) corrupt_shards: Mutex<Vec<ShardId>>,
     /// Whether the node has lost its lease, and so serves only requests that accept stale data.
@@ -91,6 +93,19 @@ pub(super) struct FakeNode {
 
 impl FakeNode {
     fn run(&self, request: &pb::ExecuteRequest) -> Result<Partial, WireError> {
+        let mut partial = self.run_fragment(request)?;
+        if self.lacks_cold_data.load(Ordering::Relaxed) {
+            let gap = |target: &pb::ShardEpoch| tricord_fragment::ColdGap {
+                shard: ShardId(target.shard),
+                from_ms: 0,
+                until_ms: 1,
+            };
+            partial.stats.cold.gaps.extend(request.shards.iter().map(gap));
+        }
+        Ok(partial)
+    }
+
+    fn run_fragment(&self, request: &pb::ExecuteRequest) -> Result<Partial, WireError> {
         if let Some(error) = self.injected_errors.lock().pop() {
             return Err(error);
         }

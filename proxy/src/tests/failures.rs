@@ -169,3 +169,18 @@ async fn abandons_hung_node_after_shard_map_change() {
     assert_eq!(body["data"]["result"][0]["value"][1], json!("12"), "{body}");
     assert!(change.await.unwrap());
 }
+
+#[tokio::test]
+async fn reads_cold_data_from_a_replica_that_reaches_the_bucket() {
+    let cluster = FakeCluster::new(&example_series(), 7, 3, 3);
+
+    for (faulty_nodes, is_partial) in [(1, false), (3, true)] {
+        cluster.nodes[..faulty_nodes]
+            .iter()
+            .for_each(|node| node.lacks_cold_data.store(true, Ordering::Relaxed));
+        let (_, body) = cluster.get("/api/v1/query?query=count(up)&time=400").await;
+
+        assert_eq!(body["data"]["result"][0]["value"][1], json!("12"));
+        assert_eq!(body.get("warnings").is_some(), is_partial, "{body}");
+    }
+}
