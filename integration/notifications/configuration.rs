@@ -61,6 +61,25 @@ async fn invalid_reload_keeps_the_previous_configuration() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_file_of_another_tenant_does_not_block_a_reload() -> Result<()> {
+    let fixture = NotificationFixture::new().await?;
+    let own = fixture.write("own.yaml", PAGING_CONFIG)?;
+    let other = fixture.write("other.yaml", PAGING_CONFIG)?;
+    let flag = format!("--alertmanager-config={},bank@{}", own.display(), other.display());
+    let tricord = tricord_testkit::SingleProcess::builder(crate::BINARY).flags([flag]).start().await?;
+    let client = tricord.client();
+
+    fixture.write("other.yaml", "route: [")?;
+    fixture.write("own.yaml", &PAGING_CONFIG.replace("$RECEIVER/team", "$RECEIVER/moved"))?;
+    let response = client.post("/-/reload", &[], "").await?;
+    ensure!(response.text().contains("tenant bank"), "{}", response.text());
+
+    api_clients(&client).0.fire(&json!({"alertname": "Down"})).await?;
+    fixture.receiver.wait_for(sent_to("moved", "Down")).await?;
+    wait_for_reload(&client, 0.0).await
+}
+
 /// Every secret in this module starts with this text.
 const SECRET_PREFIX: &str = "hidden-";
 

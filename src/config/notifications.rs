@@ -42,6 +42,23 @@ pub(crate) fn open(settings: &Settings) -> Result<Option<NotificationFiles>> {
     WatchedFile::open(Path::new(&entries.join(",")))
 }
 
+/// Separates the files by tenant, so that an invalid one blocks only its own tenant's reloads.
+pub(crate) fn split_by_tenant(files: NotificationFiles) -> Vec<NotificationFiles> {
+    let split = |((tenant, texts), config): ((Tenant, TenantTexts), TenantConfig)| {
+        let on_call =
+            texts.on_call_path.as_ref().map(|path| format!(",{ON_CALL_PREFIX}{tenant}@{}", path.display()));
+        let entries =
+            format!("{tenant}@{}{}", texts.alertmanager_path.display(), on_call.unwrap_or_default());
+
+        WatchedFile {
+            path: entries.into(),
+            content: NotificationTexts([(tenant.clone(), texts)].into()),
+            parsed: [(tenant, config)].into(),
+        }
+    };
+    files.content.0.into_iter().zip(files.parsed.into_values()).map(split).collect()
+}
+
 /// Reads and validates the files of one tenant.
 pub(crate) fn load_tenant_config(alertmanager: &Path, on_call: Option<&Path>) -> Result<TenantConfig> {
     TenantTexts::read(alertmanager, on_call)?.parse()

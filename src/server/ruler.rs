@@ -184,9 +184,15 @@ fn create_notifier(
 
     if let Some(files) = files {
         let notifier = notifier.clone();
-        files.watch(process, "tricord_notifications_config_last_reload_successful", move |configs| {
-            configs.into_iter().for_each(|(tenant, config)| notifier.set_config(&tenant, config));
-        });
+        let files = notifications::split_by_tenant(files);
+        NotificationFiles::watch_all(
+            files,
+            process,
+            "tricord_notifications_config_last_reload_successful",
+            move |configs| {
+                configs.into_iter().for_each(|(tenant, config)| notifier.set_config(&tenant, config));
+            },
+        );
     }
     notifier
 }

@@ -1,7 +1,7 @@
 //! Reloads configuration files while the process runs. If a file becomes invalid, the error is logged and the
 //! previous configuration stays in effect.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -22,20 +22,32 @@ impl<C: FileContent> WatchedFile<C> {
         self,
         process: &mut ProcessContext,
         gauge_name: &str,
+        apply: impl FnMut(C::ParsedConfig) + Send + 'static,
+    ) {
+        Self::watch_all(vec![self], process, gauge_name, apply);
+    }
+
+    /// Like [`Self::watch`], for files that reload independently and share one metric.
+    pub(crate) fn watch_all(
+        files: Vec<Self>,
+        process: &mut ProcessContext,
+        gauge_name: &str,
         mut apply: impl FnMut(C::ParsedConfig) + Send + 'static,
     ) {
-        let Self { path, content, parsed } = self;
         let reload_successful = process
             .metrics
             .gauge(gauge_name, &format!("Whether the last reload of the {} succeeded", C::DESCRIPTION));
         reload_successful.set(1);
-        apply(parsed);
+
+        let mut active_files = Vec::new();
+        for Self { path, content, parsed } in files {
+            apply(parsed);
+            active_files.push(ActiveFile { path, content, last_error: None });
+        }
 
         let shutdown = process.frontend_shutdown.clone();
         let mut requests = process.reloader.subscribe();
         process.spawn_frontend(async move {
-            let mut current = content;
-            let mut last_error = None;
             loop {
                 let request = tokio::select! {
                     () = shutdown.cancelled() => return Ok(()),
@@ -43,41 +55,59 @@ impl<C: FileContent> WatchedFile<C> {
                     Some(request) = requests.recv() => Some(request),
                 };
 
-                let previous = (path.clone(), current.clone());
-                let changed = tricord_runtime::blocking(move || read_if_changed(&previous.0, &previous.1)).await;
-                let error = match changed {
-                    Ok(None) => {
-                        if last_error.is_some() {
-                            tracing::info!(
-                                file = %C::display_path(&path), "{} file is valid again and matches the active configuration", C::DESCRIPTION
-                            );
-                        }
-                        None
-                    }
-                    Ok(Some((content, parsed))) => {
-                        tracing::info!(file = %C::display_path(&path), "reloaded {}", C::DESCRIPTION);
-                        apply(parsed);
-                        current = content;
-                        None
-                    }
-                    Err(error) => Some(format!("{error:#}")),
-                };
-
-                if let Some(error) = error.as_ref().filter(|error| last_error.as_ref() != Some(*error)) {
-                    tracing::error!(
-                        file = %C::display_path(&path), error, "cannot reload {}; keeping the previous configuration", C::DESCRIPTION
-                    );
+                for file in &mut active_files {
+                    file.reload().await.into_iter().for_each(&mut apply);
                 }
+
+                let error = active_files.iter().find_map(ActiveFile::describe_error);
                 reload_successful.set(error.is_none().into());
-
                 if let Some(request) = request {
-                    let describe = |error: &String| format!("{} {}: {error}", C::DESCRIPTION, C::display_path(&path));
                     // The client may have disconnected.
-                    let _ = request.send(error.as_ref().map(describe));
+                    let _ = request.send(error);
                 }
-                last_error = error;
             }
         });
+    }
+}
+
+/// The content that is in effect, and the result of the last reload.
+struct ActiveFile<C> {
+    path: PathBuf,
+    content: C,
+    last_error: Option<String>,
+}
+
+impl<C: FileContent> ActiveFile<C> {
+    /// Returns the parsed file if it has changed and is valid.
+    async fn reload(&mut self) -> Option<C::ParsedConfig> {
+        let path = self.path.clone();
+        let current = self.content.clone();
+        let changed = tricord_runtime::blocking(move || read_if_changed(&path, &current)).await;
+
+        let file = C::display_path(&self.path);
+        let previous_error = self.last_error.take();
+        match changed {
+            Ok(Some((content, parsed))) => {
+                tracing::info!(%file, "reloaded {}", C::DESCRIPTION);
+                self.content = content;
+                return Some(parsed);
+            }
+            Ok(None) if previous_error.is_some() => {
+                tracing::info!(%file, "{} file is valid again and matches the active configuration", C::DESCRIPTION);
+            }
+            Ok(None) => {}
+            Err(error) => self.last_error = Some(format!("{error:#}")),
+        }
+
+        if let Some(error) = self.last_error.as_ref().filter(|_| self.last_error != previous_error) {
+            tracing::error!(%file, error, "cannot reload {}; keeping the previous configuration", C::DESCRIPTION);
+        }
+        None
+    }
+
+    fn describe_error(&self) -> Option<String> {
+        let error = self.last_error.as_ref()?;
+        Some(format!("{} {}: {error}", C::DESCRIPTION, C::display_path(&self.path)))
     }
 }
 
