@@ -3,6 +3,7 @@
 
 mod incremental;
 mod internal_writers;
+mod later_changes;
 mod legacy_format;
 mod live;
 mod reshard;

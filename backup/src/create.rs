@@ -23,6 +23,7 @@ use crate::manifest_cache::ManifestCache;
 use crate::parts::{MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, PartWriter, RETRY_DELAY, ShardWriter};
 use crate::progress::{OperationPhase, ProgressCounters, ProgressReporter};
 use crate::repository::{self, InProgressMarker};
+use crate::verification::discard_corrupt_files;
 
 /// Timeout for each chunk after a transfer has started. It is long because the node may be throttled.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
@@ -90,14 +91,25 @@ pub async fn create_backup(
         reporter,
     );
     let writing = async {
-        let reusable = repository::reusable_files(location, &mut manifests, &map.cluster_id).await?;
+        let mut reusable = repository::reusable_files(location, &mut manifests, &map.cluster_id).await?;
+        let previous = repository::newest_backup_time(location, &map.cluster_id).await?;
+        let throttle = ByteThrottle::new(options.max_bytes_per_s);
+        discard_corrupt_files(
+            location,
+            &mut reusable.files,
+            previous.unwrap_or(started),
+            &throttle,
+            reporter,
+        )
+        .await;
+
         let job = BackupJob {
             cluster,
             part_writer: PartWriter::new(location.clone(), name.clone(), reusable.files),
             part_bytes: usize::try_from(options.part_bytes.min(MAX_PART_BYTES).as_u64())?,
             allow_partial: options.allow_partial,
             previous_sources: reusable.source_nodes,
-            throttle: ByteThrottle::new(options.max_bytes_per_s),
+            throttle,
             progress: ProgressCounters::default(),
             reporter,
         };
@@ -128,6 +140,7 @@ pub async fn create_backup(
             missing,
             copies,
             limits: map.limits.clone(),
+            tenant_deletions: map.tenant_deletions.clone(),
             derives_instances: map.derives_instances,
             write_rules: map
                 .write_rules

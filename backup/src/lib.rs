@@ -15,6 +15,7 @@ mod chunker;
 mod configuration;
 mod consistent_point;
 mod create;
+mod deletions;
 mod manifest;
 mod manifest_cache;
 mod node_status;
@@ -22,6 +23,7 @@ mod parts;
 mod progress;
 mod repository;
 mod restore;
+mod verification;
 
 pub use check::{BackupFinding, CheckSummary, check_backups, is_backup};
 pub use create::{BackupOptions, create_backup};

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tricord_model::{TenantOverrides, TokenCredentials};
 use tricord_object_storage::StorageLocation;
+use tricord_routing::TenantDeletions;
 use tricord_wire::proto::datanode as pb;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -58,6 +59,9 @@ pub struct BackupManifest {
     /// Whether the cluster derived `instance` for services without `service.instance.id`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) derives_instances: bool,
+    /// The tenants whose deletion was scheduled, running or finished.
+    #[serde(default, skip_serializing_if = "TenantDeletions::is_empty")]
+    pub(crate) tenant_deletions: TenantDeletions,
     /// Tokens. Only the hashes of their secrets are stored.
     #[serde(default, skip_serializing_if = "TokenCredentials::is_empty")]
     pub(crate) credentials: TokenCredentials,

@@ -402,6 +402,7 @@ mod tests {
             limits: Default::default(),
             write_rules: Default::default(),
             derives_instances: false,
+            tenant_deletions: Default::default(),
             credentials: Default::default(),
             configuration: Default::default(),
         };

@@ -13,12 +13,14 @@ use futures::{StreamExt, TryStreamExt};
 use tricord_metadata_client::{ClusterHandle, convert};
 use tricord_model::ShardId;
 use tricord_object_storage::StorageLocation;
+use tricord_routing::TenantDeletions;
 use tricord_routing::{RestoreState, STORE_FORMAT_LEVEL, ShardMap};
 use tricord_runtime::ByteThrottle;
 use tricord_wire::Resharder;
 use tricord_wire::proto::{datanode as pb, metadata};
 
 use crate::configuration::ConfigurationBackup;
+use crate::deletions::{find_deletions, repeat_deletions};
 use crate::manifest::{BackupManifest, ShardBackup};
 use crate::parts::{self, MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, RETRY_DELAY};
 use crate::progress::{OperationPhase, ProgressCounters, ProgressReporter};
@@ -36,6 +38,8 @@ pub struct RestoreOptions {
     pub allow_partial: bool,
     /// With another shard count, also restore data whose query results change, instead of failing.
     pub allow_approximate: bool,
+    /// Do not repeat the deletions of tenants that the backups record.
+    pub keep_deleted_tenants: bool,
     /// Rate limit for sending data, or 0 for none.
     pub max_bytes_per_s: u64,
     /// Timeout for the restored shards to reach `min_insync` replicas. `None` waits indefinitely.
@@ -98,6 +102,11 @@ async fn restore_pinned(
         reporter.report_message(format!("cold storage file {name} is skipped: it is not in the backup"));
     }
 
+    let deletions = match options.keep_deleted_tenants {
+        true => TenantDeletions::new(),
+        false => find_deletions(&location, &manifest, reporter).await,
+    };
+
     let ready = cluster.wait_ready(timeout).await;
     let map = ready.context(
         "not every shard has a primary; check that the cluster is initialized (`tricord cluster init`) \
@@ -150,6 +159,7 @@ async fn restore_pinned(
         )
     };
     restoring.await.context("the restore has not finished; run the command again to resume it")?;
+    repeat_deletions(cluster, &deletions, timeout).await?;
     if let Err(error) = job.wait_for_state(false).await {
         reporter.report_message(format!(
             "the restore has finished, but not every data node has confirmed it: {error:#}"

@@ -39,6 +39,9 @@ pub(crate) struct RestoreArguments {
     /// Allow restoring a backup with missing shards or cold storage files
     #[arg(long)]
     partial: bool,
+    /// Bring back the tenants whose deletion this backup or a later one records
+    #[arg(long)]
+    keep_deleted_tenants: bool,
     /// With another shard count, accept that counts and averages over downsampled metrics and sampled traces change
     #[arg(long)]
     allow_approximate: bool,
@@ -59,6 +62,7 @@ pub(crate) async fn run(cluster: &ClusterHandle, arguments: &RestoreArguments) -
     let options = RestoreOptions {
         allow_partial: arguments.partial,
         allow_approximate: arguments.allow_approximate,
+        keep_deleted_tenants: arguments.keep_deleted_tenants,
         max_bytes_per_s: arguments.throttle.bytes_per_s(),
         replication_timeout: arguments.wait,
         timeout: arguments.timeout_arguments.timeout,
