@@ -48,6 +48,13 @@ export function incidentWalks({ url }: TestServer): void {
       await submitDialog(page, "Save");
       await page.getByText("Objective 95%").waitFor();
 
+      await page.getByRole("button", { name: "Edit" }).click();
+      const sloUrl = `${url}/api/v1/slos/payment-availability`;
+      const { definition } = (await (await fetch(sloUrl)).json()).data;
+      await fetch(sloUrl, { method: "PUT", body: JSON.stringify({ ...definition, description: "Changed" }) });
+      await page.getByRole("button", { name: "Save" }).click();
+      await page.getByText("Someone else has changed this.").waitFor();
+
       await page.goto(`${url}/ui/slos?create=1&service=payment`);
       await page.getByPlaceholder("payment-availability-2").fill("payment-availability");
       await page.getByRole("button", { name: "Create" }).click();

@@ -1,6 +1,7 @@
 // The dialog that creates or edits a policy.
 
 import { type ReactElement, useState } from "react";
+import { useGuardedChange } from "../../api/concurrentEdits";
 import type { PolicyReport } from "../../api/generated";
 import { ChangeDialog } from "../../components/ChangeDialog";
 import { TextField } from "../../components/inputs";
@@ -43,16 +44,22 @@ export function PolicyForm({ policy, takenNames = [], onClose }: PolicyFormProps
       autoFocus={name === "name"}
     />
   );
+  const change = useGuardedChange(
+    {
+      path: policyPath(fields.name),
+      params: { retry: isRetry ? "true" : undefined },
+      method: "PUT",
+      body: JSON.stringify(toPolicySpec(fields)),
+    },
+    policy && toPolicyFields(policy),
+    toPolicyFields,
+  );
+
   return (
     <ChangeDialog
       title={policy ? `Edit ${policy.name}` : "New policy"}
       submitLabel={isRetry ? "Save and retry" : "Save"}
-      request={{
-        path: policyPath(fields.name),
-        params: { retry: isRetry ? "true" : undefined },
-        method: "PUT",
-        body: JSON.stringify(toPolicySpec(fields)),
-      }}
+      request={change}
       isWide
       onClose={onClose}
     >

@@ -2,12 +2,13 @@
 
 import { type ComponentProps, type ReactElement, useState } from "react";
 import { useServices } from "../../api/catalog";
+import { useGuardedChange } from "../../api/concurrentEdits";
 import type { EntityList, Slo } from "../../api/generated";
 import { useApiOnce } from "../../api/useApi";
 import { ChangeDialog } from "../../components/ChangeDialog";
 import { SegmentedControl, TextField } from "../../components/inputs";
 import { useTimeRange } from "../../state/timeRange";
-import { type SloFields, sloPath, suggestName, toSloDefinition, validateSlo } from "./slos";
+import { type SloFields, sloPath, suggestName, toSloDefinition, toSloFields, validateSlo } from "./slos";
 
 const SOURCE_OPTIONS = [
   { value: "service", label: "Requests of a service" },
@@ -60,16 +61,22 @@ export function SloForm({ initialFields, takenNames = [], onSuccess, onClose }: 
     />
   );
 
+  const change = useGuardedChange(
+    {
+      path: sloPath(fields.name.trim() || suggestedName),
+      method: "PUT",
+      isCreateOnly: isNew,
+      json: toSloDefinition(fields),
+    },
+    isNew ? undefined : initialFields,
+    toSloFields,
+  );
+
   return (
     <ChangeDialog<Slo>
       title={isNew ? "New SLO" : `Edit ${fields.name}`}
       submitLabel={isNew ? "Create" : "Save"}
-      request={{
-        path: sloPath(fields.name.trim() || suggestedName),
-        method: "PUT",
-        isCreateOnly: isNew,
-        json: toSloDefinition(fields),
-      }}
+      request={change}
       className="slo-form"
       onSuccess={onSuccess}
       onClose={onClose}
