@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use serde_json::json;
 use tricord_runtime::now_ms;
+use tricord_testkit::TestProfile;
 
 use super::retries::{push, read_lines, start_server, stream, write_traces};
 use crate::faults::run_tricord;
@@ -109,5 +110,54 @@ async fn tenant_deletion_warns_about_an_unknown_name() -> Result<()> {
         let output = run_tricord(&["tenant", "delete", name, "--yes", "--metadata", server.rpc()]).await?;
         ensure!(output.contains("no node reports data") == has_warning, "{output}");
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn profiles_are_deleted_from_memory_disk_and_snapshots() -> Result<()> {
+    let mut server = start_server().await?;
+    let client = server.client();
+    let now_s = now_ms() / 1000;
+    let start = (now_s - 600).to_string();
+    let profiles = [("early", "a", 300), ("flushed", "a", 90), ("other", "b", 90), ("buffered", "a", 60)];
+
+    let post = async |path: &str| client.post(&format!("/api/v1/{path}"), &[], "").await?.success();
+    let write = async |profiles: &[(&str, &str, i64)]| {
+        for (function, pod, age_s) in profiles {
+            let profile = TestProfile::cpu((now_s - age_s) * 1000)
+                .with_id(function)
+                .with_stacks(&format!("fn_{function} 10"));
+            client.push_profile(&[("service_name", "shop"), ("pod", pod)], &profile).await?;
+        }
+        anyhow::Ok(())
+    };
+    let read = async |snapshot: &str| {
+        let query = "process_cpu:cpu:nanoseconds:cpu:nanoseconds{}";
+        let parameters = [("query", query), ("start", &start), ("snapshot", snapshot)];
+        let text =
+            client.get("/api/v1/profiles/flamegraph", &parameters).await?.success()?.text().to_string();
+        anyhow::Ok(profiles.map(|(function, ..)| text.contains(&format!("fn_{function}"))))
+    };
+
+    client.import("orders{pod=\"a\"} 7\n").await?;
+    write(&profiles[..3]).await?;
+    post("admin/flush").await?;
+    write(&profiles[3..]).await?;
+    post(&format!("snapshots?name=scene&service=shop&start={start}")).await?;
+    assert_eq!(read("scene").await?, [true; 4]);
+
+    let delete = format!("admin/profiles/delete?match[]={{pod=\"a\"}}&start={}", now_s - 120);
+    for path in [&delete, "admin/flush", "admin/tsdb/clean_tombstones"] {
+        ensure!(!post(path).await?.headers.contains_key("x-tricord-warning"));
+        server.kill().await?;
+        server.restart().await?;
+
+        assert_eq!([read("").await?, read("scene").await?], [[true, false, true, false]; 2], "{path}");
+        assert_eq!(client.value("orders", None).await?, 7.0);
+    }
+    ensure!(post(&delete).await?.headers.contains_key("x-tricord-warning"));
+
+    write(&profiles).await?;
+    assert_eq!(read("").await?, [true; 4]);
     Ok(())
 }

@@ -358,6 +358,9 @@ impl WriteJob {
         let epoch = Epoch(target.epoch);
         let start = || {
             let handle = self.writable_replica(shard, epoch)?;
+            if deletion.deletes_profiles {
+                self.replicas.check_profile_deletes_supported(&handle)?;
+            }
             if deletion.log_query.is_some() {
                 self.replicas.check_logs_supported(&handle)?;
             }

@@ -1,4 +1,4 @@
-//! Deletes series, log lines and traces from a tenant's live data and from all of its snapshots.
+//! Deletes series, log lines, profiles and traces from a tenant's live data and from all of its snapshots.
 //!
 //! Snapshots outlive retention, so each is searched separately. A search finds a limited number of traces. Erased
 //! traces no longer match, so repeating the search finds the next ones.
@@ -17,7 +17,7 @@ use crate::snapshots::list_archives;
 /// Maximum number of times that one request searches and erases.
 const MAX_ROUNDS: usize = 10;
 
-/// Deletes samples or log lines, and returns `false` if it is certain that nothing matched.
+/// Deletes samples, log lines or profiles, and returns `false` if it is certain that nothing matched.
 ///
 /// # Errors
 /// Fails if a shard is missing or a snapshot is being copied. Some data may then be deleted, and the request can be

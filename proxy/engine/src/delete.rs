@@ -14,12 +14,14 @@ use crate::error::Error;
 use crate::logql::LogQueryExecutor;
 use crate::lookup::list_series;
 use crate::plan::virtual_label::CLUSTER_LABEL;
+use crate::profiles::list_profiles;
 use crate::tags::check_deletion;
 
 /// The longest time by which the search for a match delays a delete.
 const MATCH_TIMEOUT: Duration = Duration::from_secs(5);
+const PROFILE_DELETES_FORMAT_LEVEL: u32 = 7;
 
-/// Returns `false` if a complete search finds no log line or series that `deletion` selects.
+/// Returns `false` if a complete search finds no log line, series or profile that `deletion` selects.
 #[tricord_runtime::boxed_future]
 pub async fn may_match(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> bool {
     let result = tokio::time::timeout(MATCH_TIMEOUT, has_match(engine, tenant, deletion)).await;
@@ -29,6 +31,10 @@ pub async fn may_match(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec
 async fn has_match(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<bool, Error> {
     let context = engine.context(tenant.clone().into(), now_ms());
     let DeletionSpec { start_ms, end_ms, .. } = *deletion;
+
+    if deletion.deletes_profiles {
+        return Ok(!list_profiles(engine, &context, deletion.into(), 1).await?.value.is_empty());
+    }
 
     let Some(query) = deletion.log_query.clone() else {
         let query = LabelQuery { matchers: deletion.selectors.clone(), start_ms, end_ms, limit: 1 };
@@ -57,6 +63,15 @@ async fn has_match(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) ->
 pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
     check_deletion(engine, tenant, deletion).await?;
     reject_cluster_label(engine, tenant, deletion)?;
+
+    if deletion.deletes_profiles {
+        if engine.scatter().cluster().map().format_level < PROFILE_DELETES_FORMAT_LEVEL {
+            let message = "cannot delete profiles until all nodes are upgraded; see `tricord cluster status`";
+            return Err(Error::Unavailable(message.to_owned()));
+        }
+        return delete_unchecked(engine, tenant, deletion).await;
+    }
+
     // Widen the delete here, so that all shards get the same time range. Series without a rule are unaffected.
     for cutoff in engine.settings().retention.downsampling().cutoffs(tenant, now_ms()) {
         if let Some(widened) = cutoff.widen(deletion) {

@@ -43,7 +43,7 @@ pub(super) fn reject_ambiguous_times(params: &RequestParams, units: TimeUnits) -
     Ok(())
 }
 
-/// Deletes samples or log lines. Clients expect status 204 in any case, so a header reports that nothing matched.
+/// Deletes samples, log lines or profiles. Clients expect status 204 in any case, so a header reports that nothing matched.
 pub(super) async fn delete_records(
     proxy: &Proxy,
     tenant: &Tenant,

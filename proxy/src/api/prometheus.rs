@@ -48,6 +48,7 @@ pub(super) fn routes(can_change_rules: bool) -> Router<Proxy> {
         .bind(&routes::prometheus::TARGETS_METADATA, status::targets_metadata)
         .bind_cluster(&routes::admin::USAGE, usage::tenant_usage)
         .bind(&routes::admin::DELETE_SERIES, boxed(admin::delete_series))
+        .bind(&routes::admin::DELETE_PROFILES, boxed(admin::delete_profiles))
         .bind_typed(&routes::admin::GET_RELABELING, write_relabel::get_rules)
         .bind_upload(&routes::admin::PUT_RELABELING, write_relabel::put_rules)
         .bind_typed(&routes::admin::DELETE_RELABELING, write_relabel::delete_rules)

@@ -37,6 +37,8 @@ const DOWNSAMPLING_LEVEL: u32 = 5;
 const EXPIRY_LEVEL: u32 = 6;
 /// The cluster format level at which all data nodes can read months, and flushes of several windows.
 const LONG_GENERATIONS_LEVEL: u32 = 6;
+/// The cluster format level at which all data nodes can delete profiles.
+const PROFILE_DELETES_LEVEL: u32 = 7;
 
 /// Requests a node's storage format version.
 pub(super) async fn fetch_format(node: &dyn DataNode) -> Result<u32, Error> {
@@ -78,7 +80,8 @@ impl ReplicaManager {
     /// Rejects a backup until all data nodes can read its format.
     pub(super) fn check_cluster_supports_format(&self, format: u32) -> Result<(), Error> {
         let required_level = match format {
-            storage::EXPIRY_SINCE.. => EXPIRY_LEVEL,
+            storage::PROFILE_DELETES_SINCE.. => PROFILE_DELETES_LEVEL,
+            storage::EXPIRY_SINCE => EXPIRY_LEVEL,
             storage::ARCHIVES_SINCE => ARCHIVES_FORMAT_LEVEL,
             storage::DENSE_COLUMNS_SINCE => DENSE_COLUMNS_LEVEL,
             _ => 0,
@@ -142,6 +145,14 @@ impl ReplicaManager {
     /// Like [`ReplicaManager::check_logs_supported`], for profiles.
     pub(crate) fn check_profiles_supported(self: &Arc<Self>, handle: &ReplicaHandle) -> Result<(), Error> {
         self.check_replicas_support(handle, storage::PROFILES_SINCE, "profiles")
+    }
+
+    /// Like [`ReplicaManager::check_logs_supported`], for deletes of profiles.
+    pub(crate) fn check_profile_deletes_supported(
+        self: &Arc<Self>,
+        handle: &ReplicaHandle,
+    ) -> Result<(), Error> {
+        self.check_replicas_support(handle, storage::PROFILE_DELETES_SINCE, "deletes of profiles")
     }
 
     /// Like [`ReplicaManager::check_logs_supported`], for trace sampling entries.

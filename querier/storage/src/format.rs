@@ -1,7 +1,7 @@
 //! The data format versions, and the features that each introduced.
 
 /// The format version that this release writes.
-pub(crate) const CURRENT_FORMAT: u32 = 8;
+pub(crate) const CURRENT_FORMAT: u32 = 9;
 /// The first format that supports log records.
 pub const LOGS_SINCE: u32 = 5;
 /// The first format that supports trace sampling entries.
@@ -26,5 +26,9 @@ pub(crate) const DOWNSAMPLING_SINCE: u32 = 7;
 pub const EXPIRY_SINCE: u32 = 8;
 /// The first format with generations that cover a month.
 pub(crate) const MONTHS_SINCE: u32 = 8;
+/// The first format that records whether removed data may remain in files.
+pub(crate) const SCRUB_MARKER_SINCE: u32 = 8;
+/// The first format that supports deletes of profiles.
+pub const PROFILE_DELETES_SINCE: u32 = 9;
 /// The first format that has a ledger.
 pub(crate) const LEDGER_SINCE: u32 = 3;

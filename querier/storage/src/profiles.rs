@@ -12,6 +12,7 @@
 mod block;
 pub(crate) mod check;
 pub(crate) mod compact;
+mod deletes;
 pub(crate) mod disk;
 pub(crate) mod entry;
 pub(crate) mod flush;
@@ -21,4 +22,5 @@ pub(crate) mod rows;
 pub(crate) mod table;
 mod writer;
 
+pub(crate) use deletes::ProfileDeleteFilter;
 pub(crate) use table::ProfileTable;

@@ -414,7 +414,11 @@ pub(crate) struct TombstoneMatcher {
 impl TombstoneMatcher {
     /// Creates a matcher from the tombstones that delete samples, ignoring all other kinds.
     pub(crate) fn new(mut tombstones: Vec<Arc<Tombstone>>) -> Self {
-        tombstones.retain(|tombstone| tombstone.deletion.log_query.is_none() && !tombstone.is_about_traces());
+        tombstones.retain(|tombstone| {
+            tombstone.deletion.log_query.is_none()
+                && !tombstone.deletion.deletes_profiles
+                && !tombstone.is_about_traces()
+        });
         Self { tombstones, matching: FastMap::default() }
     }
 

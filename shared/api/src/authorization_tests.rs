@@ -273,6 +273,7 @@ fn released_routes_keep_their_permissions() {
         ("POST", "/journald/upload", Write),
         ("POST", "/api/v2/spans", Write),
         ("POST", "/api/v1/admin/tsdb/delete_series", Admin),
+        ("POST", "/api/v1/admin/profiles/delete", Admin),
         ("PUT", "/prometheus/api/v1/admin/tsdb/delete_series", Admin),
         ("POST", "/loki/api/v1/delete", Admin),
         ("POST", "/api/v1/traces/pin", Admin),

@@ -3,7 +3,7 @@
 use crate::codec::{CodecError, Reader, Writer};
 use crate::{Labels, MatchOp, Matcher, TraceId};
 
-/// Selects the samples or log records to delete, by series or stream selectors and a time range. Requests to
+/// Selects the samples, log records or profiles to delete, by series or stream selectors and a time range. Requests to
 /// pin or erase traces use the same type.
 #[derive(Clone, Debug, Default)]
 pub struct DeletionSpec {
@@ -20,6 +20,8 @@ pub struct DeletionSpec {
     pub pin_query: Option<String>,
     /// If not empty, all spans of these traces are erased and nothing else is deleted. The IDs are sorted.
     pub erased_traces: Vec<TraceId>,
+    /// If set, the profiles of the selected series are deleted instead of samples.
+    pub deletes_profiles: bool,
 }
 
 /// Format version of a sample deletion.
@@ -31,6 +33,8 @@ const LOGS_VERSION: u8 = 2;
 const PINS_VERSION: u8 = 4;
 /// Format version of a trace erasure, which consists only of the trace IDs.
 const ERASURE_VERSION: u8 = 5;
+/// Format version of a profile deletion.
+const PROFILES_VERSION: u8 = 6;
 const MATCH_OPS: [MatchOp; 4] = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
 
 impl DeletionSpec {
@@ -87,6 +91,7 @@ impl DeletionSpec {
         out.u8(match (&self.log_query, &self.pin_query) {
             (Some(_), _) => LOGS_VERSION,
             (None, Some(_)) => PINS_VERSION,
+            (None, None) if self.deletes_profiles => PROFILES_VERSION,
             (None, None) => SAMPLES_VERSION,
         });
         out.i64(self.start_ms);
@@ -119,7 +124,7 @@ impl DeletionSpec {
             return erasure.ok_or(CodecError::Invalid("erasure has no trace IDs"));
         }
 
-        if ![SAMPLES_VERSION, LOGS_VERSION, PINS_VERSION].contains(&version) {
+        if ![SAMPLES_VERSION, LOGS_VERSION, PINS_VERSION, PROFILES_VERSION].contains(&version) {
             return Err(CodecError::Invalid(
                 "unsupported deletion version; a newer release may have written it",
             ));
@@ -138,9 +143,19 @@ impl DeletionSpec {
             }
             selectors.push(selector);
         }
-        let query = if version == SAMPLES_VERSION { None } else { Some(input.str()?.to_owned()) };
+        let deletes_profiles = version == PROFILES_VERSION;
+        let query =
+            if version == SAMPLES_VERSION || deletes_profiles { None } else { Some(input.str()?.to_owned()) };
         let (log_query, pin_query) = if version == PINS_VERSION { (None, query) } else { (query, None) };
-        Ok(Self { selectors, start_ms, end_ms, log_query, pin_query, erased_traces: Vec::new() })
+        Ok(Self {
+            selectors,
+            start_ms,
+            end_ms,
+            log_query,
+            pin_query,
+            erased_traces: Vec::new(),
+            deletes_profiles,
+        })
     }
 }
 

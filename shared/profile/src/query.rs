@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use tricord_model::{Labels, Matcher};
+use tricord_model::{DeletionSpec, Labels, Matcher};
 
 use crate::interner::FrameDetail;
 use crate::profile::{Profile, ProfileId, SpanRef};
@@ -30,6 +30,12 @@ pub struct ProfileSelector {
     /// this. Data nodes of format level 5 ignore it, and proxies of that level cannot decode such a result.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tracks_levels: bool,
+}
+
+impl From<&DeletionSpec> for ProfileSelector {
+    fn from(deletion: &DeletionSpec) -> Self {
+        Self { matchers: deletion.selectors.clone(), ..Self::new(deletion.start_ms, deletion.end_ms) }
+    }
 }
 
 impl ProfileSelector {

@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures::future::join_all;
 use tricord_api::types::admin::{CompactionTotals, FlushTotals};
-use tricord_model::{DeletionSpec, NodeId};
+use tricord_model::{DeletionSpec, NodeId, Signal};
 use tricord_proxy_engine::{Error, expiry};
 use tricord_wire::proto::datanode::{FlushRequest, FlushResponse};
 
@@ -25,6 +25,22 @@ pub(super) async fn delete_series(
     State(proxy): State<Proxy>,
     context: RequestContext,
 ) -> Result<Response, ErrorReply> {
+    delete_matching(proxy, context, Signal::Metrics).await
+}
+
+/// `POST /admin/profiles/delete`: like [`delete_series`], for profiles.
+pub(super) async fn delete_profiles(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<Response, ErrorReply> {
+    delete_matching(proxy, context, Signal::Profiles).await
+}
+
+async fn delete_matching(
+    proxy: Proxy,
+    context: RequestContext,
+    signal: Signal,
+) -> Result<Response, ErrorReply> {
     proxy.check_admin()?;
     context.reject_clusters()?;
     let tenant = context.tenants.single()?;
@@ -38,10 +54,12 @@ pub(super) async fn delete_series(
     if end_ms < start_ms {
         return Err(Error::invalid_parameter("end", "end timestamp must not be before start time").into());
     }
-    let deletion = DeletionSpec { selectors, start_ms, end_ms, ..DeletionSpec::default() };
+
+    let deletes_profiles = signal == Signal::Profiles;
+    let deletion = DeletionSpec { selectors, start_ms, end_ms, deletes_profiles, ..DeletionSpec::default() };
     let response = delete_records(&proxy, tenant, &deletion).await?;
     tracing::info!(
-        %tenant, start_ms, end_ms,
+        %tenant, ?signal, start_ms, end_ms,
         selectors = context.params.all("match[]").collect::<Vec<_>>().join(" "),
         "deleted series"
     );

@@ -125,10 +125,9 @@ impl<'a> CompactionWriter<'a, '_> {
         replaced
     }
 
-    /// Writes a tenant's catalog. Call this after its series and log blocks were compacted, which adds their
+    /// Writes a tenant's catalog. Call this after its series, logs and profiles were compacted, which adds their
     /// records without the deleted data. The records of spans are copied, so they outlast sampling, unless
-    /// their resource has erased spans. Those of profiles are copied too, because profiles are never deleted
-    /// individually.
+    /// their resource has erased spans.
     fn compact_catalog(&mut self, input: &CompactionInput<'_>, tenant: &Tenant) -> Result<(), Error> {
         let mut catalog = std::mem::take(&mut self.catalog);
         for source in input.sources {
@@ -143,7 +142,7 @@ impl<'a> CompactionWriter<'a, '_> {
 
             let Some(stored) = stored else { continue };
             reader.attribute_corruption(visit_records(&stored, &mut |key, buckets| {
-                let is_copied = matches!(decode_key(key)?.0, CatalogSignal::Traces | CatalogSignal::Profiles);
+                let is_copied = decode_key(key)?.0 == CatalogSignal::Traces;
                 if is_copied && !erased_keys.contains(key) {
                     catalog.add_record(key, buckets);
                 }

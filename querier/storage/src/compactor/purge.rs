@@ -195,6 +195,13 @@ fn has_deleted_data(core: &StoreCore, shard_sources: &ShardSources) -> Result<bo
                 continue;
             }
 
+            if tombstone.deletion.deletes_profiles {
+                if reader.has_profiles_matching(&tombstone.deletion)? {
+                    return Ok(true);
+                }
+                continue;
+            }
+
             if tombstone.deletion.log_query.is_some() {
                 if reader.has_logs_matching(&tombstone.deletion)? {
                     return Ok(true);

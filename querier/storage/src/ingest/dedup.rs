@@ -133,15 +133,15 @@ impl DedupWindow {
 
     /// Lets clients write the data again that an applied delete entry has removed.
     pub(crate) fn apply_delete(&mut self, tombstone: &Arc<Tombstone>) {
-        let deletes_logs = tombstone.deletion.log_query.is_some();
+        let has_selectors = tombstone.deletion.log_query.is_some() || tombstone.deletion.deletes_profiles;
 
         if tombstone.deletes_tenant() {
             let owner_hash = hash_name(tombstone.tenant.owner_name());
             self.histories.retain(|key, history| *key != UNKNOWN_TENANT && history.owner_hash != owner_hash);
-        } else if (deletes_logs || tombstone.is_erasure()) && !tombstone.tenant.is_archive() {
+        } else if (has_selectors || tombstone.is_erasure()) && !tombstone.tenant.is_archive() {
             // Archives are exempt, because a late retry must not bring back a removed document.
-            let logs = deletes_logs.then(|| Arc::clone(tombstone));
-            self.for_tenant(&tombstone.tenant).history().push_delete(tombstone.seq, logs);
+            let selection = has_selectors.then(|| Arc::clone(tombstone));
+            self.for_tenant(&tombstone.tenant).history().push_delete(tombstone.seq, selection);
         } else {
             return;
         }

@@ -131,7 +131,7 @@ fn detect_retry(
     dedup: &TenantDedupWindow<'_>,
 ) -> Result<Option<LogDeleteFilter>, Error> {
     let Some(deletes) = dedup.deletes_since(stream.hash) else { return Ok(None) };
-    let tombstones = deletes.iter().filter_map(|delete| delete.logs.clone());
+    let tombstones = deletes.iter().filter_map(|delete| delete.tombstone.clone());
     let matching: Vec<_> =
         tombstones.filter(|tombstone| tombstone.deletion.matches(&stream.labels)).collect();
 

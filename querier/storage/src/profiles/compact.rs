@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 use tricord_model::Tenant;
 use tricord_profile::SymbolRemap;
 
+use super::ProfileDeleteFilter;
 use super::disk::{StoredPartition, list_partitions};
 use super::writer::PartitionWriter;
 use crate::Error;
+use crate::catalog::ONLY_TENANT;
 use crate::generation::{CompactionInput, CompactionWriter};
 use crate::keys::{self, KeySection};
 use crate::signal::Signal;
@@ -32,7 +34,10 @@ pub(crate) fn compact(
         for (number, summary) in list_partitions(&reader)? {
             services.entry(summary.service).or_default().push((readers.len(), number));
         }
-        readers.push(reader);
+        readers.push((
+            reader,
+            ProfileDeleteFilter::new(input.tombstones, tenant, source.1.deletes_applied_through),
+        ));
     }
 
     let mut sink = |section: KeySection, number: u32, value: Vec<u8>| -> Result<(), Error> {
@@ -46,11 +51,18 @@ pub(crate) fn compact(
 
     for partitions in services.into_values() {
         for (position, number) in partitions {
-            let partition = StoredPartition::open(&readers[position], number)?;
+            let (reader, deletes) = &readers[position];
+            let partition = StoredPartition::open(reader, number)?;
             let symbols = partition.symbols()?;
             let mut remap = SymbolRemap::new(&symbols);
             for block in &partition.index.blocks {
                 for (_, mut profile) in partition.profiles(block, &symbols)? {
+                    if deletes.is_deleted(&profile.header) {
+                        continue;
+                    }
+
+                    let record = output.catalog.profile_record(ONLY_TENANT, &profile.header.labels);
+                    output.catalog.add_time(record, profile.header.time_ms);
                     writer.push(&symbols, &mut remap, &mut profile)?;
                 }
             }

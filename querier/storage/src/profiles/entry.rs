@@ -10,6 +10,7 @@ use tricord_model::BatchView;
 use tricord_model::codec::{Reader, Writer};
 use tricord_profile::{Profile, ProfileChunk};
 
+use super::deletes::deletes_profile;
 use super::quota::SeriesLimiter;
 use super::table::ProfileTable;
 use crate::ingest::{ApplyTarget, SectionChunks, ValidationContext, ValidationRules, add_rejection_reason};
@@ -39,7 +40,11 @@ pub(crate) fn validate<'a, 't>(
         chunk.profiles.retain(|profile| {
             let header = &profile.header;
             let hash = profile.header.retry_hash();
-            if context.dedup.contains(hash) || accepted_hashes.contains(&hash) {
+            let is_stored = context.dedup.deletes_since(hash).is_some_and(|deletes| {
+                let mut tombstones = deletes.iter().filter_map(|delete| delete.tombstone.as_ref());
+                !tombstones.any(|tombstone| deletes_profile(&tombstone.deletion, header))
+            });
+            if is_stored || accepted_hashes.contains(&hash) {
                 counts.profiles += 1;
                 counts.duplicates += 1;
                 return false;

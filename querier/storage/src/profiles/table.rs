@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use foldhash::fast::RandomState;
-use tricord_model::Labels;
+use tricord_model::{DeletionSpec, Labels};
 use tricord_profile::{Profile, ProfileHeader, SymbolInterner, SymbolRemap, Symbols};
 
+use super::deletes::deletes_profile;
 use super::rows::{RowColumns, RowReader};
 use crate::Error;
 use crate::catalog::{CatalogBuilder, RecordId};
@@ -80,6 +81,34 @@ impl ProfileTable {
     /// Iterates over the numbers of the tenants that have profiles.
     pub(crate) fn tenant_ids(&self) -> impl Iterator<Item = u32> {
         self.tenants.keys().copied()
+    }
+
+    /// Removes the selected profiles. Their symbols stay in memory until the flush, which does not write them.
+    pub(crate) fn delete(&mut self, tenant: u32, deletion: &DeletionSpec) {
+        let Some(TenantProfiles { series, services }) = self.tenants.get_mut(&tenant) else { return };
+        self.catalog.clear_times(tenant);
+        series.clear();
+
+        for partitions in services.values_mut() {
+            for partition in partitions.iter_mut() {
+                partition.series.retain(|_, profiles| {
+                    profiles.retain(|profile| !deletes_profile(deletion, &profile.header));
+                    !profiles.is_empty()
+                });
+
+                for (labels, profiles) in &partition.series {
+                    let record = self.catalog.profile_record(tenant, labels);
+                    series.insert(labels.clone(), record);
+                    profiles.iter().for_each(|profile| self.catalog.add_time(record, profile.header.time_ms));
+                }
+            }
+            partitions.retain(|partition| !partition.series.is_empty());
+        }
+
+        services.retain(|_, partitions| !partitions.is_empty());
+        if services.is_empty() {
+            self.tenants.remove(&tenant);
+        }
     }
 
     /// Appends profiles of one service whose rows refer to `symbols`, and renumbers their stacks.

@@ -8,6 +8,7 @@ use tricord_model::{Labels, Matcher};
 use tricord_profile::{Profile, ProfileHeader, ProfileSelector, SERVICE_LABEL, SymbolInterner, Symbols};
 
 use crate::Error;
+use crate::profiles::ProfileDeleteFilter;
 use crate::profiles::disk::{StoredPartition, list_partitions};
 use crate::profiles::index::BlockEntry;
 use crate::profiles::rows::RowColumns;
@@ -54,15 +55,20 @@ struct DiskSelection<'a> {
     partition: StoredPartition<'a>,
     /// Whether each series of the index has matching labels and overlaps the time range.
     is_candidate: Vec<bool>,
+    deletes: &'a ProfileDeleteFilter,
 }
 
 impl<'a> DiskSelection<'a> {
-    fn new(partition: StoredPartition<'a>, selector: &ProfileSelector) -> Self {
+    fn new(
+        partition: StoredPartition<'a>,
+        selector: &ProfileSelector,
+        deletes: &'a ProfileDeleteFilter,
+    ) -> Self {
         let series = partition.index.series.iter();
         let is_candidate = series
             .map(|series| overlaps(selector, series.bounds) && selector.matches_series(&series.labels))
             .collect();
-        Self { partition, is_candidate }
+        Self { partition, is_candidate, deletes }
     }
 
     fn may_select(&self, block: &BlockEntry, selector: &ProfileSelector) -> bool {
@@ -70,7 +76,9 @@ impl<'a> DiskSelection<'a> {
     }
 
     fn is_selected(&self, series: usize, header: &ProfileHeader, selector: &ProfileSelector) -> bool {
-        self.is_candidate[series] && selector.matches_profile(header.time_ms, header.id)
+        self.is_candidate[series]
+            && selector.matches_profile(header.time_ms, header.id)
+            && !self.deletes.is_deleted(header)
     }
 }
 
@@ -92,6 +100,15 @@ impl StoreReader {
             }
             SelectedPartition::Disk(disk) => self.visit_stored_series(disk, selector, &mut *visit),
         })
+    }
+
+    pub(crate) fn has_profiles(&self, selector: &ProfileSelector) -> Result<bool, Error> {
+        let mut is_found = false;
+        self.profile_series(selector, &mut |_| {
+            is_found = true;
+            ControlFlow::Break(())
+        })?;
+        Ok(is_found)
     }
 
     /// Visits the header of each selected profile once, in any order. Reads no rows or symbols, and ignores
@@ -136,6 +153,9 @@ impl StoreReader {
             let shard = self.lock_shard(handle)?;
             let generations = self.generations(&shard, range, |entry| entry.records[Signal::Profiles] > 0)?;
             let selections = self.select_head_profiles(&shard, range, selector);
+            let filters = Vec::from_iter(generations.iter().map(|(_, entry)| {
+                ProfileDeleteFilter::new(shard.tombstones.iter(), &self.tenant, entry.deletes_applied_through)
+            }));
             drop(shard);
 
             for head in selections {
@@ -145,7 +165,7 @@ impl StoreReader {
                 }
             }
 
-            for generation in generations {
+            for (generation, deletes) in generations.into_iter().zip(&filters) {
                 self.check_cancel()?;
                 let reader = self.generation_reader(generation, handle.id);
                 for (number, summary) in list_partitions(&reader)? {
@@ -154,7 +174,7 @@ impl StoreReader {
                     }
 
                     self.check_cancel()?;
-                    let disk = DiskSelection::new(StoredPartition::open(&reader, number)?, selector);
+                    let disk = DiskSelection::new(StoredPartition::open(&reader, number)?, selector, deletes);
                     if visit(SelectedPartition::Disk(disk), selector)?.is_break() {
                         return Ok(());
                     }
@@ -206,7 +226,11 @@ impl StoreReader {
         for (series, is_candidate) in disk.partition.index.series.iter().zip(&mut disk.is_candidate) {
             let TimeBounds { first_ms, last_ms } = series.bounds;
             let has_bound_in_range = selector.start_ms <= first_ms || last_ms <= selector.end_ms;
-            if *is_candidate && has_bound_in_range && selector.profile_ids.is_empty() {
+            if *is_candidate
+                && has_bound_in_range
+                && selector.profile_ids.is_empty()
+                && disk.deletes.is_empty()
+            {
                 *is_candidate = false;
                 if visit(&series.labels).is_break() {
                     return Ok(ControlFlow::Break(()));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use roaring::RoaringBitmap;
 use tricord_model::{DeletionSpec, Seq, Signal};
 
-use super::memtable::MemTable;
+use super::memtable::{MemTable, SignalTables};
 use super::{ApplyStats, PendingRow, Shard};
 use crate::expiry::ExpiryEntry;
 use crate::logs::LogDeleteFilter;
@@ -35,7 +35,23 @@ impl Shard {
         } else if tombstone.is_pin() {
             // A pin removes nothing. Only trace sampling reads it.
         } else if deletion.log_query.is_some() {
-            self.delete_logs(&tombstone)?;
+            let deletes = LogDeleteFilter::new(std::slice::from_ref(&tombstone))?;
+            self.delete_from_memtables(
+                &tombstone,
+                |tables, tenant| tables.logs.may_have_deleted(tenant, &deletes),
+                |tables, tenant| {
+                    tables.logs.delete(tenant, &mut LogDeleteFilter::new(std::slice::from_ref(&tombstone))?)
+                },
+            )?;
+        } else if deletion.deletes_profiles {
+            self.delete_from_memtables(
+                &tombstone,
+                |tables, tenant| tables.profiles.tenants.contains_key(&tenant),
+                |tables, tenant| {
+                    tables.profiles.delete(tenant, deletion);
+                    Ok(())
+                },
+            )?;
         } else if let Some(tenant) = self.registry.find_tenant(&tombstone.tenant) {
             let selected = deletion.selectors.iter().map(|selector| self.registry.select(tenant, selector));
             let ids = selected.fold(RoaringBitmap::new(), |union, ids| union | ids);
@@ -89,22 +105,25 @@ impl Shard {
         }
     }
 
-    fn delete_logs(&mut self, tombstone: &Arc<Tombstone>) -> Result<(), Error> {
+    fn delete_from_memtables(
+        &mut self,
+        tombstone: &Tombstone,
+        may_match: impl Fn(&SignalTables, u32) -> bool,
+        delete: impl Fn(&mut SignalTables, u32) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let Some(tenant) = self.registry.find_tenant(&tombstone.tenant) else { return Ok(()) };
         let DeletionSpec { start_ms, end_ms, .. } = tombstone.deletion;
         if start_ms > end_ms {
             return Ok(());
         }
 
-        let mut deletes = LogDeleteFilter::new(std::slice::from_ref(tombstone))?;
         let first_ms = start_ms.saturating_sub(self.window_len_ms - 1);
         for (_, window) in self.windows.range_mut(first_ms..=end_ms) {
-            let has_matches = |memtable: &MemTable| memtable.tables.logs.may_have_deleted(tenant, &deletes);
+            let has_matches = |memtable: &MemTable| may_match(&memtable.tables, tenant);
             let sealed = window.sealed.iter_mut().filter(|memtable| has_matches(memtable)).map(Arc::make_mut);
             let open = window.open.iter_mut().filter(|memtable| has_matches(memtable));
             for memtable in sealed.chain(open).collect::<Vec<_>>() {
-                memtable
-                    .update(&mut self.memtable_bytes, |tables| tables.logs.delete(tenant, &mut deletes))?;
+                memtable.update(&mut self.memtable_bytes, |tables| delete(tables, tenant))?;
                 memtable.last_delete_seq = tombstone.seq;
             }
         }

@@ -102,7 +102,7 @@ impl Store {
 
         // Erase only after writing the ledger: a shard that the ledger still lists must keep its void marker.
         void_shards.into_iter().try_for_each(|shard| store.recovery.erase(shard))?;
-        if format < format::CURRENT_FORMAT {
+        if format < format::SCRUB_MARKER_SINCE {
             // Earlier formats did not record removals.
             core.scrub_marker.set()?;
         }

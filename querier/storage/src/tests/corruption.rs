@@ -496,7 +496,7 @@ fn open_rejects_truncated_wal_and_missing_files() {
         assert!(node.store().corruption(ShardId(7)).is_none());
     }
     let format = std::fs::read_to_string(node.config.dir.join("FORMAT")).unwrap();
-    assert!(format.starts_with("format=8\n") && node.all_samples().len() == 1, "{format}");
+    assert!(format.starts_with("format=9\n") && node.all_samples().len() == 1, "{format}");
 }
 
 #[test]

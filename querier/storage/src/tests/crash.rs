@@ -193,8 +193,8 @@ fn rejects_locked_or_incompatible_directory() {
     node.store = None;
     let other = StoreConfig { window_ms: 60_000, ..node.config.clone() };
     assert!(matches!(Store::open(other, &|_| {}), Err(Error::Invalid(_))));
-    std::fs::write(node.config.dir.join("FORMAT"), "format=9\nwindow_ms=1800000\n").unwrap();
-    assert!(matches!(node.open(), Err(Error::NewerFormat { found: 9, supported: 8 })));
+    std::fs::write(node.config.dir.join("FORMAT"), "format=10\nwindow_ms=1800000\n").unwrap();
+    assert!(matches!(node.open(), Err(Error::NewerFormat { found: 10, supported: 9 })));
     for corrupt in [&b""[..], b"format=\xff\nwindow_ms=1800000\n"] {
         std::fs::write(node.config.dir.join("FORMAT"), corrupt).unwrap();
         assert!(matches!(node.open(), Err(Error::Corrupt(_))));

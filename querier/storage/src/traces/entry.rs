@@ -50,7 +50,7 @@ pub(crate) fn validate<'a>(
     let hash = hasher.digest();
     if let Some(deletes) = context.dedup.deletes_since(hash) {
         // An erasure may have removed some of the spans, but not their span metrics.
-        if deletes.iter().any(|delete| delete.logs.is_none()) {
+        if deletes.iter().any(|delete| delete.tombstone.is_none()) {
             return Ok(SectionChunks(vec![spans]));
         }
 

@@ -15,6 +15,8 @@ crate::endpoint::endpoints! {
         USAGE(()) -> TenantUsage = GET ["/status/usage"], Read;
         /// [Delete series](../operate/retention.md#deleting-series-and-logs)
         DELETE_SERIES = POST|PUT ["/admin/tsdb/delete_series"], Admin;
+        /// [Delete profiles](../operate/retention.md#deleting-series-and-logs)
+        DELETE_PROFILES = POST ["/admin/profiles/delete"], Admin;
         /// [Erase traces](../operate/erasure.md)
         ERASE_TRACES(ErasureParams) -> ErasureReport = POST ["/admin/traces/erase"], Admin + PersonalSearch;
         /// [Whether erased traces are gone from disk](../operate/erasure.md#checking-that-the-bytes-are-gone)

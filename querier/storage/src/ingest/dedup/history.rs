@@ -12,8 +12,8 @@ use crate::tombstone::{MAX_TOMBSTONES, Tombstone};
 
 /// A delete that may have removed data of the requests before it.
 pub(crate) struct RecordedDelete {
-    /// The delete of log records, or `None` for an erasure of traces.
-    pub(crate) logs: Option<Arc<Tombstone>>,
+    /// The delete of log records or profiles, or `None` for an erasure of traces.
+    pub(crate) tombstone: Option<Arc<Tombstone>>,
     pub(super) seq: Seq,
     /// The position of the first hash after the delete.
     position: u64,
@@ -113,8 +113,8 @@ impl RetryHistory {
         hashes.push_back(hash);
     }
 
-    pub(super) fn push_delete(&mut self, seq: Seq, logs: Option<Arc<Tombstone>>) {
-        self.deletes.push(RecordedDelete { logs, seq, position: self.end(), seen_ms: None });
+    pub(super) fn push_delete(&mut self, seq: Seq, tombstone: Option<Arc<Tombstone>>) {
+        self.deletes.push(RecordedDelete { tombstone, seq, position: self.end(), seen_ms: None });
     }
 
     /// Removes the oldest hashes.

@@ -33,7 +33,10 @@ pub(super) fn encode(histories: &Histories, through: Seq) -> Vec<u8> {
         words.extend(hashes.map(u64::to_le_bytes));
 
         for delete in deletes {
-            let payload = delete.logs.as_ref().map(|logs| delete_payload(&logs.tenant, &logs.deletion));
+            let payload = delete
+                .tombstone
+                .as_ref()
+                .map(|tombstone| delete_payload(&tombstone.tenant, &tombstone.deletion));
             let mut payload = Vec::from(payload.unwrap_or_default());
             words.extend([history.count_before(delete) as u64, payload.len() as u64].map(u64::to_le_bytes));
 
@@ -76,8 +79,8 @@ fn decode_history(input: &mut WordReader<'_>) -> Result<RetryHistory, Error> {
 
         let length = input.number()? as usize;
         let payload = &input.words(length.div_ceil(WORD_BYTES))?.as_flattened()[..length];
-        let logs = (length > 0).then(|| decode_payload(payload, Seq(0))).transpose()?;
-        history.push_delete(Seq(0), logs.map(Arc::new));
+        let tombstone = (length > 0).then(|| decode_payload(payload, Seq(0))).transpose()?;
+        history.push_delete(Seq(0), tombstone.map(Arc::new));
     }
 
     hashes.for_each(|hash| history.push(hash));

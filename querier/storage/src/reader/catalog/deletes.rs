@@ -28,6 +28,7 @@ impl RecordDelete {
             return None;
         }
         let signal = match &tombstone.deletion.log_query {
+            None if tombstone.deletion.deletes_profiles => Signal::Profiles,
             None => Signal::Metrics,
             Some(query) => parse_retention_selector(query).ok()?.stages.is_empty().then_some(Signal::Logs)?,
         };

@@ -113,7 +113,7 @@ impl StoreReader {
         Ok(deleted)
     }
 
-    /// Returns whether a deletion matches any series, log stream or trace, in the head or in a generation
+    /// Returns whether a deletion matches any series, log stream, profile or trace, in the head or in a generation
     /// that overlaps its time range.
     ///
     /// # Errors
@@ -121,6 +121,9 @@ impl StoreReader {
     pub fn has_matching_data(&self, deletion: &DeletionSpec) -> Result<bool, Error> {
         if deletion.is_erasure() {
             return self.has_any_trace(&deletion.erased_traces);
+        }
+        if deletion.deletes_profiles {
+            return self.has_profiles(&deletion.into());
         }
         if deletion.log_query.is_some() {
             return Ok(!self.log_labels(&LogsQuery::from_deletion(deletion))?.is_empty());

@@ -15,7 +15,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::format::{
     ARCHIVES_SINCE, COLD_TIER_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, DOWNSAMPLING_SINCE, EXPIRY_SINCE,
-    HASHED_SAMPLING_SINCE, LOG_BLOCKS_V2_SINCE, LOGS_SINCE, MONTHS_SINCE, PROFILES_SINCE, SPAN_COLUMNS_SINCE,
+    HASHED_SAMPLING_SINCE, LOG_BLOCKS_V2_SINCE, LOGS_SINCE, MONTHS_SINCE, PROFILE_DELETES_SINCE,
+    PROFILES_SINCE, SPAN_COLUMNS_SINCE,
 };
 use crate::log_block::LogBlockVersion;
 use crate::manifest::{ARCHIVE_CLASS, ManifestEntry, decode_manifest_entry, encode_manifest_entry};
@@ -249,6 +250,7 @@ impl Store {
         // Erasures have the same format version as expiry entries.
         let erasure_format =
             state.tombstones.iter().any(|tombstone| tombstone.is_erasure()).then_some(EXPIRY_SINCE);
+        let deletes_profiles = state.tombstones.iter().any(|tombstone| tombstone.deletion.deletes_profiles);
 
         Ok(formats
             .flatten()
@@ -257,6 +259,7 @@ impl Store {
             .chain(tiering_format)
             .chain(expiry_format)
             .chain(erasure_format)
+            .chain(deletes_profiles.then_some(PROFILE_DELETES_SINCE))
             .max()
             .unwrap_or(0))
     }
