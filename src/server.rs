@@ -407,6 +407,7 @@ fn start_ingester(
         scheduler: process.scheduler.clone(),
     };
     let ingester = Ingester::new(process.settings.ingester.clone(), deps);
+    ingester.share_stream_spreading(process.frontend_shutdown.clone());
 
     // Apply the log rules before any listener starts, so that no record bypasses them.
     if let Some(file) = log_rules {

@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use tokio::time::Instant;
 use tricord_metadata_client::{ClusterHandle, TenantUse, convert};
 use tricord_model::Tenant;
-use tricord_runtime::{FairScheduler, LogLimiter, MemoryBudget, now_ms};
+use tricord_runtime::{FairScheduler, LogLimiter, MemoryBudget, Shutdown, now_ms};
 
 use crate::agent_dictionary::AgentDictionary;
 use crate::config::Config;
@@ -124,6 +124,13 @@ impl Ingester {
         })
     }
 
+    /// Makes this ingester spread high-volume log streams in the same way as the others, until shutdown.
+    pub fn share_stream_spreading(&self, shutdown: Shutdown) {
+        if let Some(spreader) = self.spreader.clone() {
+            spreader.start_exchange(self.forwarder.cluster.clone(), self.started, shutdown);
+        }
+    }
+
     /// Writes decoded data under the tenant's limits. `protocol` is the label value for metrics.
     ///
     /// `Ok` means that every shard of the request has acknowledged. The outcome counts the permanently
@@ -208,6 +215,10 @@ impl Ingester {
             true => None,
             false => self.write_rules.for_request(&map, tenant).await.map_err(unavailable)?,
         };
+
+        if let Some(spreader) = &self.spreader {
+            spreader.wait_until_loaded(map.format_level).await;
+        }
 
         let shards = map.shard_count();
         let now_ns = now_ms().saturating_mul(1_000_000);

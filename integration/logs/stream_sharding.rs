@@ -82,9 +82,9 @@ const QUERIES: [(&str, &str, &str); 14] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn spreading_a_stream_does_not_change_query_results() -> Result<()> {
-    let mut topology = ClusterTopology::default();
+    let mut topology = ClusterTopology { ingesters: 2, ..ClusterTopology::default() };
     topology.flags.extend([ADMIN_API_FLAG.to_owned(), "--ingester-spread-streams-above=1KiB".to_owned()]);
-    let cluster = LocalCluster::start(BINARY, &topology).await?;
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let single = SingleProcess::builder(BINARY)
         .flags([ADMIN_API_FLAG, "--ingester-spread-streams-above=0"])
         .start()
@@ -96,9 +96,18 @@ async fn spreading_a_stream_does_not_change_query_results() -> Result<()> {
     for body in &sent {
         push(&reference, body).await?;
     }
-    // Retry all earlier requests now that the stream is spread.
+
+    // Retry all earlier requests now that the stream is spread, also through a restarted ingester and another one.
     for body in &sent {
         push(&ingester, body).await?;
+    }
+    cluster.kill("ingester-1").await?;
+    cluster.restart("ingester-1").await?;
+    for client in [&ingester, &TestClient::new(&cluster.member("ingester-2")?.http)] {
+        // The newest request is first, so that the ingesters see the stream's latest timestamp, as with live data.
+        for body in sent.iter().rev() {
+            push(client, body).await?;
+        }
     }
 
     let range_ms = (start_ms, start_ms + sent.len() as i64 * 1000);

@@ -5,7 +5,9 @@
 //!
 //! A shard detects a retried request only if it receives the same lines of a stream again. The shard for a
 //! line must therefore depend only on its timestamp, so a change in the shard count applies only to
-//! timestamps later than any seen so far.
+//! timestamps later than any seen so far. Ingesters exchange their changes, so a retry may go to any of them.
+
+mod exchange;
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -13,6 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
+use tokio::sync::{Notify, watch};
 use tricord_model::ShardId;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -28,9 +31,11 @@ const MAX_SHARDS_LOG2: u8 = 5;
 const RATE_INTERVAL: Duration = Duration::from_secs(1);
 /// A stream's shard count is halved after it has been higher than necessary for this long.
 const SCALE_DOWN_DELAY: Duration = Duration::from_secs(600);
-/// Number of shard count changes to keep. Once a stream has finished scaling up, its shard count changes at
-/// most once every ten minutes, so the history covers at least twenty minutes.
-const MAX_CHANGES: usize = 8;
+/// Number of shard count changes to keep. Once a stream has finished scaling up, its shard count decreases at
+/// most once every ten minutes, but several ingesters may record the same step.
+const MAX_CHANGES: usize = 32;
+/// A change applies this many slices after the latest line, so that other ingesters learn of it in time.
+const LEAD_SLICES: i64 = 50;
 /// Timestamps further in the future than this do not postpone a shard count change, because data nodes reject
 /// timestamps that are more than ten minutes ahead.
 const MAX_AHEAD_NS: i64 = 11 * 60 * 1_000_000_000;
@@ -48,6 +53,10 @@ pub(crate) struct StreamSpreader {
     max_bytes_per_s: f64,
     /// Counts the records routed to a shard other than their stream's home shard.
     spread_records: Counter,
+    /// Signals that this ingester has changed a shard count.
+    changed: Notify,
+    /// Whether requests must wait for the changes from before this process started.
+    is_loading: watch::Sender<bool>,
 }
 
 impl StreamSpreader {
@@ -55,8 +64,15 @@ impl StreamSpreader {
     /// spreading.
     pub(crate) fn new(max_bytes_per_s: u64, spread_records: Counter) -> Option<Arc<Self>> {
         let slots = (0..HASH_SLOTS).map(|_| Mutex::default()).collect();
-        (max_bytes_per_s > 0)
-            .then(|| Arc::new(Self { slots, max_bytes_per_s: max_bytes_per_s as f64, spread_records }))
+        (max_bytes_per_s > 0).then(|| {
+            Arc::new(Self {
+                slots,
+                max_bytes_per_s: max_bytes_per_s as f64,
+                spread_records,
+                changed: Notify::new(),
+                is_loading: watch::Sender::new(false),
+            })
+        })
     }
 
     /// Returns the spreader for one request. `now` is a monotonic time for measuring rates, and `now_ns` is
@@ -95,11 +111,24 @@ impl StreamRate {
         self.changes.iter().rev().find(|(from, _)| *from <= slice).map_or(0, |(_, log2)| *log2)
     }
 
-    fn record_bytes(&mut self, bytes: u64, now: Duration, max_bytes_per_s: f64) {
+    /// Adds changes in such a way that their order of arrival does not matter.
+    fn add_changes(&mut self, changes: &[(i64, u8)], now: Duration) {
+        if changes.last() > self.changes.last() {
+            self.last_needed = now;
+        }
+
+        self.changes.extend(changes);
+        self.changes.sort_unstable();
+        self.changes.dedup();
+        self.changes.drain(..self.changes.len().saturating_sub(MAX_CHANGES));
+    }
+
+    /// Returns whether the shard count has changed.
+    fn record_bytes(&mut self, bytes: u64, now: Duration, now_slice: i64, max_bytes_per_s: f64) -> bool {
         self.bytes += bytes;
         let elapsed = now.saturating_sub(self.interval_start);
         if elapsed < RATE_INTERVAL {
-            return;
+            return false;
         }
 
         let rate = self.bytes as f64 / elapsed.as_secs_f64();
@@ -109,21 +138,20 @@ impl StreamRate {
         let needed_log2 = (0..MAX_SHARDS_LOG2).find(is_enough).unwrap_or(MAX_SHARDS_LOG2);
         let log2 = self.shards_log2(i64::MAX);
         let next_log2 = match needed_log2.cmp(&log2) {
-            Ordering::Less if now.saturating_sub(self.last_needed) < SCALE_DOWN_DELAY => return,
+            Ordering::Less if now.saturating_sub(self.last_needed) < SCALE_DOWN_DELAY => return false,
             Ordering::Less => log2 - 1,
             Ordering::Equal | Ordering::Greater => needed_log2,
         };
 
         self.last_needed = now;
         if next_log2 != log2 {
-            self.changes.push((
-                self.latest_slice.map_or(i64::MIN, |latest_slice| latest_slice.saturating_add(1)),
-                next_log2,
-            ));
-            if self.changes.len() > MAX_CHANGES {
-                self.changes.remove(0);
-            }
+            // Another ingester may have seen later lines of a stream that is quiet here.
+            let latest_slice = self.latest_slice.max((next_log2 < log2).then_some(now_slice));
+            let after_lines = latest_slice.map(|slice| slice + LEAD_SLICES);
+            let after_changes = self.changes.last().map(|(slice, _)| slice + 1);
+            self.add_changes(&[(after_lines.max(after_changes).unwrap_or(i64::MIN), next_log2)], now);
         }
+        next_log2 != log2
     }
 }
 
@@ -155,11 +183,15 @@ impl RequestSpreader {
         let bytes = std::mem::take(&mut self.bytes);
         let spread_records = std::mem::take(&mut self.spread_records);
         if bytes > 0 {
-            self.spreader.slots[self.slot].lock().record_bytes(
+            let has_changed = self.spreader.slots[self.slot].lock().record_bytes(
                 bytes,
                 self.now,
+                self.max_slice - time_slice(MAX_AHEAD_NS),
                 self.spreader.max_bytes_per_s,
             );
+            if has_changed {
+                self.spreader.changed.notify_one();
+            }
             self.spreader.spread_records.inc_by(spread_records);
         }
     }

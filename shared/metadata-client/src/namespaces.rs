@@ -36,6 +36,7 @@ pub const ALL: &[&Namespace] = &[
     &VIEWS,
     &SESSIONS,
     &PROFILE_REQUESTS,
+    &SPREAD_STREAMS,
 ];
 
 /// Alerts, silences, pages, on-call overrides and the outbox.
@@ -138,6 +139,17 @@ pub const PROFILE_REQUESTS: Namespace = Namespace {
     max_tenant_bytes: 1 << 20,
     max_total_bytes: 4 << 20,
     quota_advice: "retry later",
+    backup_prefixes: Some(&[]),
+};
+
+/// The shard counts of high-volume log streams, in the collection of the default tenant.
+pub const SPREAD_STREAMS: Namespace = Namespace {
+    prefix: "spread-streams/",
+    is_cluster_wide: true,
+    description: "shard counts of log streams",
+    max_tenant_bytes: 4 << 20,
+    max_total_bytes: 4 << 20,
+    quota_advice: "raise ingester.spread_streams_above",
     backup_prefixes: Some(&[]),
 };
 
