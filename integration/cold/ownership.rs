@@ -4,12 +4,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
-use tricord_testkit::{SingleProcess, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, eventually};
 
 use super::batch::TestBatch;
 use super::bucket::{ColdFiles, FIRST_BUCKET, TestObjectStorage};
 use super::s3_proxy::{FaultEffect, S3Fault, S3Operation};
-use super::{BINARY, MERGE_PATH, TIMEOUT, move_to_cold, post_admin, shared_flags};
+use super::{
+    BINARY, MERGE_PATH, TIMEOUT, data_node_clients, move_to_cold, post_admin, shared_flags, three_replicas,
+};
 use crate::backup::{backup, restore_error};
 use crate::faults::run_tricord;
 use crate::metrics::prometheus_api::sum_metric;
@@ -202,4 +204,38 @@ async fn denied_read_of_the_missing_marker_is_not_an_outage() -> Result<()> {
     let single = storage.start_single(FIRST_BUCKET, &["--shards=1"]).await?;
     let client = single.client();
     eventually(TIMEOUT, || post_admin(&client, MERGE_PATH)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_moves_until_all_replicas_share_the_directory() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut topology = ClusterTopology { min_insync: 3, ..three_replicas(1) };
+    topology.flags.extend(shared_flags(dir.path())?);
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
+    let proxy = cluster.proxy()?;
+
+    let nodes = data_node_clients(&cluster);
+    for (name, directory) in [("querier-1", "unmounted"), ("querier-2", "cold"), ("querier-3", "cold")] {
+        cluster.kill(name).await?;
+        cluster
+            .restart_with(name, &[], &[&format!("--cold-storage={}", dir.path().join(directory).display())])
+            .await?;
+    }
+
+    let ingester = cluster.ingester()?;
+    let sample = format!("orders 7 {}\n", tricord_runtime::now_ms() - 10 * 86_400_000);
+    eventually(TIMEOUT, || ingester.import(&sample)).await?;
+    eventually(TIMEOUT, || async {
+        let response = proxy.post(MERGE_PATH, &[], "").await?;
+        ensure!(response.text().contains("cannot read what this node writes"), "{}", response.text());
+        Ok(())
+    })
+    .await?;
+    for node in &nodes {
+        assert_eq!(sum_metric(node, "tricord_cold_uploaded_bytes_total").await?, 0.0);
+    }
+
+    std::fs::rename(dir.path().join("unmounted"), dir.path().join("hidden"))?;
+    std::os::unix::fs::symlink("cold", dir.path().join("unmounted"))?;
+    move_to_cold(&proxy, &nodes, 1).await
 }

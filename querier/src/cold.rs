@@ -12,6 +12,7 @@ mod bucket;
 mod claims;
 mod origin;
 mod queue;
+mod sharing;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -331,7 +332,11 @@ impl ColdTier {
         mode: PassMode,
     ) -> Result<(), Error> {
         let _step = self.step_lock.lock().await;
-        self.bucket.prepare_upload(self.has_objects().await).await.map_err(storage::Error::from)?;
+        let has_objects = self.has_objects().await;
+        if !has_objects {
+            self.verify_sharing(handle).await?;
+        }
+        self.bucket.prepare_upload(has_objects).await.map_err(storage::Error::from)?;
 
         let tier = Arc::clone(self);
         let target = Arc::clone(handle);

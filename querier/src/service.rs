@@ -182,6 +182,10 @@ impl DataNode for QuerierService {
             status.erasing_cold_replicas = progress.in_cold_storage;
         }
 
+        if let Some((cold, probe)) = self.cold.as_ref().zip(request.cold_probe) {
+            status.has_cold_probe = Some(cold.has_probe(probe).await);
+        }
+
         status.has_cold_storage = self.cold.is_some();
         self.replicas.add_cluster_status(&request, &mut status)?;
         Ok(status)

@@ -128,6 +128,25 @@ impl ObjectStorageBucket {
         Ok(false)
     }
 
+    /// Runs `check` while the probe file with this number exists.
+    pub(super) async fn with_probe<T>(
+        &self,
+        probe: u64,
+        check: impl Future<Output = T>,
+    ) -> Result<T, BucketError> {
+        let name = probe_file(probe);
+        self.verify_location(false).await?;
+        self.request("put", 0, self.location.write(&name, Bytes::from_static(b"\n"))).await?;
+
+        let result = check.await;
+        self.request("delete", 0, self.location.remove(&name)).await?;
+        Ok(result)
+    }
+
+    pub(super) async fn has_probe(&self, probe: u64) -> bool {
+        matches!(self.read_control_file(&probe_file(probe)).await, Ok(Some(_)))
+    }
+
     /// Verifies the location, and initializes it if it is new.
     pub(super) async fn prepare_upload(&self, has_objects: bool) -> Result<(), BucketError> {
         if !self.verify_location(has_objects).await? {
@@ -237,6 +256,10 @@ impl ObjectStorageBucket {
         self.metrics.downloaded_bytes.inc_by(bytes.len() as u64);
         Ok(bytes)
     }
+}
+
+fn probe_file(probe: u64) -> String {
+    format!("{PROBE_FILE}-{probe:016x}")
 }
 
 fn claim_file(directory: &str) -> String {

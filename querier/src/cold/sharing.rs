@@ -1,0 +1,54 @@
+//! Verifies that replicas share their cold storage. A node without cold data cannot otherwise tell that its directory is
+//! not mounted, and would move the only copy of a day to its own disk.
+
+use futures::future::try_join_all;
+use tricord_model::NodeId;
+use tricord_storage as storage;
+use tricord_wire::proto::datanode::NodeStatusRequest;
+use tricord_wire::{Error, ErrorKind};
+
+use super::ColdTier;
+use crate::replica::ReplicaHandle;
+
+impl ColdTier {
+    /// Fails unless every other in-sync replica can read a file that this node has just written.
+    pub(super) async fn verify_sharing(&self, handle: &ReplicaHandle) -> Result<(), Error> {
+        let mut peers = handle.inspect_machine(|machine| machine.view().in_sync.clone());
+        peers.retain(|peer| *peer != self.replicas.node);
+        if peers.is_empty() {
+            return match self.replicas.cluster.map().replicas {
+                0 | 1 => Ok(()),
+                _ => Err(Error::new(
+                    ErrorKind::Unavailable,
+                    "no other replica is in sync to verify cold storage",
+                )),
+            };
+        }
+
+        let probe = rand::random();
+        let requests = try_join_all(peers.into_iter().map(|peer| self.request_probe(peer, probe)));
+        self.bucket.with_probe(probe, requests).await.map_err(storage::Error::from)?.map(drop)
+    }
+
+    pub(crate) async fn has_probe(&self, probe: u64) -> bool {
+        self.bucket.has_probe(probe).await
+    }
+
+    async fn request_probe(&self, peer: NodeId, probe: u64) -> Result<(), Error> {
+        let node = self.replicas.cluster.data_node(peer)?;
+        let request = NodeStatusRequest { cold_probe: Some(probe), ..NodeStatusRequest::default() };
+
+        // Release 0.2.0 ignores the probe.
+        if let Ok(status) = tokio::time::timeout(self.settings.timeout.into(), node.status(request)).await
+            && status.map(|status| status.has_cold_probe.unwrap_or(status.has_cold_storage))?
+        {
+            return Ok(());
+        }
+
+        let message = format!(
+            "node {peer} cannot read what this node writes to cold storage; check that both have the same \
+             --cold-storage, and that its volume is mounted"
+        );
+        Err(Error::new(ErrorKind::Unavailable, message))
+    }
+}
