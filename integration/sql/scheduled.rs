@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_runtime::now_ms;
-use tricord_testkit::{SingleProcess, TestClient, env_number, eventually};
+use tricord_testkit::{FakeClock, SingleProcess, TestClient, env_number, eventually};
 
 use super::support::{BINARY, query_rows, send_query};
 
@@ -197,4 +197,51 @@ async fn failing_periods_are_retried_and_tables_follow_their_query() -> Result<(
     ensure!(!client.get(CONFIG_API, &[]).await?.success()?.text().contains("changing"));
     ensure!(client.get(CONFIG_API, &[("sql", "true")]).await?.success()?.text().contains("table: changing"));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs faketime"]
+async fn shorter_retention_can_be_undone() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("rules.yaml");
+    let set_retention = |retention: &str| {
+        let rule = json!({"table": "ones", "sql": "SELECT 1 AS n", "delay": "0s", "retention": retention});
+        std::fs::write(
+            &file,
+            json!({"groups": [{"name": "g", "interval": "1s", "rules": [rule]}]}).to_string(),
+        )
+    };
+    let age_s = 3 * 86_400;
+    let clock = FakeClock::new()?;
+    clock.set_offset(-age_s)?;
+    set_retention("30d")?;
+
+    let builder =
+        SingleProcess::builder(BINARY).clock(&clock).flags([format!("--rule-files={}", file.display())]);
+    let mut tricord =
+        builder.flags(["--shards=1", "--rules-catch-up=1m", "--proxy-enable-admin-api"]).start().await?;
+    let client = tricord.client();
+    let first_ms = wait_for_progress(&client, 0).await?;
+    wait_for_progress(&client, first_ms + 1000).await?;
+    let query = "SELECT min(period_end) AS oldest FROM scheduled.ones";
+    let oldest = query_rows(&client, query).await?;
+
+    tricord.kill().await?;
+    clock.set_offset(0)?;
+    set_retention("1h")?;
+    tricord.restart().await?;
+    client.post("/api/v1/admin/confirm_expiry", &[], "").await?.success()?;
+    eventually(TIMEOUT * 2, || async {
+        ensure!(tricord.log().contains("keeping expired results"), "the cleanup has not run");
+        Ok(())
+    })
+    .await?;
+    assert_ne!(query_rows(&client, query).await?, oldest);
+
+    set_retention("30d")?;
+    eventually(TIMEOUT, || async {
+        ensure!(query_rows(&client, query).await? == oldest, "the oldest period is missing");
+        Ok(())
+    })
+    .await
 }

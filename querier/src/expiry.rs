@@ -87,6 +87,7 @@ pub(crate) struct ExpiryScheduler {
     planner: Arc<Mutex<ExpiryPlanner>>,
     /// Whether any log retention rule or downsampling rule is configured.
     has_rules: bool,
+    pub(crate) grace_ms: i64,
     /// The trace rules, after sampling has started.
     pub(crate) trace_rules: OnceLock<watch::Receiver<Arc<TraceRules>>>,
 }
@@ -98,12 +99,13 @@ impl ExpiryScheduler {
         size_cutoff: watch::Receiver<Option<SizeCutoff>>,
         registry: &Registry,
     ) -> Self {
+        let grace_ms = settings.grace_ms;
         let has_rules = settings.ages.keys().any(ExpiryTarget::is_rule);
         let planner = ExpiryPlanner {
             store: replicas.store.clone(),
             settings,
             size_cutoff,
-trace_rules: None,
+            trace_rules: None,
             started: Instant::now(),
             started_ms: now_ms(),
             observed: BTreeMap::new(),
@@ -116,7 +118,13 @@ trace_rules: None,
                  shards for which this node is primary, except those that an upgrade or a short downtime explains",
             ),
         };
-        Self { replicas, planner: Arc::new(Mutex::new(planner)), has_rules, trace_rules: OnceLock::new() }
+        Self {
+            replicas,
+            planner: Arc::new(Mutex::new(planner)),
+            has_rules,
+            grace_ms,
+            trace_rules: OnceLock::new(),
+        }
     }
 
     /// Runs passes until shutdown.

@@ -186,6 +186,7 @@ impl DataNode for QuerierService {
             status.has_cold_probe = Some(cold.has_probe(probe).await);
         }
 
+        status.retention_grace_ms = Some(self.expiry.grace_ms);
         status.has_cold_storage = self.cold.is_some();
         self.replicas.add_cluster_status(&request, &mut status)?;
         Ok(status)

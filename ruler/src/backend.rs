@@ -1,7 +1,7 @@
 //! The traits through which the ruler runs queries and writes results. The binary implements them with the
 //! other roles.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use tricord_model::{Labels, Sample, Tenant};
@@ -97,11 +97,16 @@ pub trait ScheduledBackend: Send + Sync + 'static {
         interval_ms: i64,
     ) -> Result<PeriodOutput, String>;
 
-    /// Deletes the tenant's expired results. `active_ids` has the [`ScheduledRule::id`] of each of its rules.
+    /// Deletes the tenant's expired results. `retentions_ms` has the [`ScheduledRule::id`] of each of its rules,
+    /// with the retention of its table, or 0.
     ///
     /// # Errors
     /// If storage is unavailable.
-    async fn remove_expired(&self, tenant: &Tenant, active_ids: &BTreeSet<String>) -> Result<(), String>;
+    async fn remove_expired(
+        &self,
+        tenant: &Tenant,
+        retentions_ms: &BTreeMap<String, i64>,
+    ) -> Result<(), String>;
 }
 
 /// The outcome of [`ScheduledBackend::run_period`].

@@ -7,7 +7,6 @@
 
 mod period_clock;
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +14,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tricord_model::{Tenant, format_timestamp};
-use tricord_rules::{GroupState, RuleGroup, RuleHealth, ScheduledRule};
+use tricord_rules::{GroupState, RuleGroup, RuleHealth, ScheduledRule, ScheduledTask, SqlSink};
 use tricord_runtime::{Backoff, now_ms};
 
 use crate::backend::Temporality;
@@ -69,6 +68,13 @@ pub(crate) async fn run_while_leased(
 async fn wait_for_lease_state(evaluator: &GroupEvaluator, is_leased: bool) {
     while evaluator.has_lease() != is_leased {
         tokio::time::sleep(LEASE_POLL_INTERVAL).await;
+    }
+}
+
+fn table_retention_ms(rule: &ScheduledRule) -> i64 {
+    match rule.task {
+        ScheduledTask::Sql(SqlSink::Table { retention_ms }) => retention_ms,
+        _ => 0,
     }
 }
 
@@ -150,7 +156,7 @@ impl ScheduledGroupRunner<'_> {
         let tenant = self.tenant();
         let id = rule.id();
 
-        if self.tenant_rules().await?.iter().filter(|(_, other_id)| *other_id == id).count() > 1 {
+        if self.tenant_rules().await?.iter().filter(|(_, other_id, _)| *other_id == id).count() > 1 {
             let other = match rule.rollup() {
                 Some(_) => "a roll-up with the same name",
                 None => "a SQL rule with the same sink and name",
@@ -231,12 +237,17 @@ impl ScheduledGroupRunner<'_> {
     }
 
     /// Lists the IDs of the tenant's scheduled rules in order of their groups, each with whether it is in
-    /// this group.
-    async fn tenant_rules(&self) -> Result<Vec<(bool, String)>, String> {
+    /// this group, and the retention of its table.
+    async fn tenant_rules(&self) -> Result<Vec<(bool, String, i64)>, String> {
         let set = self.evaluator.context.groups.all().await.map_err(|error| error.to_string())?;
         let mut rules = Vec::new();
         for (key, group) in set.groups.iter().filter(|(key, _)| key.tenant == *self.tenant()) {
-            rules.extend(group.scheduled_rules.iter().map(|rule| (*key == self.evaluator.key, rule.id())));
+            rules.extend(
+                group
+                    .scheduled_rules
+                    .iter()
+                    .map(|rule| (*key == self.evaluator.key, rule.id(), table_retention_ms(rule))),
+            );
         }
         Ok(rules)
     }
@@ -247,10 +258,11 @@ impl ScheduledGroupRunner<'_> {
         tokio::time::sleep(EXPIRY_DELAY).await;
         loop {
             let rules = self.tenant_rules().await.unwrap_or_default();
-            if let Some((true, _)) = rules.first() {
+            if let Some((true, ..)) = rules.first() {
                 let backend = &self.evaluator.context.scheduled;
-                let ids: BTreeSet<String> = rules.iter().map(|(_, id)| id.clone()).collect();
-                if let Err(reason) = backend.remove_expired(self.tenant(), &ids).await {
+                let retentions_ms =
+                    rules.into_iter().map(|(_, id, retention_ms)| (id, retention_ms)).collect();
+                if let Err(reason) = backend.remove_expired(self.tenant(), &retentions_ms).await {
                     tracing::warn!(tenant = %self.tenant(), reason, "failed to remove expired results of scheduled rules");
                 }
             }

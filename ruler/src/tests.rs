@@ -1,6 +1,6 @@
 //! Tests of a complete ruler on in-memory series.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -189,7 +189,7 @@ impl ScheduledBackend for MemoryBackend {
         unreachable!()
     }
 
-    async fn remove_expired(&self, _: &Tenant, _: &BTreeSet<String>) -> Result<(), String> {
+    async fn remove_expired(&self, _: &Tenant, _: &BTreeMap<String, i64>) -> Result<(), String> {
         unreachable!()
     }
 }

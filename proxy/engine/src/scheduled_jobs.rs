@@ -1,7 +1,7 @@
 //! Stores the progress and the results of scheduled jobs, which are SQL rules and roll-ups, and applies their
 //! retention. `docs/internals/storage.md` describes the layout.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes};
 use tricord_model::Tenant;
@@ -19,6 +19,10 @@ pub const MAX_PAYLOAD_BYTES: usize = MAX_ENTRY_BYTES - size_of::<i64>();
 pub const JOURNAL_RETENTION_MS: i64 = 86_400_000;
 /// The stream with an entry at the end of each completed period.
 const PROGRESS_STREAM: &str = "progress";
+/// The stream with an entry for each time that the retention was shortened.
+const SHORTENED_STREAM: &str = "retention-shortened";
+/// The grace period to assume for data nodes of release 0.2.0, which do not report theirs.
+const DEFAULT_GRACE_MS: i64 = 86_400_000;
 const DOCUMENT_KIND: &str = "scheduled";
 /// Expired entries are deleted only once they span this time, which conserves the shard's tombstones.
 const DELETE_INTERVAL_MS: i64 = 86_400_000;
@@ -60,6 +64,17 @@ impl JobInfo {
         if stored.as_ref() == Some(&self) {
             return Ok(());
         }
+
+        if stored.is_some_and(|stored| stored.retention_ms > self.retention_ms) {
+            tracing::warn!(
+                rule = self.id,
+                "the retention was shortened; results expire after the grace period"
+            );
+            let entry =
+                JournalEntry { time_ms: tricord_runtime::now_ms(), body: Bytes::from_static(b"done") };
+            Journal::new(engine, context, &self.id)?.append(SHORTENED_STREAM, &entry).await?;
+        }
+
         let body = [
             &self.retention_ms.to_be_bytes()[..],
             &self.max_interval_ms.to_be_bytes()[..],
@@ -203,7 +218,7 @@ fn new_context(engine: &Engine, tenant: &Tenant) -> QueryContext {
     engine.context(tenant.clone().into(), tricord_runtime::now_ms()).with_partial_results(false)
 }
 
-/// Deletes the expired results of a tenant's jobs. A job that is not in `active_ids` is removed completely
+/// Deletes the expired results of a tenant's jobs. A job that is not in `retentions_ms` is removed completely
 /// once all its results have expired.
 ///
 /// # Errors
@@ -212,19 +227,23 @@ fn new_context(engine: &Engine, tenant: &Tenant) -> QueryContext {
 pub async fn remove_expired(
     engine: &Engine,
     tenant: &Tenant,
-    active_ids: &BTreeSet<String>,
+    retentions_ms: &BTreeMap<String, i64>,
 ) -> Result<(), Error> {
     let mut result = Ok(());
-    for job in JobInfo::list(engine, &new_context(engine, tenant)).await? {
+    for mut job in JobInfo::list(engine, &new_context(engine, tenant)).await? {
+        // The stored retention changes only when a period runs.
+        let configured_ms = retentions_ms.get(&job.id).copied();
+        job.retention_ms = job.retention_ms.max(configured_ms.unwrap_or(0));
+
         let context = new_context(engine, tenant);
-        result = expire_job(engine, &context, &job, active_ids.contains(&job.id)).await.and(result);
+        result = expire_job(engine, &context, &job, configured_ms.is_some()).await.and(result);
     }
     result
 }
 
-/// Returns the current time without the clock jumps that are still in their grace period. Every shard tracks
-/// this time, so the first one is used.
-async fn expiry_time_ms(engine: &Engine, context: &QueryContext) -> Result<i64, Error> {
+/// Returns the current time without the clock jumps that are still in their grace period, and the length of that
+/// period. Every shard tracks this time, so the first one is used.
+async fn read_expiry_clock(engine: &Engine, context: &QueryContext) -> Result<(i64, i64), Error> {
     let cluster = engine.scatter().cluster();
     let unavailable =
         || Error::Unavailable("cannot reach the primary of shard 0 to check the clock".to_owned());
@@ -235,7 +254,8 @@ async fn expiry_time_ms(engine: &Engine, context: &QueryContext) -> Result<i64, 
     let status = tokio::time::timeout_at(context.deadline.into(), node.status(request))
         .await
         .map_err(|_| unavailable())??;
-    Ok(status.expiry_time_ms.unwrap_or(i64::MAX).min(tricord_runtime::now_ms()))
+    let now_ms = status.expiry_time_ms.unwrap_or(i64::MAX).min(tricord_runtime::now_ms());
+    Ok((now_ms, status.retention_grace_ms.unwrap_or(DEFAULT_GRACE_MS)))
 }
 
 async fn expire_job(
@@ -245,7 +265,13 @@ async fn expire_job(
     is_active: bool,
 ) -> Result<(), Error> {
     let journal = Journal::new(engine, context, &job.id)?;
-    let now_ms = expiry_time_ms(engine, context).await?;
+    let (now_ms, grace_ms) = read_expiry_clock(engine, context).await?;
+    let shortened_ms = journal.last_time_ms(SHORTENED_STREAM, i64::MAX).await?;
+    if shortened_ms.is_some_and(|time_ms| now_ms < time_ms.saturating_add(grace_ms)) {
+        tracing::info!(rule = job.id, "keeping expired results during the grace period");
+        return Ok(());
+    }
+
     let cutoff_ms = now_ms.saturating_sub(job.retention_ms).saturating_sub(job.max_interval_ms);
     let progress_ms = journal.last_time_ms(PROGRESS_STREAM, i64::MAX).await?.unwrap_or(0);
 

@@ -1,6 +1,6 @@
 //! Stores the progress of SQL rules and roll-ups in journals, and runs their periods.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -60,8 +60,12 @@ impl ScheduledBackend for ProxyScheduledBackend {
         }
     }
 
-    async fn remove_expired(&self, tenant: &Tenant, active_ids: &BTreeSet<String>) -> Result<(), String> {
-        scheduled_jobs::remove_expired(&self.engine, tenant, active_ids)
+    async fn remove_expired(
+        &self,
+        tenant: &Tenant,
+        retentions_ms: &BTreeMap<String, i64>,
+    ) -> Result<(), String> {
+        scheduled_jobs::remove_expired(&self.engine, tenant, retentions_ms)
             .await
             .map_err(|error| error.to_string())
     }
