@@ -5,7 +5,7 @@ cd "$(dirname "$0")/.."
 . scripts/environment.sh
 
 # The measurements in CONTRIBUTING.md, in CPU-seconds.
-DEV_SECONDS=3020
+DEV_SECONDS=2900
 RELEASE_SECONDS=6040
 ROCKSDB_SECONDS=350
 ROCKSDB_CRATE_SECONDS=1800
