@@ -3,6 +3,7 @@
 //! Both files contain secrets, so no error quotes a value that may be one, and no type here prints the text.
 
 mod alertmanager;
+mod fingerprints;
 mod on_call;
 mod validation;
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use tricord_receivers::Integration;
 
 use crate::error::Error;
+use fingerprints::IntegrationFingerprints;
 
 pub use alertmanager::{AlertmanagerConfig, template_patterns};
 pub use on_call::{EscalationChain, EscalationStep, OnCallConfig, Person, RemediationHook};
@@ -38,6 +40,7 @@ pub struct TenantConfig {
     pub alertmanager: AlertmanagerConfig,
     /// Escalation and schedules. Empty if the tenant has no on-call file.
     pub on_call: OnCallConfig,
+    pub(crate) fingerprints: IntegrationFingerprints,
 }
 
 impl TenantConfig {
@@ -56,10 +59,11 @@ impl TenantConfig {
         templates: &[(String, String)],
         on_call: Option<&ConfigSource>,
     ) -> Result<Self, Error> {
+        let fingerprints = IntegrationFingerprints::new(&alertmanager.text);
         let alertmanager = AlertmanagerConfig::parse(alertmanager, templates).map_err(Error::Invalid)?;
         let on_call = on_call.map(|source| OnCallConfig::parse(source, &alertmanager.receivers));
         let on_call =
             on_call.transpose().map_err(|error| Error::Invalid(format!("invalid on-call file: {error}")))?;
-        Ok(Self { alertmanager, on_call: on_call.unwrap_or_default() })
+        Ok(Self { alertmanager, on_call: on_call.unwrap_or_default(), fingerprints })
     }
 }

@@ -87,6 +87,9 @@ pub(crate) struct Delivery {
     /// The number of integrations that the receiver had. They are named by position, so the name in
     /// `destination` is valid only while this number is unchanged.
     pub(crate) integration_count: usize,
+    /// A digest of the integration's settings, which reveals a reordering.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) fingerprint: Option<String>,
     pub(crate) group_id: String,
     pub(crate) created_ms: i64,
     /// Whether the destination gets the resolved alerts of the message.
@@ -121,7 +124,10 @@ impl Delivery {
         let Destination::Integration { receiver, name } = &self.destination else { return None };
         let integrations = config.integrations(receiver);
         let integration = integrations.iter().find(|integration| integration.name() == name);
-        integration.filter(|_| integrations.len() == self.integration_count)
+
+        let has_moved =
+            self.fingerprint.as_ref().is_some_and(|own| config.fingerprints.has_moved(receiver, name, own));
+        integration.filter(|_| integrations.len() == self.integration_count && !has_moved)
     }
 
     /// Returns a history event about this delivery.

@@ -126,8 +126,8 @@ time_intervals:
     assert_eq!([30, 86_400].map(|second| holder.deliver_at(second).len()), [1, 0]);
 }
 
-#[test]
-fn pending_delivery_survives_the_removal_of_an_earlier_integration() {
+/// Delivers to the first integration, replaces the list, and returns the remaining deliveries.
+fn deliver_after_edit(integrations: &str) -> Vec<String> {
     let mut holder = SimulatedHolder::new(CONFIG, "");
     holder.fire("alertname=Down instance=a");
     holder.tick_at(30);
@@ -137,8 +137,26 @@ fn pending_delivery_survives_the_removal_of_an_earlier_integration() {
     holder.update(|transaction, _| {
         record_attempt(transaction, &first, AttemptResult::Delivered(String::new()))
     });
-    holder.config = Arc::new(parse_config(&CONFIG.replace("{url: 'http://127.0.0.1:1/'}, ", ""), ""));
-    assert_eq!(holder.deliver_at(31), ["team/webhook[0] +a"]);
+
+    let (start, _) = CONFIG.split_once("webhook_configs").unwrap();
+    holder.config = Arc::new(parse_config(&format!("{start}webhook_configs: [{integrations}]"), ""));
+    holder.deliver_at(31)
+}
+
+#[test]
+fn pending_delivery_survives_edits_of_the_integrations() {
+    let first = "{url: 'http://127.0.0.1:1/'}";
+    let pending = "{url: 'http://127.0.0.1:1/', send_resolved: false}";
+
+    assert_eq!(deliver_after_edit(pending), ["team/webhook[0] +a"]);
+    assert_eq!(
+        deliver_after_edit(&format!("{first}, {{url: 'http://127.0.0.1:2/'}}")),
+        ["team/webhook[1] +a"]
+    );
+    assert_eq!(
+        deliver_after_edit(&format!("{pending}, {first}")),
+        ["team/webhook[0] +a", "team/webhook[1] +a"]
+    );
 }
 
 #[test]
