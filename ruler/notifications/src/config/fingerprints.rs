@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, HashMap};
 use serde_yaml_ng::Value;
 
 use crate::digest::hex_digest;
-use crate::state::Destination;
 
 /// Fingerprints are stored, so they are too short to confirm a guess of a secret.
 const FINGERPRINT_BYTES: usize = 2;
@@ -21,8 +20,7 @@ impl IntegrationFingerprints {
         Self(receivers.filter_map(read_receiver).collect())
     }
 
-    pub(crate) fn get(&self, destination: &Destination) -> Option<&String> {
-        let Destination::Integration { receiver, name } = destination else { return None };
+    pub(crate) fn get(&self, receiver: &str, name: &str) -> Option<&String> {
         self.0.get(receiver)?.get(name)
     }
 

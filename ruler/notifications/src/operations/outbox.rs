@@ -54,7 +54,7 @@ pub(super) fn enqueue(
         };
         let delivery = Delivery {
             integration_count,
-            fingerprint: transaction.config.fingerprints.get(&destination).cloned(),
+            fingerprint: destination.fingerprint(&transaction.config),
             message_id: message_id.clone(),
             key: hex_digest(&(transaction.tenant.as_str(), identity, &destination, person), 16),
             destination,

@@ -30,7 +30,7 @@ pub(super) fn redirect_deliveries(transaction: &mut Transaction) {
                 let key = hex_digest(&(&delivery.message_id, &destination, delivery.person()), 16);
                 let redirected = Delivery {
                     key,
-                    fingerprint: config.fingerprints.get(&destination).cloned(),
+                    fingerprint: destination.fingerprint(&config),
                     destination,
                     includes_resolved,
                     integration_count,

@@ -52,6 +52,13 @@ pub(crate) enum Destination {
     Hook(String),
 }
 
+impl Destination {
+    pub(crate) fn fingerprint(&self, config: &TenantConfig) -> Option<String> {
+        let Self::Integration { receiver, name } = self else { return None };
+        config.fingerprints.get(receiver, name).cloned()
+    }
+}
+
 impl fmt::Display for Destination {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
