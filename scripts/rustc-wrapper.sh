@@ -11,9 +11,9 @@ esac
 [ ! -d /sys/kernel/mm/transparent_hugepage ] || export MALLOC_CONF=thp:always,metadata_thp:always
 
 # An unoptimized position-independent executable spends most of its startup on a million relocations, and the tests start thousands
-# of processes. The optimized builds keep address space layout randomization.
+# of processes. The server keeps address space layout randomization.
 case " $* " in
-    *" --test "*"/debug/deps "* | *" --crate-type bin "*"/debug/deps "*) [ "$(uname)" != Linux ] || set -- "$@" -C relocation-model=static ;;
+    *" --test "*"/debug/deps "*) [ "$(uname)" != Linux ] || set -- "$@" -C relocation-model=static ;;
 esac
 
 case " $* " in
