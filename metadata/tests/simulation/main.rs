@@ -123,7 +123,7 @@ fn invariants_hold_and_cluster_recovers() {
 #[test]
 fn detects_every_injected_bug() {
     for mutation in ProtocolMutation::SHARD_PROTOCOL.into_iter().chain(ProtocolMutation::COLD_TIER) {
-        let caught = run_all(0..MUTANT_SEEDS, Some(mutation));
+        let caught = run_all(mutation.first_seed()..MUTANT_SEEDS, Some(mutation));
         let violation = caught.err().unwrap_or_else(|| panic!("{mutation:?} was not caught"));
         println!("{mutation:?}: {}", violation.lines().next().unwrap_or_default());
     }

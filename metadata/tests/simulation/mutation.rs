@@ -92,4 +92,18 @@ impl ProtocolMutation {
         Self::DeleteUnreferencedObjects,
         Self::RestoreUninstalledRecord,
     ];
+
+    /// Returns the seed at which the search for this mutation starts. Few seeds expose the listed mutations, so
+    /// their search starts at the seed that last did. An outdated value only makes the search longer.
+    pub(crate) fn first_seed(self) -> u64 {
+        match self {
+            Self::ReleaseActiveLeases => 70,
+            Self::ResyncWithoutNewEpoch => 125,
+            Self::InstallSnapshotAfterRestart => 262,
+            Self::RecreateShardFromStaleMap => 776,
+            Self::SkipRecordValidation => 62,
+            Self::RestoreUninstalledRecord => 89,
+            _ => 0,
+        }
+    }
 }
