@@ -1,6 +1,7 @@
 //! Applies delete and expiry entries. A delete removes the matching data from memory immediately, with the same
 //! result on every replica.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
@@ -35,13 +36,11 @@ impl Shard {
         } else if tombstone.is_pin() {
             // A pin removes nothing. Only trace sampling reads it.
         } else if deletion.log_query.is_some() {
-            let deletes = LogDeleteFilter::new(std::slice::from_ref(&tombstone))?;
+            let deletes = RefCell::new(LogDeleteFilter::new(std::slice::from_ref(&tombstone))?);
             self.delete_from_memtables(
                 &tombstone,
-                |tables, tenant| tables.logs.may_have_deleted(tenant, &deletes),
-                |tables, tenant| {
-                    tables.logs.delete(tenant, &mut LogDeleteFilter::new(std::slice::from_ref(&tombstone))?)
-                },
+                |tables, tenant| tables.logs.may_have_deleted(tenant, &deletes.borrow()),
+                |tables, tenant| tables.logs.delete(tenant, &mut deletes.borrow_mut()),
             )?;
         } else if deletion.deletes_profiles {
             self.delete_from_memtables(
