@@ -6,6 +6,7 @@ use tricord_fragment::LabelQuery;
 use tricord_fragment::log::LogLinesQuery;
 use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{DeletionSpec, Tenant};
+use tricord_routing::PROFILE_DELETES_FORMAT_LEVEL;
 use tricord_runtime::now_ms;
 
 use crate::delete_command::delete_in_shards;
@@ -19,7 +20,6 @@ use crate::tags::check_deletion;
 
 /// The longest time by which the search for a match delays a delete.
 const MATCH_TIMEOUT: Duration = Duration::from_secs(5);
-const PROFILE_DELETES_FORMAT_LEVEL: u32 = 7;
 
 /// Returns `false` if a complete search finds no log line, series or profile that `deletion` selects.
 #[tricord_runtime::boxed_future]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tricord_model::{NodeId, ShardId};
-use tricord_routing::ARCHIVES_FORMAT_LEVEL;
+use tricord_routing::{ARCHIVES_FORMAT_LEVEL, PROFILE_DELETES_FORMAT_LEVEL};
 use tricord_runtime::now_ms;
 use tricord_storage as storage;
 use tricord_storage::traces::RandomnessSource;
@@ -37,8 +37,6 @@ const DOWNSAMPLING_LEVEL: u32 = 5;
 const EXPIRY_LEVEL: u32 = 6;
 /// The cluster format level at which all data nodes can read months, and flushes of several windows.
 const LONG_GENERATIONS_LEVEL: u32 = 6;
-/// The cluster format level at which all data nodes can delete profiles.
-const PROFILE_DELETES_LEVEL: u32 = 7;
 
 /// Requests a node's storage format version.
 pub(super) async fn fetch_format(node: &dyn DataNode) -> Result<u32, Error> {
@@ -80,7 +78,7 @@ impl ReplicaManager {
     /// Rejects a backup until all data nodes can read its format.
     pub(super) fn check_cluster_supports_format(&self, format: u32) -> Result<(), Error> {
         let required_level = match format {
-            storage::PROFILE_DELETES_SINCE.. => PROFILE_DELETES_LEVEL,
+            storage::PROFILE_DELETES_SINCE.. => PROFILE_DELETES_FORMAT_LEVEL,
             storage::EXPIRY_SINCE => EXPIRY_LEVEL,
             storage::ARCHIVES_SINCE => ARCHIVES_FORMAT_LEVEL,
             storage::DENSE_COLUMNS_SINCE => DENSE_COLUMNS_LEVEL,

@@ -73,6 +73,9 @@ impl NodeRole {
 /// | 7 | deletes of profiles; the shard counts of high-volume log streams in the configuration store |
 pub const FORMAT_LEVEL: u32 = 7;
 
+/// The format level from which all data nodes can delete profiles.
+pub const PROFILE_DELETES_FORMAT_LEVEL: u32 = 7;
+
 /// The format level from which the configuration store has namespaces, and data nodes mirror it.
 pub const STORE_FORMAT_LEVEL: u32 = 6;
 
