@@ -130,7 +130,7 @@ async fn omitted_class_assignment_is_kept_and_a_changed_one_is_logged() -> Resul
 
     let log = tricord.log();
     let is_warning =
-        |line: &str| line.contains("expires with the new class") && line.contains("tenants.archive");
+        |line: &str| line.contains("retention class has changed") && line.contains("tenants.archive");
     ensure!(log.lines().any(is_warning), "{log}");
     Ok(())
 }

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_model::{
-    ByteSize, HumanDuration, LogRetention, RetentionClass, RetentionPolicy, RetentionSettings,
+    ByteSize, HumanDuration, LogRetention, PreviousClasses, RetentionClass, RetentionPolicy,
+    RetentionSettings,
 };
 use tricord_promql::parser::parse_selector;
 use tricord_replication::ReplicationTiming;
@@ -49,6 +50,9 @@ pub struct Config {
     /// Additional retention classes, and the assignment of tenants to them.
     #[serde(skip)]
     pub retention_classes: RetentionSettings,
+    /// The class assignments whose grace period has not ended.
+    #[serde(skip)]
+    pub previous_classes: Vec<PreviousClasses>,
     /// When the WAL is synced to disk: `always` (before a write is acknowledged) or `interval` (every
     /// `fsync_interval`; a machine crash can lose the writes of one interval).
     pub fsync: Fsync,
@@ -141,6 +145,7 @@ impl Default for Config {
             traces_full_retention: None,
             has_explicit_traces_full_retention: false,
             retention_classes: RetentionSettings::default(),
+            previous_classes: Vec::new(),
             fsync: Fsync::Always,
             fsync_interval: HumanDuration::from_secs(1),
             max_commit_delay: HumanDuration::from_millis(100),
@@ -228,6 +233,7 @@ impl Config {
                 .map_err(|reason| Error::Config(format!("retention_logs, {selector}: {reason}")))?;
         }
         retention
+            .with_previous_classes(self.previous_classes.clone())
             .with_downsampling(&self.retention_classes.downsampling, parse_selector)
             .map_err(|error| Error::Config(error.0))
     }

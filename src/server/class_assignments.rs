@@ -1,13 +1,14 @@
-//! Stores which retention class each tenant has. Data expires with the class in which it was flushed, so the grace
-//! period cannot undo a start with the wrong assignment.
+//! Stores which retention class each tenant has. Data expires with the class in which it was flushed, so a wrong
+//! assignment must not reach flushes before the grace period has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use tricord_ingester::TenantLimits;
 use tricord_metadata_client::StoredRetention;
-use tricord_model::{HumanDuration, RetentionClass, Tenant};
+use tricord_model::{HumanDuration, PreviousClasses, RetentionClass, Tenant};
 
 use super::json_file;
 use crate::config::Settings;
@@ -40,6 +41,8 @@ struct ClassAssignments {
     unnamed: AssignedClass,
     named: AssignedClass,
     tenants: BTreeMap<String, AssignedClass>,
+    #[serde(default)]
+    previous: Vec<PreviousClasses>,
 }
 
 impl ClassAssignments {
@@ -52,7 +55,25 @@ impl ClassAssignments {
 
         let unnamed = configured_class(settings, &limits.unnamed)?;
         let named = configured_class(settings, &limits.named)?;
-        Ok(Self { unnamed, named, tenants })
+        Ok(Self { unnamed, named, tenants, previous: Vec::new() })
+    }
+
+    fn to_previous(&self, until: SystemTime) -> PreviousClasses {
+        let tenants =
+            self.tenants.iter().map(|(tenant, class)| (tenant.clone(), class.name.clone())).collect();
+        PreviousClasses { until, unnamed: self.unnamed.name.clone(), named: self.named.name.clone(), tenants }
+    }
+
+    /// Continues the grace periods of `stored`, and starts another one if an assignment has changed.
+    fn start_grace_period(&mut self, stored: Self, grace: Duration) {
+        let now = SystemTime::now();
+        let replaced = stored.to_previous(now + grace);
+
+        self.previous = stored.previous;
+        if replaced != self.to_previous(replaced.until) {
+            self.previous.push(replaced);
+        }
+        self.previous.retain(|previous| previous.until > now);
     }
 
     /// Restores the assignments whose omission from `settings` would shorten a tenant's retention.
@@ -111,8 +132,8 @@ fn restore_class(
             previous = %previous.name,
             class = %configured.name,
             period = %configured.period,
-            "retention class has changed; data that is flushed from now on expires with the new class, even if \
-             you undo the change, and older data with the previous class"
+            "retention class has changed; data expires with the class in which it is flushed, and flushes use a \
+             shorter class after querier.retention_grace"
         );
         return Ok(false);
     }
@@ -139,8 +160,13 @@ pub(super) fn sync_data_dir(settings: &mut Settings) -> Result<()> {
         stored.restore_omitted(settings)?;
     }
 
+    let mut current = ClassAssignments::from_settings(settings)?;
+    if let Some(stored) = stored {
+        current.start_grace_period(stored, settings.querier.retention_grace.into());
+    }
+    settings.querier.previous_classes.clone_from(&current.previous);
+
     // A full disk must not prevent the start.
-    let current = ClassAssignments::from_settings(settings)?;
     if let Err(error) = json_file::write_if_changed(&path, &current) {
         tracing::warn!(path = %path.display(), %error, "cannot store the retention classes of tenants");
     }
@@ -153,7 +179,7 @@ mod tests {
 
     /// Starts with each value of `ingester.limits` in turn, and checks the final class of the tenant `audit`.
     #[track_caller]
-    fn check(starts: &[&str], expected: &str) {
+    fn check(starts: &[&str], expected: &str) -> Settings {
         let dir = tempfile::tempdir().unwrap();
         let mut settings = Settings { data_dir: dir.path().to_owned(), ..Settings::default() };
         for (name, days) in [("short", 3), ("long", 400)] {
@@ -167,6 +193,7 @@ mod tests {
 
         let limits = settings.ingester.limits.for_tenant(&Tenant::new("audit").unwrap());
         assert_eq!(configured_class(&settings, limits).unwrap().name, expected);
+        settings
     }
 
     #[test]
@@ -183,5 +210,21 @@ mod tests {
         check(&[long, "tenants: {audit: {retention_class: default}}", "{}"], "default");
         check(&[named_long, named_short], "short");
         check(&[named_short, "{}"], "default");
+    }
+
+    #[test]
+    fn flushes_use_a_shorter_class_only_after_the_grace_period() {
+        let long = "named: {retention_class: long}";
+        let short = "tenants: {audit: {retention_class: short}}";
+        let flush_class = |settings: &Settings, hours: u64| {
+            let policy = settings.querier_config().retention().unwrap();
+            let now = SystemTime::now() + Duration::from_secs(hours * 3600);
+            policy.flush_class_for(&Tenant::new("audit").unwrap(), now).name.clone()
+        };
+
+        let shortened = check(&[long, "named: {retention_class: default}", short, short], "short");
+        assert_eq!(flush_class(&shortened, 23), "long");
+        assert_eq!(flush_class(&shortened, 25), "short");
+        assert_eq!(flush_class(&check(&[short, long], "long"), 0), "long");
     }
 }

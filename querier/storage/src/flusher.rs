@@ -299,7 +299,7 @@ impl Flusher {
     /// class expires sooner.
     fn choose_classes(&self, job: &mut FlushJob) -> Result<(), Error> {
         for tenant in job.tenants.values() {
-            let tenant_class = self.core.classes.number_for_tenant(tenant);
+            let tenant_class = self.core.classes.number_for_flush(tenant);
             let mut class = tenant_class;
             if job.existing_generations.iter().any(|(_, entry)| entry.class != class) {
                 let mut shortest = self.min_generation_window_count(job, tenant, class)?;

@@ -72,7 +72,8 @@ pub use resource::{
 };
 pub use resource_identity::ResourceIdentity;
 pub use retention::{
-    ExpiredLogs, LogRetention, RetentionClass, RetentionPolicy, RetentionSettings, SizeCutoff,
+    ExpiredLogs, LogRetention, PreviousClasses, RetentionClass, RetentionPolicy, RetentionSettings,
+    SizeCutoff,
 };
 pub use sample::{
     Exemplar, MetricKind, MetricMetadata, STALE_NAN, Sample, SampleValue, SeriesPoints, is_stale,

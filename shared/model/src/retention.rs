@@ -2,6 +2,7 @@
 //! early.
 
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -65,6 +66,27 @@ pub struct SizeCutoff {
     pub before_ms: i64,
 }
 
+/// The classes that tenants had before a change. Data expires with the class in which it is flushed, so flushes keep
+/// using a longer previous class until the grace period ends.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviousClasses {
+    /// The end of the grace period.
+    pub until: SystemTime,
+    /// See [`RetentionSettings::unnamed`].
+    pub unnamed: String,
+    /// See [`RetentionSettings::named`].
+    pub named: String,
+    /// See [`RetentionSettings::tenants`].
+    pub tenants: BTreeMap<String, String>,
+}
+
+impl PreviousClasses {
+    fn class_name(&self, tenant: &Tenant) -> &str {
+        let fallback = if tenant.is_unnamed() { &self.unnamed } else { &self.named };
+        self.tenants.get(tenant.as_str()).unwrap_or(fallback)
+    }
+}
+
 /// The unvalidated settings for retention classes and log retention rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetentionSettings {
@@ -91,6 +113,7 @@ pub struct RetentionPolicy {
     unnamed: usize,
     named: usize,
     tenants: BTreeMap<String, usize>,
+    previous: Vec<PreviousClasses>,
     logs: Vec<LogRetention>,
     downsampling: DownsamplingPolicy,
 }
@@ -111,7 +134,7 @@ impl RetentionPolicy {
         let classes = vec![RetentionClass { name: RetentionClass::DEFAULT.to_owned(), period_ms }];
         let archive = RetentionClass { name: RetentionClass::ARCHIVE.to_owned(), period_ms: None };
         let (tenants, logs, downsampling) = Default::default();
-        Self { classes, archive, unnamed: 0, named: 0, tenants, logs, downsampling }
+        Self { classes, archive, unnamed: 0, named: 0, tenants, previous: Vec::new(), logs, downsampling }
     }
 
     /// Builds a policy from the settings. `retention` is the period of the default class; 0 keeps data
@@ -199,6 +222,27 @@ impl RetentionPolicy {
         let fallback = if tenant.is_unnamed() { self.unnamed } else { self.named };
         let index = self.tenants.get(tenant.as_str()).copied().unwrap_or(fallback);
         self.classes.get(index).unwrap_or(&self.classes[0])
+    }
+
+    /// Adds the assignments that were replaced recently.
+    #[must_use]
+    pub fn with_previous_classes(self, previous: Vec<PreviousClasses>) -> Self {
+        Self { previous, ..self }
+    }
+
+    /// Returns the class in which to store a tenant's data at `now`. See [`PreviousClasses`].
+    #[must_use]
+    pub fn flush_class_for(&self, tenant: &Tenant, now: SystemTime) -> &RetentionClass {
+        let current = self.class_for(tenant);
+        let recent = self.previous.iter().filter(|previous| now < previous.until);
+        let previous_classes = recent.filter_map(|previous| {
+            self.classes.iter().find(|class| class.name == previous.class_name(tenant))
+        });
+
+        // The current class is last, so that it wins a tie.
+        let longest =
+            previous_classes.chain([current]).max_by_key(|class| class.period_ms.unwrap_or(i64::MAX));
+        longest.unwrap_or(current)
     }
 
     /// Returns the built-in class of archives.

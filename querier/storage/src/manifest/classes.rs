@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
 
 use tricord_model::{RetentionClass, RetentionPolicy, ShardId, Tenant};
 
@@ -98,6 +99,11 @@ impl RetentionClasses {
     /// Returns the number of a tenant's class.
     pub(crate) fn number_for_tenant(&self, tenant: &Tenant) -> u8 {
         self.number(&self.retention.class_for(tenant).name).unwrap_or(0)
+    }
+
+    /// Returns the number of the class in which a flush stores a tenant's data. Replicas need not agree on it.
+    pub(crate) fn number_for_flush(&self, tenant: &Tenant) -> u8 {
+        self.number(&self.retention.flush_class_for(tenant, SystemTime::now()).name).unwrap_or(0)
     }
 
     /// Returns the number of a configured class.
