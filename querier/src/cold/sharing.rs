@@ -11,18 +11,22 @@ use super::ColdTier;
 use crate::replica::ReplicaHandle;
 
 impl ColdTier {
-    /// Fails unless every other in-sync replica can read a file that this node has just written.
+    /// Fails unless every other in-sync replica, or else another node, can read a file that this node has just written.
     pub(super) async fn verify_sharing(&self, handle: &ReplicaHandle) -> Result<(), Error> {
+        let map = self.replicas.cluster.map();
         let mut peers = handle.inspect_machine(|machine| machine.view().in_sync.clone());
         peers.retain(|peer| *peer != self.replicas.node);
+
+        // A sole replica can still move to another node.
         if peers.is_empty() {
-            return match self.replicas.cluster.map().replicas {
-                0 | 1 => Ok(()),
-                _ => Err(Error::new(
-                    ErrorKind::Unavailable,
-                    "no other replica is in sync to verify cold storage",
-                )),
-            };
+            let other = map.nodes.iter().find(|node| node.alive && node.id != self.replicas.node);
+            peers.extend(other.map(|node| node.id));
+        }
+        if peers.is_empty() && map.nodes.len() > 1 {
+            return Err(Error::new(
+                ErrorKind::Unavailable,
+                "no other data node is alive to verify cold storage",
+            ));
         }
 
         let probe = rand::random();
