@@ -5,7 +5,7 @@ use tricord_auth::{Route, RouteAccess, RouteOption};
 
 /// The roles that may call each method. Any peer with a valid certificate may call a method that is not
 /// listed.
-const ALLOWED_ROLES: [(&str, &[&str]); 39] = [
+const ALLOWED_ROLES: [(&str, &[&str]); 40] = [
     ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Raft", &["metadata", "admin"]),
@@ -27,6 +27,7 @@ const ALLOWED_ROLES: [(&str, &[&str]); 39] = [
     ("/tricord.metadata.v1.Metadata/ReadRecords", &["ingester", "querier", "proxy", "admin"]),
     // Data nodes store the cutoff of `retention_size`.
     ("/tricord.metadata.v1.Metadata/CommitRecords", &["querier", "proxy", "admin"]),
+    ("/tricord.metadata.v1.Metadata/CommitSpreadStreams", &["ingester"]),
     ("/tricord.metadata.v1.Metadata/ListRecordTenants", &["querier", "admin"]),
     ("/tricord.metadata.v1.Metadata/ImportRecords", &["admin"]),
     ("/tricord.datanode.v1.DataNode/ReadMirror", &["admin"]),

@@ -10,12 +10,13 @@
 mod exchange;
 
 use std::cmp::Ordering;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Notify, watch};
+use tricord_metadata_client::ClusterHandle;
 use tricord_model::ShardId;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -57,6 +58,8 @@ pub(crate) struct StreamSpreader {
     changed: Notify,
     /// Whether requests must wait for the changes from before this process started.
     is_loading: watch::Sender<bool>,
+    /// Set once changes are exchanged.
+    cluster: OnceLock<ClusterHandle>,
 }
 
 impl StreamSpreader {
@@ -71,6 +74,7 @@ impl StreamSpreader {
                 spread_records,
                 changed: Notify::new(),
                 is_loading: watch::Sender::new(false),
+                cluster: OnceLock::new(),
             })
         })
     }
@@ -124,7 +128,7 @@ impl StreamRate {
     }
 
     /// Returns whether the shard count has changed.
-    fn record_bytes(&mut self, bytes: u64, now: Duration, now_slice: i64, max_bytes_per_s: f64) -> bool {
+    fn record_bytes(&mut self, bytes: u64, now: Duration, now_slice: i64, spreader: &StreamSpreader) -> bool {
         self.bytes += bytes;
         let elapsed = now.saturating_sub(self.interval_start);
         if elapsed < RATE_INTERVAL {
@@ -133,8 +137,11 @@ impl StreamRate {
 
         let rate = self.bytes as f64 / elapsed.as_secs_f64();
         (self.bytes, self.interval_start) = (0, now);
+        if spreader.is_disconnected() {
+            return false;
+        }
 
-        let is_enough = |log2: &u8| rate <= max_bytes_per_s * f64::from(1u32 << log2);
+        let is_enough = |log2: &u8| rate <= spreader.max_bytes_per_s * f64::from(1u32 << log2);
         let needed_log2 = (0..MAX_SHARDS_LOG2).find(is_enough).unwrap_or(MAX_SHARDS_LOG2);
         let log2 = self.shards_log2(i64::MAX);
         let next_log2 = match needed_log2.cmp(&log2) {
@@ -187,7 +194,7 @@ impl RequestSpreader {
                 bytes,
                 self.now,
                 self.max_slice - time_slice(MAX_AHEAD_NS),
-                self.spreader.max_bytes_per_s,
+                &self.spreader,
             );
             if has_changed {
                 self.spreader.changed.notify_one();

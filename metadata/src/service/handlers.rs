@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use tricord_auth::audit_detail;
 use tricord_metadata_client::convert;
+use tricord_metadata_client::namespaces::SPREAD_STREAMS;
 use tricord_model::{Epoch, NodeId, ShardId, Tenant};
 use tricord_routing::{FORMAT_LEVEL, RestoreState, StoredWriteRules};
 use tricord_wire::proto::metadata as pb;
@@ -355,6 +356,19 @@ impl Metadata for MetadataMember {
         &self,
         request: pb::CommitRecordsRequest,
     ) -> Result<pb::CommitRecordsResponse, Error> {
+        self.update_records(request).await
+    }
+
+    async fn commit_spread_streams(
+        &self,
+        request: pb::CommitRecordsRequest,
+    ) -> Result<pb::CommitRecordsResponse, Error> {
+        if !SPREAD_STREAMS.contains(&request.collection) {
+            return Err(Error::new(
+                ErrorKind::Invalid,
+                "this call can change only the shard counts of log streams",
+            ));
+        }
         self.update_records(request).await
     }
 

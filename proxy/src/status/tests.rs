@@ -65,6 +65,7 @@ unused! {
     lease_scraper(LeaseScraperRequest) -> LeaseScraperResponse;
     read_records(ReadRecordsRequest) -> RecordChanges;
     commit_records(CommitRecordsRequest) -> CommitRecordsResponse;
+    commit_spread_streams(CommitRecordsRequest) -> CommitRecordsResponse;
     list_record_tenants(ListRecordTenantsRequest) -> ListRecordTenantsResponse;
     import_records(ImportRecordsRequest) -> ImportRecordsResponse;
     set_restoring(SetRestoringRequest) -> SetRestoringResponse;

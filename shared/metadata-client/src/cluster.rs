@@ -42,6 +42,12 @@ pub use records::RECORDS_FORMAT_LEVEL;
 #[derive(Clone)]
 pub struct ClusterHandle(Arc<ClusterState>);
 
+impl std::fmt::Debug for ClusterHandle {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("ClusterHandle").finish_non_exhaustive()
+    }
+}
+
 struct ClusterState {
     map: Arc<watch::Sender<Arc<ShardMap>>>,
     map_confirmed_at: Arc<Mutex<Instant>>,

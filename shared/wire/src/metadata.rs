@@ -94,6 +94,8 @@ metadata_service! {
     read_records(ReadRecordsRequest) -> RecordChanges;
     /// Changes a collection's records atomically, unless another commit has written one of the same keys.
     commit_records(CommitRecordsRequest) -> CommitRecordsResponse;
+    /// Commits only the shard counts of high-volume log streams, so that ingesters may call it.
+    commit_spread_streams(CommitRecordsRequest) -> CommitRecordsResponse;
     /// Lists the collections of the configuration store.
     list_record_tenants(ListRecordTenantsRequest) -> ListRecordTenantsResponse;
     /// Adds records from a backup or a mirror to the configuration store.

@@ -1,6 +1,6 @@
 //! Exchanges shard count changes with other ingesters through the configuration store.
 //!
-//! An ingester applies its own changes at once, so spreading does not depend on a metadata quorum.
+//! An ingester applies its own changes at once, and makes none while it cannot share them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +20,8 @@ const EXCHANGE_FORMAT_LEVEL: u32 = 7;
 /// The longest time for which the first requests wait for the stored changes.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A metadata group with a quorum confirms the shard map every second.
+pub(super) const MAX_MAP_AGE: Duration = Duration::from_secs(2);
 
 /// The changes of one hash slot, whose number is the name of the object.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
@@ -38,12 +40,17 @@ impl StreamSpreader {
         shutdown: Shutdown,
     ) {
         self.is_loading.send_replace(true);
+        self.cluster.get_or_init(|| cluster.clone());
         tokio::spawn(async move {
             tokio::select! {
                 () = self.run_exchange(&cluster, started) => {}
                 () = shutdown.cancelled() => {}
             }
         });
+    }
+
+    pub(super) fn is_disconnected(&self) -> bool {
+        self.cluster.get().is_some_and(|cluster| cluster.map_age() > MAX_MAP_AGE)
     }
 
     /// Waits briefly for the changes from before this process started.

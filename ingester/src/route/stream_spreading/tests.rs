@@ -99,6 +99,18 @@ fn shard_count_change_applies_only_to_later_timestamps() {
     assert!(route(&spreader, 5000, &times)[0].len() > 8);
 }
 
+#[tokio::test]
+async fn shard_count_does_not_change_without_a_metadata_quorum() {
+    let spreader = new_spreader();
+    let cluster = spreader.cluster.get_or_init(|| ClusterHandle::fixed(tricord_routing::ShardMap::default()));
+    assert_eq!(send(&spreader, 10_000, 110, 18).len(), 2);
+
+    while cluster.map_age() <= exchange::MAX_MAP_AGE {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert_eq!(send(&spreader, 120_000, 110, 70).len(), 2);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]

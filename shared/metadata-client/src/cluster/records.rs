@@ -86,7 +86,13 @@ impl ClusterHandle {
         };
         let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
-            async move { member.commit_records(request).await }
+            async move {
+                if crate::namespaces::SPREAD_STREAMS.contains(&request.collection) {
+                    member.commit_spread_streams(request).await
+                } else {
+                    member.commit_records(request).await
+                }
+            }
         };
         let response =
             self.members()?.call_with_attempt_timeout(REQUEST_TIMEOUT, ATTEMPT_TIMEOUT, rpc).await?;

@@ -155,6 +155,12 @@ impl Metadata for FakeMember {
     async fn commit_records(&self, _: pb::CommitRecordsRequest) -> Result<pb::CommitRecordsResponse, Error> {
         unsupported()
     }
+    async fn commit_spread_streams(
+        &self,
+        _: pb::CommitRecordsRequest,
+    ) -> Result<pb::CommitRecordsResponse, Error> {
+        unsupported()
+    }
     async fn list_record_tenants(
         &self,
         _: pb::ListRecordTenantsRequest,
