@@ -26,7 +26,7 @@ use crate::metrics::IngesterMetrics;
 use crate::outcome::{WriteOutcome, WrittenCounts};
 use crate::route::stream_spreading::StreamSpreader;
 use crate::route::{RecordIdentity, ShardRouter};
-use crate::translate::CollisionDetector;
+use crate::translate::{CollisionDetector, InstanceDerivation, TranslationConfig};
 use crate::usage::{SignalCounts, UsageTracker};
 use crate::write_rules::WriteRuleCache;
 
@@ -62,6 +62,8 @@ pub struct Ingester {
     pub(crate) in_flight: InFlightLimiter,
     pub(crate) label_cache: Arc<LabelCache>,
     pub(crate) collisions: Arc<CollisionDetector>,
+    /// The OTLP settings for a cluster that does not derive `instance`, and for one that does.
+    translations: [Arc<TranslationConfig>; 2],
     spreader: Option<Arc<StreamSpreader>>,
     log_rules: RwLock<Option<Arc<LogRules>>>,
     write_rules: WriteRuleCache,
@@ -100,6 +102,11 @@ impl Ingester {
         let max_bytes_per_node = config.max_in_flight_bytes_per_node.as_usize();
         let forwarder = Forwarder::new(deps.cluster, max_bytes_per_node, metrics.clone(), is_internal);
 
+        let mut deriving = config.otlp.clone();
+        if deriving.derive_instance == InstanceDerivation::Auto {
+            deriving.derive_instance = InstanceDerivation::Always;
+        }
+
         Arc::new(Self {
             agent_dictionary,
             limiter: TenantLimiter::new(config.limits.clone()),
@@ -107,6 +114,7 @@ impl Ingester {
             ha: HaTracker::new(&config, &deps.metrics),
             in_flight,
             collisions: Arc::new(CollisionDetector::new()),
+            translations: [Arc::new(config.otlp.clone()), Arc::new(deriving)],
             label_cache,
             spreader: StreamSpreader::new(
                 config.spread_streams_above.as_u64(),
@@ -178,6 +186,11 @@ impl Ingester {
         let tenant = tenant.clone();
         let work = move || scheduler.run_write(&tenant, work);
         if bytes <= MAX_INLINE_BYTES { work() } else { tricord_runtime::blocking(work).await }
+    }
+
+    /// Returns the OTLP settings that apply to this cluster. The shard map must have arrived.
+    pub(crate) fn translation(&self) -> Arc<TranslationConfig> {
+        Arc::clone(&self.translations[usize::from(self.forwarder.cluster.map().derives_instances)])
     }
 
     /// Returns the deadline for a request that arrives now.

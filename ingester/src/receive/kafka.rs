@@ -167,7 +167,6 @@ async fn write_groups(
     let config = ingester.config();
     let body_limit = config.max_body_bytes.as_usize();
     let decoded_limit = config.max_decoded_bytes.as_usize();
-    let translation = config.otlp.clone();
 
     let sizes = batch.groups[groups.clone()].iter().flatten().map(|message| message.payload.len());
     if sizes.clone().any(|size| size > body_limit) {
@@ -188,14 +187,7 @@ async fn write_groups(
                     if signal != OtlpSignal::Logs =>
                 {
                     let request = concatenate_requests(&batch.topic, groups, size)?;
-                    otlp::decode_protobuf(
-                        signal,
-                        &request,
-                        &translation,
-                        decoded_limit,
-                        reservation,
-                        routing,
-                    )?;
+                    otlp::decode_protobuf(signal, &request, decoded_limit, reservation, routing)?;
                 }
                 _ => {
                     reservation.grow(size)?;

@@ -21,7 +21,7 @@ use crate::in_flight::InFlightReservation;
 use crate::ingester::Ingester;
 use crate::outcome::WriteOutcome;
 use crate::route::RecordIdentity;
-use crate::translate::{TranslationConfig, translate};
+use crate::translate::translate;
 
 /// Handles `POST /v1/{metrics,traces,logs}`.
 pub(super) async fn export(ingester: Arc<Ingester>, signal: OtlpSignal, request: Request) -> Response {
@@ -178,7 +178,6 @@ async fn write_without_repair(
     let config = ingester.config();
     let limit = config.max_body_bytes.as_usize();
     let decoded_limit = config.max_decoded_bytes.as_usize();
-    let translation = config.otlp.clone();
 
     let estimated_bytes = compression.estimate_size(&body);
 
@@ -187,7 +186,7 @@ async fn write_without_repair(
         let size = body.len();
         let body =
             if encoding == OtlpEncoding::Json { Bytes::from(to_protobuf(signal, &body)?) } else { body };
-        decode_protobuf(signal, &body, &translation, decoded_limit, reservation, routing)?;
+        decode_protobuf(signal, &body, decoded_limit, reservation, routing)?;
         Ok(size)
     };
 
@@ -204,12 +203,11 @@ pub(super) async fn write_converted(
 ) -> Result<WriteOutcome, Error> {
     let config = metrics_guard.ingester.config();
     let size = body.len();
-    let translation = config.otlp.clone();
     let decoded_limit = config.max_decoded_bytes.as_usize();
     let mut reservation = metrics_guard.ingester.in_flight.begin();
     reservation.grow(size)?;
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
-        decode_protobuf(signal, &body, &translation, decoded_limit, reservation, routing).map(|()| size)
+        decode_protobuf(signal, &body, decoded_limit, reservation, routing).map(|()| size)
     };
     pipeline::write(metrics_guard, tenant, size, reservation, decode).await
 }
@@ -218,7 +216,6 @@ pub(super) async fn write_converted(
 pub(super) fn decode_protobuf(
     signal: OtlpSignal,
     body: &Bytes,
-    translation: &TranslationConfig,
     decoded_limit: usize,
     reservation: &mut InFlightReservation,
     mut routing: RoutingContext<'_>,
@@ -230,8 +227,8 @@ pub(super) fn decode_protobuf(
             let expected = body.len();
             reservation.grow(expected)?;
             let reserve = &mut |bytes: usize| reservation.grow(bytes);
-            let translation = routing.resolve_translation(translation, body);
-            routing.with_label_cache(|sink| translate(body, &translation, &mut budget, reserve, sink))?;
+            let translation = routing.translation_for(body);
+            routing.with_label_cache(|sink| translate(body, translation, &mut budget, reserve, sink))?;
             reservation.grow(routing.router.bytes().saturating_sub(expected))
         }
         OtlpSignal::Traces => {

@@ -21,31 +21,21 @@ pub(super) struct RoutingContext<'a> {
     tenant: &'a Tenant,
     key_mode: SeriesKeyMode,
     collisions: &'a CollisionDetector,
-    /// The setting in the shard map.
-    derives_instances: bool,
+    translation: &'a TranslationConfig,
     /// Used directly for spans and logs, which do not use the label cache.
     pub(super) router: &'a mut ShardRouter,
 }
 
-impl RoutingContext<'_> {
+impl<'a> RoutingContext<'a> {
     /// Returns the settings for an OTLP metrics request. If they derive no `instance`, reports the consequences.
-    pub(super) fn resolve_translation(
-        &self,
-        configured: &TranslationConfig,
-        request: &[u8],
-    ) -> TranslationConfig {
-        let mut translation = configured.clone();
-        if translation.derive_instance == InstanceDerivation::Auto && self.derives_instances {
-            translation.derive_instance = InstanceDerivation::Always;
-        }
-
+    pub(super) fn translation_for(&self, request: &[u8]) -> &'a TranslationConfig {
         // A request that is decoded again would seem to recur.
-        if translation.derive_instance != InstanceDerivation::Always
+        if self.translation.derive_instance != InstanceDerivation::Always
             && self.key_mode == SeriesKeyMode::ByFingerprint
         {
-            self.collisions.observe_request(self.tenant, request, &translation);
+            self.collisions.observe_request(self.tenant, request, self.translation);
         }
-        translation
+        self.translation
     }
 
     /// Calls `work` with a sink that looks up series in the label cache before routing them.
@@ -145,7 +135,7 @@ where
         let mut router = ingester.new_router(self.tenant, self.estimated_bytes, self.deadline).await?;
         let label_cache = ingester.label_cache.clone();
         let collisions = Arc::clone(&ingester.collisions);
-        let derives_instances = ingester.forwarder.cluster.map().derives_instances;
+        let translation = ingester.translation();
         let tenant = self.tenant.clone();
         let decode = self.decode.clone();
         let work = move || {
@@ -154,7 +144,7 @@ where
                 tenant: &tenant,
                 key_mode,
                 collisions: &collisions,
-                derives_instances,
+                translation: &translation,
                 router: &mut router,
             };
             let size = decode(&mut reservation, routing)?;
