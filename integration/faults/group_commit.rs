@@ -1,4 +1,4 @@
-//! A data node that is killed while writes wait for a group commit.
+//! A data node that is killed while concurrent writes share WAL syncs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,17 +12,15 @@ use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 use super::{BINARY, TIMEOUT, ingester_and_proxy};
 use crate::metrics::prometheus_api::sum_metric;
 
-/// Writes are sent in bursts, because the delay starts only when two writes overlap.
+/// Writes are sent in bursts, so that they overlap.
 const WRITES_PER_BURST: usize = 4;
 const BURST_INTERVAL: Duration = Duration::from_millis(40);
-/// Exceeds the 64 delayed writes that can be in flight, which proves that some groups have completed.
-const MIN_DELAYED_WRITES: f64 = 100.0;
+const MIN_WRITES: f64 = 200.0;
 
 /// Sends numbered writes without waiting for their responses. Returns the acknowledged numbers.
 async fn write_independently(client: TestClient, stop: Arc<AtomicBool>) -> Vec<usize> {
     let mut writes = JoinSet::new();
     let mut bursts = tokio::time::interval(BURST_INTERVAL);
-    // Catching up after a stall would raise the baseline rate, and the node would then stop delaying writes.
     bursts.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
     while !stop.load(Ordering::Relaxed) {
@@ -48,7 +46,6 @@ async fn kill_during_group_commits_keeps_acknowledged_writes_and_logs_failures()
         min_insync: 1,
         ..ClusterTopology::default()
     };
-    topology.flags.push("--querier-max-commit-delay=200ms".to_owned());
     topology.flags.push("--ingester-request-timeout=2s".to_owned());
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
@@ -60,12 +57,16 @@ async fn kill_during_group_commits_keeps_acknowledged_writes_and_logs_failures()
 
     let stop = Arc::new(AtomicBool::new(false));
     let writer = tokio::spawn(write_independently(ingester.clone(), Arc::clone(&stop)));
-    let has_delayed_writes = || async {
-        let delayed = sum_metric(&node, "tricord_querier_delayed_writes_total").await?;
-        ensure!(delayed >= MIN_DELAYED_WRITES, "only {delayed} writes were delayed");
+    let has_enough_writes = || async {
+        let written = sum_metric(&node, "tricord_querier_samples_total").await?;
+        ensure!(written >= MIN_WRITES, "only {written} samples were written");
         Ok(())
     };
-    eventually(TIMEOUT, has_delayed_writes).await?;
+    eventually(TIMEOUT, has_enough_writes).await?;
+    ensure!(
+        sum_metric(&node, "tricord_querier_delayed_writes_total").await? == 0.0,
+        "a client's write was delayed"
+    );
 
     cluster.kill("querier-1").await?;
     stop.store(true, Ordering::Relaxed);

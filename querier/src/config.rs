@@ -58,8 +58,8 @@ pub struct Config {
     pub fsync: Fsync,
     /// Interval between WAL syncs if `fsync` is `interval`.
     pub fsync_interval: HumanDuration,
-    /// Maximum time for which a small write waits to share a WAL sync with other writes, which saves CPU. Writes
-    /// wait only while many independent clients are sending. 0 disables the delay.
+    /// Unless this is 0, internal writes, such as span metrics, wait about 1 ms to share a WAL sync. Writes of clients
+    /// never wait.
     pub max_commit_delay: HumanDuration,
     /// Memory limit for data that has not been flushed yet. 0 uses a quarter of the machine's memory.
     #[serde(skip)]
@@ -209,7 +209,7 @@ impl Config {
         WriteLimits {
             max_concurrent: self.max_concurrent_writes,
             timeout: self.write_timeout.into(),
-            max_commit_delay: self.max_commit_delay.into(),
+            groups_internal_writes: !self.max_commit_delay.is_zero(),
         }
     }
 

@@ -87,7 +87,7 @@ impl QuerierMetrics {
                 &SIZE_BUCKETS,
             ),
             delayed_writes: metrics
-                .counter("tricord_querier_delayed_writes", "Write requests that waited for a group commit"),
+                .counter("tricord_querier_delayed_writes", "Internal writes that waited for a group commit"),
             samples: metrics.counter("tricord_querier_samples", "Samples and histograms accepted"),
             spans: metrics.counter("tricord_querier_spans", "Spans accepted"),
             logs: metrics.counter("tricord_querier_log_records", "Log records accepted"),

@@ -2,7 +2,6 @@
 //! `append_lock`, and is acknowledged when every in-sync replica has stored it.
 
 mod background;
-mod commit_delay;
 mod evict_idle;
 mod group_commit;
 mod outcome;
@@ -45,7 +44,7 @@ const MEMORY_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct WriteLimits {
     pub(crate) max_concurrent: usize,
     pub(crate) timeout: Duration,
-    pub(crate) max_commit_delay: Duration,
+    pub(crate) groups_internal_writes: bool,
 }
 
 /// Accepts writes and deletes for the shards on this node.
@@ -53,9 +52,7 @@ pub(crate) struct ShardWriter {
     replicas: Arc<ReplicaManager>,
     /// Threads for validation. It is CPU-bound, so the pool is only slightly larger than the CPU count.
     pool: BlockingPool,
-    group_commit: Arc<GroupCommitQueue>,
     /// Groups the internal writes that arrive within one timer tick, such as the span metrics of many tenants.
-    /// It is `None` if the commit delay is disabled.
     internal_group_commit: Option<Arc<GroupCommitQueue>>,
     in_flight: Arc<Semaphore>,
     pub(crate) memory: Arc<MemoryGuard>,
@@ -88,28 +85,22 @@ impl ShardWriter {
         let threads = std::thread::available_parallelism().map_or(4, |n| n.get() + 2);
         let pool = BlockingPool::with_metrics("writes", threads, registry);
 
-        // Delayed writes hold concurrency permits, so most permits are left for other writes.
-        let max_delayed = limits.max_concurrent / 4;
         let new_queue = || {
             let store = Arc::clone(&replicas.store);
             let hosted = Arc::clone(&replicas);
             GroupCommitQueue::new(
-                limits.max_commit_delay,
-                max_delayed,
                 pool.clone(),
                 scheduler.clone(),
                 move |shard| hosted.shard(shard).is_some_and(|handle| handle.append_lock.is_locked()),
                 move || store.wake_wal(),
             )
         };
-        let group_commit = new_queue();
-        let internal_group_commit = (!limits.max_commit_delay.is_zero()).then(new_queue);
+        let internal_group_commit = limits.groups_internal_writes.then(new_queue);
 
         Self {
             replicas,
             scheduler,
             pool,
-            group_commit,
             internal_group_commit,
             in_flight: Arc::new(Semaphore::new(limits.max_concurrent.max(1))),
             memory,
@@ -136,17 +127,7 @@ impl ShardWriter {
         let timeout = self.effective_timeout(request.timeout_ms);
         let deadline = started + timeout;
         let run_inline = bytes <= MAX_INLINE_BYTES && self.replicas.store.is_replayed();
-        // Internal writers and restores send requests in sequence, so the full delays would add up.
-        let may_wait = run_inline && !request.internal && restore == pb::RestoreKind::None;
-        let slot = if may_wait { self.group_commit.reserve(bytes, timeout) } else { None };
-        let group = if let Some(start_at) = slot.as_ref().and_then(|slot| slot.start_at) {
-            self.metrics.delayed_writes.inc();
-            Some((&self.group_commit, start_at))
-        } else if run_inline && request.internal {
-            self.internal_group_commit.as_ref().map(|queue| (queue, started))
-        } else {
-            None
-        };
+        let group = self.internal_group_commit.as_ref().filter(|_| run_inline && request.internal);
 
         let scheduler = self.scheduler.clone();
         let validate = move || -> Vec<AppendOutcome> {
@@ -155,9 +136,10 @@ impl ShardWriter {
             })
         };
 
-        let results = if let Some((queue, start_at)) = group {
+        let results = if let Some(queue) = group {
+            self.metrics.delayed_writes.inc();
             let shard_ids = shards.iter().copied().map(ShardId).collect();
-            queue.run(start_at, shard_ids, move || wait_for_acks(validate(), deadline)).await?
+            queue.run(started, shard_ids, move || wait_for_acks(validate(), deadline)).await?
         } else {
             let _write = self.scheduler.begin_write();
             self.append_and_wait(run_inline, validate, deadline).await

@@ -1,4 +1,4 @@
-//! Collects small writes, and starts them together.
+//! Collects the small internal writes of one timer tick, and starts them together.
 //!
 //! Most of the cost of a small write is fixed: thread wakeups, a WAL sync and cold CPU caches. The writes of a
 //! group share that cost. They wait before validation, so they hold no lock and no log position, and neither
@@ -6,20 +6,14 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, join_all};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 use tricord_model::ShardId;
 use tricord_runtime::{BlockingPool, FairScheduler};
 use tricord_wire::Error;
-
-use super::commit_delay::CommitDelayPolicy;
-
-/// Larger writes are never delayed, because the fixed cost is a small part of their cost.
-const MAX_DELAYED_BYTES: u64 = 64 << 10;
 
 struct QueuedWrite {
     shards: Vec<ShardId>,
@@ -32,12 +26,7 @@ struct GroupResponses(BoxFuture<'static, ()>);
 
 /// The small writes that wait for the next group commit.
 pub(super) struct GroupCommitQueue {
-    policy: Mutex<CommitDelayPolicy>,
-    max_delay: Duration,
     waiting: Mutex<Vec<QueuedWrite>>,
-    /// Has `capacity` permits. A small write holds one while it is in flight, or else it is not delayed.
-    slots: Semaphore,
-    capacity: usize,
     pool: BlockingPool,
     scheduler: FairScheduler,
     /// Returns whether another thread holds a shard's `append_lock`.
@@ -45,44 +34,20 @@ pub(super) struct GroupCommitQueue {
     wake_wal: Box<dyn Fn() + Send + Sync>,
 }
 
-/// Counts a small write as in flight until it is dropped.
-pub(super) struct GroupSlot<'a> {
-    /// The time until which the write should wait, if any.
-    pub(super) start_at: Option<Instant>,
-    _permit: SemaphorePermit<'a>,
-}
-
 impl GroupCommitQueue {
     pub(super) fn new(
-        max_delay: Duration,
-        capacity: usize,
         pool: BlockingPool,
         scheduler: FairScheduler,
         is_locked: impl Fn(ShardId) -> bool + Send + Sync + 'static,
         wake_wal: impl Fn() + Send + Sync + 'static,
     ) -> Arc<Self> {
         Arc::new(Self {
-            policy: Mutex::new(CommitDelayPolicy::new(max_delay, Instant::now())),
-            max_delay,
             waiting: Mutex::default(),
-            slots: Semaphore::new(capacity),
-            capacity,
             pool,
             scheduler,
             is_locked: Box::new(is_locked),
             wake_wal: Box::new(wake_wal),
         })
-    }
-
-    /// Records the arrival of a write. Returns `None` if it is large, its timeout is short or no slot is free.
-    pub(super) fn reserve(&self, bytes: u64, timeout: Duration) -> Option<GroupSlot<'_>> {
-        if bytes > MAX_DELAYED_BYTES || timeout / 2 < self.max_delay {
-            return None;
-        }
-
-        let is_concurrent = self.slots.available_permits() < self.capacity;
-        let start_at = self.policy.lock().record_write(Instant::now(), is_concurrent);
-        Some(GroupSlot { start_at, _permit: self.slots.try_acquire().ok()? })
     }
 
     /// Runs `append` with the waiting group, or with a new group at `start_at`, and then awaits the future that
@@ -150,24 +115,17 @@ impl GroupCommitQueue {
 #[cfg(test)]
 mod tests {
     use std::future::{Ready, pending, ready};
+    use std::time::Duration;
 
     use tricord_runtime::Metrics;
 
     use super::*;
 
-    const MAX_DELAY: Duration = Duration::from_millis(40);
     const LOCKED_SHARD: ShardId = ShardId(1);
 
     fn new_queue(wake_wal: impl Fn() + Send + Sync + 'static) -> Arc<GroupCommitQueue> {
         let pool = BlockingPool::with_metrics("writes", 2, &Metrics::new());
-        GroupCommitQueue::new(
-            MAX_DELAY,
-            1,
-            pool,
-            FairScheduler::new(),
-            |shard| shard == LOCKED_SHARD,
-            wake_wal,
-        )
+        GroupCommitQueue::new(pool, FairScheduler::new(), |shard| shard == LOCKED_SHARD, wake_wal)
     }
 
     #[tokio::test]
@@ -218,15 +176,5 @@ mod tests {
 
         let (was_unlocked, ()) = tokio::join!(blocked, healthy);
         assert!(was_unlocked.unwrap());
-    }
-
-    #[test]
-    fn large_urgent_and_excess_writes_get_no_slot() {
-        let queue = new_queue(|| ());
-        assert!(queue.reserve(MAX_DELAYED_BYTES + 1, Duration::MAX).is_none());
-        assert!(queue.reserve(1, MAX_DELAY).is_none());
-
-        let _slot = queue.reserve(1, Duration::MAX).unwrap();
-        assert!(queue.reserve(1, Duration::MAX).is_none());
     }
 }
