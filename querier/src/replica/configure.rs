@@ -14,8 +14,8 @@ use super::ReplicaManager;
 use super::handle::{ReplicaHandle, WalEpochLookup};
 use tricord_storage as storage;
 
-/// Maximum number of shard configurations applied concurrently. Each may wait for an fsync.
-const MAX_CONCURRENT_UPDATES: usize = 32;
+/// Maximum number of shard configurations applied concurrently. Each occupies a thread, and they share their syncs.
+const MAX_CONCURRENT_UPDATES: usize = 128;
 /// Maximum time that a shard map update waits for the response to an in-flight proposal.
 const PROPOSAL_WAIT: Duration = Duration::from_millis(100);
 /// Interval between checks for shards that have moved to other nodes.

@@ -250,7 +250,8 @@ impl ReplicaManager {
             // shards too, so it must not wait for the disk.
             let replicas = self.clone();
             tokio::spawn(async move {
-                let _message_guard = handle.message_lock.lock().await;
+                // On a hung disk, waiting tasks would accumulate. The next heartbeat tries again.
+                let Ok(_message_guard) = handle.message_lock.try_lock() else { return };
                 if let Err(error) = replicas.store_epoch(&handle, epoch, None).await {
                     tracing::error!(shard = handle.id.0, %error, "cannot store an epoch");
                 }

@@ -3,6 +3,7 @@
 mod ballast;
 mod cache_warmup;
 pub(crate) mod checksum;
+mod epochs;
 mod expiry;
 mod maintain;
 pub(crate) mod memory;
@@ -49,12 +50,14 @@ pub struct Store {
     pub(crate) compactor: Compactor,
     pub(crate) recovery: Recovery,
     scrub: scrub::ScrubState,
+    epochs: epochs::EpochQueue,
 }
 
 impl Store {
     pub(crate) fn new(core: Arc<StoreCore>) -> Self {
         let ledger = Arc::new(LedgerWriter::new(Arc::clone(&core)));
         Self {
+            epochs: epochs::EpochQueue::default(),
             flusher: Flusher::new(Arc::clone(&core), Arc::clone(&ledger)),
             compactor: Compactor::new(Arc::clone(&core), Arc::clone(&ledger)),
             recovery: Recovery::new(Arc::clone(&core), Arc::clone(&ledger)),
@@ -125,7 +128,7 @@ impl Store {
         let handle =
             ShardHandle::new(Shard::new(shard, WalPosition::default(), Epoch(0), self.core.config.window_ms));
         handle.state.write().is_new = true;
-        self.core.state_rows.write_meta(&handle)?;
+        self.core.state_rows.write_meta([&*handle])?;
         self.core.shards.insert_if_absent(handle);
         self.ledger.mark_stale();
         Ok(())
@@ -160,32 +163,6 @@ impl Store {
     #[must_use]
     pub fn stored_epoch(&self, shard: ShardId) -> Epoch {
         self.core.shards.find(shard).map_or(Epoch(0), |handle| handle.state.read().epoch)
-    }
-
-    /// Durably stores the highest epoch seen. An epoch older than the stored one is ignored.
-    ///
-    /// # Errors
-    /// [`Error::UnknownShard`] or an I/O error.
-    pub fn store_epoch(&self, shard: ShardId, epoch: Epoch) -> Result<(), Error> {
-        let handle = self.core.shards.find(shard).ok_or(Error::UnknownShard(shard))?;
-        let (previous_epoch, is_fenced) = {
-            let mut state = handle.state.write();
-            if state.epoch >= epoch {
-                return Ok(());
-            }
-            (std::mem::replace(&mut state.epoch, epoch), state.corruption.is_some())
-        };
-
-        // A new row would make a fenced shard appear intact at the next start.
-        let row_result = if is_fenced { Ok(()) } else { self.core.state_rows.write_meta(&handle) };
-        // Record the epoch in the ledger too. State rows can be lost, and a replica that lost its epoch could
-        // respond under an older epoch.
-        let result = row_result.and_then(|()| self.ledger.write_change());
-        if result.is_err() {
-            // Roll back, so that a retry does not treat the epoch as stored.
-            handle.state.write().epoch = previous_epoch;
-        }
-        result
     }
 
     /// Appends entries of any shards to the WAL without blocking. The receiver resolves when they are durable

@@ -45,13 +45,6 @@ impl LedgerWriter {
         self.write_locked(&mut self.last_write.lock())
     }
 
-    /// Records a change and returns when it is durable. Concurrent callers share one or two writes.
-    pub(crate) fn write_change(&self) -> Result<(), Error> {
-        let change = self.changes.fetch_add(1, Ordering::AcqRel) + 1;
-        let mut last_write = self.last_write.lock();
-        if last_write.changes >= change { Ok(()) } else { self.write_locked(&mut last_write) }
-    }
-
     fn write_locked(&self, last_write: &mut LastLedgerWrite) -> Result<(), Error> {
         // The WAL is not open yet during startup.
         let Some(wal) = self.core.wal.get() else { return Ok(()) };

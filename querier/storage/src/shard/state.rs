@@ -329,12 +329,17 @@ impl StateRows {
         }
     }
 
-    /// Writes a shard's meta row, which is durable on return.
-    pub(crate) fn write_meta(&self, handle: &ShardHandle) -> Result<(), Error> {
+    /// Writes the meta rows of shards, which are durable on return.
+    pub(crate) fn write_meta<'a>(
+        &self,
+        handles: impl IntoIterator<Item = &'a ShardHandle>,
+    ) -> Result<(), Error> {
         let _rows_guard = self.lock();
-        let meta = ShardMeta::from_shard(&handle.state.read());
         let mut batch = self.rocks.batch();
-        batch.put(keys::STATE, &keys::row(handle.id, StateRowKind::Meta), &meta.encode());
+        for handle in handles {
+            let meta = ShardMeta::from_shard(&handle.state.read());
+            batch.put(keys::STATE, &keys::row(handle.id, StateRowKind::Meta), &meta.encode());
+        }
         Ok(self.rocks.write(batch, true)?)
     }
 

@@ -97,7 +97,8 @@ impl Store {
 
         // The cluster may rely on this replica as soon as the install returns. State rows can be lost, so
         // record the shard in the ledger too.
-        self.ledger.write_change()
+        self.ledger.mark_stale();
+        self.ledger.write()
     }
 }
 
