@@ -41,8 +41,8 @@ use crate::trace_rules::TraceRules;
 use crate::write::ShardWriter;
 use tricord_storage::{FlushReport, Store};
 
-/// Timeout for registering with the metadata service at startup.
-const REGISTER_TIMEOUT: Duration = Duration::from_secs(120);
+/// Registration is retried practically forever, because `tricord cluster recover` needs the nodes that wait for it.
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 /// Time limit for flushing memtables at shutdown. Orchestrators wait two minutes before they kill the
 /// process. Unflushed data is replayed from the WAL at the next start.
