@@ -299,7 +299,24 @@ async fn excess_label_sets_overflow_into_per_service_series() -> Result<()> {
         );
         Ok(())
     };
-    eventually(TIMEOUT, has_overflowed).await
+    eventually(TIMEOUT, has_overflowed).await?;
+
+    let failed = |id: u32| {
+        let mut span = span(id);
+        span["status"] = json!({ "code": 2 });
+        [span]
+    };
+    let resources = [resource("web", &failed(51)), resource("payments", &failed(52))];
+    send_traces(&client, &json!({ "resourceSpans": resources }).to_string()).await?;
+
+    for matchers in
+        [r#"service="web",otel_metric_overflow="true""#, r#"service="payments",span_name="GET /52""#]
+    {
+        let query =
+            format!(r#"traces_spanmetrics_calls_total{{{matchers},status_code="STATUS_CODE_ERROR"}} == 1"#);
+        eventually(TIMEOUT, || client.value(&query, None)).await?;
+    }
+    Ok(())
 }
 
 /// If a probabilistic sampler dropped some traces, the counts are extrapolated to all traces.

@@ -13,7 +13,7 @@ use tricord_routing::ShardResolver;
 
 use super::counter::{CallStats, PeriodCounts};
 use super::edges::EdgeStats;
-use super::labels::{LabelKey, key_values};
+use super::labels::{KeyBuffer, LabelKey, key_values};
 use super::series::{LabelSet, PartValues, SeriesNames, SeriesWriter, write_metadata};
 use super::settings::SpanMetricsConfig;
 
@@ -24,6 +24,10 @@ const EVICT_AFTER_PERIODS: u64 = 240;
 /// An edge to a network address is added only while the tenant's edges are below the label set limit divided by
 /// this value. A client that calls arbitrary hosts therefore cannot displace the edges between services.
 const ADDRESS_EDGE_LIMIT_DIVISOR: usize = 4;
+/// Services below their share may raise a tenant's label sets to this multiple of the limit.
+const MAX_LIMIT_FACTOR: usize = 2;
+/// A service leaves memory for one label set of other services per this many of its own.
+const LABEL_SETS_PER_RESERVED_SET: usize = 8;
 /// Approximate memory of a label set's series, times three because a node also holds replicas of the label sets
 /// that other nodes create.
 const LABEL_SET_BYTES: u64 = 3 * 10_000;
@@ -141,7 +145,51 @@ struct LabelSetLimit {
     new_label_sets: u64,
 }
 
-/// Groups the counts of `parts` by label set. Label sets beyond the limit are grouped by service only. Also
+impl LabelSetLimit {
+    /// Counts a new label set if it fits. If `total` has reached the limit, a service can still get an equal share of
+    /// the limit, so that another service's flood of span names does not hide its errors.
+    fn try_add(
+        &mut self,
+        service: &str,
+        by_service: &mut HashMap<String, usize>,
+        total: usize,
+        limit_divisor: usize,
+    ) -> bool {
+        let own = by_service.get(service).copied().unwrap_or(0);
+        let services = by_service.len() + usize::from(own == 0);
+        let limit = self.max_label_sets / limit_divisor;
+        let is_below_share = own < limit / services && total < limit * MAX_LIMIT_FACTOR;
+        let has_memory = self.new_label_sets > (own / LABEL_SETS_PER_RESERVED_SET) as u64;
+
+        let fits = has_memory && (total < limit || is_below_share);
+        if fits {
+            self.new_label_sets -= 1;
+            by_service.insert(service.to_owned(), own + 1);
+        }
+        fits
+    }
+}
+
+/// Returns the service of a call, or the client of an edge.
+fn service(key: &[u8]) -> &str {
+    key_values(key).next().unwrap_or_default()
+}
+
+fn count_by_service(active: &HashMap<LabelKey, u64>) -> HashMap<String, usize> {
+    let mut counts = HashMap::default();
+    for key in active.keys() {
+        *counts.entry(service(key).to_owned()).or_default() += 1;
+    }
+    counts
+}
+
+/// Reduces the key of a call to its service, and its kind and status.
+fn call_overflow_key(key: &[u8]) -> Vec<u8> {
+    let kind_and_status = key_values(key).nth(2).unwrap_or_default();
+    KeyBuffer::default().begin(service(key).as_bytes()).push(kind_and_status.as_bytes()).key().to_vec()
+}
+
+/// Groups the counts of `parts` by label set. Label sets beyond the limit are grouped by `overflow_key`. Also
 /// returns the number of spans or calls in the label sets beyond the limit, as given by `count`. The limit
 /// for a new label set is divided by its `limit_divisor`. If `idle_part` is set, it supplies zero counts for
 /// recently active label sets that have no new spans.
@@ -151,18 +199,21 @@ fn group_by_label_set<'a, T>(
     limits: &mut LabelSetLimit,
     count: fn(&T) -> u64,
     limit_divisor: fn(&T) -> usize,
+    overflow_key: fn(&[u8]) -> Vec<u8>,
     idle_part: Option<(usize, &'a T)>,
 ) -> (PartsByKey<'a, T>, u64) {
     let mut sets = PartsByKey::new();
     let mut over_limit = 0;
+    let mut by_service = None;
     for (part, counts) in parts {
         for (key, stats) in counts {
             let is_active =
                 active.get_mut(key).map(|last_active_period| *last_active_period = limits.period).is_some();
-            let max_label_sets = limits.max_label_sets / limit_divisor(stats);
-            let has_capacity = !is_active && active.len() < max_label_sets && limits.new_label_sets > 0;
+            let has_capacity = !is_active && {
+                let by_service = by_service.get_or_insert_with(|| count_by_service(active));
+                limits.try_add(service(key), by_service, active.len(), limit_divisor(stats))
+            };
             if has_capacity {
-                limits.new_label_sets -= 1;
                 active.insert(key.clone(), limits.period);
             }
 
@@ -170,7 +221,7 @@ fn group_by_label_set<'a, T>(
                 Cow::Borrowed(&**key)
             } else {
                 over_limit += count(stats);
-                Cow::Owned(key_values(key).next().unwrap_or_default().as_bytes().to_vec())
+                Cow::Owned(overflow_key(key))
             };
             sets.entry(key).or_default().push((part, stats));
         }
@@ -295,6 +346,7 @@ impl PeriodOutbox {
             &mut limits,
             |calls| calls.durations.count,
             |_| 1,
+            call_overflow_key,
             idle_hash.map(|_| (pending.len(), &no_calls)),
         );
         let (edges, overflow_edges) = group_by_label_set(
@@ -303,6 +355,7 @@ impl PeriodOutbox {
             &mut limits,
             |edge| edge.count,
             |edge| if edge.is_named_by_address { ADDRESS_EDGE_LIMIT_DIVISOR } else { 1 },
+            |key| service(key).into(),
             idle_hash.map(|_| (pending.len(), &no_edge)),
         );
         self.new_label_sets = limits.new_label_sets;

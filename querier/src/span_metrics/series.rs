@@ -97,18 +97,21 @@ impl SeriesNames {
         }
     }
 
-    /// Converts a call key into labels. A key with only a service is an overflow key.
+    /// Converts a call key into labels. A key without a span name is an overflow key.
     pub(super) fn call_labels<'a>(&'a self, key: &'a [u8]) -> LabelSet<'a> {
         let mut values = key_values(key);
         let service = values.next().unwrap_or_default();
-        let name = values.next();
-        let Some(name) = name else { return overflow_labels("service", service) };
-        let kind_and_status = values.next().unwrap_or_default().as_bytes();
+        let second = values.next().unwrap_or_default();
+        let (name_label, kind_and_status) = match values.next() {
+            Some(third) => (("span_name", second.into()), third.as_bytes()),
+            None => ((OVERFLOW_LABEL, "true".into()), second.as_bytes()),
+        };
+
         let code_at = |index: usize| kind_and_status.get(index).copied().unwrap_or_default();
         let mut set: LabelSet<'a> = vec![
             ("service", service.into()),
             ("span_kind", kind_label(code_at(0)).into()),
-            ("span_name", name.into()),
+            name_label,
             ("status_code", status_label(code_at(1)).into()),
         ];
         set.extend(self.dimensions.iter().map(String::as_str).zip(values.map(Cow::from)));
@@ -123,10 +126,6 @@ impl SeriesNames {
         }
         normalize_labels(set)
     }
-}
-
-fn overflow_labels<'a>(name: &'a str, value: &'a str) -> LabelSet<'a> {
-    normalize_labels(vec![(OVERFLOW_LABEL, "true".into()), (name, value.into())])
 }
 
 /// Sorts labels by name and drops empty values. If dimensions map to the same name, joins their different
@@ -279,7 +278,10 @@ mod tests {
             ("server_service_namespace", "store"),
         ];
         assert_eq!(names.edge_labels(key), expected.map(|(name, value)| (name, Cow::from(value))));
-        assert_eq!(names.edge_labels(b"web"), overflow_labels("client", "web"));
+        assert_eq!(
+            names.edge_labels(b"web"),
+            [("client", Cow::from("web")), (OVERFLOW_LABEL, "true".into())]
+        );
     }
 
     #[test]
