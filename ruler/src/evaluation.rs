@@ -85,6 +85,11 @@ impl GroupEvaluator {
         self.context.groups.lease(&self.key).is_some_and(|until| until > Instant::now())
     }
 
+    /// Returns whether this process may run the group's recording and alerting rules. Scheduled rules need the lease.
+    pub(crate) fn may_evaluate(&self) -> bool {
+        self.has_lease() || self.context.groups.is_detached(&self.key)
+    }
+
     /// Runs the evaluation at `eval_ms`, skipping the rules that `progress` lists as completed. If
     /// `is_stored` is set, the results are already stored and are not written again.
     ///
@@ -378,7 +383,9 @@ impl GroupEvaluator {
         if samples.is_empty() {
             return Ok(None);
         }
-        if !self.has_lease() {
+        let may_write =
+            if matches!(temporality, Temporality::Absolute) { self.may_evaluate() } else { self.has_lease() };
+        if !may_write {
             return Err("this process no longer holds the lease on the rule group".to_owned());
         }
 

@@ -83,8 +83,7 @@ impl ClusterGroupStore {
     /// Returns whether this process holds the lease to send a tenant's notifications.
     #[must_use]
     pub fn has_notification_lease(&self, tenant: &Tenant) -> bool {
-        // No rule group has an empty namespace. All versions must use this key, or two processes would send.
-        let key = RuleKey::new(tenant.clone(), "", "notifications");
+        let key = notification_key(tenant);
         self.leases.read().as_ref().is_some_and(|leases| leases.lease(&key).is_some())
     }
 
@@ -256,6 +255,12 @@ impl GroupStore for ClusterGroupStore {
         self.leases.read().as_ref()?.lease(&rule_key(key)).map(|lease| lease.until)
     }
 
+    fn is_detached(&self, key: &GroupKey) -> bool {
+        // Alerts reach the process that sends notifications through the metadata service, so it now needs its own.
+        let keys = [rule_key(key), notification_key(&key.tenant)];
+        self.leases.read().as_ref().is_some_and(|leases| keys.iter().any(|key| leases.is_last_holder(key)))
+    }
+
     fn owner(&self, key: &GroupKey) -> Option<String> {
         let stored = self.stored.lock();
         let address = stored.raw.ruler(&rule_key(key)).filter(|address| *address != self.own_address)?;
@@ -304,4 +309,9 @@ impl GroupStore for ClusterGroupStore {
     fn is_writable(&self) -> bool {
         true
     }
+}
+
+/// No rule group has an empty namespace. All versions must use this key, or two processes would send.
+fn notification_key(tenant: &Tenant) -> RuleKey {
+    RuleKey::new(tenant.clone(), "", "notifications")
 }

@@ -75,6 +75,12 @@ pub trait GroupStore: Send + Sync + 'static {
     /// lease holder may evaluate the group and write its results.
     fn lease(&self, key: &GroupKey) -> Option<Instant>;
 
+    /// Returns whether this process evaluates a group without a lease, because it cannot reach the metadata service.
+    /// Recording and alerting rules write the same samples in every process, and a duplicate alert is better than none.
+    fn is_detached(&self, _key: &GroupKey) -> bool {
+        false
+    }
+
     /// Returns the base URL of the process that evaluates a group, if it is known and is not this process.
     fn owner(&self, _key: &GroupKey) -> Option<String> {
         None

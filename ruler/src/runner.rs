@@ -108,7 +108,7 @@ impl GroupRunner {
                 continue;
             }
 
-            if !self.evaluator.has_lease() {
+            if !self.evaluator.may_evaluate() {
                 // Another ruler may be evaluating the group, so the local state is out of date.
                 if active.take().is_some() {
                     self.evaluator.context.metrics.remove_group(&self.evaluator.key);
@@ -345,7 +345,7 @@ impl GroupRunner {
 
     /// Enriches and sends the alerts that are due.
     async fn send_alerts(&self, group: &mut ActiveGroup, now_ms: i64) {
-        if !self.evaluator.has_lease() {
+        if !self.evaluator.may_evaluate() {
             return;
         }
 

@@ -156,6 +156,11 @@ impl RuleBuckets {
         self.0.get(&bucket).copied().filter(|lease| now < lease.until)
     }
 
+    /// Returns whether the last renewal included `bucket`, even if the lease has expired since.
+    pub(crate) fn was_renewed(&self, bucket: u32) -> bool {
+        self.0.get(&bucket).is_some_and(|lease| self.0.values().all(|other| other.until <= lease.until))
+    }
+
     /// Returns all buckets whose lease is valid at `now`.
     pub fn active_leases(&self, now: Instant) -> impl Iterator<Item = (u32, RuleLease)> {
         self.0.iter().map(|(bucket, lease)| (*bucket, *lease)).filter(move |(_, lease)| now < lease.until)

@@ -4,6 +4,7 @@
 //! service grants the bucket to another process. A lease is long enough to outlast a leader election.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{oneshot, watch};
@@ -33,6 +34,7 @@ const MAX_RENEW_INTERVAL: Duration = Duration::from_secs(10);
 /// processes when the leases expire.
 pub struct RuleLeases {
     buckets: Arc<watch::Sender<Arc<RuleBuckets>>>,
+    is_failing: Arc<AtomicBool>,
     stop: oneshot::Sender<GracefulStop>,
     done: oneshot::Receiver<()>,
 }
@@ -47,6 +49,15 @@ impl RuleLeases {
     #[must_use]
     pub fn lease(&self, key: &RuleKey) -> Option<RuleLease> {
         self.buckets().lease(key.bucket(), Instant::now())
+    }
+
+    /// Returns whether this process held the lease until it expired because the metadata service is unreachable.
+    /// Another process may hold it now.
+    #[must_use]
+    pub fn is_last_holder(&self, key: &RuleKey) -> bool {
+        self.is_failing.load(Ordering::Relaxed)
+            && self.lease(key).is_none()
+            && self.buckets().was_renewed(key.bucket())
     }
 
     /// Returns all leases as of the last renewal.
@@ -79,11 +90,19 @@ pub(super) struct LeaseRenewer {
     /// leases.
     ruler_id: String,
     address: String,
+    /// Whether the last request failed.
+    is_failing: Arc<AtomicBool>,
 }
 
 impl LeaseRenewer {
     pub(super) fn new(cluster: ClusterHandle, members: MemberClient, address: &str) -> Self {
-        Self { cluster, members, ruler_id: Uuid::new_v4().simple().to_string(), address: address.to_owned() }
+        Self {
+            cluster,
+            members,
+            ruler_id: Uuid::new_v4().simple().to_string(),
+            address: address.to_owned(),
+            is_failing: Arc::default(),
+        }
     }
 
     /// Spawns the renewal task.
@@ -92,11 +111,12 @@ impl LeaseRenewer {
         let (stop, stop_receiver) = oneshot::channel();
         let (done_sender, done) = oneshot::channel();
         let publisher = buckets.clone();
+        let is_failing = Arc::clone(&self.is_failing);
         tokio::spawn(async move {
             self.run(&publisher, stop_receiver).await;
             let _ = done_sender.send(());
         });
-        RuleLeases { buckets, stop, done }
+        RuleLeases { buckets, is_failing, stop, done }
     }
 
     async fn run(
@@ -140,6 +160,7 @@ impl LeaseRenewer {
                 }
                 _ => {}
             }
+            self.is_failing.store(result.is_err(), Ordering::Relaxed);
             failures = if result.is_ok() { 0 } else { failures.saturating_add(1) };
             let next_renewal = async {
                 sleep(MIN_RENEW_INTERVAL).await;
