@@ -13,10 +13,11 @@ mod state_machine;
 use std::collections::BTreeMap;
 use std::io::Cursor;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use openraft::error::{ClientWriteError, ForwardToLeader, RaftError};
-use openraft::{BasicNode, ServerState, SnapshotPolicy};
+use openraft::{BasicNode, RaftMetrics, ServerState, SnapshotPolicy};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -92,6 +93,8 @@ pub(crate) struct RaftGroup {
     identity: MemberIdentity,
     election_ms: u64,
     last_contact: network::LastContact,
+    /// The metrics, which the Raft task publishes at each of its ticks, and when they were last seen to change.
+    progress: Mutex<(watch::Receiver<RaftMetrics<u64, BasicNode>>, Instant)>,
 }
 
 impl RaftGroup {
@@ -126,7 +129,8 @@ impl RaftGroup {
         let raft = openraft::Raft::new(identity.member, config, peers, log, machine)
             .await
             .map_err(Error::internal)?;
-        Ok(Self { raft, identity, election_ms: timing.election_ms, last_contact })
+        let progress = Mutex::new((raft.metrics(), Instant::now()));
+        Ok(Self { raft, identity, election_ms: timing.election_ms, last_contact, progress })
     }
 
     /// Returns this member's ID and cluster.
@@ -146,13 +150,24 @@ impl RaftGroup {
         self.raft.initialize(members).await.map_err(Error::internal)
     }
 
+    /// Returns whether the Raft task has stopped, for example on a hung disk. Its metrics then keep their last values.
+    fn is_stalled(&self) -> bool {
+        let (metrics, changed_at) = &mut *self.progress.lock();
+        if metrics.has_changed().unwrap_or(false) {
+            metrics.mark_unchanged();
+            *changed_at = Instant::now();
+        }
+        changed_at.elapsed() > Duration::from_millis(self.election_ms * 2)
+    }
+
     pub(crate) fn leader_status(&self) -> LeaderStatus {
+        let is_stalled = self.is_stalled();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let membership = metrics.membership_config.membership();
-        let leader = metrics.current_leader.unwrap_or(0);
-        let in_leader_state = metrics.state == ServerState::Leader && leader == self.identity.member;
         let is_sole_voter = membership.voter_ids().count() == 1;
+        let leader = metrics.current_leader.filter(|_| is_sole_voter || !is_stalled).unwrap_or(0);
+        let in_leader_state = metrics.state == ServerState::Leader && leader == self.identity.member;
         let has_recent_quorum =
             metrics.millis_since_quorum_ack.is_some_and(|age_ms| age_ms < self.election_ms * 2);
         let is_leader = in_leader_state && (is_sole_voter || has_recent_quorum);
