@@ -274,10 +274,12 @@ async fn start_roles(
 
     let mut local_data_node = None;
     let mut replay_check = None;
+    let mut disk_probe = None;
     if matches!(role, ProcessRole::All | ProcessRole::Querier) {
         let querier =
             start_querier(role, process, &startup_gate, &cluster, address, is_single_process).await?;
         local_data_node = Some((querier.identity().node_id, querier.local()));
+        disk_probe = Some((querier.identity().node_id, querier.disk_probe(&process.settings.data_dir)));
         replay_check = Some(querier.replay_check());
         // A duration of zero disables sampling, just as it disables retention.
         let full_retention = process.settings.traces_full_retention;
@@ -285,6 +287,10 @@ async fn start_roles(
             querier.sample_traces(rules.clone(), full_retention);
         }
         process.on_close("data node", async move { Ok(querier.stop().await?) });
+    }
+
+    if role != ProcessRole::Metadata {
+        heartbeat::start_probes(process, cluster.clone(), address, disk_probe);
     }
 
     let mut routes = Router::new();

@@ -274,6 +274,7 @@ pub(crate) fn shard_map(version: u64, shards: u32, primaries: &[u64]) -> ShardMa
         version: String::new(),
         alive: true,
         draining: false,
+        demotion: None,
     };
     ShardMap {
         version,

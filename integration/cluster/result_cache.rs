@@ -248,6 +248,10 @@ async fn start_dashboard(wrapper: &[&str]) -> Result<Dashboard> {
     topology.flags.push(format!("--retention={RETENTION_S}s"));
     topology.flags.push("--proxy-enable-admin-api=true".to_owned());
     topology.flags.push("--querier-span-metrics-enabled=false".to_owned());
+    // Several data nodes would outvote the proxy's clock.
+    if !wrapper.is_empty() {
+        topology = ClusterTopology { data_nodes: 1, replicas: 1, min_insync: 1, ..topology };
+    }
 
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     if !wrapper.is_empty() {

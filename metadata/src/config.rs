@@ -62,6 +62,12 @@ pub struct Config {
     /// Time for which the set of live nodes, and a shard's replicas, must be unchanged before rebalancing moves
     /// that shard.
     pub calm_after: HumanDuration,
+    /// Latency of a data node's disk or network above which the node is demoted, if it is also four times as slow as
+    /// the others. 0 disables automatic demotion for all faults.
+    pub demotion_latency: HumanDuration,
+    /// Time for which a demoted data node must be healthy before it is readmitted. It is three times as long for a slow
+    /// network and for flapping, and doubles with each of up to five repetitions.
+    pub demotion_backoff: HumanDuration,
     /// Interval between heartbeats of the Raft leader.
     pub heartbeat_interval: HumanDuration,
     /// Minimum time without a heartbeat from the Raft leader before members start an election. The actual
@@ -86,6 +92,8 @@ impl Default for Config {
             rule_lease: HumanDuration::from_secs(10),
             settle: HumanDuration::from_secs(1),
             calm_after: HumanDuration::from_secs(30),
+            demotion_latency: HumanDuration::from_millis(150),
+            demotion_backoff: HumanDuration::from_secs(5),
             heartbeat_interval: HumanDuration::from_millis(250),
             election_timeout: HumanDuration::from_millis(1_250),
         }

@@ -7,10 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use tricord_metadata_client::probes::REPORT_INTERVAL_MS;
 use tricord_model::{Epoch, NodeId, ShardId};
-use tricord_wire::proto::metadata::HeartbeatRequest;
+use tricord_wire::proto::metadata::{HealthReport, HeartbeatRequest};
 
 use crate::config::Config;
+use crate::health::{HealthMonitor, HealthTiming};
 use crate::placement::{self, ClusterDiskUsage, PlacementInput};
 use crate::process_registry::ProcessRegistry;
 use crate::state::{ClusterState, MetadataCommand};
@@ -68,6 +70,9 @@ pub(crate) struct LeaderController {
     logged_node_shortage: bool,
     /// Reports from all processes, including those that store no shards.
     pub(crate) processes: ProcessRegistry,
+    pub(crate) health: HealthMonitor,
+    /// The origin of the times in `health`.
+    started: Instant,
 }
 
 impl LeaderController {
@@ -90,16 +95,37 @@ impl LeaderController {
             initial_drain_replicas: BTreeMap::new(),
             logged_node_shortage: false,
             processes: ProcessRegistry::default(),
+            health: HealthMonitor::new(HealthTiming {
+                interval_ms: REPORT_INTERVAL_MS,
+                outage_ms: config.node_lease.as_millis(),
+                slow_ms: config.demotion_latency.as_millis(),
+                backoff_ms: config.demotion_backoff.as_millis(),
+            }),
+            started: now,
         }
+    }
+
+    fn elapsed_ms(&self, now: Instant) -> u64 {
+        now.duration_since(self.started).as_millis() as u64
+    }
+
+    pub(crate) fn on_health_report(&mut self, report: HealthReport, now: Instant) {
+        self.health.on_report(report, self.elapsed_ms(now));
     }
 
     /// Records a heartbeat.
     pub(crate) fn on_heartbeat(&mut self, node: NodeId, request: HeartbeatRequest, now: Instant) {
+        if request.leaving {
+            self.health.on_shutdown(node);
+        } else {
+            self.health.on_contact(node, false, self.elapsed_ms(now));
+        }
         self.last_heartbeats.insert(node, LastHeartbeat { received_at: now, request, has_reported: true });
     }
 
     /// Records a registration, which counts as a sign of liveness.
     pub(crate) fn on_register(&mut self, node: NodeId, now: Instant) {
+        self.health.on_contact(node, true, self.elapsed_ms(now));
         self.last_heartbeats.insert(node, LastHeartbeat::placeholder(node, now));
     }
 
@@ -191,11 +217,31 @@ impl LeaderController {
             return vec![MetadataCommand::Liveness(liveness)];
         }
 
+        let demotions = self.health.tick(state, self.elapsed_ms(now));
+        if !demotions.is_empty() {
+            self.last_node_change = now;
+            return vec![self.with_placement(state, MetadataCommand::Demote(demotions), now)];
+        }
+
         let removable = self.removable_nodes(state, now);
         if !removable.is_empty() {
             return vec![MetadataCommand::RemoveNodes(removable)];
         }
         self.plan(state, now)
+    }
+
+    /// Combines `command` with the placement changes that follow from it, so that one shard map has both.
+    fn with_placement(
+        &mut self,
+        state: &ClusterState,
+        command: MetadataCommand,
+        now: Instant,
+    ) -> MetadataCommand {
+        let mut next = state.clone();
+        next.apply(command.clone());
+
+        let first_plan = self.plan(&next, now).into_iter().next();
+        MetadataCommand::Batch([command].into_iter().chain(first_plan).collect())
     }
 
     fn reset_timers(&mut self, state: &ClusterState, term: u64, now: Instant) {
@@ -206,6 +252,7 @@ impl LeaderController {
             self.last_node_change = now;
         }
         self.term = Some(term);
+        self.health.reset_contacts();
         for id in state.nodes.keys().filter(|id| state.is_alive(**id)) {
             let heartbeat =
                 self.last_heartbeats.entry(*id).or_insert_with(|| LastHeartbeat::placeholder(*id, now));

@@ -8,12 +8,13 @@
 //! information from the next heartbeats.
 //!
 //! The decisions are made by synchronous code that takes the time as an argument: `leader` tracks node
-//! liveness, [`placement`] assigns replicas and primaries to nodes, `ruler_leases` distributes rule
+//! liveness, [`health`] demotes faulty nodes, [`placement`] assigns replicas and primaries to nodes, `ruler_leases` distributes rule
 //! evaluation, and `scraper_leases` tracks the live scrapers. `service` runs them in a loop and implements
 //! the RPCs for the other roles. `raft` is the only module that uses openraft.
 
 mod config;
 mod drain;
+pub mod health;
 mod leader;
 mod metrics;
 pub mod placement;

@@ -1,6 +1,9 @@
 //! Prometheus metrics of a metadata member.
 
+use parking_lot::Mutex;
+use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use tricord_metadata_client::namespaces::NOTIFICATIONS;
 use tricord_runtime::Metrics;
@@ -8,7 +11,17 @@ use tricord_runtime::Metrics;
 use crate::raft::LeaderStatus;
 use crate::state::ClusterState;
 
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct NodeFaultLabels {
+    node_id: u64,
+    address: String,
+    reason: String,
+}
+
 pub(crate) struct MemberMetrics {
+    out_of_service: Family<NodeFaultLabels, Gauge>,
+    /// The series in `out_of_service`.
+    node_faults: Mutex<Vec<NodeFaultLabels>>,
     term: Gauge,
     leader: Gauge,
     is_leader: Gauge,
@@ -38,6 +51,11 @@ impl MemberMetrics {
         let gauge = |name: &str, help: &str| metrics.gauge(&format!("tricord_metadata_{name}"), help);
         let counter = |name: &str, help: &str| metrics.counter(&format!("tricord_metadata_{name}"), help);
         Self {
+            out_of_service: metrics.family(
+                "tricord_metadata_node_out_of_service",
+                "1 for each data node that is dead or demoted; reported by the leader",
+            ),
+            node_faults: Mutex::default(),
             term: gauge("term", "Current Raft term"),
             leader: gauge("leader", "Member ID of the Raft leader, or 0 if unknown"),
             is_leader: gauge("is_leader", "1 if this member is the Raft leader, otherwise 0"),
@@ -100,6 +118,7 @@ impl MemberMetrics {
         self.nodes.set(state.nodes.len() as i64);
         self.nodes_alive.set(state.nodes.values().filter(|node| node.info.alive).count() as i64);
         self.map_version.set(state.version as i64);
+        self.update_node_faults(leadership, state);
 
         let without_primary =
             state.shards.iter().filter(|shard| !shard.primary.is_some_and(|node| state.is_alive(node)));
@@ -118,6 +137,25 @@ impl MemberMetrics {
         self.rule_groups.set(state.rules.groups.len() as i64);
         self.rulers.set(state.rules.rulers.len() as i64);
         self.record_bytes.set(state.records.bytes(&NOTIFICATIONS) as i64);
+    }
+
+    fn update_node_faults(&self, leadership: &LeaderStatus, state: &ClusterState) {
+        // A drained node is expected to stop.
+        let nodes = state.data_nodes().filter(|node| leadership.is_leader && (node.alive || !node.draining));
+        let faults: Vec<NodeFaultLabels> = nodes
+            .filter_map(|node| {
+                let reason = node.demotion.as_ref().map(|demotion| demotion.reason.as_str());
+                let reason = reason.or((!node.alive).then_some("dead"))?.to_owned();
+                Some(NodeFaultLabels { node_id: node.id.0, address: node.rpc.clone(), reason })
+            })
+            .collect();
+
+        let mut published = self.node_faults.lock();
+        if *published != faults {
+            self.out_of_service.clear();
+            faults.iter().for_each(|labels| _ = self.out_of_service.get_or_create(labels).set(1));
+            *published = faults;
+        }
     }
 
     /// Sets the number of members and of unresponsive members. Only the leader knows them.

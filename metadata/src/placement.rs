@@ -185,22 +185,31 @@ fn next_config(
 ) -> Option<ShardConfig> {
     let mut next = config.clone();
     let live: Vec<NodeId> = config.in_sync.iter().copied().filter(|node| state.is_alive(*node)).collect();
+    let in_service: Vec<NodeId> = live.iter().copied().filter(|node| !state.is_demoted(*node)).collect();
     if !config.primary.is_some_and(|primary| state.is_alive(primary)) {
         // Without a live in-sync replica the shard must wait, because any other replica may be missing
         // acknowledged writes.
-        next.primary = Some(loads.assign_primary(&live)?);
+        next.primary = Some(loads.assign_primary(if in_service.is_empty() { &live } else { &in_service })?);
         // If too few replicas are alive, the dead ones stay in the in-sync set: writes wait for them, and
         // reads continue.
         if live.len() >= state.min_insync as usize {
             next.in_sync = live;
         }
+    } else if config.primary.is_some_and(|primary| state.is_demoted(primary)) {
+        next.primary = loads.assign_primary(&in_service).or(config.primary);
+    }
+
+    // As a joiner, a demoted node delays no write, and can quickly replace another node that fails.
+    if in_service.len() >= state.min_insync.max(1) as usize {
+        next.joining.extend(next.in_sync.extract_if(.., |node| state.is_demoted(*node)));
     }
 
     remove_surplus_replicas(state, &mut next, targets, loads);
     next.joining.retain(|node| targets.contains(node) && state.is_alive(*node));
     for target in targets {
         let joining = loads.joining.entry(*target).or_default();
-        if state.is_alive(*target) && !next.has_replica(*target) && *joining < MAX_JOINING_PER_NODE {
+        let has_capacity = *joining < MAX_JOINING_PER_NODE || state.is_demoted(*target);
+        if state.is_alive(*target) && !next.has_replica(*target) && has_capacity {
             next.joining.push(*target);
             *joining += 1;
         }

@@ -17,7 +17,7 @@ const MAX_TRACKED_SECRETS: usize = 100_000;
 /// Maximum number of tenants in the cluster status.
 const MAX_TENANTS: usize = 1000;
 /// Maximum number of warnings in the cluster status.
-const MAX_WARNINGS: usize = 100;
+pub(crate) const MAX_WARNINGS: usize = 100;
 
 /// The latest heartbeat of each process, and the last use of each token.
 #[derive(Debug, Default)]

@@ -4,6 +4,7 @@ mod admission;
 mod batch;
 mod bootstrap;
 mod dead_node;
+mod demotion;
 mod format_level;
 mod handlers;
 mod identify;
@@ -25,6 +26,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, mpsc, watch as channel};
 use tricord_metadata_client::{Dialer, TcpDialer};
+use tricord_routing::Demotion;
 use tricord_runtime::{Metrics, Shutdown, sleep_aligned};
 use tricord_wire::{Error, ErrorKind};
 
@@ -349,6 +351,18 @@ fn log_command(command: &MetadataCommand, state: &ClusterState) {
                 let role = state.nodes.get(id).map_or("node", |node| node.info.role.as_str());
                 let liveness = if *alive { "alive" } else { "dead" };
                 tracing::info!(node = id.0, role, "node is {liveness}");
+            }
+        }
+        MetadataCommand::Batch(commands) => commands.iter().for_each(|command| log_command(command, state)),
+        MetadataCommand::Demote(changes) => {
+            for (id, demotion) in changes {
+                let address = state.nodes.get(id).map_or("", |node| &node.info.rpc);
+                match demotion {
+                    Some(Demotion { reason, detail }) => {
+                        tracing::warn!(node = id.0, address, reason, detail, "demoting a data node")
+                    }
+                    None => tracing::info!(node = id.0, address, "readmitting a data node"),
+                }
             }
         }
         MetadataCommand::FormatLevel(level) => {

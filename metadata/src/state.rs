@@ -205,6 +205,17 @@ impl ClusterState {
         self.nodes.get(&node).is_some_and(|node| node.info.alive)
     }
 
+    /// Returns true if `node` is out of service.
+    #[must_use]
+    pub fn is_demoted(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.info.demotion.is_some())
+    }
+
+    /// Returns true if `node` is alive and not demoted.
+    pub(crate) fn is_in_service(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.info.alive && node.info.demotion.is_none())
+    }
+
     /// Counts the shards that have a replica on `node` or have it as a target.
     #[must_use]
     pub fn replica_count(&self, node: NodeId) -> u32 {
@@ -236,6 +247,7 @@ impl ClusterState {
             MetadataCommand::Bootstrap(bootstrap) => self.bootstrap(bootstrap),
             MetadataCommand::Register { token, info } => self.register(token, info),
             MetadataCommand::Liveness(changes) => self.set_liveness(&changes),
+            MetadataCommand::Demote(changes) => self.set_demotions(changes),
             MetadataCommand::Drain { node, undo } => self.set_draining(node, undo),
             MetadataCommand::Propose { from, expected, proposed } => self.propose(from, expected, proposed),
             MetadataCommand::Restore { from, expected, shard } => self.restore_shard(from, expected, shard),

@@ -1,5 +1,7 @@
 //! Lifecycle of a data node: opening the store, registering, serving and draining.
 
+use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +12,7 @@ use tokio::sync::watch;
 use tricord_fragment::LocalNode;
 use tricord_http_server::HealthChecks;
 use tricord_metadata_client::{
-    ClusterHandle, HeartbeatHandle, HeartbeatReport, NodeAddress, NodeIdentity, ReplicaReport,
+    ClusterHandle, DiskProbe, HeartbeatHandle, HeartbeatReport, NodeAddress, NodeIdentity, ReplicaReport,
 };
 use tricord_model::HumanDuration;
 use tricord_object_storage::StorageLocation;
@@ -49,6 +51,9 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
 const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval at which the status report for the metadata service is rebuilt.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The file that measures the latency of the disk, in the data directory.
+const PROBE_FILE: &str = "querier/PROBE";
 
 /// The dependencies that a data node gets from its process.
 pub struct QuerierDeps {
@@ -295,6 +300,27 @@ impl Querier {
     pub fn replay_check(&self) -> impl Fn() -> bool + Send + Sync + use<> {
         let store = Arc::downgrade(&self.replicas.store);
         move || store.upgrade().is_none_or(|store| store.is_replayed())
+    }
+
+    /// Returns a function that checks the WAL and syncs a small file. Unlike the syncs of the WAL, that takes the same
+    /// time on a busy and on a demoted node. It does not keep the store open.
+    #[must_use]
+    pub fn disk_probe(&self, data_dir: &Path) -> DiskProbe {
+        let store = Arc::downgrade(&self.replicas.store);
+        let path = data_dir.join(PROBE_FILE);
+        let sync_file = move || {
+            let mut file = File::options().write(true).create(true).truncate(false).open(&path)?;
+            file.write_all(b"\n")?;
+            file.sync_data()
+        };
+
+        Arc::new(move || {
+            let wal_failure = store.upgrade().and_then(|store| store.wal_failure());
+            match wal_failure {
+                Some(error) => Err(error.to_string()),
+                None => sync_file().map_err(|error| error.to_string()),
+            }
+        })
     }
 
     /// Returns the node's identity.

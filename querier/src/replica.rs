@@ -35,7 +35,7 @@ use parking_lot::{Mutex, RwLock};
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
 use tricord_replication::{
-    HeartbeatReceiver, PeerLatencies, ReplicaAction, ReplicaRole, ReplicationTiming, ShardStateMachine,
+    HeartbeatReceiver, ReplicaAction, ReplicaRole, ReplicationTiming, ShardStateMachine,
 };
 use tricord_runtime::{ByteThrottle, LogLimiter, Shutdown};
 use tricord_wire::{Error, ErrorKind};
@@ -69,7 +69,6 @@ pub(crate) struct ReplicaManager {
     shards: RwLock<Arc<BTreeMap<ShardId, Arc<ReplicaHandle>>>>,
     peers: Mutex<HashMap<NodeId, Arc<PeerState>>>,
     heartbeat_receivers: Mutex<HashMap<NodeId, HeartbeatReceiver>>,
-    peer_latencies: Mutex<PeerLatencies>,
     snapshot_permits: tokio::sync::Semaphore,
     backup_permits: Arc<tokio::sync::Semaphore>,
     /// Limits concurrent snapshot installations. Acquire a permit before the shard's `message_lock`.
@@ -133,7 +132,6 @@ impl ReplicaManager {
             peers: Mutex::default(),
             heartbeat_receivers: Mutex::default(),
             tenants: TenantSeriesCache::default(),
-            peer_latencies: Mutex::new(PeerLatencies::new(deps.timing.follower_timeout_ms)),
             snapshot_permits: tokio::sync::Semaphore::new(MAX_CONCURRENT_SNAPSHOTS),
             backup_permits: Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT_SNAPSHOTS)),
             install_permits: tokio::sync::Semaphore::new(MAX_CONCURRENT_INSTALLS),
@@ -383,7 +381,14 @@ impl ReplicaManager {
         }
         let assigned = map.shards.iter().filter(|config| config.has_replica(self.node));
         let waiting = assigned.filter(|config| self.is_out_of_sync(config.shard)).count();
-        if waiting == 0 { Ok(()) } else { Err(format!("{waiting} shards are not in sync yet")) }
+        match map.node(self.node).and_then(|node| node.demotion.as_ref()) {
+            // With a hung disk, the replicas cannot adopt the configurations that remove them.
+            Some(demotion) if map.shards.iter().any(|config| config.joining.contains(&self.node)) => {
+                Err(format!("this data node is demoted: {}", demotion.detail))
+            }
+            _ if waiting == 0 => Ok(()),
+            _ => Err(format!("{waiting} shards are not in sync yet")),
+        }
     }
 
     fn is_out_of_sync(&self, shard: ShardId) -> bool {

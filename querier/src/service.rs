@@ -99,6 +99,11 @@ impl DataNode for QuerierService {
         self.replicas.handle_heartbeat(&request)
     }
 
+    async fn probe(&self, request: pb::ProbeRequest) -> Result<pb::ProbeResponse, Error> {
+        self.replicas.check_recipient(&request.cluster_id, request.to_node)?;
+        Ok(pb::ProbeResponse { time_ms: tricord_runtime::system_time_ms() })
+    }
+
     async fn checksum(&self, request: pb::ChecksumRequest) -> Result<pb::ChecksumResponse, Error> {
         self.replicas.handle_checksum(request).await
     }

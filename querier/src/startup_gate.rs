@@ -129,6 +129,10 @@ impl DataNode for GateState {
         self.node()?.beacon(request).await
     }
 
+    async fn probe(&self, request: pb::ProbeRequest) -> Result<pb::ProbeResponse, Error> {
+        self.node()?.probe(request).await
+    }
+
     async fn checksum(&self, request: pb::ChecksumRequest) -> Result<pb::ChecksumResponse, Error> {
         self.node()?.checksum(request).await
     }

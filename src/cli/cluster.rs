@@ -1,6 +1,7 @@
 //! `tricord cluster …`: cluster administration through the metadata group.
 
 mod confirm_expiry;
+mod demote;
 mod drain;
 mod gone;
 mod init;
@@ -48,6 +49,7 @@ pub(crate) enum ClusterCommand {
     Join(members::JoinArguments),
     Remove(members::RemoveArguments),
     Replace(members::ReplaceArguments),
+    Demote(demote::DemoteArguments),
     Drain(drain::DrainArguments),
     ConfirmExpiry(confirm_expiry::ConfirmExpiryArguments),
 }
@@ -71,7 +73,7 @@ pub(crate) async fn run(command: ClusterCommand, settings: &Settings) -> Result<
     let cluster = ClusterHandle::connect(&addresses)?;
     match command {
         ClusterCommand::Init(arguments) => init::run(&cluster, settings, addresses, &arguments).await,
-        ClusterCommand::Status(arguments) => status::run(&cluster, &arguments).await,
+        ClusterCommand::Status(arguments) => status::run(&cluster, &addresses, &arguments).await,
         ClusterCommand::Set(arguments) => {
             ensure_leader_upgraded(&cluster).await?;
             set::run(&cluster, &arguments).await
@@ -85,6 +87,7 @@ pub(crate) async fn run(command: ClusterCommand, settings: &Settings) -> Result<
         ClusterCommand::Join(arguments) => members::join(&cluster, &arguments).await,
         ClusterCommand::Remove(arguments) => members::remove(&cluster, &arguments).await,
         ClusterCommand::Replace(arguments) => members::replace(&cluster, &arguments).await,
+        ClusterCommand::Demote(arguments) => demote::run(&cluster, &arguments).await,
         ClusterCommand::Drain(arguments) => drain::run(&cluster, &arguments).await,
         ClusterCommand::ConfirmExpiry(arguments) => confirm_expiry::run(&cluster, &arguments).await,
     }
@@ -106,18 +109,25 @@ pub(crate) async fn connect(settings: &Settings) -> Result<ClusterHandle> {
     Ok(ClusterHandle::connect(&addresses)?)
 }
 
+/// Returns why a member does not respond, or `None` if it does.
+async fn find_unreachable_reason(address: &str) -> Result<Option<String>> {
+    let member = TcpDialer.metadata(address)?;
+    // A member responds to this request in any state. An older version rejects it as invalid, which also
+    // shows that it is reachable.
+    Ok(match timeout(CONNECT_TIMEOUT, member.raft(identity_request())).await {
+        Ok(Err(error)) if error.kind != ErrorKind::Invalid => Some(error.to_string()),
+        Ok(_) => None,
+        Err(_) => Some(format!("timed out after {} s", CONNECT_TIMEOUT.as_secs())),
+    })
+}
+
 /// Probes the members and fails if none responds, so that commands do not wait for their full timeout.
 async fn ensure_metadata_reachable(addresses: &[String]) -> Result<()> {
     let mut reasons = Vec::new();
     for address in addresses {
-        let member = TcpDialer.metadata(address)?;
-        // A member responds to this request in any state. An older version rejects it as invalid, which also
-        // shows that it is reachable.
-        match timeout(CONNECT_TIMEOUT, member.raft(identity_request())).await {
-            Ok(Ok(_)) => return Ok(()),
-            Ok(Err(error)) if error.kind == ErrorKind::Invalid => return Ok(()),
-            Ok(Err(error)) => reasons.push(format!("{address}: {error}")),
-            Err(_) => reasons.push(format!("{address}: timed out after {} s", CONNECT_TIMEOUT.as_secs())),
+        match find_unreachable_reason(address).await? {
+            None => return Ok(()),
+            Some(reason) => reasons.push(format!("{address}: {reason}")),
         }
     }
     let reasons = reasons.join("; ");

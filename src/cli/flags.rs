@@ -19,7 +19,7 @@ const ROLE_COMMANDS: [(&str, Option<&str>); 6] = [
 ];
 
 /// The subcommands of `tricord cluster` and the settings that each accepts.
-const CLUSTER_COMMANDS: [(&str, &[&str]); 14] = [
+const CLUSTER_COMMANDS: [(&str, &[&str]); 15] = [
     ("init", &["metadata", "replicas", "min_insync", "shards"]),
     ("status", &["metadata"]),
     ("set", &["metadata", "rpc_listen"]),
@@ -32,6 +32,7 @@ const CLUSTER_COMMANDS: [(&str, &[&str]); 14] = [
     ("join", &["metadata"]),
     ("remove", &["metadata"]),
     ("replace", &["metadata"]),
+    ("demote", &["metadata"]),
     ("drain", &["metadata"]),
     ("confirm-expiry", &["metadata", "rpc_listen"]),
 ];

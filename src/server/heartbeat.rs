@@ -7,7 +7,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use tricord_auth::CredentialLastUse;
 use tricord_ingester::Ingester;
-use tricord_metadata_client::{ClusterHandle, CredentialUse, HeartbeatReport, NodeAddress};
+use tricord_metadata_client::{ClusterHandle, CredentialUse, DiskProbe, HeartbeatReport, NodeAddress};
+use tricord_model::NodeId;
 
 use crate::server::ProcessRole;
 use crate::server::exposure::ExposureMonitor;
@@ -63,6 +64,29 @@ pub(crate) fn start(
 
     process.spawn_frontend(async move {
         cluster.run_stateless_heartbeat(address, report, shutdown.cancelled()).await;
+        Ok(())
+    });
+}
+
+/// Probes the data nodes, and the disk of the `local` one, until shutdown.
+pub(crate) fn start_probes(
+    process: &mut ProcessContext,
+    cluster: ClusterHandle,
+    address: &NodeAddress,
+    local: Option<(NodeId, DiskProbe)>,
+) {
+    if local.is_none() {
+        let cluster = cluster.clone();
+        process.health.add_check("data nodes", move || cluster.check_data_nodes());
+    }
+
+    let address = if local.is_some() { address.rpc.clone() } else { address.http.clone() };
+    let shutdown = process.frontend_shutdown.clone();
+    process.spawn_frontend(async move {
+        tokio::select! {
+            () = cluster.run_probes(&address, local) => {}
+            () = shutdown.cancelled() => {}
+        }
         Ok(())
     });
 }

@@ -5,7 +5,7 @@ use tricord_auth::{Route, RouteAccess, RouteOption};
 
 /// The roles that may call each method. Any peer with a valid certificate may call a method that is not
 /// listed.
-const ALLOWED_ROLES: [(&str, &[&str]); 40] = [
+const ALLOWED_ROLES: [(&str, &[&str]); 43] = [
     ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Raft", &["metadata", "admin"]),
@@ -28,6 +28,8 @@ const ALLOWED_ROLES: [(&str, &[&str]); 40] = [
     // Data nodes store the cutoff of `retention_size`.
     ("/tricord.metadata.v1.Metadata/CommitRecords", &["querier", "proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/CommitSpreadStreams", &["ingester"]),
+    ("/tricord.metadata.v1.Metadata/ReportHealth", &["ingester", "querier", "proxy"]),
+    ("/tricord.metadata.v1.Metadata/Demote", &["admin"]),
     ("/tricord.metadata.v1.Metadata/ListRecordTenants", &["querier", "admin"]),
     ("/tricord.metadata.v1.Metadata/ImportRecords", &["admin"]),
     ("/tricord.datanode.v1.DataNode/ReadMirror", &["admin"]),
@@ -43,6 +45,7 @@ const ALLOWED_ROLES: [(&str, &[&str]); 40] = [
     ("/tricord.datanode.v1.DataNode/Flush", &["proxy", "admin"]),
     ("/tricord.datanode.v1.DataNode/Replicate", &["querier"]),
     ("/tricord.datanode.v1.DataNode/Beacon", &["querier"]),
+    ("/tricord.datanode.v1.DataNode/Probe", &["ingester", "querier", "proxy"]),
     ("/tricord.datanode.v1.DataNode/Checksum", &["querier"]),
     ("/tricord.datanode.v1.DataNode/InstallSnapshot", &["querier"]),
     ("/tricord.datanode.v1.DataNode/Backup", &["admin"]),
@@ -72,6 +75,7 @@ pub(crate) fn find_audited_route(_: &Method, path: &str) -> Option<&'static Rout
         "Init"
             | "ChangeMember"
             | "Drain"
+            | "Demote"
             | "Gone"
             | "SetReplication"
             | "SetLimits"

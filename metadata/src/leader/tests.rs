@@ -37,7 +37,17 @@ impl Fixture {
 
     fn join(&mut self, role: NodeRole) -> NodeId {
         let (rpc, http, zone, version) = Default::default();
-        let info = NodeInfo { id: NodeId(0), role, rpc, http, zone, version, alive: true, draining: false };
+        let info = NodeInfo {
+            id: NodeId(0),
+            role,
+            rpc,
+            http,
+            zone,
+            version,
+            alive: true,
+            draining: false,
+            demotion: None,
+        };
         let id = NodeId(self.state.next_node);
         self.state.apply(MetadataCommand::Register { token: format!("t{id}"), info });
         id

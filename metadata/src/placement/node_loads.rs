@@ -37,7 +37,7 @@ impl NodeLoads {
 
         for node in state.data_nodes().filter(|node| !node.draining && !gone.contains(&node.id)) {
             loads.staying.insert(node.id);
-            if node.alive {
+            if state.is_in_service(node.id) {
                 let replicas = loads.replicas(node.id);
                 loads.candidates.entry(node.zone.clone()).or_default().insert((replicas, node.id));
             }

@@ -40,7 +40,7 @@ struct FillRule {
 /// `staying` has the data nodes that are neither draining nor permanently lost.
 pub(super) fn plan_round(mut plan: MovePlan<'_>, staying: &BTreeSet<NodeId>) -> Vec<PlacementChange> {
     let state = plan.state;
-    let nodes: Vec<NodeId> = staying.iter().copied().filter(|node| state.is_alive(*node)).collect();
+    let nodes: Vec<NodeId> = staying.iter().copied().filter(|node| state.is_in_service(*node)).collect();
     if nodes.len() < 2 {
         return Vec::new();
     }

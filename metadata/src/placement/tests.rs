@@ -34,6 +34,7 @@ fn join(state: &mut ClusterState, zone: &str) {
         version: String::new(),
         alive: true,
         draining: false,
+        demotion: None,
     };
     state.apply(MetadataCommand::Register { token: format!("t{}", state.next_node), info });
 }

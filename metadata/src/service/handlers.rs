@@ -82,6 +82,20 @@ impl Metadata for MetadataMember {
         Ok(pb::HeartbeatResponse { map_version: self.state().version, lease_ms })
     }
 
+    async fn report_health(&self, report: pb::HealthReport) -> Result<pb::HealthResponse, Error> {
+        self.require_leader()?;
+        self.check_cluster(&report.cluster_id)?;
+        self.controller.lock().on_health_report(report, Instant::now());
+        Ok(pb::HealthResponse {})
+    }
+
+    async fn demote(&self, request: pb::DemoteRequest) -> Result<pb::DemoteResponse, Error> {
+        self.require_leader()?;
+        audit_detail("request", &format!("{request:?}"));
+        self.demote_manually(NodeId(request.node), request.undo).await?;
+        Ok(pb::DemoteResponse {})
+    }
+
     async fn propose(&self, request: pb::ProposeRequest) -> Result<pb::ProposeResponse, Error> {
         let group = self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
@@ -175,6 +189,7 @@ impl Metadata for MetadataMember {
             credentials: controller.processes.credential_usage(),
             behind: upgrade_blockers,
             warnings: process_registry::collect_warnings(controller.all_heartbeats()),
+            problems: controller.health.problems().take(process_registry::MAX_WARNINGS).collect(),
             pending_min_insync: state.pending_min_insync,
         })
     }

@@ -81,5 +81,6 @@ pub(super) fn node_info(request: &pb::RegisterRequest) -> Result<NodeInfo, Error
         version: address.version,
         alive: true,
         draining: false,
+        demotion: None,
     })
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tricord_model::{Epoch, LimitOverrides, NodeId, ShardId};
-use tricord_routing::{NodeInfo, ShardConfig};
+use tricord_routing::{Demotion, NodeInfo, ShardConfig};
 use tricord_wire::ErrorKind;
 
 use super::{
@@ -58,6 +58,8 @@ pub enum MetadataCommand {
     },
     /// Marks nodes as alive (`true`) or dead (`false`).
     Liveness(Vec<(NodeId, bool)>),
+    /// Sets or ends the demotions of nodes. Requires [`Demotion::FORMAT_LEVEL`].
+    Demote(Vec<(NodeId, Option<Demotion>)>),
     /// Starts or cancels the drain of a node.
     Drain {
         /// The node to drain.

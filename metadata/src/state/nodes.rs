@@ -1,7 +1,7 @@
-//! Node registration, liveness, draining and removal.
+//! Node registration, liveness, demotion, draining and removal.
 
 use tricord_model::NodeId;
-use tricord_routing::NodeInfo;
+use tricord_routing::{Demotion, NodeInfo};
 use tricord_wire::ErrorKind;
 
 use super::{ClusterState, CommandReply, RegisteredNode, rejected};
@@ -34,6 +34,7 @@ impl ClusterState {
 
         info.alive = true;
         info.draining = existing.is_some_and(|node| node.info.draining);
+        info.demotion = existing.and_then(|node| node.info.demotion.clone());
         let id = info.id;
         self.next_node = self.next_node.max(id.0 + 1);
 
@@ -49,6 +50,16 @@ impl ClusterState {
         for (id, alive) in changes {
             if let Some(node) = self.nodes.get_mut(id).filter(|node| node.info.alive != *alive) {
                 node.info.alive = *alive;
+                self.version += 1;
+            }
+        }
+        CommandReply::Done
+    }
+
+    pub(super) fn set_demotions(&mut self, changes: Vec<(NodeId, Option<Demotion>)>) -> CommandReply {
+        for (id, demotion) in changes {
+            if let Some(node) = self.nodes.get_mut(&id).filter(|node| node.info.demotion != demotion) {
+                node.info.demotion = demotion;
                 self.version += 1;
             }
         }

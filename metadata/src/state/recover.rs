@@ -164,6 +164,7 @@ mod tests {
             version: String::new(),
             alive: true,
             draining,
+            demotion: None,
         };
         let targets = |drained: u64| {
             let shard = ShardConfig {

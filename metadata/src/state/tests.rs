@@ -26,6 +26,7 @@ fn node(id: u64) -> NodeInfo {
         version: String::new(),
         alive: false,
         draining: false,
+        demotion: None,
     }
 }
 

@@ -86,6 +86,7 @@ impl SimMetadata {
             version: String::new(),
             alive: true,
             draining: false,
+            demotion: None,
         };
         let token = existing_id.map_or(self.state.next_node, |id| id.0).to_string();
         let CommandReply::Node(id) = self.state.apply(MetadataCommand::Register { token, info }) else {

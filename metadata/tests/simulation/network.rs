@@ -58,7 +58,6 @@ pub(crate) enum SimMessage {
         session: u64,
         number: u64,
         responder_session: u64,
-        reports_slow: bool,
         accepted: Vec<AcceptedHeartbeat>,
         stored_epochs: Vec<(ShardId, Epoch)>,
         epoch_requests: Vec<(ShardId, Epoch)>,

@@ -9,8 +9,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
 use tricord_replication::{
-    HeartbeatAck, HeartbeatHeader, HeartbeatReceiver, HeartbeatSender, HeartbeatVerdict, PeerLatencies,
-    ProposalOutcome,
+    HeartbeatAck, HeartbeatHeader, HeartbeatReceiver, HeartbeatSender, HeartbeatVerdict, ProposalOutcome,
 };
 
 use crate::clock::SimClock;
@@ -69,7 +68,6 @@ pub(crate) struct SimNode {
     min_map_version: u64,
     heartbeat_senders: BTreeMap<NodeId, HeartbeatSender>,
     heartbeat_receivers: BTreeMap<NodeId, HeartbeatReceiver>,
-    peer_latencies: PeerLatencies,
     session: u64,
     next_lease_heartbeat_ms: u64,
     next_heartbeat_ms: u64,
@@ -92,7 +90,6 @@ impl SimNode {
             min_map_version: 0,
             heartbeat_senders: BTreeMap::new(),
             heartbeat_receivers: BTreeMap::new(),
-            peer_latencies: PeerLatencies::new(timing(None).follower_timeout_ms),
             session: 0,
             next_lease_heartbeat_ms: 0,
             next_heartbeat_ms: 0,
@@ -161,7 +158,6 @@ impl SimNode {
         self.map = Arc::default();
         self.heartbeat_senders.clear();
         self.heartbeat_receivers.clear();
-        self.peer_latencies = PeerLatencies::new(timing(None).follower_timeout_ms);
         self.session = ctx.rng.random();
         self.next_lease_heartbeat_ms = 0;
         self.next_heartbeat_ms = 0;
@@ -277,7 +273,6 @@ impl SimNode {
                 session,
                 number,
                 responder_session,
-                reports_slow,
                 accepted,
                 stored_epochs,
                 epoch_requests,
@@ -285,13 +280,7 @@ impl SimNode {
                 self.on_peer_stored_epochs(from, &stored_epochs, ctx);
                 self.on_epoch_requests(from, &epoch_requests);
                 if session == self.session {
-                    self.on_lease_heartbeat_reply(
-                        from,
-                        (number, responder_session),
-                        reports_slow,
-                        &accepted,
-                        ctx,
-                    );
+                    self.on_lease_heartbeat_reply(from, (number, responder_session), &accepted, ctx);
                 }
             }
             SimMessage::Snapshot { shard, epoch, transfer_id, entries, stored } => {
@@ -362,8 +351,6 @@ impl SimNode {
             ctx.local_ms,
             self.session,
         );
-        replied_ms.inspect(|time_ms| self.peer_latencies.record_confirmation(ctx.local_ms, from, *time_ms));
-        let reports_slow = self.peer_latencies.is_peer_slow(ctx.local_ms, from);
         let (mut accepted, mut stored_epochs, mut epoch_requests) = (Vec::new(), Vec::new(), Vec::new());
         for (shard, epoch, committed, grant_ms) in parts {
             let grant = replied_ms.filter(|_| *grant_ms > 0).map(|time_ms| (time_ms, *grant_ms));
@@ -408,7 +395,6 @@ impl SimNode {
             session,
             number,
             responder_session,
-            reports_slow,
             accepted,
             stored_epochs,
             epoch_requests,
@@ -459,7 +445,6 @@ impl SimNode {
         &mut self,
         from: NodeId,
         (number, responder_session): (u64, u64),
-        reports_slow: bool,
         accepted: &[AcceptedHeartbeat],
         ctx: &mut StepContext,
     ) {
@@ -468,10 +453,9 @@ impl SimNode {
             .get_mut(&from)
             .and_then(|sender| sender.record_ack(number, responder_session));
         let Some(sent_ms) = sent_ms else { return };
-        self.peer_latencies.record_ack(ctx.local_ms, from, sent_ms);
         for AcceptedHeartbeat { shard, leaving, needs_reconciliation } in accepted.iter().copied() {
             if let Some(replica) = self.replicas.get_mut(&shard) {
-                let reply = HeartbeatAck { number, sent_ms, leaving, needs_reconciliation, reports_slow };
+                let reply = HeartbeatAck { number, sent_ms, leaving, needs_reconciliation };
                 replica.machine.on_heartbeat_ack(ctx.local_ms, from, reply);
                 replica.run_actions(ctx);
             }

@@ -11,6 +11,7 @@ mod missing_members;
 mod retry;
 mod stale_reads;
 
+use std::collections::HashSet;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -239,16 +240,7 @@ impl ScatterExecutor {
         loop {
             let map = self.cluster.map();
             let waiting = state.take_waiting(&map);
-            let is_local = |node| self.cluster.is_local(node);
-            let assigned = assign::assign_replicas(
-                &map,
-                &waiting,
-                &state.tried,
-                &is_local,
-                &self.config.zone,
-                job.replica_selection,
-                rotation,
-            );
+            let assigned = self.assign_replicas(job, &map, &waiting, &state.tried, rotation);
 
             for (node, shards) in assigned.by_node {
                 for shards in split_into_requests(shards, state.isolate_shards) {
@@ -279,6 +271,21 @@ impl ScatterExecutor {
             self.report_missing(&result.missing);
         }
         Ok(result)
+    }
+
+    fn assign_replicas(
+        &self,
+        job: &ScatterJob,
+        map: &ShardMap,
+        shards: &[ShardId],
+        tried: &HashSet<(ShardId, NodeId)>,
+        rotation: u64,
+    ) -> assign::ReplicaAssignment {
+        let is_local = |node| self.cluster.is_local(node);
+        let suspects = self.cluster.suspect_nodes();
+        let preferences =
+            assign::NodePreferences { is_local: &is_local, zone: &self.config.zone, suspects: &suspects };
+        assign::assign_replicas(map, shards, tried, preferences, job.replica_selection, rotation)
     }
 
     /// Counts missing and possibly stale shards, and logs a rate-limited warning.

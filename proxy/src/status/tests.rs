@@ -65,6 +65,8 @@ unused! {
     lease_scraper(LeaseScraperRequest) -> LeaseScraperResponse;
     read_records(ReadRecordsRequest) -> RecordChanges;
     commit_records(CommitRecordsRequest) -> CommitRecordsResponse;
+    demote(DemoteRequest) -> DemoteResponse;
+    report_health(HealthReport) -> HealthResponse;
     commit_spread_streams(CommitRecordsRequest) -> CommitRecordsResponse;
     list_record_tenants(ListRecordTenantsRequest) -> ListRecordTenantsResponse;
     import_records(ImportRecordsRequest) -> ImportRecordsResponse;

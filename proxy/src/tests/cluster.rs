@@ -377,6 +377,7 @@ impl FakeCluster {
             version: String::new(),
             alive: true,
             draining: false,
+            demotion: None,
         });
         let map = ShardMap {
             version: 1,

@@ -63,6 +63,7 @@ impl ReplicaManager {
         };
         let mut machine = ShardStateMachine::new(boot, self.timing);
         machine.on_epoch_stored(self.store.stored_epoch(shard));
+        machine.set_demoted(&self.cluster.map().demoted_nodes());
         machine
     }
 
@@ -98,6 +99,11 @@ impl ReplicaManager {
                 tracing::error!(%error, "cannot record that the metadata group was recreated");
                 return;
             }
+        }
+
+        let demoted = map.demoted_nodes();
+        for handle in self.handles() {
+            self.with_machine(&handle, |machine, _| machine.set_demoted(&demoted));
         }
 
         let min_insync = map.min_insync as usize;
@@ -212,6 +218,9 @@ impl ReplicaManager {
         let handle = handle.clone();
         blocking(move || {
             let _append_guard = handle.append_lock.lock();
+            if let Some((view, _)) = &view {
+                replicas.with_machine(&handle, |machine, now_ms| machine.step_down(now_ms, view));
+            }
             if handle.inspect_machine(ShardStateMachine::stored_epoch) < epoch {
                 replicas.store.store_epoch(handle.id, epoch)?;
             }

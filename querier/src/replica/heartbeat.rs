@@ -154,7 +154,6 @@ impl ReplicaManager {
         let Some(sent_ms) = peer.heartbeat_sender.lock().record_ack(header.number, response.session) else {
             return;
         };
-        self.peer_latencies.lock().record_ack(self.now_ms(), peer.node, sent_ms);
 
         for ack in &response.shards {
             if let Some(handle) = self.shard(ShardId(ack.shard)) {
@@ -169,7 +168,6 @@ impl ReplicaManager {
                             sent_ms,
                             leaving: ack.leaving,
                             needs_reconciliation: ack.awaits,
-                            reports_slow: response.finds_slow,
                         };
                         machine.on_heartbeat_ack(now_ms, peer.node, heartbeat_ack);
                     }
@@ -197,12 +195,6 @@ impl ReplicaManager {
             self.session,
         );
 
-        let reports_slow = {
-            let mut latencies = self.peer_latencies.lock();
-            ack_sent_ms.inspect(|sent_ms| latencies.record_confirmation(now_ms, from, *sent_ms));
-            latencies.is_peer_slow(now_ms, from)
-        };
-
         for released in &request.released {
             if let Some(handle) = self.shard(ShardId(released.shard)) {
                 self.with_machine(&handle, |machine, now_ms| {
@@ -216,7 +208,7 @@ impl ReplicaManager {
             .iter()
             .map(|shard| self.handle_shard_heartbeat(from, shard, ack_sent_ms))
             .collect();
-        Ok(pb::BeaconResponse { shards, session: self.session, finds_slow: reports_slow })
+        Ok(pb::BeaconResponse { shards, session: self.session })
     }
 
     fn handle_shard_heartbeat(

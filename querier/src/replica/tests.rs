@@ -95,6 +95,7 @@ fn shard_map(epoch: u64, in_sync: &[u64], joining: &[u64], replicas: u32, min_in
         version: String::new(),
         alive: true,
         draining: false,
+        demotion: None,
     };
     let shard_config = |shard| ShardConfig {
         shard: ShardId(shard),

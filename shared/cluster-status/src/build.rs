@@ -7,8 +7,8 @@ use tricord_wire::proto::metadata as pb;
 
 use crate::disk::DiskUsage;
 use crate::{
-    ClusterView, DrainView, HealthLevel, MemberView, NodeView, ProcessView, ShardState, ShardView,
-    TenantView, summary,
+    ClusterView, DemotionView, DrainView, HealthLevel, MemberView, NodeView, ProcessView, ShardState,
+    ShardView, TenantView, summary,
 };
 
 /// A metadata member counts as reachable if it responded to the leader within this time. The leader contacts
@@ -20,6 +20,7 @@ struct StatusIndex<'a> {
     status: &'a pb::MetadataStatusResponse,
     map: pb::ShardMap,
     alive: HashSet<u64>,
+    demoted: HashSet<u64>,
     reports: HashMap<u64, &'a pb::NodeReport>,
     replicas: HashMap<(u64, u32), &'a pb::ReplicaReport>,
 }
@@ -76,6 +77,7 @@ impl<'a> StatusIndex<'a> {
         Self {
             status,
             alive: map.nodes.iter().filter(|node| node.alive).map(|node| node.node).collect(),
+            demoted: map.nodes.iter().filter(|node| node.demotion.is_some()).map(|node| node.node).collect(),
             map,
             reports: status.reports.iter().map(|report| (report.node, report)).collect(),
             replicas: replicas.collect(),
@@ -135,7 +137,7 @@ impl<'a> StatusIndex<'a> {
             series: self.replicas.get(&(shard.primary, shard.shard)).map(|replica| replica.series),
             todo: Vec::new(),
         };
-        view.todo = summary::pending_steps(&view, &self.alive);
+        view.todo = summary::pending_steps(&view, &self.alive, &self.demoted);
         view
     }
 
@@ -160,6 +162,10 @@ impl<'a> StatusIndex<'a> {
             version: address.version,
             alive: node.alive,
             draining: node.draining,
+            demotion: node
+                .demotion
+                .clone()
+                .map(|pb::Demotion { reason, detail }| DemotionView { reason, detail }),
             stores: is_data_node,
             heartbeat_age_ms: report.map(|report| report.heartbeat_age_ms),
             disk_used_bytes: report.map(|report| report.disk_used_bytes),

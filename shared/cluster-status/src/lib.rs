@@ -206,6 +206,17 @@ pub struct NodeView {
     pub series: Option<u64>,
     /// Drain progress, if the node is draining.
     pub drain: Option<DrainView>,
+    /// The reason why the node is out of service, if it is demoted.
+    pub demotion: Option<DemotionView>,
+}
+
+/// The reason why a data node is demoted.
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
+pub struct DemotionView {
+    /// `manual`, `failed_disk`, `hung_disk`, `slow_disk`, `partitioned`, `slow_network` or `flapping`.
+    pub reason: String,
+    /// A human-readable description.
+    pub detail: String,
 }
 
 /// Progress of a node drain.

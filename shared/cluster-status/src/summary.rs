@@ -13,6 +13,8 @@ use crate::{ClusterView, HealthLevel, NodeView, ShardState, ShardView};
 /// Sets the health level, headline and notes of an otherwise complete view.
 pub(super) fn summarize(view: &mut ClusterView, status: &pb::MetadataStatusResponse, map: &pb::ShardMap) {
     let mut messages = Vec::from_iter(map.restoring.as_deref().map(restore_message));
+    messages.extend(view.nodes.iter().filter_map(demotion_message));
+    messages.extend(status.problems.iter().map(|problem| (HealthLevel::Degraded, problem.clone())));
     messages.extend(shard_messages(view));
     messages.extend(disk_messages(view));
     messages.extend(dead_nodes_message(view));
@@ -41,6 +43,14 @@ pub(super) fn summarize(view: &mut ClusterView, status: &pb::MetadataStatusRespo
     view.level = level;
     view.headline = sorted.next().unwrap_or_default();
     view.notes = sorted.collect();
+}
+
+fn demotion_message(node: &NodeView) -> Option<(HealthLevel, String)> {
+    let demotion = node.demotion.as_ref().filter(|_| node.alive || !node.draining)?;
+    Some((
+        HealthLevel::Degraded,
+        format!("data node {} at {} is demoted: {}", node.id, node.rpc, demotion.detail),
+    ))
 }
 
 fn restore_message(backup: &str) -> (HealthLevel, String) {
@@ -105,13 +115,14 @@ fn shard_messages(view: &ClusterView) -> Vec<(HealthLevel, String)> {
 fn dead_nodes_message(view: &ClusterView) -> Option<(HealthLevel, String)> {
     let is_drained = |node: &&NodeView| node.drain.as_ref().is_some_and(|drain| drain.left == 0);
     let dead = view.nodes.iter().filter(|node| node.stores && !node.alive && !is_drained(node));
-    let dead: Vec<String> = dead.map(|node| node.id.to_string()).collect();
+    let (dead, addresses): (Vec<String>, Vec<&str>) =
+        dead.map(|node| (node.id.to_string(), node.rpc.as_str())).unzip();
     let text = match dead.as_slice() {
         [] => return None,
         [id] => format!("data node {id} is unreachable"),
         _ => format!("data nodes {} are unreachable", dead.join(", ")),
     };
-    Some((HealthLevel::Degraded, text))
+    Some((HealthLevel::Degraded, format!("{text} at {}", addresses.join(", "))))
 }
 
 /// Reports when the replicas of unreachable nodes will be rebuilt elsewhere, and how to start that sooner.
@@ -212,11 +223,17 @@ fn disk_messages(view: &ClusterView) -> Vec<(HealthLevel, String)> {
 }
 
 fn unreachable_members_message(view: &ClusterView) -> Option<(HealthLevel, String)> {
-    let unreachable_count = view.members.iter().filter(|member| member.answers == Some(false)).count();
+    let unreachable = view.members.iter().filter(|member| member.answers == Some(false));
+    let addresses: Vec<&str> = unreachable.map(|member| member.rpc.as_str()).collect();
+    let unreachable_count = addresses.len();
     let verb = if unreachable_count == 1 { "is" } else { "are" };
     let total = format_count(view.members.len(), "metadata member");
-    (unreachable_count > 0)
-        .then(|| (HealthLevel::Degraded, format!("{unreachable_count} of {total} {verb} unreachable")))
+    (unreachable_count > 0).then(|| {
+        (
+            HealthLevel::Degraded,
+            format!("{unreachable_count} of {total} {verb} unreachable at {}", addresses.join(", ")),
+        )
+    })
 }
 
 fn drain_message(node: &NodeView) -> Option<(HealthLevel, String)> {
@@ -238,7 +255,9 @@ fn drain_message(node: &NodeView) -> Option<(HealthLevel, String)> {
 }
 
 fn pending_replicas_message(view: &ClusterView) -> Option<(HealthLevel, String)> {
-    let text = match (view.copies_joining, view.copies_waiting) {
+    let demoted: usize =
+        view.nodes.iter().filter(|node| node.demotion.is_some()).map(|node| node.joining).sum();
+    let text = match (view.copies_joining - demoted, view.copies_waiting) {
         (0, 0) => return None,
         (joining, 0) => format!("{} catching up", format_count_with_verb(joining, "replica")),
         (0, waiting) => format!("{} waiting to be created", format_count_with_verb(waiting, "replica")),
@@ -254,12 +273,15 @@ fn pending_replicas_message(view: &ClusterView) -> Option<(HealthLevel, String)>
 }
 
 /// Lists a shard's unreachable replicas and the replicas that remain to be added or removed.
-pub(super) fn pending_steps(shard: &ShardView, alive: &HashSet<u64>) -> Vec<String> {
+pub(super) fn pending_steps(shard: &ShardView, alive: &HashSet<u64>, demoted: &HashSet<u64>) -> Vec<String> {
     let mut messages = Vec::new();
     for node in shard.in_sync.iter().filter(|node| !alive.contains(node)) {
         messages.push(format!("node {node} is unreachable"));
     }
-    messages.extend(shard.joining.iter().map(|node| join_progress(shard, *node, alive.contains(node))));
+    messages.extend(shard.joining.iter().map(|node| match demoted.contains(node) {
+        true => format!("node {node} is demoted"),
+        false => join_progress(shard, *node, alive.contains(node)),
+    }));
     for node in &shard.waiting {
         messages.push(match alive.contains(node) {
             true => format!("node {node} is queued to receive a replica"),

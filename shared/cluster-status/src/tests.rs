@@ -16,6 +16,7 @@ fn healthy_status(shards: u32) -> pb::MetadataStatusResponse {
         }),
         alive: true,
         draining: false,
+        demotion: None,
     };
     let config =
         |shard: u32| pb::ShardConfig { shard, epoch: 1, primary: 1, in_sync: vec![1, 2, 3], joining: vec![] };
@@ -106,7 +107,7 @@ fn shard_state_depends_on_live_in_sync_replicas() {
     let mut status = healthy_status(1);
     mark_dead(&mut status, &[2]);
     let view = ClusterView::new(&status);
-    assert_eq!(view.notes, ["data node 2 is unreachable"]);
+    assert_eq!(view.notes, ["data node 2 is unreachable at n2:1"]);
     assert_eq!(view.shards[0].todo, ["node 2 is unreachable"]);
 }
 
@@ -176,7 +177,7 @@ fn reports_unreachable_metadata_members() {
     assert_eq!(reachable, [Some(true), Some(false), Some(false)]);
     assert_eq!(
         (view.level, view.headline.as_str()),
-        (HealthLevel::Degraded, "2 of 3 metadata members are unreachable")
+        (HealthLevel::Degraded, "2 of 3 metadata members are unreachable at m2:1, m3:1")
     );
 }
 

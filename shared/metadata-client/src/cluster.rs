@@ -1,6 +1,7 @@
 //! The handle through which a role reads the current shard map and calls the metadata service.
 
 mod leases;
+mod prober;
 mod propose;
 mod records;
 mod rules;
@@ -32,6 +33,7 @@ use crate::stateless_heartbeat::StatelessHeartbeatSender;
 use crate::watch::{RegisteredCluster, ShardMapWatcher};
 
 pub use leases::RuleLeases;
+pub use prober::DiskProbe;
 pub use propose::ProposalResponse;
 pub use records::RECORDS_FORMAT_LEVEL;
 
@@ -56,6 +58,8 @@ struct ClusterState {
     connectivity: Arc<ConnectivityTracker>,
     registered_cluster: Arc<RegisteredCluster>,
     data_nodes: DataNodeClients,
+    probe_clients: DataNodeClients,
+    probes: Mutex<prober::ProbeState>,
     rules: rules::RuleCache,
     store_version: Arc<watch::Sender<u64>>,
     metrics: ClientMetrics,
@@ -138,7 +142,9 @@ impl ClusterHandle {
             members,
             connectivity: Arc::default(),
             registered_cluster: Arc::default(),
-            data_nodes: DataNodeClients::new(dialer),
+            data_nodes: DataNodeClients::new(Arc::clone(&dialer)),
+            probe_clients: DataNodeClients::new(dialer),
+            probes: Mutex::default(),
             rules: rules::RuleCache::default(),
             store_version: Arc::default(),
             metrics,
@@ -386,6 +392,15 @@ impl ClusterHandle {
         timeout: Duration,
     ) -> Result<pb::DrainResponse, Error> {
         self.call_leader(timeout, |member| async move { member.drain(request).await }).await
+    }
+
+    /// Takes a data node out of service without moving its data, or readmits it.
+    ///
+    /// # Errors
+    /// `NotFound` for an unknown node, `Conflict` if writes need the node or the cluster is not fully upgraded, or the
+    /// last error if no leader responds within `timeout`.
+    pub async fn demote(&self, request: pb::DemoteRequest, timeout: Duration) -> Result<(), Error> {
+        self.call_leader(timeout, |member| async move { member.demote(request).await }).await.map(drop)
     }
 
     /// Declares an unreachable node permanently lost, so that its replicas are recreated on other nodes

@@ -2,7 +2,8 @@
 
 use tricord_model::{Epoch, LimitOverrides, NodeId, Permission, ShardId, TokenCredential};
 use tricord_routing::{
-    DeletionPhase, NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap, StoredWriteRules, TenantDeletion,
+    DeletionPhase, Demotion, NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap, StoredWriteRules,
+    TenantDeletion,
 };
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::proto::metadata::tenant_deletion::Phase;
@@ -227,7 +228,14 @@ pub fn node_to_proto(node: &NodeInfo) -> pb::NodeInfo {
         zone: node.zone.clone(),
         version: node.version.clone(),
     };
-    pb::NodeInfo { node: node.id.0, address: Some(address), alive: node.alive, draining: node.draining }
+    let demotion = node.demotion.clone().map(|Demotion { reason, detail }| pb::Demotion { reason, detail });
+    pb::NodeInfo {
+        node: node.id.0,
+        address: Some(address),
+        alive: node.alive,
+        draining: node.draining,
+        demotion,
+    }
 }
 
 fn node_from_proto(node: pb::NodeInfo) -> Result<NodeInfo, Error> {
@@ -241,6 +249,7 @@ fn node_from_proto(node: pb::NodeInfo) -> Result<NodeInfo, Error> {
         version: address.version,
         alive: node.alive,
         draining: node.draining,
+        demotion: node.demotion.map(|pb::Demotion { reason, detail }| Demotion { reason, detail }),
     })
 }
 
@@ -282,6 +291,7 @@ mod tests {
             version: "0.1".into(),
             alive: true,
             draining: true,
+            demotion: Some(Demotion { reason: "slow_disk".to_owned(), detail: "300 ms".to_owned() }),
         };
         let credential = TokenCredential {
             tenants: ["shop".to_owned()].into(),

@@ -26,6 +26,7 @@ mod node_discovery;
 mod object_collection;
 mod precondition;
 mod primaries;
+pub mod probes;
 mod profile_request;
 mod rules;
 mod size_cutoff;
@@ -33,7 +34,7 @@ mod stateless_heartbeat;
 mod stored_retention;
 mod watch;
 
-pub use cluster::{ClusterHandle, ProposalResponse, RECORDS_FORMAT_LEVEL, RuleLeases};
+pub use cluster::{ClusterHandle, DiskProbe, ProposalResponse, RECORDS_FORMAT_LEVEL, RuleLeases};
 pub use commands::{DeleteCommand, WriteCommand};
 pub use dialer::{Dialer, TcpDialer, lazy_channel, set_peer_tls};
 pub use heartbeat::{HeartbeatHandle, HeartbeatReport};

@@ -14,6 +14,9 @@ pub(crate) struct ClientMetrics {
     pub(crate) retries: Counter,
     pub(crate) heartbeats: Counter,
     pub(crate) heartbeat_failures: Counter,
+    pub(crate) is_isolated: Gauge,
+    pub(crate) clock_offset_seconds: Gauge<f64, AtomicU64>,
+    pub(crate) disk_probe_seconds: Gauge<f64, AtomicU64>,
 }
 
 impl ClientMetrics {
@@ -23,6 +26,21 @@ impl ClientMetrics {
             "tricord_metadata_client_map_version",
             "Version of the shard map in use",
             self.map_version.clone(),
+        );
+        add(
+            "tricord_probe_isolated",
+            "1 if this process cannot reach most of the live data nodes, otherwise 0",
+            self.is_isolated.clone(),
+        );
+        registry.register(
+            "tricord_probe_clock_offset_seconds",
+            "Time by which the system clock is ahead of the majority of the data nodes",
+            self.clock_offset_seconds.clone(),
+        );
+        registry.register(
+            "tricord_probe_fsync_seconds",
+            "Longest sync of the probe file in the last second, on a data node of a cluster",
+            self.disk_probe_seconds.clone(),
         );
         registry.register(
             "tricord_metadata_client_map_age_seconds",

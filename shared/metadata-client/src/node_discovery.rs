@@ -252,6 +252,7 @@ mod tests {
             version: String::new(),
             alive: true,
             draining: false,
+            demotion: None,
         };
         let replica = pb::ReplicaStatus {
             epoch,

@@ -154,6 +154,24 @@ impl ClusterHandle {
         }
     }
 
+    /// Completes when the node is no longer the primary of any part of `message`. A faulty node may never respond.
+    async fn wait_for_replacement(&self, message: &PrimaryMessage) -> Error {
+        let node = message.node;
+        let is_replaced = |map: &Arc<ShardMap>| {
+            message
+                .parts
+                .iter()
+                .filter_map(|part| map.shard(part.shard))
+                .all(|config| config.primary != Some(node))
+        };
+
+        drop(self.subscribe().wait_for(is_replaced).await);
+        Error::new(
+            ErrorKind::NotServing,
+            format!("data node {node} stopped being the primary during the request"),
+        )
+    }
+
     /// Makes one attempt. Adds the acknowledged shards to `outcomes` and returns the failed shards.
     async fn try_primaries(
         &self,
@@ -172,7 +190,11 @@ impl ClusterHandle {
                     Err(error) => return (parts, Err(error)),
                 };
                 let message = PrimaryMessage { node, service, map, parts, deadline };
-                let response = request.send(&message).await;
+                let response = tokio::select! {
+                    biased;
+                    response = request.send(&message) => response,
+                    error = self.wait_for_replacement(&message) => Err(error),
+                };
                 (message.parts, response)
             }
         });

@@ -1,45 +1,13 @@
 //! Planned handover of the primary role.
 //!
-//! A primary that shuts down, fails or is slow proposes a successor. If it knows that older leases have
-//! expired, it notifies the successor, which can then serve without waiting out the grace period. This module
-//! also has the rejoin backoff for flapping followers.
+//! A primary that shuts down, fails or has a hung disk proposes a successor. If it knows that older leases have
+//! expired, it notifies the successor, which can then serve without waiting out the grace period.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tricord_model::{Epoch, NodeId};
 
-use crate::primary::PrimaryState;
 use crate::shard::{ReplicaAction, ReplicaConfig, RoleState, ShardStateMachine};
-
-/// A follower's removal count resets after this many settle periods without a removal. The settle period is
-/// how long a follower must keep up before it rejoins the in-sync set.
-const FLAP_TTL_SETTLE_PERIODS: u64 = 300;
-/// The settle period of a flapping follower doubles at most this many times.
-const MAX_BACKOFF_EXPONENT: u32 = 4;
-
-/// For each follower, the number of recent removals from the in-sync set and the time of the last one.
-#[derive(Debug, Default)]
-pub(crate) struct FlapTracker(BTreeMap<NodeId, (u32, u64)>);
-
-impl FlapTracker {
-    pub(crate) fn record_removal(&mut self, node: NodeId, now_ms: u64, settle_ms: u64) {
-        let removals = self.recent_removals(node, now_ms, settle_ms);
-        self.0.insert(node, (removals + 1, now_ms));
-    }
-
-    fn recent_removals(&self, node: NodeId, now_ms: u64, settle_ms: u64) -> u32 {
-        let is_recent = |removed_ms: u64| now_ms < removed_ms + settle_ms * FLAP_TTL_SETTLE_PERIODS;
-        self.0.get(&node).filter(|(_, removed_ms)| is_recent(*removed_ms)).map_or(0, |(count, _)| *count)
-    }
-
-    /// Returns how long a follower must keep up before it rejoins the in-sync set. The period doubles with
-    /// each recent removal after the first.
-    pub(crate) fn settle_ms(&self, node: NodeId, now_ms: u64, settle_ms: u64) -> u64 {
-        let doublings =
-            self.recent_removals(node, now_ms, settle_ms).saturating_sub(1).min(MAX_BACKOFF_EXPONENT);
-        settle_ms << doublings
-    }
-}
 
 /// The state of a former primary that stepped down on a message from its successor, and has not yet received
 /// the new configuration from the metadata service.
@@ -165,9 +133,7 @@ impl ShardStateMachine {
         let oldest_pending_ms = primary.append_times.appended_ms(self.log.durable().next());
         let is_disk_stuck =
             oldest_pending_ms.is_some_and(|appended_ms| now_ms > appended_ms + timing.follower_timeout_ms);
-        let is_disk_slow = is_disk_stuck || primary.disk_latency.is_slow(now_ms, timing.follower_timeout_ms);
-        let is_link_slow = self.is_reported_slow(primary, now_ms);
-        if !self.resigning && !is_disk_slow && !is_link_slow {
+        if !self.resigning && !is_disk_stuck {
             return None;
         }
 
@@ -177,15 +143,15 @@ impl ShardStateMachine {
                     peer.last_heartbeat.is_some_and(|heartbeat| now_ms < heartbeat.sent_ms + timing.lease_ms);
                 let failing = peer.is_failing(now_ms, &primary.append_times, timing.follower_timeout_ms);
                 // A handover does not help if all disks are slow.
-                let handover_helps = self.resigning || is_link_slow || peer.matched > self.log.durable();
-                let is_fast = self.resigning || !peer.is_slow(now_ms, timing.follower_timeout_ms);
-                leased && handover_helps && is_fast && !failing
+                let handover_helps = self.resigning || peer.matched > self.log.durable();
+                leased && handover_helps && !failing
             })
         };
 
         let members = self.view.in_sync.iter().filter(|id| **id != self.node);
-        let matched = |id: &&NodeId| primary.peers.get(*id).map(|peer| peer.matched);
-        let successor = members.clone().filter(is_eligible).max_by_key(matched)?;
+        let rank =
+            |id: &&NodeId| (!self.demoted.contains(*id), primary.peers.get(*id).map(|peer| peer.matched));
+        let successor = members.clone().filter(is_eligible).max_by_key(rank)?;
         let others: Vec<NodeId> = members.copied().collect();
 
         let mut proposed = ReplicaConfig { primary: Some(*successor), ..self.view.clone() };
@@ -199,18 +165,15 @@ impl ShardStateMachine {
         Some(proposed)
     }
 
-    /// Returns whether every in-sync follower reports that this primary's node is slow while some other node
-    /// is fast.
-    fn is_reported_slow(&self, primary: &PrimaryState, now_ms: u64) -> bool {
-        let reports_slow = |id: &NodeId| {
-            primary.peers.get(id).is_some_and(|peer| {
-                let recent =
-                    peer.last_heartbeat.is_some_and(|last| now_ms < last.sent_ms + self.timing.lease_ms);
-                recent && peer.reports_slow
-            })
-        };
-        let mut others = self.view.in_sync.iter().filter(|id| **id != self.node);
-        self.view.in_sync.len() > 1 && others.all(reports_slow)
+    /// Stops serving as the primary if `next` is a newer configuration that names another one. The driver calls this
+    /// before it stores the epoch, so that the successor does not wait for a slow disk. A restart cannot undo it,
+    /// because a restarted primary needs a new epoch.
+    pub fn step_down(&mut self, now_ms: u64, next: &ReplicaConfig) {
+        let is_replaced = next.epoch > self.stored_epoch && next.primary != Some(self.node);
+        if is_replaced && matches!(self.role, RoleState::Primary(_)) {
+            self.release_leases(now_ms, next);
+            self.switch_role(RoleState::Idle);
+        }
     }
 
     /// Called before adopting the configuration `next`. If `next` names a different primary, notifies that
@@ -268,24 +231,5 @@ impl ShardStateMachine {
         let RoleState::Primary(primary) = &self.role else { return false };
         let is_expired = now_ms >= primary.lease_until_ms(&self.view, self.node, self.timing.lease_ms);
         !primary.needs_new_epoch && (is_expired || primary.is_delaying_acks(now_ms))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn flap_backoff_doubles_and_expires() {
-        let mut flaps = FlapTracker::default();
-        let node = NodeId(1);
-        let mut settle_periods_ms = Vec::new();
-        for second in 1..8 {
-            flaps.record_removal(node, second * 1_000, 100);
-            settle_periods_ms.push(flaps.settle_ms(node, second * 1_000, 100));
-        }
-        assert_eq!(settle_periods_ms, [100, 200, 400, 800, 1_600, 1_600, 1_600]);
-        assert_eq!(flaps.settle_ms(node, 7_000 + 30_000, 100), 100);
-        assert_eq!(flaps.settle_ms(NodeId(2), 7_000, 100), 100);
     }
 }

@@ -17,9 +17,6 @@ pub struct HeartbeatAck {
     /// The replica has not yet compared its log with the primary's in this epoch, for example because it just
     /// restarted. It serves no queries until it has ([`ShardStateMachine::needs_reconciliation`]).
     pub needs_reconciliation: bool,
-    /// The replica observes that this node is slow while another node is fast
-    /// ([`crate::PeerLatencies::is_peer_slow`]).
-    pub reports_slow: bool,
 }
 
 impl ShardStateMachine {
@@ -51,7 +48,10 @@ impl ShardStateMachine {
             return self.granted_until_ms.contains_key(&to).then_some((epoch, committed, 0));
         };
 
-        let can_grant = can_grant && !peer.leaving;
+        // After the removal of a failing follower, writes wait for its last lease. The lease is needed only if it must stay.
+        let is_removable = self.view.in_sync.len() > self.min_insync
+            && peer.is_failing(now_ms, &primary.append_times, self.timing.follower_timeout_ms);
+        let can_grant = can_grant && !peer.leaving && !is_removable;
         let confirmed =
             peer.last_heartbeat.filter(|last| last.number == last_acked && can_grant && last_acked > 0);
         let grant_ms = confirmed.map_or(0, |last| lease_until_ms.saturating_sub(last.received_ms));
@@ -65,7 +65,7 @@ impl ShardStateMachine {
 
     /// Handles the response to a heartbeat that `from` accepted for this shard.
     pub fn on_heartbeat_ack(&mut self, now_ms: u64, from: NodeId, ack: HeartbeatAck) {
-        let HeartbeatAck { number, sent_ms, leaving, needs_reconciliation, reports_slow } = ack;
+        let HeartbeatAck { number, sent_ms, leaving, needs_reconciliation } = ack;
         let RoleState::Primary(primary) = &mut self.role else { return };
         if sent_ms < primary.tenure_start_ms {
             return;
@@ -76,9 +76,8 @@ impl ShardStateMachine {
             && peer.last_heartbeat.is_none_or(|last| last.number < number)
         {
             let acked = AckedHeartbeat { number, sent_ms, received_ms: now_ms };
-            peer.record_heartbeat(acked, self.timing.follower_timeout_ms);
+            peer.last_heartbeat = Some(acked);
             peer.leaving = leaving;
-            peer.reports_slow = reports_slow;
             if needs_reconciliation && peer.ticket.is_none() && !peer.needs_probe {
                 // The replica had reconciled its log, but has since restarted and must reconcile again. That
                 // requires an append message, so send a probe instead of waiting for the next write.

@@ -35,7 +35,6 @@ mod progress;
 mod propose;
 mod resync;
 mod shard;
-mod slow_replica;
 mod tiering;
 
 pub use follower::{AckResult, AppendAck, AppendMessage, AppendVerdict, HeartbeatVerdict, SnapshotVerdict};
@@ -49,5 +48,4 @@ pub use shard::{
     BootState, ReplicaAction, ReplicaConfig, ReplicaRole, ReplicaSummary, ReplicationTiming,
     ShardStateMachine,
 };
-pub use slow_replica::PeerLatencies;
 pub use tiering::{DayContents, TieringEntry, TieringLog, TieringStep};

@@ -11,7 +11,6 @@ use crate::log::LogPosition;
 use crate::progress::{AppendTimes, PeerProgress};
 use crate::propose::{MAX_JOIN_LAG, ProposalState};
 use crate::shard::{ReplicaAction, ReplicaConfig, RoleState, ShardStateMachine};
-use crate::slow_replica::SlownessDetector;
 
 /// A primary's state for one tenure: the uninterrupted time for which a replica is the primary, which may
 /// span several epochs.
@@ -33,8 +32,6 @@ pub(crate) struct PrimaryState {
     /// Until this time, a removed follower may still serve queries, so writes are not acknowledged.
     pub(crate) hold_acks_until_ms: u64,
     pub(crate) append_times: AppendTimes,
-    /// Tracks how long entries take to become durable locally.
-    pub(crate) disk_latency: SlownessDetector,
     pub(crate) proposals: ProposalState,
     next_ticket: u64,
 }
@@ -58,7 +55,6 @@ impl PrimaryState {
             acknowledged: Seq(0),
             hold_acks_until_ms: 0,
             append_times: AppendTimes::default(),
-            disk_latency: SlownessDetector::default(),
             proposals: ProposalState::default(),
             next_ticket: 1,
         }
@@ -153,15 +149,8 @@ impl ShardStateMachine {
     }
 
     /// Moves to a new epoch in which this replica remains the primary.
-    pub(crate) fn continue_tenure(&mut self, now_ms: u64, previous: &ReplicaConfig) {
+    pub(crate) fn continue_tenure(&mut self, now_ms: u64) {
         let last = self.log.last().seq;
-        let settle_ms = self.timing.settle_ms;
-        if let RoleState::Primary(primary) = &self.role {
-            let is_staying = |id: &&NodeId| primary.peers.get(*id).is_some_and(|peer| !peer.leaving);
-            let removed = previous.in_sync.iter().filter(|peer| self.view.joining.contains(peer));
-            removed.filter(is_staying).for_each(|id| self.flaps.record_removal(*id, now_ms, settle_ms));
-        }
-
         let RoleState::Primary(primary) = &mut self.role else { return };
         primary.epoch_start = last;
         primary.needs_new_epoch = false;
@@ -323,10 +312,9 @@ impl ShardStateMachine {
         let epoch = self.view.epoch;
         let last = self.log.last().seq;
         let retry_at_ms = now_ms + self.timing.retry_ms;
-        let timeout_ms = self.timing.follower_timeout_ms;
 
         let RoleState::Primary(primary) = &mut self.role else { return };
-        let PrimaryState { peers, append_times, prior_leases, .. } = &mut **primary;
+        let PrimaryState { peers, prior_leases, .. } = &mut **primary;
         let has_ticket = |progress: &&mut PeerProgress| progress.ticket == Some(ticket);
         let Some(progress) = peers.get_mut(&from).filter(has_ticket) else { return };
         progress.ticket = None;
@@ -334,7 +322,7 @@ impl ShardStateMachine {
         match ack.result {
             AckResult::Ok if ack.epoch == epoch => {
                 prior_leases.record_confirmation(from);
-                progress.record_stored(now_ms, ack.durable.seq.min(last), append_times, timeout_ms);
+                progress.record_stored(ack.durable.seq.min(last));
             }
             AckResult::Mismatch => self.rewind(now_ms, from, &ack),
             AckResult::Failed => {

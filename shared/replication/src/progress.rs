@@ -4,8 +4,6 @@ use std::collections::VecDeque;
 
 use tricord_model::Seq;
 
-use crate::slow_replica::SlownessDetector;
-
 /// A heartbeat that the peer has acked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AckedHeartbeat {
@@ -36,14 +34,8 @@ pub(crate) struct PeerProgress {
     pub(crate) last_heartbeat: Option<AckedHeartbeat>,
     /// Whether the peer's latest heartbeat ack reported that it is shutting down.
     pub(crate) leaving: bool,
-    /// Whether the peer's latest heartbeat ack reported that this node is slow while another node is fast.
-    pub(crate) reports_slow: bool,
     /// The time since which the peer has been within `MAX_JOIN_LAG` entries of the commit position.
     pub(crate) kept_up_since_ms: Option<u64>,
-    /// Tracks how long the peer takes to store entries.
-    append_latency: SlownessDetector,
-    /// Tracks how long the peer takes to ack heartbeats, which does not involve its disk.
-    heartbeat_latency: SlownessDetector,
     /// Whether the peer is joining and has requested a new epoch.
     pub(crate) requests_new_epoch: bool,
     /// Set when the peer is about to be proposed for the in-sync set. Entries after this one are committed
@@ -64,10 +56,7 @@ impl PeerProgress {
             failed: false,
             last_heartbeat: None,
             leaving: false,
-            reports_slow: false,
             kept_up_since_ms: None,
-            append_latency: SlownessDetector::default(),
-            heartbeat_latency: SlownessDetector::default(),
             requests_new_epoch: false,
             required_after: None,
         }
@@ -83,18 +72,7 @@ impl PeerProgress {
         self.requests_new_epoch = false;
     }
 
-    pub(crate) fn record_stored(
-        &mut self,
-        now_ms: u64,
-        seq: Seq,
-        append_times: &AppendTimes,
-        timeout_ms: u64,
-    ) {
-        if let Some(appended_ms) =
-            append_times.appended_ms(self.matched.next()).filter(|_| seq > self.matched)
-        {
-            self.append_latency.record(now_ms, appended_ms.max(self.probe_since_ms), timeout_ms);
-        }
+    pub(crate) fn record_stored(&mut self, seq: Seq) {
         self.matched = self.matched.max(seq);
         self.next = self.matched.next();
         self.needs_probe = false;
@@ -105,16 +83,6 @@ impl PeerProgress {
     /// `timeout_ms`.
     pub(crate) fn is_failing(&self, now_ms: u64, append_times: &AppendTimes, timeout_ms: u64) -> bool {
         self.failed || self.leaving || self.overdue_ms(now_ms, append_times) > timeout_ms
-    }
-
-    pub(crate) fn record_heartbeat(&mut self, heartbeat: AckedHeartbeat, timeout_ms: u64) {
-        self.heartbeat_latency.record(heartbeat.received_ms, heartbeat.sent_ms, timeout_ms);
-        self.last_heartbeat = Some(heartbeat);
-    }
-
-    /// Returns whether the peer's appends or heartbeat acks have been consistently slow for `timeout_ms`.
-    pub(crate) fn is_slow(&self, now_ms: u64, timeout_ms: u64) -> bool {
-        self.append_latency.is_slow(now_ms, timeout_ms) || self.heartbeat_latency.is_slow(now_ms, timeout_ms)
     }
 
     pub(crate) fn schedule_retry(&mut self, at_ms: u64) {
@@ -187,13 +155,13 @@ mod tests {
             append_times.append(Seq(seq), time_ms);
         }
         let mut progress = PeerProgress::new(0, Seq(4));
-        progress.record_stored(450, Seq(5), &append_times, 2_000);
+        progress.record_stored(Seq(5));
         progress.last_heartbeat = Some(AckedHeartbeat { number: 1, sent_ms: 490, received_ms: 495 });
         assert_eq!(progress.overdue_ms(500, &append_times), 400);
-        progress.record_stored(500, Seq(7), &append_times, 2_000);
+        progress.record_stored(Seq(7));
         assert_eq!(progress.overdue_ms(500, &append_times), 100);
         append_times.trim(Seq(8));
-        progress.record_stored(500, Seq(8), &append_times, 2_000);
+        progress.record_stored(Seq(8));
         assert_eq!(progress.overdue_ms(500, &append_times), 10, "only the last heartbeat counts");
     }
 }

@@ -3,7 +3,6 @@
 
 use tricord_model::NodeId;
 
-use crate::primary::PrimaryState;
 use crate::progress::PeerProgress;
 use crate::shard::{ReplicaAction, ReplicaConfig, RoleState, ShardStateMachine};
 
@@ -78,10 +77,7 @@ impl ShardStateMachine {
                 .is_some_and(|peer| peer.is_failing(now_ms, &primary.append_times, timeout_ms))
         };
         let ready = |id: &NodeId| self.is_caught_up(*id);
-        let mut failing: Vec<NodeId> = self.view.in_sync.iter().filter(|id| failing(id)).copied().collect();
-        if failing.is_empty() {
-            failing = self.slow_followers(primary, now_ms);
-        }
+        let failing: Vec<NodeId> = self.view.in_sync.iter().filter(|id| failing(id)).copied().collect();
 
         let ready: Vec<NodeId> = self.view.joining.iter().filter(|id| ready(id)).copied().collect();
         let without_failing = self.view.in_sync.iter().filter(|id| !failing.contains(id)).chain(&ready);
@@ -113,26 +109,12 @@ impl ShardStateMachine {
         Some(ReplicaConfig { in_sync, joining: remaining.copied().collect(), ..self.view.clone() })
     }
 
-    /// Returns the consistently slow followers, if removing them would speed up writes: another follower must
-    /// be fast, and at least `min_insync` replicas must remain.
-    fn slow_followers(&self, primary: &PrimaryState, now_ms: u64) -> Vec<NodeId> {
-        let timeout_ms = self.timing.follower_timeout_ms;
-        let is_slow =
-            |id: &NodeId| primary.peers.get(id).is_some_and(|peer| peer.is_slow(now_ms, timeout_ms));
-        let followers = self.view.in_sync.iter().copied().filter(|id| *id != self.node);
-        let (slow, fast): (Vec<NodeId>, Vec<NodeId>) = followers.partition(is_slow);
-        if fast.is_empty() || fast.len() + 1 < self.min_insync { Vec::new() } else { slow }
-    }
-
     /// Makes acknowledgements wait for each joining replica that keeps up, which is the first step of its
     /// admission. Reverts this for a replica that starts to lag before it is proposed.
     fn require_caught_up_joiners(&mut self, now_ms: u64) {
         let timing = self.timing;
         let last = self.log.last().seq;
         let committed = self.committed;
-        // The rejoin backoff applies only if the in-sync set is larger than `min_insync`. Otherwise, a
-        // flapping replica is better than no spare replica.
-        let has_spare_replica = self.view.in_sync.len() > self.min_insync;
         let RoleState::Primary(primary) = &mut self.role else { return };
 
         let is_healthy = |id: &&NodeId| {
@@ -141,8 +123,10 @@ impl ShardStateMachine {
                 !peer.is_failing(now_ms, &primary.append_times, timing.follower_timeout_ms)
             })
         };
-        // A slow replica is admitted if writes would otherwise stop.
-        let has_enough_healthy = self.view.in_sync.iter().filter(is_healthy).count() + 1 >= self.min_insync;
+        // A demoted replica is admitted if writes would otherwise stop.
+        let has_enough_healthy = self.view.in_sync.iter().filter(is_healthy).count()
+            + usize::from(!self.resigning)
+            >= self.min_insync;
 
         let serving = primary.is_serving(now_ms);
         // A primary that cannot reconcile its followers does not know the commit position, only that its own
@@ -155,12 +139,10 @@ impl ShardStateMachine {
         for (id, peer) in primary.peers.iter_mut().filter(|(id, _)| self.view.joining.contains(id)) {
             let leased =
                 peer.last_heartbeat.is_some_and(|heartbeat| now_ms < heartbeat.sent_ms + timing.lease_ms);
-            let backoff_ms = self.flaps.settle_ms(*id, now_ms, timing.settle_ms);
-            let settle_ms = if has_spare_replica { backoff_ms } else { timing.settle_ms };
-            let settled = peer.kept_up_since_ms.is_some_and(|since| now_ms >= since + settle_ms);
+            let settled = peer.kept_up_since_ms.is_some_and(|since| now_ms >= since + timing.settle_ms);
             let failing = peer.is_failing(now_ms, &primary.append_times, timing.follower_timeout_ms);
-            let slow = has_enough_healthy && peer.is_slow(now_ms, timing.follower_timeout_ms);
-            let is_ineligible = failing || slow || peer.requests_new_epoch;
+            let is_demoted = has_enough_healthy && self.demoted.contains(id);
+            let is_ineligible = failing || is_demoted || peer.requests_new_epoch;
 
             let may_join = leased && settled && !is_ineligible && (serving || has_waited_out_old_primary);
             if peer.required_after.is_none() && may_join {

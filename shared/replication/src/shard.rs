@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
 
 use crate::follower::FollowerState;
-use crate::handover::{FlapTracker, PriorLeases, SteppedDownPrimary};
+use crate::handover::{PriorLeases, SteppedDownPrimary};
 use crate::log::{EpochLookup, LogIndex, LogPosition};
 use crate::primary::PrimaryState;
 
@@ -203,7 +203,7 @@ pub struct ShardStateMachine {
     /// Read leases that are based on acks sent before this time are void.
     pub(crate) grants_from_ms: u64,
     pub(crate) log_failed: bool,
-    pub(crate) flaps: FlapTracker,
+    pub(crate) demoted: Vec<NodeId>,
     pub(crate) actions: Vec<ReplicaAction>,
 }
 
@@ -230,7 +230,7 @@ impl ShardStateMachine {
             resigning: false,
             grants_from_ms: 0,
             log_failed: false,
-            flaps: FlapTracker::default(),
+            demoted: Vec::new(),
             actions: Vec::new(),
         }
     }
@@ -265,6 +265,12 @@ impl ShardStateMachine {
     #[must_use]
     pub fn may_be_dropped(&self, epoch: Epoch) -> bool {
         self.view.epoch == epoch && self.stored_epoch <= epoch && !self.view.has_replica(self.node)
+    }
+
+    /// Sets the nodes that the metadata service has demoted. They keep receiving entries, but join the in-sync set only
+    /// if writes would otherwise stop.
+    pub fn set_demoted(&mut self, nodes: &[NodeId]) {
+        nodes.clone_into(&mut self.demoted);
     }
 
     /// Records that `epoch` is durable on this node. Older epochs are rejected from now on.
@@ -302,7 +308,7 @@ impl ShardStateMachine {
         let previous = std::mem::replace(&mut self.view, view);
 
         if matches!(self.role, RoleState::Primary(_)) && self.view.epoch.0 == previous.epoch.0 + 1 {
-            self.continue_tenure(now_ms, &previous);
+            self.continue_tenure(now_ms);
         } else {
             // Start a new tenure, even if this replica was already the primary: another replica may have been
             // primary in an epoch that this replica has not seen.
@@ -336,7 +342,7 @@ impl ShardStateMachine {
         self.switch_role(RoleState::Follower(FollowerState::new(primary, epoch)));
     }
 
-    fn switch_role(&mut self, role: RoleState) {
+    pub(crate) fn switch_role(&mut self, role: RoleState) {
         if matches!(self.role, RoleState::Primary(_)) {
             self.actions.push(ReplicaAction::SteppedDown);
         }
@@ -345,13 +351,7 @@ impl ShardStateMachine {
 
     /// Records that entries up to `seq` are durable locally.
     pub fn on_durable(&mut self, now_ms: u64, seq: Seq) {
-        let first = self.log.durable().next();
         self.log.set_durable(seq);
-        if let RoleState::Primary(primary) = &mut self.role
-            && let Some(appended_ms) = primary.append_times.appended_ms(first).filter(|_| seq >= first)
-        {
-            primary.disk_latency.record(now_ms, appended_ms, self.timing.follower_timeout_ms);
-        }
         match &self.role {
             RoleState::Primary(_) => self.advance_commit(now_ms),
             RoleState::Follower(_) => self.commit_as_follower(),

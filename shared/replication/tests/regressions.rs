@@ -41,7 +41,7 @@ fn view(epoch: u64, primary: u64, in_sync: &[u64], joining: &[u64]) -> ReplicaCo
 }
 
 fn heartbeat_ack(number: u64, sent_ms: u64) -> HeartbeatAck {
-    HeartbeatAck { number, sent_ms, leaving: false, needs_reconciliation: false, reports_slow: false }
+    HeartbeatAck { number, sent_ms, leaving: false, needs_reconciliation: false }
 }
 
 /// A state machine with a minimal driver.
@@ -393,85 +393,35 @@ fn keeps_replica_whose_epoch_is_newer_than_map() {
     assert!(!replica.machine.may_be_dropped(Epoch(5)));
 }
 
-/// Sends the pending entries to `follower`, which acks them after `latency_ms`.
-fn ack_append_after(replica: &mut TestReplica, sent_ms: u64, latency_ms: u64, follower: u64) {
-    let follower = NodeId(follower);
-    let Some(plan) = replica.machine.next_message(sent_ms, follower) else {
-        panic!("expected a message to send")
-    };
-    let durable = LogPosition { seq: plan.last, epoch: plan.epoch };
-    let ack = AppendAck { epoch: plan.epoch, result: AckResult::Ok, durable, committed: Seq(0) };
-    replica.machine.on_append_ack(sent_ms + latency_ms, follower, plan.ticket, ack);
-}
-
-/// Returns the primary's proposal, if any, after `entries` writes that the two followers store with the given
-/// latencies.
-fn propose_after(entries: u64, latency_ms: [u64; 2]) -> Option<ReplicaConfig> {
-    let mut replica = serving_primary();
-    for n in 0..entries {
-        let now_ms = 10_100 + n * 1_000;
-        replica.write(now_ms);
-        for (follower, latency_ms) in [2, 3].into_iter().zip(latency_ms) {
-            ack_append_after(&mut replica, now_ms, latency_ms, follower);
-        }
-        replica.ack_from_followers(now_ms + 950, &[2, 3]);
-    }
-    replica.machine.tick(10_100 + entries * 1_000);
-    replica.machine.take_actions().into_iter().find_map(|action| match action {
-        ReplicaAction::Propose(proposed) => Some(proposed),
-        _ => None,
-    })
-}
-
 #[test]
-fn removes_slow_follower_if_another_is_fast() {
-    assert_eq!(propose_after(2, [5, 900]), None, "not slow for long enough yet");
-    let proposed = propose_after(4, [5, 900]).expect("the slow follower should be removed");
-    assert_eq!((proposed.in_sync, proposed.joining), (vec![NodeId(1), NodeId(2)], vec![NodeId(3)]));
-    assert_eq!(propose_after(4, [5, 400]), None, "400 ms is below the slow threshold");
-    assert_eq!(propose_after(4, [900, 900]), None, "removal does not help if all followers are slow");
-}
-
-#[test]
-fn primary_hands_over_if_all_followers_report_it_slow() {
+fn replaced_primary_releases_its_leases_before_it_stores_the_epoch() {
     let mut primary = serving_primary();
-    let mut report_slow = |now_ms: u64, slow: [bool; 2]| {
-        for (follower, reports_slow) in [2, 3].into_iter().zip(slow) {
-            let ack = HeartbeatAck { reports_slow, ..heartbeat_ack(now_ms, now_ms) };
-            primary.machine.on_heartbeat_ack(now_ms, NodeId(follower), ack);
+    primary.machine.step_down(10_100, &view(2, 1, &[1, 2], &[3]));
+    assert!(primary.machine.may_read(10_100));
+
+    primary.machine.step_down(10_100, &view(2, 2, &[2, 3], &[1]));
+    assert!(primary.machine.take_actions().contains(&ReplicaAction::Release(NodeId(2), Epoch(2))));
+
+    primary.machine.configure(10_100, view(1, 1, &[1, 2, 3], &[]), 2);
+    assert!(!primary.machine.may_read(10_100), "an outdated map must not restore the role");
+}
+
+#[test]
+fn demoted_replica_is_admitted_only_if_writes_would_stop() {
+    let mut primary = serving_primary();
+    primary.machine.set_demoted(&[NodeId(3)]);
+    primary.machine.on_epoch_stored(Epoch(2));
+    primary.machine.configure(10_100, view(2, 1, &[1, 2], &[3]), 2);
+
+    let mut propose_after = |start_ms: u64, followers: &[u64]| {
+        for now_ms in (start_ms..start_ms + 4_000).step_by(250) {
+            primary.ack_from_followers(now_ms, followers);
+            primary.machine.tick(now_ms);
         }
-        primary.machine.tick(now_ms);
         take_proposals(&mut primary).pop()
     };
-    assert_eq!(report_slow(10_100, [true, false]), None, "one slow link does not cause a handover");
-    let proposed = report_slow(10_200, [true, true]).expect("another primary");
-    assert!(proposed.primary != Some(NodeId(1)) && proposed.in_sync == [NodeId(2), NodeId(3)]);
-    assert_eq!(
-        proposed.joining,
-        [NodeId(1)],
-        "the slow node must leave the in-sync set, or writes stay slow"
-    );
-}
-
-#[test]
-fn primary_with_slow_disk_hands_over() {
-    let mut primary = serving_primary();
-    let mut proposed = None;
-    // Each entry takes 700 ms to sync on the primary, and almost no time on the followers.
-    for at_ms in (10_100..14_000).step_by(750) {
-        assert_eq!(primary.machine.check_writable(at_ms, Epoch(1)), Ok(()));
-        let seq = primary.machine.append(at_ms).seq;
-        primary.ack_from_followers(at_ms + 10, &[2, 3]);
-        primary.machine.tick(at_ms + 600);
-        proposed = proposed.or(take_proposals(&mut primary).pop());
-        assert!(
-            proposed.is_none() || at_ms > 11_600,
-            "no handover until the disk has been slow for the timeout"
-        );
-        primary.machine.on_durable(at_ms + 700, seq);
-    }
-    let proposed = proposed.expect("another primary");
-    assert!(proposed.primary != Some(NodeId(1)) && proposed.in_sync == [NodeId(2), NodeId(3)]);
+    assert_eq!(propose_after(10_200, &[2, 3]), None);
+    assert_eq!(propose_after(14_200, &[3]), Some(view(2, 1, &[1, 3], &[2])));
 }
 
 /// The replica does not know what it acknowledged before the restart, and the primary may already have

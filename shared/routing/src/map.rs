@@ -70,7 +70,7 @@ impl NodeRole {
 /// | 4 | [`RestoreState`] |
 /// | 5 | [archives](tricord_model::Tenant::archive), [`StoredWriteRules`], version 2 log blocks, profiles, roll-ups, downsampled series, the cold tier and notification state |
 /// | 6 | namespaces, imports and mirrors of the configuration store; change probes; operation statistics; the TraceQL hint `zero_bucket`; batches of metadata commands; changes of the replica count |
-/// | 7 | deletes of profiles; the shard counts of high-volume log streams in the configuration store |
+/// | 7 | deletes of profiles; the shard counts of high-volume log streams in the configuration store; health probes and [`Demotion`] |
 pub const FORMAT_LEVEL: u32 = 7;
 
 /// The format level from which all data nodes can delete profiles.
@@ -145,6 +145,26 @@ pub struct NodeInfo {
     pub alive: bool,
     /// Whether its replicas are being moved to other nodes.
     pub draining: bool,
+    /// Set while the node is out of service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub demotion: Option<Demotion>,
+}
+
+/// The reason why a data node is out of service. It keeps its replicas and receives their entries, but is a primary
+/// or in sync only where a shard has no alternative.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Demotion {
+    /// The kind of fault, as a label value.
+    pub reason: String,
+    /// A human-readable description.
+    pub detail: String,
+}
+
+impl Demotion {
+    /// The format level from which processes probe data nodes, and the leader demotes them.
+    pub const FORMAT_LEVEL: u32 = 7;
+    /// The reason of a demotion that only an operator can end.
+    pub const MANUAL: &str = "manual";
 }
 
 /// The replica configuration of one shard. Every change increments the epoch.
@@ -226,6 +246,12 @@ impl ShardMap {
     pub fn node(&self, id: NodeId) -> Option<&NodeInfo> {
         let index = self.nodes.binary_search_by_key(&id, |node| node.id).ok()?;
         self.nodes.get(index)
+    }
+
+    /// Returns the nodes that are out of service.
+    #[must_use]
+    pub fn demoted_nodes(&self) -> Vec<NodeId> {
+        self.nodes.iter().filter(|node| node.demotion.is_some()).map(|node| node.id).collect()
     }
 
     /// Checks that the grace period of a tenant's deletion has not ended. An archive follows its owner.

@@ -1,14 +1,53 @@
 //! The wall clock. It can jump, so deadlines and leases must use a monotonic clock instead.
 
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// A smaller difference between the wall clock and the monotonic clock is not reported as a jump.
 const MIN_JUMP_MS: i64 = 10_000;
 
-/// Returns the time since the Unix epoch, or zero if the system clock is set to an earlier time.
+/// A clock is wrong if it differs from the majority of the data nodes by more than this.
+pub const MAX_CLOCK_OFFSET_MS: u64 = 30_000;
+
+/// The majority's time at [`monotonic_ms`] 0, or 0 if there is no majority. A jump of the system clock does not affect
+/// it, so the jump is corrected at once.
+static REFERENCE_ORIGIN_MS: AtomicI64 = AtomicI64::new(0);
+
+/// Returns the milliseconds since the first call in this process.
+#[must_use]
+pub fn monotonic_ms() -> u64 {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    ORIGIN.elapsed().as_millis() as u64
+}
+
+/// Sets the Unix time at [`monotonic_ms`] 0 on which most data nodes agree, if they do.
+pub fn set_reference_clock(origin_ms: Option<i64>) {
+    REFERENCE_ORIGIN_MS.store(origin_ms.unwrap_or(0), Ordering::Relaxed);
+}
+
+fn system_time() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// Like [`now_ms`], but never uses the reference clock.
+#[must_use]
+pub fn system_time_ms() -> i64 {
+    i64::try_from(system_time().as_millis()).unwrap_or(i64::MAX)
+}
+
+/// Returns the time since the Unix epoch, or zero if the system clock is set to an earlier time. While the system
+/// clock is wrong, returns the time of the reference clock.
 #[must_use]
 pub fn since_epoch() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    let system = system_time();
+    let origin_ms = REFERENCE_ORIGIN_MS.load(Ordering::Relaxed);
+    if origin_ms <= 0 {
+        return system;
+    }
+
+    let reference = Duration::from_millis(origin_ms.unsigned_abs() + monotonic_ms());
+    if system.abs_diff(reference) > Duration::from_millis(MAX_CLOCK_OFFSET_MS) { reference } else { system }
 }
 
 /// Returns the milliseconds since the Unix epoch, the unit of sample timestamps.

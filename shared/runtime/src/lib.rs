@@ -29,7 +29,10 @@ pub use backoff::Backoff;
 pub use budget::{
     MemoryBudget, MemoryReservation, MeteredFuture, QueryMemory, QueryMemoryError, machine_memory_bytes,
 };
-pub use clock::{ClockJumpDetector, now_ms, since_epoch};
+pub use clock::{
+    ClockJumpDetector, MAX_CLOCK_OFFSET_MS, monotonic_ms, now_ms, set_reference_clock, since_epoch,
+    system_time_ms,
+};
 pub use fair_scheduler::FairScheduler;
 pub use gauge_guard::GaugeGuard;
 pub use log_limiter::LogLimiter;

@@ -45,6 +45,10 @@ pub trait DataNode: Send + Sync + 'static {
     async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error>;
     /// Handles a lease heartbeat.
     async fn beacon(&self, request: pb::BeaconRequest) -> Result<pb::BeaconResponse, Error>;
+    /// Responds at once with the time of this node.
+    async fn probe(&self, _request: pb::ProbeRequest) -> Result<pb::ProbeResponse, Error> {
+        Err(Error::new(ErrorKind::Invalid, "this node does not support probes"))
+    }
     /// Returns the checksums of a time range of a shard, or resyncs a replica that has diverged.
     async fn checksum(&self, _request: pb::ChecksumRequest) -> Result<pb::ChecksumResponse, Error> {
         Err(Error::new(ErrorKind::Invalid, "this node does not support checksums"))
@@ -150,6 +154,10 @@ impl DataNode for RemoteDataNode {
         Ok(self.client.clone().beacon(request).await?.into_inner())
     }
 
+    async fn probe(&self, request: pb::ProbeRequest) -> Result<pb::ProbeResponse, Error> {
+        Ok(self.client.clone().probe(request).await?.into_inner())
+    }
+
     async fn checksum(&self, request: pb::ChecksumRequest) -> Result<pb::ChecksumResponse, Error> {
         Ok(self.client.clone().checksum(request).await?.into_inner())
     }
@@ -253,6 +261,10 @@ impl data_node_server::DataNode for DataNodeServer {
         request: Request<pb::ReplicateRequest>,
     ) -> Result<Response<pb::ReplicateResponse>, Status> {
         Ok(Response::new(self.0.replicate(request.into_inner()).await?))
+    }
+
+    async fn probe(&self, request: Request<pb::ProbeRequest>) -> Result<Response<pb::ProbeResponse>, Status> {
+        Ok(Response::new(self.0.probe(request.into_inner()).await?))
     }
 
     async fn beacon(

@@ -94,6 +94,10 @@ metadata_service! {
     read_records(ReadRecordsRequest) -> RecordChanges;
     /// Changes a collection's records atomically, unless another commit has written one of the same keys.
     commit_records(CommitRecordsRequest) -> CommitRecordsResponse;
+    /// Takes a data node out of service without moving its data, or readmits it.
+    demote(DemoteRequest) -> DemoteResponse;
+    /// Reports the results of a process's probes. Requires format level 7.
+    report_health(HealthReport) -> HealthResponse;
     /// Commits only the shard counts of high-volume log streams, so that ingesters may call it.
     commit_spread_streams(CommitRecordsRequest) -> CommitRecordsResponse;
     /// Lists the collections of the configuration store.

@@ -1,13 +1,19 @@
 //! `tricord cluster status`: prints a health summary and tables of members, processes, nodes and shards.
 //! `tricord_cluster_status` computes the contents.
 
-use anyhow::{Context, Result};
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
+use futures::future::join_all;
 use tricord_cli::table;
-use tricord_cluster_status::{ClusterView, NodeView, ProcessView, ShardState};
+use tricord_cluster_status::{ClusterView, HealthLevel, NodeView, ProcessView, ShardState};
 use tricord_metadata_client::ClusterHandle;
 
 use crate::cli::TimeoutArguments;
+
+/// A group with a quorum has elected a leader after this time.
+const ELECTION_TIME: Duration = Duration::from_secs(6);
 
 /// Shows nodes, shards, in-sync replicas and replication lag
 #[derive(Debug, Args)]
@@ -17,17 +23,53 @@ pub(crate) struct StatusArguments {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    /// Print only the messages, and fail if the cluster is degraded or worse
+    #[arg(long)]
+    check: bool,
 }
 
 /// Runs the command.
-pub(super) async fn run(cluster: &ClusterHandle, arguments: &StatusArguments) -> Result<()> {
+pub(super) async fn run(
+    cluster: &ClusterHandle,
+    addresses: &[String],
+    arguments: &StatusArguments,
+) -> Result<()> {
     let no_leader_hint =
         "no metadata leader responded; check that --metadata lists the members' --rpc-listen addresses";
-    let status = cluster.status(arguments.timeout_arguments.timeout).await.context(no_leader_hint)?;
+    let status = tokio::select! {
+        status = cluster.status(arguments.timeout_arguments.timeout) => status.context(no_leader_hint)?,
+        Some(error) = detect_lost_quorum(addresses) => return Err(error),
+    };
+
     let view = ClusterView::new(&status);
-    table::print(&match arguments.json {
-        true => format!("{}\n", serde_json::to_string_pretty(&view)?),
-        false => render_status(&view),
+    table::print(&match (arguments.json, arguments.check) {
+        (true, _) => format!("{}\n", serde_json::to_string_pretty(&view)?),
+        (false, true) => {
+            [&view.headline].into_iter().chain(&view.notes).map(|text| format!("{text}\n")).collect()
+        }
+        (false, false) => render_status(&view),
+    })?;
+
+    ensure!(!arguments.check || view.level < HealthLevel::Degraded, "the cluster is not healthy");
+    Ok(())
+}
+
+/// Waits for an election. Returns an error with the unreachable members if no majority responds after it.
+async fn detect_lost_quorum(addresses: &[String]) -> Option<anyhow::Error> {
+    tokio::time::sleep(ELECTION_TIME).await;
+    let reasons = join_all(addresses.iter().map(|address| super::find_unreachable_reason(address))).await;
+
+    let members = addresses.iter().zip(reasons);
+    let unreachable: Vec<&str> = members
+        .filter(|(_, reason)| !matches!(reason, Ok(None)))
+        .map(|(address, _)| address.as_str())
+        .collect();
+    (unreachable.len() * 2 >= addresses.len()).then(|| {
+        anyhow!(
+            "no metadata leader responded, and the members at {} are unreachable; start them to restore the quorum, \
+             without which no failover is possible",
+            unreachable.join(", ")
+        )
     })
 }
 
@@ -106,6 +148,7 @@ fn render_nodes(view: &ClusterView) -> String {
 fn node_row(node: &NodeView) -> Vec<String> {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let state = match (node.alive, node.draining) {
+        (true, false) if node.demotion.is_some() => "demoted",
         (true, false) => "alive",
         (true, true) => "draining",
         (false, _) => "dead",

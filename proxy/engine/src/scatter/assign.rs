@@ -22,7 +22,15 @@ pub(crate) struct ReplicaAssignment {
     pub(crate) unassigned: Vec<ShardId>,
 }
 
-/// Chooses one in-sync replica per shard, excluding the replicas in `tried`. Nodes that are marked dead rank
+/// What a proxy knows about the nodes in addition to the shard map.
+pub(crate) struct NodePreferences<'a> {
+    pub(crate) is_local: &'a dyn Fn(NodeId) -> bool,
+    pub(crate) zone: &'a str,
+    /// The nodes that do not respond to this proxy's probes.
+    pub(crate) suspects: &'a [NodeId],
+}
+
+/// Chooses one in-sync replica per shard, excluding the replicas in `tried`. Dead, suspect and demoted nodes rank
 /// last but remain candidates, because the map may be outdated and a call is cheap. Live replicas in
 /// `zone` rank first, unless it is empty. `rotation` varies the choice among equal candidates from query to
 /// query.
@@ -30,8 +38,7 @@ pub(crate) fn assign_replicas(
     map: &ShardMap,
     shards: &[ShardId],
     tried: &HashSet<(ShardId, NodeId)>,
-    is_local: &dyn Fn(NodeId) -> bool,
-    zone: &str,
+    NodePreferences { is_local, zone, suspects }: NodePreferences<'_>,
     selection: ReplicaSelection,
     rotation: u64,
 ) -> ReplicaAssignment {
@@ -58,7 +65,17 @@ pub(crate) fn assign_replicas(
             let info = map.node(**node);
             let is_alive = info.is_some_and(|info| info.alive);
             let is_in_zone = !zone.is_empty() && info.is_some_and(|info| info.zone == zone);
-            (!is_alive, !is_in_zone, rank, !is_local(**node), rotated, node.0)
+            let is_demoted = info.is_some_and(|info| info.demotion.is_some());
+            (
+                !is_alive,
+                suspects.contains(*node),
+                is_demoted,
+                !is_in_zone,
+                rank,
+                !is_local(**node),
+                rotated,
+                node.0,
+            )
         };
 
         // Skip ranking if there is only one replica, because `is_local` takes a lock.
@@ -114,6 +131,7 @@ mod tests {
             version: String::new(),
             alive: !dead.contains(&id),
             draining: false,
+            demotion: None,
         });
         ShardMap { version: 1, shards: shards.collect(), nodes: nodes.collect(), ..ShardMap::default() }
     }
@@ -128,7 +146,14 @@ mod tests {
     ) {
         let shards: Vec<_> = map.shards.iter().map(|config| config.shard).collect();
         let tried = tried.iter().map(|(shard, node)| (ShardId(*shard), NodeId(*node))).collect();
-        let actual = assign_replicas(map, &shards, &tried, &|node| Some(node.0) == local, "", selection, 0);
+        let actual = assign_replicas(
+            map,
+            &shards,
+            &tried,
+            NodePreferences { is_local: &|node| Some(node.0) == local, zone: "", suspects: &[] },
+            selection,
+            0,
+        );
         let mut text: Vec<String> = actual
             .by_node
             .iter()
@@ -164,8 +189,14 @@ mod tests {
                 |node: &u64| (0..6).map(|shard| (ShardId(shard), NodeId(*node))).collect::<Vec<_>>();
             let tried = tried.iter().flat_map(tried_on).collect();
 
-            let assigned =
-                assign_replicas(&map, &shards, &tried, &|_| false, zone, ReplicaSelection::Even, 0);
+            let assigned = assign_replicas(
+                &map,
+                &shards,
+                &tried,
+                NodePreferences { is_local: &|_| false, zone, suspects: &[] },
+                ReplicaSelection::Even,
+                0,
+            );
             let counts: Vec<_> =
                 assigned.by_node.iter().map(|(node, shards)| (node.0, shards.len())).collect();
             assert_eq!(counts, expected, "zone {zone}");

@@ -7,7 +7,7 @@ use futures::future::{join_all, try_join_all};
 
 use super::call::NodeResponse;
 use super::retry::RetryState;
-use super::{CallReport, ScatterExecutor, ScatterJob, ScatterResult, assign};
+use super::{CallReport, ScatterExecutor, ScatterJob, ScatterResult};
 
 impl ScatterExecutor {
     /// Replaces each response with gaps if other replicas have fewer. A failure leaves the partial result as it is.
@@ -43,16 +43,7 @@ impl ScatterExecutor {
         let mut tried = state.tried.clone();
         tried.extend(call.shards.iter().map(|shard| (*shard, call.node)));
 
-        let is_local = |node| self.cluster.is_local(node);
-        let assigned = assign::assign_replicas(
-            &map,
-            &call.shards,
-            &tried,
-            &is_local,
-            &self.config.zone,
-            job.replica_selection,
-            0,
-        );
+        let assigned = self.assign_replicas(job, &map, &call.shards, &tried, 0);
         if call.stats.cold.gaps.is_empty() || !assigned.unassigned.is_empty() {
             return None;
         }

@@ -15,7 +15,7 @@ use tricord_routing::ShardMap;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
 use super::call::{NodeFailure, NodeResponse};
-use super::{ScatterExecutor, ScatterJob, assign};
+use super::{ScatterExecutor, ScatterJob};
 
 /// Number of calls that earn one hedge. If all nodes are slow, unlimited hedging would only add load.
 const CALLS_PER_HEDGE: i64 = 10;
@@ -149,9 +149,7 @@ impl ScatterExecutor {
     ) -> Option<Vec<NodeResponse>> {
         let tried: HashSet<(ShardId, NodeId)> = shards.iter().map(|(shard, _)| (*shard, node)).collect();
         let ids: Vec<ShardId> = shards.iter().map(|(shard, _)| *shard).collect();
-        let is_local = |node| self.cluster.is_local(node);
-        let zone = &self.config.zone;
-        let assigned = assign::assign_replicas(map, &ids, &tried, &is_local, zone, job.replica_selection, 0);
+        let assigned = self.assign_replicas(job, map, &ids, &tried, 0);
         if !assigned.unassigned.is_empty() || !self.hedge_budget.try_spend() {
             return None;
         }

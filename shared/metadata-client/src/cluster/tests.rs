@@ -22,6 +22,7 @@ fn node(id: u64, rpc: &str) -> NodeInfo {
         version: String::new(),
         alive: true,
         draining: false,
+        demotion: None,
     }
 }
 
@@ -159,6 +160,12 @@ impl Metadata for FakeMember {
         &self,
         _: pb::CommitRecordsRequest,
     ) -> Result<pb::CommitRecordsResponse, Error> {
+        unsupported()
+    }
+    async fn report_health(&self, _: pb::HealthReport) -> Result<pb::HealthResponse, Error> {
+        unsupported()
+    }
+    async fn demote(&self, _: pb::DemoteRequest) -> Result<pb::DemoteResponse, Error> {
         unsupported()
     }
     async fn list_record_tenants(

@@ -1,0 +1,84 @@
+//! The recent results of health probes. This module has no I/O, so that the simulation can use it.
+
+use std::collections::BTreeMap;
+
+use tricord_model::NodeId;
+use tricord_wire::proto::metadata::{HealthReport, ProbeResults};
+
+/// The interval between two health reports of a process.
+pub const REPORT_INTERVAL_MS: u64 = 1_000;
+/// The number of report intervals whose latencies are kept.
+pub const HISTORY_INTERVALS: usize = 8;
+/// A latency is an outlier if it exceeds the baseline by this factor.
+pub const OUTLIER_FACTOR: u64 = 4;
+
+/// The latencies of one disk or peer. A failed probe counts as pending until another one succeeds.
+#[derive(Debug, Default)]
+pub struct ProbeHistory {
+    /// The highest latency of the current interval.
+    current_ms: u64,
+    /// The same for the earlier intervals, newest first.
+    latencies_ms: Vec<u64>,
+    pending_since_ms: Option<u64>,
+}
+
+impl ProbeHistory {
+    /// Records the start of a probe.
+    pub fn start(&mut self, now_ms: u64) {
+        self.pending_since_ms.get_or_insert(now_ms);
+    }
+
+    /// Records the success of a probe.
+    pub fn finish(&mut self, now_ms: u64) {
+        self.current_ms = self.current_ms.max(self.pending_ms(now_ms));
+        self.pending_since_ms = None;
+    }
+
+    /// Returns for how long no probe has succeeded.
+    #[must_use]
+    pub fn pending_ms(&self, now_ms: u64) -> u64 {
+        self.pending_since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms))
+    }
+
+    /// Ends the current interval, and returns the results to report.
+    pub fn end_interval(&mut self, now_ms: u64) -> ProbeResults {
+        let pending_ms = self.pending_ms(now_ms);
+        self.latencies_ms.insert(0, std::mem::take(&mut self.current_ms).max(pending_ms));
+        self.latencies_ms.truncate(HISTORY_INTERVALS);
+        ProbeResults { latencies_ms: self.latencies_ms.clone(), pending_ms }
+    }
+}
+
+/// Returns the highest latency in `results`.
+#[must_use]
+pub fn highest_latency_ms(results: &ProbeResults) -> u64 {
+    results.latencies_ms.iter().copied().max().unwrap_or(0)
+}
+
+/// Returns the lower median of the highest latencies. It rises with a load that affects most nodes.
+pub fn baseline_ms<'a>(results: impl Iterator<Item = &'a ProbeResults>) -> u64 {
+    let mut latencies_ms: Vec<u64> = results.map(highest_latency_ms).collect();
+    latencies_ms.sort_unstable();
+    latencies_ms.get(latencies_ms.len().saturating_sub(1) / 2).copied().unwrap_or(0)
+}
+
+/// Ends the current interval for all `peers`, and returns a report that lists the suspects among them.
+pub fn report_peers(
+    peers: &mut BTreeMap<NodeId, ProbeHistory>,
+    now_ms: u64,
+    interval_ms: u64,
+) -> HealthReport {
+    let mut results: Vec<_> =
+        peers.iter_mut().map(|(node, history)| (node.0, history.end_interval(now_ms))).collect();
+    let baseline_ms = baseline_ms(results.iter().map(|(_, results)| results));
+
+    results.retain(|(_, results)| {
+        results.pending_ms >= interval_ms || highest_latency_ms(results) > baseline_ms.max(1) * OUTLIER_FACTOR
+    });
+    HealthReport {
+        peers: peers.len() as u32,
+        baseline_ms,
+        suspects: results.into_iter().collect(),
+        ..HealthReport::default()
+    }
+}

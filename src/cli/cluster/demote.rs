@@ -1,0 +1,56 @@
+//! `tricord cluster demote`: takes a data node out of service without moving its data.
+
+use anyhow::{Context, Result, bail};
+use clap::Args;
+use tricord_cli::table;
+use tricord_metadata_client::ClusterHandle;
+use tricord_routing::{NodeInfo, ShardMap};
+use tricord_wire::proto::metadata::DemoteRequest;
+
+use crate::cli::TimeoutArguments;
+
+/// Takes a data node out of service without moving its data
+#[derive(Debug, Args)]
+pub(crate) struct DemoteArguments {
+    /// Node ID, host or RPC address, as shown by `cluster status`
+    node: String,
+    /// Readmit the node, also after an automatic demotion
+    #[arg(long)]
+    undo: bool,
+    #[command(flatten)]
+    timeout_arguments: TimeoutArguments,
+}
+
+/// Runs the command.
+pub(super) async fn run(cluster: &ClusterHandle, arguments: &DemoteArguments) -> Result<()> {
+    let timeout = arguments.timeout_arguments.timeout;
+    let map = cluster.wait_ready(timeout).await?;
+    let NodeInfo { id, rpc, .. } = find_node(&map, &arguments.node)?;
+
+    cluster.demote(DemoteRequest { node: id.0, undo: arguments.undo }, timeout).await?;
+    if arguments.undo {
+        return table::print(&format!(
+            "node {id} at {rpc} is readmitted, and serves again when it is in sync\n"
+        ));
+    }
+
+    let is_unused = |map: &ShardMap| map.shards.iter().all(|config| !config.in_sync.contains(id));
+    cluster
+        .wait_for(timeout, is_unused)
+        .await
+        .context("the node is demoted, but some shards still need it")?;
+    table::print(&format!("node {id} at {rpc} is out of service; use --undo to readmit it\n"))
+}
+
+fn find_node<'a>(map: &'a ShardMap, name: &str) -> Result<&'a NodeInfo> {
+    let has_name = |node: &&NodeInfo| {
+        let host = node.rpc.rsplit_once(':').map(|(host, _)| host);
+        node.id.to_string() == name || node.rpc == name || host == Some(name)
+    };
+
+    match map.nodes.iter().filter(has_name).collect::<Vec<_>>()[..] {
+        [node] => Ok(node),
+        [] => bail!("no data node has the ID or address {name:?}; see `tricord cluster status`"),
+        _ => bail!("several data nodes have the address {name:?}; use the node ID"),
+    }
+}
