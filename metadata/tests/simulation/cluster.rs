@@ -7,14 +7,16 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tricord_model::{NodeId, Seq, ShardId};
-use tricord_routing::ShardConfig;
+use tricord_routing::{Demotion, ShardConfig};
 
 use crate::faults::{FaultKind, FaultSchedule};
 use crate::invariants::InvariantChecker;
+use crate::liveness::FIRST_LIVENESS_SEED;
 use crate::metadata::SimMetadata;
 use crate::mutation::ProtocolMutation;
-use crate::network::{METADATA, NetworkFaults, SimMessage, SimNetwork};
+use crate::network::{INGESTER, METADATA, NetworkFaults, SimMessage, SimNetwork};
 use crate::node::{SimNode, StepContext};
+use crate::probes::SimProbes;
 use crate::resize::RESIZE_SEEDS;
 use crate::tiering::{SimColdTier, TieringStats, create_cold_tiers};
 
@@ -67,6 +69,9 @@ pub(crate) struct RunStats {
     pub(crate) lowered_replica_counts: u64,
     pub(crate) lowered_min_insyncs: u64,
     pub(crate) raised_min_insyncs: u64,
+    pub(crate) demotions: u64,
+    /// The longest time for which a permanent fault stopped the writes to a shard.
+    pub(crate) longest_stall_ms: u64,
     pub(crate) faults: BTreeMap<FaultKind, u64>,
     pub(crate) tiering: TieringStats,
 }
@@ -93,6 +98,8 @@ impl RunStats {
         self.lowered_replica_counts += other.lowered_replica_counts;
         self.lowered_min_insyncs += other.lowered_min_insyncs;
         self.raised_min_insyncs += other.raised_min_insyncs;
+        self.demotions += other.demotions;
+        self.longest_stall_ms = self.longest_stall_ms.max(other.longest_stall_ms);
         self.tiering.add(&other.tiering);
         for (fault, count) in &other.faults {
             *self.faults.entry(*fault).or_default() += count;
@@ -115,7 +122,9 @@ pub(crate) struct SimCluster {
     pub(crate) faults: FaultSchedule,
     pub(crate) stats: RunStats,
     pub(crate) cold_tiers: BTreeMap<ShardId, SimColdTier>,
-    checker: InvariantChecker,
+    pub(crate) checker: InvariantChecker,
+    /// Set in the runs that check liveness.
+    probes: Option<SimProbes>,
     pub(crate) mutation: Option<ProtocolMutation>,
     next_payload: u64,
     /// Shards that receive no writes until they are restored.
@@ -142,11 +151,14 @@ pub(crate) fn run(seed: u64, mutation: Option<ProtocolMutation>) -> Result<RunSt
 impl SimCluster {
     fn new(seed: u64, mutation: Option<ProtocolMutation>) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let is_resized = seed >= RESIZE_SEEDS.start;
+        let checks_liveness = seed >= FIRST_LIVENESS_SEED;
+        let is_resized = seed >= RESIZE_SEEDS.start && !checks_liveness;
         let starts_alone = is_resized && seed.is_multiple_of(2);
-        let choices = [(3, 2), (3, 2), (3, 2), (3, 1), (2, 2), (3, 3), (2, 1), (5, 3), (1, 1)];
+        let mut choices = vec![(3, 2), (3, 2), (3, 2), (3, 1), (2, 2), (3, 3), (2, 1), (5, 3), (1, 1)];
+        // Only a cluster with a spare replica can mask a faulty node.
+        choices.retain(|(replicas, min_insync)| !checks_liveness || replicas > min_insync);
         let (replicas, min_insync): (u32, u32) =
-            if starts_alone { (1, 1) } else { choices[rng.random_range(0..9)] };
+            if starts_alone { (1, 1) } else { choices[rng.random_range(0..choices.len())] };
         let nodes: u32 = if starts_alone { 1 } else { rng.random_range(replicas.max(2)..=5) };
         let params = ClusterParams { shards: rng.random_range(1..=2), min_insync, is_resized };
         let (faults, network_faults) = FaultSchedule::new(&mut rng);
@@ -169,16 +181,21 @@ impl SimCluster {
             stats: RunStats::default(),
             cold_tiers: create_cold_tiers(seed, params.shards, mutation),
             checker: InvariantChecker::default(),
+            probes: checks_liveness.then(|| SimProbes::new(mutation)),
             mutation,
             next_payload: 1,
             awaiting_restore,
         };
+        if checks_liveness {
+            cluster.metadata.state.format_level = Demotion::FORMAT_LEVEL;
+        }
         (0..nodes).for_each(|_| cluster.join());
         cluster
     }
 
     fn simulate(&mut self) -> Result<(), String> {
-        for _ in 0..FAULT_STEPS {
+        let fault_steps = if self.probes.is_some() { FAULT_STEPS / 3 } else { FAULT_STEPS };
+        for _ in 0..fault_steps {
             self.inject_random_faults();
             if self.params.is_resized {
                 self.resize_randomly();
@@ -193,6 +210,9 @@ impl SimCluster {
             let written =
                 self.shards().zip(&before).all(|(shard, before)| self.checker.acknowledged(shard) > *before);
             if self.stats.steps.is_multiple_of(50) && written && self.health_problem().is_none() {
+                if self.probes.is_some() {
+                    return self.check_liveness();
+                }
                 self.check_recovery_without_writes()?;
                 return self.wait_for_cold_tiers();
             }
@@ -235,7 +255,7 @@ impl SimCluster {
         self.check_cold_tiers_settled()
     }
 
-    fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+    pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
         (0..self.params.shards).map(ShardId)
     }
 
@@ -292,7 +312,7 @@ impl SimCluster {
         }
     }
 
-    fn step(&mut self) -> Result<(), String> {
+    pub(crate) fn step(&mut self) -> Result<(), String> {
         self.now_ms += STEP_MS;
         self.stats.steps += 1;
         let due: Vec<NodeId> = self
@@ -308,6 +328,10 @@ impl SimCluster {
         }
         self.finish_shutdowns();
         self.commit_due_change();
+        if let Some(mut probes) = self.probes.take() {
+            probes.tick(self);
+            self.probes = Some(probes);
+        }
         self.tick_metadata();
         self.restore()?;
         self.deliver()?;
@@ -412,7 +436,8 @@ impl SimCluster {
             return Ok(());
         }
         let shard = ShardId(self.rng.random_range(0..self.params.shards));
-        if self.awaiting_restore.contains(&shard) {
+        if self.awaiting_restore.contains(&shard) || self.network.round_trip_delay_ms(INGESTER, id).is_none()
+        {
             return Ok(());
         }
         let payload = self.cold_tier_payload(id, shard).unwrap_or(self.next_payload);
@@ -539,6 +564,9 @@ impl SimCluster {
         let state = &self.metadata.state;
         let usable = state.data_nodes().filter(|node| node.alive && !node.draining).count();
         let replicas = usable.min(state.replicas as usize);
+        if let Some(node) = state.data_nodes().find(|node| node.alive && node.demotion.is_some()) {
+            return Some(format!("{node:?} is still demoted"));
+        }
         if let Some(pending) = state.pending_min_insync {
             return Some(format!("min_insync has not risen to {pending}"));
         }

@@ -10,11 +10,11 @@
 //!
 //! After the faults stop, the cluster must become healthy again. `tiering` adds the cold tier and its
 //! invariants. `resize` changes the replica count and `min_insync`, and the invariants then use the published
-//! `min_insync`.
+//! `min_insync`. `liveness` adds demotions, and ends with a permanent fault that must not stop writes.
 //!
 //! `scale` is separate and not deterministic: it runs the real metadata service with simulated data nodes.
 //!
-//! Set `SIMULATE_SEEDS=1..50000` to run seeds other than the default ones.
+//! Set `SIMULATE_SEEDS=1..50000` to run seeds other than the default ones. The liveness test adds its offset to them.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed simulation should panic")]
 
@@ -23,10 +23,12 @@ mod cluster;
 mod disk;
 mod faults;
 mod invariants;
+mod liveness;
 mod metadata;
 mod mutation;
 mod network;
 mod node;
+mod probes;
 mod replica;
 mod resize;
 mod resync;
@@ -39,6 +41,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use cluster::RunStats;
 use faults::FaultKind;
+use liveness::FIRST_LIVENESS_SEED;
 use mutation::ProtocolMutation;
 use resize::RESIZE_SEEDS;
 use tiering::TieringEvent;
@@ -65,8 +68,8 @@ const MIN_TIERING_EVENTS: [(TieringEvent, u64); 13] = [
     (TieringEvent::RestoreDuringMove, 20),
 ];
 
-fn seeds() -> Range<u64> {
-    let Ok(text) = std::env::var("SIMULATE_SEEDS") else { return DEFAULT_SEEDS };
+fn seeds(default: Range<u64>) -> Range<u64> {
+    let Ok(text) = std::env::var("SIMULATE_SEEDS") else { return default };
     let (from, to) = text.split_once("..").expect("SIMULATE_SEEDS must have the form FROM..TO");
     from.parse().expect("invalid start of SIMULATE_SEEDS")..to.parse().expect("invalid end of SIMULATE_SEEDS")
 }
@@ -100,7 +103,7 @@ fn run_all(seeds: Range<u64>, mutation: Option<ProtocolMutation>) -> Result<RunS
 
 #[test]
 fn invariants_hold_and_cluster_recovers() {
-    let seeds = seeds();
+    let seeds = seeds(DEFAULT_SEEDS);
     let checks_coverage = seeds.start == COVERAGE_SEEDS.start && seeds.end >= COVERAGE_SEEDS.end;
     let total = run_all(seeds, None).unwrap_or_else(|violation| panic!("{violation}"));
     println!("{total:#?}");
@@ -137,4 +140,16 @@ fn invariants_hold_while_replication_settings_change() {
 
     let caught = run_all(RESIZE_SEEDS, Some(ProtocolMutation::RaiseMinInsyncAtOnce));
     assert!(caught.is_err(), "a premature min_insync was not caught");
+}
+
+#[test]
+fn permanent_fault_stops_writes_only_without_demotion() {
+    let seeds = seeds(0..100);
+    let seeds = FIRST_LIVENESS_SEED + seeds.start..FIRST_LIVENESS_SEED + seeds.end;
+    let total = run_all(seeds, None).unwrap_or_else(|violation| panic!("{violation}"));
+    println!("{} demotions, and a stall of at most {} ms", total.demotions, total.longest_stall_ms);
+
+    let seeds = FIRST_LIVENESS_SEED..FIRST_LIVENESS_SEED + MUTANT_SEEDS;
+    let violation = run_all(seeds, Some(ProtocolMutation::DisableDemotion)).unwrap_err();
+    assert!(violation.contains("accepts no writes"), "{violation}");
 }

@@ -196,6 +196,7 @@ impl SimMetadata {
         Arc::new(SimShardMap {
             version: self.state.version,
             views: self.state.shards.iter().map(to_replica_config).collect(),
+            demoted: self.state.nodes.keys().copied().filter(|id| self.state.is_demoted(*id)).collect(),
             replicas: self.state.replicas as usize,
             min_insync: self.state.min_insync as usize,
         })

@@ -46,6 +46,8 @@ pub(crate) enum ProtocolMutation {
     RecreateShardFromStaleMap,
     /// A higher `min_insync` is published before the new replicas are in sync.
     RaiseMinInsyncAtOnce,
+    /// The metadata service never demotes a node.
+    DisableDemotion,
     /// A flush combines memtables from before and after a freeze.
     FlushAcrossFreeze,
     /// A compaction combines generations from before and after a freeze.

@@ -15,12 +15,15 @@ use crate::tiering::StoredState;
 
 /// The network address of the metadata service.
 pub(crate) const METADATA: NodeId = NodeId(0);
+/// The network address from which all writes come.
+pub(crate) const INGESTER: NodeId = NodeId(u64::MAX);
 
 /// The shard map that the simulated metadata service publishes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SimShardMap {
     pub(crate) version: u64,
     pub(crate) views: Vec<ReplicaConfig>,
+    pub(crate) demoted: Vec<NodeId>,
     pub(crate) replicas: usize,
     pub(crate) min_insync: usize,
 }
@@ -132,6 +135,19 @@ impl SimNetwork {
         self.extra_delay_ms.insert(node, by_ms);
     }
 
+    pub(crate) fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+        self.cut_links.contains(&(from, to))
+    }
+
+    /// Returns the delay that faults add to a request and its response, or `None` if either is dropped.
+    pub(crate) fn round_trip_delay_ms(&self, from: NodeId, to: NodeId) -> Option<u64> {
+        (!self.is_cut(from, to) && !self.is_cut(to, from)).then(|| 2 * self.delay_ms(from, to))
+    }
+
+    fn delay_ms(&self, from: NodeId, to: NodeId) -> u64 {
+        [from, to].iter().filter_map(|node| self.extra_delay_ms.get(node)).sum()
+    }
+
     pub(crate) fn heal(&mut self) {
         self.cut_links.clear();
         self.extra_delay_ms.clear();
@@ -147,9 +163,7 @@ impl SimNetwork {
     ) {
         let NetworkFaults { loss_probability, duplicate_probability, delay_probability, max_delay_ms } =
             self.faults;
-        if self.cut_links.contains(&(from, to))
-            || (loss_probability > 0.0 && rng.random_bool(loss_probability))
-        {
+        if self.is_cut(from, to) || (loss_probability > 0.0 && rng.random_bool(loss_probability)) {
             return;
         }
         if matches!(message, SimMessage::Snapshot { .. }) {
@@ -166,8 +180,7 @@ impl SimNetwork {
         let multiplier = if matches!(message, SimMessage::Propose { .. }) { 5.0 } else { 1.0 };
         let is_delayed = delay_probability > 0.0 && rng.random_bool(delay_probability * multiplier);
         let max_ms = if is_delayed { max_delay_ms.max(2) } else { 14 };
-        let extra_ms = [from, to].iter().filter_map(|node| self.extra_delay_ms.get(node)).sum::<u64>();
-        let deliver_at = now_ms + extra_ms + rng.random_range(1..max_ms);
+        let deliver_at = now_ms + self.delay_ms(from, to) + rng.random_range(1..max_ms);
         self.enqueue(deliver_at, from, to, message);
     }
 

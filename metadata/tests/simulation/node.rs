@@ -21,6 +21,8 @@ use crate::network::{AcceptedHeartbeat, HeartbeatPart, METADATA, SimMessage, Sim
 use crate::replica::{SimReplica, timing};
 
 const HEARTBEAT_INTERVAL_MS: u64 = 100;
+/// A disk that is at least this slow often stores an epoch only with a later map.
+const SLOW_SYNC_MS: u64 = 50;
 
 /// The inputs and outputs of one action of a node.
 pub(crate) struct StepContext<'a> {
@@ -63,6 +65,7 @@ pub(crate) struct SimNode {
     pub(crate) wal_failed: bool,
     inbox: Vec<(NodeId, SimMessage)>,
     map: Arc<SimShardMap>,
+    pub(crate) map_received_ms: u64,
     /// Stored on disk. Shards are never created from an older map, because dropping a shard also drops its
     /// stored epoch.
     min_map_version: u64,
@@ -87,6 +90,7 @@ impl SimNode {
             wal_failed: false,
             inbox: Vec::new(),
             map: Arc::default(),
+            map_received_ms: 0,
             min_map_version: 0,
             heartbeat_senders: BTreeMap::new(),
             heartbeat_receivers: BTreeMap::new(),
@@ -333,9 +337,17 @@ impl SimNode {
                 self.replicas.insert(shard, replica);
             }
             if let Some(replica) = self.replicas.get_mut(&shard) {
-                replica.configure(view.clone(), map.min_insync, ctx);
+                replica.machine.set_demoted(&map.demoted);
+                replica.machine.step_down(ctx.local_ms, view);
+                replica.run_actions(ctx);
+
+                let is_storing = ctx.sync_ms >= SLOW_SYNC_MS && view.epoch > replica.machine.stored_epoch();
+                if !is_storing || ctx.rng.random_range(0..ctx.sync_ms) < SLOW_SYNC_MS {
+                    replica.configure(view.clone(), map.min_insync, ctx);
+                }
             }
         }
+        self.map_received_ms = ctx.now_ms;
         self.map = map;
     }
 

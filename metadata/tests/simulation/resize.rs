@@ -11,8 +11,8 @@ use crate::cluster::SimCluster;
 use crate::mutation::ProtocolMutation;
 use crate::replica::timing;
 
-/// The default seeds of runs that change the values. All higher seeds change them too. Even seeds start with
-/// a single node.
+/// The default seeds of runs that change the values. Higher seeds do too, up to those of `liveness`. Even
+/// seeds start with a single node.
 pub(crate) const RESIZE_SEEDS: Range<u64> = 1_000_000..1_000_500;
 /// The highest replica count that a change requests.
 const MAX_REPLICAS: u32 = 4;
