@@ -41,8 +41,17 @@ impl InFlightLimiter {
     /// of the usual limits, which leaves memory for the writes that release it.
     pub(crate) fn begin_buffering(&self) -> InFlightReservation {
         let mut reservation = self.begin();
-        reservation.max_other_bytes = reservation.max_other_bytes.min(self.ingester.limit()) / 2;
+        reservation.max_other_bytes = self.max_waiting_bytes();
         reservation
+    }
+
+    /// Returns whether more waiting requests would take the memory of those in progress.
+    pub(crate) fn is_low(&self) -> bool {
+        self.ingester.usage() > self.max_waiting_bytes()
+    }
+
+    fn max_waiting_bytes(&self) -> u64 {
+        (self.process.limit() / MEMORY_DIVISOR).min(self.ingester.limit()) / 2
     }
 }
 

@@ -12,6 +12,7 @@ use tricord_metadata_client::{ClusterHandle, TenantUse, convert};
 use tricord_model::Tenant;
 use tricord_runtime::{FairScheduler, LogLimiter, MemoryBudget, Shutdown, now_ms};
 
+use crate::admission::{AdmissionController, AdmissionPermit};
 use crate::agent_dictionary::AgentDictionary;
 use crate::config::Config;
 use crate::decode::{self, DecodedRequest};
@@ -56,6 +57,7 @@ pub struct Ingester {
     pub(crate) config: Config,
     pub(crate) agent_dictionary: AgentDictionary,
     limiter: TenantLimiter,
+    admission: AdmissionController,
     pub(crate) forwarder: Forwarder,
     /// Set if HA deduplication is enabled.
     pub(crate) ha: Option<Arc<HaTracker>>,
@@ -110,6 +112,7 @@ impl Ingester {
         Arc::new(Self {
             agent_dictionary,
             limiter: TenantLimiter::new(config.limits.clone()),
+            admission: AdmissionController::new(&deps.metrics),
             forwarder,
             ha: HaTracker::new(&config, &deps.metrics),
             in_flight,
@@ -196,6 +199,20 @@ impl Ingester {
     /// Returns the deadline for a request that arrives now.
     pub(crate) fn deadline(&self) -> Instant {
         Instant::now() + Duration::from(self.config.request_timeout)
+    }
+
+    /// Waits until a request of about `bytes` may be decoded and forwarded.
+    pub(crate) async fn admit(&self, tenant: &Tenant, bytes: usize) -> Result<AdmissionPermit<'_>, Error> {
+        if let Some(permit) = self.admission.try_admit(bytes) {
+            return Ok(permit);
+        }
+        // The requests to a shard that is down fill the window, and must not block those to other shards.
+        if !self.forwarder.cluster.map().is_writable() {
+            return Ok(self.admission.bypass());
+        }
+
+        self.check_throttled(tenant)?;
+        self.admission.admit(tenant, bytes, self.in_flight.is_low(), self.deadline()).await
     }
 
     /// Rejects a request before it is decoded if the tenant's previous request exceeded the rate limit.

@@ -21,6 +21,7 @@
 //! `decode::profiles` reads pprof, folded stacks, JFR and OTLP profiles. `receive::agents` serves the
 //! tracing agents, and `agent_dictionary` stores Pinpoint's method and SQL names in an archive.
 
+mod admission;
 mod agent_dictionary;
 mod config;
 pub mod decode;

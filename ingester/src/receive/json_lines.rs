@@ -174,6 +174,8 @@ impl ImportWriter<'_> {
     async fn try_write(&self, lines: Bytes) -> Result<WriteOutcome, Error> {
         let ingester = self.metrics_guard.ingester;
         ingester.check_throttled(&self.tenant)?;
+        let permit = ingester.admit(&self.tenant, lines.len()).await?;
+
         let estimated_bytes = lines.len() * DECODED_SIZE_FACTOR;
         let mut reservation = ingester.in_flight.begin();
         reservation.grow(estimated_bytes)?;
@@ -186,6 +188,6 @@ impl ImportWriter<'_> {
         };
         let (decoded, used_bytes) = ingester.run_cpu_work(&self.tenant, estimated_bytes, decode).await?;
         reservation.grow(used_bytes.saturating_sub(estimated_bytes))?;
-        ingester.write(&self.tenant, decoded, self.metrics_guard.protocol).await
+        permit.finish(ingester.write(&self.tenant, decoded, self.metrics_guard.protocol).await)
     }
 }

@@ -75,6 +75,8 @@ where
 {
     let ingester = metrics_guard.ingester;
     let deadline = ingester.deadline();
+    let permit = ingester.admit(tenant, estimated_bytes).await?;
+
     let mut request =
         BufferedRequest { metrics_guard, tenant, estimated_bytes, deadline, decode: Arc::new(decode) };
     let (mut routed, size, mut reservation) =
@@ -105,7 +107,7 @@ where
         }
     }
 
-    let mut outcome = ingester.finish(forwarded, metrics_guard.protocol)?;
+    let mut outcome = permit.finish(ingester.finish(forwarded, metrics_guard.protocol))?;
     if let Some(ha) = ha {
         ha.acknowledge_discarded(&mut outcome.written);
     }

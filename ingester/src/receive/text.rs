@@ -57,6 +57,7 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     let decoded_limit = config.max_decoded_bytes.as_usize();
     let (body, mut reservation) = body::receive(ingester, body).await?;
     ingester.check_throttled(&tenant)?;
+    let permit = ingester.admit(&tenant, compression.estimate_size(&body)).await?;
 
     // Text is much slower to parse than the same amount of protobuf.
     let cost = body.len().saturating_mul(32);
@@ -74,7 +75,7 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     let (result, _reservation) = ingester.run_cpu_work(&tenant, cost, work).await;
     let (decoded, size) = result?;
     metrics_guard.record_body_size(size);
-    ingester.write(&tenant, decoded, metrics_guard.protocol).await
+    permit.finish(ingester.write(&tenant, decoded, metrics_guard.protocol).await)
 }
 
 pub(super) fn parse_options(uri: &http::Uri, content_type: &str) -> Result<TextOptions, Error> {

@@ -248,6 +248,15 @@ impl ShardMap {
         self.nodes.get(index)
     }
 
+    /// Returns whether every shard has at least `min_insync` live in-sync replicas.
+    #[must_use]
+    pub fn is_writable(&self) -> bool {
+        let is_alive = |id: &&NodeId| self.node(**id).is_some_and(|node| node.alive);
+        self.shards
+            .iter()
+            .all(|config| config.in_sync.iter().filter(is_alive).count() >= self.min_insync as usize)
+    }
+
     /// Returns the nodes that are out of service.
     #[must_use]
     pub fn demoted_nodes(&self) -> Vec<NodeId> {
