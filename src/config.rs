@@ -19,6 +19,7 @@ pub(crate) use tricord_config_file::glob;
 
 pub(crate) use self::dashboards::{DashboardDirectory, check_dashboard};
 pub use self::federation::FederationFile;
+pub(crate) use self::file::digest;
 pub use self::file::{FileContent, WatchedFile};
 pub(crate) use self::kafka::KafkaConfigFile;
 pub use self::log_rules::LogRulesFile;

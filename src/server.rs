@@ -28,6 +28,7 @@ mod rpc_authorization;
 mod ruler;
 mod scrape;
 mod self_monitoring;
+mod shared_settings;
 mod stored_retention;
 mod targets;
 mod trace_sampling;

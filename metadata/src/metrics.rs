@@ -39,6 +39,7 @@ pub(crate) struct MemberMetrics {
     rulers: Gauge,
     record_bytes: Gauge,
     pub(crate) scrapers: Gauge,
+    pub(crate) setting_conflicts: Gauge,
     pub(crate) proposals_accepted: Counter,
     pub(crate) proposals_rejected: Counter,
     pub(crate) heartbeats: Counter,
@@ -90,6 +91,10 @@ impl MemberMetrics {
             rule_groups: gauge("rule_groups", "Rule groups of all tenants"),
             rulers: gauge("rulers", "Processes that evaluate rules"),
             record_bytes: gauge("notification_state_bytes", "Size of the notification state of all tenants"),
+            setting_conflicts: gauge(
+                "setting_conflicts",
+                "Settings that differ between processes but must be equal; reported by the leader",
+            ),
             scrapers: gauge("scrapers", "Processes that scrape targets; reported by the leader"),
             proposals_accepted: counter(
                 "proposals_accepted",

@@ -18,6 +18,7 @@ const MAX_TRACKED_SECRETS: usize = 100_000;
 const MAX_TENANTS: usize = 1000;
 /// Maximum number of warnings in the cluster status.
 pub(crate) const MAX_WARNINGS: usize = 100;
+const MAX_LISTED_ADDRESSES: usize = 5;
 
 /// The latest heartbeat of each process, and the last use of each token.
 #[derive(Debug, Default)]
@@ -93,6 +94,38 @@ impl ProcessRegistry {
             |report: &pb::ProcessReport| report.address.clone().map(|address| (address.role, address.http));
         reports.sort_by_cached_key(sort_key);
         reports
+    }
+
+    /// Returns a warning for each setting that differs between processes. Versions are not compared with each other,
+    /// because their defaults may differ.
+    pub(crate) fn setting_conflicts(&self) -> Vec<String> {
+        let mut settings: BTreeMap<(&str, &str), BTreeMap<u64, Vec<&str>>> = BTreeMap::new();
+        for heartbeat in self.heartbeats() {
+            let Some(address) = &heartbeat.address else { continue };
+            for (name, digest) in &heartbeat.setting_digests {
+                settings
+                    .entry((name, &address.version))
+                    .or_default()
+                    .entry(*digest)
+                    .or_default()
+                    .push(&address.http);
+            }
+        }
+
+        let conflicts = settings.into_iter().filter(|(_, values)| values.len() > 1).take(MAX_WARNINGS);
+        conflicts
+            .map(|((name, _), values)| {
+                let mut groups: Vec<Vec<&str>> = values.into_values().collect();
+                groups.sort_by_key(Vec::len);
+                let majority = groups.pop().unwrap_or_default();
+                let outliers: Vec<&str> = groups.into_iter().flatten().take(MAX_LISTED_ADDRESSES).collect();
+                format!(
+                    "`{name}` on {} differs from that on {}; it must be equal on all processes",
+                    outliers.join(", "),
+                    majority[0]
+                )
+            })
+            .collect()
     }
 
     /// Returns the latest heartbeat of each process.

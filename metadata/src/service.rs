@@ -291,6 +291,7 @@ impl MetadataMember {
             self.controller.lock().step_down();
             self.ruler_leases.lock().step_down();
             self.metrics.update_members(0, 0);
+            self.metrics.setting_conflicts.set(0);
             return;
         }
 
@@ -305,6 +306,7 @@ impl MetadataMember {
             group.last_contact_age_ms(*member).is_none_or(|age_ms| age_ms > LIVENESS_TIMEOUT_MS)
         };
         self.metrics.update_members(members.len(), members.iter().filter(is_unresponsive).count());
+        self.metrics.setting_conflicts.set(self.controller.lock().processes.setting_conflicts().len() as i64);
 
         let commands = if state.is_bootstrapped() {
             let mut commands = self.controller.lock().tick(&state, status.term, Instant::now());

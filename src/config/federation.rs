@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use tricord_federation::FederationConfig;
 
+use crate::config::digest;
 use crate::config::file::{self, WatchedFile};
 
 /// The text of the federation file, and the directory to which its paths are relative.
@@ -20,6 +21,10 @@ pub type FederationFile = WatchedFile<FederationContent>;
 impl file::FileContent for FederationContent {
     type ParsedConfig = FederationConfig;
     const DESCRIPTION: &'static str = "federation configuration";
+
+    fn shared_digest(&self) -> Option<(&'static str, u64)> {
+        Some(("federation", digest(&self.text)))
+    }
 
     fn read(path: &Path) -> Result<Self> {
         Ok(Self { text: file::read_text(path)?, dir: path.parent().map(Path::to_owned).unwrap_or_default() })

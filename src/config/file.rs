@@ -1,10 +1,12 @@
 //! Reads configuration files that can be reloaded while the process runs.
 
+use std::hash::{BuildHasher, Hash};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 pub(crate) use tricord_config_file::{read, read_large, read_rule_file, read_rule_text, read_text};
 use tricord_model::Tenant;
+use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
 /// The unparsed content of a configuration file and of the files that it references. A reload compares it to
 /// detect changes.
@@ -19,6 +21,11 @@ pub trait FileContent: Clone + PartialEq + Send + 'static {
 
     /// Parses and validates the content.
     fn parse(&self) -> Result<Self::ParsedConfig>;
+
+    /// Returns the name of the setting and a digest of the content, if that must be equal on all processes.
+    fn shared_digest(&self) -> Option<(&'static str, u64)> {
+        None
+    }
 
     /// Formats the argument of [`Self::read`] for messages.
     fn display_path(path: &Path) -> String {
@@ -52,4 +59,9 @@ impl<C: FileContent> WatchedFile<C> {
 pub(crate) fn split_tenant(path: &str) -> (Tenant, &str) {
     let prefixed = path.split_once('@').and_then(|(tenant, rest)| Some((Tenant::new(tenant).ok()?, rest)));
     prefixed.unwrap_or_else(|| (Tenant::default(), path))
+}
+
+/// Returns a hash that is the same in all processes of one version.
+pub(crate) fn digest(value: impl Hash) -> u64 {
+    Xxh3DefaultBuilder.hash_one(value)
 }

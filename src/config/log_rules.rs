@@ -5,6 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use tricord_ingester::{KeySource, LogRules};
 
+use crate::config::digest;
 use crate::config::file::{self, WatchedFile};
 
 /// The text of the log rules file, and the hash key that it references.
@@ -20,6 +21,10 @@ pub type LogRulesFile = WatchedFile<LogRulesContent>;
 impl file::FileContent for LogRulesContent {
     type ParsedConfig = LogRules;
     const DESCRIPTION: &'static str = "log rules";
+
+    fn shared_digest(&self) -> Option<(&'static str, u64)> {
+        Some(("log_rules", digest((&self.text, &self.key))))
+    }
 
     fn read(path: &Path) -> Result<Self> {
         let text = file::read_text(path)?;

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use tricord_model::Tenant;
 use tricord_notifications::{ConfigSource, TenantConfig, template_patterns};
 
+use crate::config::digest;
 use crate::config::file::{read, read_rule_file, split_tenant};
 use crate::config::{FileContent, Settings, WatchedFile, glob};
 
@@ -67,6 +68,14 @@ pub(crate) fn load_tenant_config(alertmanager: &Path, on_call: Option<&Path>) ->
 impl FileContent for NotificationTexts {
     type ParsedConfig = BTreeMap<Tenant, TenantConfig>;
     const DESCRIPTION: &'static str = "notification configuration";
+
+    fn shared_digest(&self) -> Option<(&'static str, u64)> {
+        let texts = self.0.iter().map(|(tenant, texts)| {
+            let on_call = texts.on_call.as_ref().map(|source| &source.text);
+            (tenant, &texts.alertmanager.text, &texts.templates, on_call, &texts.link_secret)
+        });
+        Some(("alertmanager_config", digest(Vec::from_iter(texts))))
+    }
 
     fn read(entries: &Path) -> Result<Self> {
         let entries = entries.to_string_lossy();

@@ -17,6 +17,7 @@ use tricord_model::{HumanDuration, Tenant};
 use tricord_ruler::{GroupMap, parse_rule_files};
 use tricord_rules::RuleGroup;
 
+use crate::config::digest;
 use crate::config::file::{self, FileContent, WatchedFile};
 use crate::config::glob;
 
@@ -185,6 +186,10 @@ pub(crate) struct ScrapeJobsContent {
 impl FileContent for ScrapeJobsContent {
     type ParsedConfig = ScrapeConfig;
     const DESCRIPTION: &'static str = "scrape configuration";
+
+    fn shared_digest(&self) -> Option<(&'static str, u64)> {
+        Some(("scrape_config", digest((&self.main.text, Vec::from_iter(self.included.texts.values())))))
+    }
 
     fn read(setting: &Path) -> Result<Self> {
         let main = PrometheusText::read(setting)?;

@@ -6,6 +6,7 @@ use anyhow::Result;
 use serde::Deserialize;
 use tricord_querier::{TraceRule, TraceRules};
 
+use crate::config::digest;
 use crate::config::file::{self, WatchedFile};
 
 #[derive(Deserialize)]
@@ -72,6 +73,10 @@ pub type TraceRulesFile = WatchedFile<TraceRulesContent>;
 impl file::FileContent for TraceRulesContent {
     type ParsedConfig = TraceRules;
     const DESCRIPTION: &'static str = "trace rules";
+
+    fn shared_digest(&self) -> Option<(&'static str, u64)> {
+        Some(("trace_rules", digest(&self.0)))
+    }
 
     fn read(path: &Path) -> Result<Self> {
         file::read_text(path).map(Self)

@@ -34,6 +34,9 @@ pub(crate) fn start(
          token's hash",
     );
 
+    let digests = process.setting_digests.clone();
+    digests.add_settings(role, &process.settings);
+
     let exposure = ExposureMonitor::new(role, process);
     let client_auth = process.client_auth.clone();
     let shutdown = process.frontend_shutdown.clone();
@@ -51,6 +54,7 @@ pub(crate) fn start(
         };
         HeartbeatReport {
             tenants: ingester.tenant_usage(),
+            setting_digests: digests.to_vec(),
             credentials: last_uses.into_iter().map(credential).collect(),
             warnings: exposure
                 .check()

@@ -23,6 +23,7 @@ use crate::build_info;
 use crate::config::Settings;
 use crate::server::reload::{self, FileReloader};
 use crate::server::role::ProcessRole;
+use crate::server::shared_settings::SettingDigests;
 use crate::server::{normalize_path, not_found, rpc_authorization};
 
 /// Capacity of the self-monitoring buffers for spans and for log lines. At the default interval, this allows
@@ -58,6 +59,7 @@ pub(crate) struct ProcessContext {
     /// If set, continuous inspection starts only after this is notified.
     pub(crate) inspection_start: Option<Arc<Notify>>,
     pub(super) reloader: FileReloader,
+    pub(super) setting_digests: SettingDigests,
     /// Named steps, such as flushing the data node, that run in order between the frontend and backend
     /// shutdowns.
     close_steps: VecDeque<(String, CloseFuture)>,
@@ -103,6 +105,7 @@ impl ProcessContext {
             on_ready: None,
             inspection_start: None,
             reloader: FileReloader::default(),
+            setting_digests: SettingDigests::default(),
             close_steps: VecDeque::new(),
             frontend_tasks: JoinSet::new(),
             backend_tasks: JoinSet::new(),

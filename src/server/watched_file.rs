@@ -45,6 +45,12 @@ impl<C: FileContent> WatchedFile<C> {
             active_files.push(ActiveFile { path, content, last_error: None });
         }
 
+        let digests = process.setting_digests.clone();
+        let publish_digests = move |files: &[ActiveFile<C>]| {
+            digests.set_files(files.iter().filter_map(|file| file.content.shared_digest()))
+        };
+        publish_digests(&active_files);
+
         let shutdown = process.frontend_shutdown.clone();
         let mut requests = process.reloader.subscribe();
         process.spawn_frontend(async move {
@@ -58,6 +64,7 @@ impl<C: FileContent> WatchedFile<C> {
                 for file in &mut active_files {
                     file.reload().await.into_iter().for_each(&mut apply);
                 }
+                publish_digests(&active_files);
 
                 let error = active_files.iter().find_map(ActiveFile::describe_error);
                 reload_successful.set(error.is_none().into());

@@ -188,7 +188,11 @@ impl Metadata for MetadataMember {
             tenants: process_registry::aggregate_tenant_usage(controller.all_heartbeats()),
             credentials: controller.processes.credential_usage(),
             behind: upgrade_blockers,
-            warnings: process_registry::collect_warnings(controller.all_heartbeats()),
+            warnings: [
+                controller.processes.setting_conflicts(),
+                process_registry::collect_warnings(controller.all_heartbeats()),
+            ]
+            .concat(),
             problems: controller.health.problems().take(process_registry::MAX_WARNINGS).collect(),
             pending_min_insync: state.pending_min_insync,
         })

@@ -47,6 +47,8 @@ pub struct HeartbeatReport {
     pub credentials: Vec<CredentialUse>,
     /// Problems with the settings of this process, for the cluster status.
     pub warnings: Vec<String>,
+    /// A hash of each setting that must be equal on all processes.
+    pub setting_digests: Vec<(String, u64)>,
 }
 
 /// Handle to the heartbeat thread. Dropping it stops the heartbeats without deregistering, so the node is
@@ -165,6 +167,7 @@ impl HeartbeatSender {
             tenant_purges: report.tenant_purges,
             credentials: report.credentials,
             warnings: report.warnings,
+            setting_digests: report.setting_digests.into_iter().collect(),
             session: 0,
         };
         match member.heartbeat(request).await {

@@ -54,6 +54,7 @@ impl StatelessHeartbeatSender {
             tenants: report.tenants,
             credentials: report.credentials,
             warnings: report.warnings,
+            setting_digests: report.setting_digests.into_iter().collect(),
             session,
             ..Default::default()
         };

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tricord_model::Tenant;
 use tricord_ruler::{ClusterGroupStore, GroupMap, RuleObjectStatus, parse_rule_files};
 
+use crate::config::digest;
 use crate::config::file::{read_rule_file, split_tenant};
 use crate::config::{
     FileContent, PrometheusRuleFiles, RuleDefaults, Settings, WatchedFile, glob, open_prometheus_file,
@@ -29,6 +30,10 @@ struct RuleFileTexts(BTreeMap<(Tenant, PathBuf), String>);
 impl FileContent for RuleFileTexts {
     type ParsedConfig = GroupMap;
     const DESCRIPTION: &'static str = "recording and alerting rules";
+
+    fn shared_digest(&self) -> Option<(&'static str, u64)> {
+        Some(("rule_files", digest(&self.0)))
+    }
 
     fn read(patterns: &Path) -> Result<Self> {
         let mut texts = BTreeMap::new();
