@@ -7,3 +7,4 @@ mod growing;
 mod metadata_group;
 mod result_cache;
 mod status_page;
+mod three_hosts;

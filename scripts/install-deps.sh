@@ -76,6 +76,7 @@ test_packages() {
     command -v promtool >/dev/null 2>&1 || want prometheus
     command -v prometheus-alertmanager >/dev/null 2>&1 || want prometheus-alertmanager
     ls /usr/lib/*/faketime/libfaketimeMT.so.1 >/dev/null 2>&1 || want faketime
+    command -v haproxy >/dev/null 2>&1 || want haproxy
     command -v vmctl >/dev/null 2>&1 || want victoria-metrics
     command -v curl >/dev/null 2>&1 || want curl
     command -v jq >/dev/null 2>&1 || want jq
@@ -133,7 +134,7 @@ install_packages() {
     # shellcheck disable=SC2086
     $root env DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install --yes -qq --no-install-recommends $missing >&2
     for package in $missing; do
-        case "$package" in nginx-light | victoria-metrics | postgresql | prometheus*) disable_service "${package%-light}" ;; esac
+        case "$package" in haproxy | nginx-light | victoria-metrics | postgresql | prometheus*) disable_service "${package%-light}" ;; esac
     done
 }
 

@@ -17,6 +17,14 @@ data_dir: /var/lib/tricord
 #web_config: /etc/tricord/web.yaml
 #access: /etc/tricord/access.yaml
 
+# A cluster of three hosts. `tricord cluster certificates` creates the files in /etc/tricord/tls.
+#advertise: host-a.example.com:7301
+#zone: a
+#metadata: [host-a.example.com:7301, host-b.example.com:7301, host-c.example.com:7301]
+#create_cluster: true
+#rpc_listen: 0.0.0.0:7301
+#rpc_tls: /etc/tricord/tls/rpc.yaml
+
 proxy:
   # Origins whose web pages may read query responses. The web UI and Grafana need none.
   cors_origins: []

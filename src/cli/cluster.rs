@@ -1,5 +1,6 @@
 //! `tricord cluster …`: cluster administration through the metadata group.
 
+mod certificates;
 mod confirm_expiry;
 mod demote;
 mod drain;
@@ -37,6 +38,7 @@ pub(crate) struct ClusterArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
+    Certificates(certificates::CertificatesArguments),
     Init(init::InitArguments),
     Status(status::StatusArguments),
     Set(set::SetArguments),
@@ -66,12 +68,14 @@ pub(crate) async fn run(command: ClusterCommand, settings: &Settings) -> Result<
             return backup::schedule::run(&ClusterHandle::connect(&addresses)?, arguments, settings).await;
         }
         ClusterCommand::Backups(arguments) => return backup::list::run(arguments).await,
+        ClusterCommand::Certificates(arguments) => return certificates::run(arguments),
         // `init` waits for the members, which may still be starting.
         ClusterCommand::Init(_) => {}
         _ => ensure_metadata_reachable(&addresses).await?,
     }
     let cluster = ClusterHandle::connect(&addresses)?;
     match command {
+        ClusterCommand::Certificates(arguments) => certificates::run(&arguments),
         ClusterCommand::Init(arguments) => init::run(&cluster, settings, addresses, &arguments).await,
         ClusterCommand::Status(arguments) => status::run(&cluster, &addresses, &arguments).await,
         ClusterCommand::Set(arguments) => {
