@@ -6,6 +6,7 @@
 mod checksums;
 mod clocks;
 mod corruption;
+mod demotion;
 mod disk_full;
 mod disks;
 mod group_commit;
@@ -34,6 +35,9 @@ use tricord_testkit::{LocalCluster, TestClient, eventually};
 use crate::BINARY;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
+/// These flags readmit a repaired node and return its primaries within seconds.
+const QUICK_RECOVERY_FLAGS: [&str; 2] =
+    ["--metadata-service-demotion-backoff=200ms", "--metadata-service-calm-after=2s"];
 
 /// Runs the binary and returns its stdout. If it fails, the error contains its stderr.
 pub(crate) async fn run_tricord(args: &[&str]) -> Result<String> {
@@ -64,6 +68,30 @@ pub(crate) async fn replace_data_node(cluster: &mut LocalCluster, name: &str) ->
 /// Returns the output of `tricord cluster status --json`.
 pub(crate) async fn cluster_status(metadata: &str) -> Result<serde_json::Value> {
     Ok(serde_json::from_str(&run_tricord(&["cluster", "status", "--json", "--metadata", metadata]).await?)?)
+}
+
+/// Checks that one message of the cluster status contains all `parts`.
+async fn check_reported(metadata: &str, parts: &[&str]) -> Result<()> {
+    let status = cluster_status(metadata).await?;
+    let notes = status["notes"].as_array().context("no notes")?;
+    let messages: Vec<&str> =
+        notes.iter().chain([&status["headline"]]).filter_map(|text| text.as_str()).collect();
+    ensure!(
+        messages.iter().any(|text| parts.iter().all(|part| text.contains(part))),
+        "{parts:?} is not in {messages:?}"
+    );
+    Ok(())
+}
+
+/// Returns the ID of the data node at `address`, provided that it is the primary of a shard.
+async fn find_primary(metadata: &str, address: &str) -> Result<u64> {
+    let status = cluster_status(metadata).await?;
+    let nodes = status["nodes"].as_array().context("no nodes")?;
+    let id = nodes.iter().find(|node| node["rpc"] == address).and_then(|node| node["id"].as_u64());
+
+    let shards = status["shards"].as_array().context("no shards")?;
+    id.filter(|id| shards.iter().any(|shard| shard["primary"] == *id))
+        .with_context(|| format!("{address} has no primaries"))
 }
 
 /// Checks that `node` is not in the in-sync set of any shard, so that no write waits for it.

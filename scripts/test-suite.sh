@@ -24,7 +24,6 @@ has_prerequisite() {
         Kubernetes) [ -x "$TRICORD_CACHE/kube/bin/kube-apiserver" ] ;;
         "user namespaces") unshare --map-root-user --mount true ;;
         "network namespaces") unshare --net ip netns list ;;
-        "the blkio cgroup controller") [ -w /sys/fs/cgroup/blkio/cgroup.procs ] ;;
     esac >/dev/null 2>&1
 }
 
@@ -52,8 +51,8 @@ select_ignored_tests() {
             [[ $suite =~ soak|pipelines ]] || skip expected "$reason${owner:+ (make $owner)}"
         elif has_prerequisite "${reason#*needs }"; then
             selected+=" | test(=$name)"
-        elif [[ $reason =~ PROMTOOL_DIR|SOAK_OLD_BINARY|blkio ]]; then
-            # The variables are optional, and only cgroup v1 has that controller.
+        elif [[ $reason =~ PROMTOOL_DIR|SOAK_OLD_BINARY ]]; then
+            # The variables are optional.
             skip expected "$reason"
         else
             skip unexpected "$reason"

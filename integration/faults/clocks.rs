@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use tricord_testkit::{ClusterTopology, FakeClock, LocalCluster, eventually};
 
 use super::oracle::{OracleWriter, check_readable, write_probe};
-use super::{BINARY, TIMEOUT, check_healthy, cluster_status, ingester_and_proxy};
+use super::{BINARY, TIMEOUT, check_healthy, check_reported, cluster_status, ingester_and_proxy};
 
 /// Duration of each clock offset. It exceeds every lease and the timeout after which a node is considered
 /// dead.
@@ -19,7 +19,7 @@ async fn shard_epochs(metadata: &str) -> Result<Vec<u64>> {
 }
 
 /// Leases and heartbeats use monotonic clocks, so no primary changes, queries keep working and no data is
-/// lost. A primary whose clock lags rejects current samples as being in the future.
+/// lost. A primary whose clock is wrong uses the time of the other data nodes.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs faketime"]
 async fn wall_clock_jumps_do_not_affect_leases() -> Result<()> {
@@ -41,7 +41,7 @@ async fn wall_clock_jumps_do_not_affect_leases() -> Result<()> {
     let writer = OracleWriter::start(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let epochs_before = shard_epochs(&metadata).await?;
-    for offset in [3600, -3600, 0] {
+    for (offset, direction) in [(3600, Some("1h ahead")), (-3600, Some("1h behind")), (0, None)] {
         clock.set_offset(offset)?;
         let started = Instant::now();
         while started.elapsed() < SKEW_DURATION {
@@ -49,13 +49,14 @@ async fn wall_clock_jumps_do_not_affect_leases() -> Result<()> {
             let response = response.success().with_context(|| format!("{offset} s"))?.json()?;
             ensure!(response.get("warnings").is_none(), "{offset} s: {response}");
         }
+        if let Some(direction) = direction {
+            let parts = [cluster.member("querier-2")?.rpc.as_deref().context("no address")?, direction];
+            eventually(TIMEOUT, || check_reported(&metadata, &parts)).await?;
+        }
         ensure!(shard_epochs(&metadata).await? == epochs_before, "{offset} s: a shard epoch changed");
     }
     eventually(TIMEOUT, || write_probe(&ingester)).await?;
     let ack_log = writer.finish().await?;
-    ensure!(
-        !ack_log.errors.is_empty(),
-        "no write was rejected, so the fake clock had no effect on any primary"
-    );
+    ensure!(ack_log.errors.is_empty(), "a write was rejected: {:?}", ack_log.errors.first());
     ack_log.check_stored_when_leased(&proxy).await
 }

@@ -1,82 +1,78 @@
-//! A slow disk, simulated by throttling the writes of one process. Requires root and the blkio cgroup
-//! controller.
+//! Hung, slow and failed disks on one of three hosts that run all roles. The host starts as the metadata leader.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::process::Command;
 
-use anyhow::{Context, Result};
-use tricord_testkit::{ClusterTopology, LocalCluster, eventually};
+use anyhow::{Context, Result, ensure};
+use tricord_testkit::{TestClient, TestProcess, eventually, free_ports};
 
-use super::oracle::{OracleWriter, check_readable, write_probe};
-use super::{BINARY, TIMEOUT, check_healthy, check_not_in_sync, ingester_and_proxy};
+use super::oracle::{OracleWriter, write_probe};
+use super::{
+    BINARY, QUICK_RECOVERY_FLAGS, TIMEOUT, check_healthy, check_not_in_sync, check_reported, cluster_status,
+    find_primary,
+};
 
-/// The IOPS limit of the slow disk. One fsync needs several writes.
-const THROTTLED_WRITES_PER_S: u32 = 4;
-
-/// A cgroup that throttles the writes of its processes to one block device.
-struct SlowDisk {
-    cgroup: PathBuf,
-    device: String,
+fn compile_fault_library(root: &Path) -> Result<()> {
+    fs::write(root.join("disk.c"), include_str!("faulty_disk.c"))?;
+    let args = ["-shared", "-fPIC", "-Wall", "-Wextra", "-Werror", "-o", "disk.so", "disk.c"];
+    ensure!(Command::new("cc").args(args).current_dir(root).status()?.success(), "cc failed");
+    Ok(())
 }
 
-impl SlowDisk {
-    /// Creates an unthrottled cgroup for the device that holds `dir`.
-    fn for_directory(dir: &Path) -> Result<Self> {
-        let device_id = fs::metadata(dir)?.dev();
-        let device = format!("{}:{}", rustix::fs::major(device_id), rustix::fs::minor(device_id));
-        let cgroup = Path::new("/sys/fs/cgroup/blkio").join(format!("tricord-{}", std::process::id()));
-        fs::create_dir(&cgroup).with_context(|| cgroup.display().to_string())?;
-        let disk = Self { cgroup, device };
-        disk.set_limit(THROTTLED_WRITES_PER_S)?;
-        disk.set_limit(0)?;
-        Ok(disk)
-    }
+fn start_host(root: &Path, rpc: &str, metadata: &str) -> Result<(TestProcess, TestClient)> {
+    let dir = root.join(rpc);
+    fs::create_dir(&dir)?;
+    let [http] = free_ports()?.map(|port| format!("127.0.0.1:{port}"));
 
-    /// Sets the write IOPS limit. 0 means unlimited.
-    fn set_limit(&self, writes_per_s: u32) -> Result<()> {
-        let line = format!("{} {writes_per_s}", self.device);
-        let file = self.cgroup.join("blkio.throttle.write_iops_device");
-        fs::write(&file, line).with_context(|| file.display().to_string())
-    }
-
-    fn add_process(&self, pid: u32) -> Result<()> {
-        Ok(fs::write(self.cgroup.join("cgroup.procs"), pid.to_string())?)
-    }
+    let mut args = vec![
+        format!("LD_PRELOAD={}/disk.so", root.display()),
+        format!("DISK_FAULTS={}", dir.display()),
+        BINARY.to_owned(),
+        format!("--data-dir={}/data", dir.display()),
+        format!("--metadata={metadata}"),
+        format!("--rpc-listen={rpc}"),
+        format!("--http-listen={http}"),
+    ];
+    let flags = [
+        "--create-cluster",
+        "--shards=12",
+        "--otlp-grpc-listen=127.0.0.1:0",
+        "--otlp-http-listen=127.0.0.1:0",
+    ];
+    args.extend(flags.into_iter().chain(QUICK_RECOVERY_FLAGS).map(str::to_owned));
+    Ok((TestProcess::start(rpc, Path::new("env"), &args, &dir.join("log"))?, TestClient::new(&http)))
 }
 
-impl Drop for SlowDisk {
-    fn drop(&mut self) {
-        let _ = self.set_limit(0);
-        let members = fs::read_to_string(self.cgroup.join("cgroup.procs")).unwrap_or_default();
-        for pid in members.lines() {
-            let _ = fs::write("/sys/fs/cgroup/blkio/cgroup.procs", pid);
-        }
-        let _ = fs::remove_dir(&self.cgroup);
-    }
-}
-
-/// A node with a slow disk still works, but delays every write while it is in sync. It must be removed from
-/// all in-sync sets, and rejoin when its disk recovers.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the blkio cgroup controller"]
-async fn node_with_a_slow_disk_leaves_in_sync_sets_until_it_recovers() -> Result<()> {
-    // Use few shards, so that all of them receive writes continuously. An idle shard cannot detect a slow
-    // disk.
-    let topology = ClusterTopology { shards: 4, ..ClusterTopology::default() };
-    let cluster = LocalCluster::start(BINARY, &topology).await?;
-    let disk = SlowDisk::for_directory(&cluster.data_dir())?;
-    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
-    let metadata = cluster.metadata_addresses();
-    let writer = OracleWriter::start(ingester.clone()).await?;
-    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
-    let slow = cluster.member("querier-2")?.clone();
-    disk.add_process(slow.pid)?;
-    disk.set_limit(THROTTLED_WRITES_PER_S)?;
-    eventually(TIMEOUT, || check_not_in_sync(&metadata, slow.id)).await?;
-    eventually(TIMEOUT, || write_probe(&ingester)).await?;
+#[ignore = "needs LD_PRELOAD"]
+async fn host_with_a_faulty_disk_is_demoted_until_it_recovers() -> Result<()> {
+    let root = tempfile::tempdir()?;
+    compile_fault_library(root.path())?;
+    let addresses = free_ports::<3>()?.map(|port| format!("127.0.0.1:{port}"));
+    let metadata = addresses.join(",");
+    let hosts: Vec<_> =
+        addresses.iter().map(|rpc| start_host(root.path(), rpc, &metadata)).collect::<Result<_>>()?;
+    eventually(TIMEOUT, || check_healthy(&metadata)).await?;
 
-    disk.set_limit(0)?;
-    eventually(TIMEOUT, || check_healthy(&metadata)).await.context("after the disk recovered")?;
-    writer.finish().await?.check_stored_when_leased(&proxy).await
+    let status = cluster_status(&metadata).await?;
+    let members = status["members"].as_array().context("no members")?;
+    let leader =
+        members.iter().find(|member| member["leader"] == true).and_then(|member| member["rpc"].as_str());
+    let victim = leader.context("no leader")?;
+    let (_, client) = &hosts[usize::from(addresses[0] == victim)];
+    let writer = OracleWriter::with_rate(client.clone(), 2_000.0).await?;
+
+    for (fault, reason) in [("hung", "does not respond"), ("slow", "to sync"), ("failed", "cannot write")] {
+        eventually(TIMEOUT, || check_healthy(&metadata)).await.context(fault)?;
+        let node = eventually(TIMEOUT, || find_primary(&metadata, victim)).await?;
+        let trigger = root.path().join(victim).join(fault);
+        fs::write(&trigger, "")?;
+
+        eventually(TIMEOUT, async || check_reported(&metadata, &[victim, reason]).await).await?;
+        eventually(TIMEOUT, || check_not_in_sync(&metadata, node)).await.context(fault)?;
+        eventually(TIMEOUT, || write_probe(client)).await.context(fault)?;
+        fs::remove_file(trigger)?;
+    }
+    writer.finish().await?.check_stored_when_leased(client).await
 }

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
 use tricord_testkit::{TestClient, TestProcess, eventually};
 
-use super::{BINARY, TIMEOUT};
+use super::{BINARY, QUICK_RECOVERY_FLAGS, TIMEOUT};
 
 /// An unused MAC address. Packets that are sent to it are dropped silently.
 const BLACKHOLE_MAC: &str = "02:00:00:00:00:99";
@@ -113,6 +113,7 @@ impl NamespacedCluster {
         let node = self.nodes.get_mut(name).with_context(|| format!("no process {name}"))?;
         let mut command = ["netns", "exec", &node.namespace, BINARY].map(str::to_owned).to_vec();
         command.extend(node.args.iter().cloned());
+        command.extend(QUICK_RECOVERY_FLAGS.map(str::to_owned));
         command.push(format!("--parent-pid={}", std::process::id()));
         node.process = Some(TestProcess::start_with_exact_args(name, Path::new("ip"), &command, &node.log)?);
         Ok(())
@@ -132,6 +133,10 @@ impl NamespacedCluster {
 
     pub(crate) fn client(&self, name: &str) -> Result<TestClient> {
         Ok(TestClient::new(&format!("{}:7300", self.node(name)?.address)))
+    }
+
+    pub(crate) fn rpc_address(&self, name: &str) -> Result<String> {
+        Ok(format!("{}:7301", self.node(name)?.address))
     }
 
     pub(crate) fn metadata_addresses(&self) -> String {

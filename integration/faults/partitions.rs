@@ -1,4 +1,4 @@
-//! Network partitions: full, from the other data nodes only, from the metadata group only, and one-way.
+//! Network partitions: full, from the other data nodes only, from one other role only, and one-way.
 
 use std::time::Instant;
 
@@ -7,7 +7,7 @@ use tricord_testkit::{TestClient, eventually};
 
 use super::network::{NamespacedCluster, PARTITION_DURATION};
 use super::oracle::{OracleWriter, check_readable, write_probe};
-use super::{TIMEOUT, check_healthy};
+use super::{TIMEOUT, check_healthy, find_primary};
 
 /// The connections that a partition blocks.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +18,8 @@ pub(super) enum PartitionKind {
     DataOnly,
     /// A data node is isolated from the metadata group only.
     MetadataOnly,
+    /// A data node is isolated from the ingester and the proxy only.
+    ClientsOnly,
     /// Packets from one data node to the other data nodes are dropped.
     OneWay,
     /// A metadata member is isolated from all processes.
@@ -25,8 +27,14 @@ pub(super) enum PartitionKind {
 }
 
 impl PartitionKind {
-    pub(super) const ALL: [Self; 5] =
-        [Self::Full, Self::DataOnly, Self::MetadataOnly, Self::OneWay, Self::MetadataMember];
+    pub(super) const ALL: [Self; 6] = [
+        Self::Full,
+        Self::DataOnly,
+        Self::MetadataOnly,
+        Self::ClientsOnly,
+        Self::OneWay,
+        Self::MetadataMember,
+    ];
 
     fn apply(self, cluster: &NamespacedCluster) -> Result<()> {
         let peers = |prefixes: &[&str]| cluster.other_processes("querier-2", prefixes);
@@ -36,6 +44,7 @@ impl PartitionKind {
             }
             Self::DataOnly => cluster.partition("querier-2", &peers(&["querier"])),
             Self::MetadataOnly => cluster.partition("querier-2", &peers(&["metadata"])),
+            Self::ClientsOnly => cluster.partition("querier-2", &peers(&["ingester", "proxy"])),
             Self::OneWay => {
                 peers(&["querier"]).iter().try_for_each(|other| cluster.block_one_way("querier-2", other))
             }
@@ -78,7 +87,9 @@ pub(super) async fn run_partitions(partitions: &[PartitionKind]) -> Result<()> {
     let metadata = cluster.metadata_addresses();
     let writer = OracleWriter::start(ingester.clone()).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
+    let victim = cluster.rpc_address("querier-2")?;
     for (round, partition) in partitions.iter().enumerate() {
+        eventually(TIMEOUT, || find_primary(&metadata, &victim)).await?;
         partition.apply(&cluster)?;
         eventually(TIMEOUT, || write_probe(&ingester)).await.with_context(|| format!("{partition:?}"))?;
         let marker = format!("partition_{round}");
@@ -95,5 +106,5 @@ pub(super) async fn run_partitions(partitions: &[PartitionKind]) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs network namespaces"]
 async fn data_node_in_its_own_network_survives_partitions() -> Result<()> {
-    run_partitions(&[PartitionKind::Full, PartitionKind::OneWay]).await
+    run_partitions(&[PartitionKind::OneWay, PartitionKind::ClientsOnly, PartitionKind::Full]).await
 }

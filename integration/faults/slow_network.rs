@@ -6,7 +6,9 @@ use anyhow::{Context, Result};
 use tricord_testkit::{ClusterTopology, LocalCluster, SlowLink, eventually};
 
 use super::oracle::{OracleWriter, check_readable, write_probe};
-use super::{BINARY, TIMEOUT, check_healthy, check_not_in_sync, ingester_and_proxy};
+use super::{
+    BINARY, QUICK_RECOVERY_FLAGS, TIMEOUT, check_healthy, check_not_in_sync, find_primary, ingester_and_proxy,
+};
 
 const LINK_DELAY: Duration = Duration::from_millis(500);
 
@@ -14,7 +16,9 @@ const LINK_DELAY: Duration = Duration::from_millis(500);
 /// from all in-sync sets, and rejoin when the link recovers.
 #[tokio::test(flavor = "multi_thread")]
 async fn node_with_slow_link_leaves_in_sync_sets_until_it_recovers() -> Result<()> {
-    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let mut topology = ClusterTopology::default();
+    topology.flags.extend(QUICK_RECOVERY_FLAGS.map(str::to_owned));
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
     let slow = cluster.member("querier-3")?.clone();
@@ -22,7 +26,9 @@ async fn node_with_slow_link_leaves_in_sync_sets_until_it_recovers() -> Result<(
     cluster.process("querier-3")?.terminate(Duration::from_secs(60)).await?;
     cluster.restart_with("querier-3", &[], &[&format!("--advertise={}", link.address())]).await?;
     eventually(TIMEOUT, || check_healthy(&metadata)).await?;
-    let writer = OracleWriter::start(ingester.clone()).await?;
+    let address = link.address().to_string();
+    eventually(TIMEOUT, || find_primary(&metadata, &address)).await?;
+    let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
 
     link.set_delay(LINK_DELAY);

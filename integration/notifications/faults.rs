@@ -89,7 +89,6 @@ async fn page_escalates_and_does_not_resolve_without_a_metadata_quorum() -> Resu
     ensure!(lifetime.as_secs() < 15, "the alert would outlast the outage: {listed}");
     cluster.kill("metadata-1").await?;
     cluster.kill("metadata-2").await?;
-    // Rules stop without a quorum, so nothing extends the alert.
     let expired_at = Timestamp::now() + lifetime + SignedDuration::from_secs(2);
     let is_step_after = |time: Timestamp| move |request: &ReceivedRequest| request.received_at > time;
     receiver.wait_for(is_step_after(expired_at)).await.context("without a quorum")?;
@@ -117,5 +116,27 @@ async fn page_escalates_and_does_not_resolve_without_a_metadata_quorum() -> Resu
 
     eventually(TIMEOUT, || ingester.import("broken 0\n")).await?;
     receiver.wait_for(|request| request.body["status"] == "resolved").await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_alerts_are_sent_without_a_metadata_quorum() -> Result<()> {
+    // With this many groups, both proxies evaluate some.
+    let names = Vec::from_iter((0..8).map(|index| format!("Broken{index}")));
+    let groups = Vec::from_iter(names.iter().map(|name| {
+        let rules = json!([{"alert": name, "expr": "broken > 0", "for": "4s"}, {"alert": "Started", "expr": "vector(1)"}]);
+        json!({"name": name, "interval": "1s", "rules": rules})
+    }));
+    let mut fixture = NotificationFixture::with_chains(SINGLE_STEP_CHAIN).await?;
+    fixture.add_file("--rule-files", "rules.yaml", &json!({"groups": groups}).to_string())?;
+    fixture.flags.push("--metadata-service-rule-lease=2s".to_owned());
+    let mut cluster = fixture.start_cluster(1).await?;
+    fixture.receiver.wait_for(sent_to("team", "Started")).await?;
+
+    cluster.kill("metadata-1").await?;
+    cluster.ingester()?.import("broken 1\n").await?;
+    for name in names {
+        fixture.receiver.wait_for(sent_to("team", &name)).await.context(name)?;
+    }
     Ok(())
 }
