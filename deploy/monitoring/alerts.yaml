@@ -45,6 +45,54 @@ groups:
           description: Some registered data nodes are not sending heartbeats. Other replicas are serving their shards.
           runbook_url: docs/reference/runbook.md#tricorddatanodeaway
 
+      - alert: TricordProcessDown
+        expr: >-
+          label_replace(
+            up{job=~".*tricord.*"} == 0 or (up == 0 and on (job, instance) last_over_time(tricord_build_info[1d])),
+            "host", "$1", "instance", "(.*?)(:[0-9]+)?")
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A Tricord process on {{ $labels.host }} is down'
+          description: '{{ $labels.instance }} cannot be scraped.'
+          runbook_url: docs/reference/runbook.md#tricordprocessdown
+
+      - alert: TricordNodeOutOfService
+        expr: tricord_metadata_node_out_of_service > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Data node {{ $labels.node_id }} at {{ $labels.address }} is out of service: {{ $labels.reason }}'
+          description: 'Other replicas serve its shards. Another failure can stop writes.'
+          runbook_url: docs/reference/runbook.md#tricordnodeoutofservice
+
+      - alert: TricordProcessIsolated
+        expr: tricord_probe_isolated > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot reach most data nodes'
+          description: 'The data nodes are alive, so the fault is in the network of {{ $labels.instance }}.'
+          runbook_url: docs/reference/runbook.md#tricordprocessisolated
+
+      - alert: TricordClockWrong
+        expr: abs(tricord_probe_clock_offset_seconds) > 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The clock of {{ $labels.instance }} is wrong by {{ $value | humanizeDuration }}'
+          description: 'The process uses the time of the data nodes while a majority of them agrees.'
+          runbook_url: docs/reference/runbook.md#tricordclockwrong
+
+      - alert: TricordSettingsDiffer
+        expr: tricord_metadata_setting_conflicts > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Settings that differ between processes: {{ $value }}'
+          description: 'What is stored, deleted or returned depends on the process that does the work.'
+          runbook_url: docs/reference/runbook.md#tricordsettingsdiffer
+
       - alert: TricordShardsWithoutPrimary
         expr: tricord_metadata_shards_without_live_primary > 0 and tricord_metadata_is_leader == 1
         for: 2m

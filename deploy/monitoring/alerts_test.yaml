@@ -10,6 +10,7 @@ tests:
       - {series: 'tricord_build_info{job="t", instance="m", namespace="n", version="1"}', values: 1x300}
       - {series: 'tricord_build_info{job="t", instance="q", namespace="n", version="1"}', values: 1x300}
       - {series: 'process_start_time_seconds{job="t", instance="q", namespace="n"}', values: 1x100 2x200}
+      - {series: 'up{job="other", instance="o:80"}', values: 0x300}
       - {series: 'process_start_time_seconds{job="other", instance="o:80"}', values: 1+1x300}
       - {series: 'tricord_metadata_is_leader{job="t", instance="m", namespace="n"}', values: 1x300}
       - {series: 'tricord_metadata_is_leader{job="t", instance="m2", namespace="n"}', values: 0x300}
@@ -71,6 +72,11 @@ tests:
   - name: transient problems
     interval: 1m
     input_series:
+      - {series: 'tricord_metadata_setting_conflicts{job="tricord", instance="m:1"}', values: 0x60 1x3 0x140}
+      - {series: 'tricord_probe_clock_offset_seconds{job="tricord", instance="q:1"}', values: 0x60 -900x3 0x140}
+      - {series: 'tricord_probe_isolated{job="tricord", instance="q:1"}', values: 0x60 1x3 0x140}
+      - {series: 'tricord_metadata_node_out_of_service{job="tricord", instance="m:1", node_id="1", address="q:2", reason="slow_disk"}', values: 0x60 1x3 0x140}
+      - {series: 'up{job="tricord", instance="d:1"}', values: 1x60 0x3 1x140}
       - {series: 'tricord_build_info{job="tricord", instance="q:1", version="1"}', values: 1x200}
       - {series: 'tricord_build_info{job="tricord", instance="r:1", version="2"}', values: 1x60 stale}
       - {series: 'tricord_metadata_is_leader{job="tricord", instance="m:1"}', values: 1x200}
@@ -112,6 +118,11 @@ tests:
   - name: persistent problems
     interval: 1m
     input_series:
+      - {series: 'tricord_metadata_setting_conflicts{job="tricord", instance="m:1"}', values: 1x300}
+      - {series: 'tricord_probe_clock_offset_seconds{job="tricord", instance="q:1"}', values: -900x300}
+      - {series: 'tricord_probe_isolated{job="tricord", instance="q:1"}', values: 1x300}
+      - {series: 'tricord_metadata_node_out_of_service{job="tricord", instance="m:1", node_id="1", address="q:2", reason="slow_disk"}', values: 1x300}
+      - {series: 'up{job="tricord", instance="d:1"}', values: 0x300}
       - {series: 'tricord_build_info{job="tricord", instance="q:1", version="1"}', values: 1x300}
       - {series: 'tricord_build_info{job="tricord", instance="p:1", version="2"}', values: 1x300}
       - {series: 'process_start_time_seconds{job="tricord", instance="q:1"}', values: 0+1x300}
@@ -193,6 +204,11 @@ tests:
           - {labels: '{alertname="TricordDamageFound"}', value: 1}
           - {labels: '{alertname="TricordDataDamaged"}', value: 1}
           - {labels: '{alertname="TricordDataNodeAway"}', value: 1}
+          - {labels: '{alertname="TricordProcessDown"}', value: 1}
+          - {labels: '{alertname="TricordNodeOutOfService"}', value: 1}
+          - {labels: '{alertname="TricordProcessIsolated"}', value: 1}
+          - {labels: '{alertname="TricordClockWrong"}', value: 1}
+          - {labels: '{alertname="TricordSettingsDiffer"}', value: 1}
           - {labels: '{alertname="TricordDiskFullSoon"}', value: 1}
           - {labels: '{alertname="TricordDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="TricordFederationMemberUnavailable"}', value: 1}

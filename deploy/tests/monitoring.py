@@ -32,7 +32,7 @@ MAY_BE_EMPTY = {
 }
 # Alerts for a cluster that has lost a process of a role.
 AWAY = {
-    "querier": ["TricordDataNodeAway", "TricordShardsShortOfCopies"],
+    "querier": ["TricordDataNodeAway", "TricordNodeOutOfService", "TricordShardsShortOfCopies"],
     "metadata": ["TricordMetadataMemberAway"],
 }
 # Metrics that dashboards and alerts ask for, and no process of this cluster shows.
@@ -46,6 +46,7 @@ NOT_SHOWN = {
     "tricord_ingester_kafka_lag_messages": "only an ingester with --kafka-brokers exposes it",
     "tricord_ingester_kafka_messages_total": "only an ingester with --kafka-brokers exposes it",
     "tricord_ingester_shard_failures_total": "no write was given up",
+    "tricord_metadata_node_out_of_service": "it has series only while a data node is dead or demoted",
     "tricord_notifications_commit_failures_total": "only a proxy with --alertmanager-config exposes it",
     "tricord_notifications_events_total": "only a proxy with --alertmanager-config exposes it",
     "tricord_notifications_lease_held": "only a proxy with --alertmanager-config exposes it",
