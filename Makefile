@@ -26,7 +26,7 @@ ARGS ?=
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run demo binary build build-dist image image-archive check-version test test-all test-packages test-pipelines test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-metadata bench-ui lab screenshots lint check-without-sql fmt package deps runner-deps test-deps pipeline-deps ui-deps ruff-deps browser-deps clean-data
+.PHONY: help run demo binary build build-dist image image-archive check-version test test-all test-packages test-pipelines test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-overload bench-metadata bench-ui lab screenshots lint check-without-sql fmt package deps runner-deps test-deps pipeline-deps ui-deps ruff-deps browser-deps clean-data
 
 help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -146,6 +146,9 @@ bench-retention: build ## measures the cold tier, downsampling, roll-ups and fed
 bench-notifications: build ## compares accepting and delivering alerts with Alertmanager (ARGS="--alerts 10000 --groups 1000")
 	@scripts/install-deps.sh test
 	python3 -m bench.notifications.run --tricord $(TRICORD) $(ARGS)
+
+bench-overload: build ## measures the throughput of an overloaded cluster, and its recovery (ARGS="--factor 5 --samples 2000")
+	python3 -m bench.overload --tricord $(TRICORD) $(ARGS)
 
 bench-metadata: deps ## measures the metadata service and placement with 125 and 500 simulated data nodes
 	$(CARGO_TEST) --test simulation measures_large_clusters -- --ignored --nocapture
