@@ -86,6 +86,20 @@ async fn revocation_ends_tails_uploads_and_agent_sockets() -> Result<()> {
     timeout(TIMEOUT, expect_text(&mut kept, "still open")).await?
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn first_user_ends_anonymous_connections() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    write_auth_files(dir.path())?;
+    let file = dir.path().join("open.yaml");
+    std::fs::write(&file, "{}")?;
+    let tricord =
+        SingleProcess::builder(BINARY).flags([format!("--web-config={}", file.display())]).start().await?;
+    let tail = open(tricord.http(), WEBSOCKET_TAIL, &[UPGRADE], 101).await?;
+
+    std::fs::rename(dir.path().join("web.yaml"), file)?;
+    expect_end(tail, TIMEOUT).await
+}
+
 #[cfg(feature = "sql")]
 #[tokio::test(flavor = "multi_thread")]
 async fn revocation_ends_a_postgres_connection() -> Result<()> {

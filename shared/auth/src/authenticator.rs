@@ -78,6 +78,8 @@ type AuthorizeFn = fn(&[String], &str) -> bool;
 #[derive(Clone, Debug, Default)]
 struct ActiveConfig {
     rules: Arc<WebRules>,
+    /// Whether `rules` come from a file, whose next version may add the first user.
+    has_rules_file: bool,
     /// Without an access file, every authenticated client has all permissions.
     access: Option<Arc<AccessPolicy>>,
     /// The tokens from the metadata group.
@@ -204,6 +206,7 @@ impl Authenticator {
         let mut active = self.active.write();
         rules.users.inherit_state(&active.rules.users);
         active.rules = Arc::new(rules);
+        active.has_rules_file = true;
     }
 
     /// Replaces the access file.
@@ -415,12 +418,16 @@ impl Authenticator {
         if required == RouteAccess::Public {
             return Ok(request);
         }
-        if !config.requires_credentials() {
-            return config.authorize_user(None, &mut request).map(|()| request);
-        }
 
-        // This future is boxed, because otherwise every request would copy its state.
-        Box::pin(self.check_credentials(config, &mut request)).await?;
+        if config.requires_credentials() {
+            // This future is boxed, because otherwise every request would copy its state.
+            Box::pin(self.check_credentials(config, &mut request)).await?;
+        } else {
+            config.authorize_user(None, &mut request)?;
+            if !config.has_rules_file || self.authorize_peer.is_some() {
+                return Ok(request);
+            }
+        }
 
         let watcher = RevocationWatcher::new(self, &request);
         request.extensions_mut().insert(watcher.clone());

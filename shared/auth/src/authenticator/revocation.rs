@@ -51,7 +51,7 @@ impl RevocationWatcher {
         extensions.get().cloned().unwrap_or_default()
     }
 
-    /// Waits until the request would be rejected, and returns the reason. Never returns if it needed no credentials.
+    /// Waits until the request would be rejected, and returns the reason.
     pub async fn revoked(self) -> LoginError {
         let Some(request) = self.0 else { return pending().await };
         loop {
@@ -84,8 +84,11 @@ impl AuthorizedRequest {
     /// Uses only the cached credentials, so an outage of their source neither ends nor prolongs a connection.
     fn check(&self) -> Result<(), AuthRejection> {
         let config = self.authenticator.snapshot();
-        let mut request = self.head.clone().map(|()| Body::empty());
+        if !config.requires_credentials() {
+            return Ok(());
+        }
 
+        let mut request = self.head.clone().map(|()| Body::empty());
         let check = self.authenticator.check_authorization(&config, &mut request);
         match tokio::task::unconstrained(check).now_or_never() {
             None | Some(Err(AuthRejection::Unverifiable)) => Err(AuthRejection::Unauthenticated),
