@@ -1,14 +1,14 @@
 //! Applies the shard map: creates replicas, stores epochs, updates configurations and drops shards that have
 //! moved away.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use futures::StreamExt;
 use tricord_model::{Epoch, ShardId};
 use tricord_replication::{BootState, LogPosition, ReplicaConfig, ShardStateMachine};
 use tricord_routing::{ShardConfig, ShardMap, VERSIONS_PER_GROUP, group_generation};
-use tricord_runtime::blocking;
+use tricord_runtime::{BlockingPool, blocking};
 
 use super::ReplicaManager;
 use super::handle::{ReplicaHandle, WalEpochLookup};
@@ -20,6 +20,9 @@ const MAX_CONCURRENT_UPDATES: usize = 128;
 const PROPOSAL_WAIT: Duration = Duration::from_millis(100);
 /// Interval between checks for shards that have moved to other nodes.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Threads that wait for the syncs of epochs. The shared pool is too small, and a hung disk must not block it.
+static EPOCH_POOL: LazyLock<BlockingPool> = LazyLock::new(|| BlockingPool::new(MAX_CONCURRENT_UPDATES));
 
 pub(crate) fn to_replica_config(config: &ShardConfig) -> ReplicaConfig {
     ReplicaConfig {
@@ -216,24 +219,25 @@ impl ReplicaManager {
     ) -> Result<(), storage::Error> {
         let replicas = self.clone();
         let handle = handle.clone();
-        blocking(move || {
-            let _append_guard = handle.append_lock.lock();
-            if let Some((view, _)) = &view {
-                replicas.with_machine(&handle, |machine, now_ms| machine.step_down(now_ms, view));
-            }
-            if handle.inspect_machine(ShardStateMachine::stored_epoch) < epoch {
-                replicas.store.store_epoch(handle.id, epoch)?;
-            }
-
-            replicas.with_state(&handle, |state, now_ms| {
-                state.machine.on_epoch_stored(epoch);
-                if let Some((view, min_insync)) = view {
-                    state.configure(now_ms, view, min_insync);
+        EPOCH_POOL
+            .run(move || {
+                let _append_guard = handle.append_lock.lock();
+                if let Some((view, _)) = &view {
+                    replicas.with_machine(&handle, |machine, now_ms| machine.step_down(now_ms, view));
                 }
-            });
-            Ok(())
-        })
-        .await
+                if handle.inspect_machine(ShardStateMachine::stored_epoch) < epoch {
+                    replicas.store.store_epoch(handle.id, epoch)?;
+                }
+
+                replicas.with_state(&handle, |state, now_ms| {
+                    state.machine.on_epoch_stored(epoch);
+                    if let Some((view, min_insync)) = view {
+                        state.configure(now_ms, view, min_insync);
+                    }
+                });
+                Ok(())
+            })
+            .await
     }
 
     /// Drops the shards that are no longer assigned to this node and are fully replicated on other nodes.
