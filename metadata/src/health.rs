@@ -11,8 +11,9 @@ mod tests;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tricord_metadata_client::probes::HISTORY_INTERVALS;
 use tricord_model::NodeId;
-use tricord_routing::Demotion;
+use tricord_routing::{Demotion, ShardConfig};
 use tricord_wire::proto::metadata::HealthReport;
 
 use crate::state::ClusterState;
@@ -120,6 +121,34 @@ impl HealthMonitor {
         let reports = self.reports.values().map(|(_, report)| report);
         reports
             .flat_map(|report| report.problems.iter().map(|problem| format!("{} {problem}", report.address)))
+    }
+
+    /// Returns whether `proposed` removes a follower that seems healthier than its primary. A primary with a faulty
+    /// network blames its followers, and would remove the replicas that must take over when it is demoted.
+    #[must_use]
+    pub fn should_defer(&self, state: &ClusterState, proposed: &ShardConfig) -> bool {
+        let Some(current) = state.shards.get(proposed.shard.0 as usize) else { return false };
+        let Some(primary) = current.primary else { return false };
+        // The rejection of an invalid proposal has its own meaning.
+        if self.timing.slow_ms == 0 || proposed.in_sync.len() < state.min_insync as usize {
+            return false;
+        }
+
+        let is_slow = |latency_ms: &u64| *latency_ms > self.timing.slow_ms;
+        let complaints = |node: NodeId| {
+            let reports = self.reports.values().filter(|(_, report)| !state.is_demoted(NodeId(report.node)));
+            let latencies =
+                reports.filter_map(move |(_, report)| Some(&report.suspects.get(&node.0)?.latencies_ms));
+            latencies.filter(|latencies_ms| latencies_ms.iter().take(2).any(is_slow))
+        };
+        // If an older fault has caused no demotion, waiting longer does not help.
+        let is_new = |latencies_ms: &&Vec<u64>| !latencies_ms.get(HISTORY_INTERVALS - 1).is_some_and(is_slow);
+
+        let mut removed = current.in_sync.iter().filter(|node| !proposed.in_sync.contains(node));
+        removed.any(|node| {
+            state.is_in_service(*node)
+                && complaints(primary).filter(is_new).count() > complaints(*node).count()
+        })
     }
 
     /// Returns the demotions to set or to end.

@@ -115,7 +115,15 @@ impl Metadata for MetadataMember {
                     "the proposal is for a different shard or lists too many nodes",
                 ));
             }
-            MetadataCommand::Propose { from, expected, proposed: convert::config_from_proto(&proposed) }
+
+            let proposed = convert::config_from_proto(&proposed);
+            let state = self.state();
+            if self.controller.lock().health.should_defer(&state, &proposed) {
+                let message =
+                    "the follower stays in sync for now, because the primary's network seems to be at fault";
+                return Err(Error::new(ErrorKind::Conflict, message));
+            }
+            MetadataCommand::Propose { from, expected, proposed }
         };
 
         match self.write_batched(&group, command).await? {

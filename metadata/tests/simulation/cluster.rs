@@ -423,7 +423,12 @@ impl SimCluster {
             if to != METADATA {
                 self.run_on_node(to, |node, ctx| node.receive(from, message, ctx))?;
             } else if !self.metadata.is_unavailable(self.now_ms)
-                && let Some(response) = self.metadata.receive(self.now_ms, from, message)
+                && let Some(response) = self.metadata.receive(
+                    self.now_ms,
+                    from,
+                    message,
+                    self.probes.as_ref().map(|probes| &probes.monitor),
+                )
             {
                 self.network.send(self.now_ms, &mut self.rng, METADATA, from, response);
             }

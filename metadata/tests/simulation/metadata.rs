@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use rand::Rng;
 use rand::rngs::SmallRng;
+use tricord_metadata::health::HealthMonitor;
 use tricord_metadata::placement::{self, PlacementInput};
 use tricord_metadata::state::{
     BootstrapParams, ClusterState, CommandReply, MetadataCommand, PlacementChange,
@@ -101,7 +102,13 @@ impl SimMetadata {
     }
 
     /// Handles a message and returns the response for its sender, if any.
-    pub(crate) fn receive(&mut self, now_ms: u64, from: NodeId, message: SimMessage) -> Option<SimMessage> {
+    pub(crate) fn receive(
+        &mut self,
+        now_ms: u64,
+        from: NodeId,
+        message: SimMessage,
+        health: Option<&HealthMonitor>,
+    ) -> Option<SimMessage> {
         match message {
             SimMessage::NodeHeartbeat => {
                 if self.state.nodes.contains_key(&from) {
@@ -120,6 +127,9 @@ impl SimMetadata {
                     in_sync: proposed.in_sync,
                     joining: proposed.joining,
                 };
+                if health.is_some_and(|health| health.should_defer(&self.state, &config)) {
+                    return None;
+                }
                 let reply = self.state.apply(MetadataCommand::Propose { from, expected, proposed: config });
                 let CommandReply::Proposal { accepted, config, .. } = reply else { return None };
                 let outcome = match (accepted, config.epoch > expected) {

@@ -100,7 +100,7 @@ impl ProtocolMutation {
     pub(crate) fn first_seed(self) -> u64 {
         match self {
             Self::ReleaseActiveLeases => 70,
-            Self::ResyncWithoutNewEpoch => 125,
+            Self::ResyncWithoutNewEpoch => 157,
             Self::InstallSnapshotAfterRestart => 262,
             Self::RecreateShardFromStaleMap => 776,
             Self::SkipRecordValidation => 62,

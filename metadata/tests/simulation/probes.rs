@@ -26,7 +26,7 @@ struct ProcessProbes {
 }
 
 pub(crate) struct SimProbes {
-    monitor: HealthMonitor,
+    pub(crate) monitor: HealthMonitor,
     processes: BTreeMap<NodeId, ProcessProbes>,
     next_probe_ms: u64,
 }
