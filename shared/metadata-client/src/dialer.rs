@@ -2,16 +2,20 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
-use parking_lot::RwLock;
-use tonic::transport::{Channel, Endpoint};
-use tower::service_fn;
-use tricord_auth::PeerTls;
+use parking_lot::{Mutex, RwLock};
+use tokio::time::timeout;
+use tonic::transport::{Channel, Endpoint, Uri};
+use tower::{ServiceExt, service_fn};
+use tricord_auth::{PeerStream, PeerTls};
 use tricord_wire::{DataNode, Error, ErrorKind, Metadata, RemoteDataNode, RemoteMetadata};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for which a slow connection failure is returned without another attempt.
+const FAILURE_TTL: Duration = Duration::from_millis(100);
 /// Interval between HTTP/2 pings. The connection is closed if a ping is not acknowledged within
 /// [`KEEPALIVE_TIMEOUT`].
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -65,32 +69,67 @@ pub fn lazy_channel(address: &str) -> Result<Channel, Error> {
     let endpoint =
         Endpoint::from_shared(format!("http://{address}")).map_err(|error| invalid(error.to_string()))?;
     let endpoint = endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
-    let port = port.parse().unwrap_or_default();
-    let host: Arc<str> = host.into();
-    if PEER_TLS.read().is_none() {
-        return Ok(endpoint.connect_lazy());
-    }
-    Ok(endpoint.connect_with_connector_lazy(service_fn(move |_| {
-        // Read the configuration for each connection, because certificates are rotated.
-        let (tls, host) = (PEER_TLS.read().clone(), Arc::clone(&host));
-        async move {
-            let tls =
-                tls.ok_or_else(|| io::Error::other("the RPC client certificate is no longer configured"))?;
-            tls.connect(&host, port).await.map(TokioIo::new)
+
+    let connector = Arc::new(PeerConnector {
+        host: host.to_owned(),
+        port: port.parse().unwrap_or_default(),
+        slow_failure: Mutex::default(),
+    });
+    Ok(endpoint.connect_with_connector_lazy(service_fn(move |uri| Arc::clone(&connector).connect(uri))))
+}
+
+/// Connects a channel to its peer. The channel makes one attempt for each queued request, one at a time, so a slow
+/// failure also applies to the attempts that immediately follow it.
+struct PeerConnector {
+    host: String,
+    port: u16,
+    slow_failure: Mutex<Option<(Instant, String)>>,
+}
+
+impl PeerConnector {
+    async fn connect(self: Arc<Self>, uri: Uri) -> io::Result<TokioIo<PeerStream>> {
+        let recent_failure =
+            self.slow_failure.lock().clone().filter(|(time, _)| time.elapsed() < FAILURE_TTL);
+        if let Some((_, message)) = recent_failure {
+            return Err(io::Error::other(message));
         }
-    })))
+
+        let started = Instant::now();
+        // Name resolution and the TLS handshake need time too.
+        let result = timeout(CONNECT_TIMEOUT * 5, self.open(uri)).await;
+        let result = result.unwrap_or_else(|_| Err(io::Error::other("connection timeout")));
+
+        if let Err(error) = &result
+            && started.elapsed() > FAILURE_TTL
+        {
+            *self.slow_failure.lock() = Some((Instant::now(), error.to_string()));
+        }
+        result.map(TokioIo::new)
+    }
+
+    async fn open(&self, uri: Uri) -> io::Result<PeerStream> {
+        // Read the configuration for each connection, because certificates are rotated.
+        let tls = PEER_TLS.read().clone();
+        if let Some(tls) = tls {
+            return tls.connect(&self.host, self.port).await;
+        }
+
+        let mut connector = HttpConnector::new();
+        connector.set_nodelay(true);
+        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let stream = connector.oneshot(uri).await.map_err(io::Error::other)?;
+        Ok(PeerStream::Plain(stream.into_inner()))
+    }
 }
 
 /// TLS configuration for outgoing internal RPC, or `None` if RPC is unencrypted.
 static PEER_TLS: RwLock<Option<PeerTls>> = RwLock::new(None);
 
 /// Sets the TLS configuration for new internal RPC connections. Call it before creating the first channel,
-/// because earlier channels stay unencrypted, and again when certificates are rotated.
+/// because earlier connections stay unencrypted, and again when certificates are rotated.
 pub fn set_peer_tls(tls: PeerTls) {
     *PEER_TLS.write() = Some(tls);
 }
