@@ -37,7 +37,7 @@ pub use settings::{Histograms, SpanMetricsConfig};
 use crate::replica::{ReplicaHandle, ReplicaManager};
 use crate::service::QuerierService;
 use counter::{CounterConfig, SpanCounter};
-use outbox::{PendingPeriod, PeriodOutbox, TenantMessage};
+use outbox::{PendingPeriod, PeriodOutbox, TARGET_GROUP_BYTES, TenantMessage};
 
 /// Interval between reads of new spans. Frequent reads keep each batch small.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
@@ -251,21 +251,25 @@ async fn send_message(
     cluster: &ClusterHandle,
     mut message: TenantMessage,
 ) -> (TenantMessage, BTreeSet<ShardId>) {
-    let deadline = Instant::now() + SEND_TIMEOUT;
-    let batches = std::mem::take(&mut message.batches);
+    let mut batches = std::mem::take(&mut message.batches);
     // The counts of a deleted tenant are dropped. Otherwise they would keep the WAL from being trimmed.
     if cluster.map().check_not_deleted(&message.tenant).is_err() {
         return (message, BTreeSet::new());
     }
 
     let command = WriteCommand { tenant: &message.tenant, is_internal: true };
-    let results = cluster.call_primaries(&command, batches, deadline).await;
-
     let mut failed = BTreeSet::new();
-    for (shard, result) in results {
-        if let Err(error) = result {
-            tracing::debug!(shard = shard.0, %error, "cannot write span metrics");
-            failed.insert(shard);
+    while !batches.is_empty() {
+        // Small rounds let the writes of clients pass. After a failure, each round might wait for the timeout.
+        let bytes: usize = batches.iter().map(|(_, batch)| batch.len()).sum();
+        let rounds = if failed.is_empty() { bytes / TARGET_GROUP_BYTES + 1 } else { 1 };
+        let round = batches.drain(..batches.len().div_ceil(rounds)).collect();
+
+        for (shard, result) in cluster.call_primaries(&command, round, Instant::now() + SEND_TIMEOUT).await {
+            if let Err(error) = result {
+                tracing::debug!(shard = shard.0, %error, "cannot write span metrics");
+                failed.insert(shard);
+            }
         }
     }
     (message, failed)

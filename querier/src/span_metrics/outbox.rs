@@ -34,7 +34,7 @@ const LABEL_SET_BYTES: u64 = 3 * 10_000;
 /// Approximate size of a label set's series in a batch, with the default buckets.
 const ENCODED_LABEL_SET_BYTES: usize = 6 << 10;
 /// A group of messages that are sent concurrently is complete when it reaches this size.
-const TARGET_GROUP_BYTES: usize = 1 << 20;
+pub(super) const TARGET_GROUP_BYTES: usize = 1 << 20;
 
 /// One tenant's undelivered counts for one period of a source shard.
 #[derive(Debug)]
