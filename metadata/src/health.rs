@@ -24,7 +24,7 @@ const REPORT_TTL_INTERVALS: u64 = 3;
 /// A node is flapping if it has repeated outages within this many report intervals.
 const FLAP_WINDOW_INTERVALS: u64 = 60;
 const MAX_BACKOFF_DOUBLINGS: u32 = 5;
-/// Earlier demotions are forgotten after this multiple of the initial backoff without a symptom.
+/// The backoff is reset after this multiple of the initial backoff without a symptom.
 const BACKOFF_RESET_FACTOR: u64 = 360;
 /// One in this many data nodes may be demoted automatically, which is one of three zones.
 const NODES_PER_DEMOTION: usize = 3;
@@ -43,7 +43,7 @@ pub struct HealthTiming {
     pub backoff_ms: u64,
 }
 
-/// What the leader remembers about a data node.
+/// The recent outages and demotions of a data node.
 #[derive(Default)]
 struct NodeHistory {
     /// `None` before the first contact and after a graceful shutdown.

@@ -239,7 +239,7 @@ metadata_service:
   rule_lease: 8s
   settle: 2s
   calm_after: 1m
-  demotion_latency: 150ms
-  demotion_backoff: 5s
+  demotion_latency: 200ms
+  demotion_backoff: 7s
   heartbeat_interval: 300ms
   election_timeout: 1500ms

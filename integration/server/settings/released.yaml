@@ -192,5 +192,7 @@ metadata_service:
   rule_lease: 8s
   settle_ms: 2000
   calm_after_ms: 60000
+  demotion_latency: 200ms
+  demotion_backoff: 7s
   heartbeat_ms: 300
   election_ms: 1500

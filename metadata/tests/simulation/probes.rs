@@ -1,5 +1,5 @@
 //! Health probes of the simulated processes. Their results follow from the state of the links and disks, and the
-//! real [`HealthMonitor`] judges them.
+//! real [`HealthMonitor`] evaluates them.
 
 use std::collections::BTreeMap;
 
