@@ -116,6 +116,11 @@ impl HealthMonitor {
         }
     }
 
+    /// Discards the report of a process that has started to shut down, so that its handover is not deferred.
+    pub(crate) fn remove_report(&mut self, address: &str) {
+        self.reports.remove(address);
+    }
+
     /// Returns the faults that processes have found in themselves.
     pub(crate) fn problems(&self) -> impl Iterator<Item = String> {
         let reports = self.reports.values().map(|(_, report)| report);
@@ -144,10 +149,11 @@ impl HealthMonitor {
         // If an older fault has caused no demotion, waiting longer does not help.
         let is_new = |latencies_ms: &&Vec<u64>| !latencies_ms.get(HISTORY_INTERVALS - 1).is_some_and(is_slow);
 
-        let mut removed = current.in_sync.iter().filter(|node| !proposed.in_sync.contains(node));
-        removed.any(|node| {
-            state.is_in_service(*node)
-                && complaints(primary).filter(is_new).count() > complaints(*node).count()
+        let is_reporting = |node: &&NodeId| self.reports.values().any(|(_, report)| report.node == node.0);
+        let removed = current.in_sync.iter().filter(|node| !proposed.in_sync.contains(node));
+        removed.filter(|node| state.is_in_service(**node)).filter(is_reporting).any(|node| {
+            // A single complaint may be the fault of its sender.
+            complaints(primary).filter(is_new).count() > complaints(*node).count().max(1)
         })
     }
 

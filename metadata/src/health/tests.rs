@@ -150,6 +150,30 @@ fn second_outage_is_flapping_and_yields_to_a_worse_fault() {
 }
 
 #[test]
+fn suspect_primary_removes_only_a_follower_that_shuts_down() {
+    let config = |in_sync: &[u64]| ShardConfig {
+        shard: tricord_model::ShardId(0),
+        epoch: tricord_model::Epoch(1),
+        primary: Some(NodeId(1)),
+        in_sync: in_sync.iter().copied().map(NodeId).collect(),
+        joining: Vec::new(),
+    };
+    let is_deferred = |fixture: &Fixture| fixture.monitor.should_defer(&fixture.state, &config(&[1, 2]));
+    let mut fixture = Fixture::new();
+    fixture.state.shards = vec![config(&[1, 2, 3])];
+
+    fixture.run(1, fault(|from, to| (from, to) == (0, 1), Some(300)));
+    assert!(!is_deferred(&fixture));
+
+    fixture.run(1, fault(|_, to| to == 1, Some(300)));
+    assert!(is_deferred(&fixture));
+
+    let (_, report) = fixture.monitor.reports.values().find(|(_, report)| report.node == 3).unwrap().clone();
+    fixture.monitor.remove_report(&report.address);
+    assert!(!is_deferred(&fixture));
+}
+
+#[test]
 fn backoff_grows_with_each_demotion() {
     let mut fixture = Fixture::new();
     let mut seconds_to_readmit = || {

@@ -77,6 +77,10 @@ impl Metadata for MetadataMember {
         self.record_foreign_call(&request.cluster_id, None);
         self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
+
+        if let Some(address) = request.address.as_ref().filter(|_| request.leaving) {
+            self.controller.lock().health.remove_report(&address.rpc);
+        }
         self.controller.lock().processes.on_heartbeat(request, Instant::now());
         let lease_ms = self.config.node_lease.as_millis();
         Ok(pb::HeartbeatResponse { map_version: self.state().version, lease_ms })
