@@ -50,8 +50,11 @@ async fn start_host(root: &Path, zone: &str, address: &str, ports: [u16; 4]) -> 
     fs::write(dir.join("tricord.yaml"), localize(&settings, ports))?;
     fs::write(dir.join("web.yaml"), manual_file("web.yaml")?.replace("HASH", PASSWORD_HASH))?;
 
-    let args =
-        [format!("--config={}/tricord.yaml", dir.display()), format!("--data-dir={}/data", dir.display())];
+    let args = [
+        "all".to_owned(),
+        format!("--config={}/tricord.yaml", dir.display()),
+        format!("--data-dir={}/data", dir.display()),
+    ];
     TestProcess::start(zone, Path::new(BINARY), &args, &dir.join("log"))
 }
 

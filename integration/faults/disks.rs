@@ -29,6 +29,7 @@ fn start_host(root: &Path, rpc: &str, metadata: &str) -> Result<(TestProcess, Te
         format!("LD_PRELOAD={}/disk.so", root.display()),
         format!("DISK_FAULTS={}", dir.display()),
         BINARY.to_owned(),
+        "all".to_owned(),
         format!("--data-dir={}/data", dir.display()),
         format!("--metadata={metadata}"),
         format!("--rpc-listen={rpc}"),

@@ -31,6 +31,7 @@ export function groupShards(
 
 /** Returns the data nodes: unreachable ones first, then demoted and draining ones. */
 export function listDataNodes(nodes: readonly NodeView[]): NodeView[] {
-  const rank = ({ alive, draining, demotion }: NodeView): number => (alive ? (draining || demotion ? 1 : 2) : 0);
+  const rank = ({ alive, draining, demotion }: NodeView): number =>
+    alive ? (draining || demotion ? 1 : 2) : 0;
   return nodes.filter(({ stores }) => stores).sort((a, b) => rank(a) - rank(b) || a.id - b.id);
 }

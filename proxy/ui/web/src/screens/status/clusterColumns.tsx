@@ -45,7 +45,8 @@ function describeNode(node: NodeView): StateDescription {
       drainProgress,
     );
   }
-  if (node.demotion) return { label: "Demoted", tone: "warning", detail: node.demotion.reason.replace("_", " ") };
+  if (node.demotion)
+    return { label: "Demoted", tone: "warning", detail: node.demotion.reason.replace("_", " ") };
   if (!node.draining) return { label: "Up", tone: "ok" };
   if (drain?.left === 0) return { label: "Drained", tone: "ok", detail: "holds no replicas" };
   return { label: "Draining", tone: "accent", detail: drainProgress };
