@@ -29,7 +29,8 @@ class Network:
 
     def __init__(self):
         run("ip", "link", "set", "lo", "up")
-        run("ip", "link", "add", "pods", "type", "bridge")
+        # Without its own MAC address, a bridge takes that of a pod, and drops traffic when the pod is replaced.
+        run("ip", "link", "add", "pods", "address", "02:00:00:00:00:01", "type", "bridge")
         run("ip", "address", "add", f"{self.NODE}/16", "dev", "pods")
         run("ip", "link", "set", "pods", "up")
 
