@@ -11,8 +11,9 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, SetOnce};
 use tokio::task::JoinSet;
+use tower::ServiceExt;
 use tricord_api::{ApiError, BindEndpoint, RouterSelector, declared_only, openapi, routes};
 use tricord_auth::Authenticator;
 use tricord_http_server::HealthChecks;
@@ -33,6 +34,9 @@ const TELEMETRY_BUFFER_CAPACITY: usize = 4_096;
 /// Queries and their results may use the memory limit divided by this value. Stored data uses half of the limit,
 /// and writes use the rest.
 const QUERY_MEMORY_DIVISOR: u64 = 4;
+
+/// The longest time for which a request waits for the roles to start.
+const STARTUP_WAIT: Duration = Duration::from_secs(1);
 
 /// The shared state and background tasks of a process.
 ///
@@ -66,13 +70,19 @@ pub(crate) struct ProcessContext {
     frontend_tasks: JoinSet<Result<()>>,
     backend_tasks: JoinSet<Result<()>>,
     /// All routes of the HTTP port. Set after the roles have started.
-    routes: Arc<OnceLock<RouterSelector>>,
+    routes: Arc<SetOnce<RouterSelector>>,
 }
 
 type CloseFuture = std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
-/// Returns the 503 response that the HTTP port serves until the roles have started.
-async fn starting_response() -> Response {
+/// Serves a request that arrives before the roles have started, or responds with 503 if they take too long. A load
+/// balancer may not notice a quick restart.
+async fn serve_when_started(routes: Arc<SetOnce<RouterSelector>>, request: Request) -> Response {
+    if let Ok(select) = tokio::time::timeout(STARTUP_WAIT, routes.wait()).await {
+        let router = select(&request);
+        return router.oneshot(request).await.into_response();
+    }
+
     let error = ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "tricord is starting: see /health/ready");
     ([("retry-after", "1")], error).into_response()
 }
@@ -133,7 +143,10 @@ impl ProcessContext {
             None => Err("the roles are starting".to_owned()),
         });
         let role_routes = self.routes.clone();
-        let startup_routes = self.health.router(&self.metrics).fallback(starting_response);
+        let fallback = move |request: Request| serve_when_started(role_routes, request);
+        let startup_routes = self.health.router(&self.metrics).fallback(fallback);
+
+        let role_routes = self.routes.clone();
         let routes = move |request: &Request| {
             role_routes.get().map_or_else(|| startup_routes.clone(), |select| select(request))
         };
