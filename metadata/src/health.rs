@@ -142,18 +142,26 @@ impl HealthMonitor {
         let is_slow = |latency_ms: &u64| *latency_ms > self.timing.slow_ms;
         let complaints = |node: NodeId| {
             let reports = self.reports.values().filter(|(_, report)| !state.is_demoted(NodeId(report.node)));
-            let latencies =
-                reports.filter_map(move |(_, report)| Some(&report.suspects.get(&node.0)?.latencies_ms));
-            latencies.filter(|latencies_ms| latencies_ms.iter().take(2).any(is_slow))
+            reports
+                .filter_map(move |(_, report)| {
+                    Some((report.node, &report.suspects.get(&node.0)?.latencies_ms))
+                })
+                .filter(|(_, latencies_ms)| latencies_ms.iter().take(2).any(is_slow))
         };
         // If an older fault has caused no demotion, waiting longer does not help.
-        let is_new = |latencies_ms: &&Vec<u64>| !latencies_ms.get(HISTORY_INTERVALS - 1).is_some_and(is_slow);
+        let is_new = |latencies_ms: &[u64]| {
+            latencies_ms.len() < HISTORY_INTERVALS || !latencies_ms.iter().all(is_slow)
+        };
+        let observers =
+            || complaints(primary).filter(|(_, latencies_ms)| is_new(latencies_ms)).map(|(node, _)| node);
+        let is_left_alone = proposed.in_sync == [primary];
 
         let is_reporting = |node: &&NodeId| self.reports.values().any(|(_, report)| report.node == node.0);
         let removed = current.in_sync.iter().filter(|node| !proposed.in_sync.contains(node));
         removed.filter(|node| state.is_in_service(**node)).filter(is_reporting).any(|node| {
-            // A single complaint may be the fault of its sender.
-            complaints(primary).filter(is_new).count() > complaints(*node).count().max(1)
+            // A single complaint may be the fault of its sender, so it protects only the last follower.
+            observers().count() > complaints(*node).count().max(1)
+                || (is_left_alone && observers().any(|observer| observer != node.0))
         })
     }
 
