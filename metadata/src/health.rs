@@ -23,6 +23,8 @@ use symptoms::{FaultKind, Symptom};
 const REPORT_TTL_INTERVALS: u64 = 3;
 /// A node is flapping if it has repeated outages within this many report intervals.
 const FLAP_WINDOW_INTERVALS: u64 = 60;
+/// A slow probe counts as a complaint for this many report intervals.
+const COMPLAINT_INTERVALS: usize = 2;
 const MAX_BACKOFF_DOUBLINGS: u32 = 5;
 /// The backoff is reset after this multiple of the initial backoff without a symptom.
 const BACKOFF_RESET_FACTOR: u64 = 360;
@@ -146,11 +148,12 @@ impl HealthMonitor {
                 .filter_map(move |(_, report)| {
                     Some((report.node, &report.suspects.get(&node.0)?.latencies_ms))
                 })
-                .filter(|(_, latencies_ms)| latencies_ms.iter().take(2).any(is_slow))
+                .filter(|(_, latencies_ms)| latencies_ms.iter().take(COMPLAINT_INTERVALS).any(is_slow))
         };
-        // If an older fault has caused no demotion, waiting longer does not help.
+        // If a complaint has lasted for the whole history without a demotion, waiting longer does not help.
         let is_new = |latencies_ms: &[u64]| {
-            latencies_ms.len() < HISTORY_INTERVALS || !latencies_ms.iter().all(is_slow)
+            latencies_ms.len() < HISTORY_INTERVALS
+                || !latencies_ms.windows(COMPLAINT_INTERVALS).all(|window| window.iter().any(is_slow))
         };
         let observers =
             || complaints(primary).filter(|(_, latencies_ms)| is_new(latencies_ms)).map(|(node, _)| node);

@@ -168,6 +168,17 @@ fn suspect_primary_removes_only_a_follower_that_shuts_down() {
     fixture.run(1, fault(|_, to| to == 1, Some(300)));
     assert!(is_deferred(&fixture));
 
+    // An intermittent fault does not defer the removal forever.
+    for _ in 0..HISTORY_INTERVALS / 2 {
+        fixture.run(1, healthy);
+        fixture.run(1, fault(|_, to| to == 1, Some(300)));
+    }
+    assert!(!is_deferred(&fixture));
+
+    fixture.run(2, healthy);
+    fixture.run(1, fault(|_, to| to == 1, Some(300)));
+    assert!(is_deferred(&fixture));
+
     let (_, report) = fixture.monitor.reports.values().find(|(_, report)| report.node == 3).unwrap().clone();
     fixture.monitor.remove_report(&report.address);
     assert!(!is_deferred(&fixture));
