@@ -54,7 +54,7 @@ struct FlushBatch {
 pub(crate) struct Flusher {
     core: Arc<StoreCore>,
     ledger: Arc<LedgerWriter>,
-    /// The last known time, which determines the days and months that have ended.
+    /// The last known time, which determines the days, months and grace periods that have ended.
     clock_ms: AtomicI64,
     last_starved_flush_ms: AtomicI64,
     flushed_windows: AtomicU64,
@@ -299,7 +299,8 @@ impl Flusher {
     /// class expires sooner.
     fn choose_classes(&self, job: &mut FlushJob) -> Result<(), Error> {
         for tenant in job.tenants.values() {
-            let tenant_class = self.core.classes.number_for_flush(tenant);
+            let tenant_class =
+                self.core.classes.number_for_flush(tenant, self.clock_ms.load(Ordering::Relaxed));
             let mut class = tenant_class;
             if job.existing_generations.iter().any(|(_, entry)| entry.class != class) {
                 let mut shortest = self.min_generation_window_count(job, tenant, class)?;

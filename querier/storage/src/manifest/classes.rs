@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::SystemTime;
+use std::time::{Duration, UNIX_EPOCH};
 
 use tricord_model::{RetentionClass, RetentionPolicy, ShardId, Tenant};
 
@@ -102,8 +102,9 @@ impl RetentionClasses {
     }
 
     /// Returns the number of the class in which a flush stores a tenant's data. Replicas need not agree on it.
-    pub(crate) fn number_for_flush(&self, tenant: &Tenant) -> u8 {
-        self.number(&self.retention.flush_class_for(tenant, SystemTime::now()).name).unwrap_or(0)
+    pub(crate) fn number_for_flush(&self, tenant: &Tenant, now_ms: i64) -> u8 {
+        let now = UNIX_EPOCH + Duration::from_millis(now_ms.try_into().unwrap_or(0));
+        self.number(&self.retention.flush_class_for(tenant, now).name).unwrap_or(0)
     }
 
     /// Returns the number of a configured class.
