@@ -10,7 +10,7 @@ mod compare;
 mod correlate;
 mod entities;
 mod impact;
-mod incidents;
+pub(crate) mod incidents;
 mod inspection;
 mod library_app;
 mod simulated_shop;

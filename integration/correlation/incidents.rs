@@ -122,7 +122,7 @@ async fn notes_and_marks_survive_a_kill_and_a_restore() -> Result<()> {
 }
 
 /// Writes a target that is down during `outage_s`, in seconds from now, and one that is always up.
-async fn write_outage(client: &TestClient, outage_s: Range<i64>) -> Result<()> {
+pub(crate) async fn write_outage(client: &TestClient, outage_s: Range<i64>) -> Result<()> {
     let now_s = now_ms() / 1000;
     let lines = (outage_s.start - 1500..=300).step_by(15).map(|offset_s| {
         let time_ms = (now_s + offset_s) * 1000;

@@ -13,6 +13,7 @@ use tricord_testkit::eventually;
 use super::TIMEOUT;
 use super::api_clients::{elements, id_of, parse_time};
 use super::fixture::{NotificationFixture, SINGLE_STEP_CHAIN, api_clients, paging_labels, sent_to};
+use crate::correlation::incidents::write_outage;
 use crate::webhook_receiver::ReceivedRequest;
 
 const SHORT_LEASE_FLAG: &str = "--metadata-service-rule-lease=1s";
@@ -123,13 +124,19 @@ async fn page_escalates_and_does_not_resolve_without_a_metadata_quorum() -> Resu
 async fn new_alerts_are_sent_without_a_metadata_quorum() -> Result<()> {
     // With this many groups, both proxies evaluate some.
     let names = Vec::from_iter((0..8).map(|index| format!("Broken{index}")));
-    let groups = Vec::from_iter(names.iter().map(|name| {
+    let mut groups = Vec::from_iter(names.iter().map(|name| {
         let rules = json!([{"alert": name, "expr": "broken > 0", "for": "4s"}, {"alert": "Started", "expr": "vector(1)"}]);
         json!({"name": name, "interval": "1s", "rules": rules})
     }));
+    let rollup = json!({"rollup": "all:broken", "selector": "broken", "type": "gauge", "delay": "2s"});
+    groups.push(json!({"name": "rollups", "interval": "1s", "rules": [rollup]}));
+    groups.push(json!({"name": "totals", "interval": "1s", "rules": [{"alert": "RolledUp", "expr": "all:broken_max > 1"}]}));
     let mut fixture = NotificationFixture::with_chains(SINGLE_STEP_CHAIN).await?;
     fixture.add_file("--rule-files", "rules.yaml", &json!({"groups": groups}).to_string())?;
     fixture.flags.push("--metadata-service-rule-lease=2s".to_owned());
+    fixture.flags.extend(
+        ["--rules-inspection-interval=1s", "--rules-incident-notifications=critical"].map(str::to_owned),
+    );
     let mut cluster = fixture.start_cluster(1).await?;
     fixture.receiver.wait_for(sent_to("team", "Started")).await?;
 
@@ -138,5 +145,15 @@ async fn new_alerts_are_sent_without_a_metadata_quorum() -> Result<()> {
     for name in names {
         fixture.receiver.wait_for(sent_to("team", &name)).await.context(name)?;
     }
+
+    // All leases have expired by now.
+    cluster.ingester()?.import("broken 2\n").await?;
+    write_outage(&cluster.ingester()?, -300..i64::MAX).await?;
+    fixture.receiver.wait_for(sent_to("team", "RolledUp")).await.context("no alert from the roll-up")?;
+    fixture
+        .receiver
+        .wait_for(|request| request.text("/alerts/0/labels/service") == "bank")
+        .await
+        .context("no incident")?;
     Ok(())
 }

@@ -80,12 +80,12 @@ impl EvaluationProgress {
 }
 
 impl GroupEvaluator {
-    /// Returns whether this process holds an unexpired lease on the group, which writing requires.
+    /// Returns whether this process holds an unexpired lease on the group.
     pub(crate) fn has_lease(&self) -> bool {
         self.context.groups.lease(&self.key).is_some_and(|until| until > Instant::now())
     }
 
-    /// Returns whether this process may run the group's recording and alerting rules. Scheduled rules need the lease.
+    /// Returns whether this process may run the group's rules and write their results.
     pub(crate) fn may_evaluate(&self) -> bool {
         self.has_lease() || self.context.groups.is_detached(&self.key)
     }
@@ -383,9 +383,7 @@ impl GroupEvaluator {
         if samples.is_empty() {
             return Ok(None);
         }
-        let may_write =
-            if matches!(temporality, Temporality::Absolute) { self.may_evaluate() } else { self.has_lease() };
-        if !may_write {
+        if !self.may_evaluate() {
             return Err("this process no longer holds the lease on the rule group".to_owned());
         }
 

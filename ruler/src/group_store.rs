@@ -256,9 +256,12 @@ impl GroupStore for ClusterGroupStore {
     }
 
     fn is_detached(&self, key: &GroupKey) -> bool {
-        // Alerts reach the process that sends notifications through the metadata service, so it now needs its own.
-        let keys = [rule_key(key), notification_key(&key.tenant)];
-        self.leases.read().as_ref().is_some_and(|leases| keys.iter().any(|key| leases.is_last_holder(key)))
+        self.is_detached_notifier(&key.tenant)
+            || self.leases.read().as_ref().is_some_and(|leases| leases.is_last_holder(&rule_key(key)))
+    }
+
+    fn is_detached_notifier(&self, tenant: &Tenant) -> bool {
+        self.leases.read().as_ref().is_some_and(|leases| leases.is_last_holder(&notification_key(tenant)))
     }
 
     fn owner(&self, key: &GroupKey) -> Option<String> {

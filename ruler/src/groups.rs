@@ -76,8 +76,14 @@ pub trait GroupStore: Send + Sync + 'static {
     fn lease(&self, key: &GroupKey) -> Option<Instant>;
 
     /// Returns whether this process evaluates a group without a lease, because it cannot reach the metadata service.
-    /// Recording and alerting rules write the same samples in every process, and a duplicate alert is better than none.
+    /// Rules write the same samples in every process, and a duplicate alert is better than none.
     fn is_detached(&self, _key: &GroupKey) -> bool {
+        false
+    }
+
+    /// Returns whether this process sends a tenant's notifications without the metadata service. The alerts of other
+    /// processes then do not reach it.
+    fn is_detached_notifier(&self, _tenant: &Tenant) -> bool {
         false
     }
 

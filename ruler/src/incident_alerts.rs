@@ -92,4 +92,10 @@ impl Ruler {
         }
         sender.send(due);
     }
+
+    /// Returns whether this process sends a tenant's notifications, but cannot receive the alerts of other processes.
+    #[must_use]
+    pub fn is_detached_notifier(&self, tenant: &Tenant) -> bool {
+        self.context.groups.is_detached_notifier(tenant)
+    }
 }

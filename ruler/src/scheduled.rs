@@ -66,7 +66,7 @@ pub(crate) async fn run_while_leased(
 }
 
 async fn wait_for_lease_state(evaluator: &GroupEvaluator, is_leased: bool) {
-    while evaluator.has_lease() != is_leased {
+    while evaluator.may_evaluate() != is_leased {
         tokio::time::sleep(LEASE_POLL_INTERVAL).await;
     }
 }
@@ -258,7 +258,8 @@ impl ScheduledGroupRunner<'_> {
         tokio::time::sleep(EXPIRY_DELAY).await;
         loop {
             let rules = self.tenant_rules().await.unwrap_or_default();
-            if let Some((true, ..)) = rules.first() {
+            // Without the lease, the list may lack new rules, whose results would be removed.
+            if matches!(rules.first(), Some((true, ..))) && self.evaluator.has_lease() {
                 let backend = &self.evaluator.context.scheduled;
                 let retentions_ms =
                     rules.into_iter().map(|(_, id, retention_ms)| (id, retention_ms)).collect();

@@ -124,6 +124,9 @@ impl Inspector {
                 let view = ClusterView::new(&status);
                 inspectors = list_inspectors(&view).into_iter().map(str::to_owned).collect();
                 track_active_tenants(&mut tenants, &view, &self.engine.federation());
+            } else {
+                // Any of them may be sending data.
+                tenants.values_mut().for_each(|state| state.is_dormant = false);
             }
 
             let map = self.engine.scatter().cluster().map();
@@ -150,6 +153,7 @@ impl Inspector {
         let weight = |address: &String| xxh3_64(format!("{address} {tenant}").as_bytes());
         let own_weight = weight(&self.address);
         inspectors.iter().all(|address| weight(address) <= own_weight)
+            || self.ruler.is_detached_notifier(tenant)
     }
 
     /// Returns the open incidents. The warnings of the first in a series of inspections with warnings are logged.
