@@ -39,11 +39,24 @@ pub(crate) struct PeerFactory {
     dialer: Arc<dyn Dialer>,
     cluster_id: String,
     last_contact: LastContact,
+    /// The address and the connection of each member. Raft requests a new client for every vote and linearizable read,
+    /// whose timeout leaves no time for a TLS handshake on a busy or distant host.
+    connections: BTreeMap<u64, (String, Arc<dyn Metadata>)>,
 }
 
 impl PeerFactory {
     pub(super) fn new(dialer: Arc<dyn Dialer>, cluster_id: String, last_contact: LastContact) -> Self {
-        Self { dialer, cluster_id, last_contact }
+        Self { dialer, cluster_id, last_contact, connections: BTreeMap::new() }
+    }
+
+    fn connect(&mut self, target: u64, address: &str) -> Result<Arc<dyn Metadata>, Error> {
+        if let Some((_, client)) = self.connections.get(&target).filter(|(known, _)| known == address) {
+            return Ok(client.clone());
+        }
+
+        let client = self.dialer.metadata(address)?;
+        self.connections.insert(target, (address.to_owned(), client.clone()));
+        Ok(client)
     }
 }
 
@@ -62,7 +75,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerFactory {
         PeerClient {
             target,
             cluster_id: self.cluster_id.clone(),
-            client: self.dialer.metadata(&node.addr),
+            client: self.connect(target, &node.addr),
             last_contact: self.last_contact.clone(),
         }
     }
@@ -151,5 +164,23 @@ impl RaftNetwork<TypeConfig> for PeerClient {
 
     fn backoff(&self) -> Backoff {
         Backoff::new(std::iter::repeat(RETRY_BACKOFF))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tricord_metadata_client::TcpDialer;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn clients_share_a_connection_until_the_address_changes() {
+        let mut factory = PeerFactory::new(Arc::new(TcpDialer), String::new(), LastContact::default());
+        let mut connect =
+            async |address: &str| factory.new_client(2, &BasicNode::new(address)).await.client.unwrap();
+
+        let first = connect("127.0.0.1:1").await;
+        assert!(Arc::ptr_eq(&first, &connect("127.0.0.1:1").await));
+        assert!(!Arc::ptr_eq(&first, &connect("127.0.0.1:2").await));
     }
 }
