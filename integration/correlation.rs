@@ -13,6 +13,7 @@ mod impact;
 pub(crate) mod incidents;
 mod inspection;
 mod library_app;
+mod proxy_faults;
 mod simulated_shop;
 mod slos;
 mod snapshots;

@@ -12,7 +12,7 @@ use crate::BINARY;
 type ResourceCase<'a> = (&'a str, &'a dyn Fn(f64, f64) -> Vec<String>, Option<(&'a str, &'a str)>);
 
 /// Checks that there is one cause, which has the `expected` fields and whose summary contains all `phrases`.
-async fn check_cause(
+pub(super) async fn check_cause(
     client: &TestClient,
     app: &LibraryApp,
     expected: Value,
@@ -46,7 +46,7 @@ async fn a_deployment_is_blamed_only_for_its_own_faults() -> Result<()> {
             json!({ "kind": "call", "service": "loans", "peer": "isbn.example", "change": null }),
             &[
                 "returns status 429 to 50% of the calls from loans",
-                "failing 50% of the requests of web",
+                "50% of the requests of web fail",
                 "rate limit",
             ],
         ),
@@ -138,7 +138,7 @@ async fn request_metrics_lead_from_the_entry_to_the_failing_api() -> Result<()> 
     };
     app.write_metrics(&server.client(), series).await?;
 
-    let phrases = ["isbn.example returns status 503", "failing 25% of the requests of web"];
+    let phrases = ["isbn.example returns status 503", "25% of the requests of web fail"];
     check_cause(&server.client(), &app, json!({ "service": "loans", "peer": "isbn.example" }), &phrases)
         .await
         .map(drop)

@@ -9,8 +9,8 @@ use tricord_testkit::{START_TIMEOUT, TestClient, eventually};
 use crate::faults::oracle::now_ms;
 use crate::traces::span_metrics::send_traces;
 
-const SERVER: u8 = 2;
-const CLIENT: u8 = 3;
+pub(super) const SERVER: u8 = 2;
+pub(super) const CLIENT: u8 = 3;
 const PRODUCER: u8 = 4;
 const CONSUMER: u8 = 5;
 /// The length of the history before the fault, and of the fault.
@@ -49,15 +49,21 @@ pub(super) fn attributes(pairs: &[(&str, Value)]) -> Vec<Value> {
 }
 
 /// The spans of one request.
-struct TraceBuilder {
+pub(super) struct TraceBuilder {
     start_s: i64,
     version: &'static str,
-    resources: Vec<Value>,
+    trace_id: i64,
+    pub(super) resources: Vec<Value>,
 }
 
 impl TraceBuilder {
+    /// Starts one of the traces of a second. `version` is that of `loans`.
+    pub(super) fn new(start_s: i64, index: i64, version: &'static str) -> Self {
+        Self { start_s, version, trace_id: start_s + (index << 32), resources: Vec::new() }
+    }
+
     /// Adds a span with an ID and a parent, and a start and a duration in milliseconds.
-    fn add(
+    pub(super) fn add(
         &mut self,
         service: &str,
         [id, parent]: [u64; 2],
@@ -65,7 +71,7 @@ impl TraceBuilder {
         mut span: Value,
     ) {
         let start_ms = self.start_s * 1_000 + 1 + offset_ms;
-        span["traceId"] = json!(format!("{:032x}", self.start_s));
+        span["traceId"] = json!(format!("{:032x}", self.trace_id));
         span["spanId"] = json!(format!("{id:016x}"));
         span["parentSpanId"] = json!(if parent == 0 { String::new() } else { format!("{parent:016x}") });
         span["startTimeUnixNano"] = json!(format!("{start_ms}000000"));
@@ -84,7 +90,7 @@ impl TraceBuilder {
     }
 }
 
-fn span(name: &str, kind: u8, is_failed: bool, pairs: &[(&str, Value)]) -> Value {
+pub(super) fn span(name: &str, kind: u8, is_failed: bool, pairs: &[(&str, Value)]) -> Value {
     json!({ "name": name, "kind": kind, "status": { "code": if is_failed { 2 } else { 0 } }, "attributes": attributes(pairs) })
 }
 
@@ -99,7 +105,7 @@ impl LibraryApp {
         let is_thrown = fault == LibraryFault::Exception && time_s % 2 == 0;
         let is_failed = is_limited || is_thrown;
         let version = if time_s >= self.start_s { "2" } else { "1" };
-        let mut trace = TraceBuilder { start_s: time_s, version, resources: Vec::new() };
+        let mut trace = TraceBuilder::new(time_s, 0, version);
 
         // This library uses the older attribute names, and does not remove literals.
         let statement = format!("SELECT title FROM books WHERE id = {time_s}");
@@ -166,10 +172,17 @@ impl LibraryApp {
 
     /// Writes the baseline and the window.
     pub(super) async fn write(&self, client: &TestClient) -> Result<()> {
+        self.write_spans(client, |time_s| self.request(time_s)).await
+    }
+
+    /// Writes the resource spans that `spans` returns for each second of the baseline and the window.
+    pub(super) async fn write_spans(
+        &self,
+        client: &TestClient,
+        spans: impl Fn(i64) -> Vec<Value>,
+    ) -> Result<()> {
         let times = self.start_s - BASELINE_S..self.start_s + WINDOW_S;
-        let body =
-            json!({ "resourceSpans": times.flat_map(|time_s| self.request(time_s)).collect::<Vec<_>>() })
-                .to_string();
+        let body = json!({ "resourceSpans": times.flat_map(spans).collect::<Vec<_>>() }).to_string();
         // A new cluster rejects writes until its shards have primaries.
         eventually(START_TIMEOUT, || send_traces(client, &body)).await
     }

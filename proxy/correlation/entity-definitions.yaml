@@ -50,6 +50,10 @@ failures:
   - pattern: '(?i)(column|relation|table|function) .{0,80}(does not|doesn.t) exist|unknown column|no such (table|column)'
     class: rejected
     next_step: check the latest schema migration of $name
+  - pattern: '(?i)read.only (option|transaction|mode)'
+    class: rejected
+    entity: database
+    next_step: check why $name is read-only, and whether its clients have missed a failover
   - pattern: '(?i)time[d ]*out|deadline|status 504\b|cancell?ed'
     class: timeout
     next_step: check whether $name is overloaded or stuck
@@ -135,6 +139,14 @@ rollouts:
     reasons: [ScalingReplicaSet]
     message: '^Scaled up replica set \S+ (from 0 to \d+|to \d+( from 0)?)$'
 
+reloads:
+  - traefik_config_reloads_total
+  - nginx_ingress_controller_config_last_reload_successful_timestamp_seconds
+  - caddy_config_last_reload_success_timestamp_seconds
+  - envoy_listener_manager_listener_modified
+  - envoy_http_rds_config_reload
+  - haproxy_process_start_time_seconds
+
 requests:
   # OpenTelemetry
   - &http_server
@@ -148,6 +160,7 @@ requests:
     role: call
     durations: [http_client_request_duration_seconds]
     peer_labels: [server_address, net_peer_name, client_name]
+    port_labels: [server_port, net_peer_port]
     status_labels: [http_response_status_code, http_status_code, status, error_type]
     failed_status: ^[^123]
   - {<<: *http_client, durations: [http_client_duration_milliseconds]}
@@ -202,10 +215,12 @@ requests:
     namespace_labels: [exported_namespace, namespace]
     status_labels: [status]
     failed_status: ^5
-  - role: serve
+  - {<<: *http_server, total: traefik_entrypoint_requests_total, durations: [traefik_entrypoint_request_duration_seconds]}
+  - role: call
+    is_proxy: true
     total: traefik_service_requests_total
     durations: [traefik_service_request_duration_seconds]
-    service_labels: [exported_service, service]
+    peer_labels: [exported_service, service]
     status_labels: [code]
     failed_status: ^5
   # Span metrics and service graphs, for services whose spans are stored elsewhere
@@ -322,7 +337,8 @@ metrics:
     min_change: 0.2
     limit: 1
     next_step: free disk space on the volume $name, or enlarge it
-  - title: share of throttled CPU periods
+  - &throttling
+    title: share of throttled CPU periods
     names: [container_cpu_cfs_throttled_periods_total]
     query: max by ($resource, name) (irate($metric{$filter}[3m]) / irate(container_cpu_cfs_periods_total{$filter}[3m]))
     name_labels: *container
@@ -330,6 +346,11 @@ metrics:
     unit: ratio
     min_change: 0.3
     next_step: raise the CPU limit of $name, or find what uses its CPU
+  - <<: *throttling
+    title: share of the CPU limit in use
+    names: [k8s_pod_cpu_limit_utilization_ratio, k8s_container_cpu_limit_utilization_ratio]
+    query: $metric{$filter}
+    min_change: 0.6
   - title: disk throughput per second
     names: [container_fs_writes_bytes_total, container_fs_reads_bytes_total]
     query: *container_rate
@@ -444,6 +465,8 @@ metrics:
     role: usage
     min_change: 3.5
     next_step: find what holds the pooled connections of $name, or enlarge its pool
+
+  # Certificates and probes
   - title: time until the certificate expires
     names: [probe_ssl_earliest_cert_expiry, certmanager_certificate_expiration_timestamp_seconds]
     query: $metric{$filter} - time()
@@ -452,6 +475,13 @@ metrics:
     harmful: fall
     min_change: 604800
     next_step: renew the certificate of $name
+  - title: probe success
+    names: [probe_success]
+    address_labels: [target, instance]
+    role: up
+    harmful: fall
+    min_change: 0.5
+    next_step: check that $name is running and reachable
 
   # Hosts
   - &host_cpu
@@ -565,6 +595,22 @@ metrics:
     unit: seconds
     min_change: 30
     next_step: check the replication of $name
+  - &read_only
+    <<: *postgres
+    title: read-only setting
+    names: [pg_settings_default_transaction_read_only]
+    query: $metric{$filter}
+    role: errors
+    next_step: check why $name is read-only, and whether its clients have missed a failover
+  - &scans
+    <<: *postgres
+    title: rate of scanned rows
+    names: [pg_stat_database_tup_returned]
+    query: sum by ($resource, server) (irate($metric{$filter}[3m]))
+    role: usage
+    unit: per_second
+    min_change: 200000
+    next_step: check $name for a missing index or a changed query plan
 
   # MySQL
   - {<<: *available, names: [mysql_up], system: mysql}
@@ -578,6 +624,19 @@ metrics:
     system: mysql
     unit: per_second
   - {<<: *mysql_rate, title: rate of slow queries, names: [mysql_global_status_slow_queries], role: duration, next_step: read the slow query log of $name}
+  - {<<: *read_only, names: [mysql_global_variables_read_only], system: mysql}
+  - <<: *scans
+    names: [mysql_global_status_handlers_total]
+    query: sum by ($resource) (irate($metric{handler=~"read_(rnd_)?next", $filter}[3m]))
+    system: mysql
+  - <<: *postgres
+    title: number of running or blocked statements
+    names: [mysql_global_status_threads_running]
+    query: $metric{$filter}
+    system: mysql
+    role: backlog
+    min_change: 2
+    next_step: check the process list of $name for locks and slow statements
 
   # Redis
   - {<<: *available, names: [redis_up], entity: cache, system: redis}

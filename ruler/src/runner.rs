@@ -163,7 +163,7 @@ impl GroupRunner {
     /// down.
     async fn run_scheduled_group(&mut self, group: Arc<RuleGroup>) {
         tokio::select! {
-            () = scheduled::run_while_leased(&self.evaluator, group, &self.status_cell) => {
+            () = scheduled::run_while_responsible(&self.evaluator, group, &self.status_cell) => {
                 self.evaluator.context.metrics.remove_group(&self.evaluator.key);
             }
             _ = self.definition.changed() => {}

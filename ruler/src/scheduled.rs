@@ -33,13 +33,13 @@ const MAX_CLOCK_SKEW_MS: i64 = 10_000;
 const EXPIRY_DELAY: Duration = Duration::from_secs(60);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Waits for the group's lease, and then runs its rules until the lease is lost.
-pub(crate) async fn run_while_leased(
+/// Waits until this process may evaluate the group, and then runs its rules for as long as it may.
+pub(crate) async fn run_while_responsible(
     evaluator: &GroupEvaluator,
     group: Arc<RuleGroup>,
     status_cell: &GroupStatusCell,
 ) {
-    wait_for_lease_state(evaluator, true).await;
+    wait_for_responsibility(evaluator, true).await;
 
     let metrics = evaluator.context.metrics.for_group(&evaluator.key);
     let settings = evaluator.context.settings();
@@ -61,12 +61,12 @@ pub(crate) async fn run_while_leased(
     tokio::select! {
         _ = rules => {}
         () = runner.remove_expired_periodically() => {}
-        () = wait_for_lease_state(evaluator, false) => {}
+        () = wait_for_responsibility(evaluator, false) => {}
     }
 }
 
-async fn wait_for_lease_state(evaluator: &GroupEvaluator, is_leased: bool) {
-    while evaluator.may_evaluate() != is_leased {
+async fn wait_for_responsibility(evaluator: &GroupEvaluator, is_responsible: bool) {
+    while evaluator.may_evaluate() != is_responsible {
         tokio::time::sleep(LEASE_POLL_INTERVAL).await;
     }
 }

@@ -2,18 +2,21 @@
 //!
 //! 1. The [reader](crate::reader) returns the requests and calls of all services, from spans or from metrics.
 //! 2. [`request_analysis`] finds the [`symptom`]s that nothing downstream explains, and their onsets. It follows the
-//!    [`harm`] at the entry points through the call [`graph`] to those symptoms.
+//!    [`harm`] at the entry points through the call [`graph`] to those symptoms. Some [`rejections`] count as failures.
 //! 3. Abnormal metrics, restarts, Kubernetes events, error logs and profiles are [`finding`]s, which explain how an
 //!    entity fails. If requests show no clear harm, the [`behavior`] of sampled traces is searched too.
-//! 4. [`suspect`] assigns symptoms and findings to entities, and merges the entities that only suffer from others.
-//!    [`location`] narrows a suspect to an instance or a host, and [`change_attribution`] to a change.
-//! 5. [`report`] writes each cause, with a [`summary`] and its [`evidence`].
+//! 4. [`suspect`] assigns symptoms and findings to entities, and [`consequences`] merges the entities that only suffer
+//!    from others or from [`triggers`]. [`location`] narrows a suspect to an instance or a host, and
+//!    [`change_attribution`] to a change.
+//! 5. [`report`] writes each cause, with a [`summary`], its [`confidence`] and its [`evidence`].
 //!
 //! Nothing is trained. Knowledge of attribute names, exporters and error messages is in the
 //! [definitions](crate::definitions).
 
 mod behavior;
 mod change_attribution;
+mod confidence;
+mod consequences;
 mod cpu_profile;
 mod deviation;
 mod earlier_incidents;
@@ -30,6 +33,7 @@ mod location;
 mod metric_anomalies;
 mod periods;
 mod phrases;
+mod rejections;
 mod report;
 mod request_analysis;
 mod restarts;
@@ -39,18 +43,20 @@ mod slowness;
 mod summary;
 mod suspect;
 mod symptom;
+mod triggers;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::try_join;
 use tricord_api::types::causes::CausesReport;
+use tricord_api::types::entities::EntityId;
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::definitions::EntityDefinitions;
-use crate::period::Period;
+use crate::period::{MINUTE_MS, Period};
 use crate::reader::{
     EntityDirectory, MetricSeries, OperationOptions, SystemReader, Timeline, assign_exporters,
 };
@@ -62,6 +68,11 @@ use request_analysis::{RequestAnalysis, is_selected};
 
 /// Newer data is not analyzed. Its spans and log lines may still be in transit, and would seem to have vanished.
 pub const EXPORT_DELAY_MS: i64 = 15_000;
+
+/// The onset is searched until this long after its earlier estimate.
+const ONSET_MARGIN_MS: i64 = 2 * MINUTE_MS;
+/// The number of times that the search for an onset continues further in the past.
+const MAX_ONSET_SEARCHES: usize = 3;
 
 /// The symptom of a cause whose requests or messages are missing.
 pub const SILENCE_SYMPTOM: &str = "missing requests";
@@ -75,6 +86,8 @@ pub struct CausesRequest {
     pub window: Period,
     /// A period without the problem. By default, it is an hour before the window.
     pub baseline: Option<Period>,
+    /// The start of the problem, if it is known to be old. The default baseline is then before it.
+    pub onset_ms: Option<i64>,
     /// The time of the request, in Unix milliseconds.
     pub now_ms: i64,
     /// The knowledge of attribute names and exporters.
@@ -136,6 +149,21 @@ pub struct SystemAnalysis {
     pub timeline: Timeline,
     /// The series that are meaningful without a baseline.
     pub states: Vec<MetricSeries>,
+    /// The suspected databases and other systems that report an outage, or that fail for several services.
+    pub(crate) outages: BTreeSet<EntityId>,
+}
+
+impl SystemAnalysis {
+    /// Returns the onset of the first cause if it is at the start of the lead, so that the real one may be earlier.
+    fn unbounded_onset_ms(&self, given_baseline: Option<Period>) -> Option<i64> {
+        let [_, lead, _] = self.timeline.segments.as_slice() else { return None };
+        let start_ms = lead.period.start_ms;
+        let onset_ms = self.report.causes.first().filter(|cause| cause.harm.is_some())?.onset? as i64 * 1000;
+
+        let has_earlier_time =
+            given_baseline.is_none_or(|baseline| baseline.end_ms + ONSET_MARGIN_MS < start_ms);
+        (has_earlier_time && onset_ms <= start_ms + 2 * lead.step_ms).then_some(onset_ms)
+    }
 }
 
 /// Ranks the likely causes of a problem.
@@ -148,7 +176,26 @@ pub async fn find_causes(
     session: &CorrelationSession<'_>,
     request: &CausesRequest,
 ) -> Result<CausesReport, Error> {
-    Ok(analyze_system(session, request, AnalysisDepth::Thorough).await?.report)
+    let mut analysis = analyze_system(session, request, AnalysisDepth::Thorough).await?;
+    for _ in 0..MAX_ONSET_SEARCHES {
+        let Some(onset_ms) = analysis.unbounded_onset_ms(request.baseline) else { break };
+        let request = CausesRequest { onset_ms: Some(onset_ms), ..request.clone() };
+        let Ok(earlier) = analyze_system(session, &request, AnalysisDepth::Thorough).await else {
+            session.warn(
+                "the first cause may have started earlier, but the older data could not be read".to_owned(),
+            );
+            break;
+        };
+
+        let causes = earlier.report.causes.first().zip(analysis.report.causes.first());
+        if !causes.is_some_and(|(found, known)| {
+            found.service == known.service && found.onset.is_some() && found.onset < known.onset
+        }) {
+            break;
+        }
+        analysis = earlier;
+    }
+    Ok(analysis.report)
 }
 
 /// Runs root cause analysis, and returns its report together with the data that it read.
@@ -159,7 +206,10 @@ pub async fn analyze_system(
     depth: AnalysisDepth,
 ) -> Result<SystemAnalysis, Error> {
     let window = request.analyzed_window()?;
-    let directory = EntityDirectory::new(request.load_catalog(session, window).await?);
+    let lead_end_ms =
+        request.onset_ms.map_or(window.start_ms, |onset_ms| window.start_ms.min(onset_ms + ONSET_MARGIN_MS));
+    let after_lead = Period { start_ms: lead_end_ms, ..window };
+    let directory = EntityDirectory::new(request.load_catalog(session, after_lead).await?);
     let entries = directory
         .entries()
         .iter()
@@ -170,12 +220,12 @@ pub async fn analyze_system(
     let first_seen = selected.map(|entry| (entry.signal != Signal::Traces, entry.first_seen_ms)).min();
     let first_of_any_ms = || directory.entries().iter().map(|entry| entry.first_seen_ms).min();
     let first_seen_ms = first_seen.map(|(_, time_ms)| time_ms).or_else(first_of_any_ms);
-    let baseline = request.baseline.unwrap_or_else(|| default_baseline(window, first_seen_ms));
-    let periods = AnalysisPeriods::new(window, baseline);
+    let baseline = request.baseline.unwrap_or_else(|| default_baseline(after_lead, first_seen_ms));
+    let periods = AnalysisPeriods::new(window, baseline, lead_end_ms);
 
     let timeline = periods.timeline.clone();
     let reader = SystemReader::new(session, &request.definitions, &directory, &timeline).await?;
-    let options = OperationOptions { service: None, buckets_self_time: true };
+    let options = OperationOptions { service: None, is_for_causes: true };
     let (operations, mut metrics) =
         try_join(reader.read_operations(options), reader.read_health_metrics()).await?;
     assign_exporters(&mut metrics, &operations.operations);
@@ -184,11 +234,11 @@ pub async fn analyze_system(
     let has_default_baseline = request.baseline.is_none();
     let known =
         known.into_iter().chain(metrics.iter().map(|series| series.process.service.clone())).collect();
-    let analyze =
-        move || RequestAnalysis::new(operations.operations, periods, &filter, known, has_default_baseline);
+    let analyze = move || RequestAnalysis::new(operations, periods, &filter, known, has_default_baseline);
     let analysis = tricord_runtime::blocking_when(true, analyze).await;
 
     let states = metrics.iter().filter(|series| series.definition.is_state()).cloned().collect();
-    let report = Investigation::new(&reader, &request.service, analysis, depth).run(metrics).await?;
-    Ok(SystemAnalysis { report, directory, timeline, states })
+    let (report, outages) =
+        Investigation::new(&reader, &request.service, analysis, depth).run(metrics).await?;
+    Ok(SystemAnalysis { report, directory, timeline, states, outages })
 }

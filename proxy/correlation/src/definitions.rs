@@ -35,6 +35,8 @@ pub struct EntityDefinitions {
     /// In order of preference. A service's requests are read from the first definition that has data for it.
     pub(crate) requests: Vec<RequestDefinition>,
     pub(crate) metrics: Vec<MetricDefinition>,
+    /// The metrics that rise when a process reloads its configuration.
+    pub(crate) reloads: Vec<String>,
     pub(crate) event_source: EventSource,
     /// The Kubernetes events that are evidence for causes. An event has the first definition that matches it.
     pub(crate) events: Vec<EventDefinition>,
@@ -126,6 +128,11 @@ pub(crate) struct RequestDefinition {
     /// The labels with the name or address of the callee.
     #[serde(default)]
     pub(crate) peer_labels: Vec<String>,
+    #[serde(default)]
+    pub(crate) port_labels: Vec<String>,
+    /// Whether the calls are those of a proxy, which sees all requests of its backends.
+    #[serde(default)]
+    pub(crate) is_proxy: bool,
     /// The kind of the callee, unless it is a service or an external API.
     pub(crate) peer_kind: Option<EntityKind>,
 }
@@ -191,6 +198,9 @@ pub struct MetricDefinition {
     /// The labels that name the entity, if its identity labels do not.
     #[serde(default)]
     pub(crate) name_labels: Vec<String>,
+    /// The labels with the address or URL of a probed service or external API, which is then the entity.
+    #[serde(default)]
+    pub(crate) address_labels: Vec<String>,
     /// What the metric indicates about its entity.
     pub role: MetricRole,
     /// The unit in which values are shown.
@@ -262,6 +272,7 @@ impl RequestDefinition {
             &self.namespace_labels,
             &self.environment_labels,
             &self.peer_labels,
+            &self.port_labels,
         ];
         lists.into_iter().flatten().map(String::as_str)
     }
@@ -306,6 +317,7 @@ impl EntityDefinitions {
         all.connection_spans.extend(built_in.connection_spans);
         all.failures.extend(built_in.failures);
         all.requests.extend(built_in.requests);
+        all.reloads.extend(built_in.reloads);
 
         let overridden: Vec<_> =
             all.metrics.iter().map(|own| (own.title.clone(), own.names.clone())).collect();
@@ -345,6 +357,9 @@ impl EntityDefinitions {
         }
         for metric in &definitions.metrics {
             metric.validate().map_err(|problem| format!("metric {:?}: {problem}", metric.title))?;
+        }
+        if let Some(name) = definitions.reloads.iter().find(|name| !is_plain_metric(name)) {
+            return Err(format!("reloads: {name:?} is not a valid name"));
         }
         Ok(definitions)
     }

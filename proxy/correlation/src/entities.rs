@@ -16,7 +16,7 @@ use tricord_proxy_engine::Error;
 use crate::definitions::EntityDefinitions;
 use crate::period::MINUTE_MS;
 use crate::reader::{EntityDirectory, OperationOptions, SystemReader, Timeline, assign_exporters};
-use crate::services::CatalogRequest;
+use crate::services::{ActivePeriods, CatalogRequest};
 use crate::session::CorrelationSession;
 use table::EntityTable;
 
@@ -67,11 +67,12 @@ pub async fn list_entities(
 
     let mut table = EntityTable::new(request.catalog.filter.name.clone());
     table.add_catalog(directory.entries());
+    let periods = ActivePeriods::new(window, directory.entries());
     let build = move || {
         set.operations.iter().for_each(|operation| table.add_operation(operation));
         metrics.iter().for_each(|series| table.add_metric(series));
         exceptions.into_iter().for_each(|group| table.add_exception(group));
-        table.finish(window)
+        table.finish(window, &periods)
     };
     let mut entities = select(tricord_runtime::blocking_when(true, build).await, &request.catalog);
 

@@ -1,16 +1,19 @@
 //! Reads the behavior of a system as time series, from whichever signals exist.
 //!
 //! Entities, root causes and deployment verdicts all use this reader. The requests and calls of a service come from
-//! its [`spans`] if it has any, and otherwise from its [`request_metrics`]. Sources are never added together.
+//! its [`spans`] if it has any, and otherwise from its [`request_metrics`]. Sources are never added together,
+//! and [`aliases`] merges the names of one service.
 //! [`health_metrics`] describe the state of entities, and [`log_levels`] count their error lines. All series have
 //! the steps of one [`Timeline`], and the [`EntityDirectory`] assigns them to entities.
 
+mod aliases;
 mod directory;
 mod example;
 mod health_metrics;
 mod log_levels;
 mod operation;
 mod request_metrics;
+mod sampling;
 mod spans;
 mod timeline;
 
@@ -22,7 +25,7 @@ use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::definitions::EntityDefinitions;
 use crate::session::CorrelationSession;
-pub use directory::{EntityDirectory, host_entity, host_name, service_entity, workload_name};
+pub use directory::{EntityDirectory, host_entity, host_name, service_entity, split_address, workload_name};
 pub(crate) use example::{FailureExample, load_log_example, load_span_example};
 pub use health_metrics::{MetricSeries, assign_exporters};
 pub(crate) use operation::{CallTarget, Operation, OperationSource, PeerSystem, StepCell};
@@ -46,14 +49,18 @@ pub struct SystemReader<'a> {
 pub struct OperationOptions<'a> {
     /// The name of the only service to read. Its calls are then resolved only by their addresses.
     pub service: Option<&'a str>,
-    /// Whether cells are bucketed by self time instead of by duration.
-    pub buckets_self_time: bool,
+    /// Whether to bucket cells by self time, to count abandoned calls as failures, to separate rejected requests from
+    /// the successes, and to scale sampled spans.
+    pub is_for_causes: bool,
 }
 
 /// The requests and calls of the services.
+#[derive(Default)]
 pub struct OperationSet {
     /// The operations that were read.
     pub operations: Vec<Operation>,
+    /// The requests of some sampled services from their counters, which show a loss of successes more precisely.
+    pub(crate) counted_requests: Vec<Operation>,
     /// Whether the counts of the last segment are extrapolated from a sample of the stored traces.
     pub(crate) is_sampled: bool,
 }
@@ -74,6 +81,16 @@ impl<'a> SystemReader<'a> {
         Ok(Self { session, definitions, directory, timeline, metric_names })
     }
 
+    /// Creates a reader that ignores all metrics.
+    pub(crate) fn without_metrics(
+        session: &'a CorrelationSession<'a>,
+        definitions: &'a EntityDefinitions,
+        directory: &'a EntityDirectory,
+        timeline: &'a Timeline,
+    ) -> Self {
+        Self { session, definitions, directory, timeline, metric_names: BTreeSet::new() }
+    }
+
     pub(crate) fn has_signal(&self, signal: Signal) -> bool {
         self.directory.entries().iter().any(|entry: &CatalogEntry| entry.signal == signal)
     }
@@ -84,10 +101,9 @@ impl<'a> SystemReader<'a> {
 
         let has_requested_service = options.service.is_some() && !set.operations.is_empty();
         if !has_requested_service {
-            let mut from_metrics = request_metrics::read(self, &set.operations).await?;
-            from_metrics
+            request_metrics::add(self, &mut set, options.is_for_causes).await?;
+            set.operations
                 .retain(|operation| options.service.is_none_or(|name| operation.service().name == name));
-            set.operations.extend(from_metrics);
         }
         Ok(set)
     }

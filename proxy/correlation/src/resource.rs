@@ -9,8 +9,10 @@ pub(crate) use tricord_trace_analysis::span_resource::{ResourceId, resource_labe
 pub(crate) const ENVIRONMENT_ATTRIBUTES: [&str; 2] =
     ["deployment.environment.name", "deployment.environment"];
 
-/// Selects the spans through which requests enter a service, in a form that roll-ups can serve.
-pub const REQUEST_SPAN: &str = "(kind = server || kind = consumer || nestedSetParent < 0)";
+/// Selects the spans through which requests enter a service, in a form that roll-ups can serve. A call outside of any
+/// request is a root span too, but not a request.
+pub const REQUEST_SPAN: &str =
+    "(kind = server || kind = consumer || (nestedSetParent < 0 && kind != client && kind != producer))";
 
 /// Builds the queries that select the data of a service.
 pub trait ServiceSelectors {
@@ -56,7 +58,7 @@ impl ServiceSelectors for ServiceId {
 }
 
 /// Returns a quoted regular expression that matches exactly the given values.
-pub(crate) fn any_of<T: AsRef<str>>(values: impl IntoIterator<Item = T>) -> String {
+pub fn any_of<T: AsRef<str>>(values: impl IntoIterator<Item = T>) -> String {
     let escaped: Vec<String> = values.into_iter().map(|value| escape_regexp(value.as_ref())).collect();
     quote(&escaped.join("|"))
 }

@@ -24,6 +24,7 @@ pub(crate) use call_sample::sample_calls;
 pub(crate) use edges::{ServiceEdge, query_request_counters, resolve_edges};
 use failed_scrapes::FailedScrapes;
 pub use map::build_service_map;
+pub(crate) use traffic::ActivePeriods;
 
 /// Selects a part of the catalog.
 #[derive(Clone, Debug)]

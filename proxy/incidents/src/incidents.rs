@@ -17,6 +17,7 @@ mod tracker;
 
 use std::cmp::Reverse;
 
+use tricord_api::types::causes::CausesReport;
 pub use tricord_api::types::incidents::{Incident, IncidentStatus};
 use tricord_api::types::incidents::{IncidentEventKind, IncidentNote};
 use tricord_api::types::inspection::{FindingKind, Severity};
@@ -27,7 +28,7 @@ pub use markdown::format_markdown;
 pub use snapshot::{needs_snapshot, preserve_evidence};
 pub use store::load;
 use tracker::{MAX_BASELINE_AGE_S, add_event};
-use tricord_correlation::causes::SILENCE_SYMPTOM;
+use tricord_correlation::causes::{CausesRequest, SILENCE_SYMPTOM, find_causes};
 use tricord_correlation::period::Period;
 use tricord_correlation::reader::service_entity;
 use tricord_correlation::resource::ServiceId;
@@ -120,7 +121,8 @@ pub async fn delete(session: &CorrelationSession<'_>, id: &str) -> Result<Incide
     Ok(incident)
 }
 
-/// Returns the most urgent incident that harmed the requests of a service at `time_ms`.
+/// Returns the most urgent incident that harmed the requests of a service at `time_ms`. An empty name selects all
+/// services.
 ///
 /// # Errors
 /// Fails if the shard with the tenant's incidents is missing.
@@ -138,8 +140,39 @@ pub async fn find_harming(
         let end_s = incident.recovered_s.or(incident.resolved_s).unwrap_or(i64::MAX);
         incident.cause.kind == FindingKind::Harm
             && (incident.onset_s..end_s).contains(&(time_ms / 1000))
-            && matching::involved_services(incident).iter().any(|own| matching::is_same_entity(own, &service))
+            && matching::involved_services(incident)
+                .iter()
+                .any(|own| service.name.is_empty() || matching::is_same_entity(own, &service))
     }))
+}
+
+/// Ranks the causes of a problem. If the default baseline is during its incident, an earlier one is used.
+///
+/// # Errors
+/// The errors of [`find_causes`].
+#[tricord_runtime::boxed_future]
+pub async fn investigate(
+    session: &CorrelationSession<'_>,
+    request: &CausesRequest,
+) -> Result<CausesReport, Error> {
+    let report = find_causes(session, request).await?;
+    if request.baseline.is_some() {
+        return Ok(report);
+    }
+
+    // The analysis is useful even while the shard with the incidents is missing.
+    let Ok(Some(incident)) = find_harming(session, &request.service, request.window.end_ms).await else {
+        return Ok(report);
+    };
+    let onset_ms = incident.cause_onset_s.unwrap_or(incident.onset_s) * 1000;
+    let has_newer_problem = report
+        .causes
+        .first()
+        .is_some_and(|cause| cause.harm.is_some() && cause.entity != incident.cause.entity);
+    if has_newer_problem || onset_ms >= report.baseline.period.end_ms {
+        return Ok(report);
+    }
+    find_causes(session, &CausesRequest { onset_ms: Some(onset_ms), ..request.clone() }).await
 }
 
 /// Returns the baseline of the oldest problem that would otherwise become the normal state.

@@ -64,6 +64,7 @@ impl InspectionRequest {
             service: ServiceId::default(),
             window: Period::new("inspected time", end_ms.saturating_sub(WINDOW_MS), end_ms)?,
             baseline: self.baseline.filter(|_| offset_ms == 0),
+            onset_ms: None,
             now_ms: self.now_ms,
             definitions: Arc::clone(&self.definitions),
         };

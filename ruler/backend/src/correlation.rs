@@ -112,6 +112,7 @@ impl CorrelationBackend for ProxyCorrelationBackend {
             service: to_correlation_id(service),
             window,
             baseline: None,
+            onset_ms: None,
             now_ms,
             definitions,
         };

@@ -64,6 +64,7 @@ const KINDS_BY_KEY: [(FileKind, &[&str]); 14] = [
             "event_source",
             "events",
             "rollouts",
+            "reloads",
             "requests",
             "metrics",
         ],
@@ -126,6 +127,10 @@ fn recognize(path: &Path, text: &str) -> FileKind {
 
     // The lines also identify a file that has several documents or a syntax error.
     let root: Value = tricord_yaml::from_str(text).unwrap_or_default();
+    if matches!(root["kind"].as_str(), Some("SLO" | "ServiceLevelObjective" | "PrometheusServiceLevel")) {
+        return FileKind::Slo;
+    }
+
     let has_line =
         |key: &str| text.lines().any(|line| line.split_once(':').is_some_and(|(name, _)| name == key));
     let has_key = |key: &str| root.get(key).is_some() || has_line(key);

@@ -3,6 +3,7 @@
 //! requests changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
 
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_model::TraceId;
@@ -28,11 +29,14 @@ const MIN_BEHAVIOR_SURPRISE: f64 = 4.5;
 /// Events that are present or absent in a larger share of the baseline depend on the request's data, and are
 /// ignored.
 const MAX_BASELINE_SHARE: f64 = 0.02;
-/// The number of time slices from which traces are sampled.
-const WINDOW_SLICES: i64 = 6;
-const BASELINE_SLICES: i64 = 8;
+/// The number of time slices of the window and of the baseline from which traces are sampled. A rare operation needs the
+/// larger sample, which is read if the best score of the smaller one is in [`UNDECIDED_SCORES`].
+const SLICE_COUNTS: [[i64; 2]; 2] = [[6, 8], [14, 24]];
+const UNDECIDED_SCORES: Range<f64> = 0.4..1.0;
 /// The score of a change that is seen in only one slice. Under heavy traffic, its traces are nearly simultaneous.
 const MAX_SINGLE_SLICE_SCORE: f64 = 0.9;
+/// A significant new error line shows a fault more directly than another code path does.
+const NEW_ERROR_WEIGHT: f64 = 1.5;
 /// The most findings that are compared with each other.
 const MAX_FINDINGS: usize = 200;
 /// A finding explains another if it precedes it in this share of its traces, which then gets this part of its score.
@@ -148,15 +152,22 @@ pub(super) async fn detect(
             .find(|(step, _)| step.start_ms < slice.end_ms)
             .is_some_and(|(_, is_baseline)| *is_baseline)
     };
-    let window_slices = periods.window.slices(WINDOW_SLICES).collect();
-    let baseline_slices = periods.baseline.slices(BASELINE_SLICES).filter(is_normal).collect();
-    let (window, baseline) = futures::try_join!(
-        load_sample(session, &query, filter, periods.window, window_slices),
-        load_sample(session, &query, filter, periods.baseline, baseline_slices),
-    )?;
+    let mut changes = Vec::new();
+    for [window_count, baseline_count] in SLICE_COUNTS {
+        let window_slices = periods.window.slices(window_count).collect();
+        let baseline_slices = periods.baseline.slices(baseline_count).filter(is_normal).collect();
+        let (window, baseline) = futures::try_join!(
+            load_sample(session, &query, filter, periods.window, window_slices),
+            load_sample(session, &query, filter, periods.baseline, baseline_slices),
+        )?;
 
-    let samples = SampleComparison { window, baseline };
-    let findings = tricord_runtime::blocking_when(true, move || demote_reactions(compare(&samples))).await;
+        let samples = SampleComparison { window, baseline };
+        changes = tricord_runtime::blocking_when(true, move || compare(&samples)).await;
+        if !UNDECIDED_SCORES.contains(&changes.iter().map(|(finding, _)| finding.score).fold(0.0, f64::max)) {
+            break;
+        }
+    }
+    let findings = tricord_runtime::blocking_when(true, move || demote_reactions(changes)).await;
 
     // The catalog may know a namespace or an environment that the spans do not declare.
     let resolved = findings.into_iter().filter_map(|finding| {
@@ -260,5 +271,12 @@ fn explain(samples: &SampleComparison, key: &OperationKey, change: EventChange) 
     let evidence = CauseEvidence { kind, description, language, query, period: sample.period, count: None };
     let service = if let SpanEvent::Callee(callee) = event { callee } else { &key.service };
     let next_step = format!("compare a recent trace of {service} and its log lines with an older one");
-    Some(Finding::new(service.clone(), change.surprise / MIN_BEHAVIOR_SURPRISE, evidence, next_step))
+    let score = change.surprise / MIN_BEHAVIOR_SURPRISE;
+    let is_new_error = score >= 1.0 && matches!(event, SpanEvent::Phrase { is_error: true, .. });
+    Some(Finding::new(
+        service.clone(),
+        if is_new_error { NEW_ERROR_WEIGHT * score } else { score },
+        evidence,
+        next_step,
+    ))
 }

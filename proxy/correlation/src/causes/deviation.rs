@@ -11,6 +11,8 @@ const MIN_RELATIVE_SHARE: f64 = 0.25;
 const ENDED_RELATIVE_SHARE: f64 = 0.15;
 /// A deviation that has ended after at most this many steps was a hiccup, such as a restart or a pause.
 const MAX_TRANSIENT_STEPS: usize = 2;
+/// A step without events counts as this part of a normal step.
+const IDLE_STEP_WEIGHT: f64 = 0.25;
 
 /// How a deviation relates to the window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,10 +43,15 @@ impl Deviation {
         let midpoint = normal_share.midpoint(deviation.sum(periods.window_steps.clone()).share());
         let last = deviation.abnormal_steps(periods).last().unwrap_or(deviation.onset);
 
+        // A long time without events separates two episodes of an operation that exists only during a fault.
+        let idle_total = IDLE_STEP_WEIGHT * deviation.sum(periods.window_steps.clone()).total
+            / periods.window_steps.len() as f64;
+
         let mut excess = 0.0;
         let mut max_excess = 0.0;
         for step in (periods.first_recent_step..=last).rev() {
-            excess += deviation.steps[step].hits - midpoint * deviation.steps[step].total;
+            let Proportion { hits, total } = deviation.steps[step];
+            excess += hits - midpoint * if total > 0.0 { total } else { idle_total };
             if excess > max_excess {
                 max_excess = excess;
                 deviation.onset = step;
@@ -139,6 +146,7 @@ mod tests {
         let periods = AnalysisPeriods::new(
             Period { start_ms: window_start_ms, end_ms },
             Period { start_ms: 0, end_ms: 15_000 },
+            window_start_ms,
         );
         let hits = format!("0{lead}{window}");
         let steps =

@@ -135,14 +135,15 @@ impl BlameContext<'_> {
         Some((format!("{{ {condition} }}"), spans))
     }
 
-    /// Returns evidence with the requests of a service, for a cause that only its callers observe.
-    pub(super) fn service_evidence(&self, service: &ServiceId) -> Option<EvidenceDraft> {
+    /// Returns evidence with the rate of a service's requests.
+    pub(super) fn request_chart(
+        &self,
+        service: &ServiceId,
+        kind: EvidenceKind,
+        description: String,
+    ) -> Option<CauseEvidence> {
         let operation = latest_request(self.graph, service)?;
-        let description = format!("the requests that {service} itself reports");
-        Some(
-            chart(EvidenceKind::Silence, description, operation, false, self.period_with_data(operation))
-                .into(),
-        )
+        Some(chart(kind, description, operation, false, self.period_with_data(operation)))
     }
 
     /// Returns evidence with the requests of a harmed entry point.
@@ -152,11 +153,8 @@ impl BlameContext<'_> {
         has_failures: bool,
         description: String,
     ) -> Option<EvidenceDraft> {
-        let in_window = |operation: &Operation| -> f64 {
-            let cells =
-                operation.cells.iter().filter(|cell| self.periods.window_steps.contains(&cell.step.into()));
-            cells.map(|cell| cell.count).sum()
-        };
+        let in_window =
+            |operation: &Operation| operation.count(|step| self.periods.window_steps.contains(&step));
         let parts = self
             .graph
             .parts_of(&self.graph.nodes[entry].inbound)
@@ -169,6 +167,11 @@ impl BlameContext<'_> {
         let mut counted = None;
         if let Some(condition) = operation.span_condition() {
             match has_failures {
+                true if operation.has_unmarked_failure() => {
+                    counted = operation.failure_condition().map(|rejected| {
+                        (format!("{{ {rejected} }}"), format!("spans with {}", operation.failure))
+                    });
+                }
                 true => {
                     counted = Some((
                         format!("{{ {condition} && status = error }}"),

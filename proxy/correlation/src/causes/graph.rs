@@ -79,6 +79,8 @@ pub(super) struct OperationGroup {
     pub(super) baseline: Totals,
     /// Whether traces separate the operation's own failures and time from those of its calls or its callee.
     pub(super) is_linked: bool,
+    /// Whether the endpoint has failures without an error status, whose origin the traces therefore do not show.
+    pub(super) has_unmarked_failures: bool,
     pub(super) excess: Excess,
     /// The part of the excess that nothing downstream explains.
     pub(super) own_excess: Excess,
@@ -141,6 +143,7 @@ impl CallGraph {
                 if role.is_inbound() { &mut node.inbound } else { &mut node.outbound }.push(groups.len());
                 groups.push(OperationGroup {
                     is_linked: parts.iter().any(is_traced),
+                    has_unmarked_failures: false,
                     parts,
                     node: nodes.len(),
                     window: Totals::default(),
@@ -201,6 +204,16 @@ impl CallGraph {
     /// Returns an operation that has the group's service, role, name and target.
     pub(super) fn operation(&self, group: usize) -> &Operation {
         &self.operations[self.groups[group].parts[0]]
+    }
+
+    /// Returns the inbound or the outbound groups of all endpoints of a service.
+    pub(super) fn groups_of(
+        &self,
+        service: &ServiceId,
+        side: fn(&EndpointNode) -> &Vec<usize>,
+    ) -> Vec<usize> {
+        let nodes = self.services.get(service).into_iter().flatten();
+        nodes.flat_map(|node| side(&self.nodes[*node])).copied().collect()
     }
 
     pub(super) fn parts_of<'a>(&'a self, groups: &'a [usize]) -> impl Iterator<Item = &'a Operation> {
@@ -291,18 +304,23 @@ impl CallGraph {
                 node.extra_call_seconds += group.extra_calls * typical.mean(typical.seconds);
             }
         }
-        self.subtract_downstream_excess();
+        self.subtract_downstream_excess(periods);
     }
 
     /// Estimates the own excess of the groups that traces do not link.
-    fn subtract_downstream_excess(&mut self) {
+    fn subtract_downstream_excess(&mut self, periods: &AnalysisPeriods) {
         for index in 0..self.groups.len() {
             let group = &self.groups[index];
-            if group.is_linked {
+            let node = &self.nodes[group.node];
+            let is_unmarked = |one: &Operation| {
+                one.has_unmarked_failure() && one.count(|step| periods.window_steps.contains(&step)) > 0.0
+            };
+            let has_unmarked_failures = self.operation(index).role.is_inbound()
+                && self.parts_of(&[index]).chain(self.parts_of(&node.outbound)).any(is_unmarked);
+            if group.is_linked && !has_unmarked_failures {
                 continue;
             }
 
-            let node = &self.nodes[group.node];
             let own_excess = HarmKind::ALL.map(|kind| {
                 let positive = |excess: Excess| excess[kind as usize].max(0.0);
                 let (total, downstream): (f64, f64) = match self.operation(index).role.is_inbound() {
@@ -320,7 +338,15 @@ impl CallGraph {
                 };
                 if total > downstream { positive(group.excess) * (1.0 - downstream / total) } else { 0.0 }
             });
-            self.groups[index].own_excess = own_excess;
+
+            let group = &mut self.groups[index];
+            let [failures, seconds] = group.own_excess;
+            group.own_excess = if group.is_linked {
+                [failures.min(own_excess[HarmKind::Failures as usize]), seconds]
+            } else {
+                own_excess
+            };
+            group.has_unmarked_failures = has_unmarked_failures;
         }
     }
 }

@@ -37,6 +37,10 @@ impl EntryHarm {
         self.failed_share + TIME_WEIGHT * self.time_share
     }
 
+    pub(super) fn is_mostly_failures(&self) -> bool {
+        self.failed_share >= TIME_WEIGHT * self.time_share
+    }
+
     /// Returns the entry point's part of [`Harm::total`], if it were the most affected one.
     pub(super) fn total(&self) -> f64 {
         (self.weight + WORST_ENTRY_WEIGHT) * self.severity()

@@ -19,7 +19,7 @@ use super::symptom::{Symptom, SymptomKind};
 use super::{AnalysisDepth, behavior, cpu_profile, error_logs, event_findings, metric_anomalies, restarts};
 use crate::changes::list_changes;
 use crate::log_fields::level_filter;
-use crate::period::MINUTE_MS;
+use crate::period::{MINUTE_MS, Period};
 use crate::reader::{
     CallTarget, FailureExample, MetricSeries, OperationSource, SystemReader, host_entity, host_name,
     load_log_example, load_span_example, service_entity,
@@ -45,6 +45,7 @@ pub(super) struct Investigation<'a> {
     depth: AnalysisDepth,
     /// The services in scope whose requests come from spans.
     traced: BTreeSet<ServiceId>,
+    reloads: Vec<MetricSeries>,
     checked: Vec<String>,
 }
 
@@ -62,16 +63,34 @@ impl<'a> Investigation<'a> {
         let used = sources.into_iter().filter(|(_, count)| *count > 0);
         let checked =
             used.map(|(source, count)| format!("{source} of {}", count_of(count, "service"))).collect();
-        Self { reader, filter, analysis, depth, traced, checked }
+        Self { reader, filter, analysis, depth, traced, reloads: Vec::new(), checked }
     }
 
     fn context(&self) -> BlameContext<'_> {
         let RequestAnalysis { graph, periods, sites, .. } = &self.analysis;
-        BlameContext { graph, periods, sites, definitions: self.reader.definitions }
+        BlameContext {
+            graph,
+            periods,
+            sites,
+            definitions: self.reader.definitions,
+            directory: self.reader.directory,
+        }
     }
 
-    pub(super) async fn run(mut self, metrics: Vec<MetricSeries>) -> Result<CausesReport, Error> {
+    /// Returns the report, and the suspected systems whose outage is certain.
+    pub(super) async fn run(
+        mut self,
+        metrics: Vec<MetricSeries>,
+    ) -> Result<(CausesReport, BTreeSet<EntityId>), Error> {
         let symptoms = self.load_examples().await?;
+        if symptoms.iter().any(|symptom| symptom.harm.is_reported()) {
+            self.reloads = self.reader.read_reloads().await?;
+        }
+
+        // The message of a failure can name a service to which no call is recorded.
+        let blamed = self.context().find_suspects(symptoms.clone(), Vec::new());
+        self.analysis.scope.extend(blamed.iter().map(Suspect::service));
+
         let mut findings = self.check_metrics(metrics, "health metrics").await;
         findings.extend(restarts::detect(
             self.reader.directory.entries(),
@@ -88,7 +107,8 @@ impl<'a> Investigation<'a> {
         let searches_everything = !is_clear && self.depth == AnalysisDepth::Thorough;
         let suspected: BTreeSet<ServiceId> = suspects.iter().map(Suspect::service).collect();
         let profiled = if searches_everything { &self.analysis.scope } else { &suspected };
-        let logged = if is_clear { &suspected } else { &self.analysis.scope };
+        let logged = &(if is_clear { &suspected } else { &self.analysis.scope }
+            | &self.unmeasured_dependencies(&suspects));
         let (functions, errors) = futures::try_join!(
             cpu_profile::detect(self.reader, profiled, &self.analysis.periods),
             error_logs::detect(self.reader, logged, &self.analysis.periods),
@@ -100,10 +120,39 @@ impl<'a> Investigation<'a> {
         if searches_everything {
             findings.extend(self.search_other_signals().await?);
         }
+
+        // Harmless rejections take other code paths, and have their own log lines.
+        let is_rejecting =
+            |service: &ServiceId| self.analysis.harmless_rejections.iter().any(|(own, _)| own == service);
+        findings.retain(|one| {
+            one.role.is_some() || suspected.contains(&one.service) || !is_rejecting(&one.service)
+        });
         suspects = self.rank(symptoms, findings);
 
         let changes = self.load_changes(&suspects).await?;
-        self.report(&suspects, &changes).await
+        let outages = suspects
+            .iter()
+            .filter(|suspect| self.context().has_outage(suspect))
+            .map(|suspect| suspect.entity.clone())
+            .collect();
+        Ok((self.report(&suspects, &changes).await?, outages))
+    }
+
+    /// Returns the services without request data whose logs may explain the failures of a suspect.
+    fn unmeasured_dependencies(&self, suspects: &[Suspect]) -> BTreeSet<ServiceId> {
+        let failures = suspects
+            .iter()
+            .filter_map(|suspect| suspect.symptoms.first())
+            .filter(|one| one.is_unexplained_failure());
+        let may_be_called = |service: &&ServiceId| {
+            failures.clone().map(|symptom| &symptom.site.service).any(|caller| {
+                match self.traced.contains(caller) {
+                    true => self.analysis.scope.contains(*service),
+                    false => is_compatible(&caller.environment, &service.environment),
+                }
+            })
+        };
+        self.analysis.unmeasured.iter().filter(may_be_called).cloned().collect()
     }
 
     /// Returns the symptoms that may matter, with the messages of the failures.
@@ -186,7 +235,8 @@ impl<'a> Investigation<'a> {
 
         let has_spans = !self.traced.is_empty();
         metrics.retain(|series| {
-            let is_store = !matches!(series.entity.kind, EntityKind::Service | EntityKind::Host);
+            let is_store =
+                !matches!(series.entity.kind, EntityKind::Service | EntityKind::Host | EntityKind::External);
             let may_be_related = (self.filter.name.is_empty() && series.entity.kind != EntityKind::Service)
                 || (is_store && !has_spans && !self.analysis.scope.is_empty());
             let is_selected = series.entity.kind == EntityKind::Service
@@ -249,6 +299,7 @@ impl<'a> Investigation<'a> {
         let context = self.context();
         let suspects =
             context.merge_consequences(context.merge_by_host(context.find_suspects(symptoms, findings)));
+        let suspects = context.merge_by_trigger(suspects, &self.reloads);
         let (mut ranked, mut harmless): (Vec<_>, Vec<_>) =
             suspects.into_iter().partition(|suspect| suspect.harm.is_reported());
 
@@ -273,7 +324,11 @@ impl<'a> Investigation<'a> {
         }
 
         let session = self.reader.session;
-        let changes = list_changes(session, self.analysis.periods.window.widen(MAX_CHANGE_AGE_MS, 0)).await;
+        let periods = &self.analysis.periods;
+        let start_ms = periods
+            .step_start_ms(periods.first_recent_step)
+            .min(periods.window.widen(MAX_CHANGE_AGE_MS, 0).start_ms);
+        let changes = list_changes(session, Period { start_ms, ..periods.window }).await;
         let mut changes = session.skip_over_limit("changes", changes)?.unwrap_or_default();
         changes.retain(|change| suspects.iter().any(|suspect| change.service.matches(&suspect.service())));
         Ok(changes)
@@ -283,7 +338,7 @@ impl<'a> Investigation<'a> {
         let context = self.context();
         let session = self.reader.session;
         let builds = suspects.iter().map(|suspect| {
-            CauseBuilder::new(context, suspect, changes).build(session, self.strength(suspect))
+            CauseBuilder::new(context, suspect, suspects, changes).build(session, self.strength(suspect))
         });
         let mut causes = try_join_all(builds).await?;
         for index in 1..causes.len() {
@@ -302,6 +357,11 @@ impl<'a> Investigation<'a> {
                 "{} at {} does not explain the onset",
                 describe_change(change),
                 format_time_of_day(change.time_ms)
+            ));
+        }
+        for (service, status) in self.analysis.harmless_rejections.iter().take(MAX_CAUSES) {
+            checked.push(format!(
+                "{service} rejects more requests with status {status}, but has not lost successes"
             ));
         }
         for symptom in self.analysis.earlier.iter().take(MAX_CAUSES) {

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_api::types::entities::{EntityId, EntityKind};
-use tricord_fragment::operation_stats::OperationField;
 
 use super::suspect::{BlameContext, Suspect};
 use super::symptom::Symptom;
-use crate::reader::Operation;
+use crate::reader::{Operation, split_address};
 use crate::resource::ResourceId;
 use crate::significance::Proportion;
 
@@ -102,9 +101,7 @@ impl BlameContext<'_> {
             Some(symptom) if symptom.site.service == service => self.locate_observer(symptom),
             Some(symptom) => {
                 // The callers of a service that does not respond know only its addresses.
-                let address = self.dominant_value(symptom, |operation| {
-                    operation.span_key().map_or("", |key| key.text(OperationField::Address))
-                });
+                let address = self.dominant_value(symptom, |operation| split_address(&operation.address).0);
                 FaultLocation {
                     instance: address.filter(|address| address.has_healthy_siblings),
                     ..FaultLocation::default()

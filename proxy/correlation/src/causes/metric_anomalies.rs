@@ -174,6 +174,7 @@ fn describe(series: &MetricSeries, [value, normal]: [f64; 2], periods: &Analysis
 
     let description = match definition.role {
         MetricRole::Up if value == 0.0 => format!("{subject} is down ({} is 0)", series.metric),
+        MetricRole::Expiry => format!("{} has expired", series.describe()),
         _ => {
             let [value, normal] = [value, normal].map(|value| format_value(value, definition.unit));
             format!("{} is {value} instead of {normal}", series.describe())

@@ -51,18 +51,19 @@ pub(super) struct AnalysisPeriods {
     pub(super) window_steps: Range<usize>,
     /// Whether each step counts as normal. Earlier incidents are removed from a default baseline.
     pub(super) is_baseline: Vec<bool>,
-    /// The first step after the baseline. The steps from here to the end of the window are consecutive.
+    /// The first step after the baseline.
     pub(super) first_recent_step: usize,
 }
 
 impl AnalysisPeriods {
-    pub(super) fn new(window: Period, baseline: Period) -> Self {
+    /// Creates the steps. The lead ends at `lead_end_ms`, which is before the window only for an old problem.
+    pub(super) fn new(window: Period, baseline: Period, lead_end_ms: i64) -> Self {
         let step_ms = MIN_STEP_MS.max(window.duration_ms() / MAX_WINDOW_STEPS);
         let mut timeline = Timeline::default();
         let baseline_steps = timeline.push(baseline, step_ms, MAX_BASELINE_STEPS, MAX_BASELINE_SPANS);
 
         let earliest_ms = if baseline.end_ms <= window.start_ms { baseline.end_ms } else { 0 };
-        let lead = Period { start_ms: earliest_ms.max(window.start_ms - LEAD_MS), end_ms: window.start_ms };
+        let lead = Period { start_ms: earliest_ms.max(lead_end_ms - LEAD_MS), end_ms: lead_end_ms };
         if lead.duration_ms() >= step_ms {
             timeline.push(lead, step_ms, MAX_BASELINE_STEPS, MAX_LEAD_SPANS);
         }
@@ -82,6 +83,10 @@ impl AnalysisPeriods {
 
     pub(super) fn step_start_ms(&self, step: usize) -> i64 {
         self.timeline.steps[step].start_ms
+    }
+
+    pub(super) fn duration_ms(&self, steps: impl Iterator<Item = usize>) -> f64 {
+        steps.map(|step| self.timeline.steps[step].duration_ms() as f64).sum()
     }
 
     pub(super) fn baseline_steps(&self) -> impl Iterator<Item = usize> + Clone {

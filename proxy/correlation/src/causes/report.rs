@@ -1,13 +1,16 @@
 //! Turns a suspect into a cause, with its summary and evidence.
 
 use futures::future::try_join_all;
-use tricord_api::types::causes::{AffectedEndpoint, Cause, CauseEvidence, CauseKind, EvidenceKind};
+use tricord_api::types::causes::{
+    AffectedEndpoint, Cause, CauseConfidence, CauseEvidence, CauseKind, EvidenceKind,
+};
 use tricord_api::types::changes::Change;
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_model::format_timestamp;
 use tricord_proxy_engine::Error;
 
 use super::SILENCE_SYMPTOM;
+use super::confidence::AlternativeCause;
 use super::evidence::EvidenceDraft;
 use super::finding::{Finding, select_reported};
 use super::harm::HARM_THRESHOLD;
@@ -47,17 +50,20 @@ pub(super) struct CauseBuilder<'a> {
     suspect: &'a Suspect,
     change: Option<&'a Change>,
     location: FaultLocation,
+    alternative: Option<AlternativeCause>,
 }
 
 impl<'a> CauseBuilder<'a> {
-    /// `changes` are sorted newest first.
-    pub(super) fn new(context: BlameContext<'a>, suspect: &'a Suspect, changes: &'a [Change]) -> Self {
-        Self {
-            context,
-            suspect,
-            change: context.find_change(suspect, changes),
-            location: context.locate(suspect),
-        }
+    /// `suspect` is one of `suspects`, and `changes` are sorted newest first.
+    pub(super) fn new(
+        context: BlameContext<'a>,
+        suspect: &'a Suspect,
+        suspects: &[Suspect],
+        changes: &'a [Change],
+    ) -> Self {
+        let change = context.find_change(suspect, changes);
+        let alternative = context.find_alternative(suspect, suspects, change.is_some());
+        Self { context, suspect, change, location: context.locate(suspect), alternative }
     }
 
     /// Returns the faulty instance if the service has healthy ones too.
@@ -87,7 +93,7 @@ impl<'a> CauseBuilder<'a> {
     }
 
     fn onset_ms(&self) -> Option<i64> {
-        let symptom = self.suspect.symptoms.first().or(self.suspect.consequences.first());
+        let symptom = self.suspect.main_symptom();
         let of_symptom = symptom.map(|symptom| self.context.periods.step_start_ms(symptom.deviation.onset));
         of_symptom.or_else(|| self.suspect.findings.first()?.onset_ms)
     }
@@ -95,7 +101,9 @@ impl<'a> CauseBuilder<'a> {
     /// Returns the time by which all symptoms had ended, if they have.
     fn recovered_ms(&self) -> Option<i64> {
         let periods = self.context.periods;
-        let ends = self.suspect.symptoms.iter().map(|symptom| symptom.deviation.end(periods));
+        let Suspect { symptoms, consequences, .. } = self.suspect;
+        let observed = if symptoms.is_empty() { consequences } else { symptoms };
+        let ends = observed.iter().map(|symptom| symptom.deviation.end(periods));
         let ends: Vec<usize> = ends.collect::<Option<_>>()?;
         ends.into_iter().max().map(|step| periods.step_start_ms(step))
     }
@@ -118,13 +126,15 @@ impl<'a> CauseBuilder<'a> {
 
     /// Describes the harm, unless the symptom already does.
     fn impact(&self) -> Option<String> {
-        let Suspect { harm, symptoms, .. } = self.suspect;
-        let is_silence = symptoms.first().is_some_and(|symptom| symptom.kind == SymptomKind::Silence);
+        let harm = &self.suspect.harm;
+        let is_silence =
+            self.suspect.main_symptom().is_some_and(|symptom| symptom.kind == SymptomKind::Silence);
         self.context.describe_harm(harm).filter(|_| harm.is_reported() && !is_silence)
     }
 
-    fn summary(&self, next_step: &str) -> String {
-        let Suspect { entity, symptoms, findings, harm, .. } = self.suspect;
+    /// Describes the fault as clauses that start in lowercase.
+    fn describe_fault(&self) -> String {
+        let Suspect { entity, symptoms, findings, consequences, .. } = self.suspect;
         // Error lines repeat what a symptom already says.
         let adds_detail =
             |finding: &&Finding| finding.score >= 1.0 && finding.evidence.kind != EvidenceKind::ErrorLogs;
@@ -133,7 +143,6 @@ impl<'a> CauseBuilder<'a> {
             .filter(|finding| symptoms.is_empty() || adds_detail(finding));
         let mut clauses = Vec::new();
 
-        clauses.extend(self.onset_ms().map(|onset_ms| format!("since {}", format_time_of_day(onset_ms))));
         clauses.extend(self.change.map(|change| format!("after {}", describe_change(change))));
         if entity.kind == EntityKind::Host && !symptoms.is_empty() {
             clauses.push(format!(
@@ -143,27 +152,40 @@ impl<'a> CauseBuilder<'a> {
             ));
         } else if let Some(instance) = self.faulty_instance().filter(|_| self.change.is_none()) {
             clauses.push(format!("only on {instance}"));
-        } else if entity.kind != EntityKind::Service
-            && symptoms.first().is_some_and(|symptom| symptom.site.target == CallTarget::Unknown)
-        {
-            clauses.push(format!("because of {}", describe_entity(entity)));
+        } else if symptoms.first().is_some_and(|symptom| {
+            symptom.site.target == CallTarget::Unknown && service_entity(&symptom.site.service) != *entity
+        }) {
+            clauses.push(format!("through a fault of {}", describe_entity(entity)));
         }
 
         let main = symptoms.first().map(|symptom| self.context.describe_symptom(symptom));
         clauses.extend(main.or_else(|| Some(findings.next()?.evidence.description.clone())));
-        clauses.extend(self.impact());
+        let consequence = consequences.first().filter(|_| symptoms.is_empty());
+        clauses.extend(consequence.map(|symptom| format!("and {}", self.context.describe_symptom(symptom))));
 
         let growth = symptoms.first().and_then(|symptom| self.context.traffic_growth(symptom));
         let mut remarks = vec![clauses.join(", ")];
         remarks.extend(growth.map(|growth| format!("traffic is {} times the usual", format_number(growth))));
         remarks.extend(findings.next().map(|finding| finding.evidence.description.clone()));
-        remarks.extend((!harm.is_reported()).then(|| "no harm to requests was measured".to_owned()));
+        remarks.extend(
+            self.alternative.iter().map(|other| format!("the cause may also be {}", other.candidates)),
+        );
+        remarks.join("; ")
+    }
 
-        let mut sentence = remarks.join("; ");
-        if sentence.starts_with("since ") || sentence.starts_with("after ") {
-            sentence[..1].make_ascii_uppercase();
+    /// Returns a sentence for the harm, one for the cause and one for the next step.
+    fn summary(&self, next_step: &str) -> String {
+        let time = self.onset_ms().map_or("In this window".to_owned(), |onset_ms| {
+            format!("Since {}", format_time_of_day(onset_ms))
+        });
+        let fault = self.describe_fault();
+        let label = if self.alternative.is_some() { "Possible cause" } else { "Cause" };
+
+        match self.impact() {
+            Some(impact) => format!("{time}, {impact}. {label}: {fault}. Next: {next_step}."),
+            None if self.suspect.harm.is_reported() => format!("{time}, {fault}. Next: {next_step}."),
+            None => format!("{time}, {fault}. So far, no harm to requests was measured. Next: {next_step}."),
         }
-        format!("{sentence}. Next: {next_step}.")
     }
 
     fn evidence(&self) -> Vec<EvidenceDraft> {
@@ -179,13 +201,15 @@ impl<'a> CauseBuilder<'a> {
         if findings.is_empty()
             && !symptoms.iter().take(MAX_SYMPTOMS).any(|symptom| symptom.site.service == service)
         {
-            drafts.extend(context.service_evidence(&service));
+            let description = format!("the requests that {service} itself reports");
+            drafts.extend(
+                context.request_chart(&service, EvidenceKind::Silence, description).map(EvidenceDraft::from),
+            );
         }
 
         let worst = harm.entries.iter().max_by(|a, b| a.1.total().total_cmp(&b.1.total()));
         if let Some(((entry, entry_harm), impact)) = worst.zip(self.impact()) {
-            let has_failures = impact.starts_with("failing") && entry_harm.failed_share > 0.0;
-            drafts.extend(context.impact_evidence(*entry, has_failures, format!("the problem is {impact}")));
+            drafts.extend(context.impact_evidence(*entry, entry_harm.is_mostly_failures(), impact));
         }
         drafts
     }
@@ -217,7 +241,9 @@ impl<'a> CauseBuilder<'a> {
     pub(super) async fn build(self, session: &CorrelationSession<'_>, strength: f64) -> Result<Cause, Error> {
         let suspect = self.suspect;
         let evidence = try_join_all(self.evidence().into_iter().map(|draft| draft.finish(session))).await?;
-        let next_step = self.change.map_or_else(|| self.context.next_step(suspect), change_next_step);
+        let check = self.alternative.as_ref().map(|alternative| alternative.check.clone());
+        let next_step =
+            check.or(self.change.map(change_next_step)).unwrap_or_else(|| self.context.next_step(suspect));
         let harm = suspect.harm.is_reported().then(|| suspect.harm.total());
 
         let service = suspect.service();
@@ -230,6 +256,11 @@ impl<'a> CauseBuilder<'a> {
 
         Ok(Cause {
             kind: self.kind(),
+            confidence: if harm.is_some() && self.alternative.is_none() {
+                CauseConfidence::High
+            } else {
+                CauseConfidence::Low
+            },
             peer: name_if(!matches!(entity.kind, EntityKind::Service | EntityKind::Host)),
             instance: value(&self.location.instance),
             node: name_if(entity.kind == EntityKind::Host).or_else(|| value(&self.location.node)),

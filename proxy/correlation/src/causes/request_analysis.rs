@@ -9,10 +9,11 @@ use super::earlier_incidents::exclude_incidents;
 use super::graph::{CallGraph, HarmKind};
 use super::harm::HarmTracer;
 use super::periods::AnalysisPeriods;
+use super::rejections::{self, RejectionKey};
 use super::silence;
 use super::suspect::HarmfulSymptom;
 use super::symptom::{SiteGroups, Symptom, SymptomDetector, SymptomKind, SymptomSite};
-use crate::reader::Operation;
+use crate::reader::OperationSet;
 use crate::resource::ServiceId;
 
 /// Without traces, a symptom is the site's own if its callees leave this share of its excess unexplained.
@@ -30,6 +31,10 @@ pub(super) struct RequestAnalysis {
     pub(super) symptoms: Vec<HarmfulSymptom>,
     /// The symptoms that ended early in the window.
     pub(super) earlier: Vec<Symptom>,
+    /// The rejections of the services in scope that have risen without a loss of successes.
+    pub(super) harmless_rejections: Vec<RejectionKey>,
+    /// The services that send neither spans nor request metrics.
+    pub(super) unmeasured: BTreeSet<ServiceId>,
 }
 
 /// Returns whether a filter selects a service. An empty name selects all services of the namespace and environment.
@@ -42,7 +47,7 @@ pub(super) fn is_selected(filter: &ServiceId, service: &ServiceId) -> bool {
     pairs.into_iter().all(|(wanted, actual)| wanted.is_empty() || wanted == actual)
 }
 
-/// Returns the selected services with everything downstream or, if no calls are known, with their neighbors.
+/// Returns the selected services with everything downstream or, if their calls lead nowhere, with their neighbors.
 fn find_scope(graph: &CallGraph, filter: &ServiceId, mut known: BTreeSet<ServiceId>) -> BTreeSet<ServiceId> {
     known.extend(graph.services.keys().cloned());
     let selected: Vec<ServiceId> =
@@ -55,10 +60,14 @@ fn find_scope(graph: &CallGraph, filter: &ServiceId, mut known: BTreeSet<Service
         !node.outbound.is_empty()
             || graph.parts_of(&node.inbound).any(|operation| operation.span_key().is_some())
     });
-    if !shows_calls {
+    let has_unresolved_calls = graph.operations.iter().any(|call| {
+        call.span_key().is_none() && call.target.is_unresolved() && scope.contains(call.service())
+    });
+    if !shows_calls || has_unresolved_calls {
         let is_neighbor = |other: &ServiceId| {
             selected.iter().any(|own| {
-                own.environment == other.environment && is_compatible(&own.namespace, &other.namespace)
+                (own.environment == other.environment || (has_unresolved_calls && own.environment.is_empty()))
+                    && is_compatible(&own.namespace, &other.namespace)
             })
         };
         scope.extend(known.into_iter().filter(is_neighbor));
@@ -73,19 +82,22 @@ fn is_own_symptom(graph: &CallGraph, symptom: &Symptom) -> bool {
         SymptomKind::ExtraCalls | SymptomKind::Silence => return true,
     };
     let group = &graph.groups[symptom.groups[0]];
-    group.is_linked || group.own_excess[kind as usize] >= MIN_OWN_SHARE * group.excess[kind as usize]
+    let is_exact = group.is_linked && !(kind == HarmKind::Failures && group.has_unmarked_failures);
+    is_exact || group.own_excess[kind as usize] >= MIN_OWN_SHARE * group.excess[kind as usize]
 }
 
 impl RequestAnalysis {
     /// Analyzes the services that `filter` selects. `known` are the services of the catalog.
     pub(super) fn new(
-        operations: Vec<Operation>,
+        set: OperationSet,
         mut periods: AnalysisPeriods,
         filter: &ServiceId,
         known: BTreeSet<ServiceId>,
         has_default_baseline: bool,
     ) -> Self {
-        let mut graph = CallGraph::new(operations);
+        let mut graph = CallGraph::new(set.operations);
+        let unmeasured =
+            known.iter().filter(|service| !graph.services.contains_key(service)).cloned().collect();
         let scope = find_scope(&graph, filter, known);
         let is_entry = |index: &usize| {
             let node = &graph.nodes[*index];
@@ -98,6 +110,9 @@ impl RequestAnalysis {
         if has_default_baseline {
             exclude_incidents(&graph, &entries, &mut periods);
         }
+        let mut harmless_rejections =
+            rejections::classify(&mut graph, &CallGraph::new(set.counted_requests), &periods);
+        harmless_rejections.retain(|(service, _)| scope.contains(service));
         graph.compare(&periods);
 
         let mut sites = SiteGroups::new();
@@ -122,7 +137,7 @@ impl RequestAnalysis {
         let symptoms = sustained
             .map(|symptom| HarmfulSymptom { harm: tracer.harm_of(&symptom, &periods), symptom })
             .collect();
-        Self { graph, periods, scope, entries, sites, symptoms, earlier }
+        Self { graph, periods, scope, entries, sites, symptoms, earlier, harmless_rejections, unmeasured }
     }
 
     /// Returns the services in scope whose requests come from a signal.

@@ -15,6 +15,9 @@ use crate::significance::{Proportion, SIGNIFICANT_SURPRISE, binomial_surprise};
 /// The share of the expected work that must be missing. Outside traffic varies, but all known calls and messages must be served.
 const MIN_MISSING_REQUEST_SHARE: f64 = 0.9;
 const MIN_MISSING_SENT_SHARE: f64 = 0.5;
+/// A smaller loss of outside traffic counts if it was sudden: the steps before it lacked less than half as much.
+const MIN_SUDDEN_MISSING_SHARE: f64 = 0.6;
+const STEPS_BEFORE_DROP: usize = 8;
 const MIN_MISSING_SAMPLES: f64 = 15.0;
 /// The shortest silence. Metrics are exported less often than spans.
 const MIN_SPAN_SILENCE_MS: i64 = 40_000;
@@ -72,6 +75,14 @@ fn count_missing(
     Some(steps.collect())
 }
 
+/// Returns whether the traffic was steady in the baseline and until just before it fell.
+fn is_sudden(missing: &Deviation, periods: &AnalysisPeriods) -> bool {
+    let mut ends = (STEPS_BEFORE_DROP..=periods.first_recent_step).chain([missing.onset]);
+    ends.all(|end| {
+        missing.sum(end.saturating_sub(STEPS_BEFORE_DROP)..end).share() < MIN_SUDDEN_MISSING_SHARE / 2.0
+    })
+}
+
 fn detect_in_service(
     graph: &CallGraph,
     service: &ServiceId,
@@ -89,8 +100,13 @@ fn detect_in_service(
     let served = graph.totals_by_step(&groups, periods);
     let steps = count_missing(&served, sent.as_deref(), periods)?;
 
-    let min_share = if sent.is_some() { MIN_MISSING_SENT_SHARE } else { MIN_MISSING_REQUEST_SHARE };
     let deviation = Deviation::new(steps, 0.0, periods);
+    let min_share = match sent {
+        Some(_) => MIN_MISSING_SENT_SHARE,
+        None if is_sudden(&deviation, periods) => MIN_SUDDEN_MISSING_SHARE,
+        None => MIN_MISSING_REQUEST_SHARE,
+    };
+
     let affected = deviation.onset..periods.window_steps.end;
     let missing = deviation.sum(affected.clone());
     let last_steps = deviation.sum(affected.end.saturating_sub(2).max(affected.start)..affected.end);

@@ -10,17 +10,29 @@ use super::harm::{EntryHarm, Harm};
 use super::suspect::{BlameContext, Suspect, target_entity};
 use super::symptom::{Symptom, SymptomKind};
 use crate::definitions::FailureClass;
-use crate::reader::{CallTarget, Operation};
+use crate::reader::{CallTarget, FailureExample, Operation};
 use crate::wording::{describe_entity, format_number, format_percent, format_seconds};
 
 const MAX_STATEMENT_CHARS: usize = 160;
+const MAX_COLUMN_CHARS: usize = 50;
 /// Requests that rose by this factor are mentioned as a possible reason for a slowdown.
 const MIN_TRAFFIC_FACTOR: f64 = 2.0;
+
+/// Replaces a long list of selected columns, because the tables and the conditions identify a statement.
+fn abbreviate_columns(statement: &str) -> String {
+    const SELECT: &str = "select ";
+    let lowercase = statement.to_ascii_lowercase();
+    match lowercase.find(" from ").filter(|end| lowercase.starts_with(SELECT) && *end > MAX_COLUMN_CHARS) {
+        Some(end) => format!("{}…{}", &statement[..SELECT.len()], &statement[end..]),
+        None => statement.to_owned(),
+    }
+}
 
 /// Returns ` for "STATEMENT"`, or nothing if the operation has no statement.
 fn statement_suffix(operation: &Operation) -> String {
     let Some(statement) = operation.statement() else { return String::new() };
-    let shown = truncate_chars(statement, MAX_STATEMENT_CHARS);
+    let statement = abbreviate_columns(statement);
+    let shown = truncate_chars(&statement, MAX_STATEMENT_CHARS);
     format!(" for \"{shown}{}\"", if shown.len() < statement.len() { "…" } else { "" })
 }
 
@@ -46,7 +58,7 @@ impl BlameContext<'_> {
         let share = format_percent(symptom.share(self.periods));
 
         match symptom.kind {
-            SymptomKind::Failures => self.describe_failures(symptom, operation, target, &share),
+            SymptomKind::Failures => self.describe_failures(symptom, operation, target),
             SymptomKind::Slowness => self.describe_slowness(symptom, operation, target),
             SymptomKind::ExtraCalls => {
                 let group = &self.graph.groups[symptom.groups[0]];
@@ -72,42 +84,45 @@ impl BlameContext<'_> {
             }
             SymptomKind::Silence => {
                 format!(
-                    "{service} reports {share} fewer requests than usual, so it is down, unreachable or sends no telemetry"
+                    "the traffic of {service} has dropped, and it reports {share} fewer requests than usual"
                 )
             }
         }
     }
 
-    fn describe_failures(
-        &self,
-        symptom: &Symptom,
-        operation: &Operation,
-        target: Option<String>,
-        share: &str,
-    ) -> String {
+    fn describe_failures(&self, symptom: &Symptom, operation: &Operation, target: Option<String>) -> String {
         let service = &symptom.site.service;
         let class = self.classify(symptom).map(|failure| failure.class);
         // A service's own exception says more than the status with which it responds.
         let prefers_exception = target.is_none() && !symptom.example.exception.is_empty();
-        let failure =
-            describe_example(if prefers_exception { "" } else { symptom.failure() }, &symptom.example);
+        // The code location of a failed call is usually in a client library.
+        let frame = if target.is_none() { symptom.example.frame.clone() } else { String::new() };
+        let example = FailureExample { frame, ..symptom.example.clone() };
+        let failure = describe_example(if prefers_exception { "" } else { symptom.failure() }, &example);
+
+        // The share must have the denominator that the sentence names.
+        let is_one_operation = match target {
+            Some(_) => {
+                operation.statement().is_some()
+                    && !matches!(class, Some(FailureClass::Pool | FailureClass::Unreachable))
+            }
+            None => symptom.groups.len() == 1 || !operation.role.is_inbound(),
+        };
+        let is_same_role = |group: &&usize| self.graph.operation(**group).role == operation.role;
+        let groups: Vec<usize> = match is_one_operation {
+            true => vec![symptom.groups[0]],
+            false => self.sites[&symptom.site].iter().filter(is_same_role).copied().collect(),
+        };
+        let share = format_percent(symptom.share_among(&groups, self.graph, self.periods));
         let with_failure = if failure.is_empty() { failure.clone() } else { format!(" with {failure}") };
 
         let Some(target) = target else {
             let work = match operation.role.is_inbound() {
-                true if symptom.groups.len() > 1 => {
-                    format!(
-                        "the requests to {} endpoints, such as its {},",
-                        symptom.groups.len(),
-                        describe_requests(operation)
-                    )
-                }
+                true if !is_one_operation => "its requests".to_owned(),
                 true => format!("its {}", describe_requests(operation)),
                 false => format!("its {} calls", operation.name),
             };
-            return format!("{service} fails {share} of {work}{with_failure}")
-                .trim_end_matches(',')
-                .to_owned();
+            return format!("{service} fails {share} of {work}{with_failure}");
         };
         match class {
             Some(FailureClass::Pool) => format!(
@@ -117,7 +132,10 @@ impl BlameContext<'_> {
                 format!("{target} is unreachable: {share} of the calls from {service} fail{with_failure}")
             }
             _ if symptom.failure().starts_with("status ") => {
-                format!("{target} returns {failure} to {share} of the calls from {service}")
+                format!(
+                    "{target} returns {failure} to {share} of the calls from {service}{}",
+                    statement_suffix(operation)
+                )
             }
             _ => format!(
                 "{target} fails {share} of the calls from {service}{}{with_failure}",
@@ -159,36 +177,21 @@ impl BlameContext<'_> {
 
     /// Returns the factor by which the requests of a slow service rose, if that may explain the slowdown.
     pub(super) fn traffic_growth(&self, symptom: &Symptom) -> Option<f64> {
-        let nodes = self
-            .graph
-            .services
-            .get(&symptom.site.service)
-            .filter(|_| symptom.kind == SymptomKind::Slowness)?;
-        let groups: Vec<usize> =
-            nodes.iter().flat_map(|node| self.graph.nodes[*node].inbound.iter().copied()).collect();
-        let steps = self.graph.totals_by_step(&groups, self.periods);
-
-        let rate = |selected: &mut dyn Iterator<Item = usize>| {
-            let durations = selected
-                .map(|step| [steps[step].count, self.periods.timeline.steps[step].duration_ms() as f64]);
-            let [count, ms] = durations.fold([0.0; 2], |sums, step| [sums[0] + step[0], sums[1] + step[1]]);
-            count / ms
-        };
-        let normal = rate(&mut self.periods.baseline_steps().skip_while(|step| steps[*step].count == 0.0));
-        Some(rate(&mut symptom.deviation.affected_steps(self.periods)) / normal)
-            .filter(|growth| *growth >= MIN_TRAFFIC_FACTOR)
+        let growth =
+            self.traffic_factor(&symptom.site.service, symptom.deviation.affected_steps(self.periods));
+        (symptom.kind == SymptomKind::Slowness && growth >= MIN_TRAFFIC_FACTOR).then_some(growth)
     }
 
-    /// Describes the harm to the most affected entry service, as in `failing 11% of the requests of web`.
+    /// Describes the harm to the most affected entry service, as in `11% of the requests of web fail`.
     pub(super) fn describe_harm(&self, harm: &Harm) -> Option<String> {
         let (worst, worst_harm) = harm.entries.iter().max_by(|a, b| a.1.total().total_cmp(&b.1.total()))?;
         let worst = &self.graph.nodes[*worst];
         let noun = if worst.is_consumer { "messages" } else { "requests" };
 
-        if worst_harm.failed_share < 0.1 * worst_harm.time_share {
+        if !worst_harm.is_mostly_failures() {
             let work = format!("{} {noun}", worst.endpoint);
             let added = format_seconds(worst_harm.added_seconds);
-            return Some(format!("adding {added} to the {} of {}", work.trim_start(), worst.service));
+            return Some(format!("the {} of {} take {added} longer", work.trim_start(), worst.service));
         }
 
         let nodes = self.graph.services.get(&worst.service)?;
@@ -198,12 +201,12 @@ impl BlameContext<'_> {
         let total: f64 = nodes.iter().map(requests).sum();
         let share = nodes.iter().map(|node| failed(node) * requests(node)).sum::<f64>() / total.max(1.0);
 
-        let endpoint = if worst.endpoint.is_empty() || nodes.len() == 1 {
+        let endpoint = if worst.endpoint.is_empty() || worst_harm.failed_share <= 2.0 * share {
             String::new()
         } else {
-            format!(", mostly {}", worst.endpoint)
+            format!(", especially {}", worst.endpoint)
         };
-        Some(format!("failing {} of the {noun} of {}{endpoint}", format_percent(share), worst.service))
+        Some(format!("{} of the {noun} of {} fail{endpoint}", format_percent(share), worst.service))
     }
 
     /// Returns what to do first about a suspect that no change explains.
@@ -220,17 +223,22 @@ impl BlameContext<'_> {
         let is_timeout = failure.is_some_and(|failure| failure.class == FailureClass::Timeout);
         let is_failing = symptom.is_some_and(|symptom| symptom.kind == SymptomKind::Failures);
 
-        let specific = advice(&|role| matches!(role, Some(MetricRole::Restarts | MetricRole::Up)))
-            .or_else(|| advice(&|role| is_timeout && role == Some(MetricRole::Waiting)))
-            .or_else(|| Some(failure?.next_step.replace("$name", name)))
-            .or_else(|| advice(&|_| !is_failing));
+        // A callee that rejects a request is running, even if its probe fails.
+        let is_rejected = failure.is_some_and(|failure| failure.class == FailureClass::Rejected);
+        let specific =
+            advice(&|role| !is_rejected && matches!(role, Some(MetricRole::Restarts | MetricRole::Up)))
+                .or_else(|| advice(&|role| is_timeout && role == Some(MetricRole::Waiting)))
+                .or_else(|| Some(failure?.next_step.replace("$name", name)))
+                .or_else(|| advice(&|_| !is_failing));
         specific.unwrap_or_else(|| {
             let Some(symptom) = symptom else { return format!("check the abnormal metrics of {name}") };
             match (symptom.kind, suspect.entity.kind, &symptom.site.target) {
                 (_, EntityKind::Host, _) => {
                     format!("move the services off {name}, and check its CPU, disk and network")
                 }
-                (_, EntityKind::External, _) => format!("check the status of {name} with its provider"),
+                (_, EntityKind::External, target) if !target.is_unresolved() => {
+                    format!("check the status of {name} with its provider")
+                }
                 (SymptomKind::Silence, ..) => {
                     format!("check whether {name} is running or stuck, and restart it")
                 }

@@ -1,4 +1,4 @@
-//! Decides which entity each symptom points to, and merges the suspects that are consequences of others.
+//! Decides which entity each symptom points to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +11,7 @@ use super::harm::Harm;
 use super::periods::AnalysisPeriods;
 use super::symptom::{SiteGroups, Symptom, SymptomKind, SymptomSite};
 use crate::definitions::{EntityDefinitions, FailureClass, FailureDefinition};
-use crate::period::MINUTE_MS;
-use crate::reader::{CallTarget, service_entity};
+use crate::reader::{CallTarget, EntityDirectory, Operation, service_entity, split_address};
 use crate::resource::ServiceId;
 
 /// Calls are delayed alike if their added times differ by at most this factor.
@@ -22,10 +21,6 @@ const SEVERE_SLOWDOWN_FACTOR: f64 = 5.0;
 const SEVERE_ADDED_SECONDS: f64 = 0.1;
 /// Failures are severe if they affect this share of their operations.
 const SEVERE_FAILURE_SHARE: f64 = 0.2;
-/// A suspect with less than this part of the harm of a suspect downstream is a side effect of it.
-const MAX_SIDE_EFFECT_HARM: f64 = 0.15;
-/// The onsets of a cause and its effect may be this far apart.
-const MAX_ONSET_DISTANCE_MS: i64 = 2 * MINUTE_MS;
 /// A call is skipped if it is missing in this share of the failed requests.
 const MIN_SKIPPED_CALL_SHARE: f64 = 0.5;
 
@@ -48,6 +43,8 @@ pub(super) struct Suspect {
     pub(super) consequences: Vec<Symptom>,
     /// The harm of its symptoms and their consequences.
     pub(super) harm: Harm,
+    /// A service whose harm this suspect has received, although no recorded call connects the two.
+    pub(super) assumed_caller: Option<EntityId>,
 }
 
 impl Suspect {
@@ -66,7 +63,16 @@ impl Suspect {
             .unwrap_or_default()
     }
 
-    fn absorb(&mut self, other: Self) {
+    /// Returns the most harmful symptom, or else the first consequence.
+    pub(super) fn main_symptom(&self) -> Option<&Symptom> {
+        self.symptoms.first().or(self.consequences.first())
+    }
+
+    pub(super) fn has_role(&self, roles: &[MetricRole]) -> bool {
+        self.findings.iter().any(|finding| finding.role.is_some_and(|role| roles.contains(&role)))
+    }
+
+    pub(super) fn absorb(&mut self, other: Self) {
         self.harm.absorb(&other.harm);
         self.consequences.extend(other.symptoms.into_iter().chain(other.consequences));
     }
@@ -79,6 +85,7 @@ pub(super) struct BlameContext<'a> {
     pub(super) periods: &'a AnalysisPeriods,
     pub(super) sites: &'a SiteGroups,
     pub(super) definitions: &'a EntityDefinitions,
+    pub(super) directory: &'a EntityDirectory,
 }
 
 impl<'a> BlameContext<'a> {
@@ -95,7 +102,7 @@ impl<'a> BlameContext<'a> {
             }
             SymptomKind::Slowness => {
                 let [seconds, normal] = symptom.mean_seconds(self.graph, self.periods);
-                seconds >= (normal * SEVERE_SLOWDOWN_FACTOR).max(normal + SEVERE_ADDED_SECONDS)
+                is_severe_slowdown(seconds, normal)
             }
             SymptomKind::ExtraCalls | SymptomKind::Silence => false,
         }
@@ -136,17 +143,74 @@ impl<'a> BlameContext<'a> {
             && (other_callers == 0 || outbound > 1)
     }
 
-    /// Returns the only system that the failing requests no longer call. Many clients record a span only after they
-    /// have connected.
-    fn skipped_dependency(&self, symptom: &Symptom) -> Option<EntityId> {
+    /// Returns the only system that the failing requests no longer call, among the calls that `is_candidate` accepts.
+    fn skipped_dependency(
+        &self,
+        symptom: &Symptom,
+        is_candidate: impl Fn(usize) -> bool,
+    ) -> Option<EntityId> {
         let graph = self.graph;
         let node = &graph.nodes[graph.groups[symptom.groups[0]].node];
-        let min_skipped = MIN_SKIPPED_CALL_SHARE * node.excess[HarmKind::Failures as usize];
+        let own_failures =
+            node.inbound.iter().map(|group| graph.groups[*group].own_excess[HarmKind::Failures as usize]);
+        let min_skipped = MIN_SKIPPED_CALL_SHARE * own_failures.sum::<f64>();
 
-        let skipped = node.outbound.iter().filter(|group| -graph.groups[**group].extra_calls >= min_skipped);
+        let skipped = node
+            .outbound
+            .iter()
+            .filter(|group| -graph.groups[**group].extra_calls >= min_skipped && is_candidate(**group));
         let targets: BTreeSet<EntityId> =
             skipped.filter_map(|group| target_entity(&graph.operation(*group).target)).collect();
         targets.first().filter(|_| targets.len() == 1).cloned()
+    }
+
+    /// Returns whether many of a group's operations have failed since the onset of a symptom.
+    fn is_broken(&self, group: usize, symptom: &Symptom) -> bool {
+        let normal = self.graph.groups[group].baseline;
+        let recent = self.graph.totals(&[group], |step| step >= symptom.deviation.onset);
+        recent.mean(recent.failures) - normal.mean(normal.failures) >= SEVERE_FAILURE_SHARE
+    }
+
+    /// Returns whether a system reports that it is down, or fails for several services.
+    pub(super) fn has_outage(&self, suspect: &Suspect) -> bool {
+        let Some(symptom) = suspect.main_symptom().filter(|_| suspect.entity.kind != EntityKind::Service)
+        else {
+            return false;
+        };
+        let failing = (0..self.graph.groups.len()).filter(|group| {
+            self.graph.operation(*group).target.peer().is_some_and(|peer| peer.id == suspect.entity)
+                && self.is_broken(*group, symptom)
+        });
+        let callers: BTreeSet<&ServiceId> =
+            failing.map(|group| self.graph.operation(group).service()).collect();
+        callers.len() > 1 || suspect.has_role(&[MetricRole::Up])
+    }
+
+    /// Returns the system whose URL, or host and port, is in the message of a failure.
+    fn addressed_dependency(&self, symptom: &Symptom) -> Option<EntityId> {
+        let service = &symptom.site.service;
+        let calls = self.graph.groups_of(service, |node| &node.outbound);
+        let text = symptom.example.text();
+        let words = text
+            .split(|c: char| !c.is_alphanumeric() && !"-._:/".contains(c))
+            .map(|word| word.trim_end_matches([':', '.']));
+
+        words.filter(|word| word.contains(':')).find_map(|word| {
+            let (host, port) = split_address(word);
+            let is_called = |call: &&Operation| {
+                let called = split_address(&call.address);
+                !host.is_empty() && called.0 == host && is_compatible(called.1, port)
+            };
+            let named = self
+                .directory
+                .find_callee(service, word)
+                .filter(|callee| *callee != service && word.contains("://"));
+            self.graph
+                .parts_of(&calls)
+                .find(is_called)
+                .and_then(|call| target_entity(&call.target))
+                .or(named.map(service_entity))
+        })
     }
 
     /// Returns the dependency that the failure of a service is about. The message may name its host, as in
@@ -162,10 +226,13 @@ impl<'a> BlameContext<'a> {
 
         let mut of_kind = dependencies.iter().filter(|entity| Some(entity.kind) == definition.entity);
         let only_of_kind = of_kind.next().filter(|_| of_kind.next().is_none());
-        if only_of_kind.is_some() || definition.class != FailureClass::Unreachable {
-            return only_of_kind.cloned();
+        let named = only_of_kind.cloned().or_else(|| self.addressed_dependency(symptom));
+        if named.is_some() || definition.class != FailureClass::Unreachable {
+            return named;
         }
-        dependencies.iter().find(is_named).cloned().or_else(|| self.skipped_dependency(symptom))
+
+        // Many clients record a span only after they have connected.
+        dependencies.iter().find(is_named).cloned().or_else(|| self.skipped_dependency(symptom, |_| true))
     }
 
     fn blamed_entity(&self, symptom: &Symptom) -> EntityId {
@@ -174,7 +241,12 @@ impl<'a> BlameContext<'a> {
         let blamed = match (symptom.kind, &symptom.site.target) {
             (SymptomKind::Failures, _) if class == Some(FailureClass::Pool) => None,
             (SymptomKind::Failures, CallTarget::Unknown) => {
-                definition.and_then(|definition| self.named_dependency(symptom, definition))
+                // An open circuit breaker skips most calls, and the remaining ones fail.
+                let behind_breaker =
+                    || self.skipped_dependency(symptom, |group| self.is_broken(group, symptom));
+                definition
+                    .and_then(|definition| self.named_dependency(symptom, definition))
+                    .or_else(behind_breaker)
             }
             (SymptomKind::Failures, target) => target_entity(target),
             (SymptomKind::Slowness, CallTarget::Connection(_)) => None,
@@ -212,112 +284,10 @@ impl<'a> BlameContext<'a> {
         suspects.sort_by(|a, b| b.harm.total().total_cmp(&a.harm.total()));
         suspects
     }
+}
 
-    /// Returns whether a symptom is what a service shows while it waits for a dependency: it is slow, repeats calls,
-    /// falls behind, times out or runs out of connections.
-    fn is_waiting(&self, symptom: &Symptom) -> bool {
-        let class = self.classify(symptom).map(|failure| failure.class);
-        symptom.kind != SymptomKind::Failures
-            || matches!(class, Some(FailureClass::Pool | FailureClass::Timeout))
-    }
-
-    /// Returns how well `cause` explains the symptoms of `effect`, which is a service, if it does at all.
-    fn explanation_strength(
-        &self,
-        effect: &Suspect,
-        downstream: &BTreeSet<ServiceId>,
-        cause: &Suspect,
-    ) -> Option<f64> {
-        let symptom = effect.symptoms.first()?;
-        let service = effect.service();
-        let calls = |site: &&SymptomSite| site.service == service && site.target != CallTarget::Unknown;
-        let is_called = self
-            .sites
-            .keys()
-            .filter(calls)
-            .any(|site| target_entity(&site.target).as_ref() == Some(&cause.entity));
-        let is_downstream =
-            is_called || cause.symptoms.iter().any(|own| downstream.contains(&own.site.service));
-        let has_role = |roles: &[MetricRole]| {
-            cause.findings.iter().any(|finding| finding.role.is_some_and(|role| roles.contains(&role)))
-        };
-
-        if is_downstream && effect.harm.total() < MAX_SIDE_EFFECT_HARM * cause.harm.total() {
-            return Some(cause.harm.total());
-        }
-
-        let is_severe = cause.symptoms.iter().any(|own| self.is_severe(own)) || has_role(&[MetricRole::Up]);
-        if is_downstream && is_severe && self.is_waiting(symptom) {
-            return Some(cause.harm.total());
-        }
-
-        // Metrics do not show all calls of a service. An abnormal entity nearby may be a dependency.
-        let is_traced = self.graph.operation(symptom.groups[0]).span_key().is_some();
-        if is_traced
-            || symptom.site.target != CallTarget::Unknown
-            || !is_compatible(&cause.entity.environment, &effect.entity.environment)
-        {
-            return None;
-        }
-        let is_own_problem = effect.findings.iter().any(|finding| finding.role.is_some());
-        let is_store = matches!(cause.entity.kind, EntityKind::Database | EntityKind::Cache);
-        if is_store && has_role(&[MetricRole::Up, MetricRole::Waiting]) {
-            return Some(1.0 + cause.findings.first()?.score);
-        }
-
-        let has_calls = self.sites.keys().any(|site| site.target.service().is_some());
-        let is_neighbor = cause.entity.kind == EntityKind::Service
-            && is_compatible(&cause.entity.namespace, &effect.entity.namespace);
-        if has_calls || !is_neighbor {
-            return None;
-        }
-
-        // A slowdown may follow a leak at any time, but failures must start together with their cause.
-        let onset_ms = self.periods.step_start_ms(symptom.deviation.onset);
-        let is_timely = cause.findings.first().and_then(|finding| finding.onset_ms).is_some_and(|cause_ms| {
-            cause_ms <= onset_ms + MAX_ONSET_DISTANCE_MS
-                && (self.is_waiting(symptom) || cause_ms >= onset_ms - MAX_ONSET_DISTANCE_MS)
-        });
-        let score = |suspect: &Suspect| {
-            suspect.findings.first().filter(|finding| finding.role.is_some()).map(|finding| finding.score)
-        };
-        let slowdown = |suspect: &Suspect| {
-            let slow = suspect.symptoms.first().filter(|symptom| symptom.kind == SymptomKind::Slowness)?;
-            let [seconds, normal] = slow.mean_seconds(self.graph, self.periods);
-            (seconds > normal).then(|| 1.0 - normal / seconds)
-        };
-        match score(cause) {
-            Some(found) => (is_timely && Some(found) > score(effect)).then_some(found),
-            None => slowdown(cause).filter(|found| {
-                !is_own_problem && self.is_waiting(symptom) && Some(*found) > slowdown(effect)
-            }),
-        }
-    }
-
-    /// Moves the harm of each service that only suffers from another suspect to that suspect.
-    pub(super) fn merge_consequences(&self, mut suspects: Vec<Suspect>) -> Vec<Suspect> {
-        let mut index = 0;
-        while let Some(effect) = suspects.get(index) {
-            let is_service = effect.entity.kind == EntityKind::Service && !effect.symptoms.is_empty();
-            let downstream =
-                if is_service { self.graph.reachable([effect.service()]) } else { BTreeSet::new() };
-            let others = suspects.iter().enumerate().filter(|(other, _)| is_service && *other != index);
-            let explanations = others.filter_map(|(other, cause)| {
-                Some((other, self.explanation_strength(effect, &downstream, cause)?))
-            });
-
-            match explanations.max_by(|a, b| a.1.total_cmp(&b.1)) {
-                Some((cause, _)) => {
-                    let effect = suspects.remove(index);
-                    suspects[cause - usize::from(cause > index)].absorb(effect);
-                }
-                None => index += 1,
-            }
-        }
-
-        suspects.sort_by(|a, b| b.harm.total().total_cmp(&a.harm.total()));
-        suspects
-    }
+pub(super) fn is_severe_slowdown(seconds: f64, normal: f64) -> bool {
+    seconds >= (normal * SEVERE_SLOWDOWN_FACTOR).max(normal + SEVERE_ADDED_SECONDS)
 }
 
 /// Returns the service or the system that a call goes to.

@@ -126,9 +126,22 @@ impl Symptom {
         if let CellTest::Failure(failure) = &self.test { failure } else { "" }
     }
 
+    /// Returns whether a service fails requests by itself, without an exception that shows why.
+    pub(super) fn is_unexplained_failure(&self) -> bool {
+        self.kind == SymptomKind::Failures
+            && self.site.target == CallTarget::Unknown
+            && self.example.exception.is_empty()
+    }
+
     /// Returns the affected share of the operations since the onset.
     pub(super) fn share(&self, periods: &AnalysisPeriods) -> f64 {
         self.deviation.sum(self.deviation.affected_steps(periods)).share()
+    }
+
+    /// Like [`Self::share`], but among the operations of any groups.
+    pub(super) fn share_among(&self, groups: &[usize], graph: &CallGraph, periods: &AnalysisPeriods) -> f64 {
+        let steps = self.test.count_by_step(graph, groups, periods);
+        steps[self.deviation.affected_steps(periods)].iter().copied().sum::<Proportion>().share()
     }
 
     /// Returns the operation that has the most abnormal samples in the window.

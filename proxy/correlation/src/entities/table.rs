@@ -1,6 +1,6 @@
 //! Collects entities and their relations from catalog entries, operations, metrics and exceptions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_api::types::catalog::{LatencyQuantiles, RequestStats, ServiceTraffic};
 use tricord_api::types::entities::{
@@ -20,6 +20,7 @@ use crate::reader::{
     workload_name,
 };
 use crate::resource::{ResourceId, ServiceId};
+use crate::services::ActivePeriods;
 use crate::significance::{Proportion, bucket_quantile};
 
 /// An entity, and the requests or calls that it received.
@@ -27,6 +28,8 @@ use crate::significance::{Proportion, bucket_quantile};
 struct EntityRow {
     entity: Entity,
     failures: Option<Proportion>,
+    /// The services that reported those requests or calls.
+    observers: BTreeSet<ServiceId>,
     /// The number of spans in each duration bucket.
     buckets: BTreeMap<u16, f64>,
     /// The total time and the number of calls by target. The own code has no target.
@@ -55,6 +58,7 @@ impl EntityRow {
     }
 
     fn count(&mut self, operation: &Operation) {
+        self.observers.insert(operation.service().clone());
         for cell in &operation.cells {
             self.failures.get_or_insert_default().add(cell.count, operation.is_failed());
             if operation.span_key().is_some() {
@@ -307,6 +311,7 @@ impl EntityTable {
         let is_detailed = group.service.name == self.detailed_service;
         let row = self.part_row(&group.service, EntityKind::Exception, &group.name, group.signal);
         row.failures.get_or_insert_default().add(group.count, true);
+        row.observers.insert(group.service);
         if row.entity.message.is_empty() {
             row.entity.message = group.message;
             row.entity.examples = group.examples.filter(|_| is_detailed);
@@ -316,13 +321,15 @@ impl EntityTable {
         row.entity.occurred = row.entity.occurred.into_iter().chain(group.occurred).reduce(span_both);
     }
 
-    pub(super) fn finish(self, window: Period) -> Vec<Entity> {
+    pub(super) fn finish(self, window: Period, periods: &ActivePeriods) -> Vec<Entity> {
         let entities = self.rows.into_iter().map(|(id, row)| {
             let seconds = |share: f64| Some(midpoint_ns(bucket_quantile(&row.buckets, share)?) / 1e9);
             let latency =
                 || Some(LatencyQuantiles { p50: seconds(0.5)?, p95: seconds(0.95)?, p99: seconds(0.99)? });
+            let active =
+                row.observers.iter().map(|service| periods.get(service)).min_by_key(|period| period.start_ms);
             let traffic = row.failures.map(|failures| ServiceTraffic {
-                stats: RequestStats::new(failures.total, failures.hits, window),
+                stats: RequestStats::new(failures.total, failures.hits, active.unwrap_or(window)),
                 latency_seconds: latency(),
             });
             Entity { id, traffic, time_spent: row.time_per_request(), ..row.entity }

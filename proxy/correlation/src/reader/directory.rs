@@ -35,9 +35,10 @@ pub fn host_entity(environment: &str, name: &str) -> EntityId {
     }
 }
 
-/// Splits an address, or a URL without a path, into its host and its port.
-pub(super) fn split_address(address: &str) -> (&str, &str) {
-    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
+/// Splits an address or a URL into its host and its port.
+pub fn split_address(address: &str) -> (&str, &str) {
+    let authority = address.split_once("://").and_then(|(_, rest)| rest.split('/').next());
+    let address = authority.unwrap_or(address);
     match address.rsplit_once(':') {
         Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, port),
         _ => (address, ""),
@@ -47,6 +48,17 @@ pub(super) fn split_address(address: &str) -> (&str, &str) {
 /// Returns whether a host name means a different machine to each process.
 pub(super) fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// Returns whether a host is in a private network, judging by its name or IP address.
+pub(super) fn is_internal_host(host: &str) -> bool {
+    match host.trim_matches(['[', ']']).parse() {
+        Ok(IpAddr::V4(ip)) => ip.is_private() || ip.is_loopback(),
+        Ok(IpAddr::V6(ip)) => ip.is_unique_local() || ip.is_loopback(),
+        Err(_) => {
+            !host.contains('.') || [".svc", ".local", ".internal"].iter().any(|end| host.ends_with(end))
+        }
+    }
 }
 
 /// Returns the node of a resource, or else the host of its scrape address.
@@ -78,6 +90,8 @@ pub struct EntityDirectory {
     /// The services with spans, by their [`SERVICE_ATTRIBUTES`].
     by_service_labels: HashMap<Labels, Arc<ServiceId>>,
     by_name: HashMap<String, BTreeSet<ServiceId>>,
+    /// The services on each host or in each pod, with the port of their scrape address or an empty string.
+    by_host: HashMap<String, BTreeSet<(ServiceId, String)>>,
 }
 
 impl EntityDirectory {
@@ -86,6 +100,7 @@ impl EntityDirectory {
         let mut by_labels = HashMap::new();
         let mut by_service_labels = HashMap::new();
         let mut by_name: HashMap<String, BTreeSet<ServiceId>> = HashMap::new();
+        let mut by_host: HashMap<String, BTreeSet<(ServiceId, String)>> = HashMap::new();
         for (index, entry) in entries.iter_mut().enumerate() {
             name_after_workload(&mut entry.resource, &entry.labels);
             by_labels.insert((entry.signal, entry.labels.clone()), index);
@@ -96,10 +111,13 @@ impl EntityDirectory {
                 by_service_labels.entry(labels).or_insert_with(|| Arc::new(service.clone()));
             }
             if !service.name.is_empty() {
+                for (host, port) in list_addresses(&entry.resource) {
+                    by_host.entry(host.to_owned()).or_default().insert((service.clone(), port.to_owned()));
+                }
                 by_name.entry(service.name.clone()).or_default().insert(service);
             }
         }
-        Self { entries, by_labels, by_service_labels, by_name }
+        Self { entries, by_labels, by_service_labels, by_name, by_host }
     }
 
     /// Returns the catalog entries that the directory was built from.
@@ -157,12 +175,11 @@ impl EntityDirectory {
 
     /// Returns the service that `caller` reaches at an address, if the host is named after the service or after one
     /// of its replicas, such as `cart-2`. In a Kubernetes cluster, the host may include a namespace.
-    pub(super) fn find_callee(&self, caller: &ServiceId, address: &str) -> Option<&ServiceId> {
+    pub(crate) fn find_callee(&self, caller: &ServiceId, address: &str) -> Option<&ServiceId> {
         let host = split_address(address).0;
         let (name, domain) = host.split_once('.').unwrap_or((host, ""));
         let namespace = domain.split('.').next().unwrap_or_default();
-        let is_internal =
-            !domain.contains('.') || [".svc", ".local", ".internal"].iter().any(|end| host.ends_with(end));
+        let is_internal = !domain.contains('.') || is_internal_host(host);
 
         let replicated = name.rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok());
         let names =
@@ -178,6 +195,51 @@ impl EntityDirectory {
                 })
             })
         })
+    }
+
+    /// Returns the service that runs at an address. A host also runs exporters and agents, so a service must serve
+    /// requests or be scraped at the same port.
+    pub(super) fn find_at_address(
+        &self,
+        caller: &ServiceId,
+        address: &str,
+        serving: &BTreeSet<ServiceId>,
+    ) -> Option<&ServiceId> {
+        let (host, port) = split_address(address);
+        let short_name = host.split('.').next().filter(|_| is_internal_host(host));
+        let hosted = self.by_host.get(host).or_else(|| self.by_host.get(short_name?))?;
+        let hosted =
+            hosted.iter().filter(|(service, _)| is_compatible(&service.environment, &caller.environment));
+
+        let find_only = |needs_port: bool, needs_requests: bool| {
+            let matching = hosted.clone().filter(|(service, scraped_port)| {
+                let has_port = !port.is_empty() && scraped_port == port;
+                (has_port || !(needs_port || is_loopback(host)))
+                    && (!needs_requests || serving.contains(service))
+            });
+            let services: BTreeSet<&ServiceId> = matching.map(|(service, _)| service).collect();
+            services.first().copied().filter(|service| services.len() == 1 && *service != caller)
+        };
+        find_only(true, true).or_else(|| find_only(false, true)).or_else(|| find_only(true, false))
+    }
+}
+
+/// Returns the hosts and ports of a process. The instance of a probe is a URL, which belongs to another process.
+fn list_addresses(resource: &ResourceIdentity) -> impl Iterator<Item = (&str, &str)> {
+    let machine = if resource.pod.is_empty() { &resource.node } else { &resource.pod };
+    let addresses = [machine, &resource.instance].into_iter();
+    addresses
+        .filter(|address| !address.is_empty() && !address.contains('/'))
+        .map(|address| split_address(address))
+}
+
+/// Appends a port to an address that has none.
+pub(super) fn join_address(address: &str, default_port: &str) -> Arc<str> {
+    match split_address(address) {
+        (host, "") if !host.is_empty() && !host.contains(':') && !default_port.is_empty() => {
+            format!("{host}:{default_port}").into()
+        }
+        _ => address.into(),
     }
 }
 

@@ -12,7 +12,8 @@ use tricord_proxy_engine::catalog::ResourceIdentity;
 
 use super::directory::{is_loopback, split_address};
 use super::{
-    Operation, PeerSystem, QUERY_CONCURRENCY, SystemReader, host_name, service_entity, workload_name,
+    Operation, PeerSystem, QUERY_CONCURRENCY, SystemReader, host_entity, host_name, service_entity,
+    workload_name,
 };
 use crate::definitions::{HarmfulDirection, MetricDefinition, MetricUnit};
 use crate::period::REPORT_INTERVAL_MS;
@@ -70,11 +71,14 @@ impl MetricSeries {
         self.labels.filtered(|name| !self.is_identity_label(name))
     }
 
-    /// Describes the metric and its entity, as in `the disk utilization {mountpoint="/"} of host web-1`.
+    /// Describes the metric and its entity, as in `the disk utilization {mountpoint="/"} of host web-1`. For the
+    /// time until something expires, it describes that thing.
     pub fn describe(&self) -> String {
         let details = self.detail_labels();
         let details = if details.is_empty() { String::new() } else { format!(" {details}") };
-        format!("the {}{details} of {}", self.definition.title, describe_entity(&self.entity))
+        let title = &self.definition.title;
+        let expiring = title.strip_prefix("time until the ").and_then(|rest| rest.strip_suffix(" expires"));
+        format!("the {}{details} of {}", expiring.unwrap_or(title), describe_entity(&self.entity))
     }
 
     /// Returns the PromQL query of the series, together with the other series of its process.
@@ -109,6 +113,7 @@ fn infer_definition(name: &str, names: &BTreeSet<String>) -> MetricDefinition {
         entity: EntityKind::Service,
         system: String::new(),
         name_labels: Vec::new(),
+        address_labels: Vec::new(),
         role: MetricRole::Usage,
         unit: MetricUnit::Number,
         harmful: HarmfulDirection::Rise,
@@ -134,6 +139,20 @@ impl SystemReader<'_> {
             metrics.extend(existing.map(|name| (Arc::new(definition.clone()), name.as_str())));
         }
         self.read_metrics(metrics, true).await
+    }
+
+    /// Returns the series that rise when a process reloads its configuration.
+    #[tricord_runtime::boxed_future]
+    pub(crate) async fn read_reloads(&self) -> Result<Vec<MetricSeries>, Error> {
+        let names = self.definitions.reloads.iter().filter(|name| self.metric_names.contains(*name));
+        let metrics = names.map(|name| {
+            let query = "max by ($resource) ($metric{$filter})".to_owned();
+            (
+                Arc::new(MetricDefinition { query, ..infer_definition(name, &self.metric_names) }),
+                name.as_str(),
+            )
+        });
+        self.read_metrics(metrics.collect(), false).await
     }
 
     /// Returns the series of the metrics that no definition mentions. If a definition selects some metrics with a
@@ -246,6 +265,19 @@ impl SystemReader<'_> {
         labels: &Labels,
         resource: &mut ResourceIdentity,
     ) -> EntityId {
+        let address = first_label(labels, &definition.address_labels);
+        let host = split_address(address).0;
+        if !host.is_empty() {
+            let prober = ServiceId::from(&*resource);
+            let probed = self
+                .directory
+                .find_callee(&prober, address)
+                .or_else(|| self.directory.find_at_address(&prober, address, &BTreeSet::new()));
+            let external =
+                EntityId { kind: EntityKind::External, ..host_entity(&resource.environment, host) };
+            return probed.map_or(external, service_entity);
+        }
+
         let named = first_label(labels, &definition.name_labels);
         let name = match definition.entity {
             EntityKind::Service => {

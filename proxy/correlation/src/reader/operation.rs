@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use tricord_api::types::entities::EntityId;
+use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_fragment::operation_stats::{
     OperationField, OperationKey, OperationOutcome, OperationRole, SERVICE_ATTRIBUTES, SpanExample,
 };
 use tricord_model::text::quote;
 use tricord_model::{Signal, escape_regexp};
 
-use crate::resource::{ResourceId, ServiceId};
+use super::directory::{is_internal_host, split_address};
+use crate::resource::{REQUEST_SPAN, ResourceId, ServiceId};
 
 /// A database, cache, queue or external API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -40,6 +41,13 @@ impl CallTarget {
         }
     }
 
+    /// Returns whether the target is a private address at which no service is known.
+    pub(crate) fn is_unresolved(&self) -> bool {
+        self.peer().is_some_and(|peer| {
+            peer.id.kind == EntityKind::External && is_internal_host(split_address(&peer.id.name).0)
+        })
+    }
+
     pub(crate) fn service(&self) -> Option<&ServiceId> {
         match self {
             Self::Service(service, _) => Some(service),
@@ -63,19 +71,24 @@ pub struct StepCell {
 }
 
 /// The data from which an operation was read.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum OperationSource {
     Spans {
         key: OperationKey,
         /// A span of the timeline's last segment.
         example: Option<SpanExample>,
     },
-    /// PromQL queries for the rate of the operation, and for the mean duration of all outcomes.
-    Metrics { rate_query: String, duration_query: String },
+    Metrics {
+        /// The index of the request definition.
+        definition: usize,
+        rate_query: String,
+        /// The query for the mean duration of all outcomes.
+        duration_query: String,
+    },
 }
 
 /// The requests, messages or calls of one process that have the same operation, target and outcome.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Operation {
     pub(crate) process: Arc<ResourceId>,
     pub role: OperationRole,
@@ -84,14 +97,23 @@ pub struct Operation {
     /// The statement of a database call, or else the span name.
     pub(crate) name: Arc<str>,
     pub(crate) target: CallTarget,
+    /// The host and the port that the calls went to, as far as they are known.
+    pub(crate) address: Arc<str>,
     /// The service that received the messages of a producer.
     pub(crate) consumer: Option<Arc<ServiceId>>,
     /// Metrics do not show where a failure started, so their failures are all their own.
     pub(crate) outcome: OperationOutcome,
     /// The exception type or the status of a failure, such as `KeyError` or `status 429`. It may be empty.
     pub(crate) failure: Arc<str>,
+    /// The status of the responses, if it is a 4xx. Only the client's instrumentation reports that as a failure.
+    pub(crate) rejection: Option<u16>,
     pub cells: Vec<StepCell>,
     pub(crate) source: OperationSource,
+}
+
+/// Parses an HTTP status with which a server rejects a request.
+pub(super) fn parse_rejection(status: &str) -> Option<u16> {
+    status.parse().ok().filter(|code| (400..500).contains(code))
 }
 
 impl Operation {
@@ -101,6 +123,16 @@ impl Operation {
 
     pub(crate) fn is_failed(&self) -> bool {
         self.outcome != OperationOutcome::Success
+    }
+
+    /// Returns whether the operation counts as failed although its spans have no error status.
+    pub(crate) fn has_unmarked_failure(&self) -> bool {
+        self.is_failed() && self.span_key().is_some_and(|key| key.outcome == OperationOutcome::Success)
+    }
+
+    /// Returns the number of requests or calls in the steps for which `is_included` is true.
+    pub(crate) fn count(&self, is_included: impl Fn(usize) -> bool) -> f64 {
+        self.cells.iter().filter(|cell| is_included(cell.step.into())).map(|cell| cell.count).sum()
     }
 
     /// Returns whether nothing downstream explains the failures, and they have this exception type or status.
@@ -139,7 +171,7 @@ impl Operation {
         let key = self.span_key()?;
         let mut conditions = vec![self.service_condition()?];
         conditions.push(match self.role {
-            OperationRole::Serve => "(kind = server || nestedSetParent < 0)".to_owned(),
+            OperationRole::Serve => REQUEST_SPAN.to_owned(),
             OperationRole::Consume => "kind = consumer".to_owned(),
             OperationRole::Call => "kind = client".to_owned(),
             OperationRole::Produce => "kind = producer".to_owned(),
@@ -177,14 +209,21 @@ impl Operation {
         Some(format!("{}{name}", self.span_condition()?))
     }
 
+    /// Returns ` && ` and the TraceQL condition for the value of a field, or nothing if the spans lack the field.
+    pub(crate) fn field_condition(&self, field: OperationField) -> String {
+        let Some(value) = self.span_key().and_then(|key| key.field(field)) else { return String::new() };
+        let is_number = field != OperationField::ErrorType && value.text.parse::<u32>().is_ok();
+        let literal = if is_number { value.text.to_string() } else { quote(&value.text) };
+        format!(" && span.{} = {literal}", quote_attribute(&value.attribute))
+    }
+
     /// Returns the TraceQL condition for the failed spans that have this operation's status code.
     pub(crate) fn failure_condition(&self) -> Option<String> {
-        let status = self.span_key()?.field(OperationField::StatusCode).map(|status| {
-            let is_number = status.text.parse::<u32>().is_ok();
-            let value = if is_number { status.text.to_string() } else { quote(&status.text) };
-            format!(" && span.{} = {value}", quote_attribute(&status.attribute))
-        });
-        Some(format!("{} && status = error{}", self.span_condition()?, status.unwrap_or_default()))
+        let error = match self.has_unmarked_failure() {
+            true => self.field_condition(OperationField::ErrorType),
+            false => " && status = error".to_owned(),
+        };
+        Some(format!("{}{error}{}", self.span_condition()?, self.field_condition(OperationField::StatusCode)))
     }
 }
 

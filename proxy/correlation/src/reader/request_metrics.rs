@@ -7,15 +7,16 @@ use futures::future::{try_join_all, try_join3};
 use futures::{StreamExt, TryStreamExt, stream};
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_fragment::operation_stats::{OperationOutcome, OperationRole};
-use tricord_model::{Labels, Signal, identity_names, is_compatible};
+use tricord_model::{Labels, Signal, identity_names};
 use tricord_promql::value::{EvalGrid, SeriesColumn};
 use tricord_proxy_engine::Error;
 
-use super::directory::split_address;
+use super::directory::{join_address, split_address};
 use super::health_metrics::{first_label, format_matchers};
+use super::operation::parse_rejection;
 use super::{
-    CallTarget, Operation, OperationSource, PeerSystem, QUERY_CONCURRENCY, StepCell, SystemReader,
-    TimelineSegment,
+    CallTarget, Operation, OperationSet, OperationSource, PeerSystem, QUERY_CONCURRENCY, StepCell,
+    SystemReader, TimelineSegment, aliases, sampling,
 };
 use crate::definitions::RequestDefinition;
 use crate::resource::{ResourceId, ServiceId};
@@ -61,13 +62,26 @@ impl CounterName {
 /// The increase of a counter in each step, by the labels that the definition groups by.
 type Increases = BTreeMap<Labels, Vec<f64>>;
 
+type ServiceFilter<'a> = dyn Fn(&ServiceId) -> bool + Sync + 'a;
+
 /// The counters of one definition that the tenant has.
 struct RequestSource<'a> {
     reader: &'a SystemReader<'a>,
     definition: &'a RequestDefinition,
+    /// The position of the definition.
+    index: usize,
+    separates_rejections: bool,
     total: CounterName,
     failures: Option<CounterName>,
     durations: Vec<[CounterName; 2]>,
+}
+
+/// The data of one definition.
+#[derive(Default)]
+struct SourceReading {
+    operations: Vec<Operation>,
+    /// The requests in the last segment of the services that have spans too.
+    traced_requests: BTreeMap<ServiceId, f64>,
 }
 
 /// The requests of one label set without its status.
@@ -77,7 +91,7 @@ struct RequestSeries {
     seconds: Vec<f64>,
     /// The index of the histogram that `seconds` comes from.
     histogram: Option<usize>,
-    /// The failures by status, each with its rate query.
+    /// The failures and rejections by status, each with its rate query. A counter of failures has no status.
     failures: BTreeMap<String, (Vec<f64>, String)>,
 }
 
@@ -86,8 +100,42 @@ fn add_steps(sums: &mut Vec<f64>, values: &[f64]) {
     sums.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
 }
 
+/// Adds the increases of a counter in one segment. Unlike `increase()`, this counts the first value of a series that
+/// appears later than the others of its target, which is how the first failures of a service usually appear.
+fn add_increases(
+    increases: &mut Increases,
+    columns: Vec<SeriesColumn>,
+    segment: &TimelineSegment,
+    step_count: usize,
+    factor: f64,
+) {
+    let target = |column: &SeriesColumn| column.labels.filtered(|name| name == "job" || name == "instance");
+    let mut first_points: BTreeMap<Labels, usize> = BTreeMap::new();
+    for column in &columns {
+        let first = column.floats.iter().position(|value| value.is_finite()).unwrap_or(usize::MAX);
+        first_points.entry(target(column)).and_modify(|known| *known = first.min(*known)).or_insert(first);
+    }
+
+    for column in columns {
+        let first_of_target = first_points[&target(&column)];
+        let steps = increases.entry(column.labels).or_insert_with(|| vec![0.0; step_count]);
+        let mut previous = None;
+        for (point, value) in column.floats.into_iter().enumerate().filter(|(_, value)| value.is_finite()) {
+            let increase = match previous.replace(value) {
+                Some(previous) if value >= previous => value - previous,
+                // The process restarted, or one of the summed series ended.
+                Some(previous) if value >= previous / 2.0 => continue,
+                None if point <= first_of_target => continue,
+                _ => value,
+            };
+            steps[segment.steps.start + point - 1] = increase * factor;
+        }
+    }
+}
+
 impl<'a> RequestSource<'a> {
-    fn find(reader: &'a SystemReader<'a>, definition: &'a RequestDefinition) -> Option<Self> {
+    fn find(reader: &'a SystemReader<'a>, index: usize, separates_rejections: bool) -> Option<Self> {
+        let definition = &reader.definitions.requests[index];
         let families = definition.durations.iter();
         let durations: Vec<_> =
             families.filter_map(|family| CounterName::of_histogram(reader, family)).collect();
@@ -98,6 +146,8 @@ impl<'a> RequestSource<'a> {
         Some(Self {
             reader,
             definition,
+            index,
+            separates_rejections,
             total,
             failures: CounterName::plain(reader, &definition.failures),
             durations,
@@ -123,8 +173,6 @@ impl<'a> RequestSource<'a> {
         self.reader.session.evaluate_promql_with_lookback(&query, grid, LOOKBACK_MS).await
     }
 
-    /// Returns the increases of a counter. Unlike `increase()`, this counts the first value of a series that
-    /// appears later than the others of its target, which is how the first failures of a service usually appear.
     async fn read_increases(&self, counter: Option<&CounterName>) -> Result<Increases, Error> {
         let timeline = self.reader.timeline;
         let mut increases = Increases::new();
@@ -132,34 +180,7 @@ impl<'a> RequestSource<'a> {
 
         for segment in &timeline.segments {
             let columns = self.query(counter, segment).await?;
-            let target =
-                |column: &SeriesColumn| column.labels.filtered(|name| name == "job" || name == "instance");
-            let mut first_points: BTreeMap<Labels, usize> = BTreeMap::new();
-            for column in &columns {
-                let first = column.floats.iter().position(|value| value.is_finite()).unwrap_or(usize::MAX);
-                first_points
-                    .entry(target(column))
-                    .and_modify(|known| *known = first.min(*known))
-                    .or_insert(first);
-            }
-
-            for column in columns {
-                let first_of_target = first_points[&target(&column)];
-                let steps = increases.entry(column.labels).or_insert_with(|| vec![0.0; timeline.len()]);
-                let mut previous = None;
-                for (point, value) in
-                    column.floats.into_iter().enumerate().filter(|(_, value)| value.is_finite())
-                {
-                    let increase = match previous.replace(value) {
-                        Some(previous) if value >= previous => value - previous,
-                        // The process restarted, or one of the summed series ended.
-                        Some(previous) if value >= previous / 2.0 => continue,
-                        None if point <= first_of_target => continue,
-                        _ => value,
-                    };
-                    steps[segment.steps.start + point - 1] = increase * counter.factor;
-                }
-            }
+            add_increases(&mut increases, columns, segment, timeline.len(), counter.factor);
         }
         Ok(increases)
     }
@@ -167,7 +188,10 @@ impl<'a> RequestSource<'a> {
     fn process(&self, labels: &Labels) -> ResourceId {
         let definition = self.definition;
         if definition.service_labels.is_empty() {
-            return self.reader.directory.series_resource(Signal::Metrics, labels).into();
+            // A label such as `service` names a proxy's backend here, and not the process.
+            let peer_label = definition.peer_labels.iter().find(|name| labels.get(name).is_some());
+            let own_labels = labels.filtered(|name| peer_label.is_none_or(|peer| peer != name));
+            return self.reader.directory.series_resource(Signal::Metrics, &own_labels).into();
         }
 
         let declared = ServiceId {
@@ -195,18 +219,31 @@ impl<'a> RequestSource<'a> {
     }
 
     /// Returns the operations of the services for which `is_wanted` is true.
-    async fn read(&self, is_wanted: &impl Fn(&ServiceId) -> bool) -> Result<Vec<Operation>, Error> {
+    async fn read(&self, is_wanted: &ServiceFilter<'_>) -> Result<SourceReading, Error> {
         // Most services that have request metrics also have spans, and one segment is enough to find that out. The
         // first segment is needed only if the series have stopped, or if the definition's matchers select none.
-        let mut probed = Vec::new();
-        for segment in self.reader.timeline.segments.iter().rev().filter(|segment| segment.has_own_series) {
-            probed = self.query(&self.total, segment).await?;
+        let timeline = self.reader.timeline;
+        let mut probed = Increases::new();
+        for segment in timeline.segments.iter().rev().filter(|segment| segment.has_own_series) {
+            add_increases(&mut probed, self.query(&self.total, segment).await?, segment, timeline.len(), 1.0);
             if !probed.is_empty() {
                 break;
             }
         }
-        if !probed.iter().any(|column| is_wanted(&self.process(&column.labels).service)) {
-            return Ok(Vec::new());
+
+        let mut reading = SourceReading::default();
+        let mut has_wanted = false;
+        for (labels, steps) in &probed {
+            let service = self.process(labels).service;
+            if is_wanted(&service) {
+                has_wanted = true;
+            } else if self.counts_all_requests() {
+                *reading.traced_requests.entry(service).or_default() +=
+                    steps[timeline.last_steps()].iter().sum::<f64>();
+            }
+        }
+        if !has_wanted {
+            return Ok(reading);
         }
 
         // The increases of each counter, their sums and the cells have about as many series.
@@ -229,7 +266,21 @@ impl<'a> RequestSource<'a> {
 
         let cells: usize = operations.iter().map(|operation| operation.cells.len()).sum();
         self.reader.session.reserve((cells * size_of::<StepCell>()) as u64)?;
-        Ok(operations)
+        Ok(SourceReading { operations, ..reading })
+    }
+
+    async fn read_within_limits(&self, is_wanted: &ServiceFilter<'_>) -> Result<SourceReading, Error> {
+        let result = self.read(is_wanted).await;
+        self.reader.session.skip_over_limit(&self.total.metric, result).map(Option::unwrap_or_default)
+    }
+
+    /// Returns whether the counters have the requests of services, including those whose spans were not sampled.
+    fn counts_all_requests(&self) -> bool {
+        self.definition.role == OperationRole::Serve && !self.total.metric.starts_with("traces_")
+    }
+
+    fn is_failure(&self, status: &str) -> bool {
+        self.definition.failed_status.as_ref().is_some_and(|pattern| pattern.is_match(status))
     }
 
     fn combine(
@@ -243,19 +294,20 @@ impl<'a> RequestSource<'a> {
         for (labels, steps) in totals {
             let own_labels = self.operation_labels(labels);
             let status = first_label(labels, &definition.status_labels);
-            let is_failure =
-                definition.failed_status.as_ref().is_some_and(|pattern| pattern.is_match(status));
+            let is_separate =
+                self.is_failure(status) || (self.separates_rejections && parse_rejection(status).is_some());
             let with_status = labels.filtered(|name| {
                 own_labels.get(name).is_some() || definition.status_labels.iter().any(|label| label == name)
             });
 
             let series = all.entry(own_labels).or_default();
             add_steps(&mut series.totals, steps);
-            if is_failure && !status.is_empty() {
-                let is_code = status.parse::<u32>().is_ok();
-                let name = if is_code { format!("status {status}") } else { status.to_owned() };
+            if is_separate && !status.is_empty() {
                 let query = self.total.rate_query(&self.matchers(&with_status));
-                add_steps(&mut series.failures.entry(name).or_insert((Vec::new(), query)).0, steps);
+                add_steps(
+                    &mut series.failures.entry(status.to_owned()).or_insert((Vec::new(), query)).0,
+                    steps,
+                );
             }
         }
 
@@ -278,7 +330,7 @@ impl<'a> RequestSource<'a> {
         all
     }
 
-    /// Returns the target of a call. [`resolve_services`] later replaces the targets that are services.
+    /// Returns the target of a call. [`aliases`] later replaces the targets that are services.
     fn target(&self, service: &ServiceId, labels: &Labels) -> CallTarget {
         let name = split_address(first_label(labels, &self.definition.peer_labels)).0;
         if name.is_empty() {
@@ -301,7 +353,15 @@ impl<'a> RequestSource<'a> {
             format!("{sum} / {count}")
         });
 
-        let build = |failure: Option<&str>, counts: &[f64], seconds: &[f64], rate_query: String| {
+        let address = join_address(
+            first_label(labels, &self.definition.peer_labels),
+            first_label(labels, &self.definition.port_labels),
+        );
+
+        let build = |status: Option<&str>, counts: &[f64], seconds: &[f64], rate_query: String| {
+            let failure = status.filter(|status| status.is_empty() || self.is_failure(status));
+            let prefix =
+                if failure.is_some_and(|status| status.parse::<u32>().is_ok()) { "status " } else { "" };
             let cells = counts.iter().enumerate().map(|(step, count)| StepCell {
                 step: step as u16,
                 samples: *count as f32,
@@ -315,11 +375,17 @@ impl<'a> RequestSource<'a> {
                 endpoint: Arc::default(),
                 name: first_label(labels, &self.definition.endpoint_labels).into(),
                 target: target.clone(),
+                address: address.clone(),
                 consumer: None,
                 outcome: failure.map_or(OperationOutcome::Success, |_| OperationOutcome::OwnFailure),
-                failure: failure.unwrap_or_default().into(),
+                failure: format!("{prefix}{}", failure.unwrap_or_default()).into(),
+                rejection: status.and_then(parse_rejection),
                 cells: cells.filter(|cell| cell.count > 0.0 || cell.seconds > 0.0).collect(),
-                source: OperationSource::Metrics { rate_query, duration_query: duration_query.clone() },
+                source: OperationSource::Metrics {
+                    definition: self.index,
+                    rate_query,
+                    duration_query: duration_query.clone(),
+                },
             }
         };
 
@@ -335,63 +401,78 @@ impl<'a> RequestSource<'a> {
     }
 }
 
-/// Replaces the external targets that name a known service.
-fn resolve_services(reader: &SystemReader<'_>, operations: &mut [Operation]) {
-    let served = operations.iter().filter(|operation| operation.role.is_inbound());
-    let served: BTreeSet<ServiceId> = served.map(|operation| operation.service().clone()).collect();
-
-    for operation in operations {
-        let Some(peer) = operation.target.peer().filter(|peer| peer.id.kind == EntityKind::External) else {
-            continue;
-        };
-        let caller = operation.service();
-        let is_callee = |service: &&ServiceId| {
-            service.name == peer.id.name && is_compatible(&service.environment, &caller.environment)
-        };
-
-        let callee =
-            reader.directory.find_callee(caller, &peer.id.name).or_else(|| served.iter().find(is_callee));
-        if let Some(callee) = callee {
-            operation.target = CallTarget::Service(Arc::new(callee.clone()), Arc::default());
-        }
-    }
+async fn read_sources(
+    sources: Vec<&RequestSource<'_>>,
+    is_wanted: &ServiceFilter<'_>,
+) -> Result<Vec<SourceReading>, Error> {
+    let reads: Vec<_> = sources.into_iter().map(|source| source.read_within_limits(is_wanted)).collect();
+    stream::iter(reads).buffered(QUERY_CONCURRENCY).try_collect().await
 }
 
-/// Returns the operations of the services that `from_spans` does not have.
-pub(super) async fn read(
+/// Adds the operations of the services that have none from spans.
+pub(super) async fn add(
     reader: &SystemReader<'_>,
-    from_spans: &[Operation],
-) -> Result<Vec<Operation>, Error> {
-    let traced: BTreeSet<&ServiceId> = from_spans.iter().map(Operation::service).collect();
+    set: &mut OperationSet,
+    is_for_causes: bool,
+) -> Result<(), Error> {
+    let OperationSet { operations, counted_requests, .. } = set;
+    let traced: BTreeSet<&ServiceId> = operations.iter().map(Operation::service).collect();
     let traced_names: BTreeSet<&str> = traced.iter().map(|service| service.name.as_str()).collect();
     let is_wanted = |service: &ServiceId| {
         !traced_names.contains(service.name.as_str()) || !traced.iter().any(|other| service.matches(other))
     };
 
+    let definitions = &reader.definitions.requests;
     let sources =
-        reader.definitions.requests.iter().filter_map(|definition| RequestSource::find(reader, definition));
-    let read_source = async |source: RequestSource<'_>| {
-        let result = source.read(&is_wanted).await;
-        reader.session.skip_over_limit(&source.total.metric, result).map(Option::unwrap_or_default)
-    };
-    let reads: Vec<_> = sources.map(&read_source).collect();
-    let by_source: Vec<Vec<Operation>> =
-        stream::iter(reads).buffered(QUERY_CONCURRENCY).try_collect().await?;
+        (0..definitions.len()).filter_map(|index| RequestSource::find(reader, index, is_for_causes));
+    let sources: Vec<_> = sources.collect();
+    let readings = read_sources(sources.iter().collect(), &is_wanted).await?;
 
-    let mut sources: Vec<usize> = Vec::new();
-    let mut operations = Vec::new();
-    for (source, found) in by_source.into_iter().enumerate() {
-        sources.extend(found.iter().map(|_| source));
-        operations.extend(found);
+    if is_for_causes {
+        let counted = readings.iter().rev().flat_map(|reading| reading.traced_requests.clone()).collect();
+        sampling::scale_spans(operations, &counted, &reader.timeline.last_steps());
+
+        let rejecting = sampling::find_rejecting(operations, &reader.timeline.last_steps());
+        let counters =
+            sources.iter().filter(|source| !rejecting.is_empty() && source.counts_all_requests()).collect();
+        let readings = read_sources(counters, &|service| rejecting.contains(service)).await?;
+        counted_requests.extend(readings.into_iter().flat_map(|reading| reading.operations));
+        keep_first_source(counted_requests, |one| one.service().clone(), |_| true);
     }
-    resolve_services(reader, &mut operations);
+    operations.extend(readings.into_iter().flat_map(|reading| reading.operations));
 
-    let mut chosen: BTreeMap<(ServiceId, OperationRole, CallTarget), usize> = BTreeMap::new();
-    let mut sources = sources.into_iter();
+    // The metrics of a proxy's backends repeat those of its HTTP client, under other names.
+    let is_proxied =
+        |operation: &Operation| definition_of(operation).is_some_and(|index| definitions[index].is_proxy);
+    keep_first_source(
+        operations,
+        |one| (one.service().clone(), one.role),
+        |one| one.role.is_inbound() || is_proxied(one),
+    );
+    aliases::resolve(reader.directory, operations);
+
+    keep_first_source(operations, |one| (one.service().clone(), one.role, one.target.clone()), |_| true);
+    aliases::add_backend_requests(operations, is_proxied);
+    Ok(())
+}
+
+fn definition_of(operation: &Operation) -> Option<usize> {
+    match operation.source {
+        OperationSource::Metrics { definition, .. } => Some(definition),
+        OperationSource::Spans { .. } => None,
+    }
+}
+
+/// Removes the operations whose key an earlier definition has, if they are removable.
+fn keep_first_source<K: Ord>(
+    operations: &mut Vec<Operation>,
+    key: impl Fn(&Operation) -> K,
+    is_removable: impl Fn(&Operation) -> bool,
+) {
+    let mut chosen = BTreeMap::new();
     operations.retain(|operation| {
-        let source = sources.next().unwrap_or_default();
-        let key = (operation.service().clone(), operation.role, operation.target.clone());
-        *chosen.entry(key).or_insert(source) == source
+        definition_of(operation).is_none_or(|index| {
+            *chosen.entry(key(operation)).or_insert(index) == index || !is_removable(operation)
+        })
     });
-    Ok(operations)
 }

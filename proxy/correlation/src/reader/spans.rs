@@ -16,7 +16,8 @@ use tricord_model::{Labels, Signal};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::operation_stats::SampledOperations;
 
-use super::directory::{is_loopback, split_address};
+use super::directory::{is_loopback, join_address, split_address};
+use super::operation::parse_rejection;
 use super::{
     CallTarget, Operation, OperationOptions, OperationSet, OperationSource, PeerSystem, StepCell,
     SystemReader, TimelineSegment,
@@ -31,7 +32,7 @@ pub(super) async fn read(
     reader: &SystemReader<'_>,
     options: OperationOptions<'_>,
 ) -> Result<OperationSet, Error> {
-    let mut set = OperationSet { operations: Vec::new(), is_sampled: false };
+    let mut set = OperationSet::default();
     if !reader.has_signal(Signal::Traces) {
         return Ok(set);
     }
@@ -49,7 +50,21 @@ pub(super) async fn read(
     let segments = segments.clone();
     let series = tricord_runtime::blocking_when(true, move || join_segments(&segments, results)).await;
     set.operations = build_operations(reader, series, &remote);
+    if options.is_for_causes {
+        set.operations.iter_mut().for_each(mark_abandoned);
+    }
     Ok(set)
+}
+
+/// Marks a call as failed if it has an error type but no error status, as after its caller has canceled it.
+fn mark_abandoned(operation: &mut Operation) {
+    let error_type = operation.span_key().and_then(|key| key.field(OperationField::ErrorType));
+    let is_unmarked =
+        operation.role == OperationRole::Call && !operation.is_failed() && operation.rejection.is_none();
+    if let Some(failure) = error_type.filter(|_| is_unmarked).map(|value| value.text.clone()) {
+        operation.failure = failure;
+        operation.outcome = OperationOutcome::OwnFailure;
+    }
 }
 
 async fn read_segment(
@@ -63,7 +78,7 @@ async fn read_segment(
         steps: segment.steps.len() as u16,
         attributes: reader.definitions.span_attributes(),
         service: options.service.map(str::to_owned),
-        buckets_self_time: options.buckets_self_time,
+        buckets_self_time: options.is_for_causes,
         is_estimate: false,
     };
     reader.session.read_operations(query, segment.max_spans).await
@@ -270,9 +285,11 @@ fn build_operations(
             endpoint: key.endpoint.clone(),
             name: key.field(OperationField::Statement).map_or(&key.name, |statement| &statement.text).clone(),
             target: target?,
+            address: join_address(key.text(OperationField::Address), key.text(OperationField::Port)),
             consumer: consumer.map(|callee| reader.directory.span_service(&callee.service)),
             outcome: if is_inherited { OperationOutcome::InheritedFailure } else { key.outcome },
             failure: describe_failure(&key),
+            rejection: parse_rejection(key.text(OperationField::StatusCode)),
             cells,
             source: OperationSource::Spans { key, example },
         })

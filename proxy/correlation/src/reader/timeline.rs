@@ -64,6 +64,11 @@ impl Timeline {
         steps
     }
 
+    /// Returns the steps of the last segment.
+    pub(super) fn last_steps(&self) -> Range<usize> {
+        self.segments.last().map_or(0..0, |segment| segment.steps.clone())
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.steps.len()
     }

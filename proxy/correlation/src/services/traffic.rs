@@ -130,7 +130,7 @@ pub(super) async fn measure(
 
 /// The part of a window since each service's first span. Over the whole window, the rate of a service that has
 /// just started would be far too low.
-pub(super) struct ActivePeriods {
+pub(crate) struct ActivePeriods {
     window: Period,
     first_seen_ms: BTreeMap<ServiceId, i64>,
 }
@@ -139,7 +139,7 @@ impl ActivePeriods {
     /// The shortest period, so that a first request does not appear as a high rate.
     const MIN_DURATION_MS: i64 = 10_000;
 
-    pub(super) fn new(window: Period, entries: &[CatalogEntry]) -> Self {
+    pub(crate) fn new(window: Period, entries: &[CatalogEntry]) -> Self {
         let mut first_seen_ms = BTreeMap::new();
         for entry in entries.iter().filter(|entry| entry.signal == Signal::Traces) {
             let first_ms = first_seen_ms.entry(ServiceId::from(&entry.resource)).or_insert(i64::MAX);
@@ -149,7 +149,7 @@ impl ActivePeriods {
     }
 
     /// Returns the whole window for a service without spans.
-    pub(super) fn get(&self, service: &ServiceId) -> Period {
+    pub(crate) fn get(&self, service: &ServiceId) -> Period {
         let first_ms = self.first_seen_ms.get(service).copied().unwrap_or(0);
         let start_ms = first_ms.min(self.window.end_ms - Self::MIN_DURATION_MS).max(self.window.start_ms);
         Period { start_ms, ..self.window }

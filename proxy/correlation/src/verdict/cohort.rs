@@ -271,7 +271,7 @@ impl Cohort {
         timeline.push(self.period, MINUTE_MS, self.minutes() as i64, MAX_SPANS);
         let reader = SystemReader::new(session, &self.definitions, &self.directory, &timeline).await?;
 
-        let options = OperationOptions { service: Some(&self.service.name), buckets_self_time: false };
+        let options = OperationOptions { service: Some(&self.service.name), is_for_causes: false };
         let mut operations = reader.read_operations(options).await?.operations;
         operations.retain(|operation| self.contains(operation));
         Ok(RequestData::new(&operations, self.minutes(), !self.traces.is_empty()))

@@ -10,9 +10,10 @@ use tricord_proxy_engine::Error;
 
 use super::analyze;
 use super::catalog_cache::CatalogCache;
-use crate::causes::{CausesRequest, find_causes};
+use crate::causes::{AnalysisDepth, CausesRequest, analyze_system};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
+use crate::wording::describe_entity;
 
 fn is_usage(measurement: &VerdictMeasurement) -> bool {
     matches!(measurement.kind, MeasurementKind::Cpu | MeasurementKind::Memory)
@@ -59,10 +60,18 @@ pub(super) async fn explain_regressions(
     }
     let (window, baseline) = (analysis.window, Some(analysis.baseline));
     let definitions = catalogs.definitions.clone();
-    let request = CausesRequest { service: service.clone(), window, baseline, now_ms, definitions };
-    let result = Box::pin(find_causes(session, &request)).await;
-    let Some(report) = session.skip_over_limit("the dependencies", result)? else { return Ok(None) };
-    for cause in report.causes {
+    let request =
+        CausesRequest { service: service.clone(), window, baseline, onset_ms: None, now_ms, definitions };
+    let result = analyze_system(session, &request, AnalysisDepth::Thorough).await;
+    let Some(system) = session.skip_over_limit("the dependencies", result)? else { return Ok(None) };
+
+    if let Some(cause) = system.report.causes.first().filter(|cause| system.outages.contains(&cause.entity)) {
+        let name = describe_entity(&cause.entity);
+        return Ok(Some(format!(
+            "the regression may come from {name}, which is down or also fails for other services"
+        )));
+    }
+    for cause in system.report.causes {
         if service.matches(&cause.service) {
             continue;
         }

@@ -72,7 +72,7 @@ impl RequestData {
     }
 
     fn add_queries(&mut self, operation: &Operation) {
-        let OperationSource::Metrics { rate_query, duration_query } = &operation.source else { return };
+        let OperationSource::Metrics { rate_query, duration_query, .. } = &operation.source else { return };
         let queries: &[_] = match (operation.role.is_inbound(), operation.is_failed()) {
             (true, true) => &[(MeasurementKind::Errors, rate_query)],
             (true, false) => &[

@@ -83,6 +83,23 @@ fn an_incident_is_resolved_after_ten_minutes_and_reopened_within_thirty() {
 }
 
 #[test]
+fn a_reopened_incident_shows_the_current_cause() {
+    let mut history = History::default();
+    history.inspect(1..=5, &[harm("web db", "slowness", 0)]);
+    history.inspect(6..=20, &[]);
+
+    let milder = Finding {
+        summary: "scans".to_owned(),
+        severity: Severity::Warning,
+        harm: Some(0.01),
+        ..harm("web db", "slowness", 20)
+    };
+    history.inspect(21..=21, std::slice::from_ref(&milder));
+    history.check(&["db scans open"]);
+    assert_eq!((history.0[0].severity, history.0[0].cause_onset_s), (milder.severity, milder.onset_s));
+}
+
+#[test]
 fn an_unchanged_problem_causes_no_write() {
     let mut history = History::default();
     history.inspect(1..=1, &[harm("web pay", "errors", 0)]);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use tricord_api::types::causes::CauseConfidence;
 use tricord_api::types::incidents::{Incident, IncidentEvent, IncidentEventKind, IncidentStatus};
 use tricord_api::types::inspection::{Finding, FindingKind, InspectionReport, Severity};
 
@@ -85,6 +86,8 @@ fn supersedes(finding: &Finding, known: &Finding, time_s: i64) -> bool {
     });
     finding.severity > known.severity
         || has_grown
+        || (finding.confidence == Some(CauseConfidence::High)
+            && known.confidence == Some(CauseConfidence::Low))
         || has_moved
         || (finding.change.is_some() && known.change.is_none())
 }
@@ -113,6 +116,27 @@ fn set_cause(incident: &mut Incident, finding: &Finding) -> Finding {
     std::mem::replace(&mut incident.cause, finding.clone())
 }
 
+/// Starts a new episode of an incident that is recovering or resolved.
+fn reopen(incident: &mut Incident, finding: &Finding, time_s: i64) {
+    // An open incident keeps its severity, because a change would resolve its alert and send another.
+    if !is_open(incident) {
+        incident.severity = finding.severity;
+    }
+    incident.status = IncidentStatus::Open;
+    incident.recovered_s = None;
+    incident.resolved_s = None;
+
+    add_event(incident, time_s, IncidentEventKind::Reopened, &finding.summary, "");
+}
+
+/// Makes a finding the cause, and keeps the previous one as a related finding if it is another problem.
+fn replace_cause(incident: &mut Incident, finding: &Finding) {
+    let previous = set_cause(incident, finding);
+    incident.related.insert(0, previous);
+    incident.related.retain(|known| !is_same_problem(known, finding));
+    incident.related.truncate(MAX_RELATED_FINDINGS);
+}
+
 /// Records a finding in its incident. `has_cause` is whether the same inspection has found the incident's cause.
 fn add_finding(incident: &mut Incident, finding: &Finding, has_cause: bool, time_s: i64) {
     let known = incident.related.iter().position(|known| is_same_problem(known, finding));
@@ -121,15 +145,24 @@ fn add_finding(incident: &mut Incident, finding: &Finding, has_cause: bool, time
     let explains_more = finding.kind < incident.cause.kind
         || (finding.kind == incident.cause.kind && !has_cause && is_comparable);
 
-    if is_same_problem(&incident.cause, finding) {
+    let has_ended = incident.recovered_s.or(incident.resolved_s).is_some();
+    let is_new_episode = has_ended && finding.recovered_s.is_none() && is_sustaining(incident, finding);
+
+    let is_cause = is_same_problem(&incident.cause, finding);
+    let is_new_cause = is_new_episode && (is_cause || !is_open(incident));
+    if is_new_episode {
+        reopen(incident, finding, time_s);
+    }
+
+    if is_new_cause {
+        incident.affected.clear();
+        replace_cause(incident, finding);
+    } else if is_cause {
         if supersedes(finding, &incident.cause, time_s) {
             set_cause(incident, finding);
         }
     } else if explains_more && finding.recovered_s.is_none() {
-        let previous = set_cause(incident, finding);
-        incident.related.retain(|known| !is_same_problem(known, finding));
-        incident.related.insert(0, previous);
-        incident.related.truncate(MAX_RELATED_FINDINGS);
+        replace_cause(incident, finding);
         add_event(incident, time_s, IncidentEventKind::CauseRevised, &finding.summary, "");
     } else if let Some(index) = known {
         if supersedes(finding, &incident.related[index], time_s) {
@@ -148,16 +181,7 @@ fn add_finding(incident: &mut Incident, finding: &Finding, has_cause: bool, time
 
 /// Updates the status of an incident, given the findings that sustain it.
 fn update_status(incident: &mut Incident, findings: &[&Finding], time_s: i64) {
-    if findings.iter().any(|finding| finding.recovered_s.is_none()) {
-        if incident.recovered_s.or(incident.resolved_s).is_some() {
-            add_event(incident, time_s, IncidentEventKind::Reopened, "The problem is present again.", "");
-        }
-        incident.status = IncidentStatus::Open;
-        incident.recovered_s = None;
-        incident.resolved_s = None;
-        return;
-    }
-    if !is_open(incident) {
+    if !is_open(incident) || findings.iter().any(|finding| finding.recovered_s.is_none()) {
         return;
     }
 

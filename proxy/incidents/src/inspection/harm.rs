@@ -20,8 +20,10 @@ const SEVERE_DURATION_S: i64 = 60;
 const SEASONS: [(i64, &str); 2] = [(DAY_MS, "yesterday"), (7 * DAY_MS, "a week ago")];
 /// Traffic is compared with this many steps of the two hours around an earlier time, because jobs vary in length.
 const SEASON_STEPS: i64 = 12;
-/// A drop of the traffic is usual if an earlier step had less than this part of the baseline's rate.
+/// A drop of the traffic is usual if an earlier step had less than this part of the baseline's rate, plus the part that
+/// remains now, up to a limit.
 const USUAL_DROP_RATIO: f64 = 0.25;
+const MAX_REMAINING_RATIO: f64 = 0.3;
 /// A service that has sent nothing for this long is down rather than idle.
 const MIN_DEAD_MS: i64 = 90_000;
 
@@ -59,6 +61,7 @@ fn to_finding(cause: Cause, window: Period) -> Finding {
         recovered_s: cause.recovered.map(|end| end as i64),
         predicted_s: None,
         harm: cause.harm,
+        confidence: Some(cause.confidence),
         path: cause.path,
         affected: cause.affected,
         change: cause.change,
@@ -119,6 +122,9 @@ async fn discount_silence(
     let read_rates = |period, steps| read_request_rates(session, request, &services, period, steps);
     let Ok(normal) = read_rates(analysis.report.baseline.period, 1).await else { return };
 
+    let remaining = finding.affected.first().map_or(0.0, |endpoint| 1.0 - endpoint.failed_share);
+    let usual_rate = (USUAL_DROP_RATIO + remaining.clamp(0.0, MAX_REMAINING_RATIO)) * normal[0];
+
     let end_ms = analysis.report.window.period.end_ms;
     let mut has_history = false;
     for (offset_ms, name) in SEASONS.into_iter().filter(|(offset_ms, _)| *offset_ms < end_ms) {
@@ -129,7 +135,7 @@ async fn discount_silence(
         // The steps before the first request may precede the service.
         let rates: Vec<f64> = rates.into_iter().skip_while(|rate| *rate == 0.0).collect();
         has_history |= !rates.is_empty();
-        if rates.iter().any(|rate| *rate < USUAL_DROP_RATIO * normal[0]) {
+        if rates.iter().any(|rate| *rate < usual_rate) {
             finding.severity = Severity::Info;
             finding.summary.push_str(&format!(" The traffic was also low at about this time {name}."));
             return;

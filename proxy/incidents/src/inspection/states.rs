@@ -8,7 +8,7 @@ use tricord_api::types::inspection::{Finding, FindingKind, Severity};
 use tricord_correlation::QueryLanguage;
 use tricord_correlation::causes::SystemAnalysis;
 use tricord_correlation::period::{DAY_MS, MINUTE_MS, Period};
-use tricord_correlation::reader::{MetricSeries, host_entity};
+use tricord_correlation::reader::{MetricSeries, host_entity, split_address};
 use tricord_correlation::wording::{
     describe_entity, format_date_and_time, format_time_of_day, format_value, new_finding,
 };
@@ -97,7 +97,8 @@ impl StateChecker<'_> {
             series_finding(FindingKind::Unavailable, series, description, self.period_since(since_ms));
 
         // The targets on one host fail together.
-        let address = series.process.instance.rsplit_once(':').map(|(host, _)| host);
+        let address =
+            series.process.instance.contains(':').then(|| split_address(&series.process.instance).0);
         let host = Some(series.process.node.as_str()).filter(|node| !node.is_empty()).or(address);
         let path =
             host.map(|host| vec![host_entity(&series.entity.environment, host), series.entity.clone()]);
@@ -156,12 +157,12 @@ impl StateChecker<'_> {
         }
 
         let (kind, verb) = match remaining_ms {
-            ..=0 => (FindingKind::Saturation, "reached"),
-            _ => (FindingKind::Forecast, "will reach"),
+            ..=0 => (FindingKind::Saturation, "expired"),
+            _ => (FindingKind::Forecast, "expires"),
         };
         let instance = describe_instance(series);
         let description =
-            format!("{}{instance} {verb} zero at {}", series.describe(), format_date_and_time(expiry_ms));
+            format!("{}{instance} {verb} at {}", series.describe(), format_date_and_time(expiry_ms));
         let finding = series_finding(kind, series, description, self.period_since(self.end_ms));
 
         Some(Finding {

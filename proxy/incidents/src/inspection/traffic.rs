@@ -27,7 +27,7 @@ pub(super) async fn read_request_rates(
     let reader = SystemReader::new(session, &request.definitions, &directory, &timeline).await?;
 
     let service = services.first().filter(|_| services.len() == 1).map(|service| service.name.as_str());
-    let operations = reader.read_operations(OperationOptions { service, buckets_self_time: false }).await?;
+    let operations = reader.read_operations(OperationOptions { service, is_for_causes: false }).await?;
 
     let mut rates = vec![0.0; timeline.steps.len()];
     for operation in operations.operations.iter().filter(|operation| operation.role.is_inbound()) {

@@ -1,7 +1,8 @@
 //! `GET /api/v1/causes`: ranks the likely causes of a problem.
 
 use tricord_api::types::causes::{CausesParams, CausesReport};
-use tricord_correlation::causes::{self, CausesRequest};
+use tricord_correlation::causes::CausesRequest;
+use tricord_incidents::incidents;
 use tricord_proxy_engine::Error;
 
 use super::request::{resolve_baseline, resolve_window, run_in_session};
@@ -9,7 +10,8 @@ use crate::api::typed_handler::{ApiCall, ApiResult};
 
 pub(super) async fn find_causes(call: ApiCall, params: CausesParams) -> ApiResult<CausesReport> {
     let request = parse_request(params, &call);
-    run_in_session(&call, request, |session, request| Box::pin(causes::find_causes(session, request))).await
+    run_in_session(&call, request, |session, request| Box::pin(incidents::investigate(session, request)))
+        .await
 }
 
 fn parse_request(params: CausesParams, call: &ApiCall) -> Result<CausesRequest, Error> {
@@ -18,6 +20,7 @@ fn parse_request(params: CausesParams, call: &ApiCall) -> Result<CausesRequest, 
         service: params.service.into(),
         window: resolve_window(params.time, params.window, now_ms)?,
         baseline: resolve_baseline(params.baseline_start, params.baseline_end)?,
+        onset_ms: None,
         now_ms,
         definitions: call.proxy.entity_definitions(),
     })

@@ -24,7 +24,7 @@ const LIBRARY_PATHS: [&str; 13] = [
 
 /// Namespaces of the JVM and .NET standard libraries and of common frameworks. The paths of their frames do
 /// not differ from those of the application.
-const LIBRARY_NAMESPACES: [&str; 30] = [
+const LIBRARY_NAMESPACES: [&str; 31] = [
     "java.",
     "javax.",
     "jakarta.",
@@ -52,6 +52,7 @@ const LIBRARY_NAMESPACES: [&str; 30] = [
     "org.hibernate.",
     "org.postgresql.",
     "org.springframework.",
+    "io.micrometer.",
     "Grpc.",
     "Microsoft.",
     "System.",

@@ -73,6 +73,17 @@ pub enum CauseKind {
     Change,
 }
 
+/// How well the evidence distinguishes a cause from other explanations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CauseConfidence {
+    /// The harm to requests was followed to the cause, and nothing else explains it as well.
+    High,
+    /// The summary gives the reason for doubt, and the next step is the check that decides.
+    #[default]
+    Low,
+}
+
 /// A suspect, with the evidence against it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Cause {
@@ -113,7 +124,9 @@ pub struct Cause {
     pub affected: Vec<AffectedEndpoint>,
     /// The harm divided by its threshold, or else the strength of the evidence. It is at least 1.
     pub score: f64,
-    /// States what broke, since when, who is affected and the next step.
+    #[serde(default)]
+    pub confidence: CauseConfidence,
+    /// States the harm, the cause and the next step.
     pub summary: String,
     /// What to do first. The summary ends with it.
     #[serde(default)]

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_model::period::Period;
 
-use super::causes::{AffectedEndpoint, CauseEvidence};
+use super::causes::{AffectedEndpoint, CauseConfidence, CauseEvidence};
 use super::changes::Change;
 use super::entities::{EntityId, EntityKind};
 use crate::parameters::parameters;
@@ -93,6 +93,9 @@ pub struct Finding {
     /// The share of requests that fail, plus a tenth of the share of time that requests lose.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub harm: Option<f64>,
+    /// Present if the finding comes from root cause analysis.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confidence: Option<CauseConfidence>,
     /// The entities from the most affected service to this entity.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub path: Vec<EntityId>,

@@ -46,6 +46,7 @@ export function CauseItem({ cause, rank, baseline, timeMs }: CauseItemProps): Re
         <h3 className="truncate" title={title}>
           {cause.service ? <Link href={() => serviceHref(cause)}>{title}</Link> : title}
         </h3>
+        {cause.confidence === "low" && <Badge tone="warning">Low confidence</Badge>}
         {onsetMs !== undefined && (
           <span className="secondary">Since {formatDateTime(onsetMs, timeZone)}</span>
         )}

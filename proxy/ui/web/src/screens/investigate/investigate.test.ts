@@ -25,6 +25,7 @@ const CAUSE: Cause = {
   path: [],
   affected: [],
   score: 1,
+  confidence: "high",
   symptom: "failures",
   summary: 'cards.example returns "a. Next: b". Next: check its quota.',
   next_step: "check its quota",

@@ -68,7 +68,7 @@ export function excludeCapturedExamples(entity: Entity, service: Partial<Service
 
 /** Returns the query for the spans through which requests enter a service. */
 function requestSpans(condition: string): string {
-  return `{ ${condition} && (kind = server || kind = consumer || nestedSetParent < 0) }`;
+  return `{ ${condition} && (kind = server || kind = consumer || (nestedSetParent < 0 && kind != client && kind != producer)) }`;
 }
 
 export const PRECISE_HINT = ", precise=true";

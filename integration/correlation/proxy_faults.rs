@@ -1,0 +1,192 @@
+//! Tests causes behind a proxy, where addresses differ from service names and failures often have no error status.
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use tricord_testkit::SingleProcess;
+
+use super::cause_summaries::check_cause;
+use super::causes::items;
+use super::library_app::{CLIENT, LibraryApp, LibraryFault, SERVER, TraceBuilder, WINDOW_S, span};
+use crate::BINARY;
+use crate::traces::span_metrics::send_traces;
+
+/// What happens from the start of the window on. `edge` forwards requests to `web`, which calls the untraced `stock`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ProxyFault {
+    None,
+    /// Additional requests get a 404.
+    Crawler,
+    /// After a reload of `edge`, every second request gets a 404.
+    WrongRoute,
+    /// `web` cancels every second call, and its fallback responds with a 409.
+    Fallback,
+    /// `web` fails all requests, and tries only every 20th call.
+    CircuitBreaker,
+    /// Four times as many requests make `stock` slow.
+    Surge,
+    /// Three quarters of the requests no longer arrive.
+    LostTraffic,
+}
+
+fn request(fault: ProxyFault, time_s: i64, index: i64) -> Vec<Value> {
+    let status = match fault {
+        ProxyFault::Crawler if index > 0 => 404,
+        ProxyFault::WrongRoute if time_s % 2 == 0 => 404,
+        ProxyFault::Fallback if time_s % 2 == 0 => 409,
+        ProxyFault::CircuitBreaker => 503,
+        _ => 200,
+    };
+    let response = [("http.response.status_code", json!(status))];
+    let call_ms = if fault == ProxyFault::Surge { 400 } else { 5 };
+    let route = if status == 404 { "GET /*" } else { "GET /items" };
+
+    let mut trace = TraceBuilder::new(time_s, index, "1");
+    trace.add("edge", [1, 0], [0, call_ms + 6], span("GET", SERVER, status >= 500, &response));
+    trace.add("edge", [2, 1], [1, call_ms + 4], span("forward", CLIENT, status >= 400, &response));
+    trace.add("web", [3, 2], [2, call_ms + 2], span(route, SERVER, status >= 500, &response));
+
+    let mut call = vec![("server.address", json!("vm-7")), ("server.port", json!(81))];
+    call.extend((status != 200).then(|| ("error.type", json!("Interrupted"))));
+    if status != 404 && (status != 503 || time_s % 20 == 0) {
+        trace.add("web", [4, 3], [3, call_ms], span("GET", CLIENT, false, &call));
+    }
+    trace.resources
+}
+
+fn requests_in_second(fault: ProxyFault, time_s: i64) -> Vec<Value> {
+    let count = match fault {
+        ProxyFault::Crawler => 2,
+        ProxyFault::Surge => 4,
+        ProxyFault::LostTraffic => i64::from(time_s % 4 == 0),
+        _ => 1,
+    };
+    (0..count).flat_map(|index| request(fault, time_s, index)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_successes_are_followed_to_their_cause() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let app = LibraryApp::new(LibraryFault::None);
+    let cases: [(ProxyFault, &str, &str, &[&str]); 6] = [
+        (ProxyFault::Crawler, "", "", &[]),
+        (
+            ProxyFault::WrongRoute,
+            "edge",
+            "high",
+            &["50% of the requests of edge fail", "reloaded", "status 404"],
+        ),
+        (ProxyFault::Fallback, "stock", "high", &["50% of the requests of edge fail", "Interrupted"]),
+        (ProxyFault::CircuitBreaker, "stock", "high", &["100% of the requests of edge fail"]),
+        (ProxyFault::Surge, "edge", "high", &["has surged to 4", "add capacity to stock"]),
+        (ProxyFault::LostTraffic, "edge", "low", &["75% fewer requests", "its clients"]),
+    ];
+
+    for (fault, service, confidence, phrases) in cases {
+        let client = server.client().with_tenant(&format!("{fault:?}"));
+        let spans =
+            |time_s| requests_in_second(if time_s < app.start_s { ProxyFault::None } else { fault }, time_s);
+        let series = |_, faulty_s| {
+            let reloads = 1 + u8::from(fault == ProxyFault::WrongRoute && faulty_s > 0);
+            vec![
+                r#"up{job="stock",instance="vm-7:81"} 1"#.to_owned(),
+                format!(r#"traefik_config_reloads_total{{job="edge"}} {reloads}"#),
+            ]
+        };
+        app.write_spans(&client, spans).await?;
+        app.write_metrics(&client, series).await?;
+
+        if fault == ProxyFault::Crawler {
+            let report = app.get(&client, "/api/v1/causes", &[]).await?;
+            ensure!(
+                report["verdict"] == "inconclusive" && report["checked"].to_string().contains("status 404"),
+                "{report}"
+            );
+        } else {
+            check_cause(&client, &app, json!({ "service": service, "confidence": confidence }), phrases)
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backend_name_and_a_second_scrape_job_are_the_same_service() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let app = LibraryApp::new(LibraryFault::None);
+    let series = |elapsed_s: i64, faulty_s: i64| {
+        let mut lines = vec![r#"target_info{job="web",instance="a1",host_name="vm-3"} 1"#.to_owned()];
+        for (metric, labels) in [
+            ("traefik_entrypoint_requests_total", r#"job="edge""#),
+            ("traefik_service_requests_total", r#"job="edge",service="site@file""#),
+            ("http_requests_total", r#"job="web",instance="a1""#),
+            ("http_requests_total", r#"job="legacy",instance="vm-3:8080""#),
+        ] {
+            for (code, count) in [(200, 4 * elapsed_s - faulty_s), (403, faulty_s)] {
+                lines.push(format!("{metric}{{{labels},code=\"{code}\"}} {count}"));
+            }
+        }
+        lines
+    };
+    app.write_metrics(&server.client(), series).await?;
+
+    let expected = json!({ "service": "web", "confidence": "low" });
+    let phrases = ["25% of the requests of edge fail", "status 403", "may also be edge"];
+    check_cause(&server.client(), &app, expected, &phrases).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_fails_for_other_services_does_not_make_a_deployment_bad() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let app = LibraryApp::new(LibraryFault::None);
+    let database = [
+        ("db.system", json!("postgresql")),
+        ("db.statement", json!("SELECT 1")),
+        ("server.address", json!("db")),
+    ];
+
+    for (is_shared, verdict) in [(true, "not_enough_data"), (false, "bad")] {
+        let spans = |time_s| {
+            let is_deployed = time_s >= app.start_s;
+            let mut trace = TraceBuilder::new(time_s, 0, if is_deployed { "2" } else { "1" });
+            for (service, id, is_failed) in
+                [("loans", 1, is_deployed), ("reports", 3, is_deployed && is_shared)]
+            {
+                trace.add(service, [id, 0], [0, 9], span("GET /", SERVER, is_failed, &[]));
+                trace.add(service, [id + 1, id], [1, 5], span("SELECT", CLIENT, is_failed, &database));
+            }
+            trace.resources
+        };
+        let client = server.client().with_tenant(verdict);
+        app.write_spans(&client, spans).await?;
+
+        let report = client.api("/api/v1/changes/verdict", &[("service", "loans")]).await?;
+        ensure!(report["verdict"] == verdict, "{report}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_fault_keeps_its_onset_and_its_deployment() -> Result<()> {
+    let server = SingleProcess::builder(BINARY).flags(["--rules-inspection-interval=0s"]).start().await?;
+    let client = server.client();
+    let onset_s = LibraryApp::new(LibraryFault::None).start_s - 3 * 3600;
+    let spans = (-3600..3 * 3600).step_by(5).flat_map(|offset_s| {
+        let mut trace = TraceBuilder::new(onset_s + offset_s, 0, if offset_s < 0 { "1" } else { "2" });
+        trace.add("loans", [1, 0], [0, 9], span("GET /", SERVER, offset_s >= 0 && offset_s % 2 == 0, &[]));
+        trace.resources
+    });
+    send_traces(&client, &json!({ "resourceSpans": Vec::from_iter(spans) }).to_string()).await?;
+
+    // After three hours, the default baseline has the fault too, and only the incident knows its onset.
+    for age_s in [2700, 3 * 3600] {
+        let report = client.api("/api/v1/causes", &[("time", &(onset_s + age_s).to_string())]).await?;
+        let [cause] = items(&report["causes"]) else { anyhow::bail!("expected one cause: {report}") };
+        ensure!(cause["kind"] == "change" && cause["onset"] == onset_s as f64, "{report}");
+
+        client
+            .post_form("/api/v1/incidents", &[("time", &(onset_s + WINDOW_S).to_string())])
+            .await?
+            .success()?;
+    }
+    Ok(())
+}
