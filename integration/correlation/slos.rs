@@ -1,11 +1,13 @@
 //! Tests the figures of SLOs against the raw data, and the edits of their definitions.
 
 use anyhow::{Result, ensure};
-use serde_json::Value;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use serde_json::{Value, json};
 use tricord_testkit::{SingleProcess, TestClient};
 
 use super::causes::items;
-use super::library_app::{LibraryApp, LibraryFault, WINDOW_S};
+use super::library_app::{CLIENT, LibraryApp, LibraryFault, SERVER, TraceBuilder, WINDOW_S, span};
 use crate::BINARY;
 
 /// Stores an SLO, and returns its status.
@@ -77,5 +79,125 @@ async fn an_slo_from_queries_alerts_on_its_burn_rate_and_can_be_restored() -> Re
     assert_eq!(client.get("/api/v1/slos/jobs", &[]).await?.status, 404);
     let restored = put(&client, "jobs", &deleted["data"]["definition"].to_string()).await?;
     ensure!(restored["total"].as_f64() > Some(0.0), "{restored}");
+    Ok(())
+}
+
+/// Returns the samples of three targets with gaps, restarts and series that appear at their first event, and the numbers
+/// of all events and of the bad ones.
+fn generate_ledger(seed: u64, end_s: i64) -> (String, [u64; 2]) {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut text = String::new();
+    let mut ledger = [0, 0];
+
+    for instance in 0..3 {
+        let interval_s = [15, 60, 700][rng.random_range(0..3)];
+        let mut time_s = end_s - rng.random_range(20_000..80_000);
+        // The first scrape finds an old process.
+        let mut counters = [(200, 1_000_000), (500, 0), (503, 0)];
+
+        loop {
+            for (code, value) in counters.iter().filter(|(_, value)| *value > 0) {
+                text.push_str(&format!(
+                    "calls_total{{job=\"api\",instance=\"{instance}\",code=\"{code}\"}} {value} {time_s}000\n"
+                ));
+            }
+            time_s += if rng.random_bool(0.005) { rng.random_range(600..9_000) } else { interval_s };
+            if time_s > end_s {
+                break;
+            }
+
+            let has_restarted = rng.random_bool(0.01);
+            for (code, value) in &mut counters {
+                let events = if *code == 200 || rng.random_bool(0.03) { rng.random_range(1..200) } else { 0 };
+                *value =
+                    if has_restarted && (1..*value).contains(&events) { events } else { *value + events };
+                ledger[0] += events;
+                ledger[1] += if *code == 200 { 0 } else { events };
+            }
+        }
+    }
+    (text, ledger)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_increment_counts_exactly_once() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let end_s = LibraryApp::new(LibraryFault::None).start_s;
+
+    for seed in 0..8 {
+        let client = server.client().with_tenant(&format!("seed-{seed}"));
+        let (samples, [total, bad]) = generate_ledger(seed, end_s);
+        client.import(&samples).await?;
+
+        for (period, function) in [("1d", "increase"), ("30d", "rate")] {
+            let query = |codes: &str| format!("sum({function}(calls_total{{code=~\"{codes}\"}}[$window]))");
+            let definition = json!({ "objective": 99, "period": period, "bad_query": query("5.."), "total_query": query(".+") });
+            let status = put(&client, "calls", &definition.to_string()).await?;
+            let counted = [&status["total"], &status["bad"]].map(Value::as_f64);
+            assert_eq!(counted, [total, bad].map(|count| Some(count as f64)), "seed {seed}, {period}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_impossible_and_partial_results_have_warnings() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    let series = |elapsed_s: i64, _| vec![format!("few {elapsed_s}"), format!("many {}", 9 * elapsed_s)];
+    LibraryApp::new(LibraryFault::None).write_metrics(&client, series).await?;
+
+    for (bad, total, warning) in [
+        ("none", "none", "has no events"),
+        ("none", "many", "bad_query has no result"),
+        ("many", "few", "8100 of 900 events"),
+        ("few", "many", "the figures cover only"),
+    ] {
+        let definition = format!(
+            "objective: 99\nbad_query: increase({bad}[$window])\ntotal_query: increase({total}[$window])"
+        );
+        let response = client.request("PUT", "/api/v1/slos/a", definition).await?.success()?.json()?;
+        ensure!(response["warnings"].to_string().contains(warning), "{response}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outage_uses_the_budget_and_background_calls_are_not_requests() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    let app = LibraryApp::new(LibraryFault::None);
+    let spans = |time_s| {
+        let is_down = time_s >= app.start_s;
+        let is_failed = is_down || time_s % 60 == 0;
+        let mut trace = TraceBuilder::new(time_s, 0, "1");
+        trace.add("web", [1, 0], [0, 9], span("GET /", SERVER, false, &[]));
+        trace.add(
+            "web",
+            [2, 1],
+            [1, 7],
+            span("GET", CLIENT, is_failed, &[("server.address", json!("10.0.0.7"))]),
+        );
+        if !is_down {
+            trace.add("loans", [3, 2], [2, 5], span("GET /loans", SERVER, is_failed, &[]));
+            trace.add("loans", [4, 0], [0, 1], span("connect", CLIENT, true, &[]));
+        }
+        trace.resources
+    };
+    app.write_spans(&client, spans).await?;
+
+    let status = put(&client, "loans", "{objective: 99, service: loans}").await?;
+    ensure!(status["total"] == 900.0 && status["bad"] == 310.0, "{status}");
+
+    let time = (app.start_s + WINDOW_S).to_string();
+    let parameters = [("service", "loans"), ("time", &time), ("window", "1h")];
+    let listed = &client.api("/api/v1/services", &parameters).await?["services"][0];
+    let entity = &client.api("/api/v1/entities", &[&parameters[..], &[("kind", "service")]].concat()).await?
+        ["entities"][0];
+    ensure!(listed["requests"] == 600.0, "{listed}");
+    ensure!(
+        ["requests", "errors", "request_rate"].iter().all(|field| listed[field] == entity[field]),
+        "{listed} {entity}"
+    );
     Ok(())
 }

@@ -20,6 +20,7 @@ pub mod deletion;
 pub mod entities;
 pub mod impact;
 mod log_fields;
+pub mod missed_requests;
 pub mod period;
 pub mod reader;
 mod remote_calls;

@@ -7,12 +7,15 @@
 mod burn_rate;
 mod counter;
 mod definition;
+mod import;
+mod increments;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tricord_api::types::inspection::Finding;
 use tricord_api::types::slos::{Slo, SloDefinition, SloPoint, SloStatus};
 use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::session::CorrelationSession;
+use tricord_correlation::wording::format_date_and_time;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::edit_lock::{ETag, Precondition, check_precondition};
 
@@ -24,6 +27,9 @@ const MAX_SLOS: usize = 200;
 const CONCURRENCY: usize = 4;
 /// The number of steps of a history. Steps without events at its start are replaced by finer steps.
 const HISTORY_STEPS: i64 = 120;
+const MIN_COVERED_SHARE: f64 = 0.95;
+/// A smaller remaining budget is the rounding error of an objective that is exactly met.
+const BUDGET_EPSILON: f64 = 1e-9;
 
 async fn load(session: &CorrelationSession<'_>) -> Result<Vec<(String, SloDefinition)>, Error> {
     session.list_documents(DOCUMENT_KIND).await
@@ -53,49 +59,84 @@ fn skip_failed<T>(
     session.skip_over_limit(&format!("SLO {name}"), result)
 }
 
-/// Returns the ends of the steps with their events, from the first step that has any.
-async fn load_history(counter: &EventCounter<'_>, period: Period) -> Result<Vec<(i64, EventCounts)>, Error> {
+/// Returns the steps with their events, from the first step that has any.
+async fn load_history(
+    counter: &EventCounter<'_>,
+    period: Period,
+) -> Result<Vec<(Period, EventCounts)>, Error> {
     let mut step_ms = period.duration_ms() / HISTORY_STEPS;
     let mut steps = HISTORY_STEPS;
     loop {
-        let counts = counter.count(period.end_ms, step_ms, steps).await?;
-        let empty = counts.iter().take_while(|counts| counts.total == 0.0).count() as i64;
+        let counts = counter.count(period.end_ms, step_ms, steps, period.duration_ms()).await?;
+        let empty =
+            counts.iter().take_while(|counts| counts.total == 0.0 && counts.bad == 0.0).count() as i64;
         let used_ms = (steps - empty) * step_ms;
 
         let finer_step_ms =
             ((used_ms / HISTORY_STEPS / MINUTE_MS + 1) * MINUTE_MS).max(counter.min_step_ms());
         if used_ms == 0 || 4 * finer_step_ms > step_ms {
             let ends = (0..steps).map(|step| period.end_ms - (steps - 1 - step) * step_ms);
-            return Ok(ends.zip(counts).skip(empty as usize).collect());
+            return Ok(ends
+                .map(|end_ms| Period { start_ms: end_ms - step_ms, end_ms })
+                .zip(counts)
+                .skip(empty as usize)
+                .collect());
         }
         step_ms = finer_step_ms;
         steps = (used_ms + step_ms - 1) / step_ms;
     }
 }
 
+/// Returns the time from the first to the last step with events, and warns if that is much less than the period.
+fn check_coverage(
+    counter: &EventCounter<'_>,
+    period: Period,
+    steps: &[(Period, EventCounts)],
+) -> Option<Period> {
+    let active = steps.iter().filter(|(_, counts)| counts.total > 0.0).map(|(step, _)| *step);
+    let Some(covered) = active.reduce(|first, last| Period { end_ms: last.end_ms, ..first }) else {
+        counter.warn("the period has no events; check the names in the definition");
+        return None;
+    };
+
+    if (covered.duration_ms() as f64) < MIN_COVERED_SHARE * period.duration_ms() as f64 {
+        let [start, end] = [covered.start_ms, covered.end_ms].map(format_date_and_time);
+        counter.warn(&format!(
+            "the figures cover only {start} to {end}; the rest of the period has no data, or it has expired"
+        ));
+    }
+    Some(covered)
+}
+
 async fn compute_status(
     session: &CorrelationSession<'_>,
+    name: &str,
     definition: &SloDefinition,
     time_ms: i64,
 ) -> Result<SloStatus, Error> {
     let period = definition::period_until(definition, time_ms)?;
-    let counter = EventCounter::new(session, definition, period).await?;
+    let counter = EventCounter::new(session, name, definition, period).await?;
     let steps = load_history(&counter, period).await?;
     let burn_rates = burn_rate::measure(&counter, definition, period.end_ms, true).await?;
 
-    let sum: EventCounts = steps.iter().map(|(_, counts)| *counts).sum();
+    let covered = check_coverage(&counter, period, &steps);
+    let sum = EventCounts::sum(steps.iter().map(|(_, counts)| *counts));
     let budget = sum.total * definition::allowed_share(definition);
-    let remaining = |bad: f64| if bad > 0.0 { 1.0 - bad / budget } else { 1.0 };
+    let remaining = |bad: f64| {
+        let share = if bad > 0.0 && budget > 0.0 { 1.0 - bad / budget } else { 1.0 };
+        if share.abs() < BUDGET_EPSILON { 0.0 } else { share }
+    };
 
     let mut used = 0.0;
-    let history = steps.into_iter().map(|(end_ms, EventCounts { total, bad })| {
+    let history = steps.into_iter().map(|(step, EventCounts { total, bad })| {
         used += bad;
-        SloPoint { time_s: end_ms / 1000, total, bad, budget_remaining: remaining(used) }
+        SloPoint { time_s: step.end_ms / 1000, total, bad, budget_remaining: remaining(used) }
     });
 
     Ok(SloStatus {
         period,
         total: sum.total,
+        covered,
         bad: sum.bad,
         compliance: (sum.total > 0.0).then(|| 100.0 * (1.0 - sum.bad / sum.total)),
         budget_remaining: remaining(sum.bad),
@@ -113,7 +154,7 @@ async fn with_status(
     definition: SloDefinition,
     time_ms: i64,
 ) -> Result<Slo, Error> {
-    let status = skip_failed(session, &name, compute_status(session, &definition, time_ms).await)?;
+    let status = skip_failed(session, &name, compute_status(session, &name, &definition, time_ms).await)?;
     Ok(Slo { name, definition, status })
 }
 
@@ -168,7 +209,7 @@ pub async fn put(
     session.edit_documents(DOCUMENT_KIND, precondition, Box::pin(store)).await?;
 
     // The SLO is stored, so the request must succeed.
-    let result = compute_status(session, &definition, time_ms).await;
+    let result = compute_status(session, name, &definition, time_ms).await;
     let status = result
         .inspect_err(|error| session.warn(format!("cannot compute the figures of the SLO: {error}")))
         .ok();

@@ -28,6 +28,12 @@ impl SpanGroup {
 }
 
 impl CorrelationSession<'_> {
+    /// Returns whether any span that starts in `period` satisfies a TraceQL condition.
+    pub async fn has_spans(&self, condition: &str, period: Period) -> Result<bool, Error> {
+        let series = self.evaluate_traceql(&format!("{{ {condition} }} | count_over_time()"), period).await?;
+        Ok(series.iter().flat_map(|series| &series.points).any(|count| *count > 0.0))
+    }
+
     /// Counts the spans that start in `period` and satisfy a TraceQL condition, grouped by the comma-separated
     /// `attributes`. The buckets are powers of two, which roll-ups can serve.
     pub(crate) async fn count_spans(

@@ -12,11 +12,14 @@ use tricord_model::HumanDuration;
 use tricord_proxy_engine::Error;
 
 use super::counter::{EventCounter, EventCounts};
-use super::definition::{WINDOW_PLACEHOLDER, allowed_share, period_ms, period_until, service_of};
+use super::definition::{allowed_share, period_ms, period_until, service_of};
+use super::increments::WINDOW_PLACEHOLDER;
 
 const STEP_MS: i64 = 5 * MINUTE_MS;
 /// Windows up to this length are sums of steps, and longer ones are queried separately.
 const STEPPED_MS: i64 = 6 * HOUR_MS;
+/// The events in a longer gap between two samples are too old to indicate the current rate.
+const MAX_GAP_MS: i64 = HOUR_MS;
 /// Fewer bad events in the long window never exceed a threshold.
 const MIN_BAD_EVENTS: f64 = 5.0;
 
@@ -54,10 +57,9 @@ pub(super) async fn measure(
     end_ms: i64,
     is_complete: bool,
 ) -> Result<Vec<SloBurnRate>, Error> {
-    let steps = counter.count(end_ms, STEP_MS, STEPPED_MS / STEP_MS).await?;
-    let recent = |window_ms: i64| {
-        steps.iter().rev().take((window_ms / STEP_MS) as usize).copied().sum::<EventCounts>()
-    };
+    let steps = counter.count(end_ms, STEP_MS, STEPPED_MS / STEP_MS, MAX_GAP_MS).await?;
+    let recent =
+        |window_ms: i64| EventCounts::sum(steps.iter().rev().take((window_ms / STEP_MS) as usize).copied());
     let rate = |counts: EventCounts| {
         if counts.bad > 0.0 { counts.bad / counts.total / allowed_share(definition) } else { 0.0 }
     };
@@ -73,7 +75,7 @@ pub(super) async fn measure(
 
         let long = match windows.long_ms {
             ..=STEPPED_MS => recent(windows.long_ms),
-            _ => counter.count(end_ms, windows.long_ms, 1).await?[0],
+            _ => EventCounts::sum(counter.count(end_ms, windows.long_ms, 1, MAX_GAP_MS).await?.into_iter()),
         };
         rates.push(SloBurnRate {
             long_window: HumanDuration::from_millis(windows.long_ms.unsigned_abs()),
@@ -97,7 +99,7 @@ pub(super) async fn check(
 ) -> Result<Option<Finding>, Error> {
     let end_ms = period_until(definition, time_ms)?.end_ms;
     let now = Period { start_ms: end_ms, end_ms };
-    let counter = EventCounter::new(session, definition, now.widen(STEPPED_MS, 0)).await?;
+    let counter = EventCounter::new(session, name, definition, now.widen(STEPPED_MS, 0)).await?;
     let rates = measure(&counter, definition, end_ms, false).await?;
     let Some(rate) = rates.into_iter().find(|rate| rate.is_exceeded) else { return Ok(None) };
 

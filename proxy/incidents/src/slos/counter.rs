@@ -1,20 +1,20 @@
 //! Counts the bad events and all events of an SLO, in spans or with its PromQL queries.
 
+use std::collections::BTreeMap;
+
 use futures::future::try_join;
 use tricord_api::types::slos::SloDefinition;
 use tricord_correlation::QueryLanguage;
+use tricord_correlation::missed_requests::count_missed_requests;
 use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::resource::{REQUEST_SPAN, ServiceId, ServiceSelectors};
 use tricord_correlation::session::CorrelationSession;
 use tricord_model::text::quote;
 use tricord_model::{Signal, escape_regexp};
-use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
 
-use super::definition::{WINDOW_PLACEHOLDER, service_of};
-
-/// Prometheus' default.
-const LOOKBACK_MS: i64 = 5 * MINUTE_MS;
+use super::definition::{period_ms, period_until, service_of};
+use super::increments::{CountedSteps, CounterQuery, LOOKBACK_MS};
 
 /// The events of one step.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,21 +23,42 @@ pub(super) struct EventCounts {
     pub(super) bad: f64,
 }
 
-impl std::iter::Sum for EventCounts {
-    fn sum<I: Iterator<Item = Self>>(steps: I) -> Self {
-        steps.fold(Self::default(), |sum, step| Self {
+impl EventCounts {
+    /// Adds up steps. An impossible sum is corrected without losing a bad event.
+    pub(super) fn sum(steps: impl Iterator<Item = Self>) -> Self {
+        let sum = steps.fold(Self::default(), |sum, step| Self {
             total: sum.total + step.total,
             bad: sum.bad + step.bad,
-        })
+        });
+        let bad = sum.bad.max(0.0);
+        Self { total: sum.total.max(bad), bad }
     }
 }
 
 /// The queries of one SLO.
 pub(super) struct EventCounter<'a> {
     session: &'a CorrelationSession<'a>,
+    name: &'a str,
+    period_ms: i64,
     pub(super) language: QueryLanguage,
     pub(super) bad_query: String,
     pub(super) total_query: String,
+    /// The failed calls that did not reach the service, by time. They are added to the results of both queries.
+    missed: BTreeMap<i64, f64>,
+}
+
+/// The sum of a query's series in each step, if any series has a value.
+type StepSums = Vec<Option<f64>>;
+
+fn sum_series(series: &[Vec<f64>], steps: i64) -> StepSums {
+    let sum = |step: usize| {
+        series
+            .iter()
+            .filter_map(|points| points.get(step).copied())
+            .filter(|value| value.is_finite())
+            .reduce(|a, b| a + b)
+    };
+    (0..steps as usize).map(sum).collect()
 }
 
 /// Returns the condition for the spans of an endpoint, whose name may include the route or masked IDs.
@@ -52,55 +73,104 @@ fn derived_name_condition(endpoint: &str) -> String {
     format!("({})", alternatives.join(" || "))
 }
 
+/// Returns the service of an SLO. Roll-ups can serve only its name, so the other fields are omitted if that is unique.
+async fn identify_service(
+    session: &CorrelationSession<'_>,
+    definition: &SloDefinition,
+    period: Period,
+) -> Result<ServiceId, Error> {
+    let mut service = service_of(definition);
+    let by_name = ServiceId { name: service.name.clone(), ..ServiceId::default() };
+    if service != by_name {
+        let entries = session.list_resources(period).await?;
+        let mut namesakes = entries
+            .iter()
+            .filter(|entry| entry.signal == Signal::Traces && entry.resource.service == service.name);
+        if namesakes.all(|entry| service.matches(&ServiceId::from(&entry.resource))) {
+            service = by_name;
+        }
+    }
+    Ok(service)
+}
+
+/// Returns the condition for the requests in `period`, in a form that roll-ups can serve if that is possible.
+async fn select_requests(
+    session: &CorrelationSession<'_>,
+    service: &ServiceId,
+    definition: &SloDefinition,
+    period: Period,
+) -> Result<String, Error> {
+    let endpoint = &definition.endpoint;
+    let mut requests = format!("{} && {REQUEST_SPAN}", service.span_condition());
+    // A synthetic check or a script only makes calls.
+    let roots = format!("{} && nestedSetParent < 0", service.span_condition());
+    if !session.has_spans(&requests, period).await?
+        && session.has_spans(&roots, period).await?
+        && !session.has_spans(&requests, period_until(definition, period.end_ms)?).await?
+    {
+        requests = roots;
+    }
+    if endpoint.is_empty() {
+        return Ok(requests);
+    }
+
+    let with_name = |name: &str| format!("{requests} && name = {}", quote(name));
+    let has_derived_names = match endpoint.split_once(" /") {
+        _ if endpoint.contains("{id}") => true,
+        Some((method, _)) => session.has_spans(&with_name(method), period).await?,
+        None => false,
+    };
+    Ok(if has_derived_names {
+        format!("{requests} && {}", derived_name_condition(endpoint))
+    } else {
+        with_name(endpoint)
+    })
+}
+
 impl<'a> EventCounter<'a> {
-    /// Chooses the queries for `period`. It prefers the conditions that span roll-ups can serve: the names of the service
-    /// and of the span.
+    /// Chooses the queries for `period`.
     pub(super) async fn new(
         session: &'a CorrelationSession<'a>,
+        name: &'a str,
         definition: &SloDefinition,
         period: Period,
     ) -> Result<Self, Error> {
-        if !definition.total_query.is_empty() {
-            let [bad_query, total_query] =
-                [&definition.bad_query, &definition.total_query].map(String::clone);
-            return Ok(Self { session, language: QueryLanguage::Promql, bad_query, total_query });
-        }
-
-        let mut service = service_of(definition);
-        let by_name = ServiceId { name: service.name.clone(), ..ServiceId::default() };
-        if service != by_name {
-            let entries = session.list_resources(period).await?;
-            let mut namesakes = entries
-                .iter()
-                .filter(|entry| entry.signal == Signal::Traces && entry.resource.service == service.name);
-            if namesakes.all(|entry| service.matches(&ServiceId::from(&entry.resource))) {
-                service = by_name;
-            }
-        }
-
-        let requests = format!("{} && {REQUEST_SPAN}", service.span_condition());
-        let with_condition = |condition: &str| {
-            let bad = match definition.latency_threshold {
-                Some(threshold) => format!("(status = error || duration > {}ms)", threshold.as_millis()),
-                None => "status = error".to_owned(),
-            };
-            let bad_query = format!("{{ {condition} && {bad} }}");
-            Self {
-                session,
-                language: QueryLanguage::Traceql,
-                bad_query,
-                total_query: format!("{{ {condition} }}"),
-            }
+        let counter = Self {
+            session,
+            name,
+            period_ms: period_ms(definition),
+            language: QueryLanguage::Promql,
+            bad_query: definition.bad_query.clone(),
+            total_query: definition.total_query.clone(),
+            missed: BTreeMap::new(),
         };
-        if definition.endpoint.is_empty() {
-            return Ok(with_condition(&requests));
+        if !counter.total_query.is_empty() {
+            return Ok(counter);
         }
 
-        let named = with_condition(&format!("{requests} && name = {}", quote(&definition.endpoint)));
-        if named.evaluate(&named.total_query, period.end_ms, period.duration_ms(), 1).await?[0] > 0.0 {
-            return Ok(named);
-        }
-        Ok(with_condition(&format!("{requests} && {}", derived_name_condition(&definition.endpoint))))
+        let service = identify_service(session, definition, period).await?;
+        let requests = select_requests(session, &service, definition, period).await?;
+        let bad = match definition.latency_threshold.map(|threshold| threshold.0.as_nanos()) {
+            Some(ns) if ns % 1_000_000 == 0 => format!("(status = error || duration > {}ms)", ns / 1_000_000),
+            Some(ns) => format!("(status = error || duration > {ns}ns)"),
+            None => "status = error".to_owned(),
+        };
+        let missed = count_missed_requests(session, &service, &definition.endpoint, period).await;
+
+        Ok(Self {
+            language: QueryLanguage::Traceql,
+            bad_query: format!("{{ {requests} && {bad} }}"),
+            total_query: format!("{{ {requests} }}"),
+            missed: session
+                .skip_over_limit(&format!("the outages of SLO {name}"), missed)?
+                .unwrap_or_default(),
+            ..counter
+        })
+    }
+
+    /// Adds a warning that names the SLO.
+    pub(super) fn warn(&self, problem: &str) {
+        self.session.warn(format!("SLO {}: {problem}", self.name));
     }
 
     /// Returns the shortest step that can be counted. A range of PromQL must contain several samples.
@@ -108,44 +178,86 @@ impl<'a> EventCounter<'a> {
         if self.language == QueryLanguage::Promql { LOOKBACK_MS } else { MINUTE_MS }
     }
 
-    /// Returns the sum of a query's series in each step.
-    async fn evaluate(&self, query: &str, end_ms: i64, step_ms: i64, steps: i64) -> Result<Vec<f64>, Error> {
-        let period = Period::new("period", end_ms - steps * step_ms, end_ms)?;
-        let series: Vec<Vec<f64>> = if self.language == QueryLanguage::Traceql {
+    async fn count_spans(&self, period: Period, steps: i64) -> Result<Vec<EventCounts>, Error> {
+        let evaluate = async |query: &str| {
             let query = format!("{query} | count_over_time()");
             let series = self.session.evaluate_traceql_in_steps(&query, period, steps as usize).await?;
-            series.into_iter().map(|series| series.points).collect()
-        } else {
-            let query = query.replace(WINDOW_PLACEHOLDER, &format!("{}s", step_ms / 1000));
-            let grid = EvalGrid { start_ms: period.start_ms + step_ms, end_ms, step_ms };
-            let columns = self.session.evaluate_promql_with_lookback(&query, grid, LOOKBACK_MS).await?;
-            columns.into_iter().map(|column| column.floats).collect()
+            Ok::<_, Error>(sum_series(&Vec::from_iter(series.into_iter().map(|series| series.points)), steps))
         };
+        let (totals, bad) = try_join(evaluate(&self.total_query), evaluate(&self.bad_query)).await?;
+        let mut counts = combine(&totals, &bad);
 
-        let value =
-            |points: &Vec<f64>, step: usize| points.get(step).copied().filter(|value| value.is_finite());
-        let sum = |step: usize| {
-            series.iter().filter_map(|points| value(points, step)).fold(0.0, |sum, value| sum + value)
-        };
-        Ok((0..steps as usize).map(sum).collect())
+        for (counts, step) in counts.iter_mut().zip(period.slices(steps)) {
+            for (_, missed) in self.missed.range(step.start_ms + 1..=step.end_ms) {
+                counts.total += missed;
+                counts.bad += missed;
+            }
+        }
+        Ok(counts)
     }
 
-    /// Returns the events in each of `steps` steps, of which the last ends at `end_ms`.
+    async fn count_increments(
+        &self,
+        period: Period,
+        steps: i64,
+        max_gap_ms: i64,
+    ) -> Result<Vec<EventCounts>, Error> {
+        let total_query = CounterQuery::new(&self.total_query)?;
+        let bad_query = CounterQuery::new(&self.bad_query)?;
+        let metrics = total_query.metrics().chain(bad_query.metrics()).collect();
+        let step_ms = period.duration_ms() / steps;
+        let counted =
+            CountedSteps { period, step_ms, max_gap_ms, history_ms: self.period_ms, metrics: &metrics };
+
+        let evaluate = async |query: &CounterQuery| {
+            let columns = query.evaluate(self.session, &counted).await?;
+            Ok::<_, Error>(sum_series(
+                &Vec::from_iter(columns.into_iter().map(|column| column.floats)),
+                steps,
+            ))
+        };
+        let (totals, bad) = try_join(evaluate(&total_query), evaluate(&bad_query)).await?;
+
+        if period.duration_ms() == self.period_ms {
+            self.check_results(&totals, &bad);
+        }
+        Ok(combine(&totals, &bad))
+    }
+
+    /// Warns if the results of a whole period suggest a mistake in the queries.
+    fn check_results(&self, totals: &StepSums, bad: &StepSums) {
+        let total: f64 = totals.iter().flatten().sum();
+        match bad.iter().flatten().copied().reduce(|a, b| a + b) {
+            None if total > 0.0 => self.warn(
+                "bad_query has no result, so all events count as good; check its names and bucket bounds, or append `or vector(0)`",
+            ),
+            Some(bad) if bad <= -1.0 || bad >= total + 1.0 => {
+                self.warn(&format!("bad_query counts {bad:.0} of {total:.0} events, which is impossible; check both queries"));
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the events in each of `steps` steps, of which the last ends at `end_ms`. The increments of a counter in a
+    /// gap of up to `max_gap_ms` count at the end of the gap.
+    #[tricord_runtime::boxed_future]
     pub(super) async fn count(
         &self,
         end_ms: i64,
         step_ms: i64,
         steps: i64,
+        max_gap_ms: i64,
     ) -> Result<Vec<EventCounts>, Error> {
-        let (totals, bad) = try_join(
-            self.evaluate(&self.total_query, end_ms, step_ms, steps),
-            self.evaluate(&self.bad_query, end_ms, step_ms, steps),
-        )
-        .await?;
-
-        // Extrapolation can give a new series of bad events more than the total.
-        let counts =
-            totals.into_iter().zip(bad).map(|(total, bad)| EventCounts { total, bad: bad.min(total) });
-        Ok(counts.collect())
+        let period = Period::new("period", end_ms - steps * step_ms, end_ms)?;
+        match self.language {
+            QueryLanguage::Promql => self.count_increments(period, steps, max_gap_ms).await,
+            _ => self.count_spans(period, steps).await,
+        }
     }
+}
+
+/// Pairs the results of both queries. Counters that are scraped at different times can disagree within a step.
+fn combine(totals: &StepSums, bad: &StepSums) -> Vec<EventCounts> {
+    let pairs = totals.iter().zip(bad);
+    pairs.map(|(total, bad)| EventCounts { total: total.unwrap_or(0.0), bad: bad.unwrap_or(0.0) }).collect()
 }

@@ -3,22 +3,37 @@
 use tricord_api::types::slos::SloDefinition;
 use tricord_correlation::period::{DAY_MS, MINUTE_MS, Period};
 use tricord_correlation::resource::ServiceId;
-use tricord_promql::parser::{ParserOptions, parse};
 use tricord_proxy_engine::Error;
 
-/// The placeholder for the range of a query.
-pub(super) const WINDOW_PLACEHOLDER: &str = "$window";
+use super::import;
+use super::increments::{WINDOW_PLACEHOLDER, parse_template};
+
 const MAX_NAME_BYTES: usize = 128;
 const MAX_PERIOD_DAYS: i64 = 90;
 
-/// Parses a definition from JSON or YAML.
+fn invalid(problem: impl std::fmt::Display) -> Error {
+    Error::BadData(format!("invalid SLO: {problem}"))
+}
+
+/// Returns the SLOs of a file in Tricord's format, which has no name, or in that of another tool.
+fn parse_file(body: &[u8]) -> Result<Vec<import::ImportedSlo>, Error> {
+    let text = str::from_utf8(body).map_err(|_| invalid("the text is not UTF-8"))?;
+    let file = tricord_yaml::from_str(text).unwrap_or_default();
+    let own = || vec![(String::new(), tricord_yaml::from_str(text).map_err(|error| error.to_string()))];
+    Ok(import::convert(&file).unwrap_or_else(own))
+}
+
+/// Parses a definition from JSON or YAML. If the file has several SLOs, `name` selects one.
 ///
 /// # Errors
 /// [`Error::BadData`] with the position of the problem.
-pub fn parse_definition(body: &[u8]) -> Result<SloDefinition, Error> {
-    let invalid = |problem: String| Error::BadData(format!("invalid SLO: {problem}"));
-    let text = str::from_utf8(body).map_err(|_| invalid("the text is not UTF-8".to_owned()))?;
-    tricord_yaml::from_str(text).map_err(|error| invalid(error.to_string()))
+pub fn parse_definition(name: &str, body: &[u8]) -> Result<SloDefinition, Error> {
+    let slos = parse_file(body)?;
+    let Some((_, definition)) = slos.iter().find(|(own, _)| slos.len() == 1 || own == name) else {
+        let names: Vec<&String> = slos.iter().map(|(name, _)| name).collect();
+        return Err(invalid(format!("the name must be that of one of the file's SLOs: {names:?}")));
+    };
+    definition.clone().map_err(invalid)
 }
 
 /// Returns the share of the events that may be bad.
@@ -50,8 +65,7 @@ fn check_query(field: &str, query: &str) -> Result<(), String> {
             "{field} must count the events in $window, as in sum(increase(requests_total[$window]))"
         ));
     }
-    let parsed = parse(&query.replace(WINDOW_PLACEHOLDER, "5m"), &ParserOptions::default());
-    parsed.map(drop).map_err(|error| format!("{field} is not valid PromQL: {error}"))
+    parse_template(query).map(drop).map_err(|error| format!("{field} is not valid PromQL: {error}"))
 }
 
 fn find_problem(name: &str, definition: &SloDefinition) -> Result<(), String> {
@@ -77,7 +91,7 @@ fn find_problem(name: &str, definition: &SloDefinition) -> Result<(), String> {
             _ if definition.service.is_empty() => {
                 Err("set service, or set bad_query and total_query".to_owned())
             }
-            Some(threshold) if threshold.is_zero() => {
+            Some(threshold) if threshold.0.is_zero() => {
                 Err("latency_threshold must be greater than 0".to_owned())
             }
             _ => Ok(()),
@@ -95,11 +109,13 @@ fn find_problem(name: &str, definition: &SloDefinition) -> Result<(), String> {
 /// # Errors
 /// [`Error::BadData`] with the invalid field.
 pub fn check_definition(body: &[u8]) -> Result<(), Error> {
-    validate("unnamed", &parse_definition(body)?)
+    parse_file(body)?
+        .into_iter()
+        .try_for_each(|(_, definition)| validate("unnamed", &definition.map_err(invalid)?))
 }
 
 pub(super) fn validate(name: &str, definition: &SloDefinition) -> Result<(), Error> {
-    find_problem(name, definition).map_err(|problem| Error::BadData(format!("invalid SLO: {problem}")))
+    find_problem(name, definition).map_err(invalid)
 }
 
 #[cfg(test)]
@@ -108,12 +124,18 @@ mod tests {
 
     #[test]
     fn invalid_definitions_name_the_field() {
-        let check =
-            |text: &str| parse_definition(text.as_bytes()).and_then(|definition| validate("a", &definition));
+        let check = |text: &str| {
+            parse_definition("a", text.as_bytes()).and_then(|definition| validate("a", &definition))
+        };
         check("\u{feff}objective: 99.9\r\nservice: web\r\nlatency_threshold: 300ms\r\n").unwrap();
         check(r#"{"objective": 99, "bad_query": "increase(a[$window])", "total_query": "increase(b[$window])"}"#).unwrap();
 
+        for threshold in ["1.5s", "500us"] {
+            check(&format!("{{objective: 99, service: web, latency_threshold: {threshold}}}")).unwrap();
+        }
+
         for (text, expected) in [
+            ("{objective: 99, service: web, latency_threshold: -1s}", "is not a duration"),
             ("{objective: 0.999, service: web}", "objective must be a percentage"),
             ("{objective: 100, service: web}", "objective must be a percentage"),
             ("{objective: 99, service: web, period: 36h}", "whole number of days"),

@@ -35,7 +35,7 @@ pub(super) async fn find(call: ApiCall, params: SloParams) -> ApiResult<Slo> {
 pub(super) async fn put(call: ApiCall, (): (), body: Body) -> ApiResult<Slo> {
     let precondition = call.creation_precondition()?;
     let change = async {
-        let definition = slos::parse_definition(&read_small_body(&call.headers, body).await?)?;
+        let definition = slos::parse_definition(&call.name, &read_small_body(&call.headers, body).await?)?;
         let session = start_session(&call.proxy, &call.context)?;
         let slo = slos::put(&session, &call.name, definition, &precondition, call.context.now_ms).await?;
         reply_with_etag(&slo, session, &call)

@@ -1,5 +1,8 @@
 //! Service level objectives.
 
+use std::time::Duration;
+
+use jiff::SignedDuration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_model::HumanDuration;
@@ -39,9 +42,10 @@ pub struct SloDefinition {
     /// The name of an endpoint of the service, as `/api/v1/entities` lists it. The default is all endpoints.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub endpoint: String,
-    /// If set, a request is bad if it fails or takes longer than this, such as `300ms`.
+    /// If set, a request is bad if it fails or takes longer than this, such as `300ms` or `1.5s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub latency_threshold: Option<HumanDuration>,
+    #[schemars(with = "Option<String>")]
+    pub latency_threshold: Option<LatencyThreshold>,
     /// PromQL for the number of bad events in `$window`, such as `sum(increase(errors_total[$window]))`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub bad_query: String,
@@ -52,6 +56,32 @@ pub struct SloDefinition {
 
 fn default_period() -> HumanDuration {
     HumanDuration::from_days(30)
+}
+
+/// A duration that may also be written as in TraceQL, such as `1.5s` or `500us`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct LatencyThreshold(pub Duration);
+
+impl TryFrom<String> for LatencyThreshold {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let whole = text.parse::<HumanDuration>().ok().map(Duration::from);
+        let fractional = || Duration::try_from(text.parse::<SignedDuration>().ok()?).ok();
+        let duration =
+            whole.or_else(fractional).filter(|duration| i64::try_from(duration.as_nanos()).is_ok());
+        duration.map(Self).ok_or_else(|| format!("{text:?} is not a duration such as 300ms or 1.5s"))
+    }
+}
+
+impl From<LatencyThreshold> for String {
+    fn from(LatencyThreshold(duration): LatencyThreshold) -> Self {
+        match duration.as_nanos() {
+            ns if ns % 1_000_000 == 0 => HumanDuration::from_millis(duration.as_millis() as u64).to_string(),
+            ns => format!("{}us", ns as f64 / 1e3),
+        }
+    }
 }
 
 /// An SLO with its figures, which are computed from the stored data.
@@ -68,6 +98,9 @@ pub struct Slo {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SloStatus {
     pub period: Period,
+    /// The time from the first to the last step that has events. Absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub covered: Option<Period>,
     pub total: f64,
     pub bad: f64,
     /// The percentage of good events. Absent if there are no events.

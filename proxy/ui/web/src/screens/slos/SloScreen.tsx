@@ -129,8 +129,13 @@ function SloActions({ slo }: { slo: Slo }): ReactElement {
 function sloFacts({ objective, period }: SloDefinition, status: SloStatus): Fact[] {
   const allowed = status.total * (1 - objective / 100);
   const budget = status.total > 0 ? status.budget_remaining : undefined;
+  const isPartial = status.covered !== undefined && status.covered.start > status.period.start;
   return [
-    { label: "Budget left", value: formatOptional(budget, formatBudget), detail: `In the last ${period}` },
+    {
+      label: "Budget left",
+      value: formatOptional(budget, formatBudget),
+      detail: isPartial ? `Data for part of ${period}` : `In the last ${period}`,
+    },
     {
       label: "Good events",
       value: formatOptional(status.compliance, formatCompliance),

@@ -114,7 +114,7 @@ export function validateSlo(
   if (!(objective > 1 && objective < 100)) errors.objective = "Enter a percentage above 1 and below 100.";
   if (!parseDuration(period)) errors.period = "Enter a duration from 1d to 90d.";
   if (fields.source === "service" && !service) errors.service = "Enter a service.";
-  if (latency_threshold && !parseDuration(latency_threshold))
+  if (latency_threshold && !/^([\d.]+[a-zµ]+)+$/.test(latency_threshold))
     errors.latency_threshold = "Enter a duration such as 300ms.";
   for (const name of ["bad_query", "total_query"] as const) {
     if (!fields[name].includes("$window")) errors[name] = "Enter a query that contains $window.";
