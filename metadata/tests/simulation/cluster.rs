@@ -209,7 +209,9 @@ impl SimCluster {
             self.repair_disks();
             let written =
                 self.shards().zip(&before).all(|(shard, before)| self.checker.acknowledged(shard) > *before);
-            if self.stats.steps.is_multiple_of(50) && written && self.health_problem().is_none() {
+            let is_settled = self.probes.is_none() || self.is_ready_for_permanent_fault();
+            if self.stats.steps.is_multiple_of(50) && written && is_settled && self.health_problem().is_none()
+            {
                 if self.probes.is_some() {
                     return self.check_liveness();
                 }

@@ -28,6 +28,12 @@ enum PermanentFault {
 }
 
 impl SimCluster {
+    /// Returns false while the only follower is still restarting, or a delayed proposal may remove it. Either would add a
+    /// second fault to the permanent one.
+    pub(crate) fn is_ready_for_permanent_fault(&self) -> bool {
+        self.metadata.state.shards[0].in_sync.len() > 1 && !self.network.has_proposals()
+    }
+
     /// Injects a permanent fault into a healthy cluster. The safety invariants are still checked at every step.
     pub(crate) fn check_liveness(&mut self) -> Result<(), String> {
         let (victim, fault) = self.choose_permanent_fault();

@@ -148,6 +148,11 @@ impl SimNetwork {
         [from, to].iter().filter_map(|node| self.extra_delay_ms.get(node)).sum()
     }
 
+    /// Returns whether any proposal is in flight.
+    pub(crate) fn has_proposals(&self) -> bool {
+        self.in_flight.values().any(|(.., message)| matches!(message, SimMessage::Propose { .. }))
+    }
+
     pub(crate) fn heal(&mut self) {
         self.cut_links.clear();
         self.extra_delay_ms.clear();
