@@ -24,6 +24,8 @@ enum ProxyFault {
     CircuitBreaker,
     /// Four times as many requests make `stock` slow.
     Surge,
+    /// `stock` is slow, and a sampler that kept a quarter of the traces now keeps all.
+    TailSampling,
     /// Three quarters of the requests no longer arrive.
     LostTraffic,
 }
@@ -37,7 +39,7 @@ fn request(fault: ProxyFault, time_s: i64, index: i64) -> Vec<Value> {
         _ => 200,
     };
     let response = [("http.response.status_code", json!(status))];
-    let call_ms = if fault == ProxyFault::Surge { 400 } else { 5 };
+    let call_ms = if matches!(fault, ProxyFault::Surge | ProxyFault::TailSampling) { 400 } else { 5 };
     let route = if status == 404 { "GET /*" } else { "GET /items" };
 
     let mut trace = TraceBuilder::new(time_s, index, "1");
@@ -56,7 +58,7 @@ fn request(fault: ProxyFault, time_s: i64, index: i64) -> Vec<Value> {
 fn requests_in_second(fault: ProxyFault, time_s: i64) -> Vec<Value> {
     let count = match fault {
         ProxyFault::Crawler => 2,
-        ProxyFault::Surge => 4,
+        ProxyFault::Surge | ProxyFault::TailSampling => 4,
         ProxyFault::LostTraffic => i64::from(time_s % 4 == 0),
         _ => 1,
     };
@@ -67,7 +69,7 @@ fn requests_in_second(fault: ProxyFault, time_s: i64) -> Vec<Value> {
 async fn lost_successes_are_followed_to_their_cause() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let app = LibraryApp::new(LibraryFault::None);
-    let cases: [(ProxyFault, &str, &str, &[&str]); 6] = [
+    let cases: [(ProxyFault, &str, &str, &[&str]); 7] = [
         (ProxyFault::Crawler, "", "", &[]),
         (
             ProxyFault::WrongRoute,
@@ -77,7 +79,8 @@ async fn lost_successes_are_followed_to_their_cause() -> Result<()> {
         ),
         (ProxyFault::Fallback, "stock", "high", &["50% of the requests of edge fail", "Interrupted"]),
         (ProxyFault::CircuitBreaker, "stock", "high", &["100% of the requests of edge fail"]),
-        (ProxyFault::Surge, "edge", "high", &["has surged to 4", "add capacity to stock"]),
+        (ProxyFault::Surge, "edge", "low", &["has surged to 4", "add capacity to stock"]),
+        (ProxyFault::TailSampling, "stock", "high", &["stock is slow"]),
         (ProxyFault::LostTraffic, "edge", "low", &["75% fewer requests", "its clients"]),
     ];
 
@@ -94,6 +97,12 @@ async fn lost_successes_are_followed_to_their_cause() -> Result<()> {
         };
         app.write_spans(&client, spans).await?;
         app.write_metrics(&client, series).await?;
+        if fault == ProxyFault::TailSampling {
+            app.write_metrics(&client, |elapsed_s, _| {
+                vec![format!(r#"http_requests_total{{job="edge"}} {}"#, 4 * elapsed_s)]
+            })
+            .await?;
+        }
 
         if fault == ProxyFault::Crawler {
             let report = app.get(&client, "/api/v1/causes", &[]).await?;

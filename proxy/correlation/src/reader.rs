@@ -59,7 +59,7 @@ pub struct OperationOptions<'a> {
 pub struct OperationSet {
     /// The operations that were read.
     pub operations: Vec<Operation>,
-    /// The requests of some sampled services from their counters, which show a loss of successes more precisely.
+    /// The requests of some traced services from their counters, which show a change of the traffic more reliably.
     pub(crate) counted_requests: Vec<Operation>,
     /// Whether the counts of the last segment are extrapolated from a sample of the stored traces.
     pub(crate) is_sampled: bool,

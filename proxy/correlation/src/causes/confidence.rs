@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use tricord_api::types::causes::EvidenceKind;
 use tricord_api::types::entities::{EntityKind, MetricRole};
 use tricord_fragment::operation_stats::OperationRole;
 
 use super::suspect::{BlameContext, Suspect, target_entity};
 use super::symptom::{Symptom, SymptomKind};
+use crate::QueryLanguage;
 use crate::definitions::FailureClass;
 use crate::reader::{CallTarget, service_entity};
 use crate::wording::describe_entity;
@@ -109,6 +111,14 @@ impl BlameContext<'_> {
                 candidates: format!("{} itself", describe_entity(caller)),
                 check,
             });
+        }
+
+        let evidence =
+            suspect.findings.first().map(|finding| (finding.evidence.kind, finding.evidence.language));
+        if evidence == Some((EvidenceKind::CallCount, QueryLanguage::Traceql)) {
+            let candidates = "that component itself, if a sampler prefers slow or failed traces".to_owned();
+            let check = format!("confirm the surge in unsampled data, and then {}", self.next_step(suspect));
+            return Some(AlternativeCause { candidates, check });
         }
 
         self.find_rival(suspect, suspects).or_else(|| {

@@ -45,7 +45,6 @@ pub(super) struct Investigation<'a> {
     depth: AnalysisDepth,
     /// The services in scope whose requests come from spans.
     traced: BTreeSet<ServiceId>,
-    reloads: Vec<MetricSeries>,
     checked: Vec<String>,
 }
 
@@ -63,13 +62,14 @@ impl<'a> Investigation<'a> {
         let used = sources.into_iter().filter(|(_, count)| *count > 0);
         let checked =
             used.map(|(source, count)| format!("{source} of {}", count_of(count, "service"))).collect();
-        Self { reader, filter, analysis, depth, traced, reloads: Vec::new(), checked }
+        Self { reader, filter, analysis, depth, traced, checked }
     }
 
     fn context(&self) -> BlameContext<'_> {
-        let RequestAnalysis { graph, periods, sites, .. } = &self.analysis;
+        let RequestAnalysis { graph, counted, periods, sites, .. } = &self.analysis;
         BlameContext {
             graph,
+            counted,
             periods,
             sites,
             definitions: self.reader.definitions,
@@ -83,9 +83,6 @@ impl<'a> Investigation<'a> {
         metrics: Vec<MetricSeries>,
     ) -> Result<(CausesReport, BTreeSet<EntityId>), Error> {
         let symptoms = self.load_examples().await?;
-        if symptoms.iter().any(|symptom| symptom.harm.is_reported()) {
-            self.reloads = self.reader.read_reloads().await?;
-        }
 
         // The message of a failure can name a service to which no call is recorded.
         let blamed = self.context().find_suspects(symptoms.clone(), Vec::new());
@@ -130,6 +127,11 @@ impl<'a> Investigation<'a> {
         suspects = self.rank(symptoms, findings);
 
         let changes = self.load_changes(&suspects).await?;
+        if suspects.iter().any(|suspect| suspect.harm.is_reported()) {
+            let reloads = self.reader.read_reloads().await?;
+            suspects = self.context().merge_by_trigger(suspects, &reloads, &changes);
+        }
+
         let outages = suspects
             .iter()
             .filter(|suspect| self.context().has_outage(suspect))
@@ -299,7 +301,6 @@ impl<'a> Investigation<'a> {
         let context = self.context();
         let suspects =
             context.merge_consequences(context.merge_by_host(context.find_suspects(symptoms, findings)));
-        let suspects = context.merge_by_trigger(suspects, &self.reloads);
         let (mut ranked, mut harmless): (Vec<_>, Vec<_>) =
             suspects.into_iter().partition(|suspect| suspect.harm.is_reported());
 

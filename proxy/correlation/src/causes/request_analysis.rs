@@ -22,6 +22,8 @@ const MIN_OWN_SHARE: f64 = 0.3;
 /// The symptoms of the services that may affect a request's service.
 pub(super) struct RequestAnalysis {
     pub(super) graph: CallGraph,
+    /// The graph of [`OperationSet::counted_requests`].
+    pub(super) counted: CallGraph,
     pub(super) periods: AnalysisPeriods,
     /// The services that are candidates.
     pub(super) scope: BTreeSet<ServiceId>,
@@ -96,6 +98,7 @@ impl RequestAnalysis {
         has_default_baseline: bool,
     ) -> Self {
         let mut graph = CallGraph::new(set.operations);
+        let counted = CallGraph::new(set.counted_requests);
         let unmeasured =
             known.iter().filter(|service| !graph.services.contains_key(service)).cloned().collect();
         let scope = find_scope(&graph, filter, known);
@@ -110,8 +113,7 @@ impl RequestAnalysis {
         if has_default_baseline {
             exclude_incidents(&graph, &entries, &mut periods);
         }
-        let mut harmless_rejections =
-            rejections::classify(&mut graph, &CallGraph::new(set.counted_requests), &periods);
+        let mut harmless_rejections = rejections::classify(&mut graph, &counted, &periods);
         harmless_rejections.retain(|(service, _)| scope.contains(service));
         graph.compare(&periods);
 
@@ -137,7 +139,18 @@ impl RequestAnalysis {
         let symptoms = sustained
             .map(|symptom| HarmfulSymptom { harm: tracer.harm_of(&symptom, &periods), symptom })
             .collect();
-        Self { graph, periods, scope, entries, sites, symptoms, earlier, harmless_rejections, unmeasured }
+        Self {
+            graph,
+            counted,
+            periods,
+            scope,
+            entries,
+            sites,
+            symptoms,
+            earlier,
+            harmless_rejections,
+            unmeasured,
+        }
     }
 
     /// Returns the services in scope whose requests come from a signal.

@@ -82,6 +82,7 @@ impl Suspect {
 #[derive(Clone, Copy)]
 pub(super) struct BlameContext<'a> {
     pub(super) graph: &'a CallGraph,
+    pub(super) counted: &'a CallGraph,
     pub(super) periods: &'a AnalysisPeriods,
     pub(super) sites: &'a SiteGroups,
     pub(super) definitions: &'a EntityDefinitions,

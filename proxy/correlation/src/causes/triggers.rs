@@ -3,9 +3,11 @@
 use std::ops::Range;
 
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
+use tricord_api::types::changes::Change;
 use tricord_api::types::entities::MetricRole;
 
 use super::finding::Finding;
+use super::harm::HARM_THRESHOLD;
 use super::suspect::{BlameContext, Suspect};
 use super::symptom::{Symptom, SymptomKind};
 use crate::QueryLanguage;
@@ -46,8 +48,10 @@ impl BlameContext<'_> {
         let nodes = suspect.harm.path.iter().map(|node| &self.graph.nodes[*node]);
         nodes.filter(|node| node.is_entry).find_map(|node| {
             let service = &node.service;
-            let factor = self.traffic_factor(service, symptom.deviation.affected_steps(self.periods));
-            let earlier_factor = self.traffic_factor(service, before.saturating_sub(SURGE_STEPS)..before);
+            let graph = if self.counted.services.contains_key(service) { self.counted } else { self.graph };
+            let source = Self { graph, ..*self };
+            let factor = source.traffic_factor(service, symptom.deviation.affected_steps(self.periods));
+            let earlier_factor = source.traffic_factor(service, before.saturating_sub(SURGE_STEPS)..before);
             let is_surge = factor >= MIN_SURGE_FACTOR && factor >= 2.0 * earlier_factor;
 
             let description = format!(
@@ -55,7 +59,7 @@ impl BlameContext<'_> {
                 format_number(factor)
             );
             let evidence =
-                self.request_chart(service, EvidenceKind::CallCount, description).filter(|_| is_surge)?;
+                source.request_chart(service, EvidenceKind::CallCount, description).filter(|_| is_surge)?;
             let next_step = format!(
                 "find the source of the added requests to {service} and limit it, or add capacity to {}",
                 suspect.entity.name
@@ -120,11 +124,18 @@ impl BlameContext<'_> {
             .or_else(|| reloads.find_map(|series| self.find_reload(series, symptom)))
     }
 
-    /// Replaces the suspects that a trigger explains with the service that has the trigger.
-    pub(super) fn merge_by_trigger(&self, suspects: Vec<Suspect>, reloads: &[MetricSeries]) -> Vec<Suspect> {
+    /// Replaces the suspects that a trigger explains, and none of `changes` does, with the service that has the trigger.
+    pub(super) fn merge_by_trigger(
+        &self,
+        suspects: Vec<Suspect>,
+        reloads: &[MetricSeries],
+        changes: &[Change],
+    ) -> Vec<Suspect> {
         let mut merged: Vec<Suspect> = Vec::new();
         for suspect in suspects {
-            let trigger = self.find_trigger(&suspect, reloads);
+            let trigger = self
+                .find_trigger(&suspect, reloads)
+                .filter(|_| self.find_change(&suspect, changes).is_none());
             let entity = trigger.as_ref().map_or(&suspect.entity, |trigger| &trigger.entity).clone();
 
             if let Some(known) = merged.iter_mut().find(|known| known.entity == entity) {
@@ -144,7 +155,8 @@ impl BlameContext<'_> {
             }
         }
 
-        merged.sort_by(|a, b| b.harm.total().total_cmp(&a.harm.total()));
+        let harm = |suspect: &Suspect| suspect.harm.total().max(HARM_THRESHOLD);
+        merged.sort_by(|a, b| harm(b).total_cmp(&harm(a)));
         merged
     }
 }

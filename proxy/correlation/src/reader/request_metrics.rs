@@ -432,10 +432,10 @@ pub(super) async fn add(
         let counted = readings.iter().rev().flat_map(|reading| reading.traced_requests.clone()).collect();
         sampling::scale_spans(operations, &counted, &reader.timeline.last_steps());
 
-        let rejecting = sampling::find_rejecting(operations, &reader.timeline.last_steps());
+        let uncertain = sampling::find_uncertain(operations, reader.timeline);
         let counters =
-            sources.iter().filter(|source| !rejecting.is_empty() && source.counts_all_requests()).collect();
-        let readings = read_sources(counters, &|service| rejecting.contains(service)).await?;
+            sources.iter().filter(|source| !uncertain.is_empty() && source.counts_all_requests()).collect();
+        let readings = read_sources(counters, &|service| uncertain.contains(service)).await?;
         counted_requests.extend(readings.into_iter().flat_map(|reading| reading.operations));
         keep_first_source(counted_requests, |one| one.service().clone(), |_| true);
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use tricord_fragment::operation_stats::OperationRole;
 
-use super::Operation;
+use super::{Operation, Timeline};
 use crate::resource::ServiceId;
 use crate::significance::Proportion;
 
@@ -13,6 +13,8 @@ use crate::significance::Proportion;
 const MIN_FACTOR: f64 = 1.8;
 /// Most services reject a smaller share of their requests all the time.
 const MIN_REJECTED_SHARE: f64 = 0.05;
+/// A rise of the spans by this factor may come from a sampler that keeps all slow or failed traces.
+const MIN_RATE_GROWTH: f64 = 1.5;
 
 /// Returns the same number for all services that traces connect.
 fn number_applications(operations: &[Operation]) -> BTreeMap<&ServiceId, usize> {
@@ -70,18 +72,25 @@ pub(super) fn scale_spans(
     }
 }
 
-/// Returns the services whose spans are a sample, and which reject many requests in some steps.
-pub(super) fn find_rejecting(operations: &[Operation], steps: &Range<usize>) -> BTreeSet<ServiceId> {
-    let is_sampled =
-        |one: &&Operation| one.cells.iter().any(|cell| cell.count >= MIN_FACTOR * f64::from(cell.samples));
-    let mut rejected: BTreeMap<&ServiceId, Proportion> = BTreeMap::new();
-    for request in operations.iter().filter(|one| one.role == OperationRole::Serve).filter(is_sampled) {
-        rejected
-            .entry(request.service())
-            .or_default()
-            .add(request.count(|step| steps.contains(&step)), request.rejection.is_some());
+/// Returns the services whose spans may misrepresent the requests of the last segment: they are a sample with many
+/// rejections, or their rate has risen.
+pub(super) fn find_uncertain(operations: &[Operation], timeline: &Timeline) -> BTreeSet<ServiceId> {
+    let [first, .., last] = timeline.segments.as_slice() else { return BTreeSet::new() };
+    let mut rates: BTreeMap<&ServiceId, (f64, Proportion)> = BTreeMap::new();
+    for request in operations.iter().filter(|one| one.role == OperationRole::Serve) {
+        let [before, now] = [first, last].map(|segment| {
+            request.count(|step| segment.steps.contains(&step)) / segment.period.duration_ms() as f64
+        });
+        let is_sampled =
+            || request.cells.iter().any(|cell| cell.count >= MIN_FACTOR * f64::from(cell.samples));
+
+        let (usual, rejected) = rates.entry(request.service()).or_default();
+        *usual += before;
+        rejected.add(now, request.rejection.is_some() && is_sampled());
     }
 
-    rejected.retain(|_, requests| requests.share() >= MIN_REJECTED_SHARE);
-    rejected.into_keys().cloned().collect()
+    rates.retain(|_, (usual, rejected)| {
+        rejected.share() >= MIN_REJECTED_SHARE || rejected.total >= MIN_RATE_GROWTH * *usual
+    });
+    rates.into_keys().cloned().collect()
 }
