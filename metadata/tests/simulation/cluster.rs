@@ -124,7 +124,7 @@ pub(crate) struct SimCluster {
     pub(crate) cold_tiers: BTreeMap<ShardId, SimColdTier>,
     pub(crate) checker: InvariantChecker,
     /// Set in the runs that check liveness.
-    probes: Option<SimProbes>,
+    pub(crate) probes: Option<SimProbes>,
     pub(crate) mutation: Option<ProtocolMutation>,
     next_payload: u64,
     /// Shards that receive no writes until they are restored.

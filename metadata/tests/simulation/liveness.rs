@@ -7,6 +7,7 @@ use tricord_model::NodeId;
 use crate::cluster::SimCluster;
 use crate::network::{INGESTER, METADATA};
 use crate::node::SimNode;
+use crate::probes::SimProbes;
 
 /// From this seed on, runs have health probes and end with a permanent fault.
 pub(crate) const FIRST_LIVENESS_SEED: u64 = 2_000_000;
@@ -28,10 +29,12 @@ enum PermanentFault {
 }
 
 impl SimCluster {
-    /// Returns false while the only follower is still restarting, or a delayed proposal may remove it. Either would add a
-    /// second fault to the permanent one.
+    /// Returns false while the only follower is still restarting, or a delayed proposal or a late demotion may remove
+    /// it. Each would add a second fault to the permanent one.
     pub(crate) fn is_ready_for_permanent_fault(&self) -> bool {
-        self.metadata.state.shards[0].in_sync.len() > 1 && !self.network.has_proposals()
+        self.metadata.state.shards[0].in_sync.len() > 1
+            && !self.network.has_proposals()
+            && !self.probes.as_ref().is_some_and(SimProbes::has_slow_probe)
     }
 
     /// Injects a permanent fault into a healthy cluster. The safety invariants are still checked at every step.

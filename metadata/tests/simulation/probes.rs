@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tricord_metadata::health::{HealthMonitor, HealthTiming};
 use tricord_metadata::state::MetadataCommand;
-use tricord_metadata_client::probes::{ProbeHistory, report_peers};
+use tricord_metadata_client::probes::{ProbeHistory, highest_latency_ms, report_peers};
 use tricord_model::NodeId;
 use tricord_wire::proto::metadata::HealthReport;
 
@@ -23,6 +23,7 @@ struct ProcessProbes {
     disk: ProbeHistory,
     next_report_ms: u64,
     is_registered: bool,
+    has_slow_probe: bool,
 }
 
 pub(crate) struct SimProbes {
@@ -39,6 +40,11 @@ impl SimProbes {
             processes: BTreeMap::new(),
             next_probe_ms: 0,
         }
+    }
+
+    /// Returns whether the latest report of any process contains a slow probe.
+    pub(crate) fn has_slow_probe(&self) -> bool {
+        self.processes.values().any(|process| process.has_slow_probe)
     }
 
     /// Runs the probes that are due, and applies the resulting demotions.
@@ -87,6 +93,9 @@ impl SimProbes {
             map_age_ms: node.map_or(0, |node| now_ms - node.map_received_ms),
             ..report_peers(&mut process.peers, *now_ms, TIMING.interval_ms)
         };
+
+        let mut results = report.suspects.values().chain(&report.disk);
+        process.has_slow_probe = results.any(|results| highest_latency_ms(results) > TIMING.slow_ms);
 
         if !network.is_cut(id, METADATA) && !metadata.is_unavailable(*now_ms) {
             if node.is_some() {
