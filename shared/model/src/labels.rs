@@ -98,10 +98,18 @@ impl Labels {
 
     /// Returns the value of a label, or `None` if the label is missing.
     #[must_use]
-    #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
-        // Label sets are small, so a linear scan is faster than a binary search over variable-length strings.
-        self.iter().find(|(n, _)| *n == name).map(|(_, v)| v)
+        // Label sets are small, and most names differ in length, so a linear scan is faster than a binary search.
+        let PackedLabels { text, ends } = &*self.0;
+        let mut start = 0;
+        for pair in ends.as_chunks::<2>().0 {
+            let [name_end, value_end] = pair.map(|end| end as usize);
+            if start + name.len() == name_end && text.as_bytes()[start..name_end] == *name.as_bytes() {
+                return Some(&text[name_end..value_end]);
+            }
+            start = value_end;
+        }
+        None
     }
 
     /// Returns the metric name, or an empty string if there is none.
@@ -224,6 +232,10 @@ impl Ord for Labels {
     /// Compares pair by pair, first by name and then by value. As in Prometheus, a set that is a prefix of
     /// another sorts first.
     fn cmp(&self, other: &Self) -> Ordering {
+        if Arc::ptr_eq(&self.0, &other.0) {
+            return Ordering::Equal;
+        }
+
         let (left, right) = (&*self.0, &*other.0);
         let common_len = common_prefix_len(left.text.as_bytes(), right.text.as_bytes());
         // Skip the leading names and values that end at the same offset in both sets and lie within the
@@ -278,7 +290,7 @@ impl Serialize for Labels {
 impl<'de> Deserialize<'de> for Labels {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let pairs = std::collections::BTreeMap::<String, String>::deserialize(deserializer)?;
-        Ok(Self::from_pairs(pairs.iter().map(|(n, v)| (n.as_str(), v.as_str()))))
+        Ok(Self::from_sorted(&Vec::from_iter(pairs.iter().filter(|(_, value)| !value.is_empty()))))
     }
 }
 
