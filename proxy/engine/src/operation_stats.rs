@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 use tricord_fragment::operation_stats::{OperationStats, OperationStatsQuery};
+use tricord_fragment::trace::TraceqlSeries;
 use tricord_fragment::{FragmentBody, Partial};
 use tricord_routing::OPERATION_STATS_FORMAT_LEVEL;
 
@@ -16,12 +17,14 @@ use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::lookup::LookupResult;
-use crate::merge::trace::merge_operation_stats;
+use crate::merge::trace::{merge_operation_stats, merge_series};
 use crate::scatter::{CallReport, ReplicaSelection, ShardSelection};
 use crate::tenant_fanout::fetch;
 
 /// The number of shards whose spans are counted to estimate the total.
 const ESTIMATE_SHARDS: usize = 4;
+/// The result of a TraceQL count is estimated from one in this many shards.
+const COUNT_STRIDE: NonZeroUsize = NonZeroUsize::new(32).unwrap();
 
 /// The operations of a sample of one cluster's traces.
 #[derive(Debug)]
@@ -34,7 +37,7 @@ pub struct SampledOperations {
 }
 
 /// Returns the operations of each cluster: of all traces, or of a sample if they have more than about `max_spans`
-/// spans in total. The result holds no permit.
+/// spans in total. A summary is never a sample. The result holds no permit.
 ///
 /// # Errors
 /// [`Error::Execution`] if the query exceeds a limit or a data node does not support it. Also fails if it times
@@ -66,6 +69,10 @@ pub async fn read_operations(
         Ok::<_, Error>(LookupResult { value, missing, resources: scattered.resources })
     };
 
+    if query.is_summary {
+        return read(1, false).await;
+    }
+
     // A remote member can have many more shards than this cluster.
     let min_stride = if context.has_remote_members() { ESTIMATE_SHARDS } else { 1 };
     let estimates = read(shard_count.div_ceil(ESTIMATE_SHARDS).max(min_stride), true).await?.value;
@@ -75,6 +82,26 @@ pub async fn read_operations(
     let max_stride = estimates.iter().map(|estimate| estimate.shard_count).max().unwrap_or(1);
     let stride = (estimated_spans / max_spans.max(1) as f64).ceil() as usize;
     read(stride.clamp(1, max_stride), false).await
+}
+
+/// Estimates the result of a TraceQL count from a few shards, as if all clusters had as many as this one.
+///
+/// # Errors
+/// Fails if the query exceeds a limit or times out. Missing shards count as empty.
+#[tricord_runtime::boxed_future]
+pub async fn estimate_count(
+    engine: &Engine,
+    context: &QueryContext,
+    query: TraceqlSeries,
+) -> Result<f64, Error> {
+    let _permit = engine.admit(context).await?;
+    let shards = ShardSelection::EveryNth(COUNT_STRIDE);
+    let scattered =
+        fetch(engine, context, shards, ReplicaSelection::Even, FragmentBody::TraceqlSeries(query)).await?;
+
+    let count: f64 = merge_series(scattered.partials)?.into_counts().map(|(_, count)| count as f64).sum();
+    let shard_count = engine.scatter().cluster().map().shards.len().max(1);
+    Ok(count * shard_count as f64 / shard_count.div_ceil(COUNT_STRIDE.get()) as f64)
 }
 
 /// Merges the partials of each cluster, of which every `stride`-th shard was read.

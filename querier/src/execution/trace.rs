@@ -123,7 +123,8 @@ pub(super) fn operation_stats(
     scan: &OperationScan,
     cancelled: &AtomicBool,
 ) -> Result<Partial, Error> {
-    let mut stats = scan.scan(reader, cancelled)?;
+    let mut stats =
+        if scan.query.is_summary { scan.summarize(reader)? } else { scan.scan(reader, cancelled)? };
     stats.bytes = reader.bytes_read();
     Ok(Partial { stats, ..Partial::new(PartialBody::OperationStats(Default::default())) })
 }

@@ -51,7 +51,7 @@ impl OperationField {
 }
 
 /// A query of the spans that start in `steps` consecutive steps. A step includes its end.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperationStatsQuery {
     /// The exclusive start of the first step, in nanoseconds.
     pub start_ns: u64,
@@ -67,6 +67,10 @@ pub struct OperationStatsQuery {
     pub buckets_self_time: bool,
     /// Whether the result has only [`OperationStats::spans`], which then includes duplicates.
     pub is_estimate: bool,
+    /// Whether the number of requests by service, failure and duration bucket is enough, in a single step. Release 0.2.0
+    /// ignores this, and returns all operations.
+    #[serde(default)]
+    pub is_summary: bool,
 }
 
 /// The way in which work enters or leaves a service.
@@ -236,6 +240,9 @@ pub struct OperationStats {
     pub spans: u64,
     /// The sum of the sampling weights of those spans.
     pub weighted_spans: u64,
+    /// Whether a summary covers a time whose stored traces have been sampled.
+    #[serde(default)]
+    pub has_sampled_storage: bool,
 }
 
 impl OperationStats {
@@ -246,6 +253,7 @@ impl OperationStats {
         for part in parts {
             merged.operations.extend(part.operations);
             merged.spans += part.spans;
+            merged.has_sampled_storage |= part.has_sampled_storage;
             merged.weighted_spans = merged.weighted_spans.saturating_add(part.weighted_spans);
         }
 

@@ -79,7 +79,7 @@ async fn read_segment(
         attributes: reader.definitions.span_attributes(),
         service: options.service.map(str::to_owned),
         buckets_self_time: options.is_for_causes,
-        is_estimate: false,
+        ..OperationStatsQuery::default()
     };
     reader.session.read_operations(query, segment.max_spans).await
 }

@@ -112,9 +112,7 @@ async fn count_remote_calls(session: &CorrelationSession<'_>, period: Period) ->
         step_ns: period.end_ns().abs_diff(period.start_ns()),
         steps: 1,
         attributes: PEER_ATTRIBUTES.map(|(field, name)| (field, name.to_owned())).into(),
-        service: None,
-        buckets_self_time: false,
-        is_estimate: false,
+        ..OperationStatsQuery::default()
     };
     let samples = session.read_operations(query, MAX_REMOTE_CALL_SPANS).await?;
     let callees = RemoteCallees::load(session, samples.iter().collect()).await?;

@@ -3,11 +3,12 @@
 //! [`span_facts`] reduces each span to a few interned values, using [`normalization`] to remove IDs and literals.
 //! The facts of a batch of shards are sorted by trace, which joins the parts of a trace and removes duplicates
 //! without decoding any span twice. [`call_tree`] then relates the spans of each trace, and [`aggregator`] counts
-//! them.
+//! them. A summary needs no traces, and only uses [`request_counter`].
 
 mod aggregator;
 mod call_tree;
 mod normalization;
+mod request_counter;
 mod span_facts;
 
 use std::ops::ControlFlow;
@@ -16,12 +17,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tricord_fragment::operation_stats::{OperationStats, OperationStatsQuery};
 use tricord_fragment::{FragmentStats, QueryLimits};
+use tricord_storage::StoreReader;
 use tricord_storage::traces::BlockPredicate;
 
 use super::super::{Error, too_many_bytes};
 use super::search::check_cancelled;
 use super::span_reader::SpanReader;
 use aggregator::OperationAggregator;
+use request_counter::RequestCounter;
 use span_facts::SpanFacts;
 
 /// Spans are related only to the spans that start at most this long before or after the query's time range.
@@ -29,10 +32,11 @@ const JOIN_MARGIN_NS: u64 = 30_000_000_000;
 
 /// The state of a query, which all of its batches share.
 pub(crate) struct OperationScan {
-    query: OperationStatsQuery,
+    pub(super) query: OperationStatsQuery,
     limits: QueryLimits,
     /// The aggregators that no batch is using.
     idle_aggregators: Mutex<Vec<OperationAggregator>>,
+    requests: Mutex<RequestCounter>,
     scanned_spans: AtomicU64,
 }
 
@@ -42,6 +46,7 @@ impl OperationScan {
             query: query.clone(),
             limits,
             idle_aggregators: Mutex::default(),
+            requests: Mutex::default(),
             scanned_spans: AtomicU64::new(0),
         }
     }
@@ -94,9 +99,33 @@ impl OperationScan {
         Ok(stats)
     }
 
+    /// Counts only the requests of one batch of shards.
+    pub(super) fn summarize(&self, reader: &StoreReader) -> Result<FragmentStats, Error> {
+        let query = &self.query;
+        let range = (query.start_ns.saturating_add(1), query.start_ns.saturating_add(query.step_ns));
+        let mut stats = FragmentStats::default();
+        reader.scan_requests(range, query.service.as_deref(), &mut |services, requests| {
+            stats.spans += requests.len() as u64;
+            self.scanned_spans.fetch_add(requests.len() as u64, Ordering::Relaxed);
+
+            let mut counter = self.requests.lock();
+            counter.add(services, requests);
+            self.check_limits(counter.memory_bytes()).map_or(ControlFlow::Break(()), ControlFlow::Continue)
+        })?;
+
+        let is_sampled = reader.has_sampled_spans(range.0)?;
+        let mut counter = self.requests.lock();
+        counter.has_sampled_storage |= is_sampled;
+        self.check_limits(counter.memory_bytes())?;
+        Ok(stats)
+    }
+
     /// Returns the operations of all batches.
     pub(crate) fn finish(&self) -> OperationStats {
-        OperationStats::merge(self.idle_aggregators.lock().drain(..).map(OperationAggregator::finish))
+        let requests = std::mem::take(&mut *self.requests.lock()).finish();
+        OperationStats::merge(
+            self.idle_aggregators.lock().drain(..).map(OperationAggregator::finish).chain([requests]),
+        )
     }
 
     fn check_limits(&self, bytes: usize) -> Result<(), Error> {

@@ -92,6 +92,8 @@ pub(crate) enum CacheKeyKind {
     AbsentSeries = 22,
     /// Whether a generation has one of a set of erased traces.
     ErasedTraces = 23,
+    /// The requests among the spans of a segment, or of a generation in one window.
+    RequestSummary = 24,
 }
 
 /// Builds a cache key.

@@ -7,6 +7,7 @@ mod duplicates;
 mod exact_counts;
 mod long_spans;
 mod operations;
+mod requests;
 mod rollups;
 mod source;
 pub(crate) mod span_batches;

@@ -1,7 +1,7 @@
 //! Tests of the work that span scans avoid.
 
 use super::compaction::{DAY_START_MS, LATER_MS};
-use super::sampling::{SHARD, count_spans, sample, write};
+use super::sampling::{SHARD, count_spans, named_span, sample, write};
 use super::*;
 use crate::reader::traces::span_batches::TraceLocator;
 use crate::traces::{BlockPredicate, RollupResolution, SpanBatch};
@@ -54,4 +54,50 @@ fn small_windows_are_cached_until_their_spans_change() {
     assert_eq!([scan(&node), scan(&node)], [(90, true), (90, false)], "compacted");
     sample(&node, (DAY_START_MS, DAY_START_MS + WINDOW_MS - 1));
     assert_eq!(count_spans(&node, None).1, 60, "sampling drops half of the first window's traces");
+}
+
+/// Returns the requests from `offset_ms` into the day, and whether the scan read any block.
+fn count_requests(node: &TestNode, offset_ms: i64) -> (u64, bool) {
+    let reader = node.reader();
+    let mut count = 0;
+    let range = ((DAY_START_MS + offset_ms) as u64 * 1_000_000, u64::MAX / 2);
+    let result = reader.scan_requests(range, None, &mut |_, requests| {
+        count += requests.iter().map(|request| request.weight).sum::<u64>();
+        ControlFlow::Continue(())
+    });
+    result.map(|()| (count, reader.bytes_read() > 0)).unwrap()
+}
+
+#[test]
+fn a_short_scan_of_a_shard_with_duplicates_does_not_truncate_the_next_summary() {
+    let node = TestNode::new();
+    write(&node, 1..11, 1..2, DAY_START_MS);
+    node.write(1, Batch { spans: vec![named_span(20, 1, DAY_START_MS)], ..Batch::default() });
+    node.store().flush().unwrap();
+    write(&node, 9..11, 1..2, DAY_START_MS);
+
+    assert_eq!([6_000, 0].map(|offset_ms| count_requests(&node, offset_ms).0), [5, 11]);
+}
+
+#[test]
+fn request_summaries_follow_retries_late_spans_and_sampling() {
+    let node = TestNode::new();
+    node.store().store_epoch(SHARD, Epoch(1)).unwrap();
+    let count_since = |offset_ms| count_requests(&node, offset_ms);
+
+    write(&node, 1..11, 1..2, DAY_START_MS);
+    assert_eq!([6_000, 0].map(count_since), [(5, true), (10, false)], "in memory");
+    node.store().flush().unwrap();
+    assert_eq!([6_000, 0].map(count_since), [(5, true), (10, false)], "flushed");
+
+    write(&node, 9..13, 1..2, DAY_START_MS);
+    assert_eq!(count_since(0).0, 12, "two retried spans and two late ones");
+    node.store().flush().unwrap();
+    node.store().compact(LATER_MS, true, &|_| true).unwrap();
+    assert_eq!(count_since(0).0, 12, "compacted");
+
+    assert!(!node.reader().has_sampled_spans(0).unwrap());
+    sample(&node, (DAY_START_MS, DAY_START_MS + WINDOW_MS - 1));
+    assert_eq!(count_since(0).0, 18, "half of the traces remain, with a weight of 3");
+    assert!(node.reader().has_sampled_spans(0).unwrap());
 }

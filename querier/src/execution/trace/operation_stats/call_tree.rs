@@ -100,7 +100,6 @@ impl CallTree {
         let is_remote = parent.is_some_and(|parent| spans[parent].process.service != span.process.service);
         let is_in_request = self.role_of(enclosing).is_some_and(OperationRole::is_inbound) && !is_remote;
         let is_in_call = enclosing.is_some() && !is_in_request && !is_remote;
-        let has_children = || self.edges.binary_search_by_key(&Some(index), |(parent, _)| *parent).is_ok();
 
         let outer_statement = enclosing.map_or(0, |node| spans[self.nodes[node].span].statement);
         let is_part_of_statement = is_in_call && outer_statement != 0 && outer_statement != span.statement;
@@ -111,7 +110,7 @@ impl CallTree {
             Kind::Producer => Some(OperationRole::Produce),
             Kind::Server => (!is_in_request).then_some(OperationRole::Serve),
             Kind::Client => (span.has_peer || !is_in_call).then_some(OperationRole::Call),
-            _ => (is_remote || (span.parent_id == [0; 8] && has_children())).then_some(OperationRole::Serve),
+            _ => (is_remote || span.parent_id == [0; 8]).then_some(OperationRole::Serve),
         }
     }
 

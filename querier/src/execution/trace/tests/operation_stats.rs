@@ -47,9 +47,8 @@ fn scan(spans: &[SpanRecord]) -> OperationStats {
             (OperationField::Address, "url.full".to_owned()),
             (OperationField::Statement, "db.query.text".to_owned()),
         ],
-        service: None,
         buckets_self_time: true,
-        is_estimate: false,
+        ..OperationStatsQuery::default()
     };
     let scan = OperationScan::new(&query, QueryLimits::default());
     scan.scan(&InMemorySpans(spans.to_vec()), &AtomicBool::new(false)).unwrap();

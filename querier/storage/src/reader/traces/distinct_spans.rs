@@ -12,7 +12,7 @@ use crate::traces::{BlockPredicate, DistinctSpans, DistinctSpansVisitor, LazySpa
 const NANOS_PER_MS: u64 = 1_000_000;
 
 /// The state of a scan.
-struct DistinctSpanScan<'s> {
+pub(super) struct DistinctSpanScan<'s> {
     reader: &'s StoreReader,
     predicate: &'s BlockPredicate,
     visitor: &'s mut dyn DistinctSpansVisitor,
@@ -32,7 +32,7 @@ impl StoreReader {
         visitor: &mut dyn DistinctSpansVisitor,
     ) -> Result<(), Error> {
         let prefers_oldest = visitor.prefers_oldest();
-        let mut scan = DistinctSpanScan { reader: self, predicate, visitor, is_finished: false };
+        let mut scan = DistinctSpanScan::new(self, predicate, visitor);
         let mut windows = self.span_sources(scan.time_range(), predicate)?;
 
         while let Some((window_ms, sources)) =
@@ -55,7 +55,15 @@ fn to_ns(ms: i64) -> u64 {
     u64::try_from(ms).unwrap_or(0).saturating_mul(NANOS_PER_MS)
 }
 
-impl DistinctSpanScan<'_> {
+impl<'s> DistinctSpanScan<'s> {
+    pub(super) fn new(
+        reader: &'s StoreReader,
+        predicate: &'s BlockPredicate,
+        visitor: &'s mut dyn DistinctSpansVisitor,
+    ) -> Self {
+        Self { reader, predicate, visitor, is_finished: false }
+    }
+
     /// Returns the part of the visitor's range that is within retention.
     fn time_range(&self) -> (u64, u64) {
         let (start_ns, end_ns) = self.visitor.time_range();
@@ -101,12 +109,21 @@ impl DistinctSpanScan<'_> {
                 break;
             }
 
-            let range = self.time_range();
-            reader.visit_span_blocks(source, range, predicate, true, &mut |block| {
-                self.visit_block(block, &mut duplicates)?;
-                Ok(!self.is_finished)
-            })?;
+            self.visit_source(source, &mut duplicates)?;
         }
+        Ok(())
+    }
+
+    /// Visits the spans of a source that `duplicates` has not seen.
+    pub(super) fn visit_source(
+        &mut self,
+        source: &SpanSource<'_>,
+        duplicates: &mut DuplicateFilter,
+    ) -> Result<(), Error> {
+        self.reader.visit_span_blocks(source, self.time_range(), self.predicate, true, &mut |block| {
+            self.visit_block(block, duplicates)?;
+            Ok(!self.is_finished)
+        })?;
         Ok(())
     }
 

@@ -53,7 +53,7 @@ impl SpanSource<'_> {
         matches!((&self.storage, &other.storage), (SourceStorage::Segment(_, a), SourceStorage::Segment(_, b)) if a == b)
     }
 
-    fn add_to_key(&self, key: &mut CacheKeyBuilder) {
+    pub(super) fn add_to_key(&self, key: &mut CacheKeyBuilder) {
         match &self.storage {
             SourceStorage::Segment(segment, _) => key.number(u64::MAX).number(segment.id),
             SourceStorage::Generation(generation, window_index) => {
