@@ -123,12 +123,13 @@ impl ServiceTopology {
             FailureOrigin::Service { service, evidence, .. } => {
                 self.incident_with_cause(id, service, None, evidence)
             }
-            FailureOrigin::Cycle(first) => Incident::named("", &self.describe(first).selector.to_string()),
-            FailureOrigin::Healthy if is_in_graph => Incident::named("", &selector.to_string()),
-            FailureOrigin::Healthy => Incident::named(
-                &selector.environment,
-                &format!("{alert_name} {}", selector.namespaced_name()),
-            ),
+            FailureOrigin::Cycle(first) => {
+                Incident::named("", &self.describe(first).selector.qualified_name())
+            }
+            FailureOrigin::Healthy if is_in_graph => Incident::named("", &selector.qualified_name()),
+            FailureOrigin::Healthy => {
+                Incident::named(&selector.environment, &format!("{alert_name} {selector}"))
+            }
         }
     }
 
@@ -149,7 +150,7 @@ impl ServiceTopology {
         evidence: String,
     ) -> Incident {
         let cause = self.describe(cause);
-        let id = cause.selector.to_string();
+        let id = cause.selector.qualified_name();
         let name =
             entity.map_or_else(|| id.clone(), |name| qualified_name(&cause.selector.environment, name));
 

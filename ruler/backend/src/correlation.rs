@@ -62,8 +62,6 @@ impl CorrelationBackend for ProxyCorrelationBackend {
         for tenant in tenants {
             let found = alerts::list_calls(&self.session(tenant), now_ms).await.map_err(classify_error)?;
             for CallCounts { client, server, is_virtual, calls, failed } in found {
-                let client = to_ruler_id(client);
-                let server = to_ruler_id(server);
                 edges.push(CallEdge { client, server, is_virtual, calls, failed });
             }
         }
@@ -82,7 +80,7 @@ impl CorrelationBackend for ProxyCorrelationBackend {
             let found = changes::list_changes(&self.session(tenant), period).await.map_err(classify_error)?;
             all.extend(found.into_iter().map(|change| ServiceChange {
                 version: if change.is_deployment() { change.version } else { String::new() },
-                service: to_ruler_id(change.service),
+                service: change.service,
                 time_ms: change.time_ms,
                 description: change.description,
             }));
@@ -98,8 +96,7 @@ impl CorrelationBackend for ProxyCorrelationBackend {
     ) -> Result<Option<RankedCause>, BackendError> {
         // An alert must name the same cause as its incident. Only an alert that has no incident needs an analysis.
         for tenant in tenants {
-            let found =
-                incidents::find_harming(&self.session(tenant), &to_correlation_id(service), now_ms).await;
+            let found = incidents::find_harming(&self.session(tenant), service, now_ms).await;
             if let Some(cause) = found.ok().flatten().and_then(cause_of_incident) {
                 return Ok(Some(cause));
             }
@@ -109,7 +106,7 @@ impl CorrelationBackend for ProxyCorrelationBackend {
             .map_err(|error| classify_error(error.into()))?;
         let definitions = Arc::clone(&self.definitions);
         let request = CausesRequest {
-            service: to_correlation_id(service),
+            service: service.clone(),
             window,
             baseline: None,
             onset_ms: None,
@@ -129,7 +126,7 @@ impl CorrelationBackend for ProxyCorrelationBackend {
 
         causes.sort_by(|a, b| b.score.total_cmp(&a.score));
         let selected = select_cause(causes);
-        Ok(selected.map(|cause| to_ranked_cause(to_ruler_id(cause.service), cause.entity, cause.summary)))
+        Ok(selected.map(|cause| to_ranked_cause(cause.service, cause.entity, cause.summary)))
     }
 
     async fn find_hints(
@@ -139,8 +136,8 @@ impl CorrelationBackend for ProxyCorrelationBackend {
         time_ms: i64,
         max_lines: u32,
     ) -> ServiceHints {
-        let selector = to_correlation_id(&service.selector);
-        let service = to_correlation_id(&service.id);
+        let selector = service.selector.clone();
+        let service = service.id.clone();
         let request = HintRequest { service, selector, time_ms, max_lines };
 
         let mut hints = ServiceHints::default();
@@ -208,17 +205,8 @@ fn to_ranked_cause(service: ServiceId, entity: EntityId, summary: String) -> Ran
     RankedCause { service, entity, summary }
 }
 
-fn to_ruler_id(service: tricord_correlation::ServiceId) -> ServiceId {
-    ServiceId { environment: service.environment, namespace: service.namespace, name: service.name }
-}
-
-fn to_correlation_id(service: &ServiceId) -> tricord_correlation::ServiceId {
-    let ServiceId { environment, namespace, name } = service.clone();
-    tricord_correlation::ServiceId { environment, namespace, name }
-}
-
 fn to_candidate(found: ServiceMatch) -> ServiceCandidate {
-    ServiceCandidate { service: to_ruler_id(found.service), is_declared: found.is_declared }
+    ServiceCandidate { service: found.service, is_declared: found.is_declared }
 }
 
 fn to_identity(subject: AlertSubject) -> AlertIdentity {

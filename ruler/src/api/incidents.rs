@@ -5,7 +5,6 @@ use serde_json::{Map, Value, json};
 use tricord_model::{Labels, Tenant};
 
 use crate::enrichment::{ActiveAlert, AlertEnricher, AlertScope};
-use crate::incidents::ServiceId;
 
 /// Extends rendered alerts, which may come from a peer.
 pub(crate) async fn add_incidents(
@@ -41,7 +40,7 @@ fn add_scope(alert: &mut Map<String, Value>, scope: AlertScope) {
         }
     }
     if let Some(service) = service {
-        alert.insert("service".to_owned(), render_service(&service.selector));
+        alert.insert("service".to_owned(), json!(service.selector));
     }
 
     let mut rendered = json!({ "id": incident.id });
@@ -52,15 +51,8 @@ fn add_scope(alert: &mut Map<String, Value>, scope: AlertScope) {
         rendered["role"] = json!(role.as_str());
     }
     if let Some(cause) = incident.cause {
-        rendered["cause"] = render_service(&cause.service.selector);
+        rendered["cause"] = json!(cause.service.selector);
         rendered["evidence"] = json!(cause.evidence);
     }
     alert.insert("incident".to_owned(), rendered);
-}
-
-/// Renders a service as the correlation APIs do, without the empty fields.
-fn render_service(id: &ServiceId) -> Value {
-    let fields = [("service", &id.name), ("namespace", &id.namespace), ("environment", &id.environment)];
-    let known = fields.into_iter().filter(|(_, value)| !value.is_empty());
-    Value::Object(known.map(|(name, value)| (name.to_owned(), json!(value))).collect())
 }

@@ -101,7 +101,7 @@ impl IncidentLookup {
         };
 
         let services = scopes.iter().filter_map(|scope| scope.service.as_ref());
-        let names: BTreeSet<String> = services.map(|service| service.selector.to_string()).collect();
+        let names: BTreeSet<String> = services.map(|service| service.selector.qualified_name()).collect();
         context.service = names.iter().take(MAX_NAMED_SERVICES).cloned().collect::<Vec<_>>().join(", ");
         if names.len() > MAX_NAMED_SERVICES {
             context.service.push_str(", …");

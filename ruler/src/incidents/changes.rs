@@ -46,7 +46,7 @@ impl ServiceTopology {
         for change in changes {
             let changed = path.iter().filter(|(service, _)| self.is_change_of(&change.service, service));
             if let Some((service, distance)) = changed.min_by_key(|(_, distance)| **distance) {
-                let name = self.describe(service.clone()).selector.namespaced_name();
+                let name = self.describe(service.clone()).selector;
                 let line = match change.version.as_str() {
                     "" => format!("{name} changed within the last hour: {}", change.description),
                     version => format!("{name} changed to version {version} within the last hour"),

@@ -5,7 +5,7 @@ use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tricord_model::{ResourceIdentity, Signal};
+use tricord_model::{ResourceIdentity, Signal, is_compatible};
 
 use crate::parameters::parameters;
 
@@ -115,12 +115,33 @@ impl fmt::Display for ServiceId {
 }
 
 impl ServiceId {
-    /// Returns whether `other` has this name, and this namespace and environment if they are specified.
-    #[inline]
-    pub fn matches(&self, other: &Self) -> bool {
-        let is_compatible = |expected: &str, actual: &str| expected.is_empty() || expected == actual;
+    /// Returns `environment/namespace/name`, without the empty parts.
+    #[must_use]
+    pub fn qualified_name(&self) -> String {
+        if self.environment.is_empty() { self.to_string() } else { format!("{}/{self}", self.environment) }
+    }
+
+    /// Returns whether both IDs can refer to the same service.
+    #[must_use]
+    pub fn is_compatible_with(&self, other: &Self) -> bool {
         self.name == other.name
             && is_compatible(&self.namespace, &other.namespace)
             && is_compatible(&self.environment, &other.environment)
+    }
+
+    /// Returns this service, in `environment` if it has none of its own.
+    #[must_use]
+    pub fn or_environment(&self, environment: &str) -> Self {
+        let environment = if self.environment.is_empty() { environment } else { &self.environment };
+        Self { environment: environment.to_owned(), ..self.clone() }
+    }
+
+    /// Returns whether `other` has this name, and this namespace and environment if they are specified.
+    #[inline]
+    pub fn matches(&self, other: &Self) -> bool {
+        let is_match = |expected: &str, actual: &str| expected.is_empty() || expected == actual;
+        self.name == other.name
+            && is_match(&self.namespace, &other.namespace)
+            && is_match(&self.environment, &other.environment)
     }
 }
