@@ -14,6 +14,7 @@ pub(crate) mod incidents;
 mod inspection;
 mod library_app;
 mod proxy_faults;
+mod route_agreement;
 mod simulated_shop;
 mod slos;
 mod snapshots;

@@ -106,7 +106,6 @@ async fn services_and_resources_join_every_spelling() -> Result<()> {
     ensure!(services[1]["error_ratio"] == 0.2 && services[1]["first_seen"] == time_s, "{services}");
     // The rate covers only the time since the first span, not the whole hour.
     ensure!(services[1]["request_rate"].as_f64() > Some(10.0 / 1800.0), "{services}");
-    // `cart` is grouped by its scope, and `web` only by its name.
     ensure!(services[1]["latency_seconds"] == services[2]["latency_seconds"], "{services}");
     let p95 = services[1]["latency_seconds"]["p95"].as_f64().context("no latency")?;
     ensure!((0.097..0.103).contains(&p95), "{services}");
@@ -198,7 +197,7 @@ async fn service_map_counts_the_first_calls_and_separates_environments() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn service_map_of_imported_spans_comes_from_a_sample() -> Result<()> {
+async fn service_map_counts_the_calls_of_imported_spans() -> Result<()> {
     let (server, time_s) = (SingleProcess::start(BINARY).await?, data_time_s());
     let client = server.client();
     write_shop(&client, time_s).await?;
@@ -209,13 +208,9 @@ async fn service_map_of_imported_spans_comes_from_a_sample() -> Result<()> {
     };
 
     let body = client.get("/api/v1/service_map", &parameters("prod")).await?.success()?.json()?;
-    let service = |name: &str| json!({ "environment": "prod", "namespace": "shop", "service": name });
-    ensure!(
-        body["data"]["edges"] == json!([{ "client": service("web"), "server": service("cart") }]),
-        "{body}"
-    );
-    ensure!(body["data"]["sampled_traces"] == 10, "{body}");
-    ensure!(body["warnings"].to_string().contains("a sample of 10 traces"), "{body}");
+    let edges = json!([["cart", "redis", 10], ["web", "cart", 10]]);
+    check_rows(&body["data"]["edges"], &["/client/service", "/server/service", "/requests"], edges)?;
+    ensure!(body["warnings"].is_null(), "{body}");
 
     let without_calls = client.api("/api/v1/service_map", &parameters("test")).await?;
     ensure!(

@@ -11,7 +11,7 @@ use super::library_app::{CLIENT, LibraryApp, LibraryFault, SERVER, TraceBuilder,
 use crate::BINARY;
 
 /// Stores an SLO, and returns its status.
-async fn put(client: &TestClient, name: &str, definition: &str) -> Result<Value> {
+pub(super) async fn put(client: &TestClient, name: &str, definition: &str) -> Result<Value> {
     let response = client.request("PUT", &format!("/api/v1/slos/{name}"), definition).await?;
     Ok(response.success()?.json()?["data"]["status"].clone())
 }
@@ -188,16 +188,5 @@ async fn an_outage_uses_the_budget_and_background_calls_are_not_requests() -> Re
 
     let status = put(&client, "loans", "{objective: 99, service: loans}").await?;
     ensure!(status["total"] == 900.0 && status["bad"] == 310.0, "{status}");
-
-    let time = (app.start_s + WINDOW_S).to_string();
-    let parameters = [("service", "loans"), ("time", &time), ("window", "1h")];
-    let listed = &client.api("/api/v1/services", &parameters).await?["services"][0];
-    let entity = &client.api("/api/v1/entities", &[&parameters[..], &[("kind", "service")]].concat()).await?
-        ["entities"][0];
-    ensure!(listed["requests"] == 600.0, "{listed}");
-    ensure!(
-        ["requests", "errors", "request_rate"].iter().all(|field| listed[field] == entity[field]),
-        "{listed} {entity}"
-    );
     Ok(())
 }

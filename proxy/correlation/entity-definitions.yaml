@@ -225,6 +225,7 @@ requests:
     failed_status: ^5
   # Span metrics and service graphs, for services whose spans are stored elsewhere
   - role: serve
+    is_from_spans: true
     total: traces_spanmetrics_calls_total
     durations: [traces_spanmetrics_latency]
     matchers: span_kind=~"SPAN_KIND_(SERVER|CONSUMER)"
@@ -233,6 +234,7 @@ requests:
     failed_status: ERROR
   - &service_graph
     role: call
+    is_from_spans: true
     total: traces_service_graph_request_total
     failures: traces_service_graph_request_failed_total
     durations: [traces_service_graph_request_client_seconds, traces_service_graph_request_server_seconds]

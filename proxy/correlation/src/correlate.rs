@@ -10,6 +10,7 @@
 //! The changes and the firing alerts are loaded during steps 2 and 3. The catalog builds all selectors, so they
 //! use the labels that the data really has.
 
+mod call_sample;
 mod calls;
 mod events;
 mod example;
@@ -39,9 +40,10 @@ pub use frames::{FrameLocation, link_frames};
 pub use trace_reference::{TraceReference, parse_hex_id};
 
 use crate::changes::list_changes;
+use crate::definitions::EntityDefinitions;
 use crate::period::Period;
 use crate::resource::ServiceId;
-use crate::services::{query_request_counters, resolve_edges};
+use crate::services::{add_observed_calls, query_request_counters, resolve_edges};
 use crate::session::CorrelationSession;
 use calls::CallGraph;
 use groups::ResourceGroup;
@@ -176,7 +178,17 @@ async fn find_related(
     }
     let scope = EnvironmentScope::new(&entries, environment.clone());
     let (services, warning) = groups::find_services(&scope, &resources);
-    let edges = resolve_edges(&entries, &counters);
+    let mut edges = resolve_edges(&entries, &counters);
+    if session.has_remote_members() {
+        add_observed_calls(
+            session,
+            &mut edges,
+            &entries,
+            period.widen(RESOURCE_LOOKBACK_MS, 0),
+            EntityDefinitions::built_in()?,
+        )
+        .await?;
+    }
     let calls = CallGraph::load(session, &scope, &services, &edges, period).boxed().await?;
     let (groups, warnings) = groups::build_groups(&resources, &services, &calls);
     warnings.into_iter().chain(warning).for_each(|warning| session.warn(warning));

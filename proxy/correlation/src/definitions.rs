@@ -133,6 +133,9 @@ pub(crate) struct RequestDefinition {
     /// Whether the calls are those of a proxy, which sees all requests of its backends.
     #[serde(default)]
     pub(crate) is_proxy: bool,
+    /// Whether the metrics are derived from spans, so that they lack the requests that sampling dropped.
+    #[serde(default)]
+    pub(crate) is_from_spans: bool,
     /// The kind of the callee, unless it is a service or an external API.
     pub(crate) peer_kind: Option<EntityKind>,
 }

@@ -14,16 +14,10 @@ use tricord_api::types::entities::{Entity, EntityId, EntityKind, EntityList, Rel
 use tricord_proxy_engine::Error;
 
 use crate::definitions::EntityDefinitions;
-use crate::period::MINUTE_MS;
 use crate::reader::{EntityDirectory, OperationOptions, SystemReader, Timeline, assign_exporters};
 use crate::services::{ActivePeriods, CatalogRequest};
 use crate::session::CorrelationSession;
 use table::EntityTable;
-
-/// Counters are read in steps, so that a restart loses little.
-const MAX_STEPS: i64 = 30;
-/// If the window has more spans, only a sample of its traces is read.
-const MAX_SPANS: u64 = 500_000;
 
 /// Selects entities.
 #[derive(Clone, Debug)]
@@ -47,18 +41,13 @@ pub async fn list_entities(
 ) -> Result<EntityList, Error> {
     let window = request.catalog.window;
     let directory = EntityDirectory::new(session.list_resources(window).await?);
-    let mut timeline = Timeline::default();
-    timeline.push(window, MINUTE_MS, MAX_STEPS, MAX_SPANS);
+    let timeline = Timeline::for_totals(window);
 
     let reader = SystemReader::new(session, &request.definitions, &directory, &timeline).await?;
     let (set, mut metrics) =
         try_join(reader.read_operations(OperationOptions::default()), reader.read_health_metrics()).await?;
     assign_exporters(&mut metrics, &set.operations);
-    if set.is_sampled {
-        session.warn(
-            "request counts are estimated from a sample of the traces; a shorter window is exact".to_owned(),
-        );
-    }
+    set.warn_if_sampled(session);
 
     let mut exceptions = Vec::new();
     if request.kind.is_none_or(|kind| kind == EntityKind::Exception) {

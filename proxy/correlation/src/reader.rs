@@ -24,6 +24,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::definitions::EntityDefinitions;
+use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 pub use directory::{EntityDirectory, host_entity, host_name, service_entity, split_address, workload_name};
 pub(crate) use example::{FailureExample, load_log_example, load_span_example};
@@ -65,6 +66,17 @@ pub struct OperationSet {
     pub(crate) is_sampled: bool,
 }
 
+impl OperationSet {
+    pub(crate) fn warn_if_sampled(&self, session: &CorrelationSession<'_>) {
+        if self.is_sampled {
+            session.warn(
+                "request counts are estimated from a sample of the traces; a shorter window is exact"
+                    .to_owned(),
+            );
+        }
+    }
+}
+
 impl<'a> SystemReader<'a> {
     /// Creates a reader, and lists the metric names that have data in the timeline.
     pub async fn new(
@@ -101,10 +113,22 @@ impl<'a> SystemReader<'a> {
 
         let has_requested_service = options.service.is_some() && !set.operations.is_empty();
         if !has_requested_service {
-            request_metrics::add(self, &mut set, options.is_for_causes).await?;
+            let traced: BTreeSet<&ServiceId> = set.operations.iter().map(Operation::service).collect();
+            let traced = traced.into_iter().cloned().collect();
+            request_metrics::add(self, &mut set, &traced, options.is_for_causes).await?;
             set.operations
                 .retain(|operation| options.service.is_none_or(|name| operation.service().name == name));
         }
         Ok(set)
+    }
+
+    /// Returns the requests and calls of the services other than `traced`, from their metrics.
+    pub(crate) async fn read_untraced_operations(
+        &self,
+        traced: &BTreeSet<ServiceId>,
+    ) -> Result<Vec<Operation>, Error> {
+        let mut set = OperationSet::default();
+        request_metrics::add(self, &mut set, traced, false).await?;
+        Ok(set.operations)
     }
 }

@@ -14,6 +14,8 @@ pub(crate) const ENVIRONMENT_ATTRIBUTES: [&str; 2] =
 pub const REQUEST_SPAN: &str =
     "(kind = server || kind = consumer || (nestedSetParent < 0 && kind != client && kind != producer))";
 
+pub(crate) type ServiceFilter<'a> = dyn Fn(&ServiceId) -> bool + Sync + 'a;
+
 /// Builds the queries that select the data of a service.
 pub trait ServiceSelectors {
     /// Returns the TraceQL condition, without braces, for the spans that [`ServiceId::matches`] accepts.

@@ -23,19 +23,6 @@ pub(crate) fn read_endpoints(labels: &Labels) -> Option<(ServiceId, ServiceId)> 
     Some((read_endpoint(labels, "client")?, read_endpoint(labels, "server")?))
 }
 
-/// Returns the labels of a direct call.
-pub(crate) fn edge_labels(client: &ServiceId, server: &ServiceId) -> Labels {
-    let pairs = [
-        ("client", &client.name),
-        ("client_service_namespace", &client.namespace),
-        ("client_deployment_environment_name", &client.environment),
-        ("server", &server.name),
-        ("server_service_namespace", &server.namespace),
-        ("server_deployment_environment_name", &server.environment),
-    ];
-    Labels::from_pairs(pairs.map(|(name, value)| (name, value.as_str())))
-}
-
 fn read_endpoint(labels: &Labels, side: &str) -> Option<ServiceId> {
     // Other generators have one environment label for both sides. It is not one of the `EDGE_LABELS`.
     let environment = labels

@@ -1,13 +1,15 @@
 //! Views of the resource catalog: the list of resources, the list of services and the service map.
 
-mod call_sample;
 mod edges;
 mod failed_scrapes;
+mod health;
 mod instances;
 mod map;
+mod observed_calls;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
 pub use tricord_api::types::catalog::ResourceSummary;
 use tricord_api::types::catalog::{
@@ -17,14 +19,15 @@ use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
 
-use crate::period::Period;
-use crate::resource::ServiceId;
+use crate::definitions::EntityDefinitions;
+use crate::period::{HOUR_MS, Period};
+use crate::resource::{ServiceFilter, ServiceId};
 use crate::session::CorrelationSession;
-pub(crate) use call_sample::sample_calls;
-pub(crate) use edges::{ServiceEdge, query_request_counters, resolve_edges};
+pub(crate) use edges::{EdgeCalls, query_request_counters, resolve_edges};
 use failed_scrapes::FailedScrapes;
 pub use map::build_service_map;
-pub(crate) use traffic::ActivePeriods;
+pub(crate) use observed_calls::add_observed_calls;
+pub(crate) use traffic::{ActivePeriods, RequestTotals};
 
 /// Selects a part of the catalog.
 #[derive(Clone, Debug)]
@@ -35,6 +38,17 @@ pub struct CatalogRequest {
     pub window: Period,
     /// The maximum number of resources, services or edges in the result.
     pub limit: usize,
+}
+
+/// Selects the services of a list or a map.
+#[derive(Clone, Debug)]
+pub struct ServicesRequest {
+    /// The services, the window and the limit.
+    pub catalog: CatalogRequest,
+    /// If the health of the services is wanted, those that an incident involved during the window.
+    pub incident_services: Option<Vec<ServiceId>>,
+    /// The knowledge of attribute names and exporters.
+    pub definitions: Arc<EntityDefinitions>,
 }
 
 impl CatalogRequest {
@@ -59,14 +73,17 @@ impl CatalogRequest {
     }
 }
 
-/// Returns the catalog entries of `window`, whose times exclude the failed scrapes, and the failing targets.
-async fn load_catalog(
-    session: &CorrelationSession<'_>,
+/// The catalog entries of a window, whose times exclude the failed scrapes, and the failing targets.
+struct WindowCatalog {
     window: Period,
-) -> Result<(Vec<CatalogEntry>, FailedScrapes), Error> {
+    entries: Vec<CatalogEntry>,
+    failed_scrapes: FailedScrapes,
+}
+
+async fn load_catalog(session: &CorrelationSession<'_>, window: Period) -> Result<WindowCatalog, Error> {
     let mut entries = session.list_resources(window).await?;
     let failed_scrapes = FailedScrapes::remove_from(session, window, &mut entries).await?;
-    Ok((entries, failed_scrapes))
+    Ok(WindowCatalog { window, entries, failed_scrapes })
 }
 
 fn summarize_activity(entries: &[&CatalogEntry], failed_scrapes: &FailedScrapes) -> SignalActivity {
@@ -102,6 +119,8 @@ fn summarize_service(
         current_versions,
         has_captures: entries.iter().any(|entry| entry.is_capture()),
         traffic,
+        symptoms: Vec::new(),
+        previous_hour: None,
     }
 }
 
@@ -115,7 +134,7 @@ pub async fn list_resources(
     session: &CorrelationSession<'_>,
     request: &CatalogRequest,
 ) -> Result<ResourceList, Error> {
-    let (entries, failed_scrapes) = load_catalog(session, request.window).await?;
+    let WindowCatalog { entries, failed_scrapes, .. } = load_catalog(session, request.window).await?;
     let mut groups: BTreeMap<&ResourceIdentity, Vec<&CatalogEntry>> = BTreeMap::new();
     for entry in original_entries(&entries) {
         let resource = &entry.resource;
@@ -142,19 +161,63 @@ pub async fn list_resources(
 #[tricord_runtime::boxed_future]
 pub async fn list_services(
     session: &CorrelationSession<'_>,
-    request: &CatalogRequest,
+    request: &ServicesRequest,
 ) -> Result<ServiceList, Error> {
-    let (entries, failed_scrapes) = load_catalog(session, request.window).await?;
-    let mut groups = Vec::from_iter(group_by_service(&entries));
-    groups.retain(|(service, _)| request.accepts_service(service));
-    request.truncate(session, "services", &mut groups);
-    let listed: BTreeSet<ServiceId> = groups.iter().map(|(service, _)| service.clone()).collect();
-    let mut traffic = traffic::measure(session, request.window, &entries, &listed).await?;
+    let window = request.catalog.window;
+    let catalog = load_catalog(session, window).await?;
+    let is_listed = |service: &ServiceId| request.catalog.accepts_service(service);
+    let described = describe_with_health(session, request, &catalog, &is_listed).await?;
+
+    let mut services =
+        described.into_iter().map(|(service, details)| ServiceSummary { service, details }).collect();
+    request.catalog.truncate(session, "services", &mut services);
+    Ok(ServiceList { window, services })
+}
+
+/// Returns the details of the listed services of a window's catalog.
+async fn describe_services(
+    session: &CorrelationSession<'_>,
+    request: &ServicesRequest,
+    catalog: &WindowCatalog,
+    is_listed: &ServiceFilter<'_>,
+) -> Result<BTreeMap<ServiceId, ServiceDetails>, Error> {
+    let WindowCatalog { window, entries, failed_scrapes } = catalog;
+    let mut groups = group_by_service(entries);
+    groups.retain(|service, _| is_listed(service));
+    let listed: BTreeSet<ServiceId> = groups.keys().cloned().collect();
+
+    let mut traffic = traffic::measure(session, *window, entries, &listed).await?;
+    if request.incident_services.is_some() && traffic.len() < listed.len() {
+        traffic.extend(traffic::measure_untraced(session, *window, entries, &request.definitions).await?);
+    }
+
     let services = groups.into_iter().map(|(service, entries)| {
-        let details = summarize_service(&entries, request.window, &failed_scrapes, traffic.remove(&service));
-        ServiceSummary { service, details }
+        let details = summarize_service(&entries, *window, failed_scrapes, traffic.remove(&service));
+        (service, details)
     });
-    Ok(ServiceList { window: request.window, services: services.collect() })
+    Ok(services.collect())
+}
+
+/// Like [`describe_services`], with symptoms if the request wants them.
+async fn describe_with_health(
+    session: &CorrelationSession<'_>,
+    request: &ServicesRequest,
+    catalog: &WindowCatalog,
+    is_listed: &ServiceFilter<'_>,
+) -> Result<BTreeMap<ServiceId, ServiceDetails>, Error> {
+    let mut services = describe_services(session, request, catalog, is_listed).await?;
+    let Some(incident_services) = &request.incident_services else { return Ok(services) };
+
+    // Requests that could not be read must not look like missing ones.
+    let observed_ms = if session.is_complete() { catalog.window.duration_ms() } else { 0 };
+
+    let mut earlier = BTreeMap::new();
+    if let Ok(hour) = Period::new("previous hour", catalog.window.start_ms - HOUR_MS, catalog.window.start_ms)
+    {
+        earlier = describe_services(session, request, &load_catalog(session, hour).await?, is_listed).await?;
+    }
+    health::add_symptoms(&mut services, earlier, incident_services, observed_ms);
+    Ok(services)
 }
 
 /// Returns the entries without the span metrics of services that have spans. Span metrics duplicate the

@@ -58,6 +58,8 @@ pub struct SessionOutcome {
     pub missing: BTreeSet<MissingShard>,
     /// Other warnings.
     pub warnings: BTreeSet<String>,
+    /// Whether a query was skipped because it exceeded a limit.
+    has_skipped_query: bool,
 }
 
 impl<'a> CorrelationSession<'a> {
@@ -95,6 +97,11 @@ impl<'a> CorrelationSession<'a> {
         !self.outcome.lock().missing.is_empty()
     }
 
+    /// Returns whether every query so far has read all of its data.
+    pub(crate) fn is_complete(&self) -> bool {
+        !self.is_partial() && !self.outcome.lock().has_skipped_query
+    }
+
     /// Returns whether data was missing that a later query may return.
     pub fn has_outage(&self) -> bool {
         let is_permanent =
@@ -117,6 +124,7 @@ impl<'a> CorrelationSession<'a> {
         match result {
             Err(Error::Execution(reason)) => {
                 self.warn(format!("skipped {what}: {reason}"));
+                self.outcome.lock().has_skipped_query = true;
                 Ok(None)
             }
             result => result.map(Some),

@@ -146,6 +146,23 @@ pub async fn find_harming(
     }))
 }
 
+/// Returns the services that the incidents of a period are about or harm.
+pub async fn list_involved_services(session: &CorrelationSession<'_>, period: Period) -> Vec<ServiceId> {
+    let loaded = load(session).await;
+    let mut incidents = loaded
+        .inspect_err(|error| session.warn(format!("the symptoms omit incidents: {error}")))
+        .unwrap_or_default();
+    incidents.retain(|incident| {
+        let end_s = incident.recovered_s.or(incident.resolved_s).unwrap_or(i64::MAX);
+        incident.onset_s <= period.end_ms / 1000 && end_s > period.start_ms / 1000
+    });
+
+    let entities = incidents.iter().flat_map(matching::involved_services);
+    entities
+        .map(|id| ServiceId { environment: id.environment, namespace: id.namespace, name: id.name })
+        .collect()
+}
+
 /// Ranks the causes of a problem. If the default baseline is during its incident, an earlier one is used.
 ///
 /// # Errors

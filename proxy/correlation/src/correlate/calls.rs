@@ -7,10 +7,11 @@ use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::build_selectors;
 
+use super::call_sample::sample_calls;
 use super::scope::EnvironmentScope;
 use crate::period::Period;
 use crate::resource::ServiceId;
-use crate::services::{ServiceEdge, sample_calls};
+use crate::services::EdgeCalls;
 use crate::session::CorrelationSession;
 
 /// The number of traces that are read if the service graph has no calls of a service.
@@ -27,14 +28,12 @@ impl CallGraph {
         session: &CorrelationSession<'_>,
         scope: &EnvironmentScope<'_>,
         services: &[ServiceId],
-        edges: &[ServiceEdge],
+        edges: &EdgeCalls,
         period: Period,
     ) -> Result<Self, Error> {
         let mut graph = Self::default();
-        for edge in edges {
-            if let Some(counts) = edge.counts {
-                graph.add(scope, &edge.client, &edge.server, counts.requests);
-            }
+        for (edge, calls) in edges {
+            graph.add(scope, &edge.client, &edge.server, calls.total);
         }
         if graph.0.keys().any(|(client, server)| services.contains(client) || services.contains(server)) {
             return Ok(graph);
@@ -43,7 +42,7 @@ impl CallGraph {
             services.iter().any(|service| scope.is_in_service(&entry.resource, service))
         });
         let sample = sample_calls(session, &alternatives, period, SAMPLE_TRACES).await?;
-        for (client, server) in sample.calls {
+        for (client, server) in sample {
             graph.add(scope, &client, &server, 1.0);
         }
         Ok(graph)

@@ -2,12 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tricord_api::types::catalog::{LatencyQuantiles, RequestStats, ServiceTraffic};
 use tricord_api::types::entities::{
     Entity, EntityExamples, EntityId, EntityKind, EntityMetric, EntityRelation, RelationKind, TimeSpent,
 };
 use tricord_fragment::operation_stats::OperationRole;
-use tricord_model::duration_buckets::midpoint_ns;
 use tricord_model::{Signal, TraceId};
 use tricord_proxy_engine::catalog::CatalogEntry;
 
@@ -20,18 +18,15 @@ use crate::reader::{
     workload_name,
 };
 use crate::resource::{ResourceId, ServiceId};
-use crate::services::ActivePeriods;
-use crate::significance::{Proportion, bucket_quantile};
+use crate::services::{ActivePeriods, RequestTotals};
 
 /// An entity, and the requests or calls that it received.
 #[derive(Default)]
 struct EntityRow {
     entity: Entity,
-    failures: Option<Proportion>,
+    requests: Option<RequestTotals>,
     /// The services that reported those requests or calls.
     observers: BTreeSet<ServiceId>,
-    /// The number of spans in each duration bucket.
-    buckets: BTreeMap<u16, f64>,
     /// The total time and the number of calls by target. The own code has no target.
     time_spent: BTreeMap<Option<EntityId>, CallTotals>,
 }
@@ -59,12 +54,7 @@ impl EntityRow {
 
     fn count(&mut self, operation: &Operation) {
         self.observers.insert(operation.service().clone());
-        for cell in &operation.cells {
-            self.failures.get_or_insert_default().add(cell.count, operation.is_failed());
-            if operation.span_key().is_some() {
-                *self.buckets.entry(cell.bucket).or_default() += cell.count;
-            }
-        }
+        self.requests.get_or_insert_default().add_operation(operation);
     }
 
     /// Adds the own time of requests, or the time of their calls to `target`.
@@ -87,7 +77,9 @@ impl EntityRow {
     }
 
     fn time_per_request(&self) -> Vec<TimeSpent> {
-        let Some(requests) = self.failures.map(|failures| failures.total).filter(|total| *total > 0.0) else {
+        let Some(requests) =
+            self.requests.as_ref().map(|totals| totals.failures.total).filter(|total| *total > 0.0)
+        else {
             return Vec::new();
         };
 
@@ -226,7 +218,10 @@ impl EntityTable {
                 self.rows.entry(service_entity(callee)).or_default();
             }
             CallTarget::Connection(peer) => {
-                self.peer_row(peer, signal);
+                let row = self.peer_row(peer, signal);
+                if operation.requested_peer().is_some() {
+                    row.count(operation);
+                }
                 targets.push(peer.id.clone());
             }
             CallTarget::Peer(peer) => {
@@ -310,7 +305,7 @@ impl EntityTable {
     pub(super) fn add_exception(&mut self, group: ExceptionGroup) {
         let is_detailed = group.service.name == self.detailed_service;
         let row = self.part_row(&group.service, EntityKind::Exception, &group.name, group.signal);
-        row.failures.get_or_insert_default().add(group.count, true);
+        row.requests.get_or_insert_default().failures.add(group.count, true);
         row.observers.insert(group.service);
         if row.entity.message.is_empty() {
             row.entity.message = group.message;
@@ -323,15 +318,9 @@ impl EntityTable {
 
     pub(super) fn finish(self, window: Period, periods: &ActivePeriods) -> Vec<Entity> {
         let entities = self.rows.into_iter().map(|(id, row)| {
-            let seconds = |share: f64| Some(midpoint_ns(bucket_quantile(&row.buckets, share)?) / 1e9);
-            let latency =
-                || Some(LatencyQuantiles { p50: seconds(0.5)?, p95: seconds(0.95)?, p99: seconds(0.99)? });
             let active =
                 row.observers.iter().map(|service| periods.get(service)).min_by_key(|period| period.start_ms);
-            let traffic = row.failures.map(|failures| ServiceTraffic {
-                stats: RequestStats::new(failures.total, failures.hits, active.unwrap_or(window)),
-                latency_seconds: latency(),
-            });
+            let traffic = row.requests.as_ref().map(|totals| totals.to_traffic(active.unwrap_or(window)));
             Entity { id, traffic, time_spent: row.time_per_request(), ..row.entity }
         });
         entities.collect()

@@ -147,6 +147,19 @@ impl Operation {
         }
     }
 
+    /// Returns the system whose requests these calls are. Taking a connection is a request only if it fails.
+    pub(crate) fn requested_peer(&self) -> Option<&PeerSystem> {
+        self.target.peer().filter(|_| self.is_failed() || !matches!(self.target, CallTarget::Connection(_)))
+    }
+
+    /// Returns the index of the request definition, if the operation comes from metrics.
+    pub(crate) fn definition(&self) -> Option<usize> {
+        match self.source {
+            OperationSource::Metrics { definition, .. } => Some(definition),
+            OperationSource::Spans { .. } => None,
+        }
+    }
+
     pub(crate) fn signal(&self) -> Signal {
         if self.span_key().is_some() { Signal::Traces } else { Signal::Metrics }
     }

@@ -19,7 +19,7 @@ use super::{
     SystemReader, TimelineSegment, aliases, sampling,
 };
 use crate::definitions::RequestDefinition;
-use crate::resource::{ResourceId, ServiceId};
+use crate::resource::{ResourceId, ServiceFilter, ServiceId};
 
 /// A counter keeps its value for this long after its last sample.
 const LOOKBACK_MS: i64 = 5 * 60_000;
@@ -61,8 +61,6 @@ impl CounterName {
 
 /// The increase of a counter in each step, by the labels that the definition groups by.
 type Increases = BTreeMap<Labels, Vec<f64>>;
-
-type ServiceFilter<'a> = dyn Fn(&ServiceId) -> bool + Sync + 'a;
 
 /// The counters of one definition that the tenant has.
 struct RequestSource<'a> {
@@ -276,7 +274,7 @@ impl<'a> RequestSource<'a> {
 
     /// Returns whether the counters have the requests of services, including those whose spans were not sampled.
     fn counts_all_requests(&self) -> bool {
-        self.definition.role == OperationRole::Serve && !self.total.metric.starts_with("traces_")
+        self.definition.role == OperationRole::Serve && !self.definition.is_from_spans
     }
 
     fn is_failure(&self, status: &str) -> bool {
@@ -409,17 +407,20 @@ async fn read_sources(
     stream::iter(reads).buffered(QUERY_CONCURRENCY).try_collect().await
 }
 
-/// Adds the operations of the services that have none from spans.
+/// Adds the operations of the services other than `traced`.
 pub(super) async fn add(
     reader: &SystemReader<'_>,
     set: &mut OperationSet,
+    traced: &BTreeSet<ServiceId>,
     is_for_causes: bool,
 ) -> Result<(), Error> {
     let OperationSet { operations, counted_requests, .. } = set;
-    let traced: BTreeSet<&ServiceId> = operations.iter().map(Operation::service).collect();
     let traced_names: BTreeSet<&str> = traced.iter().map(|service| service.name.as_str()).collect();
     let is_wanted = |service: &ServiceId| {
-        !traced_names.contains(service.name.as_str()) || !traced.iter().any(|other| service.matches(other))
+        let has_namesake = || {
+            traced_names.contains(service.name.as_str()) && traced.iter().any(|other| service.matches(other))
+        };
+        !traced.contains(service) && !has_namesake()
     };
 
     let definitions = &reader.definitions.requests;
@@ -443,7 +444,7 @@ pub(super) async fn add(
 
     // The metrics of a proxy's backends repeat those of its HTTP client, under other names.
     let is_proxied =
-        |operation: &Operation| definition_of(operation).is_some_and(|index| definitions[index].is_proxy);
+        |operation: &Operation| operation.definition().is_some_and(|index| definitions[index].is_proxy);
     keep_first_source(
         operations,
         |one| (one.service().clone(), one.role),
@@ -456,13 +457,6 @@ pub(super) async fn add(
     Ok(())
 }
 
-fn definition_of(operation: &Operation) -> Option<usize> {
-    match operation.source {
-        OperationSource::Metrics { definition, .. } => Some(definition),
-        OperationSource::Spans { .. } => None,
-    }
-}
-
 /// Removes the operations whose key an earlier definition has, if they are removable.
 fn keep_first_source<K: Ord>(
     operations: &mut Vec<Operation>,
@@ -471,7 +465,7 @@ fn keep_first_source<K: Ord>(
 ) {
     let mut chosen = BTreeMap::new();
     operations.retain(|operation| {
-        definition_of(operation).is_none_or(|index| {
+        operation.definition().is_none_or(|index| {
             *chosen.entry(key(operation)).or_insert(index) == index || !is_removable(operation)
         })
     });

@@ -4,7 +4,11 @@ use std::ops::Range;
 
 use tricord_promql::value::EvalGrid;
 
-use crate::period::Period;
+use crate::period::{MINUTE_MS, Period};
+
+/// The limits of a timeline for totals. Counters are read in steps, so that a restart loses little.
+const MAX_TOTAL_STEPS: i64 = 30;
+const MAX_TOTAL_SPANS: u64 = 500_000;
 
 /// A period that is divided into equal steps, and is read with one query.
 #[derive(Clone, Debug)]
@@ -39,6 +43,13 @@ pub struct Timeline {
 }
 
 impl Timeline {
+    /// Creates the timeline for the totals of a window.
+    pub(crate) fn for_totals(window: Period) -> Self {
+        let mut timeline = Self::default();
+        timeline.push(window, MINUTE_MS, MAX_TOTAL_STEPS, MAX_TOTAL_SPANS);
+        timeline
+    }
+
     /// Appends up to `max_steps` steps of about `step_ms` that end with `period`, and returns their indexes. The
     /// first step may start a few milliseconds after the period.
     pub fn push(&mut self, period: Period, step_ms: i64, max_steps: i64, max_spans: u64) -> Range<usize> {

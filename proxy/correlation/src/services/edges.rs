@@ -3,41 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join;
-use tricord_fragment::operation_stats::{
-    OperationField, OperationKey, OperationOutcome, OperationRole, OperationStatsQuery,
-};
 use tricord_model::{Labels, Signal};
 use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, resolve_labels};
 
 use crate::period::Period;
-use crate::remote_calls::RemoteCallees;
 use crate::resource::ServiceId;
 use crate::service_graph::{
-    EDGE_LABELS, FAILED_REQUESTS_METRIC, REQUESTS_METRIC, edge_labels, finite_values, read_endpoints,
+    EDGE_LABELS, FAILED_REQUESTS_METRIC, REQUESTS_METRIC, finite_values, read_endpoints,
 };
 use crate::session::CorrelationSession;
+use crate::significance::Proportion;
 
 pub(super) const DATABASE: &str = "database";
 pub(super) const MESSAGING_SYSTEM: &str = "messaging_system";
-const VIRTUAL_NODE: &str = "virtual_node";
+pub(super) const VIRTUAL_NODE: &str = "virtual_node";
 /// The maximum age of the sample that gives a counter's value at the start of the period.
 const LOOKBACK_MS: i64 = 5 * 60_000;
-/// With more spans than this, the calls between clusters are extrapolated from a sample.
-const MAX_REMOTE_CALL_SPANS: u64 = 1_000_000;
-/// The span attributes from which the service graph takes the name of a peer.
-const PEER_ATTRIBUTES: [(OperationField, &str); 6] = [
-    (OperationField::PeerService, "peer.service"),
-    (OperationField::PeerService, "service.peer.name"),
-    (OperationField::Address, "server.address"),
-    (OperationField::Address, "net.peer.name"),
-    (OperationField::DatabaseSystem, "db.system"),
-    (OperationField::DatabaseSystem, "db.system.name"),
-];
 
 /// The calls from one service to another service, a database or a peer that sends no spans.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ServiceEdge {
     /// The caller or producer.
     pub(crate) client: ServiceId,
@@ -45,42 +31,31 @@ pub(crate) struct ServiceEdge {
     pub(crate) server: ServiceId,
     /// Empty for a direct call, or else `database`, `messaging_system` or `virtual_node`.
     pub(super) connection_type: String,
-    /// `None` if the edge comes from a sample of traces.
-    pub(crate) counts: Option<CallCounts>,
 }
 
-/// The calls of an edge in a period.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct CallCounts {
-    /// The number of calls that were counted in the period, by the arrival time of their spans.
-    pub(crate) requests: f64,
-    /// The number of those calls that failed.
-    pub(super) errors: f64,
-}
+/// The failed calls among all calls of each edge.
+pub(crate) type EdgeCalls = BTreeMap<ServiceEdge, Proportion>;
 
 /// The increase of the service graph counters in a period.
 #[derive(Default)]
 pub(crate) struct EdgeCounters {
     requests: Vec<(Labels, f64)>,
     errors: Vec<(Labels, f64)>,
-    /// The servers in other clusters, by the client and the peer name of the virtual edges that they replace.
-    replaced: BTreeMap<(ServiceId, String), ServiceId>,
 }
 
 pub(super) async fn query_counters(
     session: &CorrelationSession<'_>,
     period: Period,
 ) -> Result<EdgeCounters, Error> {
-    let (mut counters, errors) = try_join(
+    let (counters, errors) = try_join(
         query_request_counters(session, period),
         query_increase(session, FAILED_REQUESTS_METRIC, period),
     )
     .await?;
-    counters.errors.extend(errors.into_iter().filter(|(labels, _)| !is_replaced(labels, &counters.replaced)));
-    Ok(counters)
+    Ok(EdgeCounters { errors, ..counters })
 }
 
-/// Like [`query_counters`], without the errors within a cluster.
+/// Like [`query_counters`], without the errors.
 pub(crate) async fn query_request_counters(
     session: &CorrelationSession<'_>,
     period: Period,
@@ -93,67 +68,7 @@ pub(crate) async fn query_request_counters(
         );
     }
 
-    let mut counters = EdgeCounters::default();
-    if session.has_remote_members() {
-        let remote = count_remote_calls(session, period).await;
-        counters = session.skip_over_limit("calls between clusters", remote)?.unwrap_or_default();
-    }
-    counters
-        .requests
-        .extend(requests.into_iter().filter(|(labels, _)| !is_replaced(labels, &counters.replaced)));
-    Ok(counters)
-}
-
-/// Counts the calls between the clusters of a federation in their spans. The service graph of the caller's cluster has
-/// at most a virtual edge for them, because it never receives their server spans.
-async fn count_remote_calls(session: &CorrelationSession<'_>, period: Period) -> Result<EdgeCounters, Error> {
-    let query = OperationStatsQuery {
-        start_ns: period.start_ns().unsigned_abs(),
-        step_ns: period.end_ns().abs_diff(period.start_ns()),
-        steps: 1,
-        attributes: PEER_ATTRIBUTES.map(|(field, name)| (field, name.to_owned())).into(),
-        ..OperationStatsQuery::default()
-    };
-    let samples = session.read_operations(query, MAX_REMOTE_CALL_SPANS).await?;
-    let callees = RemoteCallees::load(session, samples.iter().collect()).await?;
-
-    let identify = |resource: &Labels| ServiceId::from(&resolve_labels(Signal::Traces, resource));
-    let peers = |key: &OperationKey| -> Vec<(ServiceId, String)> {
-        key.fields.iter().map(|peer| (identify(&key.resource), peer.text.to_string())).collect()
-    };
-    let remote_server = |key: &OperationKey| Some(identify(&callees.get(key)?.callee.service));
-
-    let mut counters = EdgeCounters::default();
-    for (key, _) in samples.iter().flat_map(|sample| &sample.stats.operations) {
-        if let Some(server) = remote_server(key) {
-            counters.replaced.extend(peers(key).into_iter().map(|peer| (peer, server.clone())));
-        }
-    }
-
-    for sample in &samples {
-        let calls = sample.stats.operations.iter();
-        for (key, operation) in
-            calls.filter(|(key, _)| key.role == OperationRole::Call && key.callee.is_none())
-        {
-            // Calls to a service that is down have no server span in any cluster.
-            let usual_server = || peers(key).iter().find_map(|peer| counters.replaced.get(peer)).cloned();
-            let Some(server) = remote_server(key).or_else(usual_server) else { continue };
-            let labels = edge_labels(&identify(&key.resource), &server);
-
-            let count = operation.cells.iter().map(|cell| cell.count as f64 * sample.scale).sum();
-            if key.outcome != OperationOutcome::Success {
-                counters.errors.push((labels.clone(), count));
-            }
-            counters.requests.push((labels, count));
-        }
-    }
-    Ok(counters)
-}
-
-fn is_replaced(labels: &Labels, replaced: &BTreeMap<(ServiceId, String), ServiceId>) -> bool {
-    labels.get("connection_type") == Some(VIRTUAL_NODE)
-        && read_endpoints(labels)
-            .is_some_and(|(client, server)| replaced.contains_key(&(client, server.name)))
+    Ok(EdgeCounters { requests, errors: Vec::new() })
 }
 
 async fn query_increase(
@@ -170,26 +85,23 @@ async fn query_increase(
     Ok(finite_values(columns).collect())
 }
 
-/// Returns the edges that had calls, sorted by client, server and connection type.
-pub(crate) fn resolve_edges(entries: &[CatalogEntry], counters: &EdgeCounters) -> Vec<ServiceEdge> {
+/// Returns the edges that had calls, by the arrival time of their spans.
+pub(crate) fn resolve_edges(entries: &[CatalogEntry], counters: &EdgeCounters) -> EdgeCalls {
     let resolver = EndpointResolver::new(entries);
-    let mut totals: BTreeMap<(ServiceId, ServiceId, &str), [f64; 2]> = BTreeMap::new();
-    for (index, series) in [&counters.requests, &counters.errors].into_iter().enumerate() {
-        for (labels, value) in series {
-            let connection_type = labels.get("connection_type").unwrap_or_default();
-            if let Some((client, server)) = resolver.resolve_edge(labels, connection_type) {
-                totals.entry((client, server, connection_type)).or_default()[index] += value;
-            }
-        }
+    let resolve = |(labels, count): &(Labels, f64)| {
+        let connection_type = labels.get("connection_type").unwrap_or_default().to_owned();
+        let (client, server) = resolver.resolve_edge(labels, &connection_type)?;
+        Some((ServiceEdge { client, server, connection_type }, *count))
+    };
+
+    let mut edges = EdgeCalls::new();
+    for (edge, requests) in counters.requests.iter().filter_map(resolve) {
+        edges.entry(edge).or_default().total += requests;
     }
-    let edges =
-        totals.into_iter().map(|((client, server, connection_type), [requests, errors])| ServiceEdge {
-            client,
-            server,
-            connection_type: connection_type.to_owned(),
-            counts: Some(CallCounts { requests: requests.max(errors), errors }),
-        });
-    edges.collect()
+    for (edge, errors) in counters.errors.iter().filter_map(resolve) {
+        edges.entry(edge).or_default().hits += errors;
+    }
+    edges
 }
 
 /// Finds the service at one end of an edge.
@@ -269,7 +181,7 @@ mod tests {
         let entries = [entry("web", "prod"), entry("cart", "prod"), entry("cart", "test")];
         let requests = vec![(Labels::from_pairs(labels.iter().copied()), 1.0)];
         let edges = resolve_edges(&entries, &EdgeCounters { requests, ..EdgeCounters::default() });
-        let ends = edges.iter().flat_map(|edge| [&edge.client, &edge.server]);
+        let ends = edges.keys().flat_map(|edge| [&edge.client, &edge.server]);
         let actual: Vec<String> = ends.map(|end| format!("{end}@{}", end.environment)).collect();
         assert_eq!(actual, expected, "{labels:?}");
     }

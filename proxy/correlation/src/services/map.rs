@@ -2,22 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::FutureExt;
 use futures::future::try_join;
 use tricord_api::types::catalog::{MapEdge, MapNode, MapNodeKind, RequestStats, ServiceMap};
-use tricord_model::Signal;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors};
 
-use super::edges::{DATABASE, MESSAGING_SYSTEM, ServiceEdge, query_counters, resolve_edges};
-use super::traffic;
-use super::{CatalogRequest, group_by_service, load_catalog, sample_calls, summarize_service};
+use super::edges::{DATABASE, MESSAGING_SYSTEM, query_counters, resolve_edges};
+use super::{
+    ActivePeriods, ServicesRequest, add_observed_calls, describe_with_health, group_by_service, load_catalog,
+};
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
-
-/// The number of traces that are read if the service graph has no calls in the window.
-const SAMPLE_TRACES: u32 = 100;
 
 /// Returns the services that the request selects, their edges, and the other ends of those edges.
 ///
@@ -27,82 +22,54 @@ const SAMPLE_TRACES: u32 = 100;
 #[tricord_runtime::boxed_future]
 pub async fn build_service_map(
     session: &CorrelationSession<'_>,
-    request: &CatalogRequest,
+    request: &ServicesRequest,
 ) -> Result<ServiceMap, Error> {
-    let window = request.window;
-    let ((entries, failed_scrapes), counters) =
+    let selection = &request.catalog;
+    let window = selection.window;
+    let (catalog, counters) =
         try_join(load_catalog(session, window), query_counters(session, window)).await?;
-    let edges = resolve_edges(&entries, &counters);
-    let (mut edges, sampled_traces) = match edges.is_empty() {
-        true => sample_edges(session, request, &entries).boxed().await?,
-        false => (edges, None),
-    };
-    edges.retain(|edge| request.accepts_service(&edge.client) || request.accepts_service(&edge.server));
-    request.truncate(session, "edges", &mut edges);
+    let mut calls = resolve_edges(&catalog.entries, &counters);
+    let sampled_traces =
+        add_observed_calls(session, &mut calls, &catalog.entries, window, &request.definitions).await?;
+    calls
+        .retain(|edge, _| selection.accepts_service(&edge.client) || selection.accepts_service(&edge.server));
 
-    let groups = group_by_service(&entries);
-    let mut selected: Vec<&ServiceId> = groups.keys().filter(|id| request.accepts_service(id)).collect();
-    request.truncate(session, "services", &mut selected);
-    let kinds = classify_nodes(&groups.keys().collect(), selected, &edges);
-    let listed: BTreeSet<ServiceId> = kinds.keys().cloned().collect();
-    let mut traffic = traffic::measure(session, window, &entries, &listed).await?;
-    let services = kinds.into_iter().map(|(service, kind)| {
-        let details = groups
-            .get(&service)
-            .map(|entries| summarize_service(entries, window, &failed_scrapes, traffic.remove(&service)));
-        MapNode { service, kind, details }
+    let periods = ActivePeriods::new(window, &catalog.entries);
+    let edges = calls.into_iter().map(|(edge, calls)| {
+        let start_ms = periods.get(&edge.client).start_ms.max(periods.get(&edge.server).start_ms);
+        let stats = RequestStats::new(calls.total, calls.hits, Period { start_ms, ..window });
+        MapEdge { client: edge.client, server: edge.server, connection_type: edge.connection_type, stats }
     });
-    let periods = traffic::ActivePeriods::new(window, &entries);
-    let shared_period = |edge: &ServiceEdge| Period {
-        start_ms: periods.get(&edge.client).start_ms.max(periods.get(&edge.server).start_ms),
-        ..window
-    };
-    let edges = edges.into_iter().map(|edge| MapEdge {
-        stats: edge
-            .counts
-            .map(|counts| RequestStats::new(counts.requests, counts.errors, shared_period(&edge))),
-        client: edge.client,
-        server: edge.server,
-        connection_type: edge.connection_type,
-    });
-    Ok(ServiceMap { window, services: services.collect(), edges: edges.collect(), sampled_traces })
-}
+    let mut edges = Vec::from_iter(edges);
+    selection.truncate(session, "edges", &mut edges);
 
-/// Returns the edges in the newest traces of the selected services, without counts, and the number of those
-/// traces if they contain any call.
-async fn sample_edges(
-    session: &CorrelationSession<'_>,
-    request: &CatalogRequest,
-    entries: &[CatalogEntry],
-) -> Result<(Vec<ServiceEdge>, Option<usize>), Error> {
-    let selectors = build_selectors(entries, Signal::Traces, |entry| {
-        request.accepts_service(&ServiceId::from(&entry.resource))
-    });
-    let sample = sample_calls(session, &selectors, request.window, SAMPLE_TRACES).await?;
-    let mut calls = BTreeSet::from_iter(sample.calls);
-    calls.retain(|(client, server)| !client.name.is_empty() && !server.name.is_empty());
-    if calls.is_empty() {
-        return Ok((Vec::new(), None));
+    let groups = group_by_service(&catalog.entries);
+    let mut selected: Vec<&ServiceId> = groups.keys().filter(|id| selection.accepts_service(id)).collect();
+    selection.truncate(session, "services", &mut selected);
+    let mut kinds = classify_nodes(&groups.keys().collect(), selected, &edges);
+
+    // A service that has stopped is known only from the previous hour.
+    let is_listed = |service: &ServiceId| {
+        kinds.contains_key(service) || (selection.accepts_service(service) && !groups.contains_key(service))
+    };
+    let mut described = describe_with_health(session, request, &catalog, &is_listed).await?;
+    for service in described.keys() {
+        kinds.entry(service.clone()).or_insert(MapNodeKind::Service);
     }
-    session.warn(format!(
-        "the service graph has no calls in this window, so the edges come from a sample of {} traces; they \
-         have no request rates and may be incomplete",
-        sample.traces
-    ));
-    let edges = calls.into_iter().map(|(client, server)| ServiceEdge {
-        client,
-        server,
-        connection_type: String::new(),
-        counts: None,
+
+    let services = kinds.into_iter().map(|(service, kind)| MapNode {
+        details: described.remove(&service),
+        service,
+        kind,
     });
-    Ok((edges.collect(), Some(sample.traces)))
+    Ok(ServiceMap { window, services: services.collect(), edges, sampled_traces })
 }
 
 /// Returns the kind of each `selected` service and of both ends of each edge.
 fn classify_nodes(
     catalog: &BTreeSet<&ServiceId>,
     selected: Vec<&ServiceId>,
-    edges: &[ServiceEdge],
+    edges: &[MapEdge],
 ) -> BTreeMap<ServiceId, MapNodeKind> {
     let mut by_name: BTreeMap<&str, Vec<&ServiceId>> = BTreeMap::new();
     for &service in catalog {

@@ -1,134 +1,243 @@
-//! Request rate, error ratio and latency of services, from TraceQL metrics over the spans' own times.
+//! Request rate, error ratio and latency of services, by the spans' own times.
 //!
-//! Roll-ups know only the name of a service. They count the requests of every name that has one service and no
-//! DeepFlow captures. Their duration buckets are coarse, so the latencies come from a second query that reads the
-//! spans, unless there are too many or sampling has removed some. The spans of the other names are always read,
-//! and grouped by the attributes that determine their service.
+//! The figures come from the data nodes' summaries of requests. If there are too many requests, or sampling has removed
+//! some, roll-ups count them instead. Roll-ups have coarse durations and know only the name of a service, so they cannot
+//! serve a name that several services or DeepFlow's captures have.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use futures::future::try_join;
 use tricord_api::types::catalog::{LatencyQuantiles, RequestStats, ServiceTraffic};
-use tricord_model::captures::NOT_CAPTURE_CONDITION;
+use tricord_fragment::operation_stats::{OperationOutcome, OperationStatsQuery, SERVICE_ATTRIBUTES};
+use tricord_model::duration_buckets::{BUCKETS_PER_DOUBLING, bucket_index, midpoint_ns};
 use tricord_model::text::quote;
 use tricord_model::{Labels, Signal};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
-use tricord_traceql::metric::{Bucket, estimate_quantile};
-use tricord_traceql::value::{Status, Value};
 
+use crate::definitions::EntityDefinitions;
 use crate::period::Period;
-use crate::resource::{ENVIRONMENT_ATTRIBUTES, REQUEST_SPAN, ServiceId, any_of};
+use crate::reader::{EntityDirectory, Operation, SystemReader, Timeline};
+use crate::resource::{REQUEST_SPAN, ServiceId};
 use crate::session::{CorrelationSession, SpanGroup};
+use crate::significance::{Proportion, bucket_quantile};
 
-const NAME_ATTRIBUTES: [&str; 1] = ["service.name"];
-const SCOPE_ATTRIBUTES: [&str; 5] = [
-    "service.name",
-    "service.namespace",
-    ENVIRONMENT_ATTRIBUTES[0],
-    ENVIRONMENT_ATTRIBUTES[1],
-    "k8s.namespace.name",
-];
-/// The group value of spans that do not have the attribute.
-const MISSING_VALUE: &str = "nil";
-/// With more requests in the window, reading their spans would make the response slow.
-const MAX_SCANNED_REQUESTS: u64 = 2_000_000;
+/// With more requests in the window, building their summaries would make the first response slow.
+const MAX_SUMMARIZED_REQUESTS: f64 = 2e6;
 const COARSE_LATENCY_WARNING: &str = "some latency quantiles are estimated from power-of-two buckets and can be \
      off by up to a factor of two; for precise quantiles, select a service or a shorter, recent window";
 
+/// The requests or calls that a service or another entity received.
 #[derive(Default)]
-struct RequestCounts {
-    requests: f64,
-    errors: f64,
-    buckets: BTreeMap<Bucket, u64>,
+pub(crate) struct RequestTotals {
+    pub(crate) failures: Proportion,
+    /// The number of spans in each duration bucket.
+    buckets: BTreeMap<u16, f64>,
 }
 
-impl RequestCounts {
-    fn add(&mut self, group: &SpanGroup) {
-        self.requests += group.spans as f64;
-        if group.is_error() {
-            self.errors += group.spans as f64;
-        }
-
-        for &(bucket, spans) in &group.buckets {
-            *self.buckets.entry(bucket).or_default() += spans;
+impl RequestTotals {
+    /// Adds requests. Those in bucket 0 have no duration.
+    fn add(&mut self, count: f64, is_failed: bool, bucket: u16) {
+        self.failures.add(count, is_failed);
+        if bucket > 0 {
+            *self.buckets.entry(bucket).or_default() += count;
         }
     }
 
-    fn is_precise(&self) -> bool {
-        self.buckets.keys().all(|bucket| bucket.is_precise())
+    pub(crate) fn add_operation(&mut self, operation: &Operation) {
+        for cell in &operation.cells {
+            self.add(cell.count, operation.is_failed(), cell.bucket);
+        }
     }
 
-    fn into_traffic(self, window: Period) -> ServiceTraffic {
-        // During an upgrade, only some data nodes return precise buckets.
-        let is_precise = self.is_precise();
-        let mut buckets: BTreeMap<Bucket, u64> = BTreeMap::new();
-        for (bucket, spans) in self.buckets {
-            *buckets.entry(if is_precise { bucket } else { bucket.to_power_of_two() }).or_default() += spans;
+    /// Adds the requests of a roll-up, and spreads each of its buckets evenly over the finer ones.
+    fn add_rollup(&mut self, group: &SpanGroup) {
+        self.failures.add(group.spans as f64, group.is_error());
+        for (bucket, spans) in &group.buckets {
+            let last = bucket_index(bucket.upper_bound() as u64);
+            for index in (1..=last).rev().take(BUCKETS_PER_DOUBLING.into()) {
+                *self.buckets.entry(index).or_default() += *spans as f64 / f64::from(BUCKETS_PER_DOUBLING);
+            }
+        }
+    }
+
+    pub(crate) fn to_traffic(&self, period: Period) -> ServiceTraffic {
+        let seconds = |share: f64| Some(midpoint_ns(bucket_quantile(&self.buckets, share)?) / 1e9);
+        let latency =
+            || Some(LatencyQuantiles { p50: seconds(0.5)?, p95: seconds(0.95)?, p99: seconds(0.99)? });
+        ServiceTraffic {
+            stats: RequestStats::new(self.failures.total, self.failures.hits, period),
+            latency_seconds: latency(),
+        }
+    }
+}
+
+type TotalsByService<'a> = BTreeMap<&'a ServiceId, RequestTotals>;
+
+/// Reads the requests of the services that have spans other than captures.
+struct TrafficReader<'a> {
+    session: &'a CorrelationSession<'a>,
+    window: Period,
+    /// The services by their [`SERVICE_ATTRIBUTES`].
+    by_labels: HashMap<Labels, &'a ServiceId>,
+    /// The services that roll-ups can count.
+    by_name: BTreeMap<&'a str, &'a ServiceId>,
+}
+
+fn service_labels(resource: &Labels) -> Labels {
+    resource.filtered(|name| SERVICE_ATTRIBUTES.contains(&name))
+}
+
+/// Returns the name that all services have.
+fn only_name<'a>(mut services: impl Iterator<Item = &'a ServiceId>) -> Option<&'a str> {
+    let name = &services.next()?.name;
+    services.all(|service| service.name == *name).then_some(name)
+}
+
+impl<'a> TrafficReader<'a> {
+    fn new(
+        session: &'a CorrelationSession<'a>,
+        window: Period,
+        entries: &[CatalogEntry],
+        listed: &'a BTreeSet<ServiceId>,
+    ) -> Self {
+        let mut by_labels = HashMap::new();
+        let mut namesakes: BTreeMap<&str, BTreeSet<Option<&ServiceId>>> = BTreeMap::new();
+        for entry in entries.iter().filter(|entry| entry.signal == Signal::Traces) {
+            let service = listed.get(&ServiceId::from(&entry.resource)).filter(|_| !entry.is_capture());
+            namesakes.entry(&entry.resource.service).or_default().insert(service);
+            if let Some(service) = service {
+                by_labels.entry(service_labels(&entry.labels)).or_insert(service);
+            }
         }
 
-        let counts = buckets.iter().map(|(bucket, spans)| (*bucket, *spans));
-        let seconds = |quantile: f64| estimate_quantile(quantile, counts.clone()).map(|nanos| nanos / 1e9);
-        let latency_seconds = match [0.5, 0.95, 0.99].map(seconds) {
-            [Some(p50), Some(p95), Some(p99)] => Some(LatencyQuantiles { p50, p95, p99 }),
-            _ => None,
+        let unique = namesakes.into_values().filter(|services| services.len() == 1).flatten().flatten();
+        let by_name = unique.map(|service| (service.name.as_str(), service)).collect();
+        Self { session, window, by_labels, by_name }
+    }
+
+    fn condition(&self) -> String {
+        let name = only_name(self.by_labels.values().copied())
+            .map(|name| format!("resource.service.name = {} && ", quote(name)));
+        name.unwrap_or_default() + REQUEST_SPAN
+    }
+
+    /// Returns the totals, and whether they may be extrapolated from the traces that sampling has kept.
+    async fn read_summaries(&self, services: &[&'a ServiceId]) -> Result<(TotalsByService<'a>, bool), Error> {
+        let query = OperationStatsQuery {
+            start_ns: self.window.start_ns().unsigned_abs(),
+            step_ns: self.window.end_ns().abs_diff(self.window.start_ns()),
+            steps: 1,
+            service: only_name(services.iter().copied()).map(str::to_owned),
+            is_summary: true,
+            ..OperationStatsQuery::default()
         };
-        ServiceTraffic { stats: RequestStats::new(self.requests, self.errors, window), latency_seconds }
+        let clusters = self.session.read_operations(query, u64::MAX).await?;
+
+        let mut totals: TotalsByService<'a> =
+            services.iter().map(|service| (*service, RequestTotals::default())).collect();
+        let operations = clusters.iter().flat_map(|cluster| &cluster.stats.operations);
+        for (key, operation) in operations.filter(|(key, _)| key.role.is_inbound()) {
+            let service = self.by_labels.get(&service_labels(&key.resource));
+            let Some(own) = service.and_then(|service| totals.get_mut(service)) else { continue };
+            for cell in &operation.cells {
+                own.add(cell.count as f64, key.outcome != OperationOutcome::Success, cell.bucket);
+            }
+        }
+
+        // Only a data node of release 0.2.0 counts spans, and it does not report sampling.
+        Ok((
+            totals,
+            clusters.iter().any(|cluster| cluster.stats.has_sampled_storage || cluster.stats.spans > 0),
+        ))
+    }
+
+    async fn read_rollups(&self) -> Result<TotalsByService<'a>, Error> {
+        let mut totals: TotalsByService<'a> =
+            self.by_name.values().map(|service| (*service, RequestTotals::default())).collect();
+        for group in
+            self.session.count_spans(&self.condition(), "resource.service.name, status", self.window).await?
+        {
+            if let Some(service) =
+                group.key.first().and_then(|name| self.by_name.get(name.to_unquoted_string().as_str()))
+            {
+                totals.entry(service).or_default().add_rollup(&group);
+            }
+        }
+        Ok(totals)
+    }
+
+    async fn read(&self) -> Result<TotalsByService<'a>, Error> {
+        let session = self.session;
+        let has_shared_name = |service: &&ServiceId| !self.by_name.contains_key(service.name.as_str());
+        let is_small = self.by_name.is_empty()
+            || session.estimate_spans(&self.condition(), self.window).await? <= MAX_SUMMARIZED_REQUESTS;
+        let summarized = Vec::from_iter(
+            self.by_labels.values().copied().filter(|service| is_small || has_shared_name(service)),
+        );
+
+        let mut totals = TotalsByService::new();
+        if !summarized.is_empty()
+            && let Some((found, is_sampled)) = session
+                .skip_over_limit("the summaries of requests", self.read_summaries(&summarized).await)?
+        {
+            if is_small && !is_sampled {
+                return Ok(found);
+            }
+            if is_sampled && summarized.iter().any(has_shared_name) {
+                session.warn("the requests of services with equal names may be estimated from the traces that sampling kept".to_owned());
+            }
+            totals = found;
+        }
+
+        for (service, counted) in self.read_rollups().await? {
+            if totals.get(service).is_none_or(|known| known.failures != counted.failures) {
+                session.warn(COARSE_LATENCY_WARNING.to_owned());
+                totals.insert(service, counted);
+            }
+        }
+        Ok(totals)
     }
 }
 
-type CountsByService = BTreeMap<ServiceId, RequestCounts>;
-
-/// Services by the values of the attributes that their spans are grouped by.
-type ServicesByGroup = BTreeMap<Labels, ServiceId>;
-
-fn restrict(labels: &Labels, attributes: &[&str]) -> Labels {
-    labels.filtered(|name| attributes.contains(&name))
-}
-
-/// Returns the traffic of the `listed` services that have spans other than captures.
-/// `entries` must be the whole catalog.
+/// Returns the traffic of the `listed` services that have spans other than captures. `entries` must be the whole catalog.
 pub(super) async fn measure(
     session: &CorrelationSession<'_>,
     window: Period,
     entries: &[CatalogEntry],
     listed: &BTreeSet<ServiceId>,
 ) -> Result<BTreeMap<ServiceId, ServiceTraffic>, Error> {
-    let mut groups_by_name: BTreeMap<&str, ServicesByGroup> = BTreeMap::new();
-    let captures = entries.iter().filter(|entry| entry.is_capture());
-    let captured_names: BTreeSet<&str> = captures.map(|entry| entry.resource.service.as_str()).collect();
-    for entry in entries.iter().filter(|entry| entry.signal == Signal::Traces && !entry.is_capture()) {
-        let groups = groups_by_name.entry(entry.resource.service.as_str()).or_default();
-        groups.entry(restrict(&entry.labels, &SCOPE_ATTRIBUTES)).or_insert_with(|| (&entry.resource).into());
-    }
-    let (mut by_name, mut by_scope) = (ServicesByGroup::new(), ServicesByGroup::new());
-    for (name, groups) in groups_by_name {
-        let is_ambiguous = groups.values().min() != groups.values().max() || captured_names.contains(name);
-        for (group, service) in groups.into_iter().filter(|(_, service)| listed.contains(service)) {
-            if is_ambiguous {
-                by_scope.insert(group, service);
-            } else {
-                by_name.insert(restrict(&group, &NAME_ATTRIBUTES), service);
-            }
-        }
+    let reader = TrafficReader::new(session, window, entries, listed);
+    if reader.by_labels.is_empty() {
+        return Ok(BTreeMap::new());
     }
 
-    let (mut counts, from_spans) =
-        try_join(count_by_name(session, window, &by_name), count_by_scope(session, window, &by_scope))
-            .await?;
-    counts.extend(from_spans);
-    if !counts.values().all(RequestCounts::is_precise) {
-        session.warn(COARSE_LATENCY_WARNING.to_owned());
-    }
-
-    let periods = ActivePeriods::new(window, entries);
-    Ok(counts
-        .into_iter()
-        .map(|(service, counts)| (service.clone(), counts.into_traffic(periods.get(&service))))
-        .collect())
+    let totals = session.skip_over_limit("request rates", reader.read().await)?.unwrap_or_default();
+    Ok(ActivePeriods::new(window, entries).to_traffic(totals))
 }
 
-/// The part of a window since each service's first span. Over the whole window, the rate of a service that has
+/// Returns the traffic of the services that have request metrics but no spans.
+#[tricord_runtime::boxed_future]
+pub(super) async fn measure_untraced(
+    session: &CorrelationSession<'_>,
+    window: Period,
+    entries: &[CatalogEntry],
+    definitions: &EntityDefinitions,
+) -> Result<BTreeMap<ServiceId, ServiceTraffic>, Error> {
+    let with_spans = entries.iter().filter(|entry| entry.signal == Signal::Traces);
+    let traced = with_spans.map(|entry| ServiceId::from(&entry.resource)).collect();
+    let directory = EntityDirectory::new(entries.to_vec());
+    let timeline = Timeline::for_totals(window);
+    let reader = SystemReader::new(session, definitions, &directory, &timeline).await?;
+    let operations = reader.read_untraced_operations(&traced).await?;
+
+    let mut totals = TotalsByService::new();
+    for request in operations.iter().filter(|one| one.role.is_inbound() && !traced.contains(one.service())) {
+        totals.entry(request.service()).or_default().add_operation(request);
+    }
+    Ok(ActivePeriods::new(window, entries).to_traffic(totals))
+}
+
+/// The part of a window since each service's first span, or else its first sample. Over the whole window, the rate of a service that has
 /// just started would be far too low.
 pub(crate) struct ActivePeriods {
     window: Period,
@@ -140,15 +249,26 @@ impl ActivePeriods {
     const MIN_DURATION_MS: i64 = 10_000;
 
     pub(crate) fn new(window: Period, entries: &[CatalogEntry]) -> Self {
+        let mut measuring = Vec::from_iter(
+            entries.iter().filter(|entry| matches!(entry.signal, Signal::Traces | Signal::Metrics)),
+        );
+        measuring.sort_unstable_by_key(|entry| (entry.signal != Signal::Traces, entry.first_seen_ms));
+
         let mut first_seen_ms = BTreeMap::new();
-        for entry in entries.iter().filter(|entry| entry.signal == Signal::Traces) {
-            let first_ms = first_seen_ms.entry(ServiceId::from(&entry.resource)).or_insert(i64::MAX);
-            *first_ms = entry.first_seen_ms.min(*first_ms);
+        for entry in measuring {
+            first_seen_ms.entry(ServiceId::from(&entry.resource)).or_insert(entry.first_seen_ms);
         }
         Self { window, first_seen_ms }
     }
 
-    /// Returns the whole window for a service without spans.
+    fn to_traffic(&self, totals: TotalsByService<'_>) -> BTreeMap<ServiceId, ServiceTraffic> {
+        totals
+            .into_iter()
+            .map(|(service, totals)| (service.clone(), totals.to_traffic(self.get(service))))
+            .collect()
+    }
+
+    /// Returns the whole window for an unknown service.
     pub(crate) fn get(&self, service: &ServiceId) -> Period {
         let first_ms = self.first_seen_ms.get(service).copied().unwrap_or(0);
         let start_ms = first_ms.min(self.window.end_ms - Self::MIN_DURATION_MS).max(self.window.start_ms);
@@ -156,136 +276,24 @@ impl ActivePeriods {
     }
 }
 
-/// Counts the requests of services whose names are unique.
-async fn count_by_name(
-    session: &CorrelationSession<'_>,
-    window: Period,
-    services: &ServicesByGroup,
-) -> Result<CountsByService, Error> {
-    let condition = match service_names(services).as_slice() {
-        [] => return Ok(BTreeMap::new()),
-        [name] => format!("resource.service.name = {} && {REQUEST_SPAN}", quote(name)),
-        _ => REQUEST_SPAN.to_owned(),
-    };
-
-    let result = session.count_spans(&condition, "resource.service.name, status", window).await;
-    let Some(groups) = session.skip_over_limit("request rates", result)? else {
-        return Ok(BTreeMap::new());
-    };
-    let mut counts = assign_to_services(&groups, services, &NAME_ATTRIBUTES);
-    let total = groups.iter().map(|group| group.spans).fold(0, u64::saturating_add);
-    if total == 0 || total > MAX_SCANNED_REQUESTS {
-        return Ok(counts);
-    }
-
-    let groups = match session.count_spans_precisely(&condition, "resource.service.name", window).await {
-        Ok((groups, None)) => groups,
-        Ok((_, Some(_))) | Err(Error::Execution(_)) => return Ok(counts),
-        Err(error) => return Err(error),
-    };
-    for (service, scanned) in assign_to_services(&groups, services, &NAME_ATTRIBUTES) {
-        // If the scan found fewer requests, sampling has removed spans that the roll-ups still count.
-        if let Some(known) = counts.get_mut(&service).filter(|known| scanned.requests >= known.requests) {
-            known.buckets = scanned.buckets;
-        }
-    }
-    Ok(counts)
-}
-
-/// Counts the requests of services that share their name with another service or with captures.
-async fn count_by_scope(
-    session: &CorrelationSession<'_>,
-    window: Period,
-    services: &ServicesByGroup,
-) -> Result<CountsByService, Error> {
-    let name_condition = match service_names(services).as_slice() {
-        [] => return Ok(BTreeMap::new()),
-        [name] => format!("resource.service.name = {}", quote(name)),
-        names => format!("resource.service.name =~ {}", any_of(names)),
-    };
-    let condition = format!("{name_condition} && {REQUEST_SPAN} && {NOT_CAPTURE_CONDITION}");
-    let grouping = SCOPE_ATTRIBUTES.map(|name| format!("resource.{name}")).join(", ");
-
-    // `by()` accepts only five attributes, so the status needs a second query, which reads only failed spans.
-    let succeeded = format!("{condition} && status != error");
-    let failed = format!("{condition} && status = error");
-    let result = try_join(
-        session.count_spans_precisely(&succeeded, &grouping, window),
-        session.count_spans_precisely(&failed, &grouping, window),
-    )
-    .await;
-    let Some((successes, failures)) = session.skip_over_limit("request rates", result)? else {
-        return Ok(BTreeMap::new());
-    };
-
-    let (mut groups, notice) = successes;
-    let (failed_groups, failed_notice) = failures;
-    if let Some(notice) = notice.or(failed_notice) {
-        session.warn(notice.to_owned());
-    }
-    for mut group in failed_groups {
-        group.key.push(Value::Status(Status::Error));
-        groups.push(group);
-    }
-    Ok(assign_to_services(&groups, services, &SCOPE_ATTRIBUTES))
-}
-
-/// Returns the distinct names in ascending order.
-fn service_names(services: &ServicesByGroup) -> Vec<&str> {
-    let names: BTreeSet<&str> = services.values().map(|service| service.name.as_str()).collect();
-    Vec::from_iter(names)
-}
-
-/// Adds up the groups of each service. The key of a group starts with the values of `attributes`.
-fn assign_to_services(
-    groups: &[SpanGroup],
-    services: &ServicesByGroup,
-    attributes: &[&str],
-) -> CountsByService {
-    let mut counts: CountsByService =
-        services.values().map(|service| (service.clone(), RequestCounts::default())).collect();
-    for group in groups {
-        let service = services.get(&group_labels(group, attributes));
-        if let Some(counts) = service.and_then(|service| counts.get_mut(service)) {
-            counts.add(group);
-        }
-    }
-    counts
-}
-
-/// Returns the attributes of a group as the catalog spells them.
-fn group_labels(group: &SpanGroup, attributes: &[&str]) -> Labels {
-    let values: Vec<String> = group.key.iter().map(Value::to_unquoted_string).collect();
-    let pairs = attributes.iter().copied().zip(values.iter().map(String::as_str));
-    Labels::from_pairs(pairs.filter(|(_, value)| *value != MISSING_VALUE))
-}
-
 #[cfg(test)]
 mod tests {
+    use tricord_traceql::metric::{Bucket, estimate_quantile};
+    use tricord_traceql::value::Value;
+
     use super::*;
 
-    /// Returns the p50 and the p99 of groups that each have a duration in milliseconds, a count and a resolution.
-    fn quantiles_ms(groups: &[(i64, u64, bool)]) -> [f64; 2] {
-        let mut counts = RequestCounts::default();
-        for &(duration_ms, spans, is_precise) in groups {
-            let bucket = Bucket::from_value(&Value::Duration(duration_ms * 1_000_000), is_precise).unwrap();
-            counts.add(&SpanGroup { key: Vec::new(), spans, buckets: vec![(bucket, spans)] });
+    #[test]
+    fn quantiles_of_rollups_are_those_of_traceql() {
+        let bucket = |ms: i64| Bucket::from_value(&Value::Duration(ms * 1_000_000), false).unwrap();
+        let buckets = [(bucket(100), 60), (bucket(530), 40)];
+        let mut totals = RequestTotals::default();
+        totals.add_rollup(&SpanGroup { key: Vec::new(), spans: 100, buckets: buckets.into() });
+
+        let latency = totals.to_traffic(Period::new("window", 0, 50_000).unwrap()).latency_seconds.unwrap();
+        for (quantile, seconds) in [(0.5, latency.p50), (0.99, latency.p99)] {
+            let expected_ns = estimate_quantile(quantile, buckets.into_iter()).unwrap();
+            assert!((seconds * 1e9 / expected_ns - 1.0).abs() < 0.03, "{seconds} s, but {expected_ns} ns");
         }
-
-        let traffic = counts.into_traffic(Period::new("window", 0, 50_000).unwrap());
-        let latency = traffic.latency_seconds.unwrap();
-        [latency.p50, latency.p99].map(|seconds| seconds * 1000.0)
-    }
-
-    #[test]
-    fn quantiles_merge_the_buckets_of_several_groups() {
-        let [p50, p99] = quantiles_ms(&[(530, 40, true), (270, 30, true), (270, 30, true)]);
-        assert!((p50 / 270.0 - 1.0).abs() < 0.03 && (p99 / 530.0 - 1.0).abs() < 0.03, "{p50} {p99}");
-    }
-
-    #[test]
-    fn one_coarse_group_makes_all_buckets_coarse() {
-        let mixed = quantiles_ms(&[(100, 60, true), (530, 40, false)]);
-        assert_eq!(mixed, quantiles_ms(&[(100, 60, false), (530, 40, false)]));
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::operation_stats::estimate_count;
 use tricord_proxy_engine::traceql::TraceQueryExecutor;
 use tricord_traceql::metric::{Bucket, PartialSeries};
 use tricord_traceql::value::{Status, Value};
@@ -42,32 +43,9 @@ impl CorrelationSession<'_> {
         attributes: &str,
         period: Period,
     ) -> Result<Vec<SpanGroup>, Error> {
-        let (groups, notice) = self.gather_groups(condition, attributes, period, false).await?;
-        self.outcome.lock().warnings.extend(notice.map(str::to_owned));
-        Ok(groups)
-    }
-
-    /// Like [`Self::count_spans`], but reads the spans to get precise buckets. Older data nodes still return
-    /// power-of-two buckets. Also returns a notice if the counts are extrapolated from sampled traces.
-    pub(crate) async fn count_spans_precisely(
-        &self,
-        condition: &str,
-        attributes: &str,
-        period: Period,
-    ) -> Result<(Vec<SpanGroup>, Option<&'static str>), Error> {
-        self.gather_groups(condition, attributes, period, true).await
-    }
-
-    async fn gather_groups(
-        &self,
-        condition: &str,
-        attributes: &str,
-        period: Period,
-        is_precise: bool,
-    ) -> Result<(Vec<SpanGroup>, Option<&'static str>), Error> {
-        let hints = format!("with(zero_bucket=true, precise={is_precise})");
-        let histogram_query =
-            format!("{{ {condition} }} | histogram_over_time(duration) by ({attributes}) {hints}");
+        let histogram_query = format!(
+            "{{ {condition} }} | histogram_over_time(duration) by ({attributes}) with(zero_bucket=true)"
+        );
         let has_zero_bucket = self.engine.supports_zero_bucket();
         let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
         let (histogram, missing) =
@@ -82,7 +60,14 @@ impl CorrelationSession<'_> {
             totals = states;
         }
 
-        Ok((build_groups(histogram, totals), executor.extrapolation_notice()))
+        self.outcome.lock().warnings.extend(executor.extrapolation_notice().map(str::to_owned));
+        Ok(build_groups(histogram, totals))
+    }
+
+    /// Estimates the number of spans that start in `period` and satisfy a TraceQL condition.
+    pub(crate) async fn estimate_spans(&self, condition: &str, period: Period) -> Result<f64, Error> {
+        let query = single_step_query(format!("{{ {condition} }} | count_over_time()"), period)?;
+        estimate_count(self.engine, &self.next_context(), query).await
     }
 }
 

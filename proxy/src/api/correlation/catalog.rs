@@ -2,9 +2,10 @@
 
 use tricord_api::types::catalog::{CatalogParams, ResourceList, ServiceList, ServiceMap};
 use tricord_api::types::entities::{EntitiesParams, EntityList};
-use tricord_correlation::Period;
 use tricord_correlation::entities::{self, EntitiesRequest};
-use tricord_correlation::services::{self, CatalogRequest};
+use tricord_correlation::services::{self, CatalogRequest, ServicesRequest};
+use tricord_correlation::{CorrelationSession, Period};
+use tricord_incidents::incidents::list_involved_services;
 use tricord_proxy_engine::Error;
 
 use super::request::{resolve_limit, run_in_session};
@@ -20,21 +21,45 @@ pub(super) async fn list_resources(call: ApiCall, params: CatalogParams) -> ApiR
 }
 
 pub(super) async fn list_services(call: ApiCall, params: CatalogParams) -> ApiResult<ServiceList> {
-    let request = parse_request(params, call.context.now_ms);
-    run_in_session(&call, request, |session, request| Box::pin(services::list_services(session, request)))
-        .await
+    run_in_session(&call, parse_services_request(&call, params), |session, request| {
+        Box::pin(
+            async move { services::list_services(session, &add_incidents(session, request).await).await },
+        )
+    })
+    .await
 }
 
 pub(super) async fn build_service_map(call: ApiCall, params: CatalogParams) -> ApiResult<ServiceMap> {
-    let request = parse_request(params, call.context.now_ms);
-    run_in_session(&call, request, |session, request| Box::pin(services::build_service_map(session, request)))
-        .await
+    run_in_session(&call, parse_services_request(&call, params), |session, request| {
+        Box::pin(
+            async move { services::build_service_map(session, &add_incidents(session, request).await).await },
+        )
+    })
+    .await
+}
+
+fn parse_services_request(call: &ApiCall, params: CatalogParams) -> Result<ServicesRequest, Error> {
+    Ok(ServicesRequest {
+        incident_services: params.health.unwrap_or(false).then(Vec::new),
+        catalog: parse_request(params, call.context.now_ms)?,
+        definitions: call.proxy.entity_definitions(),
+    })
+}
+
+async fn add_incidents(session: &CorrelationSession<'_>, request: &ServicesRequest) -> ServicesRequest {
+    let mut request = request.clone();
+    if let Some(services) = &mut request.incident_services {
+        *services = list_involved_services(session, request.catalog.window).await;
+    }
+    request
 }
 
 pub(super) async fn list_entities(call: ApiCall, params: EntitiesParams) -> ApiResult<EntityList> {
     let EntitiesParams { service, kind, start, end, time, window, limit } = params;
-    let catalog =
-        parse_request(CatalogParams { service, start, end, time, window, limit }, call.context.now_ms);
+    let catalog = parse_request(
+        CatalogParams { service, start, end, time, window, limit, health: None },
+        call.context.now_ms,
+    );
     let request = catalog.and_then(|catalog| {
         let kind = (!kind.is_empty()).then(|| serde_json::from_value(kind.into())).transpose();
         let kind = kind.map_err(|error| Error::invalid_parameter("kind", error.to_string()))?;

@@ -26,6 +26,8 @@ parameters! {
         pub window: Option<DurationParam>,
         /// The maximum number of results. The default is 10,000.
         pub limit: Option<u64>,
+        /// Whether to add the symptoms of services, and the traffic of those that have only request metrics.
+        pub health: Option<bool>,
     }
 }
 
@@ -83,9 +85,26 @@ pub struct ServiceDetails {
     /// Whether some spans are DeepFlow captures, which a query for requests must exclude.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_captures: bool,
-    /// Absent if the service has no spans other than captures.
+    /// Absent if the requests of the service are not measured.
     #[serde(flatten)]
     pub traffic: Option<ServiceTraffic>,
+    /// With `health`, the ways in which the service is unhealthy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub symptoms: Vec<ServiceSymptom>,
+    /// With `health`, the traffic in the hour before the window.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous_hour: Option<ServiceTraffic>,
+}
+
+/// A way in which a service is unhealthy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ServiceSymptom {
+    Down,
+    Errors,
+    Latency,
+    NoRequests,
+    Incident,
 }
 
 /// A service in the catalog.
@@ -134,9 +153,8 @@ pub struct MapEdge {
     pub server: ServiceId,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub connection_type: String,
-    /// Absent if the edge comes from a sample of traces.
     #[serde(flatten)]
-    pub stats: Option<RequestStats>,
+    pub stats: RequestStats,
 }
 
 /// A graph of calls. Both ends of every edge are in `services`.
@@ -145,22 +163,30 @@ pub struct ServiceMap {
     pub window: Period,
     pub services: Vec<MapNode>,
     pub edges: Vec<MapEdge>,
-    /// The number of traces that the edges come from. Absent if they come from the service graph.
+    /// The approximate number of traces that were read, if some edges are estimated from a sample.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sampled_traces: Option<usize>,
 }
 
 /// A number of requests and how many of them failed.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct RequestStats {
     pub requests: u64,
     pub errors: u64,
     /// Requests per second, since the later of the window's start and the first span.
     pub request_rate: f64,
     pub error_ratio: f64,
+    /// Whether the errors are frequent enough to be a symptom.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_failing: bool,
 }
 
 impl RequestStats {
+    /// Most services fail now and then, so fewer errors are never a symptom.
+    pub const MIN_ERRORS: u64 = 3;
+    /// This error ratio is a symptom even if it is usual.
+    const HIGH_ERROR_RATIO: f64 = 0.05;
+
     pub fn new(requests: f64, errors: f64, window: Period) -> Self {
         // The counts come from separate queries, and spans may have arrived between them.
         let (requests, errors) = (requests.max(errors).round(), errors.round());
@@ -169,12 +195,13 @@ impl RequestStats {
             errors: errors as u64,
             request_rate: requests * 1000.0 / window.duration_ms() as f64,
             error_ratio: errors / requests.max(1.0),
+            is_failing: errors as u64 >= Self::MIN_ERRORS && errors >= Self::HIGH_ERROR_RATIO * requests,
         }
     }
 }
 
 /// The requests that a service received.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceTraffic {
     #[serde(flatten)]
     pub stats: RequestStats,
@@ -183,7 +210,7 @@ pub struct ServiceTraffic {
 }
 
 /// Quantiles of the request duration, in seconds.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LatencyQuantiles {
     pub p50: f64,
     pub p95: f64,

@@ -17,24 +17,15 @@ const MAX_SAMPLE_TRACE_SPANS: u32 = 2_000;
 /// The field number of `parent_span_id` in an OTLP span.
 const SPAN_PARENT_ID: u32 = 4;
 
-/// The calls in a sample of traces.
-#[derive(Default)]
-pub(crate) struct CallSample {
-    /// The number of traces that were read.
-    pub(crate) traces: usize,
-    /// The client and the server of each call.
-    pub(crate) calls: Vec<(ServiceId, ServiceId)>,
-}
-
-/// Returns the calls in the newest `limit` traces that have a span whose resource matches one of `selectors`.
-pub(crate) async fn sample_calls(
+/// Returns the client and the server of each call in the newest `limit` traces that have a span whose resource matches one of `selectors`.
+pub(super) async fn sample_calls(
     session: &CorrelationSession<'_>,
     selectors: &[Vec<Matcher>],
     period: Period,
     limit: u32,
-) -> Result<CallSample, Error> {
+) -> Result<Vec<(ServiceId, ServiceId)>, Error> {
     if selectors.is_empty() {
-        return Ok(CallSample::default());
+        return Ok(Vec::new());
     }
     let query = format!("{{ {} }}", format_span_condition(selectors));
     let result = session.search_traces(&query, period, limit).await;
@@ -42,7 +33,7 @@ pub(crate) async fn sample_calls(
     traces.retain(|trace| trace.spans <= MAX_SAMPLE_TRACE_SPANS);
     let ids: Vec<TraceId> = traces.iter().map(|trace| TraceId(trace.trace_id)).collect();
     let calls = session.load_traces(ids, |_, spans| Ok(list_calls(spans))).await?;
-    Ok(CallSample { traces: traces.len(), calls: calls.into_iter().flatten().collect() })
+    Ok(calls.concat())
 }
 
 /// Returns the client and the server of each span whose parent is in another service.
