@@ -7,6 +7,7 @@
 //! the steps of one [`Timeline`], and the [`EntityDirectory`] assigns them to entities.
 
 mod aliases;
+mod counters;
 mod directory;
 mod example;
 mod health_metrics;

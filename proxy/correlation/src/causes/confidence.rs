@@ -2,13 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use tricord_api::types::causes::EvidenceKind;
 use tricord_api::types::entities::{EntityKind, MetricRole};
 use tricord_fragment::operation_stats::OperationRole;
 
 use super::suspect::{BlameContext, Suspect, target_entity};
 use super::symptom::{Symptom, SymptomKind};
-use crate::QueryLanguage;
 use crate::definitions::FailureClass;
 use crate::reader::{CallTarget, service_entity};
 use crate::wording::describe_entity;
@@ -113,9 +111,7 @@ impl BlameContext<'_> {
             });
         }
 
-        let evidence =
-            suspect.findings.first().map(|finding| (finding.evidence.kind, finding.evidence.language));
-        if evidence == Some((EvidenceKind::CallCount, QueryLanguage::Traceql)) {
+        if suspect.findings.first().is_some_and(|finding| finding.may_be_sampling) {
             let candidates = "that component itself, if a sampler prefers slow or failed traces".to_owned();
             let check = format!("confirm the surge in unsampled data, and then {}", self.next_step(suspect));
             return Some(AlternativeCause { candidates, check });

@@ -26,6 +26,8 @@ pub(super) struct Finding {
     pub(super) onset_ms: Option<i64>,
     /// The role of an abnormal metric.
     pub(super) role: Option<MetricRole>,
+    /// Whether a sampler that prefers slow or failed traces would produce the same evidence.
+    pub(super) may_be_sampling: bool,
     /// The process of each abnormal observation, where it is known.
     pub(super) processes: Vec<Arc<ResourceId>>,
 }
@@ -41,6 +43,7 @@ impl Finding {
             next_step,
             onset_ms: None,
             role: None,
+            may_be_sampling: false,
             processes: Vec::new(),
         }
     }

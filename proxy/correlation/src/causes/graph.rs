@@ -201,6 +201,11 @@ impl CallGraph {
         }
     }
 
+    /// Returns this graph if it has `service`, and otherwise `fallback`.
+    pub(super) fn or<'a>(&'a self, fallback: &'a Self, service: &ServiceId) -> &'a Self {
+        if self.services.contains_key(service) { self } else { fallback }
+    }
+
     /// Returns an operation that has the group's service, role, name and target.
     pub(super) fn operation(&self, group: usize) -> &Operation {
         &self.operations[self.groups[group].parts[0]]

@@ -160,6 +160,7 @@ fn detect_shift(
         next_step: definition.next_step.replace("$name", &series.entity.name),
         onset_ms: Some(periods.step_start_ms(deviation.onset)),
         role: Some(definition.role).filter(|_| series.is_defined),
+        may_be_sampling: false,
         processes: if series.entity.kind == EntityKind::Service {
             vec![Arc::new(series.process.clone())]
         } else {

@@ -152,7 +152,7 @@ pub(super) fn classify(
     let analysis = RejectionAnalysis { graph, periods };
     let mut rising = BTreeMap::new();
     for service in graph.services.keys() {
-        let graph = if counted.services.contains_key(service) { counted } else { analysis.graph };
+        let graph = counted.or(analysis.graph, service);
         let analysis = RejectionAnalysis { graph, periods };
         let groups = graph.groups_of(service, |node| &node.inbound);
         let statuses: BTreeSet<u16> =

@@ -48,7 +48,7 @@ impl BlameContext<'_> {
         let nodes = suspect.harm.path.iter().map(|node| &self.graph.nodes[*node]);
         nodes.filter(|node| node.is_entry).find_map(|node| {
             let service = &node.service;
-            let graph = if self.counted.services.contains_key(service) { self.counted } else { self.graph };
+            let graph = self.counted.or(self.graph, service);
             let source = Self { graph, ..*self };
             let factor = source.traffic_factor(service, symptom.deviation.affected_steps(self.periods));
             let earlier_factor = source.traffic_factor(service, before.saturating_sub(SURGE_STEPS)..before);
@@ -64,7 +64,10 @@ impl BlameContext<'_> {
                 "find the source of the added requests to {service} and limit it, or add capacity to {}",
                 suspect.entity.name
             );
-            Some(Finding::new(service.clone(), SCORE, evidence, next_step))
+            let may_be_sampling = graph
+                .parts_of(&graph.groups_of(service, |node| &node.inbound))
+                .any(|one| one.span_key().is_some());
+            Some(Finding { may_be_sampling, ..Finding::new(service.clone(), SCORE, evidence, next_step) })
         })
     }
 

@@ -11,6 +11,7 @@ use tricord_model::{Labels, Signal, identity_names};
 use tricord_promql::value::{EvalGrid, SeriesColumn};
 use tricord_proxy_engine::Error;
 
+use super::counters::{CounterName, Increases, add_increases};
 use super::directory::{join_address, split_address};
 use super::health_metrics::{first_label, format_matchers};
 use super::operation::parse_rejection;
@@ -19,48 +20,10 @@ use super::{
     SystemReader, TimelineSegment, aliases, sampling,
 };
 use crate::definitions::RequestDefinition;
-use crate::resource::{ResourceId, ServiceFilter, ServiceId};
+use crate::resource::{ResourceId, ServiceFilter, ServiceId, any_of};
 
 /// A counter keeps its value for this long after its last sample.
 const LOOKBACK_MS: i64 = 5 * 60_000;
-
-/// A counter, or the count or sum of a classic or native histogram.
-#[derive(Clone, Debug)]
-struct CounterName {
-    metric: String,
-    /// The function that extracts the counter from a native histogram, or an empty string.
-    function: &'static str,
-    /// Converts the values to counts or seconds.
-    factor: f64,
-}
-
-impl CounterName {
-    fn plain(reader: &SystemReader<'_>, name: &str) -> Option<Self> {
-        reader.metric_names.get(name).map(|metric| Self { metric: metric.clone(), function: "", factor: 1.0 })
-    }
-
-    /// Returns the count and the sum of a histogram or summary.
-    fn of_histogram(reader: &SystemReader<'_>, family: &str) -> Option<[Self; 2]> {
-        let find = |suffix: &str, function: &'static str| {
-            let native = || Self::plain(reader, family).map(|counter| Self { function, ..counter });
-            Self::plain(reader, &format!("{family}{suffix}")).or_else(native)
-        };
-        let factor = if family.ends_with("milliseconds") { 0.001 } else { 1.0 };
-        Some([find("_count", "histogram_count")?, Self { factor, ..find("_sum", "histogram_sum")? }])
-    }
-
-    fn rate_query(&self, matchers: &str) -> String {
-        let rate = format!("rate({}{{{matchers}}}[3m])", self.metric);
-        if self.function.is_empty() {
-            format!("sum({rate})")
-        } else {
-            format!("sum({}({rate}))", self.function)
-        }
-    }
-}
-
-/// The increase of a counter in each step, by the labels that the definition groups by.
-type Increases = BTreeMap<Labels, Vec<f64>>;
 
 /// The counters of one definition that the tenant has.
 struct RequestSource<'a> {
@@ -69,6 +32,8 @@ struct RequestSource<'a> {
     /// The position of the definition.
     index: usize,
     separates_rejections: bool,
+    /// The label matchers of its queries.
+    selector: String,
     total: CounterName,
     failures: Option<CounterName>,
     durations: Vec<[CounterName; 2]>,
@@ -98,39 +63,6 @@ fn add_steps(sums: &mut Vec<f64>, values: &[f64]) {
     sums.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
 }
 
-/// Adds the increases of a counter in one segment. Unlike `increase()`, this counts the first value of a series that
-/// appears later than the others of its target, which is how the first failures of a service usually appear.
-fn add_increases(
-    increases: &mut Increases,
-    columns: Vec<SeriesColumn>,
-    segment: &TimelineSegment,
-    step_count: usize,
-    factor: f64,
-) {
-    let target = |column: &SeriesColumn| column.labels.filtered(|name| name == "job" || name == "instance");
-    let mut first_points: BTreeMap<Labels, usize> = BTreeMap::new();
-    for column in &columns {
-        let first = column.floats.iter().position(|value| value.is_finite()).unwrap_or(usize::MAX);
-        first_points.entry(target(column)).and_modify(|known| *known = first.min(*known)).or_insert(first);
-    }
-
-    for column in columns {
-        let first_of_target = first_points[&target(&column)];
-        let steps = increases.entry(column.labels).or_insert_with(|| vec![0.0; step_count]);
-        let mut previous = None;
-        for (point, value) in column.floats.into_iter().enumerate().filter(|(_, value)| value.is_finite()) {
-            let increase = match previous.replace(value) {
-                Some(previous) if value >= previous => value - previous,
-                // The process restarted, or one of the summed series ended.
-                Some(previous) if value >= previous / 2.0 => continue,
-                None if point <= first_of_target => continue,
-                _ => value,
-            };
-            steps[segment.steps.start + point - 1] = increase * factor;
-        }
-    }
-}
-
 impl<'a> RequestSource<'a> {
     fn find(reader: &'a SystemReader<'a>, index: usize, separates_rejections: bool) -> Option<Self> {
         let definition = &reader.definitions.requests[index];
@@ -146,10 +78,24 @@ impl<'a> RequestSource<'a> {
             definition,
             index,
             separates_rejections,
+            selector: definition.matchers.clone(),
             total,
             failures: CounterName::plain(reader, &definition.failures),
             durations,
         })
+    }
+
+    /// Omits the durations and, if processes report their own requests, the jobs of other services.
+    fn only_counts_of(mut self, services: &BTreeSet<ServiceId>) -> Self {
+        self.durations.clear();
+        if self.definition.service_labels.is_empty() {
+            let entries =
+                self.reader.directory.entries().iter().filter(|entry| entry.signal == Signal::Metrics);
+            let own = entries.filter(|entry| services.contains(&ServiceId::from(&entry.resource)));
+            let jobs: BTreeSet<&str> = own.map(|entry| entry.labels.get("job").unwrap_or_default()).collect();
+            self.selector = format!("job=~{}, {}", any_of(jobs), self.selector);
+        }
+        self
     }
 
     /// Returns the values of a counter at the start of a segment and at the end of each of its steps.
@@ -165,7 +111,7 @@ impl<'a> RequestSource<'a> {
             Vec::from_iter(labels).join(", "),
             counter.function,
             counter.metric,
-            self.definition.matchers
+            self.selector
         );
         let grid = EvalGrid { start_ms: segment.period.start_ms, ..segment.grid() };
         self.reader.session.evaluate_promql_with_lookback(&query, grid, LOOKBACK_MS).await
@@ -400,10 +346,10 @@ impl<'a> RequestSource<'a> {
 }
 
 async fn read_sources(
-    sources: Vec<&RequestSource<'_>>,
+    sources: &[RequestSource<'_>],
     is_wanted: &ServiceFilter<'_>,
 ) -> Result<Vec<SourceReading>, Error> {
-    let reads: Vec<_> = sources.into_iter().map(|source| source.read_within_limits(is_wanted)).collect();
+    let reads: Vec<_> = sources.iter().map(|source| source.read_within_limits(is_wanted)).collect();
     stream::iter(reads).buffered(QUERY_CONCURRENCY).try_collect().await
 }
 
@@ -427,7 +373,7 @@ pub(super) async fn add(
     let sources =
         (0..definitions.len()).filter_map(|index| RequestSource::find(reader, index, is_for_causes));
     let sources: Vec<_> = sources.collect();
-    let readings = read_sources(sources.iter().collect(), &is_wanted).await?;
+    let readings = read_sources(&sources, &is_wanted).await?;
 
     if is_for_causes {
         let counted = readings.iter().rev().flat_map(|reading| reading.traced_requests.clone()).collect();
@@ -435,8 +381,9 @@ pub(super) async fn add(
 
         let uncertain = sampling::find_uncertain(operations, reader.timeline);
         let counters =
-            sources.iter().filter(|source| !uncertain.is_empty() && source.counts_all_requests()).collect();
-        let readings = read_sources(counters, &|service| uncertain.contains(service)).await?;
+            sources.into_iter().filter(|source| !uncertain.is_empty() && source.counts_all_requests());
+        let counters: Vec<_> = counters.map(|source| source.only_counts_of(&uncertain)).collect();
+        let readings = read_sources(&counters, &|service| uncertain.contains(service)).await?;
         counted_requests.extend(readings.into_iter().flat_map(|reading| reading.operations));
         keep_first_source(counted_requests, |one| one.service().clone(), |_| true);
     }
