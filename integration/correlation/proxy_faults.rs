@@ -144,32 +144,39 @@ async fn a_backend_name_and_a_second_scrape_job_are_the_same_service() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_that_fails_for_other_services_does_not_make_a_deployment_bad() -> Result<()> {
+async fn a_deployment_is_bad_if_it_rejects_requests_but_not_if_its_database_fails() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let app = LibraryApp::new(LibraryFault::None);
-    let database = [
-        ("db.system", json!("postgresql")),
-        ("db.statement", json!("SELECT 1")),
-        ("server.address", json!("db")),
-    ];
 
-    for (is_shared, verdict) in [(true, "not_enough_data"), (false, "bad")] {
+    for (column, status, verdict) in [
+        ("title", 500, "not_enough_data"),
+        ("renamed", 500, "bad"),
+        ("title", 401, "bad"),
+        ("title", 200, "good"),
+    ] {
         let spans = |time_s| {
-            let is_deployed = time_s >= app.start_s;
-            let mut trace = TraceBuilder::new(time_s, 0, if is_deployed { "2" } else { "1" });
-            for (service, id, is_failed) in
-                [("loans", 1, is_deployed), ("reports", 3, is_deployed && is_shared)]
-            {
-                trace.add(service, [id, 0], [0, 9], span("GET /", SERVER, is_failed, &[]));
-                trace.add(service, [id + 1, id], [1, 5], span("SELECT", CLIENT, is_failed, &database));
-            }
+            let (version, column, status) =
+                if time_s < app.start_s { ("1", "title", 200) } else { ("2", column, status) };
+            let database = [
+                ("db.system", json!("postgresql")),
+                ("db.statement", json!(format!("SELECT {column} FROM books"))),
+                ("server.address", json!("db")),
+            ];
+            let mut trace = TraceBuilder::new(time_s, 0, version);
+            trace.add(
+                "loans",
+                [1, 0],
+                [0, 9],
+                span("GET /", SERVER, status == 500, &[("http.response.status_code", json!(status))]),
+            );
+            trace.add("loans", [2, 1], [1, 5], span("SELECT", CLIENT, status == 500, &database));
             trace.resources
         };
-        let client = server.client().with_tenant(verdict);
+        let client = server.client().with_tenant(&format!("{column}-{status}"));
         app.write_spans(&client, spans).await?;
 
-        let report = client.api("/api/v1/changes/verdict", &[("service", "loans")]).await?;
-        ensure!(report["verdict"] == verdict, "{report}");
+        let report = client.api("/api/v1/changes/verdict", &[("service", "loans"), ("window", "4m")]).await?;
+        ensure!(report["verdict"] == verdict, "{column}, {status}: {report}");
     }
     Ok(())
 }

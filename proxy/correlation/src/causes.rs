@@ -50,7 +50,6 @@ use std::sync::Arc;
 
 use futures::future::try_join;
 use tricord_api::types::causes::CausesReport;
-use tricord_api::types::entities::EntityId;
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
@@ -149,8 +148,8 @@ pub struct SystemAnalysis {
     pub timeline: Timeline,
     /// The series that are meaningful without a baseline.
     pub states: Vec<MetricSeries>,
-    /// The suspected databases and other systems that report an outage, or that fail for several services.
-    pub(crate) outages: BTreeSet<EntityId>,
+    /// The services whose rejections with a 4xx status have replaced successes.
+    pub(crate) rejecting: BTreeSet<ServiceId>,
 }
 
 impl SystemAnalysis {
@@ -238,7 +237,12 @@ pub async fn analyze_system(
     let analysis = tricord_runtime::blocking_when(true, analyze).await;
 
     let states = metrics.iter().filter(|series| series.definition.is_state()).cloned().collect();
-    let (report, outages) =
-        Investigation::new(&reader, &request.service, analysis, depth).run(metrics).await?;
-    Ok(SystemAnalysis { report, directory, timeline, states, outages })
+    let rejected = analysis
+        .graph
+        .operations
+        .iter()
+        .filter(|one| one.role.is_inbound() && one.rejection.is_some() && one.is_failed());
+    let rejecting = rejected.map(|one| one.service().clone()).collect();
+    let report = Investigation::new(&reader, &request.service, analysis, depth).run(metrics).await?;
+    Ok(SystemAnalysis { report, directory, timeline, states, rejecting })
 }

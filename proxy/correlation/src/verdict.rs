@@ -100,6 +100,15 @@ pub async fn rate_deployment(
             report.summary = explanation;
             return Ok(report);
         }
+
+        if !analysis.measurements.iter().any(VerdictMeasurement::is_regression)
+            && let Some(rating) =
+                dependency::rate_rejections(session, &catalogs, &report.service, analysis, request.now_ms)
+                    .await?
+        {
+            (report.verdict, report.summary) = rating;
+            return Ok(report);
+        }
     }
     let obstacle = if available_ms == request.window_ms {
         session.is_partial().then(|| "some of the data is unavailable".to_owned())

@@ -77,11 +77,7 @@ impl<'a> Investigation<'a> {
         }
     }
 
-    /// Returns the report, and the suspected systems whose outage is certain.
-    pub(super) async fn run(
-        mut self,
-        metrics: Vec<MetricSeries>,
-    ) -> Result<(CausesReport, BTreeSet<EntityId>), Error> {
+    pub(super) async fn run(mut self, metrics: Vec<MetricSeries>) -> Result<CausesReport, Error> {
         let symptoms = self.load_examples().await?;
 
         // The message of a failure can name a service to which no call is recorded.
@@ -132,12 +128,7 @@ impl<'a> Investigation<'a> {
             suspects = self.context().merge_by_trigger(suspects, &reloads, &changes);
         }
 
-        let outages = suspects
-            .iter()
-            .filter(|suspect| self.context().has_outage(suspect))
-            .map(|suspect| suspect.entity.clone())
-            .collect();
-        Ok((self.report(&suspects, &changes).await?, outages))
+        self.report(&suspects, &changes).await
     }
 
     /// Returns the services without request data whose logs may explain the failures of a suspect.

@@ -172,21 +172,6 @@ impl<'a> BlameContext<'a> {
         recent.mean(recent.failures) - normal.mean(normal.failures) >= SEVERE_FAILURE_SHARE
     }
 
-    /// Returns whether a system reports that it is down, or fails for several services.
-    pub(super) fn has_outage(&self, suspect: &Suspect) -> bool {
-        let Some(symptom) = suspect.main_symptom().filter(|_| suspect.entity.kind != EntityKind::Service)
-        else {
-            return false;
-        };
-        let failing = (0..self.graph.groups.len()).filter(|group| {
-            self.graph.operation(*group).target.peer().is_some_and(|peer| peer.id == suspect.entity)
-                && self.is_broken(*group, symptom)
-        });
-        let callers: BTreeSet<&ServiceId> =
-            failing.map(|group| self.graph.operation(group).service()).collect();
-        callers.len() > 1 || suspect.has_role(&[MetricRole::Up])
-    }
-
     /// Returns the system whose URL, or host and port, is in the message of a failure.
     fn addressed_dependency(&self, symptom: &Symptom) -> Option<EntityId> {
         let service = &symptom.site.service;

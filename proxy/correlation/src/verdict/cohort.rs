@@ -15,7 +15,7 @@ use crate::definitions::EntityDefinitions;
 use crate::log_fields::ERROR_LEVELS;
 use crate::period::{MINUTE_MS, NANOS_PER_MS, Period};
 use crate::reader::{EntityDirectory, Operation, OperationOptions, SystemReader, Timeline};
-use crate::resource::ServiceId;
+use crate::resource::{REQUEST_SPAN, ServiceId};
 use crate::session::CorrelationSession;
 use crate::significance::Proportion;
 
@@ -153,7 +153,7 @@ impl Cohort {
     }
 
     fn request_condition(&self) -> String {
-        format!("({}) && (kind = server || kind = consumer)", format_span_condition(&self.traces))
+        format!("({}) && {REQUEST_SPAN}", format_span_condition(&self.traces))
     }
 
     /// Returns a TraceQL query that applies a metrics function to all requests.
