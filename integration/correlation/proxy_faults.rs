@@ -144,6 +144,52 @@ async fn a_backend_name_and_a_second_scrape_job_are_the_same_service() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_without_durations_shows_its_own_faults_and_hides_no_slow_backend() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let app = LibraryApp::new(LibraryFault::None);
+
+    for (is_lost, has_reload, expected, phrase) in [
+        (false, false, json!({ "service": "web" }), "longer"),
+        (true, false, json!({ "service": "web", "confidence": "low" }), "timeouts of lb"),
+        (true, true, json!({ "service": "lb", "confidence": "high" }), "reloaded"),
+    ] {
+        let spans = |time_s| {
+            let is_faulty = time_s >= app.start_s;
+            let mut trace = TraceBuilder::new(time_s, 0, "1");
+            if !(is_faulty && is_lost && time_s % 2 == 0) {
+                trace.add(
+                    "web",
+                    [1, 0],
+                    [0, if is_faulty && !is_lost { 900 } else { 9 }],
+                    span("GET /", SERVER, false, &[]),
+                );
+            }
+            trace.resources
+        };
+        let series = |elapsed_s: i64, faulty_s: i64| {
+            let lost = if is_lost { faulty_s / 2 } else { 0 };
+            let mut lines = vec![format!(
+                r#"haproxy_process_start_time_seconds{{job="lb"}} {}"#,
+                u8::from(has_reload && faulty_s > 0)
+            )];
+            for side in ["frontend", "backend"] {
+                for (code, count) in
+                    [("2xx", elapsed_s - lost), (if has_reload { "4xx" } else { "5xx" }, lost)]
+                {
+                    lines.push(format!(r#"haproxy_{side}_http_responses_total{{job="lb",proxy="site",code="{code}"}} {count}"#));
+                }
+            }
+            lines
+        };
+        let client = server.client().with_tenant(&format!("{is_lost}-{has_reload}"));
+        app.write_spans(&client, spans).await?;
+        app.write_metrics(&client, series).await?;
+        check_cause(&client, &app, expected, &[phrase]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deployment_is_bad_if_it_rejects_requests_but_not_if_its_database_fails() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let app = LibraryApp::new(LibraryFault::None);

@@ -223,6 +223,13 @@ requests:
     peer_labels: [exported_service, service]
     status_labels: [code]
     failed_status: ^5
+  - {<<: *http_server, total: haproxy_frontend_http_responses_total, durations: [], endpoint_labels: []}
+  - role: call
+    is_proxy: true
+    total: haproxy_backend_http_responses_total
+    peer_labels: [proxy, backend]
+    status_labels: [code]
+    failed_status: ^5
   # Span metrics and service graphs, for services whose spans are stored elsewhere
   - role: serve
     is_from_spans: true

@@ -30,7 +30,9 @@ use crate::session::CorrelationSession;
 pub use directory::{EntityDirectory, host_entity, host_name, service_entity, split_address, workload_name};
 pub(crate) use example::{FailureExample, load_log_example, load_span_example};
 pub use health_metrics::{MetricSeries, assign_exporters};
-pub(crate) use operation::{CallTarget, Operation, OperationSource, PeerSystem, StepCell};
+pub(crate) use operation::{
+    ANY_REJECTION, CallTarget, Operation, OperationSource, PeerSystem, StepCell, describe_rejection,
+};
 pub use timeline::{Timeline, TimelineSegment};
 
 /// The number of queries that a reader runs concurrently.

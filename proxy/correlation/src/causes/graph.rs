@@ -182,6 +182,10 @@ impl CallGraph {
         let count = |groups: &[usize]| self.cells_of(groups).map(|(_, cell)| cell.count).sum::<f64>();
         let requests: Vec<f64> = self.nodes.iter().map(|node| count(&node.inbound)).collect();
 
+        let has_durations = |groups: &[usize]| {
+            self.cells_of(groups).any(|(one, cell)| cell.seconds > 0.0 || one.span_key().is_some())
+        };
+
         let mut called = vec![0.0; self.nodes.len()];
         // A caller that serves no requests, such as a load generator, is outside the system.
         for node in self.nodes.iter().filter(|node| !node.inbound.is_empty()) {
@@ -189,9 +193,15 @@ impl CallGraph {
                 let callees = self.callee_nodes(*group);
                 let total: f64 = callees.iter().map(|callee| requests[*callee]).sum();
                 let calls = count(&[*group]);
-                callees
+
+                // Calls without durations cannot show the harm of a slow callee, which therefore remains an entry point.
+                let is_timed = has_durations(&[*group]);
+                for callee in callees
                     .into_iter()
-                    .for_each(|callee| called[callee] += calls * requests[callee] / total.max(1.0));
+                    .filter(|callee| is_timed || !has_durations(&self.nodes[*callee].inbound))
+                {
+                    called[callee] += calls * requests[callee] / total.max(1.0);
+                }
             }
         }
 

@@ -21,8 +21,8 @@ use crate::changes::list_changes;
 use crate::log_fields::level_filter;
 use crate::period::{MINUTE_MS, Period};
 use crate::reader::{
-    CallTarget, FailureExample, MetricSeries, OperationSource, SystemReader, host_entity, host_name,
-    load_log_example, load_span_example, service_entity,
+    CallTarget, FailureExample, MetricSeries, OperationSource, SystemReader, describe_rejection, host_entity,
+    host_name, load_log_example, load_span_example, service_entity,
 };
 use crate::resource::ServiceId;
 use crate::wording::{count_of, format_time_of_day};
@@ -353,7 +353,8 @@ impl<'a> Investigation<'a> {
         }
         for (service, status) in self.analysis.harmless_rejections.iter().take(MAX_CAUSES) {
             checked.push(format!(
-                "{service} rejects more requests with status {status}, but has not lost successes"
+                "{service} rejects more requests with {}, but has not lost successes",
+                describe_rejection(*status)
             ));
         }
         for symptom in self.analysis.earlier.iter().take(MAX_CAUSES) {

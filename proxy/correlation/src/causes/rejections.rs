@@ -11,7 +11,7 @@ use tricord_fragment::operation_stats::OperationOutcome;
 use super::deviation::Deviation;
 use super::graph::CallGraph;
 use super::periods::AnalysisPeriods;
-use crate::reader::Operation;
+use crate::reader::{ANY_REJECTION, Operation, describe_rejection};
 use crate::resource::ServiceId;
 use crate::significance::{MIN_EXPECTED_HITS, Proportion, SIGNIFICANT_SURPRISE, g_test_surprise};
 
@@ -137,9 +137,9 @@ impl RejectionAnalysis<'_> {
 }
 
 fn is_rejected_by(call: &Operation, rejections: &BTreeSet<RejectionKey>) -> bool {
-    call.rejection
-        .zip(call.target.service())
-        .is_some_and(|(status, callee)| rejections.contains(&(callee.clone(), status)))
+    call.rejection.zip(call.target.service()).is_some_and(|(status, callee)| {
+        rejections.iter().any(|(service, own)| service == callee && [*own, ANY_REJECTION].contains(&status))
+    })
 }
 
 /// Sets the outcome of the rejected operations, and returns the significant rejections that are harmless. The
@@ -182,7 +182,7 @@ pub(super) fn classify(
             let is_linked = is_inherited && operation.span_key().is_some_and(|key| key.callee.is_some());
             operation.outcome =
                 if is_linked { OperationOutcome::InheritedFailure } else { OperationOutcome::OwnFailure };
-            operation.failure = format!("status {status}").into();
+            operation.failure = describe_rejection(status).into();
         } else if rising.contains_key(&key) && !operation.role.is_inbound() && status != TOO_MANY_REQUESTS {
             operation.outcome = OperationOutcome::Success;
         }

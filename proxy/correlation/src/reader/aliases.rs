@@ -8,7 +8,7 @@ use tricord_fragment::operation_stats::OperationRole;
 use tricord_model::is_compatible;
 
 use super::directory::{is_loopback, split_address};
-use super::{CallTarget, EntityDirectory, Operation};
+use super::{CallTarget, Operation, SystemReader};
 use crate::resource::{ResourceId, ServiceId};
 
 /// Two counts describe the same requests if they differ by at most this factor, and are at least this large.
@@ -27,17 +27,19 @@ fn external_name(operation: &Operation) -> Option<&str> {
     Some(&peer.id.name)
 }
 
-fn count_requests(operations: &[Operation]) -> BTreeMap<ServiceId, f64> {
+/// Counts the requests of each service in the first `steps` steps.
+fn count_requests(operations: &[Operation], steps: usize) -> BTreeMap<ServiceId, f64> {
     let mut counts: BTreeMap<&ServiceId, f64> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| operation.role.is_inbound()) {
-        *counts.entry(operation.service()).or_default() += operation.count(|_| true);
+        *counts.entry(operation.service()).or_default() += operation.count(|step| step < steps);
     }
     counts.into_iter().map(|(service, count)| (service.clone(), count)).collect()
 }
 
 /// Replaces the external targets that are services, and removes the scrape jobs that duplicate a service.
-pub(super) fn resolve(directory: &EntityDirectory, operations: &mut Vec<Operation>) {
-    let mut requests = count_requests(operations);
+pub(super) fn resolve(reader: &SystemReader<'_>, operations: &mut Vec<Operation>) {
+    let directory = reader.directory;
+    let mut requests = count_requests(operations, usize::MAX);
     let duplicates = find_duplicate_jobs(operations, &requests);
     operations.retain(|operation| !duplicates.contains(operation.service()));
     requests.retain(|service, _| !duplicates.contains(service));
@@ -67,7 +69,10 @@ pub(super) fn resolve(directory: &EntityDirectory, operations: &mut Vec<Operatio
         }
     }
 
-    match_by_traffic(operations, requests);
+    // During a fault, calls may not arrive, so the counts before the last segment are compared too.
+    for steps in [usize::MAX, reader.timeline.last_steps().start] {
+        match_by_traffic(operations, steps);
+    }
 }
 
 /// Returns the scrape jobs that have the hosts and the requests of a service that reports its own host names.
@@ -110,12 +115,18 @@ fn find_duplicate_jobs(operations: &[Operation], requests: &BTreeMap<ServiceId, 
 }
 
 /// Links the backend of an entry point to the only service without a known caller that serves as many requests.
-fn match_by_traffic(operations: &mut [Operation], mut uncalled: BTreeMap<ServiceId, f64>) {
+fn match_by_traffic(operations: &mut [Operation], steps: usize) {
+    let is_backend = |call: &Operation| call.span_key().is_none() && call.target.is_unresolved();
+    if !operations.iter().any(is_backend) {
+        return;
+    }
+
+    let mut uncalled = count_requests(operations, steps);
     let mut backends: BTreeMap<(ServiceId, CallTarget), Vec<usize>> = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate() {
         if let Some(callee) = operation.target.service() {
             uncalled.remove(callee);
-        } else if operation.span_key().is_none() && operation.target.is_unresolved() {
+        } else if is_backend(operation) {
             backends.entry((operation.service().clone(), operation.target.clone())).or_default().push(index);
         }
     }
@@ -123,7 +134,7 @@ fn match_by_traffic(operations: &mut [Operation], mut uncalled: BTreeMap<Service
     // A match in both directions would not show which service is the caller.
     let callers: BTreeSet<&ServiceId> = backends.keys().map(|(caller, _)| caller).collect();
     for ((caller, _), calls) in backends.iter().filter(|((caller, _), _)| uncalled.contains_key(caller)) {
-        let count = calls.iter().map(|call| operations[*call].count(|_| true)).sum();
+        let count = calls.iter().map(|call| operations[*call].count(|step| step < steps)).sum();
         let mut matching = uncalled.iter().filter(|(service, requests)| {
             is_same_count(count, **requests)
                 && !callers.contains(service)
@@ -139,7 +150,7 @@ fn match_by_traffic(operations: &mut [Operation], mut uncalled: BTreeMap<Service
 
 /// Lists a proxy's calls as the requests of each backend that does not measure its own.
 pub(super) fn add_backend_requests(operations: &mut Vec<Operation>, is_proxied: impl Fn(&Operation) -> bool) {
-    let serving = count_requests(operations);
+    let serving = count_requests(operations, usize::MAX);
     let mut requests = Vec::new();
     for call in operations.iter_mut().filter(|operation| is_proxied(operation)) {
         let named =

@@ -111,9 +111,20 @@ pub struct Operation {
     pub(crate) source: OperationSource,
 }
 
+/// The status of rejections whose metrics have only the class `4xx`.
+pub(crate) const ANY_REJECTION: u16 = 4;
+
 /// Parses an HTTP status with which a server rejects a request.
 pub(super) fn parse_rejection(status: &str) -> Option<u16> {
-    status.parse().ok().filter(|code| (400..500).contains(code))
+    status
+        .parse()
+        .ok()
+        .filter(|code| (400..500).contains(code))
+        .or((status == "4xx").then_some(ANY_REJECTION))
+}
+
+pub(crate) fn describe_rejection(status: u16) -> String {
+    if status == ANY_REJECTION { "status 4xx".to_owned() } else { format!("status {status}") }
 }
 
 impl Operation {

@@ -304,8 +304,11 @@ impl<'a> RequestSource<'a> {
 
         let build = |status: Option<&str>, counts: &[f64], seconds: &[f64], rate_query: String| {
             let failure = status.filter(|status| status.is_empty() || self.is_failure(status));
-            let prefix =
-                if failure.is_some_and(|status| status.parse::<u32>().is_ok()) { "status " } else { "" };
+            let prefix = if failure.is_some_and(|status| status.starts_with(|c: char| c.is_ascii_digit())) {
+                "status "
+            } else {
+                ""
+            };
             let cells = counts.iter().enumerate().map(|(step, count)| StepCell {
                 step: step as u16,
                 samples: *count as f32,
@@ -397,7 +400,7 @@ pub(super) async fn add(
         |one| (one.service().clone(), one.role),
         |one| one.role.is_inbound() || is_proxied(one),
     );
-    aliases::resolve(reader.directory, operations);
+    aliases::resolve(reader, operations);
 
     keep_first_source(operations, |one| (one.service().clone(), one.role, one.target.clone()), |_| true);
     aliases::add_backend_requests(operations, is_proxied);
