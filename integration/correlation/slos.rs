@@ -9,6 +9,7 @@ use tricord_testkit::{SingleProcess, TestClient};
 use super::causes::items;
 use super::library_app::{CLIENT, LibraryApp, LibraryFault, SERVER, TraceBuilder, WINDOW_S, span};
 use crate::BINARY;
+use crate::traces::span_metrics::send_traces;
 
 /// Stores an SLO, and returns its status.
 pub(super) async fn put(client: &TestClient, name: &str, definition: &str) -> Result<Value> {
@@ -127,14 +128,17 @@ async fn every_increment_counts_exactly_once() -> Result<()> {
     for seed in 0..8 {
         let client = server.client().with_tenant(&format!("seed-{seed}"));
         let (samples, [total, bad]) = generate_ledger(seed, end_s);
-        client.import(&samples).await?;
+        client.import(&format!("{samples}maintenance 1 {}000\n", end_s - 84_000)).await?;
 
-        for (period, function) in [("1d", "increase"), ("30d", "rate")] {
-            let query = |codes: &str| format!("sum({function}(calls_total{{code=~\"{codes}\"}}[$window]))");
+        for (period, function, join) in
+            [("1d", "increase", ""), ("30d", "rate", ""), ("1d", "increase", "unless on () maintenance")]
+        {
+            let query =
+                |codes: &str| format!("sum({function}(calls_total{{code=~\"{codes}\"}}[$window]) {join})");
             let definition = json!({ "objective": 99, "period": period, "bad_query": query("5.."), "total_query": query(".+") });
             let status = put(&client, "calls", &definition.to_string()).await?;
             let counted = [&status["total"], &status["bad"]].map(Value::as_f64);
-            assert_eq!(counted, [total, bad].map(|count| Some(count as f64)), "seed {seed}, {period}");
+            assert_eq!(counted, [total, bad].map(|count| Some(count as f64)), "seed {seed}, {period} {join}");
         }
     }
     Ok(())
@@ -162,31 +166,54 @@ async fn empty_impossible_and_partial_results_have_warnings() -> Result<()> {
     Ok(())
 }
 
+/// Returns a call from `web` to `loans`, which also fails to connect somewhere in the background.
+fn call_loans(time_s: i64, is_down: bool, is_failed: bool) -> Vec<Value> {
+    let mut trace = TraceBuilder::new(time_s, 0, "1");
+    trace.add("web", [1, 0], [0, 9], span("GET /", SERVER, false, &[]));
+    trace.add(
+        "web",
+        [2, 1],
+        [1, 7],
+        span("GET", CLIENT, is_down || is_failed, &[("server.address", json!("10.0.0.7"))]),
+    );
+    if !is_down {
+        trace.add("loans", [3, 2], [2, 5], span("GET /loans", SERVER, is_failed, &[]));
+        trace.add("loans", [4, 0], [0, 1], span("connect", CLIENT, true, &[]));
+    }
+    trace.resources
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outage_uses_the_budget_and_background_calls_are_not_requests() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let client = server.client();
     let app = LibraryApp::new(LibraryFault::None);
-    let spans = |time_s| {
-        let is_down = time_s >= app.start_s;
-        let is_failed = is_down || time_s % 60 == 0;
-        let mut trace = TraceBuilder::new(time_s, 0, "1");
-        trace.add("web", [1, 0], [0, 9], span("GET /", SERVER, false, &[]));
-        trace.add(
-            "web",
-            [2, 1],
-            [1, 7],
-            span("GET", CLIENT, is_failed, &[("server.address", json!("10.0.0.7"))]),
-        );
-        if !is_down {
-            trace.add("loans", [3, 2], [2, 5], span("GET /loans", SERVER, is_failed, &[]));
-            trace.add("loans", [4, 0], [0, 1], span("connect", CLIENT, true, &[]));
-        }
-        trace.resources
-    };
-    app.write_spans(&client, spans).await?;
+    app.write_spans(&client, |time_s| call_loans(time_s, time_s >= app.start_s, time_s % 60 == 0)).await?;
 
     let status = put(&client, "loans", "{objective: 99, service: loans}").await?;
     ensure!(status["total"] == 900.0 && status["bad"] == 310.0, "{status}");
+
+    let entry = client
+        .request("PUT", "/api/v1/slos/web", "{objective: 99, service: web}")
+        .await?
+        .success()?
+        .json()?;
+    ensure!(entry["warnings"].to_string().contains("no requests for 5 minutes"), "{entry}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_steady_loss_of_calls_burns_the_budget_in_the_long_windows() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    let end_s = LibraryApp::new(LibraryFault::None).start_s;
+    let spans = (1..=1000).flat_map(|index| call_loans(end_s - 100 * index, index % 50 == 1, false));
+    send_traces(&client, &json!({ "resourceSpans": Vec::from_iter(spans) }).to_string()).await?;
+
+    let status = put(&client, "loans", "{objective: 99, service: loans}").await?;
+    ensure!(status["total"] == 1000.0 && status["bad"] == 20.0, "{status}");
+
+    let report = client.api("/api/v1/inspect", &[("time", &end_s.to_string())]).await?;
+    ensure!(report["findings"].to_string().contains("as it allows in the last 3d"), "{report}");
     Ok(())
 }

@@ -1,25 +1,24 @@
 //! Counts the failed calls that never reached a service. A service that is down sends no spans for them.
 //!
-//! This needs the structure of traces, so roll-ups first narrow the search to the times of possible outages.
+//! This needs the structure of traces, so counts of failures first narrow the search to a few steps.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tricord_fragment::operation_stats::{OperationField, OperationRole};
-use tricord_model::Signal;
 use tricord_model::text::quote;
 use tricord_proxy_engine::Error;
 
 use crate::definitions::EntityDefinitions;
 use crate::period::{MINUTE_MS, Period};
-use crate::reader::{CallTarget, EntityDirectory, OperationOptions, SystemReader, Timeline};
-use crate::resource::{REQUEST_SPAN, ServiceId, ServiceSelectors};
+use crate::reader::{CallTarget, EntityDirectory, Operation, OperationOptions, SystemReader, Timeline};
+use crate::resource::{ServiceId, ServiceSelectors};
 use crate::session::CorrelationSession;
 use crate::significance::quantile;
 
 const FAILED_CALL: &str = "kind = client && status = error";
-/// The callers and their addresses are read from a sample of the spans that are this close to the service's last one.
-const SAMPLE_MARGIN_MS: i64 = 5 * MINUTE_MS;
+/// The callers and their addresses are read from a sample of the spans around the service's last request.
 const MAX_SAMPLE_SPANS: u64 = 20_000;
 const MAX_CALL_SITES: usize = 50;
 /// A call with a 4xx status has reached a server, even if the trace lacks its span.
@@ -28,10 +27,48 @@ const NOT_REJECTED: &str = "(span.http.response.status_code = nil || span.http.r
 const STEP_MS: i64 = 5 * MINUTE_MS;
 /// The members of a federation limit the steps of a query.
 const MAX_QUERY_MS: i64 = 10_000 * STEP_MS;
-/// A step may have an outage if its failed calls exceed the median by this factor.
-const MIN_FAILURE_FACTOR: f64 = 2.0;
-/// With more possible outages, the closest ones are read together.
-const MAX_SCANS: usize = 12;
+/// The traces of at most this many steps are read.
+const MAX_SCANNED_STEPS: usize = 8;
+/// A step without requests is unusual if the median step has this many.
+const MIN_USUAL_REQUESTS: f64 = 20.0;
+
+/// The requests that the spans of a service lack.
+#[derive(Default)]
+pub struct MissedRequests {
+    /// The failed calls that have no span of the service, by the end of their step.
+    pub calls: BTreeMap<i64, f64>,
+    /// The number of steps whose calls are estimated.
+    pub estimated_steps: usize,
+    /// The steps in which a busy service had neither requests nor failed calls.
+    pub silent_steps: Vec<Period>,
+}
+
+/// Cache of the samples in which several services find their callers, by time.
+#[derive(Default)]
+pub struct CallerCache(Mutex<BTreeMap<i64, Arc<Vec<Operation>>>>);
+
+impl CallerCache {
+    async fn load(
+        &self,
+        session: &CorrelationSession<'_>,
+        end_ms: i64,
+    ) -> Result<Arc<Vec<Operation>>, Error> {
+        if let Some(known) = self.0.lock().get(&end_ms) {
+            return Ok(Arc::clone(known));
+        }
+
+        let sample = Period { start_ms: end_ms, end_ms }.widen(2 * STEP_MS, STEP_MS);
+        let directory = EntityDirectory::new(session.list_resources(sample).await?);
+        let mut timeline = Timeline::default();
+        timeline.push(sample, sample.duration_ms(), 1, MAX_SAMPLE_SPANS);
+        let reader =
+            SystemReader::without_metrics(session, EntityDefinitions::built_in()?, &directory, &timeline);
+
+        let operations = Arc::new(reader.read_operations(OperationOptions::default()).await?.operations);
+        self.0.lock().insert(end_ms, Arc::clone(&operations));
+        Ok(operations)
+    }
+}
 
 async fn count_in_steps(
     session: &CorrelationSession<'_>,
@@ -49,84 +86,90 @@ async fn count_in_steps(
     Ok(counts)
 }
 
-/// Returns the ranges of steps in which unusually many calls failed, or which follow the service's last request.
-fn find_possible_outages(failures: &[f64], requests: &[f64]) -> Vec<Range<usize>> {
-    let usual = quantile(failures.iter().copied(), 0.5).unwrap_or(0.0);
-    let last_served = requests.iter().rposition(|count| *count > 0.0);
-    let is_possible = |step: &usize| {
-        failures[*step] > if Some(*step) > last_served { 0.0 } else { MIN_FAILURE_FACTOR * usual }
-    };
-    let steps: Vec<usize> = (0..failures.len()).filter(is_possible).collect();
-
-    let mut gaps: Vec<usize> = steps.windows(2).map(|pair| pair[1] - pair[0]).collect();
-    gaps.sort_unstable();
-    let max_gap = gaps.into_iter().nth_back(MAX_SCANS - 1).unwrap_or(1);
-    steps.chunk_by(|a, b| b - a <= max_gap).map(|run| run[0]..run[run.len() - 1] + 1).collect()
+/// Finds the requests that did not reach one service.
+pub struct MissedRequestSearch<'a> {
+    /// The session of the queries.
+    pub session: &'a CorrelationSession<'a>,
+    /// The samples that earlier searches have read.
+    pub callers: &'a CallerCache,
+    /// Whether to count all failed calls to the service, which is a cheap upper bound.
+    pub is_upper_bound: bool,
 }
 
-/// Returns the failed calls to a service that have no span of the service, by the end of their step. If `endpoint` is not
-/// empty, only the calls that always go to that endpoint count. `period` must be a multiple of five minutes.
-///
-/// # Errors
-/// Fails if a query exceeds a limit or times out, or if a shard is missing and partial results are not allowed.
-#[tricord_runtime::boxed_future]
-pub async fn count_missed_requests(
-    session: &CorrelationSession<'_>,
-    service: &ServiceId,
-    endpoint: &str,
-    period: Period,
-) -> Result<BTreeMap<i64, f64>, Error> {
-    let own = service.span_condition();
-    let failures = count_in_steps(session, &format!("{{ {FAILED_CALL} }}"), period).await?;
-    let requests = count_in_steps(session, &format!("{{ {own} && {REQUEST_SPAN} }}"), period).await?;
-    let outages = find_possible_outages(&failures, &requests);
+impl MissedRequestSearch<'_> {
+    /// Searches a period, which must be a multiple of five minutes. If `endpoint` is not empty, only the calls that
+    /// always go to that endpoint count. `request_condition` selects the requests that did arrive.
+    ///
+    /// # Errors
+    /// Fails if a query exceeds a limit or times out, or if a shard is missing and partial results are not allowed.
+    #[tricord_runtime::boxed_future]
+    pub async fn run(
+        &self,
+        service: &ServiceId,
+        endpoint: &str,
+        request_condition: &str,
+        period: Period,
+    ) -> Result<MissedRequests, Error> {
+        let session = self.session;
+        let own = service.span_condition();
+        let steps = Vec::from_iter(period.slices(period.duration_ms() / STEP_MS));
+        let requests = count_in_steps(session, &format!("{{ {request_condition} }}"), period).await?;
 
-    let mut missed = BTreeMap::new();
-    if outages.is_empty() {
-        return Ok(missed);
-    }
-
-    let mut sites = find_call_sites(session, service, endpoint, period).await?;
-    if sites.len() > MAX_CALL_SITES {
-        session.warn(format!(
-            "counted the failed calls to {service} from only {MAX_CALL_SITES} callers and addresses"
-        ));
-        sites.truncate(MAX_CALL_SITES);
-    }
-
-    let failed = format!("{FAILED_CALL} && {NOT_REJECTED} && (({}))", sites.join(") || ("));
-    for steps in outages {
-        let [start_ms, end_ms] = [steps.start, steps.end].map(|step| period.start_ms + step as i64 * STEP_MS);
-        let outage = Period { start_ms, end_ms };
-        if !sites.is_empty() && session.has_spans(&failed, outage).await? {
-            let counts = count_in_steps(session, &format!("{{ {own} }} !<< {{ {failed} }}"), outage).await?;
-            missed.extend((1..).map(|step| start_ms + step * STEP_MS).zip(counts));
+        let last_ms =
+            requests.iter().rposition(|count| *count > 0.0).map_or(period.end_ms, |step| steps[step].end_ms);
+        let mut sites = find_call_sites(&self.callers.load(session, last_ms).await?, service, endpoint);
+        if sites.len() > MAX_CALL_SITES {
+            session.warn(format!(
+                "counted the failed calls to {service} from only {MAX_CALL_SITES} callers and addresses"
+            ));
+            sites.truncate(MAX_CALL_SITES);
         }
+
+        let failed = format!("{{ {FAILED_CALL} && {NOT_REJECTED} && (({})) }}", sites.join(") || ("));
+        let mut calls = if sites.is_empty() {
+            vec![0.0; steps.len()]
+        } else {
+            count_in_steps(session, &failed, period).await?
+        };
+        let silent_steps =
+            find_silence(&requests).filter(|step| calls[*step] == 0.0).map(|step| steps[step]).collect();
+
+        // In a step without requests, no call has arrived. In the others, the service's failures explain some calls.
+        let mut unclear =
+            Vec::from_iter((0..steps.len()).filter(|step| calls[*step] > 0.0 && requests[*step] > 0.0));
+        let mut estimated_steps = 0;
+        if !self.is_upper_bound && !unclear.is_empty() {
+            let errors =
+                count_in_steps(session, &format!("{{ {request_condition} && status = error }}"), period)
+                    .await?;
+            unclear.iter().for_each(|step| calls[*step] -= errors[*step]);
+
+            // If the service has more failures than its known callers, the difference may still hide missed calls.
+            unclear.retain(|step| calls[*step] != 0.0);
+            unclear.sort_by(|a, b| calls[*b].total_cmp(&calls[*a]));
+            estimated_steps = unclear.len().saturating_sub(MAX_SCANNED_STEPS);
+            for step in unclear.into_iter().take(MAX_SCANNED_STEPS) {
+                calls[step] =
+                    count_in_steps(session, &format!("{{ {own} }} !<< {failed}"), steps[step]).await?[0];
+            }
+        }
+
+        let calls =
+            steps.iter().map(|step| step.end_ms).zip(calls).filter(|(_, count)| *count > 0.0).collect();
+        Ok(MissedRequests { calls, estimated_steps, silent_steps })
     }
-    Ok(missed)
+}
+
+/// Returns the steps without requests after the first request, if the service is usually busy.
+fn find_silence(requests: &[f64]) -> impl Iterator<Item = usize> {
+    let first = requests.iter().position(|count| *count > 0.0).unwrap_or(0);
+    let end = requests.iter().rposition(|count| *count > 0.0).map_or(0, |last| last + 1);
+    let is_busy = quantile(requests[first..end].iter().copied(), 0.5) >= Some(MIN_USUAL_REQUESTS);
+    (first..requests.len()).filter(move |step| is_busy && requests[*step] == 0.0)
 }
 
 /// Returns the conditions for the kinds of calls that go only to the service or its endpoint.
-async fn find_call_sites(
-    session: &CorrelationSession<'_>,
-    service: &ServiceId,
-    endpoint: &str,
-    period: Period,
-) -> Result<Vec<String>, Error> {
-    let directory = EntityDirectory::new(session.list_resources(period).await?);
-    let traced = directory
-        .entries()
-        .iter()
-        .filter(|entry| entry.signal == Signal::Traces && service.matches(&ServiceId::from(&entry.resource)));
-    let last_ms = traced.map(|entry| entry.last_seen_ms).max().unwrap_or(i64::MAX).min(period.end_ms);
-    let sample = Period { start_ms: last_ms, end_ms: last_ms }.widen(SAMPLE_MARGIN_MS, SAMPLE_MARGIN_MS);
-
-    let mut timeline = Timeline::default();
-    timeline.push(sample, sample.duration_ms(), 1, MAX_SAMPLE_SPANS);
-    let reader =
-        SystemReader::without_metrics(session, EntityDefinitions::built_in()?, &directory, &timeline);
-    let operations = reader.read_operations(OperationOptions::default()).await?.operations;
-
+fn find_call_sites(operations: &[Operation], service: &ServiceId, endpoint: &str) -> Vec<String> {
     let mut is_exclusive: BTreeMap<String, bool> = BTreeMap::new();
     for call in operations.iter().filter(|operation| operation.role == OperationRole::Call) {
         let condition = if endpoint.is_empty() && !call.address.is_empty() {
@@ -152,5 +195,5 @@ async fn find_call_sites(
     let named = is_unique.then(|| format!("span.peer.service = {name} || span.server.address = {name}"));
 
     is_exclusive.retain(|_, is_exclusive| *is_exclusive);
-    Ok(named.into_iter().chain(is_exclusive.into_keys()).collect())
+    named.into_iter().chain(is_exclusive.into_keys()).collect()
 }

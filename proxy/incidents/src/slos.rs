@@ -13,6 +13,7 @@ mod increments;
 use futures::{StreamExt, TryStreamExt, stream};
 use tricord_api::types::inspection::Finding;
 use tricord_api::types::slos::{Slo, SloDefinition, SloPoint, SloStatus};
+use tricord_correlation::missed_requests::{CallerCache, MissedRequestSearch};
 use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::wording::format_date_and_time;
@@ -110,12 +111,16 @@ fn check_coverage(
 
 async fn compute_status(
     session: &CorrelationSession<'_>,
+    callers: &CallerCache,
     name: &str,
     definition: &SloDefinition,
     time_ms: i64,
 ) -> Result<SloStatus, Error> {
     let period = definition::period_until(definition, time_ms)?;
-    let counter = EventCounter::new(session, name, definition, period).await?;
+    let search = MissedRequestSearch { session, callers, is_upper_bound: false };
+    let counter = EventCounter::new(search, name, definition, period).await?;
+    counter.warn_about_unknown_events();
+
     let steps = load_history(&counter, period).await?;
     let burn_rates = burn_rate::measure(&counter, definition, period.end_ms, true).await?;
 
@@ -150,11 +155,13 @@ async fn compute_status(
 
 async fn with_status(
     session: &CorrelationSession<'_>,
+    callers: &CallerCache,
     name: String,
     definition: SloDefinition,
     time_ms: i64,
 ) -> Result<Slo, Error> {
-    let status = skip_failed(session, &name, compute_status(session, &name, &definition, time_ms).await)?;
+    let status =
+        skip_failed(session, &name, compute_status(session, callers, &name, &definition, time_ms).await)?;
     Ok(Slo { name, definition, status })
 }
 
@@ -164,9 +171,11 @@ async fn with_status(
 /// Fails if a query times out, or if a shard is missing and partial results are not allowed.
 #[tricord_runtime::boxed_future]
 pub async fn list(session: &CorrelationSession<'_>, time_ms: i64) -> Result<Vec<Slo>, Error> {
+    let callers = CallerCache::default();
     let definitions = load(session).await?.into_iter();
-    let slos: Vec<_> =
-        definitions.map(|(name, definition)| with_status(session, name, definition, time_ms)).collect();
+    let slos: Vec<_> = definitions
+        .map(|(name, definition)| with_status(session, &callers, name, definition, time_ms))
+        .collect();
     stream::iter(slos).buffered(CONCURRENCY).try_collect().await
 }
 
@@ -178,7 +187,7 @@ pub async fn list(session: &CorrelationSession<'_>, time_ms: i64) -> Result<Vec<
 pub async fn find(session: &CorrelationSession<'_>, name: &str, time_ms: i64) -> Result<Slo, Error> {
     let found = load(session).await?.into_iter().find(|(other, _)| other == name);
     let (name, definition) = found.ok_or_else(|| not_found(name))?;
-    with_status(session, name, definition, time_ms).await
+    with_status(session, &CallerCache::default(), name, definition, time_ms).await
 }
 
 /// Creates or replaces an SLO, and returns it with its figures at `time_ms`.
@@ -209,7 +218,7 @@ pub async fn put(
     session.edit_documents(DOCUMENT_KIND, precondition, Box::pin(store)).await?;
 
     // The SLO is stored, so the request must succeed.
-    let result = compute_status(session, name, &definition, time_ms).await;
+    let result = compute_status(session, &CallerCache::default(), name, &definition, time_ms).await;
     let status = result
         .inspect_err(|error| session.warn(format!("cannot compute the figures of the SLO: {error}")))
         .ok();
@@ -245,9 +254,10 @@ pub(crate) async fn find_burning(
     time_ms: i64,
 ) -> Result<(usize, Vec<Finding>), Error> {
     let slos = load(session).await?;
+    let callers = CallerCache::default();
     let mut findings = Vec::new();
     for (name, definition) in &slos {
-        let result = burn_rate::check(session, name, definition, time_ms).await;
+        let result = burn_rate::check(session, &callers, name, definition, time_ms).await;
         findings.extend(skip_failed(session, name, result)?.flatten());
     }
     Ok((slos.len(), findings))

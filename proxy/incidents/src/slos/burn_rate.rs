@@ -4,6 +4,8 @@ use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
 use tricord_api::types::slos::{SloBurnRate, SloDefinition};
+use tricord_correlation::QueryLanguage;
+use tricord_correlation::missed_requests::{CallerCache, MissedRequestSearch};
 use tricord_correlation::period::{DAY_MS, HOUR_MS, MINUTE_MS, Period};
 use tricord_correlation::reader::service_entity;
 use tricord_correlation::session::CorrelationSession;
@@ -93,14 +95,25 @@ pub(super) async fn measure(
 /// Returns a finding if an SLO exceeds a burn rate at `time_ms`.
 pub(super) async fn check(
     session: &CorrelationSession<'_>,
+    callers: &CallerCache,
     name: &str,
     definition: &SloDefinition,
     time_ms: i64,
 ) -> Result<Option<Finding>, Error> {
     let end_ms = period_until(definition, time_ms)?.end_ms;
     let now = Period { start_ms: end_ms, end_ms };
-    let counter = EventCounter::new(session, name, definition, now.widen(STEPPED_MS, 0)).await?;
-    let rates = measure(&counter, definition, end_ms, false).await?;
+    let measure_since = async |duration_ms: i64, is_upper_bound: bool| {
+        let search = MissedRequestSearch { session, callers, is_upper_bound };
+        let counter = EventCounter::new(search, name, definition, now.widen(duration_ms, 0)).await?;
+        let rates = measure(&counter, definition, end_ms, false).await?;
+        Ok::<_, Error>((counter, rates))
+    };
+
+    // The calls that missed a service are counted exactly only if a short window may exceed its threshold.
+    let (mut counter, mut rates) = measure_since(STEPPED_MS, true).await?;
+    if let Some(longest) = rates.last().filter(|_| counter.language == QueryLanguage::Traceql) {
+        (counter, rates) = measure_since(longest.long_window.as_millis().cast_signed(), false).await?;
+    }
     let Some(rate) = rates.into_iter().find(|rate| rate.is_exceeded) else { return Ok(None) };
 
     let description = format!(

@@ -1,14 +1,13 @@
 //! Counts the bad events and all events of an SLO, in spans or with its PromQL queries.
 
-use std::collections::BTreeMap;
-
 use futures::future::try_join;
 use tricord_api::types::slos::SloDefinition;
 use tricord_correlation::QueryLanguage;
-use tricord_correlation::missed_requests::count_missed_requests;
+use tricord_correlation::missed_requests::{MissedRequestSearch, MissedRequests};
 use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::resource::{REQUEST_SPAN, ServiceId, ServiceSelectors};
 use tricord_correlation::session::CorrelationSession;
+use tricord_correlation::wording::format_date_and_time;
 use tricord_model::text::quote;
 use tricord_model::{Signal, escape_regexp};
 use tricord_proxy_engine::Error;
@@ -43,8 +42,10 @@ pub(super) struct EventCounter<'a> {
     pub(super) language: QueryLanguage,
     pub(super) bad_query: String,
     pub(super) total_query: String,
-    /// The failed calls that did not reach the service, by time. They are added to the results of both queries.
-    missed: BTreeMap<i64, f64>,
+    /// The parsed `total_query` and `bad_query`, if they are PromQL.
+    increments: Option<[CounterQuery; 2]>,
+    /// The calls that did not reach the service are added to the results of both queries.
+    missed: MissedRequests,
 }
 
 /// The sum of a query's series in each step, if any series has a value.
@@ -130,11 +131,12 @@ async fn select_requests(
 impl<'a> EventCounter<'a> {
     /// Chooses the queries for `period`.
     pub(super) async fn new(
-        session: &'a CorrelationSession<'a>,
+        search: MissedRequestSearch<'a>,
         name: &'a str,
         definition: &SloDefinition,
         period: Period,
     ) -> Result<Self, Error> {
+        let session = search.session;
         let counter = Self {
             session,
             name,
@@ -142,10 +144,13 @@ impl<'a> EventCounter<'a> {
             language: QueryLanguage::Promql,
             bad_query: definition.bad_query.clone(),
             total_query: definition.total_query.clone(),
-            missed: BTreeMap::new(),
+            increments: None,
+            missed: MissedRequests::default(),
         };
         if !counter.total_query.is_empty() {
-            return Ok(counter);
+            let increments =
+                Some([CounterQuery::new(&counter.total_query)?, CounterQuery::new(&counter.bad_query)?]);
+            return Ok(Self { increments, ..counter });
         }
 
         let service = identify_service(session, definition, period).await?;
@@ -155,7 +160,7 @@ impl<'a> EventCounter<'a> {
             Some(ns) => format!("(status = error || duration > {ns}ns)"),
             None => "status = error".to_owned(),
         };
-        let missed = count_missed_requests(session, &service, &definition.endpoint, period).await;
+        let missed = search.run(&service, &definition.endpoint, &requests, period).await;
 
         Ok(Self {
             language: QueryLanguage::Traceql,
@@ -173,6 +178,25 @@ impl<'a> EventCounter<'a> {
         self.session.warn(format!("SLO {}: {problem}", self.name));
     }
 
+    /// Warns about the events that cannot be counted exactly.
+    pub(super) fn warn_about_unknown_events(&self) {
+        let MissedRequests { estimated_steps, silent_steps, .. } = &self.missed;
+        if *estimated_steps > 0 {
+            self.warn(&format!("in {estimated_steps} steps of 5 minutes, the calls that did not reach the service are estimated"));
+        }
+        if let Some(last) = silent_steps.last() {
+            let minutes = silent_steps.len() as i64 * last.duration_ms() / MINUTE_MS;
+            self.warn(&format!(
+                "the service had no requests for {minutes} minutes, most recently until {}, and no traced caller shows whether it was \
+                 down; to count such outages, define the SLO on the metrics of a load balancer",
+                format_date_and_time(last.end_ms)
+            ));
+        }
+        if self.increments.iter().flatten().any(CounterQuery::has_instant_selectors) {
+            self.warn("selectors without a range apply at the end of each step, so a join omits the last events of a series that has ended");
+        }
+    }
+
     /// Returns the shortest step that can be counted. A range of PromQL must contain several samples.
     pub(super) fn min_step_ms(&self) -> i64 {
         if self.language == QueryLanguage::Promql { LOOKBACK_MS } else { MINUTE_MS }
@@ -188,7 +212,7 @@ impl<'a> EventCounter<'a> {
         let mut counts = combine(&totals, &bad);
 
         for (counts, step) in counts.iter_mut().zip(period.slices(steps)) {
-            for (_, missed) in self.missed.range(step.start_ms + 1..=step.end_ms) {
+            for (_, missed) in self.missed.calls.range(step.start_ms + 1..=step.end_ms) {
                 counts.total += missed;
                 counts.bad += missed;
             }
@@ -198,12 +222,11 @@ impl<'a> EventCounter<'a> {
 
     async fn count_increments(
         &self,
+        [total_query, bad_query]: &[CounterQuery; 2],
         period: Period,
         steps: i64,
         max_gap_ms: i64,
     ) -> Result<Vec<EventCounts>, Error> {
-        let total_query = CounterQuery::new(&self.total_query)?;
-        let bad_query = CounterQuery::new(&self.bad_query)?;
         let metrics = total_query.metrics().chain(bad_query.metrics()).collect();
         let step_ms = period.duration_ms() / steps;
         let counted =
@@ -216,7 +239,7 @@ impl<'a> EventCounter<'a> {
                 steps,
             ))
         };
-        let (totals, bad) = try_join(evaluate(&total_query), evaluate(&bad_query)).await?;
+        let (totals, bad) = try_join(evaluate(total_query), evaluate(bad_query)).await?;
 
         if period.duration_ms() == self.period_ms {
             self.check_results(&totals, &bad);
@@ -249,9 +272,9 @@ impl<'a> EventCounter<'a> {
         max_gap_ms: i64,
     ) -> Result<Vec<EventCounts>, Error> {
         let period = Period::new("period", end_ms - steps * step_ms, end_ms)?;
-        match self.language {
-            QueryLanguage::Promql => self.count_increments(period, steps, max_gap_ms).await,
-            _ => self.count_spans(period, steps).await,
+        match &self.increments {
+            Some(queries) => self.count_increments(queries, period, steps, max_gap_ms).await,
+            None => self.count_spans(period, steps).await,
         }
     }
 }

@@ -54,10 +54,9 @@ struct CounterCall {
 /// One of the two queries of an SLO.
 pub(super) struct CounterQuery {
     text: String,
-    /// In the order of the text.
     calls: Vec<CounterCall>,
-    /// Whether the query has selectors outside of `calls`, whose meaning a longer lookback would change.
-    has_other_selectors: bool,
+    /// The positions of the instant selectors, whose meaning a longer lookback would change.
+    instant_selectors: Vec<(Range<usize>, VectorSelector)>,
 }
 
 /// The steps that a query is rewritten for.
@@ -76,16 +75,31 @@ impl CounterQuery {
     pub(super) fn new(text: &str) -> Result<Self, Error> {
         let root = parse_template(text).map_err(Error::BadData)?;
         let mut calls = Vec::new();
+        let mut instant_selectors = Vec::new();
+        let mut special_arguments = Vec::new();
         root.walk(&mut |expr| {
             let position = position_of(expr);
             let has_window = text.get(position.clone()).is_some_and(|call| call.contains(WINDOW_PLACEHOLDER));
             if let Some((matrix, is_rate)) = as_counter_call(expr).filter(|_| has_window) {
                 calls.push(CounterCall { position, selector: matrix.selector.clone(), is_rate });
+            } else if let ExprKind::VectorSelector(selector) = &expr.kind {
+                instant_selectors.push((position, selector.clone()));
+            } else if let ExprKind::Call(call) = &expr.kind
+                && matches!(call.func, Function::Info | Function::Timestamp | Function::Absent)
+            {
+                special_arguments
+                    .extend(call.args.last().map(|argument| position_of(argument.without_parens())));
             }
         });
 
-        let has_other_selectors = root.selectors().len() > calls.len();
-        Ok(Self { text: text.to_owned(), calls, has_other_selectors })
+        // These functions treat a selector differently from other expressions.
+        instant_selectors.retain(|(position, _)| !special_arguments.contains(position));
+
+        Ok(Self { text: text.to_owned(), calls, instant_selectors })
+    }
+
+    pub(super) fn has_instant_selectors(&self) -> bool {
+        !self.instant_selectors.is_empty()
     }
 
     pub(super) fn metrics(&self) -> impl Iterator<Item = &str> {
@@ -97,8 +111,14 @@ impl CounterQuery {
         // A query that uses the window elsewhere converts its rates to counts itself.
         let keeps_rates = self.text.matches(WINDOW_PLACEHOLDER).count() > self.calls.len();
 
-        let mut text = self.text.clone();
-        for (index, call) in self.calls.iter().enumerate().rev() {
+        let mut replacements = Vec::new();
+        for (position, selector) in &self.instant_selectors {
+            let recent =
+                MatrixSelector { selector: selector.clone(), range: Duration::Constant(LOOKBACK_MS) };
+            replacements
+                .push((position, format!("({} and last_over_time({recent}))", &self.text[position.clone()])));
+        }
+        for (index, call) in self.calls.iter().enumerate() {
             let selector = VectorSelector { mode: RangeMode::Anchored, ..call.selector.clone() };
             let range = MatrixSelector { selector, range: Duration::Constant(step_ms) };
             let increase = match first_values.get(index) {
@@ -111,7 +131,13 @@ impl CounterQuery {
             } else {
                 increase
             };
-            text.replace_range(call.position.clone(), &replacement);
+            replacements.push((&call.position, replacement));
+        }
+
+        let mut text = self.text.clone();
+        replacements.sort_unstable_by_key(|(position, _)| position.start);
+        for (position, replacement) in replacements.into_iter().rev() {
+            text.replace_range(position.clone(), &replacement);
         }
         text.replace(WINDOW_PLACEHOLDER, &format!("{}s", step_ms / 1000))
     }
@@ -124,7 +150,6 @@ impl CounterQuery {
     ) -> Result<Vec<SeriesColumn>, Error> {
         let CountedSteps { period, step_ms, max_gap_ms, .. } = *steps;
         let grid = EvalGrid { start_ms: period.start_ms + step_ms, end_ms: period.end_ms, step_ms };
-        let lookback_ms = if self.has_other_selectors { LOOKBACK_MS } else { max_gap_ms };
 
         let exact = async {
             let mut first_values = Vec::new();
@@ -132,10 +157,13 @@ impl CounterQuery {
                 first_values.push(count_new_series(session, &call.selector, steps).await?);
             }
             session
-                .evaluate_promql_with_lookback(&self.rewrite(step_ms, &first_values), grid, lookback_ms)
+                .evaluate_promql_with_lookback(&self.rewrite(step_ms, &first_values), grid, max_gap_ms)
                 .await
         };
-        match session.skip_over_limit("the increments of new series and in gaps", exact.await)? {
+        match session.skip_over_limit(
+            "the increments of new series and in gaps, so an SLO may have more bad events",
+            exact.await,
+        )? {
             Some(series) => Ok(series),
             None => {
                 session.evaluate_promql_with_lookback(&self.rewrite(step_ms, &[]), grid, LOOKBACK_MS).await
