@@ -129,7 +129,8 @@ async fn new_alerts_are_sent_without_a_metadata_quorum() -> Result<()> {
         json!({"name": name, "interval": "1s", "rules": rules})
     }));
     let rollup = json!({"rollup": "all:broken", "selector": "broken", "type": "gauge", "delay": "2s"});
-    groups.push(json!({"name": "rollups", "interval": "1s", "rules": [rollup]}));
+    let counter = json!({"rollup": "all:jobs", "selector": "jobs", "type": "counter", "delay": "2s"});
+    groups.push(json!({"name": "rollups", "interval": "1s", "rules": [rollup, counter]}));
     groups.push(json!({"name": "totals", "interval": "1s", "rules": [{"alert": "RolledUp", "expr": "all:broken_max > 1"}]}));
     let mut fixture = NotificationFixture::with_chains(SINGLE_STEP_CHAIN).await?;
     fixture.add_file("--rule-files", "rules.yaml", &json!({"groups": groups}).to_string())?;
@@ -148,6 +149,10 @@ async fn new_alerts_are_sent_without_a_metadata_quorum() -> Result<()> {
 
     // All leases have expired by now.
     cluster.ingester()?.import("broken 2\n").await?;
+    let start_s = Timestamp::now().as_second() + 2;
+    let jobs =
+        Vec::from_iter((0..8).map(|second| format!("jobs {} {}000\n", second.min(4), start_s + second)));
+    cluster.ingester()?.import(&jobs.concat()).await?;
     write_outage(&cluster.ingester()?, -300..i64::MAX).await?;
     fixture.receiver.wait_for(sent_to("team", "RolledUp")).await.context("no alert from the roll-up")?;
     fixture
@@ -155,5 +160,13 @@ async fn new_alerts_are_sent_without_a_metadata_quorum() -> Result<()> {
         .wait_for(|request| request.text("/alerts/0/labels/service") == "bank")
         .await
         .context("no incident")?;
-    Ok(())
+
+    // Both proxies may write the increments of a period, which must count once.
+    let query = format!("all:jobs and timestamp(all:jobs) >= {}", start_s + 7);
+    eventually(TIMEOUT, || async {
+        let total = cluster.proxy()?.api("/api/v1/query", &[("query", &query)]).await?;
+        ensure!(total["result"][0]["value"][1] == "4", "{total}");
+        Ok(())
+    })
+    .await
 }
