@@ -10,10 +10,14 @@ import { type ApiQuery, useApi, useApiOnce } from "./useApi";
 
 const ENVIRONMENT_RELOAD_INTERVAL_MS = 5 * MINUTE_MS;
 
+export const WITH_HEALTH: Params = { health: "true" };
+
 /** Loads the services of the selected environment, unless `range` is undefined. */
-export function useServices(range: TimeRange | undefined): ApiQuery<ServiceList> {
+export function useServices(range: TimeRange | undefined, params?: Params): ApiQuery<ServiceList> {
   const environment = useEnvironment();
-  return useApi(range && { path: "/api/v1/services", params: { ...secondsParams(range), environment } });
+  return useApi(
+    range && { path: "/api/v1/services", params: { ...secondsParams(range), environment, ...params } },
+  );
 }
 
 /** Loads the resources that match `params`, unless it is undefined. */

@@ -45,7 +45,11 @@ export function SymptomPanels({ charts, alert, analysis }: SymptomPanelsProps): 
           skeletonHeight={CHART_HEIGHT}
         >
           {() => (
-            <EmptyState title="Nothing to chart">{alert && "No rule has the name of this alert."}</EmptyState>
+            <EmptyState title="Nothing to chart">
+              {alert
+                ? "No rule has the name of this alert."
+                : service && "This service sends no spans. The evidence of a cause links to its metrics."}
+            </EmptyState>
           )}
         </QueryResult>
       </Panel>

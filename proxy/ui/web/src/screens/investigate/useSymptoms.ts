@@ -9,7 +9,13 @@ import type { ColorToken } from "../../lib/colors";
 import { chooseStepMs } from "../../lib/time";
 import { useTimeRange } from "../../state/timeRange";
 import { ERRORS, LATENCY } from "../services/measures";
-import { excludeCaptures, SERVICE_NAME, serviceCondition, trafficQueries } from "../services/traffic";
+import {
+  excludeCaptures,
+  hasSpans,
+  SERVICE_NAME,
+  serviceCondition,
+  trafficQueries,
+} from "../services/traffic";
 import { useTraffic } from "../services/useTraffic";
 import { type Symptom, selectAlertSeries, toSymptom } from "./symptom";
 import type { AlertDetails } from "./useAlert";
@@ -50,7 +56,9 @@ function useServiceCharts(service: ServiceId | undefined): SymptomChart[] {
   const catalog = useServices(service && range).response?.data.services ?? [];
   const entries = catalog.filter((entry) => entry.service === service?.service);
   const isScoped = Boolean(service?.namespace || service?.environment);
-  const condition = service && excludeCaptures(serviceCondition(service, isScoped), entries);
+  const mayHaveSpans = entries.length === 0 || entries.some(hasSpans);
+  const condition =
+    service && mayHaveSpans ? excludeCaptures(serviceCondition(service, isScoped), entries) : undefined;
   const { rate, p95, byService } = useTraffic(condition, [SERVICE_NAME], stepMs);
   const series = useMemo(
     () =>

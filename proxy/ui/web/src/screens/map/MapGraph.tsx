@@ -7,7 +7,6 @@ import { formatScope, serviceKey } from "../../api/serviceId";
 import { cssColor, serviceColor } from "../../lib/colors";
 import { formatPercent, formatSeconds } from "../../lib/format";
 import type { ServiceGraph } from "../services/callGraph";
-import { hasNotableErrors } from "../services/health";
 import { ERRORS, LATENCY, MeasureValue, RATE } from "../services/measures";
 import { type EdgeRoute, edgeKey, layOut, NODE_SIZE, type Point, routeEdges } from "./graph";
 import { PanZoom } from "./PanZoom";
@@ -38,10 +37,10 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
     [client, server].map(serviceKey).includes(active);
   const hasActiveNode = layout.nodes.has(active);
   function edgeClass(edge: MapEdge): string {
-    return `${hasNotableErrors(edge) ? "failing" : ""} ${hasActiveNode && !isActive(edge) ? "dimmed" : ""}`;
+    return `${edge.is_failing ? "failing" : ""} ${hasActiveNode && !isActive(edge) ? "dimmed" : ""}`;
   }
   // Labels on all edges would cover each other and the edges.
-  const labeled = routes.filter(({ edge }) => (hasActiveNode ? isActive(edge) : hasNotableErrors(edge)));
+  const labeled = routes.filter(({ edge }) => (hasActiveNode ? isActive(edge) : edge.is_failing));
   const placed = map.services.flatMap((node) => {
     const center = layout.nodes.get(serviceKey(node));
     return center ? { node, center, key: serviceKey(node) } : [];
@@ -71,7 +70,7 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
             className={`map-edge ${edgeClass(edge)}`}
             d={path}
             strokeDasharray={edge.connection_type === "messaging_system" ? "4 3" : undefined}
-            markerEnd={`url(#map-arrow${hasNotableErrors(edge) ? "-failing" : ""})`}
+            markerEnd={`url(#map-arrow${edge.is_failing ? "-failing" : ""})`}
           />
         ))}
       </svg>
@@ -82,7 +81,7 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
         <button
           key={key}
           type="button"
-          className={`map-node ${hasNotableErrors(node) ? "failing" : ""}`}
+          className={`map-node ${isUnhealthy(node) ? "failing" : ""}`}
           style={nodeBounds(center)}
           title={`${node.service} ${formatScope(node)}`}
           aria-pressed={key === selected}
@@ -97,6 +96,10 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
   );
 }
 
+function isUnhealthy({ is_failing, symptoms }: MapNode): boolean {
+  return Boolean(is_failing ?? symptoms);
+}
+
 function nodeBounds({ x, y }: Point): Record<string, number> {
   return { ...NODE_SIZE, left: x - NODE_SIZE.width / 2, top: y - NODE_SIZE.height / 2 };
 }
@@ -108,7 +111,7 @@ function NodeContent({ node }: { node: MapNode }): ReactElement {
       <span className="row">
         <Icon style={{ color: cssColor(node.signals ? serviceColor(node.service) : "--secondary") }} />
         <strong className="fill truncate">{node.service}</strong>
-        {hasNotableErrors(node) && <CircleAlert className="text-error" />}
+        {isUnhealthy(node) && <CircleAlert className="text-error" />}
       </span>
       <span className="secondary truncate">
         {node.request_rate === undefined ? (
@@ -136,9 +139,7 @@ function EdgeLabel({ edge, label }: EdgeRoute): ReactNode {
     <span className="map-label" style={{ left: label.x, top: label.y }} aria-hidden>
       {edge.request_rate !== undefined && RATE.format(edge.request_rate)}
       {edge.meanSeconds !== undefined && <span>{formatSeconds(edge.meanSeconds)}</span>}
-      {hasNotableErrors(edge) && (
-        <span className="text-error">{formatPercent(edge.error_ratio ?? 0)} errors</span>
-      )}
+      {edge.is_failing && <span className="text-error">{formatPercent(edge.error_ratio)} errors</span>}
     </span>
   );
 }

@@ -2,6 +2,7 @@
 
 import { Waypoints } from "lucide-react";
 import { type ReactElement, useMemo, useState } from "react";
+import { WITH_HEALTH } from "../../api/catalog";
 import type { MapNode, ServiceId, ServiceMap } from "../../api/generated";
 import { secondsParams } from "../../api/series";
 import { findService, serviceKey } from "../../api/serviceId";
@@ -63,10 +64,11 @@ function MapPanel({ wanted }: { wanted: ServiceId }): ReactElement {
   const selected = useParam("node");
   const query = useApi<ServiceMap>({
     path: "/api/v1/service_map",
-    params: { ...wanted, ...secondsParams(useTimeRange()) },
+    params: { ...wanted, ...WITH_HEALTH, ...secondsParams(useTimeRange()) },
   });
-  const entitiesQuery = useEntities({ environment: wanted.environment });
   const data = query.response?.data;
+  // Both requests read spans, so the map appears sooner if it is loaded first.
+  const entitiesQuery = useEntities(data && { environment: wanted.environment });
   const entities = entitiesQuery.response?.data.entities;
   const map = useMemo(
     () => joinEntities(data ?? { services: [], edges: [] }, entities ?? []),

@@ -2,7 +2,7 @@
 
 import { Plug } from "lucide-react";
 import { type ReactElement, useState } from "react";
-import { useServices } from "../../api/catalog";
+import { useServices, WITH_HEALTH } from "../../api/catalog";
 import { useIsDemo } from "../../api/demo";
 import { useInspection } from "../../api/incidents";
 import { Link } from "../../components/Link";
@@ -26,7 +26,7 @@ const HEALTH_RELOAD_INTERVAL_MS = MINUTE_MS;
 
 export default function OverviewScreen(): ReactElement {
   const isSetupRequested = useParam("setup") !== "";
-  const services = useServices(useTimeRange()).response?.data.services;
+  const services = useServices(useTimeRange(), WITH_HEALTH).response?.data.services;
   // The setup stays open when the first data arrives, so that the user sees the indicator change.
   const [wasEmpty, setWasEmpty] = useState(false);
   const isSetup = isSetupRequested || wasEmpty;

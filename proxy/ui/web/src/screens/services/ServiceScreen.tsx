@@ -2,6 +2,7 @@
 
 import { Boxes } from "lucide-react";
 import { type ReactElement, useState } from "react";
+import { WITH_HEALTH } from "../../api/catalog";
 import type { EntityList, MapNode, ServiceMap } from "../../api/generated";
 import { secondsParams } from "../../api/series";
 import { findService, formatScope, serviceKey } from "../../api/serviceId";
@@ -64,7 +65,7 @@ function NamedService({ name }: { name: string }): ReactElement {
   // The response covers all environments, because it must reveal whether other services have this name.
   const query = useApi<ServiceMap>({
     path: "/api/v1/service_map",
-    params: { service: name, ...secondsParams(useTimeRange()) },
+    params: { service: name, ...WITH_HEALTH, ...secondsParams(useTimeRange()) },
   });
   const entities = useEntities({ service: name });
   const map = query.response?.data;

@@ -3,12 +3,11 @@
 import { BellRing, Crosshair } from "lucide-react";
 import { type ReactElement, type ReactNode, useMemo } from "react";
 import { groupByIncident } from "../../api/alerts";
-import { useServices } from "../../api/catalog";
-import type { ServiceId, ServiceList } from "../../api/generated";
-import { secondsParams } from "../../api/series";
+import { useServices, WITH_HEALTH } from "../../api/catalog";
+import type { ServiceId, ServiceSymptom } from "../../api/generated";
 import { formatScope, serviceKey } from "../../api/serviceId";
 import { useAlerts } from "../../api/useAlerts";
-import { type ApiQuery, useApi } from "../../api/useApi";
+import type { ApiQuery } from "../../api/useApi";
 import { Sparkline } from "../../charts/Sparkline";
 import { textColumn } from "../../components/columns";
 import { DataTable, type TableColumn } from "../../components/DataTable";
@@ -22,13 +21,7 @@ import { useTimeRange } from "../../state/timeRange";
 import { openHref } from "../../state/url";
 import { MetricSummary } from "../entities/MetricSummary";
 import { useEntities } from "../entities/useEntities";
-import {
-  addEntities,
-  hasNotableErrors,
-  type ListedService,
-  type RankedService,
-  rankServices,
-} from "./health";
+import { addEntities, type ListedService, type RankedService, rankServices } from "./health";
 import { ERRORS, MEASURES, type Measure, MeasureValue, measureColumn, measureColumns } from "./measures";
 import { ServiceLink } from "./ServiceLink";
 import {
@@ -59,10 +52,7 @@ function useServiceTrends(services: readonly ListedService[]): ServiceTrends {
   const range = useTimeRange();
   const stepMs = chooseStepMs(range, SPARKLINE_POINTS);
   // A name may also occur outside the selected environment. Without a selection, this is the table's request.
-  const catalog = useApi<ServiceList>({
-    path: "/api/v1/services",
-    params: { ...secondsParams(range), environment: "" },
-  });
+  const catalog = useServices(range, { ...WITH_HEALTH, environment: "" });
   const all = catalog.response?.data.services;
   const shared = useMemo(() => findSharedNames(all ?? []), [all]);
   function condition(isShared: boolean): string | undefined {
@@ -87,7 +77,7 @@ function useServiceTrends(services: readonly ListedService[]): ServiceTrends {
 function trendColumn(measure: Measure, trends: ServiceTrends): TableColumn<RankedService> {
   function render(service: RankedService): ReactElement {
     const points = trends.find(service)[measure.series];
-    const isQuiet = measure === ERRORS && !service.status && !hasNotableErrors(service);
+    const isQuiet = measure === ERRORS && !service.status && !service.is_failing;
     return (
       <div className="service-trend">
         <MeasureValue measure={measure} stats={service} />
@@ -129,6 +119,14 @@ const HEALTH_COLUMN: TableColumn<ListedService> = {
     ),
 };
 
+/** The symptoms that get a badge, the most severe first. Errors are highlighted in their column. */
+const SYMPTOM_LABELS: [ServiceSymptom, string][] = [
+  ["down", "Down"],
+  ["no_requests", "No requests"],
+  ["incident", "Incident"],
+  ["latency", "Slow"],
+];
+
 function NameCell({
   service,
   toHref,
@@ -136,10 +134,11 @@ function NameCell({
   service: RankedService;
   toHref(id: ServiceId): string;
 }): ReactElement {
+  const label = SYMPTOM_LABELS.find(([symptom]) => service.symptoms?.includes(symptom))?.[1];
   return (
     <span className="service-name-cell">
       <ServiceLink id={service} toHref={toHref} />
-      {service.is_down && <Badge tone="error">Down</Badge>}
+      {label && (service.is_down || !service.status) && <Badge tone="error">{label}</Badge>}
       {service.status === "cause" && (
         <Badge tone="error" icon={Crosshair}>
           Likely cause
@@ -200,7 +199,7 @@ interface ServicesPanelProps {
 
 export function ServicesPanel(props: ServicesPanelProps): ReactElement {
   const { title = "Services", toHref = serviceHref, filter = "", actions, maxHeight } = props;
-  const query = useServices(useTimeRange());
+  const query = useServices(useTimeRange(), WITH_HEALTH);
   const services = query.response?.data.services;
   const environment = useEnvironment();
   const needsEntities = services?.some(

@@ -24,7 +24,7 @@ export interface ServiceGraph {
 
 type EntityIndex = ReadonlyMap<string, Entity>;
 
-const PEER_KINDS: Partial<Record<MapNode["kind"], readonly string[]>> = {
+const PEER_KINDS: Partial<Record<MapNode["kind"], readonly EntityId["kind"][]>> = {
   database: ["database", "cache"],
   queue: ["queue"],
   virtual: ["external"],
@@ -41,25 +41,9 @@ function onlyItem<T>(items: readonly T[]): T | undefined {
   return items.length === 1 ? items[0] : undefined;
 }
 
-/**
- * The map may name a database after its schema, while its entity is named after its host. If no name matches, the
- * peer is the only system that all of the node's clients call and that no other node names.
- */
-function findPeer(node: MapNode, map: ServiceGraph, index: EntityIndex): Entity | undefined {
-  const kinds = PEER_KINDS[node.kind];
-  if (!kinds) return undefined;
-
-  const incoming = map.edges.filter(({ server }) => serviceKey(server) === serviceKey(node));
-  const [first = [], ...others] = incoming.map(({ client }) => findCallees(index, client));
-  const shared = first.filter(
-    (peer) => kinds.includes(peer.kind) && others.every((peers) => peers.includes(peer)),
-  );
-
-  const isNamedBy = ({ name }: Entity, { service }: ServiceId): boolean =>
-    name === service || name.startsWith(`${service}:`);
-  const named = shared.filter((peer) => isNamedBy(peer, node));
-  const unnamed = shared.filter((peer) => !map.services.some((other) => isNamedBy(peer, other)));
-  return onlyItem(named.length > 0 ? named : unnamed);
+function findPeer({ kind, service, environment }: MapNode, index: EntityIndex): Entity | undefined {
+  const keys = PEER_KINDS[kind]?.map((peerKind) => entityKey({ kind: peerKind, name: service, environment }));
+  return keys?.map((key) => index.get(key)).find(Boolean);
 }
 
 function findQueue({ client, server }: MapEdge, index: EntityIndex): Entity | undefined {
@@ -80,10 +64,10 @@ export function joinEntities(map: ServiceGraph, entities: readonly Entity[]): Se
   const index = indexEntities(entities);
 
   const services = map.services.map((node): CallNode => {
-    const peer = findPeer(node, map, index);
+    const peer = findPeer(node, index);
     if (!peer) return node;
-    const { request_rate, error_ratio, latency_seconds } = peer;
-    return { ...node, request_rate, error_ratio, latency_seconds, peer };
+    const { request_rate, error_ratio, is_failing, latency_seconds } = peer;
+    return { ...node, request_rate, error_ratio, is_failing, latency_seconds, peer };
   });
 
   const peers = new Map(services.map((node) => [serviceKey(node), node.peer]));

@@ -1,20 +1,12 @@
-// Decides which services look unhealthy, and orders them.
+// Orders services by the server's rating of their health.
 
 import type { Incident } from "../../api/alerts";
 import type { Entity, EntityMetric, LatencyQuantiles, ServiceId, ServiceSummary } from "../../api/generated";
 import { findService, serviceKey } from "../../api/serviceId";
 import { toServiceId } from "../entities/entities";
-import { hasSpans } from "./traffic";
 
-/** Most services fail now and then, so lower ratios are not highlighted. */
-const NOTABLE_ERROR_RATIO = 0.02;
-
-export interface RequestStats extends Pick<ServiceSummary, "request_rate" | "error_ratio"> {
+export interface RequestStats extends Pick<ServiceSummary, "request_rate" | "error_ratio" | "is_failing"> {
   latency_seconds?: Pick<LatencyQuantiles, "p95">;
-}
-
-export function hasNotableErrors({ error_ratio = 0 }: RequestStats): boolean {
-  return error_ratio >= NOTABLE_ERROR_RATIO;
 }
 
 /** Orders by error ratio and then by latency. Services without requests come last. */
@@ -29,17 +21,22 @@ export interface ListedService extends Omit<ServiceSummary, "first_seen" | "last
   metrics?: EntityMetric[];
 }
 
-/** Adds the health metrics, the traffic of services without spans, and the services that only metrics name. */
+/** Adds the health metrics, and the services that only metrics name. */
 export function addEntities(
   services: readonly ServiceSummary[],
   entities: readonly Entity[],
 ): ListedService[] {
   const listed = new Map<string, ListedService>(services.map((service) => [serviceKey(service), service]));
   for (const entity of entities) {
-    const { signals, metrics, request_rate, error_ratio, latency_seconds } = entity;
+    const { signals, metrics, request_rate, error_ratio, is_failing } = entity;
     const id = toServiceId(entity);
-    const service = listed.get(serviceKey(id)) ?? { ...id, signals, instances: 0, versions: [] };
-    const traffic = hasSpans(service) ? {} : { request_rate, error_ratio, latency_seconds };
+    const service: ListedService = listed.get(serviceKey(id)) ?? {
+      ...id,
+      signals,
+      instances: 0,
+      versions: [],
+    };
+    const traffic = service.request_rate === undefined ? { request_rate, error_ratio, is_failing } : {};
     listed.set(serviceKey(id), { ...service, ...traffic, metrics });
   }
   return [...listed.values()];
@@ -64,7 +61,8 @@ export function rankServices(
   }
   for (const { service } of incidents.flatMap(({ alerts }) => alerts)) mark(service, "firing");
   for (const { cause } of incidents) mark(cause, "cause");
-  const urgency = ({ status }: RankedService): number => (status === "cause" ? 2 : status ? 1 : 0);
+  const urgency = ({ status, symptoms }: RankedService): number =>
+    status === "cause" ? 3 : status ? 2 : symptoms ? 1 : 0;
   return services
     .map((service) => ({ ...service, status: statuses.get(service) }))
     .sort((a, b) => urgency(b) - urgency(a) || compareWorstFirst(a, b));

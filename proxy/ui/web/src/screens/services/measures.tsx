@@ -11,7 +11,7 @@ import {
   formatSeconds,
   type ValueFormatter,
 } from "../../lib/format";
-import { hasNotableErrors, type RequestStats } from "./health";
+import type { RequestStats } from "./health";
 import type { TrafficSeries } from "./traffic";
 import "./services.css";
 
@@ -58,7 +58,7 @@ export const LATENCY: Measure = {
 export const MEASURES = [RATE, ERRORS, LATENCY];
 
 export function MeasureValue({ measure, stats }: { measure: Measure; stats: RequestStats }): ReactElement {
-  const isAlarming = measure === ERRORS && hasNotableErrors(stats);
+  const isAlarming = measure === ERRORS && stats.is_failing;
   return (
     <span className={`numeric ${isAlarming ? "text-error" : ""}`}>
       {formatOptional(measure.read(stats), measure.format)}
