@@ -2,6 +2,7 @@
 
 import collections
 import itertools
+import re
 import urllib.request
 from pathlib import Path
 
@@ -20,6 +21,8 @@ from bench.workloads.recording import (
 
 # The frames of one signal that arrived within this period become one request.
 BATCH_S = 30
+# HAProxy reports a reload as a new start time, which must match the shifted timestamps.
+START_TIME = re.compile(rb"(haproxy_process_start_time_seconds\S*) (\S+)")
 
 
 def shift_metrics(body: bytes, offset_ns: int) -> bytes:
@@ -42,7 +45,10 @@ def shift_metrics(body: bytes, offset_ns: int) -> bytes:
 def shift_body(frame: Frame, offset_s: int) -> bytes:
     if frame.path == SCRAPE_PATH:
         ending = b" %d\n" % ((frame.arrival_s + offset_s) * 1000)
-        return frame.body.replace(b"\n", ending) + ending
+        body = START_TIME.sub(
+            lambda match: b"%s %d" % (match[1], float(match[2]) + offset_s), frame.body
+        )
+        return body.replace(b"\n", ending) + ending
 
     if frame.path == "/v1/metrics":
         return shift_metrics(frame.body, offset_s * SECOND_NS)

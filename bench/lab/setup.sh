@@ -6,7 +6,8 @@ cd "$(dirname "$0")"
 cache="${TRICORD_CACHE:-$HOME/.cache/tricord}/lab"
 mkdir -p "$cache"
 
-for program in go mvn javac psql redis-server prometheus-postgres-exporter prometheus-redis-exporter /usr/lib/rabbitmq/bin/rabbitmq-server; do
+for program in go mvn javac psql redis-server prometheus-postgres-exporter prometheus-redis-exporter \
+    /usr/sbin/haproxy /usr/lib/rabbitmq/bin/rabbitmq-server; do
     if ! command -v "$program" >/dev/null; then
         echo "$program is not installed; see bench/lab/README.md" >&2
         exit 1

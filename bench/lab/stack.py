@@ -1,4 +1,4 @@
-"""Runs one copy of the application, with its database, cache, broker and exporters."""
+"""Runs one copy of the application, with its edge proxy, database, cache, broker and exporters."""
 
 import contextlib
 import itertools
@@ -25,7 +25,10 @@ DATABASE = "pg-main.velo.internal"
 REDIS = "kv.velo.internal"
 BROKER = "mq.velo.internal"
 ROUTING_API = "routing.waymaps.example"
+EDGE = "lb-1.velo.internal"
 QUEUE = "finished-trips"
+# The services that are not called by their own name.
+HOST_NAMES = {"fares": "pricing.velo.internal"}
 # The invented host of each instance, in start order.
 PLACEMENT = {
     "billing": ["worker-4"],
@@ -34,7 +37,7 @@ PLACEMENT = {
     "trips": ["worker-3"],
     "gateway": ["worker-4"],
 }
-HOSTS = [DATABASE, REDIS, BROKER, ROUTING_API, *PLACEMENT]
+HOSTS = [DATABASE, REDIS, BROKER, ROUTING_API, EDGE, *PLACEMENT]
 
 
 def service_command(service: str) -> list[str]:
@@ -122,10 +125,13 @@ class Stack:
         }
         self.recorder = new_recorder(self._new_address())
         self.routing_api = RoutingApi(self.addresses[ROUTING_API])
-        self.load = LoadGenerator(self.addresses["gateway"], seed)
+        self.load = LoadGenerator(self.addresses[EDGE], seed)
 
     def start(self) -> None:
-        hosts = [f"{ip} {host}\n" for host, (ip, _) in self.addresses.items()]
+        hosts = [
+            f"{ip} {HOST_NAMES.get(host, host)}\n"
+            for host, (ip, _) in self.addresses.items()
+        ]
         hosts.append(f"127.0.0.1 localhost {socket.gethostname()}\n")
         (self.directory / "hosts").write_text("".join(hosts))
         (self.directory / "invoice.template").write_text("Amount due: {}")
@@ -135,6 +141,7 @@ class Stack:
         self._start_broker()
         for service, version in self.versions.items():
             self.deploy(service, version)
+        self._start_edge()
 
         spawn(self._check_health_forever)
         spawn(self.load.run)
@@ -224,11 +231,26 @@ class Stack:
         arguments = ["redis-cli", "-h", ip, "-p", str(port), *command.split()]
         subprocess.run(arguments, check=True, stdout=subprocess.DEVNULL)
 
+    def reload_edge(self, old: str = "", new: str = "") -> None:
+        """Reloads HAProxy with its original configuration, in which `new` replaces `old`."""
+        original = (SOURCES / "haproxy.cfg").read_text()
+        (self.directory / "haproxy.cfg").write_text(original.replace(old, new))
+
+        # HAProxy would keep running with the previous configuration if this one were invalid.
+        check = [*self.edge.command, "-c"]
+        subprocess.run(check, cwd=self.directory, env=self.edge.environment, check=True)
+        self.edge.child.send_signal(signal.SIGUSR2)
+
+    def edge_cli(self, command: str) -> None:
+        with socket.create_connection(self.edge_admin) as connection:
+            connection.sendall(f"{command}\n".encode())
+            connection.recv(1024)
+
     def _new_address(self) -> Address:
         return "127.0.0.1", next(self.ports)
 
     def _authority(self, host: str) -> str:
-        return f"{host}:{self.addresses[host][1]}"
+        return f"{HOST_NAMES.get(host, host)}:{self.addresses[host][1]}"
 
     def _run(
         self,
@@ -250,6 +272,23 @@ class Stack:
         command = [f"prometheus-{job}-exporter", f"--web.listen-address={ip}:{port}"]
         self._run(f"{job}-exporter", address, command, environment)
         spawn(self.recorder.scrape_forever, job, host, address)
+
+    def _start_edge(self) -> None:
+        self.edge_admin = self._new_address()
+        addresses = {
+            "PUBLIC_ADDRESS": self.addresses[EDGE],
+            "GATEWAY_ADDRESS": self.addresses["gateway"],
+            "ADMIN_ADDRESS": self.edge_admin,
+            "METRICS_ADDRESS": self._new_address(),
+            "UNUSED_ADDRESS": self._new_address(),
+        }
+        environment = {name: f"{ip}:{port}" for name, (ip, port) in addresses.items()}
+
+        shutil.copy(SOURCES / "haproxy.cfg", self.directory)
+        command = ["/usr/sbin/haproxy", "-W", "-f", "haproxy.cfg"]
+        metrics = addresses["METRICS_ADDRESS"]
+        self.edge = self._run("haproxy", metrics, command, environment)
+        spawn(self.recorder.scrape_forever, "haproxy", EDGE, metrics)
 
     def _start_database(self) -> None:
         binaries = max(Path("/usr/lib/postgresql").glob("*/bin"))

@@ -334,7 +334,9 @@ class Rehearsal:
         self.check_configuration(self.cluster.query_url)
 
         for tenant, jobs in zip(
-            TENANTS, [{"postgres", "redis", "rabbitmq", "node"}, set()], strict=True
+            TENANTS,
+            [{"haproxy", "postgres", "redis", "rabbitmq", "node"}, set()],
+            strict=True,
         ):
             self.check_recorded_series(tenant)
             scraped = {
