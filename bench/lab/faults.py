@@ -11,13 +11,23 @@ from signal import SIGCONT, SIGINT, SIGSTOP
 
 import pika
 
-from bench.lab.network import spawn
-from bench.lab.stack import BROKER, DATABASE, QUEUE, REDIS, ROUTING_API, Stack
+from bench.lab.network import request, spawn
+from bench.lab.stack import (
+    BROKER,
+    DATABASE,
+    EDGE,
+    HOST_NAMES,
+    QUEUE,
+    REDIS,
+    ROUTING_API,
+    Stack,
+)
 
 SLOW = r"slow|latency|longer|duration|\btakes?\b"
 TIMEOUT = r"timeout|timed out|deadline"
 DOWN = r"refused|unreachable|\bdown\b|stopped|no longer|silent"
 HTTP_SERVICES = ["stations", "fares", "trips"]
+EDGE_NAMES = ["haproxy", EDGE]
 
 
 @dataclass
@@ -30,6 +40,8 @@ class Culprit:
     explanation: str
     # Set if a deployment is the fault.
     version: str | None = None
+    # Set if a configuration change is the fault. A correct cause may then have any kind.
+    is_reconfigured: bool = False
 
 
 @dataclass
@@ -45,7 +57,8 @@ Scenario = Callable[[Stack, Random], Steps]
 def fault(
     description: str, name: str, explanation: str, version: str | None = None
 ) -> Injection:
-    return Injection(description, [Culprit([name], explanation, version)])
+    names = [name, HOST_NAMES[name]] if name in HOST_NAMES else [name]
+    return Injection(description, [Culprit(names, explanation, version)])
 
 
 @contextlib.contextmanager
@@ -68,12 +81,15 @@ def exception_of(service: str) -> str:
 
 
 def bad_deployment(defect: str, stack: Stack, random: Random) -> Steps:
-    service = "stations" if defect == "n-plus-one" else random.choice(HTTP_SERVICES)
+    services = {"n-plus-one": "stations", "rejects": "stations", "retries": "gateway"}
+    service = services.get(defect) or random.choice(HTTP_SERVICES)
     severity = round(random.uniform(0.2, 0.8), 2)
     explanations = {
         "throws": exception_of(service),
         "slow": SLOW,
         "n-plus-one": r"inventory|per request|N\+1",
+        "rejects": r"\b(400|4xx)\b",
+        "retries": f"retry|retries|per request|{TIMEOUT}",
     }
 
     version = stack.new_version()
@@ -298,6 +314,48 @@ def api_errors(status: int, stack: Stack, random: Random) -> Steps:
     stack.routing_api.error_share = 0
 
 
+def bad_reload(old: str, new: str, explanation: str, stack: Stack, _: Random) -> Steps:
+    stack.reload_edge(old, new)
+    yield Injection(new, [Culprit(EDGE_NAMES, explanation, is_reconfigured=True)])
+    stack.reload_edge()
+
+
+def bad_backend_rule(
+    rule: str, explanation: str, stack: Stack, random: Random
+) -> Steps:
+    server = random.choice(["server web01", "server app01"])
+    return bad_reload(server, f"{rule}\n{server}", explanation, stack, random)
+
+
+def backend_in_maintenance(stack: Stack, random: Random) -> Steps:
+    server = random.choice(["be_browse/web01", "be_account/app01"])
+    stack.edge_cli(f"set server {server} state maint")
+    culprit = Culprit(EDGE_NAMES, rf"maint|\b(503|5xx)\b|{DOWN}", is_reconfigured=True)
+    yield Injection(server, [culprit])
+    stack.edge_cli(f"set server {server} state ready")
+
+
+def stale_signing_keys(stack: Stack, _: Random) -> Steps:
+    flag = stack.directory / "stale-signing-keys"
+    flag.touch()
+    yield fault("two thirds of the riders are rejected", "trips", r"\b(401|4xx)\b")
+    flag.unlink()
+
+
+def extra_traffic(
+    paths: list[str], culprits: list[Culprit], stack: Stack, random: Random
+) -> Steps:
+    requests_per_s = random.randint(9, 12)
+
+    def send(ended: threading.Event) -> None:
+        path = random.choice(paths).format(random.randrange(100_000))
+        spawn(request, stack.load.address, path)
+        ended.wait(random.expovariate(requests_per_s))
+
+    with repeating(send):
+        yield Injection(f"{requests_per_s} more requests per second", culprits)
+
+
 def two_faults(stack: Stack, random: Random) -> Steps:
     # Neither fault prevents requests from reaching the other.
     first = random.choice(["api-slow", "api-429"])
@@ -320,6 +378,11 @@ def harmless_deployment(stack: Stack, random: Random) -> Steps:
     stack.versions[service] = stack.new_version()
     stack.deploy(service, stack.versions[service])
     yield Injection(f"{service} {stack.versions[service]}", [])
+
+
+def harmless_reload(stack: Stack, _: Random) -> Steps:
+    stack.reload_edge("timeout client 30s", "timeout client 60s")
+    yield Injection("", [])
 
 
 def traffic_change(factor: float, stack: Stack, _: Random) -> Steps:
@@ -363,9 +426,42 @@ FAULTS: dict[str, Scenario] = {
     "api-429": partial(api_errors, 429),
     "api-500": partial(api_errors, 500),
     "two-faults": two_faults,
+    "proxy-wrong-port": partial(
+        bad_reload,
+        'app01 "${GATEWAY_ADDRESS}"',
+        'app01 "${UNUSED_ADDRESS}"',
+        rf"\b(503|5xx)\b|{DOWN}",
+    ),
+    # Without a unit, the timeout is in milliseconds.
+    "proxy-short-timeout": partial(
+        bad_reload,
+        "timeout server 7s",
+        "timeout server 30",
+        rf"\b(504|5xx)\b|{TIMEOUT}",
+    ),
+    "proxy-bad-rewrite": partial(
+        bad_backend_rule, r"http-request replace-path /v2(.*) \1", r"\b(404|4xx)\b"
+    ),
+    "proxy-rate-limit": partial(
+        bad_backend_rule,
+        "http-request deny deny_status 429 if { fe_req_rate(fe_public) gt 3 }",
+        r"\b(429|4xx)\b|denied",
+    ),
+    "proxy-maintenance": backend_in_maintenance,
+    "deployment-rejects": partial(bad_deployment, "rejects"),
+    "service-rejects": stale_signing_keys,
+    "hang-behind-fallback": partial(frozen, "fares", f"{TIMEOUT}|{DOWN}"),
+    "retry-storm": partial(bad_deployment, "retries"),
+    "traffic-surge": partial(
+        extra_traffic,
+        ["/v2/riders/{}/invoice"],
+        [Culprit(["gateway", *EDGE_NAMES], "traffic|surge|request rate|requests per")],
+    ),
 }
 
 QUIET: dict[str, Scenario] = {
+    "quiet-proxy-reload": harmless_reload,
+    "quiet-scanner": partial(extra_traffic, ["/.env", "/admin", "/{}.php"], []),
     **{f"quiet-{number}": no_event for number in range(1, 5)},
     **{f"quiet-deployment-{number}": harmless_deployment for number in range(1, 5)},
     **{f"quiet-traffic-up-{number}": partial(traffic_change, 2) for number in (1, 2)},

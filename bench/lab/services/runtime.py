@@ -33,6 +33,8 @@ def apply_defects() -> None:
         time.sleep(SEVERITY)
     if DEFECT == "throws" and random.random() < SEVERITY:
         flask.request.headers.get("Accept-Currency").upper()
+    if DEFECT == "rejects" and random.random() < SEVERITY:
+        flask.abort(400)
 
 
 def serve(app: flask.Flask) -> None:

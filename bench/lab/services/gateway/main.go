@@ -30,6 +30,8 @@ var (
 	logger = otelslog.NewLogger("gateway")
 	cache  *redis.Client
 	client *http.Client
+
+	maxRetries int
 )
 
 func check(err error) {
@@ -61,6 +63,9 @@ func forward(w http.ResponseWriter, r *http.Request, url string) []byte {
 
 	var body []byte
 	response, err := client.Do(request)
+	for retry := 0; err != nil && retry < maxRetries; retry++ {
+		response, err = client.Do(request)
+	}
 	if err == nil {
 		body, err = io.ReadAll(response.Body)
 		response.Body.Close()
@@ -119,6 +124,10 @@ func main() {
 	// The load balancer selects an instance per connection.
 	transport := &http.Transport{DisableKeepAlives: true}
 	client = &http.Client{Transport: otelhttp.NewTransport(transport), Timeout: 5 * time.Second}
+	if os.Getenv("DEFECT") == "retries" {
+		client.Timeout = 40 * time.Millisecond
+		maxRetries = 5
+	}
 
 	cache = redis.NewClient(&redis.Options{Addr: os.Getenv("CACHE_ADDRESS"), ReadTimeout: time.Second, MaxRetries: -1})
 	check(redisotel.InstrumentTracing(cache))

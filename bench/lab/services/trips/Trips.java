@@ -5,6 +5,7 @@ import com.zaxxer.hikari.HikariDataSource;
 import java.io.IOException;
 import java.net.HttpURLConnection;
 import java.net.InetSocketAddress;
+import java.net.SocketTimeoutException;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -15,6 +16,9 @@ import java.util.Map;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Executors;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.logging.Level;
 import java.util.logging.Logger;
 
@@ -26,6 +30,10 @@ public final class Trips {
     private static final HikariDataSource POOL = new HikariDataSource();
     private static final Queue<Connection> LEAKED_CONNECTIONS = new ConcurrentLinkedQueue<>();
     private static final Queue<byte[]> LEAKED_BUFFERS = new ConcurrentLinkedQueue<>();
+    private static final Semaphore INVOICE_RENDERER = new Semaphore(1, true);
+    private static final int FLAT_FARE_CENTS = 600;
+    private static final AtomicInteger QUOTE_TIMEOUTS = new AtomicInteger();
+    private static volatile long circuitOpenUntilMs;
     private static Channel channel;
 
     /** Handles a request's query parameters and returns the response status. */
@@ -36,16 +44,34 @@ public final class Trips {
     private static int createTrip(Map<String, Integer> query) throws Exception {
         int rider = query.get("rider");
         int station = query.get("station");
-        if (fetch(System.getenv("STATIONS_URL") + "/stations/" + station) == null || rider % 25 == 0) {
+        if (fetch(System.getenv("STATIONS_URL") + "/stations/" + station, 4000) == null || rider % 25 == 0) {
             LOG.warning("rejected trip of rider " + rider + " from station " + station);
             return 409;
         }
 
-        int cents = Integer.parseInt(fetch(System.getenv("FARES_URL") + "/quote/" + station));
+        int cents = quoteFare(station);
         execute("INSERT INTO journeys (rider_id, cents) VALUES (?, ?)", rider, cents);
         publish("{\"rider\": " + rider + ", \"cents\": " + cents + "}");
         LOG.info("recorded trip of rider " + rider + " for " + cents + " cents");
         return 201;
+    }
+
+    /** Falls back to a flat fare on a timeout. Three timeouts without a success open the circuit breaker for five seconds. */
+    private static int quoteFare(int station) throws IOException {
+        if (System.currentTimeMillis() >= circuitOpenUntilMs) {
+            try {
+                String quote = fetch(System.getenv("FARES_URL") + "/quote/" + station, 3000);
+                QUOTE_TIMEOUTS.set(0);
+                return Integer.parseInt(quote);
+            } catch (SocketTimeoutException error) {
+                if (QUOTE_TIMEOUTS.incrementAndGet() >= 3) {
+                    circuitOpenUntilMs = System.currentTimeMillis() + 5000;
+                }
+            }
+        }
+
+        LOG.warning("no quote available, charging the flat fare");
+        return FLAT_FARE_CENTS;
     }
 
     private static int getHistory(Map<String, Integer> query) throws SQLException {
@@ -53,16 +79,23 @@ public final class Trips {
         return 200;
     }
 
-    private static int getInvoice(Map<String, Integer> query) throws IOException, SQLException {
+    private static int getInvoice(Map<String, Integer> query) throws Exception {
         execute("SELECT sum(cents) FROM charges WHERE rider_id = ?", query.get("rider"));
         Files.readString(Path.of("invoice.template"));
+
+        // Sleeping stands in for rendering, so that a surge saturates this service without starving the other lanes.
+        if (!INVOICE_RENDERER.tryAcquire(3, TimeUnit.SECONDS)) {
+            return 503;
+        }
+        Thread.sleep(150);
+        INVOICE_RENDERER.release();
         return 200;
     }
 
     /** Returns the response body, or null for status 404. */
-    private static String fetch(String url) throws IOException {
+    private static String fetch(String url, int timeoutMs) throws IOException {
         var connection = (HttpURLConnection) URI.create(url).toURL().openConnection();
-        connection.setReadTimeout(4000);
+        connection.setReadTimeout(timeoutMs);
         if (connection.getResponseCode() == 404) {
             return null;
         }
@@ -117,7 +150,8 @@ public final class Trips {
                     query.put(pair.split("=")[0], Integer.valueOf(pair.split("=")[1]));
                 }
                 applyDefects(query);
-                status = endpoint.handle(query);
+                boolean isKeyUnknown = Files.exists(Path.of("stale-signing-keys")) && query.get("rider") % 3 != 0;
+                status = isKeyUnknown ? 401 : endpoint.handle(query);
             } catch (Exception | OutOfMemoryError error) {
                 LOG.log(Level.SEVERE, "request to " + path + " failed", error);
             }
