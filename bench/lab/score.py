@@ -18,6 +18,7 @@ from typing import Any
 from bench.lab.faults import Culprit
 from bench.lab.record import ANALYSIS_DELAY_S
 from bench.lab.replay import Replay
+from bench.lab.simple_rule import rank_suspects, read_period
 
 Json = dict[str, Any]
 
@@ -33,6 +34,10 @@ class Result:
     is_first: bool
     is_explained: bool
     duration_s: float
+    is_confident: bool = False
+    is_confidently_wrong: bool = False
+    is_rule_alarm: bool = False
+    is_rule_first: bool = False
 
     def outcome(self) -> str:
         if not self.is_fault:
@@ -48,7 +53,7 @@ def is_correct(cause: Json, culprit: Culprit) -> bool:
         return False
 
     if culprit.version is None:
-        return cause["kind"] != "change"
+        return culprit.is_reconfigured or cause["kind"] != "change"
 
     version = (cause.get("change") or {}).get("version") or cause.get("version")
     return cause["kind"] == "change" and version == culprit.version
@@ -70,6 +75,11 @@ def grade(analysis: Json, culprits: list[Culprit], duration_s: float) -> Result:
     result = Result(bool(culprits), is_found, False, False, duration_s)
     if not is_found:
         return result
+
+    first = analysis["causes"][0]
+    is_wrong = not any(is_correct(first, culprit) for culprit in culprits)
+    result.is_confident = first.get("confidence") == "high"
+    result.is_confidently_wrong = result.is_confident and is_wrong
 
     for causes in itertools.permutations(
         analysis["causes"][: len(culprits)], len(culprits)
@@ -97,7 +107,7 @@ def request_path(
 
 
 def print_causes(causes: list[Json]) -> None:
-    fields = ("kind", "service", "peer", "instance", "node", "version")
+    fields = ("kind", "service", "peer", "instance", "node", "version", "confidence")
     for rank, cause in enumerate(causes, 1):
         print(
             f"    {rank}.",
@@ -111,7 +121,11 @@ def score_lane(file: Path, options: argparse.Namespace) -> Iterator[Result]:
     # A shift by whole minutes keeps the data's alignment to time buckets the same in every replay.
     offset_s = int(time.time() - AGE_S - labels["cases"][-1]["end_s"]) // 60 * 60
     tenant = f"lab-{uuid.uuid4().hex[:8]}-{file.stem}"
-    replay = Replay(options.url, tenant, file.with_suffix(".frames"), offset_s)
+    frames = file.with_suffix(".frames")
+    replay = Replay(options.url, tenant, frames, offset_s)
+    baseline = read_period(
+        frames, labels["baseline_start_s"], labels["baseline_end_s"], ANALYSIS_DELAY_S
+    )
 
     for case in labels["cases"]:
         if not re.search(options.case, case["name"]):
@@ -125,6 +139,13 @@ def score_lane(file: Path, options: argparse.Namespace) -> Iterator[Result]:
 
         culprits = [Culprit(**culprit) for culprit in case["culprits"]]
         result = grade(analysis, culprits, duration_s)
+
+        window = read_period(frames, case["start_s"], case["end_s"], ANALYSIS_DELAY_S)
+        suspects = rank_suspects(baseline, window)
+        blamed = set(suspects[: len(culprits)])
+        result.is_rule_alarm = bool(suspects)
+        result.is_rule_first = all(blamed & {*culprit.names} for culprit in culprits)
+
         print(
             f"{case['name']:24} {duration_s * 1000:5.0f} ms  {result.outcome()}",
             flush=True,
@@ -136,6 +157,7 @@ def score_lane(file: Path, options: argparse.Namespace) -> Iterator[Result]:
                 *culprits,
             )
             print_causes(analysis["causes"])
+            print("    simple rule:", *suspects)
         yield result
 
 
@@ -173,11 +195,18 @@ def main() -> None:
         sys.exit(f"no matching cases in {options.recording}")
 
     faults = [result for result in results if result.is_fault]
+    quiet = [result for result in results if not result.is_fault]
     print_share("cause first", [result.is_first for result in faults])
     print_share("explained", [result.is_explained for result in faults])
     print_share(
-        "false alarms", [result.is_found for result in results if not result.is_fault]
+        "right with high confidence",
+        [result.is_first and result.is_confident for result in faults],
     )
+    print_share("confidently wrong", [result.is_confidently_wrong for result in faults])
+    print_share("false alarms", [result.is_found for result in quiet])
+    print_share("confident false alarms", [result.is_confident for result in quiet])
+    print_share("simple rule, cause first", [result.is_rule_first for result in faults])
+    print_share("simple rule, false alarms", [result.is_rule_alarm for result in quiet])
 
     durations_ms = [result.duration_s * 1000 for result in results]
     print(
