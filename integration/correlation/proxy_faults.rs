@@ -172,12 +172,17 @@ async fn a_proxy_without_durations_shows_its_own_faults_and_hides_no_slow_backen
                 r#"haproxy_process_start_time_seconds{{job="lb"}} {}"#,
                 u8::from(has_reload && faulty_s > 0)
             )];
-            for side in ["frontend", "backend"] {
-                for (code, count) in
-                    [("2xx", elapsed_s - lost), (if has_reload { "4xx" } else { "5xx" }, lost)]
-                {
-                    lines.push(format!(r#"haproxy_{side}_http_responses_total{{job="lb",proxy="site",code="{code}"}} {count}"#));
-                }
+            let failure = if has_reload { "4xx" } else { "5xx" };
+            for (side, proxy, code, count) in [
+                ("frontend", "site", "2xx", elapsed_s - lost),
+                ("frontend", "site", failure, lost),
+                ("backend", "pages", "2xx", elapsed_s / 2),
+                ("backend", "forms", "2xx", elapsed_s / 2 - lost),
+                ("backend", "forms", failure, lost),
+            ] {
+                lines.push(format!(
+                    r#"haproxy_{side}_http_responses_total{{job="lb",proxy="{proxy}",code="{code}"}} {count}"#
+                ));
             }
             lines
         };
@@ -187,6 +192,37 @@ async fn a_proxy_without_durations_shows_its_own_faults_and_hides_no_slow_backen
         check_cause(&client, &app, expected, &[phrase]).await?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timeout_that_is_too_short_is_the_only_cause_behind_an_unidentified_backend() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let app = LibraryApp::new(LibraryFault::None);
+    let spans = |time_s| {
+        let is_failed = time_s >= app.start_s;
+        let error = Vec::from_iter(is_failed.then(|| ("error.type", json!("ReadTimeout"))));
+        let call_ms = if is_failed { 20 } else { 52 };
+        let mut trace = TraceBuilder::new(time_s, 0, "1");
+        trace.add("web", [1, 0], [0, call_ms + 2], span("GET /", SERVER, is_failed, &[]));
+        trace.add("web", [2, 1], [1, call_ms], span("GET", CLIENT, is_failed, &error));
+        trace.add("loans", [3, 2], [2, 50], span("GET /loans", SERVER, false, &[]));
+        trace.resources
+    };
+    let series = |elapsed_s: i64, faulty_s: i64| {
+        let counts = [("2xx", (elapsed_s - faulty_s) / 2), ("5xx", faulty_s / 2)];
+        counts
+            .map(|(code, count)| {
+                format!(
+                    r#"haproxy_backend_http_responses_total{{job="lb",proxy="site",code="{code}"}} {count}"#
+                )
+            })
+            .into()
+    };
+    app.write_spans(&server.client(), spans).await?;
+    app.write_metrics(&server.client(), series).await?;
+
+    let phrases = ["abandons 100% of its calls to loans", "check the timeouts of web"];
+    check_cause(&server.client(), &app, json!({ "service": "web" }), &phrases).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -126,11 +126,16 @@ impl BlameContext<'_> {
                 return Some(AlternativeCause { candidates: format!("any service behind {name}"), check });
             }
 
-            let operation = symptom.typical_operation(self.graph, self.periods);
-            let is_proxied =
-                operation.definition().is_some_and(|index| self.definitions.requests[index].is_proxy);
-            if is_proxied && symptom.kind == SymptomKind::Failures && suspect.findings.is_empty() {
-                let proxy = &symptom.site.service;
+            let backend = suspect.service();
+            if self.is_proxied(symptom)
+                && symptom.kind == SymptomKind::Failures
+                && suspect.findings.is_empty()
+                && let Some(call) = [&symptom.site]
+                    .into_iter()
+                    .chain(self.sites.keys())
+                    .find(|site| site.target.service() == Some(&backend))
+            {
+                let proxy = &call.service;
                 let check = format!("send a request to {name} through {proxy}, and one directly");
                 return Some(AlternativeCause {
                     candidates: format!("the routes, limits or timeouts of {proxy}"),
@@ -138,7 +143,7 @@ impl BlameContext<'_> {
                 });
             }
 
-            let is_rejected = operation.rejection.is_some();
+            let is_rejected = symptom.typical_operation(self.graph, self.periods).rejection.is_some();
             if is_rejected && symptom.site.target != CallTarget::Unknown && self.classify(symptom).is_none() {
                 let candidates = format!("wrong requests from {}", symptom.site.service);
                 return Some(AlternativeCause { candidates, check: compare_requests(name) });

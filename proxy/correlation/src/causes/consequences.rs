@@ -19,8 +19,8 @@ use crate::resource::ServiceId;
 const MAX_SIDE_EFFECT_HARM: f64 = 0.15;
 /// The onsets of a cause and its effect may be this far apart.
 const MAX_ONSET_DISTANCE_MS: i64 = 2 * MINUTE_MS;
-/// Error lines describe the failures of another service only if their numbers differ by at most this factor.
-const MAX_LINE_RATIO: f64 = 3.0;
+/// Two counts of failures or error lines describe the same requests only if they differ by at most this factor.
+const MAX_COUNT_RATIO: f64 = 3.0;
 
 impl BlameContext<'_> {
     /// Returns whether a symptom is what a service shows while it waits for a dependency: it is slow, repeats calls,
@@ -38,7 +38,7 @@ impl BlameContext<'_> {
         let normal = group.baseline.mean(group.baseline.seconds);
         let failed = symptom.typical_operation(self.graph, self.periods);
         let seconds = match failed.span_key() {
-            Some(_) => failed.cells.iter().map(|cell| cell.seconds).sum::<f64>() / failed.count(|_| true),
+            Some(_) => failed.mean_seconds(),
             None if group.window.mean(group.window.seconds) < 2.0 * normal => normal,
             None => group.excess[HarmKind::Time as usize] / group.window.failures,
         };
@@ -61,7 +61,7 @@ impl BlameContext<'_> {
             let lines = finding.evidence.count.unwrap_or(0) as f64;
             finding.evidence.kind == EvidenceKind::ErrorLogs
                 && self.starts_with_finding(symptom, finding)
-                && lines.max(failures) <= MAX_LINE_RATIO * lines.min(failures)
+                && lines.max(failures) <= MAX_COUNT_RATIO * lines.min(failures)
         };
         symptom.is_unexplained_failure()
             && !self.graph.services.contains_key(&cause.service())
@@ -97,6 +97,20 @@ impl BlameContext<'_> {
             || self.logs_failures(cause, symptom)
     }
 
+    /// Returns whether `cause` fails the requests of an entry point that may be the unidentified backend of a symptom.
+    fn may_be_backend(&self, cause: &Suspect, symptom: &Symptom) -> bool {
+        let Some(entry) = cause.harm.path.first().map(|node| &self.graph.nodes[*node]) else { return false };
+        let is_same_onset = |own: &Symptom| {
+            own.deviation.onset.abs_diff(symptom.deviation.onset) as i64 * self.periods.step_ms() <= MINUTE_MS
+        };
+
+        symptom.kind == SymptomKind::Failures
+            && entry.excess[HarmKind::Failures as usize] * MAX_COUNT_RATIO
+                >= self.graph.groups[symptom.groups[0]].excess[HarmKind::Failures as usize]
+            && cause.main_symptom().is_some_and(is_same_onset)
+            && !self.graph.reachable([entry.service.clone()]).contains(&symptom.site.service)
+    }
+
     /// Returns how well a suspect would explain the service `effect` if it were a dependency. Metrics do not show all
     /// calls of a service, so any abnormal entity nearby may be one.
     fn assumed_strength(&self, effect: &Suspect, symptom: &Symptom, cause: &Suspect) -> Option<f64> {
@@ -106,6 +120,10 @@ impl BlameContext<'_> {
             || !is_compatible(&cause.entity.environment, &effect.entity.environment)
         {
             return None;
+        }
+
+        if self.is_proxied(symptom) && self.may_be_backend(cause, symptom) {
+            return Some(1.0 + cause.harm.total());
         }
 
         let is_own_problem = effect.findings.iter().any(|finding| finding.role.is_some());

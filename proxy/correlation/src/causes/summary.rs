@@ -131,6 +131,11 @@ impl BlameContext<'_> {
             Some(FailureClass::Unreachable) => {
                 format!("{target} is unreachable: {share} of the calls from {service} fail{with_failure}")
             }
+            _ if self.is_premature_timeout(symptom) => {
+                format!(
+                    "{service} abandons {share} of its calls to {target}{with_failure}, although they are no slower than usual"
+                )
+            }
             _ if symptom.failure().starts_with("status ") => {
                 format!(
                     "{target} returns {failure} to {share} of the calls from {service}{}",
@@ -213,6 +218,10 @@ impl BlameContext<'_> {
     pub(super) fn next_step(&self, suspect: &Suspect) -> String {
         let name = &suspect.entity.name;
         let symptom = suspect.symptoms.first();
+        if symptom.is_some_and(|symptom| self.is_premature_timeout(symptom)) {
+            return format!("check the timeouts of {name} and of its callers");
+        }
+
         let advice = |is_wanted: &dyn Fn(Option<MetricRole>) -> bool| {
             let mut findings = suspect.findings.iter();
             findings

@@ -6,7 +6,7 @@ use tricord_api::types::entities::{EntityId, EntityKind, MetricRole};
 use tricord_model::is_compatible;
 
 use super::finding::Finding;
-use super::graph::{CallGraph, HarmKind};
+use super::graph::{CallGraph, HarmKind, Totals};
 use super::harm::Harm;
 use super::periods::AnalysisPeriods;
 use super::symptom::{SiteGroups, Symptom, SymptomKind, SymptomSite};
@@ -16,6 +16,8 @@ use crate::resource::ServiceId;
 
 /// Calls are delayed alike if their added times differ by at most this factor.
 const SIMILAR_DELAY_FACTOR: f64 = 2.5;
+/// A duration is usual up to this multiple of the mean in the baseline.
+const MAX_USUAL_DURATION_FACTOR: f64 = 1.5;
 /// A severe slowdown multiplies the time by this factor, and adds this many seconds.
 const SEVERE_SLOWDOWN_FACTOR: f64 = 5.0;
 const SEVERE_ADDED_SECONDS: f64 = 0.1;
@@ -172,6 +174,29 @@ impl<'a> BlameContext<'a> {
         recent.mean(recent.failures) - normal.mean(normal.failures) >= SEVERE_FAILURE_SHARE
     }
 
+    /// Returns whether a symptom was observed only in the metrics of a proxy's backend.
+    pub(super) fn is_proxied(&self, symptom: &Symptom) -> bool {
+        self.graph
+            .operation(symptom.groups[0])
+            .definition()
+            .is_some_and(|index| self.definitions.requests[index].is_proxy)
+    }
+
+    /// Returns whether calls time out within their usual duration, although the callee is as fast as before.
+    pub(super) fn is_premature_timeout(&self, symptom: &Symptom) -> bool {
+        let graph = self.graph;
+        let failed = symptom.typical_operation(graph, self.periods);
+        let is_usual = |seconds: f64, normal: &Totals| {
+            seconds <= MAX_USUAL_DURATION_FACTOR * normal.mean(normal.seconds)
+        };
+        let mut callees = graph.callee_nodes(symptom.groups[0]).into_iter().map(|node| &graph.nodes[node]);
+
+        self.classify(symptom).is_some_and(|failure| failure.class == FailureClass::Timeout)
+            && failed.span_key().is_some_and(|key| key.callee.is_some())
+            && is_usual(failed.mean_seconds(), &graph.groups[symptom.groups[0]].baseline)
+            && callees.all(|node| is_usual(node.window.mean(node.window.seconds), &node.baseline))
+    }
+
     /// Returns the system whose URL, or host and port, is in the message of a failure.
     fn addressed_dependency(&self, symptom: &Symptom) -> Option<EntityId> {
         let service = &symptom.site.service;
@@ -225,7 +250,11 @@ impl<'a> BlameContext<'a> {
         let definition = self.classify(symptom);
         let class = definition.map(|definition| definition.class);
         let blamed = match (symptom.kind, &symptom.site.target) {
-            (SymptomKind::Failures, _) if class == Some(FailureClass::Pool) => None,
+            (SymptomKind::Failures, _)
+                if class == Some(FailureClass::Pool) || self.is_premature_timeout(symptom) =>
+            {
+                None
+            }
             (SymptomKind::Failures, CallTarget::Unknown) => {
                 // An open circuit breaker skips most calls, and the remaining ones fail.
                 let behind_breaker =

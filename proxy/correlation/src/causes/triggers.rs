@@ -72,12 +72,14 @@ impl BlameContext<'_> {
     }
 
     /// Returns whether the configuration of a service can produce a symptom: in the service, in its calls, or as
-    /// requests that its callee rejects or never receives.
+    /// requests that its callee rejects, abandons or never receives.
     fn is_configurable(&self, service: &ServiceId, symptom: &Symptom) -> bool {
         let operation = symptom.typical_operation(self.graph, self.periods);
         if symptom.site.service != *service {
             let mut sites = self.sites.keys().filter(|site| site.service == *service);
-            return (operation.rejection.is_some() || symptom.kind == SymptomKind::Silence)
+            return (operation.rejection.is_some()
+                || symptom.kind == SymptomKind::Silence
+                || self.is_premature_timeout(symptom))
                 && sites.any(|site| site.target.service() == Some(&symptom.site.service));
         }
 

@@ -122,29 +122,41 @@ fn match_by_traffic(operations: &mut [Operation], steps: usize) {
     }
 
     let mut uncalled = count_requests(operations, steps);
-    let mut backends: BTreeMap<(ServiceId, CallTarget), Vec<usize>> = BTreeMap::new();
+    let mut backends: BTreeMap<ServiceId, BTreeMap<CallTarget, Vec<usize>>> = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate() {
         if let Some(callee) = operation.target.service() {
             uncalled.remove(callee);
         } else if is_backend(operation) {
-            backends.entry((operation.service().clone(), operation.target.clone())).or_default().push(index);
+            backends
+                .entry(operation.service().clone())
+                .or_default()
+                .entry(operation.target.clone())
+                .or_default()
+                .push(index);
         }
     }
 
     // A match in both directions would not show which service is the caller.
-    let callers: BTreeSet<&ServiceId> = backends.keys().map(|(caller, _)| caller).collect();
-    for ((caller, _), calls) in backends.iter().filter(|((caller, _), _)| uncalled.contains_key(caller)) {
+    let mut link = |caller: &ServiceId, calls: &[usize]| {
         let count = calls.iter().map(|call| operations[*call].count(|step| step < steps)).sum();
         let mut matching = uncalled.iter().filter(|(service, requests)| {
             is_same_count(count, **requests)
-                && !callers.contains(service)
+                && !backends.contains_key(service)
                 && is_compatible(&service.environment, &caller.environment)
         });
+        let Some((callee, _)) = matching.next().filter(|_| matching.next().is_none()) else { return false };
 
-        if let Some((callee, _)) = matching.next().filter(|_| matching.next().is_none()) {
-            let target = CallTarget::Service(Arc::new(callee.clone()), Arc::default());
-            calls.iter().for_each(|call| operations[*call].target = target.clone());
-        }
+        let target = CallTarget::Service(Arc::new(callee.clone()), Arc::default());
+        calls.iter().for_each(|call| operations[*call].target = target.clone());
+        true
+    };
+
+    for (caller, own) in backends.iter().filter(|(caller, _)| uncalled.contains_key(caller)) {
+        let unmatched: Vec<usize> =
+            own.values().filter(|calls| !link(caller, calls)).flatten().copied().collect();
+
+        // A proxy may have a backend for each route of one service.
+        link(caller, &unmatched);
     }
 }
 

@@ -146,6 +146,10 @@ impl Operation {
         self.cells.iter().filter(|cell| is_included(cell.step.into())).map(|cell| cell.count).sum()
     }
 
+    pub(crate) fn mean_seconds(&self) -> f64 {
+        self.cells.iter().map(|cell| cell.seconds).sum::<f64>() / self.count(|_| true)
+    }
+
     /// Returns whether nothing downstream explains the failures, and they have this exception type or status.
     pub(crate) fn has_own_failure(&self, failure: &str) -> bool {
         self.outcome == OperationOutcome::OwnFailure && *self.failure == *failure
