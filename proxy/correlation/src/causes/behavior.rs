@@ -3,7 +3,6 @@
 //! requests changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::ops::Range;
 
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_model::TraceId;
@@ -30,9 +29,10 @@ const MIN_BEHAVIOR_SURPRISE: f64 = 4.5;
 /// ignored.
 const MAX_BASELINE_SHARE: f64 = 0.02;
 /// The number of time slices of the window and of the baseline from which traces are sampled. A rare operation needs the
-/// larger sample, which is read if the best score of the smaller one is in [`UNDECIDED_SCORES`].
+/// larger sample, which is read if a change has the following share and surprise, but none is significant.
 const SLICE_COUNTS: [[i64; 2]; 2] = [[6, 8], [14, 24]];
-const UNDECIDED_SCORES: Range<f64> = 0.4..1.0;
+const MIN_UNDECIDED_SHARE: f64 = 0.2;
+const MIN_UNDECIDED_SURPRISE: f64 = 1.8;
 /// The score of a change that is seen in only one slice. Under heavy traffic, its traces are nearly simultaneous.
 const MAX_SINGLE_SLICE_SCORE: f64 = 0.9;
 /// A significant new error line shows a fault more directly than another code path does.
@@ -162,8 +162,9 @@ pub(super) async fn detect(
         )?;
 
         let samples = SampleComparison { window, baseline };
-        changes = tricord_runtime::blocking_when(true, move || compare(&samples)).await;
-        if !UNDECIDED_SCORES.contains(&changes.iter().map(|(finding, _)| finding.score).fold(0.0, f64::max)) {
+        let has_rare_operation;
+        (changes, has_rare_operation) = tricord_runtime::blocking_when(true, move || compare(&samples)).await;
+        if !has_rare_operation || changes.iter().any(|(finding, _)| finding.score >= 1.0) {
             break;
         }
     }
@@ -179,7 +180,9 @@ pub(super) async fn detect(
     Ok(resolved.collect())
 }
 
-fn compare(samples: &SampleComparison) -> Vec<TracedFinding> {
+/// Returns the findings, and whether one may lack significance only because its operation is rare.
+fn compare(samples: &SampleComparison) -> (Vec<TracedFinding>, bool) {
+    let mut has_rare_operation = false;
     let mut findings = Vec::new();
     for (key, window) in &samples.window.operations {
         let Some(baseline) = samples.baseline.operations.get(key) else { continue };
@@ -187,13 +190,15 @@ fn compare(samples: &SampleComparison) -> Vec<TracedFinding> {
             .map(|all| all.iter().filter(|observation| observation.is_complete).collect::<Vec<_>>());
 
         for change in find_changes(samples, &window, &baseline).into_iter().flatten() {
+            has_rare_operation |=
+                change.window.share() >= MIN_UNDECIDED_SHARE && change.surprise >= MIN_UNDECIDED_SURPRISE;
             let affected: Vec<&Observation> =
                 window.iter().copied().filter(|one| change.affects(one)).collect();
             findings
                 .extend(explain(samples, key, change).map(|finding| add_observations(finding, &affected)));
         }
     }
-    findings
+    (findings, has_rare_operation)
 }
 
 fn add_observations(mut finding: Finding, affected: &[&Observation]) -> TracedFinding {

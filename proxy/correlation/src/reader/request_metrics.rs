@@ -7,9 +7,10 @@ use futures::future::{try_join_all, try_join3};
 use futures::{StreamExt, TryStreamExt, stream};
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_fragment::operation_stats::{OperationOutcome, OperationRole};
-use tricord_model::{Labels, Signal, identity_names};
+use tricord_model::{Labels, SPAN_METRICS_PREFIX, Signal, identity_names};
 use tricord_promql::value::{EvalGrid, SeriesColumn};
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::counters::{CounterName, Increases, add_increases};
 use super::directory::{join_address, split_address};
@@ -24,6 +25,8 @@ use crate::resource::{ResourceId, ServiceFilter, ServiceId, any_of};
 
 /// A counter keeps its value for this long after its last sample.
 const LOOKBACK_MS: i64 = 5 * 60_000;
+/// Keeps the regular expression of a selector within its size limit.
+const MAX_PATTERN_BYTES: usize = 8 << 10;
 
 /// The counters of one definition that the tenant has.
 struct RequestSource<'a> {
@@ -85,17 +88,27 @@ impl<'a> RequestSource<'a> {
         })
     }
 
-    /// Omits the durations and, if processes report their own requests, the jobs of other services.
-    fn only_counts_of(mut self, services: &BTreeSet<ServiceId>) -> Self {
-        self.durations.clear();
-        if self.definition.service_labels.is_empty() {
-            let entries =
-                self.reader.directory.entries().iter().filter(|entry| entry.signal == Signal::Metrics);
-            let own = entries.filter(|entry| services.contains(&ServiceId::from(&entry.resource)));
-            let jobs: BTreeSet<&str> = own.map(|entry| entry.labels.get("job").unwrap_or_default()).collect();
-            self.selector = format!("job=~{}, {}", any_of(jobs), self.selector);
+    /// Selects only the jobs of the `wanted` entries, if processes report their own requests. Returns whether any series
+    /// may remain.
+    fn restrict(&mut self, wanted: &[&CatalogEntry]) -> bool {
+        let definition = self.definition;
+        if definition.is_proxy || !definition.service_labels.is_empty() {
+            return true;
         }
-        self
+
+        let is_same_kind = |entry: &&&CatalogEntry| {
+            entry.is_span_metrics() == self.total.metric.starts_with(SPAN_METRICS_PREFIX)
+        };
+        let jobs: BTreeSet<&str> = wanted
+            .iter()
+            .filter(is_same_kind)
+            .map(|entry| entry.labels.get("job").unwrap_or_default())
+            .collect();
+        let pattern = any_of(&jobs);
+        if pattern.len() <= MAX_PATTERN_BYTES {
+            self.selector = format!("job=~{pattern}, {}", definition.matchers);
+        }
+        !jobs.is_empty()
     }
 
     /// Returns the values of a counter at the start of a segment and at the end of each of its steps.
@@ -348,6 +361,16 @@ impl<'a> RequestSource<'a> {
     }
 }
 
+fn find_metric_entries<'a>(
+    reader: &SystemReader<'a>,
+    is_wanted: &ServiceFilter<'_>,
+) -> Vec<&'a CatalogEntry> {
+    let entries = reader.directory.entries().iter();
+    entries
+        .filter(|entry| entry.signal == Signal::Metrics && is_wanted(&ServiceId::from(&entry.resource)))
+        .collect()
+}
+
 async fn read_sources(
     sources: &[RequestSource<'_>],
     is_wanted: &ServiceFilter<'_>,
@@ -375,7 +398,10 @@ pub(super) async fn add(
     let definitions = &reader.definitions.requests;
     let sources =
         (0..definitions.len()).filter_map(|index| RequestSource::find(reader, index, is_for_causes));
-    let sources: Vec<_> = sources.collect();
+    let mut sources: Vec<_> = sources.collect();
+    let untraced = find_metric_entries(reader, &is_wanted);
+    sources
+        .retain_mut(|source| (is_for_causes && source.counts_all_requests()) || source.restrict(&untraced));
     let readings = read_sources(&sources, &is_wanted).await?;
 
     if is_for_causes {
@@ -383,10 +409,14 @@ pub(super) async fn add(
         sampling::scale_spans(operations, &counted, &reader.timeline.last_steps());
 
         let uncertain = sampling::find_uncertain(operations, reader.timeline);
-        let counters =
-            sources.into_iter().filter(|source| !uncertain.is_empty() && source.counts_all_requests());
-        let counters: Vec<_> = counters.map(|source| source.only_counts_of(&uncertain)).collect();
-        let readings = read_sources(&counters, &|service| uncertain.contains(service)).await?;
+        let is_uncertain = |service: &ServiceId| uncertain.contains(service);
+        let entries = find_metric_entries(reader, &is_uncertain);
+        sources.retain_mut(|source| {
+            !uncertain.is_empty() && source.counts_all_requests() && source.restrict(&entries)
+        });
+        sources.iter_mut().for_each(|source| source.durations.clear());
+
+        let readings = read_sources(&sources, &is_uncertain).await?;
         counted_requests.extend(readings.into_iter().flat_map(|reading| reading.operations));
         keep_first_source(counted_requests, |one| one.service().clone(), |_| true);
     }

@@ -4,9 +4,10 @@
 //! down, go where the same calls went at other times. If they never had a callee, their address names them. Calls to
 //! another cluster of a federation go where their [examples](crate::remote_calls) went.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use foldhash::{HashMap, HashMapExt};
 use futures::future::try_join_all;
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_fragment::operation_stats::{
@@ -87,8 +88,8 @@ async fn read_segment(
 fn join_segments(
     segments: &[TimelineSegment],
     results: Vec<Vec<SampledOperations>>,
-) -> BTreeMap<OperationKey, KeySeries> {
-    let mut series: BTreeMap<OperationKey, KeySeries> = BTreeMap::new();
+) -> Vec<(OperationKey, KeySeries)> {
+    let mut series: Vec<(OperationKey, KeySeries)> = Vec::new();
     let samples = results.into_iter().enumerate();
     let samples =
         samples.flat_map(|(index, clusters)| clusters.into_iter().map(move |sample| (index, sample)));
@@ -97,8 +98,7 @@ fn join_segments(
         let samples_per_count = stats.spans as f64 / stats.weighted_spans.max(1) as f64;
 
         for (key, operation) in stats.operations {
-            let (cells, example) = series.entry(key).or_default();
-            cells.extend(operation.cells.iter().map(|cell| StepCell {
+            let cells = Vec::from_iter(operation.cells.iter().map(|cell| StepCell {
                 step: first_step + cell.step,
                 bucket: cell.bucket,
                 samples: (cell.count as f64 * samples_per_count) as f32,
@@ -106,11 +106,20 @@ fn join_segments(
                 seconds: cell.duration_ns as f64 * scale / 1e9,
                 self_seconds: cell.self_ns as f64 * scale / 1e9,
             }));
-            if index + 1 == segments.len() {
-                *example = Some(operation.example).max(*example);
-            }
+            series.push((key, (cells, (index + 1 == segments.len()).then_some(operation.example))));
         }
     }
+
+    // Each sample is sorted, so a stable sort only merges them.
+    series.sort_by(|a, b| a.0.cmp(&b.0));
+    series.dedup_by(|(key, (cells, example)), (kept_key, (kept_cells, kept_example))| {
+        let is_same = key == kept_key;
+        if is_same {
+            kept_cells.append(cells);
+            *kept_example = (*example).max(*kept_example);
+        }
+        is_same
+    });
     series
 }
 
@@ -250,11 +259,11 @@ fn describe_failure(key: &OperationKey) -> Arc<str> {
 
 fn build_operations(
     reader: &SystemReader<'_>,
-    series: BTreeMap<OperationKey, KeySeries>,
+    series: Vec<(OperationKey, KeySeries)>,
     remote: &RemoteCallees,
 ) -> Vec<Operation> {
     let mut processes: HashMap<Labels, Arc<ResourceId>> = HashMap::new();
-    for key in series.keys() {
+    for (key, _) in &series {
         let resolve = || Arc::new(reader.directory.span_process(&key.resource));
         processes.entry(key.resource.clone()).or_insert_with(resolve);
     }
@@ -272,7 +281,7 @@ fn build_operations(
     }
     let resolve =
         |key| (!resolver.is_duplicate(service_of(key), key)).then(|| resolver.resolve(service_of(key), key));
-    let targets: Vec<Option<CallTarget>> = series.keys().map(resolve).collect();
+    let targets: Vec<Option<CallTarget>> = series.iter().map(|(key, _)| resolve(key)).collect();
     drop(resolver);
 
     let operations = series.into_iter().zip(targets).filter_map(|((key, (cells, example)), target)| {

@@ -82,7 +82,8 @@ pub fn merge_operation_stats(partials: Vec<Partial>) -> Result<OperationStats, E
         PartialBody::OperationStats(stats) => Ok(stats),
         _ => Err(unexpected_partial("operation statistics")),
     });
-    Ok(OperationStats::merge(parts.collect::<Result<Vec<_>, _>>()?))
+    let parts: Vec<OperationStats> = parts.collect::<Result<_, _>>()?;
+    Ok(<[OperationStats; 1]>::try_from(parts).map_or_else(OperationStats::merge, |[only]| only))
 }
 
 /// Returns the operations, sorted and deduplicated.

@@ -88,10 +88,16 @@ impl OperationScan {
         check_cancelled(cancelled)?;
         self.check_limits(size_of_val(facts.as_slice()))?;
 
-        // The sort is stable because it then only merges the runs that the blocks already have.
-        facts.sort_by_key(|span| span.trace_id);
-        for trace in facts.chunk_by_mut(|a, b| a.trace_id == b.trace_id) {
-            aggregator.add_trace(trace);
+        // The spans of a trace are adjacent in each block, so sorting those runs is much cheaper than sorting the spans.
+        let runs = facts.chunk_by(|a, b| a.trace_id == b.trace_id);
+        let mut runs = Vec::from_iter(runs.map(|run| (u128::from_ne_bytes(run[0].trace_id.0), run)));
+        runs.sort_by_key(|(id, _)| *id);
+
+        let mut trace = Vec::new();
+        for parts in runs.chunk_by(|a, b| a.0 == b.0) {
+            trace.clear();
+            parts.iter().for_each(|(_, run)| trace.extend_from_slice(run));
+            aggregator.add_trace(&mut trace);
         }
 
         self.check_limits(aggregator.memory_bytes())?;
