@@ -47,11 +47,18 @@ impl Deviation {
         let idle_total = IDLE_STEP_WEIGHT * deviation.sum(periods.window_steps.clone()).total
             / periods.window_steps.len() as f64;
 
+        // The steps between two samples of a counter are empty too, so gaps like those in the window do not count.
+        let active: Vec<usize> =
+            periods.window_steps.clone().filter(|step| deviation.steps[*step].total > 0.0).collect();
+        let usual_gap = active.windows(2).map(|pair| pair[1] - pair[0] - 1).min().unwrap_or(0);
+
+        let mut idle_steps = 0;
         let mut excess = 0.0;
         let mut max_excess = 0.0;
         for step in (periods.first_recent_step..=last).rev() {
             let Proportion { hits, total } = deviation.steps[step];
-            excess += hits - midpoint * if total > 0.0 { total } else { idle_total };
+            idle_steps = if total > 0.0 { 0 } else { idle_steps + 1 };
+            excess += hits - midpoint * if idle_steps > usual_gap { idle_total } else { total };
             if excess > max_excess {
                 max_excess = excess;
                 deviation.onset = step;
@@ -162,6 +169,16 @@ mod tests {
         check("0000", "00016556", 4, DeviationCourse::Sustained);
         check("0055", "56556565", -2, DeviationCourse::Sustained);
         check("99999000", "56556565", 0, DeviationCourse::Sustained);
+    }
+
+    #[test]
+    fn the_steps_between_scrapes_are_no_recovery() {
+        let window = Period { start_ms: 315_000, end_ms: 435_000 };
+        let periods = AnalysisPeriods::new(window, Period { start_ms: 0, end_ms: 15_000 }, window.start_ms);
+        let scrapes = (0..periods.step_count()).map(|step| usize::from(step % 4 == 0));
+        let steps = scrapes.map(|count| Proportion::new(400 * count, 1000 * count)).collect();
+
+        assert_eq!(Deviation::new(steps, 0.3, &periods).onset, 4);
     }
 
     #[test]
