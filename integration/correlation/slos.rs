@@ -145,6 +145,31 @@ async fn every_increment_counts_exactly_once() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_join_counts_the_last_events_of_a_pod() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    let start_s = LibraryApp::new(LibraryFault::None).start_s - 20 * 86_400;
+
+    let mut samples = format!("maintenance 1 {}000\n", start_s - 3600);
+    for (pod, minute) in (0..20).flat_map(|pod| (0..=100).map(move |minute| (pod, minute))) {
+        let time_s = start_s + pod * 80_000 + minute * 60;
+        samples += &format!("calls_total{{instance=\"{pod}\"}} {minute} {time_s}000\n");
+        samples += &format!("owner{{instance=\"{pod}\"}} 1 {time_s}000\n");
+    }
+    client.import(&samples).await?;
+
+    for join in
+        ["* on (instance) owner", "and on () absent(maintenance)", "unless on () timestamp(maintenance)"]
+    {
+        let query = format!("sum(increase(calls_total[$window]) {join})");
+        let definition = json!({ "objective": 99, "bad_query": query, "total_query": query });
+        let status = put(&client, "calls", &definition.to_string()).await?;
+        assert_eq!(status["bad"], 2000.0, "{join}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn empty_impossible_and_partial_results_have_warnings() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let client = server.client();
@@ -215,5 +240,22 @@ async fn a_steady_loss_of_calls_burns_the_budget_in_the_long_windows() -> Result
 
     let report = client.api("/api/v1/inspect", &[("time", &end_s.to_string())]).await?;
     ensure!(report["findings"].to_string().contains("as it allows in the last 3d"), "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failures_of_untraced_callers_do_not_hide_missed_calls() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    let end_s = LibraryApp::new(LibraryFault::None).start_s / 60 * 60;
+
+    let mut untraced = TraceBuilder::new(end_s - 1, 0, "1");
+    untraced.add("loans", [1, 0], [0, 5], span("GET /loans", SERVER, true, &[]));
+    let calls = (2..=20).flat_map(|index| call_loans(end_s - index, index == 2, false));
+    let spans = Vec::from_iter(calls.chain(untraced.resources));
+    send_traces(&client, &json!({ "resourceSpans": spans }).to_string()).await?;
+
+    let status = put(&client, "loans", "{objective: 99, service: loans}").await?;
+    ensure!(status["total"] == 20.0 && status["bad"] == 2.0, "{status}");
     Ok(())
 }

@@ -144,14 +144,20 @@ impl MissedRequestSearch<'_> {
                     .await?;
             unclear.iter().for_each(|step| calls[*step] -= errors[*step]);
 
-            // If the service has more failures than its known callers, the difference may still hide missed calls.
-            unclear.retain(|step| calls[*step] != 0.0);
-            unclear.sort_by(|a, b| calls[*b].total_cmp(&calls[*a]));
-            estimated_steps = unclear.len().saturating_sub(MAX_SCANNED_STEPS);
-            for step in unclear.into_iter().take(MAX_SCANNED_STEPS) {
-                calls[step] =
-                    count_in_steps(session, &format!("{{ {own} }} !<< {failed}"), steps[step]).await?[0];
+            // The failures of unknown callers hide missed calls, even in a step in which both counts are equal.
+            let is_equal = |step: &usize| calls[*step] == 0.0;
+            unclear.sort_by(|a, b| is_equal(a).cmp(&is_equal(b)).then(calls[*b].total_cmp(&calls[*a])));
+            let (scanned, others) = unclear.split_at(unclear.len().min(MAX_SCANNED_STEPS));
+
+            let mut has_unknown_callers = false;
+            for step in scanned {
+                let missed =
+                    count_in_steps(session, &format!("{{ {own} }} !<< {failed}"), steps[*step]).await?[0];
+                has_unknown_callers |= missed > calls[*step];
+                calls[*step] = missed;
             }
+            estimated_steps =
+                others.iter().filter(|step| has_unknown_callers || calls[**step] != 0.0).count();
         }
 
         let calls =

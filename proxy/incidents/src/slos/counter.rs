@@ -15,6 +15,9 @@ use tricord_proxy_engine::Error;
 use super::definition::{period_ms, period_until, service_of};
 use super::increments::{CountedSteps, CounterQuery, LOOKBACK_MS};
 
+/// Longer periods are split, because the memory of a join grows with its steps.
+const MAX_QUERY_STEPS: i64 = 1_440;
+
 /// The events of one step.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct EventCounts {
@@ -192,9 +195,6 @@ impl<'a> EventCounter<'a> {
                 format_date_and_time(last.end_ms)
             ));
         }
-        if self.increments.iter().flatten().any(CounterQuery::has_instant_selectors) {
-            self.warn("selectors without a range apply at the end of each step, so a join omits the last events of a series that has ended");
-        }
     }
 
     /// Returns the shortest step that can be counted. A range of PromQL must contain several samples.
@@ -228,16 +228,35 @@ impl<'a> EventCounter<'a> {
         max_gap_ms: i64,
     ) -> Result<Vec<EventCounts>, Error> {
         let metrics = total_query.metrics().chain(bad_query.metrics()).collect();
-        let step_ms = period.duration_ms() / steps;
-        let counted =
-            CountedSteps { period, step_ms, max_gap_ms, history_ms: self.period_ms, metrics: &metrics };
+
+        // A join applies at the end of each step, so its steps must not be longer than the lookback.
+        let step_s = period.duration_ms() / steps / 1000;
+        let has_join = total_query.has_instant_selectors() || bad_query.has_instant_selectors();
+        let is_short = |parts: &i64| step_s % parts == 0 && step_s / parts * 1000 <= LOOKBACK_MS;
+        let parts = if has_join { (1..step_s).find(is_short).unwrap_or(1) } else { 1 };
+
+        let step_ms = step_s / parts * 1000;
 
         let evaluate = async |query: &CounterQuery| {
-            let columns = query.evaluate(self.session, &counted).await?;
-            Ok::<_, Error>(sum_series(
-                &Vec::from_iter(columns.into_iter().map(|column| column.floats)),
-                steps,
-            ))
+            let mut sums = StepSums::new();
+            for start_ms in (period.start_ms..period.end_ms).step_by((MAX_QUERY_STEPS * step_ms) as usize) {
+                let period =
+                    Period { start_ms, end_ms: period.end_ms.min(start_ms + MAX_QUERY_STEPS * step_ms) };
+                let counted = CountedSteps {
+                    period,
+                    step_ms,
+                    max_gap_ms,
+                    history_ms: self.period_ms,
+                    metrics: &metrics,
+                };
+                let columns = query.evaluate(self.session, &counted).await?;
+                let series = Vec::from_iter(columns.into_iter().map(|column| column.floats));
+                sums.extend(sum_series(&series, period.duration_ms() / step_ms));
+            }
+
+            let merged =
+                sums.chunks(parts as usize).map(|sums| sums.iter().flatten().copied().reduce(|a, b| a + b));
+            Ok::<StepSums, Error>(merged.collect())
         };
         let (totals, bad) = try_join(evaluate(total_query), evaluate(bad_query)).await?;
 

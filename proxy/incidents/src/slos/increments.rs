@@ -10,7 +10,7 @@ use tricord_correlation::period::{HOUR_MS, MINUTE_MS, Period};
 use tricord_correlation::resource::any_of;
 use tricord_correlation::session::CorrelationSession;
 use tricord_model::text::{format_label, quote};
-use tricord_promql::ast::{Duration, Expr, ExprKind, MatrixSelector, RangeMode, VectorSelector};
+use tricord_promql::ast::{BinaryOp, Duration, Expr, ExprKind, MatrixSelector, RangeMode, VectorSelector};
 use tricord_promql::functions::Function;
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::value::{EvalGrid, SeriesColumn};
@@ -55,8 +55,51 @@ struct CounterCall {
 pub(super) struct CounterQuery {
     text: String,
     calls: Vec<CounterCall>,
-    /// The positions of the instant selectors, whose meaning a longer lookback would change.
-    instant_selectors: Vec<(Range<usize>, VectorSelector)>,
+    /// Replacements for the instant selectors, whose meaning a longer lookback would change.
+    instant_selectors: Vec<(Range<usize>, String)>,
+}
+
+/// Returns replacements that restrict the instant selectors of an expression to the default lookback. In a join with the
+/// modifier `matching`, a series that has just ended still matches, unless another one has taken its place.
+fn restrict_lookback(expr: &Expr, matching: Option<&str>) -> Vec<(Range<usize>, String)> {
+    let recent = |expr: &Expr| match &expr.without_parens().kind {
+        ExprKind::VectorSelector(selector) => {
+            Some(MatrixSelector { selector: selector.clone(), range: Duration::Constant(LOOKBACK_MS) })
+        }
+        _ => None,
+    };
+
+    let replacement = match &expr.kind {
+        ExprKind::VectorSelector(_) => recent(expr).map(|range| {
+            let ended = matching.map(|matching| format!(" or {matching} last_over_time({range})"));
+            format!("({expr} and last_over_time({range}){})", ended.unwrap_or_default())
+        }),
+        // These functions treat a selector differently from other expressions.
+        ExprKind::Call(call) => match (call.func, call.args.first()) {
+            (Function::Absent, Some(first)) => {
+                recent(first).map(|range| format!("({expr} or absent_over_time({range}))"))
+            }
+            (Function::Timestamp, Some(first)) => {
+                recent(first).map(|range| format!("({expr} and last_over_time({range}))"))
+            }
+            (Function::Info, Some(first)) => return restrict_lookback(first, matching),
+            _ => None,
+        },
+        ExprKind::Binary(binary) if binary.matching.is_some() => {
+            let own = binary.matching.as_ref().filter(|_| binary.op != BinaryOp::Unless).map(|own| {
+                let labels = Vec::from_iter(own.labels.iter().map(|name| quote(name)));
+                format!("{} ({})", if own.on { "on" } else { "ignoring" }, labels.join(", "))
+            });
+            let left = restrict_lookback(&binary.lhs, own.as_deref().or(matching));
+            return [left, restrict_lookback(&binary.rhs, own.as_deref())].concat();
+        }
+        _ => None,
+    };
+
+    match replacement {
+        Some(text) => vec![(position_of(expr), text)],
+        None => expr.children().into_iter().flat_map(|child| restrict_lookback(child, matching)).collect(),
+    }
 }
 
 /// The steps that a query is rewritten for.
@@ -75,27 +118,15 @@ impl CounterQuery {
     pub(super) fn new(text: &str) -> Result<Self, Error> {
         let root = parse_template(text).map_err(Error::BadData)?;
         let mut calls = Vec::new();
-        let mut instant_selectors = Vec::new();
-        let mut special_arguments = Vec::new();
         root.walk(&mut |expr| {
             let position = position_of(expr);
             let has_window = text.get(position.clone()).is_some_and(|call| call.contains(WINDOW_PLACEHOLDER));
             if let Some((matrix, is_rate)) = as_counter_call(expr).filter(|_| has_window) {
                 calls.push(CounterCall { position, selector: matrix.selector.clone(), is_rate });
-            } else if let ExprKind::VectorSelector(selector) = &expr.kind {
-                instant_selectors.push((position, selector.clone()));
-            } else if let ExprKind::Call(call) = &expr.kind
-                && matches!(call.func, Function::Info | Function::Timestamp | Function::Absent)
-            {
-                special_arguments
-                    .extend(call.args.last().map(|argument| position_of(argument.without_parens())));
             }
         });
 
-        // These functions treat a selector differently from other expressions.
-        instant_selectors.retain(|(position, _)| !special_arguments.contains(position));
-
-        Ok(Self { text: text.to_owned(), calls, instant_selectors })
+        Ok(Self { text: text.to_owned(), calls, instant_selectors: restrict_lookback(&root, None) })
     }
 
     pub(super) fn has_instant_selectors(&self) -> bool {
@@ -111,13 +142,7 @@ impl CounterQuery {
         // A query that uses the window elsewhere converts its rates to counts itself.
         let keeps_rates = self.text.matches(WINDOW_PLACEHOLDER).count() > self.calls.len();
 
-        let mut replacements = Vec::new();
-        for (position, selector) in &self.instant_selectors {
-            let recent =
-                MatrixSelector { selector: selector.clone(), range: Duration::Constant(LOOKBACK_MS) };
-            replacements
-                .push((position, format!("({} and last_over_time({recent}))", &self.text[position.clone()])));
-        }
+        let mut replacements = self.instant_selectors.clone();
         for (index, call) in self.calls.iter().enumerate() {
             let selector = VectorSelector { mode: RangeMode::Anchored, ..call.selector.clone() };
             let range = MatrixSelector { selector, range: Duration::Constant(step_ms) };
@@ -131,13 +156,13 @@ impl CounterQuery {
             } else {
                 increase
             };
-            replacements.push((&call.position, replacement));
+            replacements.push((call.position.clone(), replacement));
         }
 
         let mut text = self.text.clone();
         replacements.sort_unstable_by_key(|(position, _)| position.start);
         for (position, replacement) in replacements.into_iter().rev() {
-            text.replace_range(position.clone(), &replacement);
+            text.replace_range(position, &replacement);
         }
         text.replace(WINDOW_PLACEHOLDER, &format!("{}s", step_ms / 1000))
     }
