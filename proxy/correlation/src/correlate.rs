@@ -29,6 +29,8 @@ mod start;
 mod tests;
 mod trace_reference;
 
+use std::sync::Arc;
+
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join, try_join_all, try_join3};
 use tricord_api::types::correlate::CorrelateReport;
@@ -104,6 +106,8 @@ pub struct CorrelateRequest {
     pub max_examples: usize,
     /// The tenant's source link settings.
     pub source_links: Vec<SourceLinkOverride>,
+    /// The knowledge of attribute names and exporters.
+    pub definitions: Arc<EntityDefinitions>,
 }
 
 /// The neighbors of a starting point, and the intermediate results that also select its alerts and changes.
@@ -185,7 +189,7 @@ async fn find_related(
             &mut edges,
             &entries,
             period.widen(RESOURCE_LOOKBACK_MS, 0),
-            EntityDefinitions::built_in()?,
+            &request.definitions,
         )
         .await?;
     }

@@ -8,6 +8,10 @@ use std::f64::consts::LN_10;
 pub(crate) const SIGNIFICANT_SURPRISE: f64 = 3.5;
 /// The absence of hits means something only if at least this many were expected.
 pub(crate) const MIN_EXPECTED_HITS: f64 = 3.0;
+/// A figure has become worse if it has risen by this factor. A share of failures must also have risen by this difference.
+pub const MIN_FACTOR: f64 = 1.5;
+/// See [`MIN_FACTOR`].
+pub const MIN_SHARE_INCREASE: f64 = 0.005;
 
 /// A number of hits among a number of trials.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

@@ -13,6 +13,7 @@ const ENDED_RELATIVE_SHARE: f64 = 0.15;
 const MAX_TRANSIENT_STEPS: usize = 2;
 /// A step without events counts as this part of a normal step.
 const IDLE_STEP_WEIGHT: f64 = 0.25;
+const MAX_SCRAPE_INTERVAL_MS: i64 = 300_000;
 
 /// How a deviation relates to the window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,10 +48,12 @@ impl Deviation {
         let idle_total = IDLE_STEP_WEIGHT * deviation.sum(periods.window_steps.clone()).total
             / periods.window_steps.len() as f64;
 
-        // The steps between two samples of a counter are empty too, so gaps like those in the window do not count.
-        let active: Vec<usize> =
-            periods.window_steps.clone().filter(|step| deviation.steps[*step].total > 0.0).collect();
-        let usual_gap = active.windows(2).map(|pair| pair[1] - pair[0] - 1).min().unwrap_or(0);
+        // The steps between two samples of a counter are empty too, so the usual gaps do not count.
+        let recent = periods.first_recent_step..periods.window_steps.end;
+        let active: Vec<usize> = recent.filter(|step| deviation.steps[*step].total > 0.0).collect();
+        let shortest_gap = active.windows(2).map(|pair| pair[1] - pair[0] - 1).min();
+        let usual_gap =
+            shortest_gap.filter(|gap| *gap as i64 * periods.step_ms() < MAX_SCRAPE_INTERVAL_MS).unwrap_or(0);
 
         let mut idle_steps = 0;
         let mut excess = 0.0;
@@ -175,10 +178,11 @@ mod tests {
     fn the_steps_between_scrapes_are_no_recovery() {
         let window = Period { start_ms: 315_000, end_ms: 435_000 };
         let periods = AnalysisPeriods::new(window, Period { start_ms: 0, end_ms: 15_000 }, window.start_ms);
-        let scrapes = (0..periods.step_count()).map(|step| usize::from(step % 4 == 0));
-        let steps = scrapes.map(|count| Proportion::new(400 * count, 1000 * count)).collect();
-
-        assert_eq!(Deviation::new(steps, 0.3, &periods).onset, 4);
+        for interval in [4, 8] {
+            let scrapes = (0..periods.step_count()).map(|step| usize::from(step % interval == 0));
+            let steps = scrapes.map(|count| Proportion::new(400 * count, 1000 * count)).collect();
+            assert_eq!(Deviation::new(steps, 0.3, &periods).onset, interval);
+        }
     }
 
     #[test]

@@ -6,18 +6,26 @@ use tricord_api::types::catalog::{RequestStats, ServiceDetails, ServiceSymptom, 
 
 use crate::period::HOUR_MS;
 use crate::resource::ServiceId;
+use crate::significance::{MIN_FACTOR, MIN_SHARE_INCREASE};
 
 /// Fewer requests say nothing about latency or silence.
 const MIN_REQUESTS: u64 = 20;
 /// A smaller increase in the number of errors, which has a Poisson distribution, counts as noise.
 const MIN_STANDARD_DEVIATIONS: f64 = 3.0;
+/// A service that had no requests in the previous hour is failing from this ratio.
+const NEW_SERVICE_ERROR_RATIO: f64 = 0.02;
 
-/// Returns whether the error ratio has risen. The factor and the margin are those of deployment verdicts.
+/// Returns whether the error ratio has risen.
 fn has_more_errors(now: RequestStats, before: RequestStats) -> bool {
-    let expected = before.error_ratio * now.requests as f64;
+    // A few earlier requests without an error do not show that errors are unusual.
+    let undetectable_ratio =
+        (RequestStats::MIN_ERRORS as f64 / before.requests as f64).min(NEW_SERVICE_ERROR_RATIO / 2.0);
+    let expected = before.error_ratio.max(undetectable_ratio) * now.requests as f64;
+
+    let min_increase = if before.requests > 0 { MIN_SHARE_INCREASE } else { NEW_SERVICE_ERROR_RATIO };
     now.errors >= RequestStats::MIN_ERRORS
         && now.errors as f64 - expected >= MIN_STANDARD_DEVIATIONS * expected.sqrt()
-        && now.error_ratio >= (before.error_ratio * 1.5).max(before.error_ratio + 0.005)
+        && now.error_ratio >= (before.error_ratio * MIN_FACTOR).max(before.error_ratio + min_increase)
 }
 
 fn is_slower(now: ServiceTraffic, before: ServiceTraffic) -> bool {
@@ -29,7 +37,7 @@ fn is_slower(now: ServiceTraffic, before: ServiceTraffic) -> bool {
 fn rate(details: &mut ServiceDetails, has_incident: bool, observed_ms: i64) {
     let before = details.previous_hour.unwrap_or_default();
     if let Some(ServiceTraffic { stats, .. }) = &mut details.traffic {
-        stats.is_failing |= before.stats.requests > 0 && has_more_errors(*stats, before.stats);
+        stats.is_failing |= has_more_errors(*stats, before.stats);
     }
 
     let now = details.traffic.unwrap_or_default();
@@ -116,6 +124,7 @@ mod tests {
             ("flaky", 11.0, 0.1),
             ("host", 0.0, 0.0),
             ("logs", 0.0, 0.0),
+            ("new", 25.0, 0.1),
             ("noisy", 35.0, 0.1),
             ("slow", 0.0, 0.3),
         ]);
@@ -126,7 +135,7 @@ mod tests {
         );
         let expected = json!({
             "broken": ["errors"], "failing": ["errors"], "flaky": [], "gone": ["no_requests"], "host": ["down"], "logs": [],
-            "noisy": [], "slow": ["latency"],
+            "new": ["errors"], "noisy": [], "slow": ["latency"],
         });
         assert_eq!(json!(symptoms), expected);
     }

@@ -5,17 +5,14 @@
 
 use tricord_api::types::verdict::RegressionAssessment;
 
-use crate::significance::{Proportion, binomial_surprise};
+use crate::significance::{MIN_FACTOR, MIN_SHARE_INCREASE, Proportion, binomial_surprise};
 
 /// The length of the slices of the baseline that show its normal variation.
 pub(super) const SLICE_MINUTES: usize = 5;
 /// The fewest requests or log lines on each side of a comparison.
 pub(super) const MIN_TRIALS: f64 = 20.0;
-/// A share or a level must exceed its expected value by this factor.
-const MIN_FACTOR: f64 = 1.5;
 /// The factor by which a value varies without a cause, beyond sampling noise.
 const NORMAL_FACTOR: f64 = 1.25;
-const MIN_SHARE_INCREASE: f64 = 0.005;
 const MIN_REGRESSION_SURPRISE: f64 = 3.0;
 /// A level is the median of this number of final minutes, which ignores the startup of a process.
 const LEVEL_MINUTES: usize = 3;

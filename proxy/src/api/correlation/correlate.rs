@@ -46,6 +46,7 @@ fn parse_request(params: &CorrelateParams, call: &ApiCall) -> Result<CorrelateRe
         signals: parse_signals(&params.signals)?,
         max_examples: max_examples as usize,
         source_links,
+        definitions: call.proxy.entity_definitions(),
     })
 }
 
