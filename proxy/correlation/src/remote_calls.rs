@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use tricord_fragment::operation_stats::{
-    Callee, OperationField, OperationKey, OperationOutcome, OperationRole, SERVICE_ATTRIBUTES, SpanExample,
+    Callee, OperationField, OperationKey, OperationOutcome, OperationRole, SpanExample, service_labels,
 };
 use tricord_model::{SpanRecord, TraceId, protobuf};
 use tricord_proxy_engine::Error;
@@ -86,10 +86,8 @@ fn call_kind(key: &OperationKey) -> Option<OperationKey> {
     let has_system = [OperationField::DatabaseSystem, OperationField::MessagingSystem]
         .iter()
         .any(|field| key.field(*field).is_some());
-    (key.role == OperationRole::Call && key.callee.is_none() && !has_system).then(|| OperationKey {
-        resource: key.resource.filtered(|name| SERVICE_ATTRIBUTES.contains(&name)),
-        ..key.clone()
-    })
+    (key.role == OperationRole::Call && key.callee.is_none() && !has_system)
+        .then(|| OperationKey { resource: service_labels(&key.resource), ..key.clone() })
 }
 
 /// Returns an example of each kind of call in each sample: later samples first, then failures, then frequent calls.
@@ -116,7 +114,7 @@ fn list_callees(spans: &[SpanRecord]) -> HashMap<[u8; 8], RemoteCallee> {
     let servers = || spans.iter().filter(|span| protobuf::number(&span.span, SPAN_KIND) == KIND_SERVER);
     let describe = |span: &SpanRecord| RemoteCallee {
         callee: Callee {
-            service: resource_labels(span).filtered(|name| SERVICE_ATTRIBUTES.contains(&name)),
+            service: service_labels(&resource_labels(span)),
             endpoint: protobuf::text(&span.span, SPAN_NAME).into(),
         },
         has_failed: protobuf::number(protobuf::bytes(&span.span, SPAN_STATUS), STATUS_CODE) == STATUS_ERROR,

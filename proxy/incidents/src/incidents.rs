@@ -67,6 +67,11 @@ fn is_open(incident: &Incident) -> bool {
     incident.status == IncidentStatus::Open
 }
 
+/// Returns the end of an incident's problem, or the largest time if it continues.
+fn end_s(incident: &Incident) -> i64 {
+    incident.recovered_s.or(incident.resolved_s).unwrap_or(i64::MAX)
+}
+
 /// Sorts the open incidents first, by severity, and otherwise the newest first.
 fn sort(incidents: &mut [Incident]) {
     incidents.sort_by_key(|incident| {
@@ -137,9 +142,8 @@ pub async fn find_harming(
 
     let service = service_entity(service);
     Ok(incidents.into_iter().find(|incident| {
-        let end_s = incident.recovered_s.or(incident.resolved_s).unwrap_or(i64::MAX);
         incident.cause.kind == FindingKind::Harm
-            && (incident.onset_s..end_s).contains(&(time_ms / 1000))
+            && (incident.onset_s..end_s(incident)).contains(&(time_ms / 1000))
             && matching::involved_services(incident)
                 .iter()
                 .any(|own| service.name.is_empty() || matching::is_same_entity(own, &service))
@@ -153,8 +157,7 @@ pub async fn list_involved_services(session: &CorrelationSession<'_>, period: Pe
         .inspect_err(|error| session.warn(format!("the symptoms omit incidents: {error}")))
         .unwrap_or_default();
     incidents.retain(|incident| {
-        let end_s = incident.recovered_s.or(incident.resolved_s).unwrap_or(i64::MAX);
-        incident.onset_s <= period.end_ms / 1000 && end_s > period.start_ms / 1000
+        incident.onset_s <= period.end_ms / 1000 && end_s(incident) > period.start_ms / 1000
     });
 
     let entities = incidents.iter().flat_map(matching::involved_services);

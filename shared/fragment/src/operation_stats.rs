@@ -17,6 +17,12 @@ pub const SERVICE_ATTRIBUTES: [&str; 5] = [
     "k8s.namespace.name",
 ];
 
+/// Returns the [`SERVICE_ATTRIBUTES`] of a resource.
+#[must_use]
+pub fn service_labels(resource: &Labels) -> Labels {
+    resource.filtered(|name| SERVICE_ATTRIBUTES.contains(&name))
+}
+
 /// A property of an operation. The query lists the span attributes that can hold each property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

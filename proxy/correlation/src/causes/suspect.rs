@@ -176,10 +176,7 @@ impl<'a> BlameContext<'a> {
 
     /// Returns whether a symptom was observed only in the metrics of a proxy's backend.
     pub(super) fn is_proxied(&self, symptom: &Symptom) -> bool {
-        self.graph
-            .operation(symptom.groups[0])
-            .definition()
-            .is_some_and(|index| self.definitions.requests[index].is_proxy)
+        self.graph.operation(symptom.groups[0]).is_proxied(self.definitions)
     }
 
     /// Returns whether calls time out within their usual duration, although the callee is as fast as before.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tricord_api::types::entities::{EntityId, EntityKind};
-use tricord_fragment::operation_stats::SERVICE_ATTRIBUTES;
+use tricord_fragment::operation_stats::service_labels;
 use tricord_model::{Labels, METRIC_NAME, Signal, is_compatible, series_identity};
 use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity, resolve_labels};
 
@@ -87,7 +87,7 @@ pub fn workload_name<'a>(labels: &'a Labels, pod: &'a str) -> &'a str {
 pub struct EntityDirectory {
     entries: Vec<CatalogEntry>,
     by_labels: HashMap<(Signal, Labels), usize>,
-    /// The services with spans, by their [`SERVICE_ATTRIBUTES`].
+    /// The services with spans, by their [`service_labels`].
     by_service_labels: HashMap<Labels, Arc<ServiceId>>,
     by_name: HashMap<String, BTreeSet<ServiceId>>,
     /// The services on each host or in each pod, with the port of their scrape address or an empty string.
@@ -107,7 +107,7 @@ impl EntityDirectory {
 
             let service = ServiceId::from(&entry.resource);
             if entry.signal == Signal::Traces {
-                let labels = entry.labels.filtered(|name| SERVICE_ATTRIBUTES.contains(&name));
+                let labels = service_labels(&entry.labels);
                 by_service_labels.entry(labels).or_insert_with(|| Arc::new(service.clone()));
             }
             if !service.name.is_empty() {
@@ -127,11 +127,11 @@ impl EntityDirectory {
 
     /// Returns the process that has the identity attributes of a span.
     pub(super) fn span_process(&self, attributes: &Labels) -> ResourceId {
-        let service = self.span_service(&attributes.filtered(|name| SERVICE_ATTRIBUTES.contains(&name)));
+        let service = self.span_service(&service_labels(attributes));
         ResourceId { service: (*service).clone(), ..self.resolve(Signal::Traces, attributes.clone()).into() }
     }
 
-    /// Returns the service that has the [`SERVICE_ATTRIBUTES`] of a span.
+    /// Returns the service that has the [`service_labels`] of a span.
     pub(super) fn span_service(&self, attributes: &Labels) -> Arc<ServiceId> {
         let known = self.by_service_labels.get(attributes).cloned();
         known.unwrap_or_else(|| Arc::new(ServiceId::from(&resolve_labels(Signal::Traces, attributes))))
@@ -166,10 +166,7 @@ impl EntityDirectory {
     /// Returns the only service that has the name of `wanted` and does not contradict its other fields.
     pub(crate) fn find_service(&self, wanted: &ServiceId) -> Option<&ServiceId> {
         let services = self.by_name.get(&wanted.name)?;
-        let mut compatible = services.iter().filter(|service| {
-            is_compatible(&service.environment, &wanted.environment)
-                && is_compatible(&service.namespace, &wanted.namespace)
-        });
+        let mut compatible = services.iter().filter(|service| service.is_compatible_with(wanted));
         services.get(wanted).or_else(|| compatible.next().filter(|_| compatible.next().is_none()))
     }
 

@@ -10,6 +10,7 @@ use tricord_model::text::quote;
 use tricord_model::{Signal, escape_regexp};
 
 use super::directory::{is_internal_host, split_address};
+use crate::definitions::EntityDefinitions;
 use crate::resource::{REQUEST_SPAN, ResourceId, ServiceId};
 
 /// A database, cache, queue or external API.
@@ -130,6 +131,11 @@ pub(crate) fn describe_rejection(status: u16) -> String {
 impl Operation {
     pub fn service(&self) -> &ServiceId {
         &self.process.service
+    }
+
+    /// Returns whether the operation comes from the metrics of a proxy's backend.
+    pub(crate) fn is_proxied(&self, definitions: &EntityDefinitions) -> bool {
+        self.definition().is_some_and(|index| definitions.requests[index].is_proxy)
     }
 
     pub(crate) fn is_failed(&self) -> bool {

@@ -423,8 +423,7 @@ pub(super) async fn add(
     operations.extend(readings.into_iter().flat_map(|reading| reading.operations));
 
     // The metrics of a proxy's backends repeat those of its HTTP client, under other names.
-    let is_proxied =
-        |operation: &Operation| operation.definition().is_some_and(|index| definitions[index].is_proxy);
+    let is_proxied = |operation: &Operation| operation.is_proxied(reader.definitions);
     keep_first_source(
         operations,
         |one| (one.service().clone(), one.role),

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use tricord_api::types::catalog::{LatencyQuantiles, RequestStats, ServiceTraffic};
-use tricord_fragment::operation_stats::{OperationOutcome, OperationStatsQuery, SERVICE_ATTRIBUTES};
+use tricord_fragment::operation_stats::{OperationOutcome, OperationStatsQuery, service_labels};
 use tricord_model::duration_buckets::{BUCKETS_PER_DOUBLING, bucket_index, midpoint_ns};
 use tricord_model::text::quote;
 use tricord_model::{Labels, Signal};
@@ -77,14 +77,10 @@ type TotalsByService<'a> = BTreeMap<&'a ServiceId, RequestTotals>;
 struct TrafficReader<'a> {
     session: &'a CorrelationSession<'a>,
     window: Period,
-    /// The services by their [`SERVICE_ATTRIBUTES`].
+    /// The services by their [`service_labels`].
     by_labels: HashMap<Labels, &'a ServiceId>,
     /// The services that roll-ups can count.
     by_name: BTreeMap<&'a str, &'a ServiceId>,
-}
-
-fn service_labels(resource: &Labels) -> Labels {
-    resource.filtered(|name| SERVICE_ATTRIBUTES.contains(&name))
 }
 
 /// Returns the name that all services have.
@@ -187,6 +183,10 @@ impl<'a> TrafficReader<'a> {
                 session.warn("the requests of services with equal names may be estimated from the traces that sampling kept".to_owned());
             }
             totals = found;
+        }
+
+        if self.by_name.is_empty() {
+            return Ok(totals);
         }
 
         for (service, counted) in self.read_rollups().await? {

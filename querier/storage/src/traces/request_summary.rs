@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use foldhash::HashMap;
-use tricord_fragment::operation_stats::SERVICE_ATTRIBUTES;
+use tricord_fragment::operation_stats::service_labels;
 use tricord_model::captures::is_capture_resource;
 use tricord_model::duration_buckets::bucket_index;
 use tricord_model::{Labels, SpanRecord, span_weight};
@@ -40,7 +40,7 @@ pub struct RequestRow {
 /// The requests among some spans, without DeepFlow's captures.
 #[derive(Debug, Default)]
 pub(crate) struct RequestSummary {
-    /// The distinct [`SERVICE_ATTRIBUTES`] of their resources.
+    /// The distinct [`service_labels`] of their resources.
     pub(crate) services: Vec<Labels>,
     /// The requests, ordered by start time.
     pub(crate) requests: Vec<RequestRow>,
@@ -85,7 +85,7 @@ impl RequestSummaryBuilder {
     }
 
     fn service_index(&mut self, resource: &Bytes) -> Option<u32> {
-        let identify = || resource_labels(resource).filtered(|name| SERVICE_ATTRIBUTES.contains(&name));
+        let identify = || service_labels(&resource_labels(resource));
         let service = self
             .resources
             .entry(resource.clone())

@@ -6,14 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexSet;
-use tricord_fragment::operation_stats::{
-    FieldValue, OperationField, OperationStatsQuery, SERVICE_ATTRIBUTES,
-};
+use tricord_fragment::operation_stats::{FieldValue, OperationField, OperationStatsQuery, service_labels};
 use tricord_model::captures::is_capture_resource;
 use tricord_model::text::truncate_chars;
 use tricord_model::{Labels, SpanRecord, TraceId, protobuf, span_weight};
 use tricord_storage as storage;
-use tricord_storage::traces::{SpanBlock, SpanContext, column};
+use tricord_storage::traces::{SpanBlock, column};
 use tricord_traceql::columns::SpanColumns as _;
 use tricord_traceql::value::Kind;
 
@@ -34,7 +32,6 @@ const STATUS_CODE: u32 = 3;
 const STATUS_ERROR: u64 = 2;
 
 const MAX_EXCEPTION_CHARS: usize = 200;
-const MAX_CACHED_CONTEXTS: usize = 8_192;
 
 /// The ID of an interned string. The empty string has the ID 0.
 pub(super) type StringId = u32;
@@ -95,8 +92,6 @@ pub(super) struct FactReader {
     field_sets: IndexSet<FieldIds, RandomState>,
     /// The indexes of the identity labels and service labels of each encoded resource, unless it is skipped.
     resources: HashMap<Bytes, Option<[u32; 2]>, RandomState>,
-    /// The process of each context, by its address. The blocks in memory share their contexts.
-    contexts: HashMap<usize, (Arc<SpanContext>, Option<SpanProcess>), RandomState>,
     string_bytes: usize,
 }
 
@@ -109,7 +104,6 @@ impl FactReader {
             labels: IndexSet::default(),
             field_sets: IndexSet::default(),
             resources: HashMap::default(),
-            contexts: HashMap::default(),
             string_bytes: 0,
         }
     }
@@ -157,19 +151,6 @@ impl FactReader {
         Some(SpanProcess { resource, service, scope: self.intern(protobuf::text(scope, SCOPE_NAME)) })
     }
 
-    fn read_context(&mut self, context: &Arc<SpanContext>) -> Option<SpanProcess> {
-        let address = Arc::as_ptr(context).addr();
-        if let Some((_, process)) = self.contexts.get(&address) {
-            return *process;
-        }
-
-        let process = self.read_process(&context.resource, &context.scope);
-        if self.contexts.len() < MAX_CACHED_CONTEXTS {
-            self.contexts.insert(address, (Arc::clone(context), process));
-        }
-        process
-    }
-
     fn intern_resource(&mut self, resource: &[u8]) -> Option<[u32; 2]> {
         let identity = storage::resource_labels(resource);
         let is_other = |service: &str| identity.get("service.name").unwrap_or_default() != service;
@@ -178,7 +159,7 @@ impl FactReader {
         }
 
         self.string_bytes += resource.len();
-        let service = identity.filtered(|name| SERVICE_ATTRIBUTES.contains(&name));
+        let service = service_labels(&identity);
         Some([identity, service].map(|labels| self.labels.insert_full(labels).0 as u32))
     }
 
@@ -284,7 +265,9 @@ impl FactReader {
         rows.retain(|row| {
             let index = block.headers()[*row].context as usize;
             let context = &block.contexts()[index];
-            processes[index].get_or_insert_with(|| self.read_context(context)).is_some()
+            processes[index]
+                .get_or_insert_with(|| self.read_process(&context.resource, &context.scope))
+                .is_some()
         });
         if rows.is_empty() {
             return Ok(());
