@@ -15,7 +15,7 @@ const MAX_STRING_BYTES: usize = 256;
 /// Maximum number of secrets whose last use is tracked.
 const MAX_TRACKED_SECRETS: usize = 100_000;
 /// Maximum number of tenants in the cluster status.
-const MAX_TENANTS: usize = 1000;
+const MAX_TENANTS: usize = 10_000;
 /// Maximum number of warnings in the cluster status.
 pub(crate) const MAX_WARNINGS: usize = 100;
 const MAX_LISTED_ADDRESSES: usize = 5;
@@ -94,6 +94,12 @@ impl ProcessRegistry {
             |report: &pb::ProcessReport| report.address.clone().map(|address| (address.role, address.http));
         reports.sort_by_cached_key(sort_key);
         reports
+    }
+
+    /// Returns the HTTP addresses of the processes that have disabled continuous inspection.
+    pub(crate) fn without_inspection(&self) -> Vec<String> {
+        let skipping = self.heartbeats().filter(|heartbeat| heartbeat.skips_inspection);
+        skipping.filter_map(|heartbeat| Some(heartbeat.address.as_ref()?.http.clone())).collect()
     }
 
     /// Returns a warning for each setting that differs between processes. Versions are not compared with each other,

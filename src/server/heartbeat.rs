@@ -36,6 +36,7 @@ pub(crate) fn start(
 
     let digests = process.setting_digests.clone();
     digests.add_settings(role, &process.settings);
+    let skips_inspection = process.settings.rules.inspection_interval.is_zero();
 
     let exposure = ExposureMonitor::new(role, process);
     let client_auth = process.client_auth.clone();
@@ -55,6 +56,7 @@ pub(crate) fn start(
         HeartbeatReport {
             tenants: ingester.tenant_usage(),
             setting_digests: digests.to_vec(),
+            skips_inspection,
             credentials: last_uses.into_iter().map(credential).collect(),
             warnings: exposure
                 .check()

@@ -42,13 +42,7 @@ const SHARED_SETTINGS: [(ProcessRole, &[&str]); 4] = [
     ),
     (
         ProcessRole::Proxy,
-        &[
-            "federation",
-            "proxy.lookback_delta",
-            "rules.evaluation_interval",
-            "rules.inspection_interval",
-            "rules.incident_notifications",
-        ],
+        &["federation", "proxy.lookback_delta", "rules.evaluation_interval", "rules.incident_notifications"],
     ),
 ];
 

@@ -197,6 +197,7 @@ impl Metadata for MetadataMember {
             drains: drains.collect(),
             absent: dead_nodes.collect(),
             processes: controller.processes.processes(now),
+            without_inspection: controller.processes.without_inspection(),
             tenants: process_registry::aggregate_tenant_usage(controller.all_heartbeats()),
             credentials: controller.processes.credential_usage(),
             behind: upgrade_blockers,

@@ -14,7 +14,7 @@ use super::ReplicaManager;
 /// Interval between counts. With many tenants, counting takes longer than the rest of a status report.
 const COUNT_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of tenants in a heartbeat.
-const MAX_TENANTS: usize = 1_000;
+const MAX_TENANTS: usize = 10_000;
 
 /// The latest counts and the time at which they were taken.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 //! Each tenant is inspected by one of the live query proxies, chosen by rendezvous hashing. No lease is needed. Incidents
 //! change under the edit lock, so two proxies that briefly disagree only repeat work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -28,8 +28,6 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_CONCURRENT_INSPECTIONS: usize = 2;
 /// A tenant is inspected for this long after its last data, so that the silence is found.
 const IDLE_GRACE_PERIOD: Duration = Duration::from_secs(15 * 60);
-/// Other proxies remember an idle tenant for as long as its outage is reported, because they may have to take it over.
-const IDLE_TENANT_TTL: Duration = Duration::from_secs(25 * 3600);
 const MAX_SNAPSHOT_ATTEMPTS: u8 = 3;
 
 /// The state of a tenant that has sent data or may have open incidents.
@@ -106,8 +104,7 @@ impl Inspector {
         Self { engine, definitions, ruler, address, snapshot_quota, duration_seconds, failures }
     }
 
-    /// Inspects at every interval, and never returns. The `initial` tenants are inspected once even if they are idle,
-    /// because their data may have stopped before this process started.
+    /// Inspects at every interval, and never returns. The `initial` tenants apply until the cluster status is available.
     pub async fn run(self, interval: Duration, initial: Vec<Tenant>) {
         let mut tenants: BTreeMap<Tenant, InspectedTenant> =
             initial.into_iter().map(|tenant| (tenant, InspectedTenant::default())).collect();
@@ -123,6 +120,7 @@ impl Inspector {
             if let Ok(status) = self.engine.scatter().cluster().status(STATUS_TIMEOUT).await {
                 let view = ClusterView::new(&status);
                 inspectors = list_inspectors(&view).into_iter().map(str::to_owned).collect();
+                inspectors.retain(|address| !status.without_inspection.contains(address));
                 track_active_tenants(&mut tenants, &view, &self.engine.federation());
             } else {
                 // Any of them may be sending data.
@@ -223,15 +221,21 @@ impl Inspector {
     }
 }
 
-/// Marks the tenants that send data as active, and forgets those that have long been idle.
+/// Marks the tenants that send data as active. The other tenants with stored data are inspected once, because their data
+/// may have stopped before this process started.
 fn track_active_tenants(
     tenants: &mut BTreeMap<Tenant, InspectedTenant>,
     view: &ClusterView,
     federation: &Federation,
 ) {
-    tenants.retain(|_, state| {
-        state.last_active.is_none() || state.was_active_within(IDLE_TENANT_TTL) || !state.open.is_empty()
+    let stored: BTreeSet<Tenant> =
+        view.tenants.iter().filter_map(|usage| Tenant::new(&usage.tenant).ok()).collect();
+    tenants.retain(|tenant, state| {
+        stored.contains(tenant) || state.was_active_within(IDLE_GRACE_PERIOD) || !state.open.is_empty()
     });
+    for tenant in stored {
+        tenants.entry(tenant).or_default();
+    }
 
     let active = view.tenants.iter().filter(|usage| usage.items_per_s > 0.0);
     // The entry point of a federation does not know when its members receive data.

@@ -49,6 +49,8 @@ pub struct HeartbeatReport {
     pub warnings: Vec<String>,
     /// A hash of each setting that must be equal on all processes.
     pub setting_digests: Vec<(String, u64)>,
+    /// Whether continuous inspection is disabled.
+    pub skips_inspection: bool,
 }
 
 /// Handle to the heartbeat thread. Dropping it stops the heartbeats without deregistering, so the node is
@@ -168,6 +170,7 @@ impl HeartbeatSender {
             credentials: report.credentials,
             warnings: report.warnings,
             setting_digests: report.setting_digests.into_iter().collect(),
+            skips_inspection: report.skips_inspection,
             session: 0,
         };
         match member.heartbeat(request).await {

@@ -55,6 +55,7 @@ impl StatelessHeartbeatSender {
             credentials: report.credentials,
             warnings: report.warnings,
             setting_digests: report.setting_digests.into_iter().collect(),
+            skips_inspection: report.skips_inspection,
             session,
             ..Default::default()
         };

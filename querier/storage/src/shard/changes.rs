@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use tricord_model::{Seq, Signal, Tenant};
 
 /// Maximum number of tracked tenants per signal. The least recently probed tenant is evicted.
-const MAX_TENANTS: usize = 1024;
+const MAX_TENANTS: usize = 10_000;
 /// Maximum number of runs in one history.
 const MAX_RUNS: usize = 15;
 /// Timestamps are rounded down to this resolution, so that most entries extend the last run.
