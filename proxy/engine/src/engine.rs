@@ -19,6 +19,7 @@ use crate::resources::QueryResources;
 use crate::result_cache::ResultCache;
 use crate::scatter::{ScatterConfig, ScatterExecutor};
 use crate::settings::EngineSettings;
+use crate::summary_cache::SummaryCache;
 use crate::tenants::TenantSet;
 
 /// The admission queue, memory budget and data node connections that all queries of a process share.
@@ -30,6 +31,7 @@ pub struct Engine {
     metrics: EngineMetrics,
     documents: DocumentCache,
     results: Option<ResultCache>,
+    summaries: SummaryCache,
     federation: RwLock<Arc<Federation>>,
 }
 
@@ -59,6 +61,7 @@ impl Engine {
         );
 
         let documents = DocumentCache::new(memory.clone());
+        let summaries = SummaryCache::new(&memory);
         let results =
             ResultCache::new(settings.result_cache_bytes, memory.clone(), metrics.cache_bytes.clone());
         Self {
@@ -69,6 +72,7 @@ impl Engine {
             metrics,
             documents,
             results,
+            summaries,
             federation: RwLock::default(),
         }
     }
@@ -146,6 +150,10 @@ impl Engine {
 
     pub(crate) fn document_cache(&self) -> &DocumentCache {
         &self.documents
+    }
+
+    pub(crate) fn summary_cache(&self) -> &SummaryCache {
+        &self.summaries
     }
 
     /// Returns the result cache, unless it is disabled.

@@ -66,6 +66,19 @@ impl<K: Eq + Hash + AsRef<Tenant>, V> FairCache<K, V> {
         }
     }
 
+    pub(crate) fn tenants(&self) -> Vec<Tenant> {
+        self.tenant_bytes.keys().cloned().collect()
+    }
+
+    /// Removes the entries of one tenant for which `is_kept` is false.
+    pub(crate) fn retain(&mut self, tenant: &Tenant, is_kept: impl Fn(&K, &V) -> bool) {
+        let keys =
+            self.eviction_order.range((tenant.clone(), 0)..(tenant.clone(), u64::MAX)).map(|(_, key)| key);
+        let removed: Vec<Arc<K>> =
+            keys.filter(|key| !is_kept(key, &self.entries[*key].value)).cloned().collect();
+        removed.iter().for_each(|key| self.remove(key));
+    }
+
     fn next_victim(&self) -> Option<Arc<K>> {
         let (_, largest) = self.tenants_by_size.last()?;
         let (_, oldest) = self.eviction_order.range((largest.clone(), 0u64)..).next()?;

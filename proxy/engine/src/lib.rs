@@ -26,7 +26,7 @@
 //! the query on all data nodes.
 //!
 //! The engine knows no client protocol. Its only state is the shard map, the admission queue, recent latencies
-//! and the caches of documents and results.
+//! and the caches of documents, results and summaries.
 //!
 //! `plan::pushdown` is the table of pushdown rules.
 
@@ -67,6 +67,7 @@ mod session;
 mod settings;
 pub mod sql;
 mod step_reuse;
+pub mod summary_cache;
 pub mod tags;
 mod tenant_fanout;
 mod tenants;

@@ -20,7 +20,7 @@ const MEMORY_DIVISOR: u64 = 8;
 const ENTRY_DIVISOR: u64 = 16;
 const ENTRY_OVERHEAD_BYTES: u64 = 512;
 /// Estimated size of the epoch and the position of one shard.
-const SHARD_BYTES: u64 = 32;
+pub(crate) const SHARD_BYTES: u64 = 32;
 
 /// Identifies a range query, apart from its exact start and end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -144,7 +144,7 @@ fn latest_cutoff_ms(engine: &Engine, tenant: &Tenant, signal: Signal, now_ms: i6
 
 /// Returns `None` unless every shard responds. The query itself then waits for the shard or reports the error.
 #[tricord_runtime::boxed_future]
-async fn probe_changes(
+pub(crate) async fn probe_changes(
     engine: &Engine,
     context: &QueryContext,
     shards: ShardSelection,
