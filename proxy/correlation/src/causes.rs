@@ -50,20 +50,20 @@ use std::sync::Arc;
 
 use futures::future::try_join;
 use tricord_api::types::causes::CausesReport;
-use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::definitions::EntityDefinitions;
 use crate::period::{MINUTE_MS, Period};
-use crate::reader::{
-    EntityDirectory, MetricSeries, OperationOptions, SystemReader, Timeline, assign_exporters,
-};
+use crate::reader::{EntityDirectory, OperationOptions, SystemReader, Timeline, assign_exporters};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
+pub use failure_text::shorten;
+pub use harm::TIME_WEIGHT;
 use investigation::Investigation;
-use periods::{AnalysisPeriods, default_baseline, history_of};
-use request_analysis::{RequestAnalysis, is_selected};
+use periods::AnalysisPeriods;
+pub use periods::{default_baseline, history_of};
+use request_analysis::RequestAnalysis;
 
 /// Newer data is not analyzed. Its spans and log lines may still be in transit, and would seem to have vanished.
 pub const EXPORT_DELAY_MS: i64 = 15_000;
@@ -142,12 +142,7 @@ pub enum AnalysisDepth {
 pub struct SystemAnalysis {
     /// The ranked causes.
     pub report: CausesReport,
-    /// The entities that the analysis covered.
-    pub directory: EntityDirectory,
-    /// The steps at which the analysis read its series.
-    pub timeline: Timeline,
-    /// The series that are meaningful without a baseline.
-    pub states: Vec<MetricSeries>,
+    timeline: Timeline,
     /// The services whose rejections with a 4xx status have replaced successes.
     pub(crate) rejecting: BTreeSet<ServiceId>,
 }
@@ -213,20 +208,23 @@ pub async fn analyze_system(
         .entries()
         .iter()
         .filter(|entry| !entry.is_span_metrics() && !entry.resource.service.is_empty());
-    let known: BTreeSet<ServiceId> = entries.clone().map(|entry| ServiceId::from(&entry.resource)).collect();
+    let known: BTreeSet<ServiceId> = entries.map(|entry| ServiceId::from(&entry.resource)).collect();
 
-    let selected = entries.filter(|entry| is_selected(&request.service, &ServiceId::from(&entry.resource)));
-    let first_seen = selected.map(|entry| (entry.signal != Signal::Traces, entry.first_seen_ms)).min();
-    let first_of_any_ms = || directory.entries().iter().map(|entry| entry.first_seen_ms).min();
-    let first_seen_ms = first_seen.map(|(_, time_ms)| time_ms).or_else(first_of_any_ms);
-    let baseline = request.baseline.unwrap_or_else(|| default_baseline(after_lead, first_seen_ms));
+    let baseline =
+        request.baseline.unwrap_or_else(|| default_baseline(after_lead, &directory, &request.service));
     let periods = AnalysisPeriods::new(window, baseline, lead_end_ms);
 
     let timeline = periods.timeline.clone();
     let reader = SystemReader::new(session, &request.definitions, &directory, &timeline).await?;
     let options = OperationOptions { service: None, is_for_causes: true };
-    let (operations, mut metrics) =
-        try_join(reader.read_operations(options), reader.read_health_metrics()).await?;
+    let read_metrics = async {
+        if depth == AnalysisDepth::Thorough || directory.is_small() {
+            reader.read_health_metrics().await
+        } else {
+            reader.read_changed_metrics().await
+        }
+    };
+    let (operations, mut metrics) = try_join(reader.read_operations(options), read_metrics).await?;
     assign_exporters(&mut metrics, &operations.operations);
 
     let filter = request.service.clone();
@@ -236,7 +234,6 @@ pub async fn analyze_system(
     let analyze = move || RequestAnalysis::new(operations, periods, &filter, known, has_default_baseline);
     let analysis = tricord_runtime::blocking_when(true, analyze).await;
 
-    let states = metrics.iter().filter(|series| series.definition.is_state()).cloned().collect();
     let rejected = analysis
         .graph
         .operations
@@ -244,5 +241,5 @@ pub async fn analyze_system(
         .filter(|one| one.role.is_inbound() && one.rejection.is_some() && one.is_failed());
     let rejecting = rejected.map(|one| one.service().clone()).collect();
     let report = Investigation::new(&reader, &request.service, analysis, depth).run(metrics).await?;
-    Ok(SystemAnalysis { report, directory, timeline, states, rejecting })
+    Ok(SystemAnalysis { report, timeline, rejecting })
 }

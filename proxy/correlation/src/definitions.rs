@@ -1,8 +1,9 @@
 //! Knowledge of attribute names, exporters and error messages, which is data rather than code.
 //!
-//! `entity-definitions.yaml` is compiled into the binary. An operator's file has the same format, and its entries
-//! take precedence.
+//! `entity-definitions.yaml` and the files in `definitions/` are compiled into the binary. An operator's file has the
+//! same format, and its entries take precedence.
 
+mod conditions;
 mod events;
 
 use std::collections::BTreeMap;
@@ -17,9 +18,12 @@ use tricord_model::{Signal, compile_search, identity_names};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_proxy_engine::Error;
 
+pub use conditions::{ConditionDefinition, RemovalDefinition};
 pub(crate) use events::{EventDefinition, EventSource};
 
 const BUILT_IN: &str = include_str!("../entity-definitions.yaml");
+/// The metrics, conditions and removals of each system.
+const SYSTEMS: &[&str] = &[];
 
 /// The built-in definitions, together with the operator's.
 #[derive(Debug, Default, Deserialize)]
@@ -35,6 +39,10 @@ pub struct EntityDefinitions {
     /// In order of preference. A service's requests are read from the first definition that has data for it.
     pub(crate) requests: Vec<RequestDefinition>,
     pub(crate) metrics: Vec<MetricDefinition>,
+    /// The known bad states.
+    pub conditions: Vec<ConditionDefinition>,
+    /// The signs that a host or a service is being removed on purpose.
+    pub removals: Vec<RemovalDefinition>,
     /// The metrics that rise when a process reloads its configuration.
     pub(crate) reloads: Vec<String>,
     pub(crate) event_source: EventSource,
@@ -143,9 +151,11 @@ pub(crate) struct RequestDefinition {
 /// The direction in which a change of a metric is harmful.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum HarmfulDirection {
+pub enum HarmfulDirection {
+    /// Higher values are worse.
     #[default]
     Rise,
+    /// Lower values are worse.
     Fall,
 }
 
@@ -170,7 +180,7 @@ pub enum MetricUnit {
 
 impl MetricUnit {
     /// Returns the name in the definitions file, or an empty string for a plain number.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Number => "",
             Self::Ratio => "ratio",
@@ -189,12 +199,13 @@ pub struct MetricDefinition {
     /// A noun phrase, such as `CPU usage`.
     pub title: String,
     /// The spellings of the metric. The query runs for each that exists.
-    pub(crate) names: Vec<String>,
+    pub names: Vec<String>,
     /// PromQL with the placeholders `$metric`, `$filter` for label matchers, and `$resource` for a `by` list.
     #[serde(default = "default_query")]
-    pub(crate) query: String,
+    pub query: String,
+    /// The kind of entity that the series describe.
     #[serde(default)]
-    pub(crate) entity: EntityKind,
+    pub entity: EntityKind,
     /// The product of a database, cache or queue, as spans name it.
     #[serde(default)]
     pub(crate) system: String,
@@ -209,10 +220,11 @@ pub struct MetricDefinition {
     /// The unit in which values are shown.
     #[serde(default)]
     pub unit: MetricUnit,
+    /// The direction of a change for the worse.
     #[serde(default)]
-    pub(crate) harmful: HarmfulDirection,
+    pub harmful: HarmfulDirection,
     /// A smaller change is never abnormal.
-    pub(crate) min_change: f64,
+    pub min_change: f64,
     /// The value at which the resource is exhausted. It enables forecasts.
     pub limit: Option<f64>,
     /// Whether the value also rises between two garbage collections, so that a short rise predicts little.
@@ -228,10 +240,24 @@ fn default_query() -> String {
 }
 
 impl MetricDefinition {
-    /// Returns whether a value can be a problem regardless of the earlier values.
-    pub(crate) fn is_state(&self) -> bool {
-        self.limit.is_some()
-            || matches!(self.role, MetricRole::Up | MetricRole::Restarts | MetricRole::Expiry)
+    /// Creates a definition of a service's metric that has no thresholds.
+    pub(crate) fn new(title: String, names: Vec<String>, query: String) -> Self {
+        Self {
+            title,
+            names,
+            query,
+            entity: EntityKind::Service,
+            system: String::new(),
+            name_labels: Vec::new(),
+            address_labels: Vec::new(),
+            role: MetricRole::Usage,
+            unit: MetricUnit::Number,
+            harmful: HarmfulDirection::Rise,
+            min_change: 0.0,
+            limit: None,
+            includes_garbage: false,
+            next_step: String::new(),
+        }
     }
 
     /// Returns the query for the metric `name`, grouped by `labels` and restricted by `matchers`.
@@ -242,11 +268,6 @@ impl MetricDefinition {
     }
 
     fn validate(&self) -> Result<(), String> {
-        use EntityKind::{Cache, Database, Host, Queue, Service};
-
-        if ![Service, Host, Database, Cache, Queue].contains(&self.entity) {
-            return Err("entity must be service, host, database, cache or queue".to_owned());
-        }
         if !(self.min_change > 0.0 && self.min_change.is_finite()) {
             return Err("min_change must be a positive number".to_owned());
         }
@@ -255,8 +276,21 @@ impl MetricDefinition {
         if !self.limit.is_none_or(is_valid_limit) {
             return Err("limit must be a positive number, and harmful must be rise".to_owned());
         }
-        if self.names.is_empty() || !self.query.contains("$filter") {
-            return Err("names must not be empty, and query must contain $filter".to_owned());
+        if !self.query.contains("$filter") {
+            return Err("query must contain $filter".to_owned());
+        }
+        self.validate_source()
+    }
+
+    /// Checks the fields that select the series and their entities.
+    fn validate_source(&self) -> Result<(), String> {
+        use EntityKind::{Cache, Database, Host, Queue, Service};
+
+        if ![Service, Host, Database, Cache, Queue].contains(&self.entity) {
+            return Err("entity must be service, host, database, cache or queue".to_owned());
+        }
+        if self.names.is_empty() {
+            return Err("names must not be empty".to_owned());
         }
 
         let mut queries =
@@ -310,8 +344,17 @@ impl EntityDefinitions {
     /// [`Error::BadData`] with a message that names the invalid entry.
     pub fn new(extension: &str) -> Result<Self, Error> {
         let invalid = |problem| Error::BadData(format!("invalid entity definitions: {problem}"));
-        let built_in = Self::parse(BUILT_IN).map_err(invalid)?;
+        let mut built_in = Self::parse(BUILT_IN).map_err(invalid)?;
         let mut all = Self::parse(extension).map_err(invalid)?;
+        all.validate().map_err(invalid)?;
+
+        let replaced: Vec<String> = all.conditions.iter().map(|own| own.title.clone()).collect();
+        for text in SYSTEMS {
+            let system = Self::parse(text).map_err(invalid)?;
+            built_in.metrics.extend(system.metrics);
+            all.conditions.extend(system.conditions.into_iter().filter(|one| !replaced.contains(&one.title)));
+            all.removals.extend(system.removals);
+        }
 
         for (field, names) in built_in.span_attributes {
             all.span_attributes.entry(field).or_default().extend(names);
@@ -353,18 +396,26 @@ impl EntityDefinitions {
 
     fn parse(text: &str) -> Result<Self, String> {
         let parsed: Option<Self> = tricord_yaml::from_str(text).map_err(|error| error.to_string())?;
-        let definitions = parsed.unwrap_or_default();
+        Ok(parsed.unwrap_or_default())
+    }
 
-        for (index, request) in definitions.requests.iter().enumerate() {
+    fn validate(&self) -> Result<(), String> {
+        for (index, request) in self.requests.iter().enumerate() {
             request.validate().map_err(|problem| format!("entry {} of requests: {problem}", index + 1))?;
         }
-        for metric in &definitions.metrics {
+        for metric in &self.metrics {
             metric.validate().map_err(|problem| format!("metric {:?}: {problem}", metric.title))?;
         }
-        if let Some(name) = definitions.reloads.iter().find(|name| !is_plain_metric(name)) {
+        if let Some(name) = self.reloads.iter().find(|name| !is_plain_metric(name)) {
             return Err(format!("reloads: {name:?} is not a valid name"));
         }
-        Ok(definitions)
+        for condition in &self.conditions {
+            condition.validate().map_err(|problem| format!("condition {:?}: {problem}", condition.title))?;
+        }
+        for removal in &self.removals {
+            removal.validate().map_err(|problem| format!("removal {:?}: {problem}", removal.title))?;
+        }
+        Ok(())
     }
 
     /// Returns each field with each of its span attributes.
@@ -390,6 +441,8 @@ mod tests {
     #[test]
     fn an_extension_precedes_and_overrides_the_built_in_definitions() {
         let built_in = EntityDefinitions::new("# Nothing yet.").unwrap();
+        built_in.validate().unwrap();
+
         let first = &built_in.metrics[0];
         let extension = format!(
             "span_attributes: {{route: [my.route]}}\n\
@@ -411,6 +464,15 @@ mod tests {
                 "metrics: [{title: a, names: [a], role: up, min_change: 1, query: '($filter'}]",
                 "invalid PromQL",
             ),
+            (
+                "conditions: [{title: Full, names: [a], condition: a, for: 7h, severity: warning, summary: b}]",
+                "\"Full\": for",
+            ),
+            (
+                "conditions: [{title: a, names: [a], condition: a, unless: 'on (', severity: warning, summary: b}]",
+                "invalid PromQL",
+            ),
+            ("removals: [{title: Gone, query: a}]", "\"Gone\": set name_labels"),
             ("requests: [{role: call, total: a}]", "entry 1 of requests: peer_labels"),
             ("requests: [{role: serve, total: 'a{'}]", "not a valid name"),
             ("events: [{title: Stall, reasons: []}]", "\"Stall\": reasons"),

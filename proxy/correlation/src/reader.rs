@@ -9,18 +9,22 @@
 mod aliases;
 mod counters;
 mod directory;
+mod error_messages;
 mod example;
 mod health_metrics;
 mod log_levels;
+mod metric_screening;
 mod operation;
 mod request_metrics;
+mod request_sums;
 mod sampling;
 mod spans;
 mod timeline;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use tricord_model::Signal;
+use tricord_model::{SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Signal};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
@@ -28,11 +32,14 @@ use crate::definitions::EntityDefinitions;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 pub use directory::{EntityDirectory, host_entity, host_name, service_entity, split_address, workload_name};
+pub use error_messages::ErrorMessage;
 pub(crate) use example::{FailureExample, load_log_example, load_span_example};
 pub use health_metrics::{MetricSeries, assign_exporters};
+pub use operation::Operation;
 pub(crate) use operation::{
-    ANY_REJECTION, CallTarget, Operation, OperationSource, PeerSystem, StepCell, describe_rejection,
+    ANY_REJECTION, CallTarget, OperationSource, PeerSystem, StepCell, describe_rejection,
 };
+pub use request_sums::{OperationScope, OperationSums, RequestSums};
 pub use timeline::{Timeline, TimelineSegment};
 
 /// The number of queries that a reader runs concurrently.
@@ -45,7 +52,7 @@ pub struct SystemReader<'a> {
     pub(crate) directory: &'a EntityDirectory,
     pub(crate) timeline: &'a Timeline,
     /// The names of the metrics that have series in the timeline.
-    metric_names: BTreeSet<String>,
+    metric_names: Arc<BTreeSet<String>>,
 }
 
 /// Selects the operations to read.
@@ -93,20 +100,54 @@ impl<'a> SystemReader<'a> {
             let names = session.list_metric_names(segment.period).await;
             metric_names.extend(session.skip_over_limit("metrics", names)?.unwrap_or_default());
         }
-        Ok(Self { session, definitions, directory, timeline, metric_names })
+        Ok(Self { session, definitions, directory, timeline, metric_names: Arc::new(metric_names) })
     }
 
     /// Creates a reader that ignores all metrics.
-    pub(crate) fn without_metrics(
+    pub fn without_metrics(
         session: &'a CorrelationSession<'a>,
         definitions: &'a EntityDefinitions,
         directory: &'a EntityDirectory,
         timeline: &'a Timeline,
     ) -> Self {
-        Self { session, definitions, directory, timeline, metric_names: BTreeSet::new() }
+        Self { session, definitions, directory, timeline, metric_names: Arc::default() }
     }
 
-    pub(crate) fn has_signal(&self, signal: Signal) -> bool {
+    /// Returns a reader of the same entities and metrics for another session and timeline.
+    pub fn with_timeline(&self, session: &'a CorrelationSession<'a>, timeline: &'a Timeline) -> Self {
+        Self { session, timeline, metric_names: Arc::clone(&self.metric_names), ..*self }
+    }
+
+    /// Ignores the metrics if all of them are derived from spans that are stored too.
+    #[must_use]
+    pub fn without_repeated_spans(mut self) -> Self {
+        let entries = |signal| self.directory.entries().iter().filter(move |entry| entry.signal == signal);
+        let traced: BTreeSet<&String> =
+            entries(Signal::Traces).map(|entry| &entry.resource.service).collect();
+        let is_derived =
+            |name: &String| name.starts_with(SPAN_METRICS_PREFIX) || name.starts_with(SERVICE_GRAPH_PREFIX);
+
+        if !traced.is_empty()
+            && self.metric_names.iter().all(is_derived)
+            && entries(Signal::Metrics).all(|entry| traced.contains(&entry.resource.service))
+        {
+            self.metric_names = Arc::default();
+        }
+        self
+    }
+
+    /// Returns whether any metric has series.
+    pub fn has_metrics(&self) -> bool {
+        !self.metric_names.is_empty()
+    }
+
+    /// Returns whether a metric has series.
+    pub fn has_metric(&self, name: &str) -> bool {
+        self.metric_names.contains(name)
+    }
+
+    /// Returns whether any entity has sent a signal.
+    pub fn has_signal(&self, signal: Signal) -> bool {
         self.directory.entries().iter().any(|entry: &CatalogEntry| entry.signal == signal)
     }
 
@@ -123,6 +164,17 @@ impl<'a> SystemReader<'a> {
                 .retain(|operation| options.service.is_none_or(|name| operation.service().name == name));
         }
         Ok(set)
+    }
+
+    /// Like [`Self::read_operations`], but span metrics stand for the spans. They lack the calls of traced services.
+    pub async fn read_counted_operations(&self) -> Result<Vec<Operation>, Error> {
+        let names = self.metric_names.iter().filter(|name| name.starts_with(SPAN_METRICS_PREFIX));
+        let derived = Self { metric_names: Arc::new(names.cloned().collect()), ..*self };
+        let mut operations = derived.read_untraced_operations(&BTreeSet::new()).await?;
+
+        let traced = operations.iter().map(|operation| operation.service().clone()).collect();
+        operations.extend(self.read_untraced_operations(&traced).await?);
+        Ok(operations)
     }
 
     /// Returns the requests and calls of the services other than `traced`, from their metrics.

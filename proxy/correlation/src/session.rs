@@ -7,9 +7,11 @@ mod lookups;
 mod operations;
 mod profiles;
 mod span_counts;
+mod summaries;
 mod tag_tables;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -17,7 +19,7 @@ use tricord_fragment::log::LogLines;
 use tricord_fragment::trace::{TraceSummary, TraceqlSearch, TraceqlSeries};
 use tricord_logql::ast::Expr as LogqlExpr;
 use tricord_logql::metric::{MetricSeries, MetricValue};
-use tricord_model::{SpanRecord, Tenant, TraceId};
+use tricord_model::{Signal, SpanRecord, Tenant, TraceId};
 use tricord_promql::parser::ParserOptions;
 use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn};
 use tricord_proxy_engine::federation::MemberKind;
@@ -49,10 +51,12 @@ pub struct CorrelationSession<'a> {
     outcome: Mutex<SessionOutcome>,
     /// The reserved size in bytes, and the reservation.
     memory: Mutex<(u64, QueryResources)>,
+    /// The signals whose cached summaries this session or one of its forks has validated.
+    validated: Arc<Mutex<BTreeSet<Signal>>>,
 }
 
 /// The ways in which a session's result is incomplete. The caller must report them.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct SessionOutcome {
     /// The shards that any query could not read completely.
     pub missing: BTreeSet<MissingShard>,
@@ -70,7 +74,13 @@ impl<'a> CorrelationSession<'a> {
         let mut outcome = SessionOutcome::default();
         outcome.warnings.extend(foreign_members_warning(&context));
         let context = context.without_foreign_members();
-        Self { engine, context, outcome: Mutex::new(outcome), memory: Mutex::default() }
+        Self {
+            engine,
+            context,
+            outcome: Mutex::new(outcome),
+            memory: Mutex::default(),
+            validated: Arc::default(),
+        }
     }
 
     /// Creates a session for background work, which must continue while a member of the federation is unavailable. A

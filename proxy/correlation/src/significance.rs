@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::f64::consts::LN_10;
 
 /// The surprise of four standard deviations.
-pub(crate) const SIGNIFICANT_SURPRISE: f64 = 3.5;
+pub const SIGNIFICANT_SURPRISE: f64 = 3.5;
 /// The absence of hits means something only if at least this many were expected.
 pub(crate) const MIN_EXPECTED_HITS: f64 = 3.0;
 /// A figure has become worse if it has risen by this factor. A share of failures must also have risen by this difference.
@@ -106,6 +106,11 @@ pub(crate) fn binomial_surprise(observed: Proportion, probability: f64) -> f64 {
     }
     let misses = if share < 1.0 { (1.0 - share) * ((1.0 - share) / (1.0 - probability)).ln() } else { 0.0 };
     observed.total * (share * (share / probability).ln() + misses) / LN_10
+}
+
+/// Returns the surprise of at least `count` events if `expected` are expected.
+pub fn poisson_surprise(count: f64, expected: f64) -> f64 {
+    if count <= expected { 0.0 } else { (count * (count / expected).ln() - count + expected) / LN_10 }
 }
 
 /// Returns the surprise of `observed` having a higher share than `baseline`, by Fisher's exact test. The

@@ -16,15 +16,18 @@ mod tests;
 mod tracker;
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use tricord_api::types::causes::CausesReport;
+use tricord_api::types::entities::EntityId;
 pub use tricord_api::types::incidents::{Incident, IncidentStatus};
 use tricord_api::types::incidents::{IncidentEventKind, IncidentNote};
 use tricord_api::types::inspection::{FindingKind, Severity};
 use tricord_proxy_engine::Error;
 
-use crate::inspection::{InspectionRequest, inspect};
+use crate::inspection::{InspectionRequest, run_checks};
 pub use markdown::format_markdown;
+pub(crate) use matching::has_finding;
 pub use snapshot::{needs_snapshot, preserve_evidence};
 pub use store::load;
 use tracker::{MAX_BASELINE_AGE_S, add_event};
@@ -68,7 +71,7 @@ fn is_open(incident: &Incident) -> bool {
 }
 
 /// Returns the end of an incident's problem, or the largest time if it continues.
-fn end_s(incident: &Incident) -> i64 {
+pub(crate) fn end_s(incident: &Incident) -> i64 {
     incident.recovered_s.or(incident.resolved_s).unwrap_or(i64::MAX)
 }
 
@@ -160,10 +163,11 @@ pub async fn list_involved_services(session: &CorrelationSession<'_>, period: Pe
         incident.onset_s <= period.end_ms / 1000 && end_s(incident) > period.start_ms / 1000
     });
 
-    let entities = incidents.iter().flat_map(matching::involved_services);
-    entities
-        .map(|id| ServiceId { environment: id.environment, namespace: id.namespace, name: id.name })
-        .collect()
+    incidents.iter().flat_map(matching::involved_services).map(to_service).collect()
+}
+
+pub(crate) fn to_service(id: EntityId) -> ServiceId {
+    ServiceId { environment: id.environment, namespace: id.namespace, name: id.name }
 }
 
 /// Ranks the causes of a problem. If the default baseline is during its incident, an earlier one is used.
@@ -195,19 +199,38 @@ pub async fn investigate(
     find_causes(session, &CausesRequest { onset_ms: Some(onset_ms), ..request.clone() }).await
 }
 
-/// Returns the baseline of the oldest problem that would otherwise become the normal state.
-fn frozen_baseline(incidents: &[Incident], time_s: i64) -> Option<Period> {
-    let lasting = incidents.iter().filter(|incident| {
-        // An unconfirmed drop of the traffic is more likely the end of a peak.
-        let cause = &incident.cause;
-        let is_drop = cause.symptom == SILENCE_SYMPTOM && incident.severity < Severity::Critical;
-        is_open(incident)
-            && matches!(cause.kind, FindingKind::IngestionOutage | FindingKind::Harm | FindingKind::Anomaly)
-            && !is_drop
-            && incident.opened_s <= time_s
-            && (MIN_FROZEN_AGE_S..MAX_BASELINE_AGE_S).contains(&(time_s - incident.onset_s))
-    });
-    lasting.min_by_key(|incident| incident.onset_s).map(|incident| incident.baseline)
+/// The baselines from before the problems that would otherwise become the normal state.
+#[derive(Default)]
+pub(crate) struct FrozenBaselines {
+    /// The baseline from before an outage of ingestion.
+    pub(crate) of_tenant: Option<Period>,
+    pub(crate) of_services: BTreeMap<ServiceId, Period>,
+}
+
+impl FrozenBaselines {
+    /// Returns the baselines of the incidents that were open at `time_s`.
+    pub(crate) fn new(incidents: &[Incident], time_s: i64) -> Self {
+        let mut lasting = Vec::from_iter(incidents.iter().filter(|incident| {
+            // An unconfirmed drop of the traffic is more likely the end of a peak.
+            let is_drop = incident.cause.symptom == SILENCE_SYMPTOM && incident.severity < Severity::Critical;
+            !is_drop
+                && (incident.opened_s..incident.resolved_s.unwrap_or(i64::MAX)).contains(&time_s)
+                && (MIN_FROZEN_AGE_S..MAX_BASELINE_AGE_S).contains(&(time_s - incident.onset_s))
+        }));
+
+        // The oldest incident of a service is last, so its baseline remains.
+        lasting.sort_by_key(|incident| Reverse(incident.onset_s));
+        let mut frozen = Self::default();
+        for incident in lasting {
+            if incident.cause.kind == FindingKind::IngestionOutage {
+                frozen.of_tenant = Some(incident.baseline);
+            } else if matching::is_analyzed(&incident.cause) {
+                let services = matching::involved_services(incident).into_iter().map(to_service);
+                frozen.of_services.extend(services.map(|service| (service, incident.baseline)));
+            }
+        }
+        frozen
+    }
 }
 
 /// Inspects a time, updates the incidents with the findings, and returns the open incidents. `known` is the result of
@@ -222,8 +245,7 @@ pub async fn update(
     request: &InspectionRequest,
     known: Vec<Incident>,
 ) -> Result<Vec<Incident>, Error> {
-    let baseline = frozen_baseline(&known, request.time_ms.min(request.now_ms) / 1000);
-    let report = inspect(session, &InspectionRequest { baseline, ..request.clone() }).await?;
+    let report = run_checks(session, request, &known).await?;
     let time_s = report.window.end_ms / 1000;
 
     let track = |incidents: &mut Vec<Incident>| {

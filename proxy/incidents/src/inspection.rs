@@ -1,43 +1,67 @@
 //! Finds the problems of all entities at one time, without rules.
 //!
-//! An inspection has no state, so it returns the same findings for last week as it did then. It combines these checks:
+//! Detection is cheap: each check reads the last minutes, and compares them with a threshold or with cached summaries of
+//! the past. Only what a check selects is read in detail and explained. The summaries follow from the stored data, so an
+//! inspection returns the same findings for last week as it did then, on any proxy.
 //!
-//! - [`harm`] rates the causes that [root cause analysis](tricord_correlation::causes) finds in the last minutes.
+//! - [`abrupt`] compares the requests of each service with its last hour, and [`seasonal`] with its daily [`history`].
+//! - [`harm`] explains those changes with [root cause analysis](tricord_correlation::causes), and [`severity`] rates them.
+//! - [`error_logs`] finds additional error lines and new error messages.
 //! - [`states`] finds entities that are down, restart repeatedly or have exhausted a resource.
-//! - [`forecast`] extrapolates the usage of resources.
+//! - [`conditions`] evaluates the known bad states of other systems.
+//! - [`pressure`] compares backlogs and waiting times with their history, and [`forecast`] extrapolates usage.
 //! - [`missing_data`] finds the sources that have stopped sending.
 //! - [SLOs](crate::slos) report their burn rates.
 //!
-//! [`incidents`](crate::incidents) follows the findings over time.
+//! Planned [`removals`], [`imports`] and disabled [`checks`] lower a finding to `info`. [`incidents`](crate::incidents)
+//! follows the findings over time.
 
+mod abrupt;
+pub mod checks;
+mod conditions;
+mod context;
+mod error_logs;
 mod forecast;
 mod harm;
+mod history;
+mod imports;
+mod indicator;
 mod missing_data;
+mod pressure;
+mod removals;
+mod seasonal;
+mod severity;
 mod sources;
 mod states;
-mod traffic;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tricord_api::types::incidents::Incident;
 use tricord_api::types::inspection::{Finding, FindingKind, InspectionReport, Severity};
-use tricord_correlation::causes::{
-    AnalysisDepth, CausesRequest, EXPORT_DELAY_MS, SystemAnalysis, analyze_system,
-};
 use tricord_correlation::definitions::EntityDefinitions;
-use tricord_correlation::period::{MINUTE_MS, Period};
-use tricord_correlation::resource::ServiceId;
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::wording::count_of;
 use tricord_proxy_engine::Error;
 
-use crate::slos;
+use crate::{incidents, slos};
+use context::{InspectedResources, InspectionContext};
 pub(crate) use missing_data::is_total_outage;
 
-/// The length of the period whose requests are compared with the baseline.
-const WINDOW_MS: i64 = 2 * MINUTE_MS;
 const MAX_FINDINGS: usize = 1_000;
+
+/// What the caller knows about the arrival of a tenant's data. It distinguishes an import from data that has stopped.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum IngestionState {
+    /// Nothing is known.
+    #[default]
+    Unknown,
+    /// Data has just arrived.
+    Receiving,
+    /// The previous inspection was an interval ago, or the tenant had nothing to inspect then.
+    Monitored,
+}
 
 /// The time to inspect.
 #[derive(Clone, Debug)]
@@ -46,30 +70,12 @@ pub struct InspectionRequest {
     pub time_ms: i64,
     /// The time of the request, in Unix milliseconds.
     pub now_ms: i64,
-    /// A period without problems. By default, it is an hour that ends 30 minutes earlier.
-    pub baseline: Option<Period>,
+    /// Whether to search a small tenant for findings of the severity `info` too.
+    pub wants_minor_findings: bool,
+    /// What is known about the arrival of the data.
+    pub ingestion: IngestionState,
     /// The knowledge of attribute names and exporters.
     pub definitions: Arc<EntityDefinitions>,
-}
-
-impl InspectionRequest {
-    /// Analyzes the window that ends `offset_ms` before the inspected time.
-    async fn analyze(
-        &self,
-        session: &CorrelationSession<'_>,
-        offset_ms: i64,
-    ) -> Result<SystemAnalysis, Error> {
-        let end_ms = self.time_ms.min(self.now_ms - EXPORT_DELAY_MS).saturating_sub(offset_ms);
-        let request = CausesRequest {
-            service: ServiceId::default(),
-            window: Period::new("inspected time", end_ms.saturating_sub(WINDOW_MS), end_ms)?,
-            baseline: self.baseline.filter(|_| offset_ms == 0),
-            onset_ms: None,
-            now_ms: self.now_ms,
-            definitions: Arc::clone(&self.definitions),
-        };
-        analyze_system(session, &request, AnalysisDepth::Routine).await
-    }
 }
 
 /// Runs all checks.
@@ -81,22 +87,43 @@ pub async fn inspect(
     session: &CorrelationSession<'_>,
     request: &InspectionRequest,
 ) -> Result<InspectionReport, Error> {
-    let mut analysis = request.analyze(session, 0).await?;
-    let window = analysis.report.window.period;
-    let causes = std::mem::take(&mut analysis.report.causes);
-    let mut checked = std::mem::take(&mut analysis.report.checked);
+    run_checks(session, request, &incidents::load(session).await?).await
+}
 
-    let missing = missing_data::detect(session, request, &analysis).await?;
+/// Like [`inspect`], given the tenant's incidents.
+#[tricord_runtime::boxed_future]
+pub(crate) async fn run_checks(
+    session: &CorrelationSession<'_>,
+    request: &InspectionRequest,
+    incidents: &[Incident],
+) -> Result<InspectionReport, Error> {
+    let resources = InspectedResources::load(session, request).await?;
+    let context = InspectionContext::new(session, request, &resources, incidents).await?;
+    let mut checked = context.describe_data();
+
+    let missing = missing_data::detect(&context).await?;
     checked.extend(
         (missing.sources > 0).then(|| format!("recent data of {}", count_of(missing.sources, "source"))),
     );
 
-    let mut findings = harm::rate_causes(session, request, &analysis, causes, missing.lacks_requests).await;
+    let logs = error_logs::detect(&context).await?;
+    let mut findings = harm::detect(&context, logs.changed, missing.lacks_requests).await?;
     findings.extend(missing.findings);
-    findings.extend(states::detect(&analysis));
-    findings.extend(forecast::detect(session, request, &analysis).await?);
+    findings.extend(logs.new_messages);
 
-    let (slo_count, burning) = slos::find_burning(session, window.end_ms).await?;
+    if context.reader.has_metrics() {
+        let mut states = states::detect(&context).await?;
+        states.extend(conditions::detect(&context).await?);
+        states.extend(pressure::detect(&context).await?.iter().cloned());
+        states.extend(forecast::detect(&context).await?.iter().cloned());
+        context.assign_peers(&mut states).await?;
+        findings.extend(states);
+        removals::discount(&context, &mut findings).await?;
+    }
+    checks::discount_disabled(session, &mut findings).await?;
+    imports::discount(&context, &mut findings).await?;
+
+    let (slo_count, burning) = slos::find_burning(session, context.window.end_ms).await?;
     checked.extend((slo_count > 0 && !checked.is_empty()).then(|| count_of(slo_count, "SLO")));
     findings.extend(burning);
 
@@ -105,7 +132,15 @@ pub async fn inspect(
         session.warn(format!("listing only the {MAX_FINDINGS} most severe of {} findings", findings.len()));
         findings.truncate(MAX_FINDINGS);
     }
-    Ok(InspectionReport { window, baseline: analysis.report.baseline.period, findings, checked })
+    Ok(InspectionReport { window: context.window, baseline: context.baseline, findings, checked })
+}
+
+/// Lowers the severity of a finding, and appends a sentence with the reason.
+fn lower_severity(finding: &mut Finding, severity: Severity, reason: &str) {
+    if severity < finding.severity {
+        finding.severity = severity;
+        finding.summary = format!("{} {reason}", finding.summary).trim_end().to_owned();
+    }
 }
 
 /// Keeps the worst finding of each problem, and drops the minor anomalies of entities that have other findings.
@@ -119,6 +154,9 @@ fn sort_and_deduplicate(findings: &mut Vec<Finding>) {
     let mut entities = BTreeSet::new();
     findings.retain(|finding| {
         let is_first = entities.insert(finding.entity.clone());
-        is_first || finding.kind != FindingKind::Anomaly || finding.severity > Severity::Info
+        is_first
+            || finding.kind != FindingKind::Anomaly
+            || finding.severity > Severity::Info
+            || finding.confidence.is_none()
     });
 }

@@ -16,7 +16,7 @@ use tricord_cluster_status::ClusterView;
 use tricord_correlation::snapshots::SnapshotQuota;
 use tricord_correlation::{CorrelationSession, EntityDefinitions};
 use tricord_incidents::incidents::{self, Incident};
-use tricord_incidents::inspection::InspectionRequest;
+use tricord_incidents::inspection::{IngestionState, InspectionRequest};
 use tricord_model::Tenant;
 use tricord_proxy_engine::federation::{Federation, MemberKind};
 use tricord_proxy_engine::{Engine, Error};
@@ -36,6 +36,7 @@ struct InspectedTenant {
     last_active: Option<Instant>,
     /// Whether the tenant is idle and has no open incidents, so that it is no longer inspected.
     is_dormant: bool,
+    ingestion: IngestionState,
     open: Vec<Incident>,
     /// The firing alerts, or `None` until this process has taken over the tenant.
     alerts: Option<IncidentAlerts>,
@@ -109,6 +110,7 @@ impl Inspector {
         let mut tenants: BTreeMap<Tenant, InspectedTenant> =
             initial.into_iter().map(|tenant| (tenant, InspectedTenant::default())).collect();
         let mut inspectors = Vec::new();
+        let mut ingestion = IngestionState::Unknown;
         let mut snapshot = JoinSet::new();
 
         let mut ticks = interval_at((Instant::now() + interval).into(), interval);
@@ -121,7 +123,12 @@ impl Inspector {
                 let view = ClusterView::new(&status);
                 inspectors = list_inspectors(&view).into_iter().map(str::to_owned).collect();
                 inspectors.retain(|address| !status.without_inspection.contains(address));
-                track_active_tenants(&mut tenants, &view, &self.engine.federation());
+                track_active_tenants(&mut tenants, &view, &self.engine.federation(), ingestion);
+
+                // A tenant that appears after all data nodes have reported has just received its first data.
+                if view.nodes.iter().all(|node| node.alive) && !view.tenants.is_empty() {
+                    ingestion = IngestionState::Receiving;
+                }
             } else {
                 // Any of them may be sending data.
                 tenants.values_mut().for_each(|state| state.is_dormant = false);
@@ -168,7 +175,13 @@ impl Inspector {
         state.alerts.get_or_insert_with(|| self.ruler.build_incident_alerts(tenant, &known));
 
         let definitions = Arc::clone(&self.definitions);
-        let request = InspectionRequest { time_ms: now_ms, now_ms, baseline: None, definitions };
+        let request = InspectionRequest {
+            time_ms: now_ms,
+            now_ms,
+            wants_minor_findings: false,
+            ingestion: state.ingestion,
+            definitions,
+        };
         let open = incidents::update(&session, &request, known).await?;
 
         let warnings = session.finish().warnings;
@@ -190,6 +203,7 @@ impl Inspector {
         }
 
         let had_failed = std::mem::replace(&mut state.has_failed, result.is_err());
+        state.ingestion = if result.is_ok() { IngestionState::Monitored } else { IngestionState::Unknown };
         match result {
             Ok(open) => {
                 state.is_dormant = open.is_empty() && !state.was_active_within(IDLE_GRACE_PERIOD);
@@ -222,11 +236,12 @@ impl Inspector {
 }
 
 /// Marks the tenants that send data as active. The other tenants with stored data are inspected once, because their data
-/// may have stopped before this process started.
+/// may have stopped before this process started. New tenants get the state `ingestion`.
 fn track_active_tenants(
     tenants: &mut BTreeMap<Tenant, InspectedTenant>,
     view: &ClusterView,
     federation: &Federation,
+    ingestion: IngestionState,
 ) {
     let stored: BTreeSet<Tenant> =
         view.tenants.iter().filter_map(|usage| Tenant::new(&usage.tenant).ok()).collect();
@@ -234,7 +249,7 @@ fn track_active_tenants(
         stored.contains(tenant) || state.was_active_within(IDLE_GRACE_PERIOD) || !state.open.is_empty()
     });
     for tenant in stored {
-        tenants.entry(tenant).or_default();
+        tenants.entry(tenant).or_insert_with(|| InspectedTenant { ingestion, ..InspectedTenant::default() });
     }
 
     let active = view.tenants.iter().filter(|usage| usage.items_per_s > 0.0);
@@ -248,5 +263,6 @@ fn track_active_tenants(
         let state = tenants.entry(tenant).or_default();
         state.last_active = Some(Instant::now());
         state.is_dormant = false;
+        state.ingestion = state.ingestion.max(IngestionState::Receiving);
     }
 }

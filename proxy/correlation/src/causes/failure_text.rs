@@ -6,7 +6,7 @@ use crate::reader::FailureExample;
 const MAX_MESSAGE_CHARS: usize = 140;
 
 /// Removes the middle of a long message, between words.
-fn shorten(message: &str) -> String {
+pub fn shorten(message: &str) -> String {
     let chars: Vec<char> = message.chars().collect();
     if chars.len() <= MAX_MESSAGE_CHARS {
         return message.to_owned();

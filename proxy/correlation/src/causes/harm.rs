@@ -13,7 +13,7 @@ use crate::significance::Proportion;
 /// The smallest harm that is reported.
 pub(super) const HARM_THRESHOLD: f64 = 0.002;
 /// Losing all of a request's time is this much as harmful as failing it.
-const TIME_WEIGHT: f64 = 0.1;
+pub const TIME_WEIGHT: f64 = 0.1;
 /// The weight of the most affected entry point, which keeps a rare endpoint from being averaged away.
 const WORST_ENTRY_WEIGHT: f64 = 0.1;
 /// A slowdown is harmless unless it makes up this share of an entry point's time, and adds this many seconds.

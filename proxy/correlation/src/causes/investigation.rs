@@ -28,7 +28,7 @@ use crate::resource::ServiceId;
 use crate::wording::{count_of, format_time_of_day};
 
 const MAX_CAUSES: usize = 3;
-const MAX_ROUTINE_CAUSES: usize = 10;
+const MAX_ROUTINE_CAUSES: usize = 1_000;
 /// The most symptoms whose blame is decided, and the most failures whose message is loaded.
 const MAX_SYMPTOMS: usize = 100;
 const MAX_EXAMPLES: usize = 10;
@@ -152,7 +152,11 @@ impl<'a> Investigation<'a> {
     async fn load_examples(&mut self) -> Result<Vec<HarmfulSymptom>, Error> {
         let mut symptoms = std::mem::take(&mut self.analysis.symptoms);
         symptoms.sort_by(|a, b| b.harm.total().total_cmp(&a.harm.total()));
-        symptoms.truncate(MAX_SYMPTOMS);
+        symptoms.truncate(if self.depth == AnalysisDepth::Routine {
+            MAX_ROUTINE_CAUSES
+        } else {
+            MAX_SYMPTOMS
+        });
 
         let failures =
             symptoms.iter_mut().filter(|one| one.symptom.kind == SymptomKind::Failures).take(MAX_EXAMPLES);

@@ -2,8 +2,12 @@
 
 use std::ops::Range;
 
+use tricord_model::Signal;
+
+use super::request_analysis::is_selected;
 use crate::period::{MINUTE_MS, Period};
-use crate::reader::Timeline;
+use crate::reader::{EntityDirectory, Timeline};
+use crate::resource::ServiceId;
 
 const MIN_STEP_MS: i64 = 15_000;
 const MAX_WINDOW_STEPS: i64 = 40;
@@ -20,12 +24,20 @@ const MAX_BASELINE_SPANS: u64 = 70_000;
 const MAX_LEAD_SPANS: u64 = 30_000;
 
 /// Returns the period that an analysis of `window` may read.
-pub(super) fn history_of(window: Period, baseline: Option<Period>) -> Period {
+pub fn history_of(window: Period, baseline: Option<Period>) -> Period {
     window.widen(if baseline.is_some() { LEAD_MS } else { LEAD_MS + DEFAULT_BASELINE_MS }, 0)
 }
 
 /// Returns the hour before the lead or, if the data starts later, the older half of the data before the window.
-pub(super) fn default_baseline(window: Period, first_seen_ms: Option<i64>) -> Period {
+pub fn default_baseline(window: Period, directory: &EntityDirectory, service: &ServiceId) -> Period {
+    let entries = directory.entries().iter();
+    let named =
+        entries.clone().filter(|entry| !entry.is_span_metrics() && !entry.resource.service.is_empty());
+    let selected = named.filter(|entry| is_selected(service, &ServiceId::from(&entry.resource)));
+    let first = selected.min_by_key(|entry| (entry.signal != Signal::Traces, entry.first_seen_ms));
+    let first_seen_ms =
+        first.map(|entry| entry.first_seen_ms).or_else(|| entries.map(|entry| entry.first_seen_ms).min());
+
     let lead_start_ms = (window.start_ms - LEAD_MS).max(1);
     let hour = Period { start_ms: (lead_start_ms - DEFAULT_BASELINE_MS).max(0), end_ms: lead_start_ms };
     let Some(first_ms) = first_seen_ms.filter(|first_ms| *first_ms < window.start_ms) else { return hour };

@@ -20,7 +20,7 @@ const THRESHOLD_FACTORS: [f64; 4] = [1.0, 4.0, 16.0, 64.0];
 /// The mean of a step is slow if it exceeds the baseline's median by this factor and by this many deviations.
 const MIN_MEAN_SLOWDOWN: f64 = 1.5;
 const MIN_DEVIATIONS: f64 = 4.0;
-/// Metrics do not show single requests, so a window in which all steps are slow counts as this many trials.
+/// Metrics do not show single requests, so a window in which all steps are slow counts as at most this many trials.
 const METRIC_TRIALS: f64 = 20.0;
 /// The chance that a step is slow, in addition to its share in the baseline.
 const MIN_SLOW_STEP_SHARE: f64 = 0.03;
@@ -117,10 +117,9 @@ fn find_slow_steps(
         active.map(|step| Proportion::new(usize::from(is_slow[step]), 1)).sum::<Proportion>()
     };
     let baseline = slow_share(&mut periods.baseline_steps());
-    let window = Proportion {
-        hits: slow_share(&mut periods.window_steps.clone()).share() * METRIC_TRIALS,
-        total: METRIC_TRIALS,
-    };
-    let expected_hits = METRIC_TRIALS * (baseline.share() + MIN_SLOW_STEP_SHARE);
+    let trials = METRIC_TRIALS.min(graph.groups[group].window.samples);
+    let window =
+        Proportion { hits: slow_share(&mut periods.window_steps.clone()).share() * trials, total: trials };
+    let expected_hits = trials * (baseline.share() + MIN_SLOW_STEP_SHARE);
     Some((SlowThreshold::Steps(is_slow), SampleCounts { window, baseline, expected_hits }))
 }

@@ -11,6 +11,7 @@ use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity, resolve_labe
 
 use crate::resource::{ResourceId, ServiceId};
 
+const MAX_SMALL_RESOURCES: usize = 200;
 /// The characters of the suffixes that Kubernetes generates. They exclude vowels, so that no words appear.
 const GENERATED_CHARACTERS: &str = "bcdfghjklmnpqrstvwxz2456789";
 
@@ -123,6 +124,15 @@ impl EntityDirectory {
     /// Returns the catalog entries that the directory was built from.
     pub fn entries(&self) -> &[CatalogEntry] {
         &self.entries
+    }
+
+    /// Returns whether reading the history of all health metrics is cheap.
+    pub fn is_small(&self) -> bool {
+        self.entries
+            .iter()
+            .filter(|entry| entry.signal == Signal::Metrics && !entry.is_span_metrics())
+            .count()
+            <= MAX_SMALL_RESOURCES
     }
 
     /// Returns the process that has the identity attributes of a span.

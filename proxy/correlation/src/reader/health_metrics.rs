@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use tricord_api::types::entities::{EntityId, EntityKind, MetricRole};
+use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_model::text::{format_label, is_plain_metric, quote};
 use tricord_model::{Labels, METRIC_NAME, Signal, identity_names, is_compatible, is_identity_name};
 use tricord_proxy_engine::Error;
@@ -15,7 +15,7 @@ use super::{
     Operation, PeerSystem, QUERY_CONCURRENCY, SystemReader, host_entity, host_name, service_entity,
     workload_name,
 };
-use crate::definitions::{HarmfulDirection, MetricDefinition, MetricUnit};
+use crate::definitions::MetricDefinition;
 use crate::period::REPORT_INTERVAL_MS;
 use crate::resource::{ResourceId, ServiceId};
 use crate::wording::describe_entity;
@@ -29,7 +29,24 @@ const IGNORED_SUFFIXES: [&str; 6] =
     ["_bucket", "_sum", "_info", "_created", "_time_seconds", "_timestamp_seconds"];
 const IGNORED_PREFIXES: [&str; 3] = ["scrape_", "ALERTS", "traces_"];
 
-type MetricFilter = fn(&MetricDefinition) -> bool;
+type MetricSelector<'a> = dyn Fn(&MetricDefinition) -> Option<String> + Sync + 'a;
+
+/// The query for one name of a definition.
+pub(super) struct MetricQuery {
+    definition: Arc<MetricDefinition>,
+    name: Arc<str>,
+    pub(super) text: String,
+}
+
+impl MetricQuery {
+    pub(super) fn new(definition: Arc<MetricDefinition>, name: &str, matchers: &str) -> Self {
+        Self {
+            text: definition.expand(name, identity_names(Signal::Metrics), matchers),
+            name: name.into(),
+            definition,
+        }
+    }
+}
 
 /// One series of a metric definition.
 #[derive(Clone, Debug)]
@@ -62,8 +79,13 @@ pub(super) fn format_matchers(labels: &Labels) -> String {
 }
 
 impl MetricSeries {
-    fn is_identity_label(&self, name: &str) -> bool {
+    pub(super) fn is_identity_label(&self, name: &str) -> bool {
         is_identity_name(Signal::Metrics, name) || self.definition.name_labels.iter().any(|own| own == name)
+    }
+
+    /// Returns the value of the last step, if it has one.
+    pub fn last_value(&self) -> Option<f64> {
+        self.values.last().copied().filter(|value| !value.is_nan())
     }
 
     /// Returns the labels that distinguish the series of one process, such as a memory pool or a mount point.
@@ -106,39 +128,44 @@ fn infer_definition(name: &str, names: &BTreeSet<String>) -> MetricDefinition {
         None => (format!("value of {name}"), "sum by ($resource) ($metric{$filter})".to_owned()),
     };
 
-    MetricDefinition {
-        title,
-        names: vec![name.to_owned()],
-        query,
-        entity: EntityKind::Service,
-        system: String::new(),
-        name_labels: Vec::new(),
-        address_labels: Vec::new(),
-        role: MetricRole::Usage,
-        unit: MetricUnit::Number,
-        harmful: HarmfulDirection::Rise,
-        min_change: 0.0,
-        limit: None,
-        includes_garbage: false,
-        next_step: String::new(),
-    }
+    MetricDefinition::new(title, vec![name.to_owned()], query)
 }
 
 impl SystemReader<'_> {
     /// Returns the series of all defined metrics.
     pub(crate) async fn read_health_metrics(&self) -> Result<Vec<MetricSeries>, Error> {
-        self.read_selected_metrics(|_| true).await
+        self.read_selected_metrics(&|_| Some(String::new())).await
     }
 
-    /// Returns the series of some defined metrics.
+    /// Returns the series of the defined metrics for which `select` returns a comparison, such as `> 0`, or an empty string.
+    /// Data nodes drop the values that fail the comparison.
     #[tricord_runtime::boxed_future]
-    pub async fn read_selected_metrics(&self, is_selected: MetricFilter) -> Result<Vec<MetricSeries>, Error> {
-        let mut metrics = Vec::new();
-        for definition in self.definitions.metrics.iter().filter(|definition| is_selected(definition)) {
-            let existing = definition.names.iter().filter(|name| self.metric_names.contains(*name));
-            metrics.extend(existing.map(|name| (Arc::new(definition.clone()), name.as_str())));
+    pub async fn read_selected_metrics(
+        &self,
+        select: &MetricSelector<'_>,
+    ) -> Result<Vec<MetricSeries>, Error> {
+        let mut queries = Vec::new();
+        for definition in
+            self.definitions.metrics.iter().filter(|one| one.names.iter().any(|name| self.has_metric(name)))
+        {
+            let Some(comparison) = select(definition) else { continue };
+            for query in self.list_queries(definition.clone()) {
+                queries.push(MetricQuery { text: format!("({}) {comparison}", query.text), ..query });
+            }
         }
-        self.read_metrics(metrics, true).await
+        self.read_metrics(queries, true).await
+    }
+
+    /// Returns the series of any definition.
+    #[tricord_runtime::boxed_future]
+    pub async fn read_definition(&self, definition: MetricDefinition) -> Result<Vec<MetricSeries>, Error> {
+        self.read_metrics(self.list_queries(definition), true).await
+    }
+
+    fn list_queries(&self, definition: MetricDefinition) -> Vec<MetricQuery> {
+        let definition = Arc::new(definition);
+        let existing = definition.names.iter().filter(|name| self.has_metric(name));
+        existing.map(|name| MetricQuery::new(Arc::clone(&definition), name, "")).collect()
     }
 
     /// Returns the series that rise when a process reloads its configuration.
@@ -147,9 +174,10 @@ impl SystemReader<'_> {
         let names = self.definitions.reloads.iter().filter(|name| self.metric_names.contains(*name));
         let metrics = names.map(|name| {
             let query = "max by ($resource) ($metric{$filter})".to_owned();
-            (
+            MetricQuery::new(
                 Arc::new(MetricDefinition { query, ..infer_definition(name, &self.metric_names) }),
-                name.as_str(),
+                name,
+                "",
             )
         });
         self.read_metrics(metrics.collect(), false).await
@@ -180,8 +208,9 @@ impl SystemReader<'_> {
             .metric_names
             .iter()
             .filter(|name| is_plain_metric(name) && !is_defined(name) && !is_ignored(name));
-        let mut metrics: Vec<_> =
-            names.map(|name| (Arc::new(infer_definition(name, &self.metric_names)), name.as_str())).collect();
+        let mut metrics: Vec<_> = names
+            .map(|name| MetricQuery::new(Arc::new(infer_definition(name, &self.metric_names)), name, ""))
+            .collect();
         if metrics.len() > MAX_UNDEFINED_METRICS {
             let count = metrics.len();
             self.session.warn(format!(
@@ -192,30 +221,25 @@ impl SystemReader<'_> {
         self.read_metrics(metrics, false).await
     }
 
-    async fn read_metrics(
+    pub(super) async fn read_metrics(
         &self,
-        metrics: Vec<(Arc<MetricDefinition>, &str)>,
+        metrics: Vec<MetricQuery>,
         is_defined: bool,
     ) -> Result<Vec<MetricSeries>, Error> {
-        let read = async |(definition, name): (Arc<MetricDefinition>, &str)| {
-            let result = self.read_metric(definition, name, is_defined).await;
-            self.session.skip_over_limit(name, result).map(Option::unwrap_or_default)
+        let read = async |query: MetricQuery| {
+            let result = self.read_metric(&query, is_defined).await;
+            self.session.skip_over_limit(&query.name, result).map(Option::unwrap_or_default)
         };
         let reads: Vec<_> = metrics.into_iter().map(&read).collect();
         stream::iter(reads).buffered(QUERY_CONCURRENCY).try_concat().await
     }
 
-    async fn read_metric(
-        &self,
-        definition: Arc<MetricDefinition>,
-        name: &str,
-        is_defined: bool,
-    ) -> Result<Vec<MetricSeries>, Error> {
-        let query = definition.expand(name, identity_names(Signal::Metrics), "");
+    async fn read_metric(&self, query: &MetricQuery, is_defined: bool) -> Result<Vec<MetricSeries>, Error> {
+        let MetricQuery { definition, name: metric, text } = query;
         let mut series: BTreeMap<Labels, Vec<f64>> = BTreeMap::new();
         for segment in &self.timeline.segments {
             let columns =
-                self.session.evaluate_promql_with_lookback(&query, segment.grid(), LOOKBACK_MS).await?;
+                self.session.evaluate_promql_with_lookback(text, segment.grid(), LOOKBACK_MS).await?;
             for column in columns {
                 let labels = column.labels.filtered(|name| name != METRIC_NAME);
                 let values = series.entry(labels).or_insert_with(|| vec![f64::NAN; self.timeline.len()]);
@@ -226,11 +250,10 @@ impl SystemReader<'_> {
         }
         self.session.reserve((series.len() * self.timeline.len() * size_of::<f64>()) as u64)?;
 
-        let metric: Arc<str> = name.into();
         let series = series.into_iter().map(|(labels, mut values)| {
             self.clear_after_stop(&labels, &mut values);
             let mut resource = self.directory.series_resource(Signal::Metrics, &labels);
-            let entity = self.find_entity(&definition, &labels, &mut resource);
+            let entity = self.find_entity(definition, &labels, &mut resource);
             let definition = definition.clone();
             MetricSeries {
                 definition,

@@ -11,7 +11,7 @@ use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_select
 use super::{SystemReader, TimelineSegment};
 use crate::log_fields::ERROR_LEVELS;
 use crate::period::{NANOS_PER_MS, Period};
-use crate::resource::ServiceId;
+use crate::resource::{ServiceFilter, ServiceId};
 use crate::significance::Proportion;
 
 /// The labels that determine the service of a stream.
@@ -53,7 +53,7 @@ impl SystemReader<'_> {
     ) -> Result<LogLevelSeries, Error> {
         let mut series = LogLevelSeries::new();
         let Some((last, earlier)) = self.timeline.segments.split_last() else { return Ok(series) };
-        self.count_lines(last, services, &mut series).await?;
+        self.count_lines(last, &|service| services.contains(service), &mut series).await?;
 
         let errors = |steps: &[Proportion]| steps.iter().map(|step| step.hits).sum::<f64>();
         let mut ranked: Vec<_> =
@@ -62,11 +62,27 @@ impl SystemReader<'_> {
         ranked.truncate(MAX_SERVICES);
 
         let mut series = LogLevelSeries::from_iter(ranked);
-        let services = series.keys().cloned().collect();
+        let services: BTreeSet<ServiceId> = series.keys().cloned().collect();
         for segment in earlier {
-            self.count_lines(segment, &services, &mut series).await?;
+            self.count_lines(segment, &|service| services.contains(service), &mut series).await?;
         }
         Ok(series)
+    }
+
+    /// Returns the number of error lines in each step, for all services that have any.
+    #[tricord_runtime::boxed_future]
+    pub async fn count_error_lines(&self) -> Result<BTreeMap<ServiceId, Vec<f64>>, Error> {
+        let mut series = LogLevelSeries::new();
+        for segment in &self.timeline.segments {
+            let result = self.count_lines(segment, &|_| true, &mut series).await;
+            self.session.skip_over_limit("log levels", result)?;
+        }
+
+        series.retain(|service, steps| !service.name.is_empty() && steps.iter().any(|step| step.hits > 0.0));
+        Ok(series
+            .into_iter()
+            .map(|(service, steps)| (service, steps.iter().map(|step| step.hits).collect()))
+            .collect())
     }
 
     /// Counts the log records of the wanted services that have an `exception.type`, in the last segment.
@@ -108,10 +124,10 @@ impl SystemReader<'_> {
     async fn count_lines(
         &self,
         segment: &TimelineSegment,
-        services: &BTreeSet<ServiceId>,
+        is_wanted: &ServiceFilter<'_>,
         series: &mut LogLevelSeries,
     ) -> Result<(), Error> {
-        for selector in self.log_selectors(|service| services.contains(service)) {
+        for selector in self.log_selectors(is_wanted) {
             let step_ms = segment.step_ms;
             let query = format!(
                 "sum by ({SERVICE_LABELS}, {DETECTED_LEVEL}) (count_over_time({selector} [{step_ms}ms]))"

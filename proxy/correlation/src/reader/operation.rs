@@ -10,6 +10,7 @@ use tricord_model::text::quote;
 use tricord_model::{Signal, escape_regexp};
 
 use super::directory::{is_internal_host, split_address};
+use crate::QueryLanguage;
 use crate::definitions::EntityDefinitions;
 use crate::resource::{REQUEST_SPAN, ResourceId, ServiceId};
 
@@ -59,13 +60,13 @@ impl CallTarget {
 
 /// Some requests or calls in one step. Counts and sums are extrapolated if traces were sampled.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct StepCell {
-    pub step: u16,
+pub(crate) struct StepCell {
+    pub(crate) step: u16,
     /// The [bucket](tricord_model::duration_buckets) of the spans. It is 0 for metrics.
     pub(crate) bucket: u16,
     /// The number of observations behind `count`, on which statistical tests rely.
     pub(crate) samples: f32,
-    pub count: f64,
+    pub(crate) count: f64,
     pub(crate) seconds: f64,
     /// The time that was not spent waiting for a call or a callee. It is 0 for metrics.
     pub(crate) self_seconds: f64,
@@ -92,7 +93,7 @@ pub(crate) enum OperationSource {
 #[derive(Clone, Debug)]
 pub struct Operation {
     pub(crate) process: Arc<ResourceId>,
-    pub role: OperationRole,
+    pub(crate) role: OperationRole,
     /// The endpoint that was requested, or that made the call. It is empty if it is unknown.
     pub(crate) endpoint: Arc<str>,
     /// The statement of a database call, or else the span name.
@@ -108,7 +109,7 @@ pub struct Operation {
     pub(crate) failure: Arc<str>,
     /// The status of the responses, if it is a 4xx. Only the client's instrumentation reports that as a failure.
     pub(crate) rejection: Option<u16>,
-    pub cells: Vec<StepCell>,
+    pub(crate) cells: Vec<StepCell>,
     pub(crate) source: OperationSource,
 }
 
@@ -129,6 +130,7 @@ pub(crate) fn describe_rejection(status: u16) -> String {
 }
 
 impl Operation {
+    /// Returns the service that serves the requests or makes the calls.
     pub fn service(&self) -> &ServiceId {
         &self.process.service
     }
@@ -159,6 +161,27 @@ impl Operation {
     /// Returns whether nothing downstream explains the failures, and they have this exception type or status.
     pub(crate) fn has_own_failure(&self, failure: &str) -> bool {
         self.outcome == OperationOutcome::OwnFailure && *self.failure == *failure
+    }
+
+    /// Returns whether the target is a particular system without spans.
+    pub fn calls(&self, peer: &EntityId) -> bool {
+        self.target.peer().is_some_and(|own| own.id == *peer)
+    }
+
+    /// Returns the number of served requests that have failed, or that have not.
+    pub fn count_requests(&self, is_failed: bool) -> f64 {
+        self.count(|_| self.role.is_inbound() && self.is_failed() == is_failed)
+    }
+
+    /// Returns a query for the rate or the mean duration of the operation. With spans, it covers all requests of the service.
+    pub fn chart_query(&self, is_duration: bool) -> (QueryLanguage, String) {
+        if let OperationSource::Metrics { rate_query, duration_query, .. } = &self.source {
+            return (QueryLanguage::Promql, if is_duration { duration_query } else { rate_query }.clone());
+        }
+
+        let function = if is_duration { "avg_over_time(duration)" } else { "rate() by (status)" };
+        let service = self.service_condition().unwrap_or_default();
+        (QueryLanguage::Traceql, format!("{{ {service} && {REQUEST_SPAN} }} | {function}"))
     }
 
     pub(crate) fn span_key(&self) -> Option<&OperationKey> {

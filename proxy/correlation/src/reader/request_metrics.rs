@@ -26,7 +26,7 @@ use crate::resource::{ResourceId, ServiceFilter, ServiceId, any_of};
 /// A counter keeps its value for this long after its last sample.
 const LOOKBACK_MS: i64 = 5 * 60_000;
 /// Keeps the regular expression of a selector within its size limit.
-const MAX_PATTERN_BYTES: usize = 8 << 10;
+pub(super) const MAX_PATTERN_BYTES: usize = 8 << 10;
 
 /// The counters of one definition that the tenant has.
 struct RequestSource<'a> {
@@ -208,15 +208,16 @@ impl<'a> RequestSource<'a> {
         let bytes_per_step = 2 * (2 + self.durations.len()) * size_of::<f64>() + size_of::<StepCell>();
         let _memory = self.reader.session.reserve_temporarily((steps * bytes_per_step) as u64)?;
 
+        let is_probed = timeline.segments.len() == 1;
         let sums = self.durations.iter().map(|[_, sum]| self.read_increases(Some(sum)));
         let (totals, failures, sums) = try_join3(
-            self.read_increases(Some(&self.total)),
+            self.read_increases(Some(&self.total).filter(|_| !is_probed)),
             self.read_increases(self.failures.as_ref()),
             try_join_all(sums),
         )
         .await?;
 
-        let series = self.combine(&totals, &failures, &sums);
+        let series = self.combine(if is_probed { &probed } else { &totals }, &failures, &sums);
         let operations =
             series.into_iter().flat_map(|(labels, series)| self.build_operations(&labels, series));
         let operations: Vec<_> = operations.filter(|operation| is_wanted(operation.service())).collect();
@@ -250,7 +251,11 @@ impl<'a> RequestSource<'a> {
         let mut all: BTreeMap<Labels, RequestSeries> = BTreeMap::new();
         for (labels, steps) in totals {
             let own_labels = self.operation_labels(labels);
-            let status = first_label(labels, &definition.status_labels);
+            // A failed gRPC call has the HTTP status 200.
+            let statuses = definition.status_labels.iter().filter_map(|name| labels.get(name));
+            let status = statuses
+                .min_by_key(|status| !self.is_failure(status) && parse_rejection(status).is_none())
+                .unwrap_or_default();
             let is_separate =
                 self.is_failure(status) || (self.separates_rejections && parse_rejection(status).is_some());
             let with_status = labels.filtered(|name| {

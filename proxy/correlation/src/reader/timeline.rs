@@ -9,6 +9,8 @@ use crate::period::{MINUTE_MS, Period};
 /// The limits of a timeline for totals. Counters are read in steps, so that a restart loses little.
 const MAX_TOTAL_STEPS: i64 = 30;
 const MAX_TOTAL_SPANS: u64 = 500_000;
+/// The limit of the timelines that inspection reads every minute.
+const MAX_ROUTINE_SPANS: u64 = 120_000;
 
 /// A period that is divided into equal steps, and is read with one query.
 #[derive(Clone, Debug)]
@@ -48,6 +50,23 @@ impl Timeline {
         let mut timeline = Self::default();
         timeline.push(window, MINUTE_MS, MAX_TOTAL_STEPS, MAX_TOTAL_SPANS);
         timeline
+    }
+
+    /// Creates a timeline of `steps` steps that ends at `end_ms`.
+    pub fn until(end_ms: i64, step_ms: i64, steps: i64) -> Self {
+        let mut timeline = Self::default();
+        timeline.push(
+            Period { start_ms: end_ms - steps * step_ms, end_ms },
+            step_ms,
+            steps,
+            MAX_ROUTINE_SPANS,
+        );
+        timeline
+    }
+
+    /// Returns the time from the first step to the last.
+    pub fn period(&self) -> Period {
+        Period { start_ms: self.steps[0].start_ms, end_ms: self.steps[self.len() - 1].end_ms }
     }
 
     /// Appends up to `max_steps` steps of about `step_ms` that end with `period`, and returns their indexes. The

@@ -23,7 +23,7 @@ pub(super) fn is_same_problem(a: &Finding, b: &Finding) -> bool {
     a.entity == b.entity && a.kind == b.kind && a.symptom == b.symptom
 }
 
-pub(super) fn has_finding(incident: &Incident, finding: &Finding) -> bool {
+pub(crate) fn has_finding(incident: &Incident, finding: &Finding) -> bool {
     is_same_problem(&incident.cause, finding)
         || incident.related.iter().any(|known| is_same_problem(known, finding))
 }
@@ -47,8 +47,9 @@ pub(super) fn involved_services(incident: &Incident) -> Vec<EntityId> {
 }
 
 /// Returns whether a finding comes from root cause analysis, which has already merged the effects of each cause.
-fn is_analyzed(finding: &Finding) -> bool {
-    matches!(finding.kind, FindingKind::Harm | FindingKind::Anomaly)
+pub(super) fn is_analyzed(finding: &Finding) -> bool {
+    let is_metric = finding.evidence.first().is_some_and(|first| first.kind == EvidenceKind::ResourceUsage);
+    finding.kind == FindingKind::Harm || (finding.kind == FindingKind::Anomaly && !is_metric)
 }
 
 /// Returns whether a user has marked the problem of a finding as expected.

@@ -3,22 +3,22 @@
 //! A Theil–Sen line is fitted to the usage since the last cleanup or restart, over six hours and over half an hour.
 //! The shorter fit finds a fast rise that the longer one averages away.
 
-use std::collections::HashMap;
+use std::sync::Arc;
 
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
-use tricord_correlation::causes::SystemAnalysis;
+use tricord_correlation::definitions::MetricDefinition;
 use tricord_correlation::period::{DAY_MS, HOUR_MS, MINUTE_MS, Period};
-use tricord_correlation::reader::{MetricSeries, SystemReader, Timeline};
+use tricord_correlation::reader::{MetricSeries, Timeline};
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::significance::quantile;
 use tricord_correlation::wording::{format_date_and_time, format_value};
 use tricord_proxy_engine::Error;
 
-use super::InspectionRequest;
+use super::context::{FINDING_BYTES, InspectionContext, TREND_INTERVAL_MS, metric_summary_key};
 use super::states::{SATURATED_SHARE, describe_instance, series_finding};
 
 const LONG_HISTORY_MS: i64 = 6 * HOUR_MS;
-/// Before a forecast opens an incident, this much history is searched for a daily cleanup.
+/// Before a forecast is reported, this much history is searched for a daily cleanup.
 const CLEANUP_HISTORY_MS: i64 = 26 * HOUR_MS;
 const LONG_STEP_MS: i64 = 5 * MINUTE_MS;
 const SHORT_HISTORY_MS: i64 = 30 * MINUTE_MS;
@@ -153,69 +153,67 @@ fn describe(series: &MetricSeries, trend: UsageTrend, limit: f64) -> Finding {
     }
 }
 
-/// A series that has risen recently, with its limit and its points in the steps of the analysis.
-struct RisingSeries<'a> {
-    series: &'a MetricSeries,
-    limit: f64,
-    recent: Vec<UsagePoint>,
+fn forecast(series: &MetricSeries, timeline: &Timeline) -> Option<Finding> {
+    let limit = series.definition.limit?;
+    let end_ms = timeline.period().end_ms;
+
+    // The older points show the levels at which cleanups happen.
+    let mut points = usage_points(series, timeline, limit);
+    let short = fit_trend(&points, end_ms - SHORT_HISTORY_MS);
+    points.retain(|point| (end_ms - point.time_ms) % LONG_STEP_MS == 0);
+    let long = fit_trend(&points, end_ms - LONG_HISTORY_MS);
+
+    // The long fit is more precise, unless the usage has accelerated.
+    let is_faster = |short: &UsageTrend| long.is_none_or(|long| short.share_per_ms > 2.0 * long.share_per_ms);
+    Some(describe(series, short.filter(is_faster).or(long)?, limit))
 }
 
-impl RisingSeries<'_> {
-    fn forecast(&self, mut points: Vec<UsagePoint>, end_ms: i64) -> Option<Finding> {
-        let long = fit_trend(&points, end_ms - LONG_HISTORY_MS);
+/// Returns whether twice the rise of the last half hour would reach the limit within a day.
+fn may_reach_limit(series: &MetricSeries) -> bool {
+    let Some((value, limit)) = series.last_value().zip(series.definition.limit) else { return false };
+    let rise = value - series.values.iter().copied().fold(value, f64::min);
+    rise > 0.0 && value + 2.0 * rise * (DAY_MS / SHORT_HISTORY_MS) as f64 >= limit
+}
 
-        // The older points show the levels at which cleanups happen.
-        let start_ms = end_ms - SHORT_HISTORY_MS;
-        points.retain(|point| point.time_ms < start_ms);
-        points.extend(self.recent.iter().filter(|point| point.time_ms >= start_ms));
-        let short = fit_trend(&points, start_ms);
+async fn find_forecasts(
+    context: &InspectionContext<'_>,
+    session: &CorrelationSession<'_>,
+    end_ms: i64,
+) -> Result<Vec<Finding>, Error> {
+    // The comparison removes the earlier values of a series that has just risen above it.
+    let min_share = if context.wants_minor_findings { 0.0 } else { WARNING.1 };
+    let select = |definition: &MetricDefinition| Some(format!(">= {}", min_share * definition.limit?));
+    let recent = Timeline::until(end_ms, SHORT_HISTORY_MS / 3, 4);
+    let mut rising = context.reader.with_timeline(session, &recent).read_selected_metrics(&select).await?;
+    rising.retain(|series| {
+        may_reach_limit(series)
+            || (series.last_value().is_some() && series.values.iter().any(|value| value.is_nan()))
+    });
 
-        // The long fit is more precise, unless the usage has accelerated.
-        let is_faster =
-            |short: &UsageTrend| long.is_none_or(|long| short.share_per_ms > 2.0 * long.share_per_ms);
-        Some(describe(self.series, short.filter(is_faster).or(long)?, self.limit))
+    let mut findings = Vec::new();
+    for history_ms in [LONG_HISTORY_MS, CLEANUP_HISTORY_MS] {
+        let short = Period { start_ms: end_ms - SHORT_HISTORY_MS, end_ms };
+        let mut timeline =
+            Timeline::until(short.start_ms, LONG_STEP_MS, (history_ms - SHORT_HISTORY_MS) / LONG_STEP_MS);
+        timeline.push(short, MINUTE_MS, i64::MAX, 0);
+
+        let histories = context.reader.with_timeline(session, &timeline).read_again(&rising).await?;
+        (findings, rising) =
+            histories.into_iter().filter_map(|series| Some((forecast(&series, &timeline)?, series))).unzip();
     }
+    Ok(findings)
 }
 
 /// Returns a finding for each current series that will reach its limit.
-pub(super) async fn detect(
-    session: &CorrelationSession<'_>,
-    request: &InspectionRequest,
-    analysis: &SystemAnalysis,
-) -> Result<Vec<Finding>, Error> {
-    // Only a series that has risen recently needs its longer history.
-    let rising = analysis.states.iter().filter_map(|series| {
-        let limit =
-            series.definition.limit.filter(|_| series.values.last().is_some_and(|value| !value.is_nan()))?;
-        let recent = usage_points(series, &analysis.timeline, limit);
-        let lowest = recent.iter().map(|point| point.share).fold(f64::MAX, f64::min);
-        (recent.last()?.share > lowest).then_some(RisingSeries { series, limit, recent })
-    });
-    let rising: Vec<RisingSeries<'_>> = rising.collect();
-    let end_ms = analysis.report.window.period.end_ms;
-
-    let mut findings = Vec::new();
-    let mut needs_history = !rising.is_empty();
-    for history_ms in [LONG_HISTORY_MS, CLEANUP_HISTORY_MS] {
-        if !needs_history {
-            break;
-        }
-
-        let mut timeline = Timeline::default();
-        timeline.push(Period { start_ms: end_ms, end_ms }.widen(history_ms, 0), LONG_STEP_MS, i64::MAX, 0);
-        let reader = SystemReader::new(session, &request.definitions, &analysis.directory, &timeline).await?;
-        let histories = reader.read_selected_metrics(|definition| definition.limit.is_some()).await?;
-        let histories: HashMap<_, _> =
-            histories.iter().map(|series| ((&series.definition.title, &series.labels), series)).collect();
-
-        let forecasts = rising.iter().filter_map(|one| {
-            let history = histories.get(&(&one.series.definition.title, &one.series.labels))?;
-            one.forecast(usage_points(history, &timeline, one.limit), end_ms)
-        });
-        findings = forecasts.collect();
-        needs_history = findings.iter().any(|finding| finding.severity > Severity::Info);
-    }
-    Ok(findings)
+#[tricord_runtime::boxed_future]
+pub(super) async fn detect(context: &InspectionContext<'_>) -> Result<Arc<[Finding]>, Error> {
+    let end_ms = context.settled_time_ms(TREND_INTERVAL_MS);
+    let fork = context.session.fork();
+    let key = metric_summary_key(format!("forecasts {}", context.wants_minor_findings), end_ms);
+    context
+        .session
+        .load_summary(key, FINDING_BYTES, &fork, Box::pin(find_forecasts(context, &fork, end_ms)))
+        .await
 }
 
 #[cfg(test)]

@@ -1,58 +1,30 @@
-//! Decides how urgent the causes of a root cause analysis are.
+//! Explains the services whose requests have changed, with root cause analysis.
 
-use tricord_api::types::causes::{Cause, EvidenceKind};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tricord_api::types::causes::Cause;
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
-use tricord_correlation::causes::{SILENCE_SYMPTOM, SystemAnalysis};
+use tricord_correlation::causes::{AnalysisDepth, CausesRequest, SILENCE_SYMPTOM, analyze_system};
 use tricord_correlation::period::{DAY_MS, HOUR_MS, Period};
-use tricord_correlation::session::CorrelationSession;
+use tricord_correlation::reader::{OperationSums, service_entity};
+use tricord_correlation::resource::ServiceId;
+use tricord_proxy_engine::Error;
 
-use super::InspectionRequest;
-use super::sources::list_sources;
-use super::traffic::read_request_rates;
+use super::abrupt::BaselineLevels;
+use super::context::{InspectionContext, WINDOW_MS};
+use super::indicator::Indicator;
+use super::seasonal::{SeasonalComparison, SeasonalDeviation};
+use super::severity::SeverityRater;
 
-/// Failures with this harm are critical after [`CRITICAL_DURATION_S`].
-const CRITICAL_HARM: f64 = 0.01;
-const CRITICAL_DURATION_S: i64 = 120;
-/// Any cause with this harm is critical after [`SEVERE_DURATION_S`]. A slowdown reaches it by doubling the time of requests.
-const SEVERE_HARM: f64 = 0.05;
-const SEVERE_DURATION_S: i64 = 60;
-/// The earlier times at which a slowdown or a lack of traffic is usual.
-const SEASONS: [(i64, &str); 2] = [(DAY_MS, "yesterday"), (7 * DAY_MS, "a week ago")];
-/// Traffic is compared with this many steps of the two hours around an earlier time, because jobs vary in length.
-const SEASON_STEPS: i64 = 12;
-/// A drop of the traffic is usual if an earlier step had less than this part of the baseline's rate, plus the part that
-/// remains now, up to a limit.
-const USUAL_DROP_RATIO: f64 = 0.25;
-const MAX_REMAINING_RATIO: f64 = 0.3;
-/// A service that has sent nothing for this long is down rather than idle.
-const MIN_DEAD_MS: i64 = 90_000;
-
-fn has_failures(cause: &Cause) -> bool {
-    cause.affected.iter().any(|endpoint| endpoint.failed_share > 0.0)
-}
-
-fn rate(cause: &Cause, window: Period) -> Severity {
-    let start_s = cause.onset.map_or(window.start_ms / 1000, |onset| onset as i64);
-    let duration_s = cause.recovered.map_or(window.end_ms / 1000, |end| end as i64) - start_s;
-
-    let Some(harm) = cause.harm else {
-        // Failures that callers handle, and lasting errors that only logs show, may still harm users.
-        return match cause.evidence.first().map(|evidence| evidence.kind) {
-            Some(EvidenceKind::Errors) => Severity::Warning,
-            Some(EvidenceKind::ErrorLogs) if duration_s >= CRITICAL_DURATION_S => Severity::Warning,
-            _ => Severity::Info,
-        };
-    };
-
-    let is_severe = harm >= SEVERE_HARM && duration_s >= SEVERE_DURATION_S;
-    let is_lasting = harm >= CRITICAL_HARM && has_failures(cause) && duration_s >= CRITICAL_DURATION_S;
-    if is_severe || is_lasting { Severity::Critical } else { Severity::Warning }
-}
-
-fn to_finding(cause: Cause, window: Period) -> Finding {
+fn to_finding(cause: Cause) -> Finding {
+    let check = Indicator::from_symptom(&cause.symptom)
+        .map_or(cause.symptom.as_str(), |one| one.check_name())
+        .to_owned();
     Finding {
         kind: if cause.harm.is_some() { FindingKind::Harm } else { FindingKind::Anomaly },
-        severity: rate(&cause, window),
+        severity: Severity::Info,
+        check,
         entity: cause.entity,
         instance: cause.instance,
         summary: cause.summary,
@@ -69,105 +41,170 @@ fn to_finding(cause: Cause, window: Period) -> Finding {
     }
 }
 
-/// Returns whether a finding is a slowdown that a scheduled job may cause.
-fn may_be_scheduled(finding: &Finding) -> bool {
-    finding.kind == FindingKind::Harm
-        && finding.change.is_none()
-        && finding.symptom != SILENCE_SYMPTOM
-        && finding.affected.iter().all(|endpoint| endpoint.failed_share == 0.0)
+fn involves(finding: &Finding, service: &ServiceId) -> bool {
+    finding.path.contains(&service_entity(service))
+        || finding.affected.iter().any(|endpoint| endpoint.service == *service)
 }
 
-/// Lowers by one level the severity of the slowdowns that also had half of their harm a day or a week earlier.
-async fn discount_slowdowns(
-    session: &CorrelationSession<'_>,
-    request: &InspectionRequest,
+/// Compares the window with a baseline, or with the default one.
+async fn find_causes(context: &InspectionContext<'_>, baseline: Option<Period>) -> Result<Vec<Cause>, Error> {
+    let request = CausesRequest {
+        service: ServiceId::default(),
+        window: context.window,
+        baseline,
+        onset_ms: None,
+        now_ms: context.request.now_ms,
+        definitions: Arc::clone(&context.request.definitions),
+    };
+    Ok(analyze_system(context.session, &request, AnalysisDepth::Routine).await?.report.causes)
+}
+
+/// Returns the causes of some changed services. Other causes are only `info`, because they are found by coincidence.
+async fn explain_changes(
+    rater: &SeverityRater<'_>,
+    changed: &[&ServiceId],
+    baseline: Option<Period>,
+) -> Result<Vec<Finding>, Error> {
+    let services = &rater.context.services;
+    let findings = find_causes(rater.context, baseline).await?.into_iter().map(|cause| {
+        let is_caller =
+            |service| services.get(service).is_some_and(|sums| sums.callees.contains(&cause.service));
+        let is_adjacent = changed.iter().any(|service| **service == cause.service || is_caller(*service));
+
+        // The caller of a failing database must keep its baseline too, even if it handles the failures.
+        let service = service_entity(&cause.service);
+        let mut finding = to_finding(cause);
+        if finding.nearest_service().is_none() && finding.check == Indicator::Failures.check_name() {
+            finding.path.insert(0, service);
+        }
+
+        if is_adjacent || changed.iter().any(|service| involves(&finding, service)) {
+            rater.rate(&mut finding);
+        }
+        finding
+    });
+    Ok(findings.collect())
+}
+
+/// Returns a service and the services that it calls, directly or not.
+fn list_downstream<'a>(
+    context: &'a InspectionContext<'_>,
+    service: &'a ServiceId,
+) -> BTreeSet<&'a ServiceId> {
+    let mut reached = BTreeSet::from([service]);
+    let mut pending = vec![service];
+    while let Some(caller) = pending.pop() {
+        let callees = context.services.get(caller).into_iter().flat_map(|sums| &sums.callees);
+        pending.extend(callees.filter(|callee| reached.insert(*callee)));
+    }
+    reached
+}
+
+/// Raises the severity of the finding that explains a deviation, and returns whether there is one. Failures and latency
+/// spread to callers, and any harm can take the traffic of callees away.
+fn absorb(
+    context: &InspectionContext<'_>,
     findings: &mut [Finding],
-) {
-    let mut pending: Vec<&mut Finding> =
-        findings.iter_mut().filter(|finding| may_be_scheduled(finding)).collect();
-    for (offset_ms, name) in SEASONS {
-        if pending.is_empty() {
-            return;
-        }
-        // Old data that cannot be read must not hide a current problem.
-        let Ok(earlier) = request.analyze(session, offset_ms).await else { continue };
-
-        pending.retain_mut(|finding| {
-            let is_alike = |cause: &Cause| {
-                cause.entity == finding.entity
-                    && cause.symptom == finding.symptom
-                    && cause.harm.map(|harm| 2.0 * harm) >= finding.harm
-            };
-            let is_usual = earlier.report.causes.iter().any(is_alike);
-            if is_usual {
-                let is_critical = finding.severity == Severity::Critical;
-                finding.severity = if is_critical { Severity::Warning } else { Severity::Info };
-                finding.summary.push_str(&format!(" The same happened at this time {name}."));
+    deviation: &SeasonalDeviation<'_>,
+) -> bool {
+    let downstream =
+        Vec::from_iter(list_downstream(context, deviation.service).into_iter().map(service_entity));
+    let explains = |finding: &&mut Finding| {
+        let has_failures = finding.affected.iter().any(|endpoint| endpoint.failed_share > 0.0);
+        let is_downstream = || {
+            involves(finding, deviation.service)
+                || finding.nearest_service().is_some_and(|own| downstream.contains(own))
+        };
+        match deviation.indicator {
+            Indicator::Failures => has_failures && finding.symptom != SILENCE_SYMPTOM && is_downstream(),
+            Indicator::Latency => {
+                finding.affected.iter().any(|endpoint| endpoint.added_seconds > 0.0) && is_downstream()
             }
-            !is_usual
-        });
-    }
+            Indicator::Traffic => {
+                has_failures
+                    && finding
+                        .affected
+                        .iter()
+                        .any(|entry| list_downstream(context, &entry.service).contains(deviation.service))
+            }
+        }
+    };
+
+    let Some(finding) = findings.iter_mut().find(explains) else { return false };
+    finding.severity = finding.severity.max(deviation.severity());
+    true
 }
 
-/// Lowers the severity of missing requests if the traffic was as low at about this time a day or a week earlier. Without
-/// that history, they are critical only if the service has stopped sending data too.
-async fn discount_silence(
-    session: &CorrelationSession<'_>,
-    request: &InspectionRequest,
-    analysis: &SystemAnalysis,
-    finding: &mut Finding,
-) {
-    let Some(service) = finding.nearest_service().cloned() else { return };
-    let services = [&service];
-    let read_rates = |period, steps| read_request_rates(session, request, &services, period, steps);
-    let Ok(normal) = read_rates(analysis.report.baseline.period, 1).await else { return };
+/// Adds the deviations from the history that no finding explains. Their cause is searched with yesterday as the baseline.
+async fn add_deviations(rater: &SeverityRater<'_>, findings: &mut Vec<Finding>, lacks_requests: bool) {
+    let SeverityRater { context, seasonal, .. } = rater;
+    let mut deviations = seasonal.find_deviations();
 
-    let remaining = finding.affected.first().map_or(0.0, |endpoint| 1.0 - endpoint.failed_share);
-    let usual_rate = (USUAL_DROP_RATIO + remaining.clamp(0.0, MAX_REMAINING_RATIO)) * normal[0];
+    // The window is scaled to the request counters, so it shows whether only fewer traces are sampled.
+    let is_lost = |one: &SeasonalDeviation<'_>| {
+        let rate = Indicator::Traffic.value(context.requests_of(one.service), WINDOW_MS);
+        !lacks_requests && rate < one.range.limit.midpoint(one.range.usual)
+    };
+    deviations.retain(|one| one.indicator != Indicator::Traffic || is_lost(one));
+    deviations.retain(|deviation| !absorb(context, findings, deviation));
 
-    let end_ms = analysis.report.window.period.end_ms;
-    let mut has_history = false;
-    for (offset_ms, name) in SEASONS.into_iter().filter(|(offset_ms, _)| *offset_ms < end_ms) {
-        let period =
-            Period { start_ms: end_ms - offset_ms, end_ms: end_ms - offset_ms }.widen(HOUR_MS, HOUR_MS);
-        let rates = read_rates(period, SEASON_STEPS).await.unwrap_or_default();
-
-        // The steps before the first request may precede the service.
-        let rates: Vec<f64> = rates.into_iter().skip_while(|rate| *rate == 0.0).collect();
-        has_history |= !rates.is_empty();
-        if rates.iter().any(|rate| *rate < usual_rate) {
-            finding.severity = Severity::Info;
-            finding.summary.push_str(&format!(" The traffic was also low at about this time {name}."));
-            return;
+    // A service that makes no calls is its own cause.
+    let mut added = Vec::new();
+    let has_calls =
+        |one: &SeasonalDeviation<'_>| context.services.get(one.service).is_some_and(OperationSums::has_calls);
+    if deviations.iter().any(has_calls) {
+        let end_ms = context.window.end_ms - DAY_MS;
+        match find_causes(context, Some(Period { start_ms: end_ms - HOUR_MS, end_ms })).await {
+            Ok(causes) => added.extend(causes.into_iter().map(to_finding)),
+            Err(error) => context.session.warn(format!("skipped the comparison with yesterday: {error}")),
         }
     }
 
-    let sources = list_sources(analysis.directory.entries(), None);
-    let is_alive =
-        sources.iter().any(|one| one.entity == service && one.last_seen_ms() > end_ms - MIN_DEAD_MS);
-    if is_alive && !has_history {
-        finding.severity = Severity::Warning;
+    // The origin of a problem comes first, so that it absorbs the others.
+    deviations.sort_by_cached_key(|one| {
+        let reach = list_downstream(context, one.service).len();
+        if one.indicator == Indicator::Traffic { usize::MAX - reach } else { reach }
+    });
+    for deviation in &deviations {
+        if !absorb(context, &mut added, deviation) {
+            added.extend(seasonal.describe(deviation));
+        }
     }
+    findings.extend(added.into_iter().filter(|finding| finding.severity > Severity::Info));
 }
 
-/// Converts causes to findings. If `lacks_requests` is set, missing requests were only not reported.
-pub(super) async fn rate_causes(
-    session: &CorrelationSession<'_>,
-    request: &InspectionRequest,
-    analysis: &SystemAnalysis,
-    causes: Vec<Cause>,
+/// Returns the findings about requests. `changed` are further services to explain. If `lacks_requests` is set, missing
+/// requests were only not reported.
+#[tricord_runtime::boxed_future]
+pub(super) async fn detect(
+    context: &InspectionContext<'_>,
+    mut changed: BTreeSet<ServiceId>,
     lacks_requests: bool,
-) -> Vec<Finding> {
-    let real = causes.into_iter().filter(|cause| !(lacks_requests && cause.symptom == SILENCE_SYMPTOM));
-    let mut findings: Vec<Finding> =
-        real.map(|cause| to_finding(cause, analysis.report.window.period)).collect();
+) -> Result<Vec<Finding>, Error> {
+    let levels = BaselineLevels::load(context).await?;
+    changed.extend(levels.find_changed(context));
+    let rater = SeverityRater { context, levels, seasonal: SeasonalComparison::load(context).await? };
 
-    discount_slowdowns(session, request, &mut findings).await;
-    for finding in &mut findings {
-        if finding.symptom == SILENCE_SYMPTOM && finding.severity > Severity::Info && finding.change.is_none()
-        {
-            discount_silence(session, request, analysis, finding).await;
-        }
+    // Each service has differed from its own baseline, so the oldest one can explain them all.
+    let (lasting, recent): (Vec<_>, Vec<_>) =
+        changed.iter().partition(|service| context.frozen.of_services.contains_key(*service));
+    let oldest =
+        lasting.iter().map(|service| context.baseline_of(service)).min_by_key(|period| period.end_ms);
+
+    let mut findings = Vec::new();
+    if oldest.is_some() {
+        findings = explain_changes(&rater, &lasting, oldest).await?;
+        findings.retain(|finding| finding.severity > Severity::Info);
     }
-    findings
+
+    let mut minor = Vec::new();
+    if !recent.is_empty() || context.wants_minor_findings {
+        minor = explain_changes(&rater, &recent, context.frozen.of_tenant).await?;
+        findings.extend(minor.extract_if(.., |finding| finding.severity > Severity::Info));
+    }
+
+    add_deviations(&rater, &mut findings, lacks_requests).await;
+    findings.extend(minor);
+    findings.retain(|finding| !(lacks_requests && finding.symptom == SILENCE_SYMPTOM));
+    Ok(findings)
 }

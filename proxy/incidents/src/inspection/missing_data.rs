@@ -8,19 +8,21 @@ use std::collections::BTreeSet;
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
-use tricord_correlation::causes::SystemAnalysis;
 use tricord_correlation::changes::entry_query;
 use tricord_correlation::period::{DAY_MS, HOUR_MS, MINUTE_MS, Period};
-use tricord_correlation::reader::EntityDirectory;
+use tricord_correlation::reader::{
+    EntityDirectory, OperationOptions, OperationSums, Timeline, service_entity,
+};
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::wording::{count_of, describe_entity, format_time_of_day, new_finding};
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 
+use super::InspectionRequest;
+use super::context::{InspectedResources, InspectionContext, WINDOW_MS};
 use super::sources::{PauseSampler, SourceActivity, find_common_stop, list_sources};
-use super::traffic::read_request_rates;
-use super::{InspectionRequest, WINDOW_MS};
 
+pub(super) const CHECK_NAME: &str = "missing data";
 /// The name of the pipeline of all signals.
 const ALL_SIGNALS: &str = "all signals";
 const MIN_SILENCE_MS: i64 = 2 * MINUTE_MS;
@@ -84,7 +86,12 @@ impl MissingDataCheck<'_> {
             FindingKind::Silence
         };
         let finding = new_finding(kind, entity, evidence, next_step);
-        Finding { symptom: "missing data".to_owned(), onset_s: Some(since_ms / 1000), ..finding }
+        Finding {
+            symptom: CHECK_NAME.to_owned(),
+            check: CHECK_NAME.to_owned(),
+            onset_s: Some(since_ms / 1000),
+            ..finding
+        }
     }
 
     /// Returns the sources that stopped together, if the silence is unusual for any of them.
@@ -129,11 +136,19 @@ impl MissingDataCheck<'_> {
         Ok(Some(Finding { severity: Severity::Critical, ..finding }))
     }
 
-    /// Returns the request rate of some services in the window that ends at `end_ms`.
-    async fn request_rate(&self, services: &BTreeSet<&EntityId>, end_ms: i64) -> Result<f64, Error> {
-        let services: Vec<&EntityId> = services.iter().copied().collect();
-        let window = Period { start_ms: end_ms, end_ms }.widen(WINDOW_MS, 0);
-        Ok(read_request_rates(self.session, self.request, &services, window, 1).await?[0])
+    /// Returns the requests of some services in the window that ends at `end_ms`.
+    async fn count_requests(&self, services: &BTreeSet<&EntityId>, end_ms: i64) -> Result<f64, Error> {
+        let resources =
+            InspectedResources::for_timeline(self.session, Timeline::until(end_ms, WINDOW_MS, 1)).await?;
+        let set = resources
+            .reader(self.session, self.request)
+            .await?
+            .read_operations(OperationOptions::default())
+            .await?;
+
+        let mut all = OperationSums::by_service(&set.operations, 1);
+        all.retain(|service, _| services.contains(&service_entity(service)));
+        Ok(all.values().filter_map(OperationSums::requests).map(|steps| steps[0].count).sum())
     }
 
     /// Checks the pipeline of one signal. `alive` are the sources that still send some signal.
@@ -149,8 +164,8 @@ impl MissingDataCheck<'_> {
 
         let services: BTreeSet<&EntityId> = stopped.iter().map(|source| &source.entity).collect();
         if signal != Signal::Metrics && !services.is_disjoint(alive) {
-            let before = self.request_rate(&services, last.last_seen_ms()).await?;
-            let after = self.request_rate(&services, self.time_ms).await?;
+            let before = self.count_requests(&services, last.last_seen_ms()).await?;
+            let after = self.count_requests(&services, self.time_ms).await?;
             if after == 0.0 || after < MIN_CONTINUING_TRAFFIC * before {
                 return Ok(None);
             }
@@ -251,15 +266,11 @@ fn pipeline_entity(name: &str) -> EntityId {
 }
 
 #[tricord_runtime::boxed_future]
-pub(super) async fn detect(
-    session: &CorrelationSession<'_>,
-    request: &InspectionRequest,
-    analysis: &SystemAnalysis,
-) -> Result<MissingData, Error> {
-    let window = analysis.report.window.period;
-    let mut directory = &analysis.directory;
+pub(super) async fn detect(context: &InspectionContext<'_>) -> Result<MissingData, Error> {
+    let InspectionContext { session, request, window, .. } = *context;
+    let mut directory = &context.resources.directory;
 
-    // In a long outage, the history of the analysis has little or no data.
+    // In a long outage, the recent history has little or no data.
     let older;
     let sources = list_sources(directory.entries(), None);
     if sources.is_empty() || find_common_stop(&sources, window.end_ms - HOUR_MS).is_some() {

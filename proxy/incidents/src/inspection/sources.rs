@@ -20,6 +20,8 @@ const SAMPLED_BOUNDARIES: i64 = 3;
 /// Silence must be this multiple of the longest sampled pause. Metrics are periodic, and other signals are not.
 const METRIC_PAUSE_FACTOR: i64 = 3;
 const EVENT_PAUSE_FACTOR: i64 = 10;
+/// A source with data in consecutive buckets is overdue after this time at the latest.
+const MAX_USUAL_SILENCE_MS: i64 = 3 * BUCKET_MS;
 /// The sources of one outage stop within this time of each other.
 const MAX_STOP_SPREAD_MS: i64 = 3 * MINUTE_MS;
 /// The share of the sources that an outage stops. Others may use a different path, such as scraping.
@@ -139,9 +141,9 @@ impl<'a> PauseSampler<'a> {
             let factor = if *signal == Signal::Metrics { METRIC_PAUSE_FACTOR } else { EVENT_PAUSE_FACTOR };
             (first..last).all(|index| {
                 let [before, after] = [index, index + 1].map(|index| self.buckets[&index].get(&key));
-                before
-                    .zip(after)
-                    .is_some_and(|(before, after)| factor * (after.start_ms - before.end_ms) <= silence_ms)
+                before.zip(after).is_some_and(|(before, after)| {
+                    (factor * (after.start_ms - before.end_ms)).min(MAX_USUAL_SILENCE_MS) <= silence_ms
+                })
             })
         };
         Ok(signals.iter().any(is_overdue))

@@ -6,12 +6,15 @@ use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_api::types::entities::{EntityId, EntityKind, MetricRole};
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
 use tricord_correlation::QueryLanguage;
-use tricord_correlation::causes::SystemAnalysis;
+use tricord_correlation::definitions::MetricDefinition;
 use tricord_correlation::period::{DAY_MS, MINUTE_MS, Period};
-use tricord_correlation::reader::{MetricSeries, host_entity, split_address};
+use tricord_correlation::reader::{MetricSeries, Timeline, host_entity, split_address};
 use tricord_correlation::wording::{
     describe_entity, format_date_and_time, format_time_of_day, format_value, new_finding,
 };
+use tricord_proxy_engine::Error;
+
+use super::context::InspectionContext;
 
 /// A state must last this long, which is longer than a restart or a deployment.
 const MIN_DURATION_MS: i64 = 2 * MINUTE_MS;
@@ -22,8 +25,11 @@ const RECENT_RESTART_MS: i64 = 4 * MINUTE_MS;
 /// The shares of a limit at which a resource is nearly exhausted, and exhausted.
 pub(super) const SATURATED_SHARE: f64 = 0.95;
 const EXHAUSTED_SHARE: f64 = 0.995;
-const EXPIRY_WARNING_MS: i64 = 14 * DAY_MS;
+pub(super) const EXPIRY_WARNING_MS: i64 = 14 * DAY_MS;
 const EXPIRY_CRITICAL_MS: i64 = 3 * DAY_MS;
+/// The time that is read of a series in a bad state, and its steps.
+const HISTORY_MS: i64 = 92 * MINUTE_MS;
+const STEP_MS: i64 = 15_000;
 
 /// Returns a finding that has a series as its evidence.
 pub(super) fn series_finding(
@@ -45,7 +51,12 @@ pub(super) fn series_finding(
     let details = series.detail_labels();
     let symptom = format!("{} {details}", series.definition.title).trim_end_matches(" {}").to_owned();
     let instance = named_instance(series).cloned();
-    Finding { instance, symptom, ..new_finding(kind, series.entity.clone(), evidence, &next_step) }
+    Finding {
+        instance,
+        symptom,
+        check: series.definition.title.clone(),
+        ..new_finding(kind, series.entity.clone(), evidence, &next_step)
+    }
 }
 
 /// Returns the instance, if the series belongs to a process of a service.
@@ -59,7 +70,7 @@ pub(super) fn describe_instance(series: &MetricSeries) -> String {
     named_instance(series).map(|instance| format!(" on {instance}")).unwrap_or_default()
 }
 
-/// The series of an analysis, with their steps.
+/// The steps of the series in a bad state.
 struct StateChecker<'a> {
     steps: &'a [Period],
     end_ms: i64,
@@ -142,8 +153,17 @@ impl StateChecker<'_> {
         let description = format!("{}{} is {value_text}", series.describe(), describe_instance(series));
         let finding =
             series_finding(FindingKind::Saturation, series, description, self.period_since(since_ms));
-        let severity =
-            if is_exhausted(&value) && has_filled { Severity::Critical } else { Severity::Warning };
+
+        // So may a cache or a heap that stays near its limit. A forecast reports it if it still grows.
+        let is_steady =
+            series.definition.includes_garbage && since_ms <= self.steps[0].start_ms && !is_exhausted(&value);
+        let severity = if is_exhausted(&value) && has_filled {
+            Severity::Critical
+        } else if is_steady {
+            Severity::Info
+        } else {
+            Severity::Warning
+        };
         Some(Finding { severity, onset_s: Some(since_ms / 1000), ..finding })
     }
 
@@ -174,20 +194,51 @@ impl StateChecker<'_> {
     }
 }
 
-pub(super) fn detect(analysis: &SystemAnalysis) -> Vec<Finding> {
-    let up = analysis.states.iter().filter(|series| series.definition.role == MetricRole::Up);
-    let available = up.filter(|series| series.values.last().is_some_and(|value| *value > 0.0));
+/// Returns the comparison that selects the current values which may be a problem.
+fn select_bad_values(definition: &MetricDefinition) -> Option<String> {
+    match definition.role {
+        MetricRole::Up => Some("== 0".to_owned()),
+        MetricRole::Restarts => None,
+        MetricRole::Expiry => Some(format!("<= {}", EXPIRY_WARNING_MS / 1000)),
+        _ => Some(format!(">= {}", SATURATED_SHARE * definition.limit?)),
+    }
+}
+
+#[tricord_runtime::boxed_future]
+pub(super) async fn detect(context: &InspectionContext<'_>) -> Result<Vec<Finding>, Error> {
+    let InspectionContext { session, reader, window: Period { end_ms, .. }, .. } = context;
+    let instant = context.instant();
+    let current = reader.with_timeline(session, &instant);
+    let mut suspects = current.read_selected_metrics(&select_bad_values).await?;
+
+    let recent = Timeline::until(*end_ms, MINUTE_MS, RECENT_RESTART_MS / MINUTE_MS + 1);
+    let select_restarts =
+        |definition: &MetricDefinition| (definition.role == MetricRole::Restarts).then(|| "> 0".to_owned());
+    suspects.extend(reader.with_timeline(session, &recent).read_selected_metrics(&select_restarts).await?);
+
+    let select_available = |definition: &MetricDefinition| {
+        let is_down = definition.role == MetricRole::Up
+            && suspects.iter().any(|one| one.definition.title == definition.title);
+        is_down.then(|| "> 0".to_owned())
+    };
+    let available = current.read_selected_metrics(&select_available).await?;
+
+    let timeline = Timeline::until(*end_ms, STEP_MS, HISTORY_MS / STEP_MS);
+    let states = reader.with_timeline(session, &timeline).read_again(&suspects).await?;
     let checker = StateChecker {
-        steps: &analysis.timeline.steps,
-        end_ms: analysis.report.window.period.end_ms,
-        available: available.map(|series| (&series.entity, series.definition.title.as_str())).collect(),
+        steps: &timeline.steps,
+        end_ms: *end_ms,
+        available: available
+            .iter()
+            .map(|series| (&series.entity, series.definition.title.as_str()))
+            .collect(),
     };
 
-    let findings = analysis.states.iter().filter_map(|series| match series.definition.role {
+    let findings = states.iter().filter_map(|series| match series.definition.role {
         MetricRole::Up => checker.check_availability(series),
         MetricRole::Restarts => checker.check_restarts(series),
         MetricRole::Expiry => checker.check_expiry(series),
         _ => checker.check_saturation(series, series.definition.limit?),
     });
-    findings.collect()
+    Ok(findings.collect())
 }

@@ -1,7 +1,7 @@
 //! `GET /api/v1/resources`, `/api/v1/services`, `/api/v1/service_map` and `/api/v1/entities`: views of the resource catalog.
 
 use tricord_api::types::catalog::{CatalogParams, ResourceList, ServiceList, ServiceMap};
-use tricord_api::types::entities::{EntitiesParams, EntityList};
+use tricord_api::types::entities::{EntitiesParams, EntityKind, EntityList};
 use tricord_correlation::entities::{self, EntitiesRequest};
 use tricord_correlation::services::{self, CatalogRequest, ServicesRequest};
 use tricord_correlation::{CorrelationSession, Period};
@@ -54,6 +54,11 @@ async fn add_incidents(session: &CorrelationSession<'_>, request: &ServicesReque
     request
 }
 
+pub(super) fn parse_kind(kind: String) -> Result<Option<EntityKind>, Error> {
+    let parsed = (!kind.is_empty()).then(|| serde_json::from_value(kind.into())).transpose();
+    parsed.map_err(|error| Error::invalid_parameter("kind", error.to_string()))
+}
+
 pub(super) async fn list_entities(call: ApiCall, params: EntitiesParams) -> ApiResult<EntityList> {
     let EntitiesParams { service, kind, start, end, time, window, limit } = params;
     let catalog = parse_request(
@@ -61,9 +66,7 @@ pub(super) async fn list_entities(call: ApiCall, params: EntitiesParams) -> ApiR
         call.context.now_ms,
     );
     let request = catalog.and_then(|catalog| {
-        let kind = (!kind.is_empty()).then(|| serde_json::from_value(kind.into())).transpose();
-        let kind = kind.map_err(|error| Error::invalid_parameter("kind", error.to_string()))?;
-        Ok(EntitiesRequest { catalog, kind, definitions: call.proxy.entity_definitions() })
+        Ok(EntitiesRequest { catalog, kind: parse_kind(kind)?, definitions: call.proxy.entity_definitions() })
     });
     run_in_session(&call, request, |session, request| Box::pin(entities::list_entities(session, request)))
         .await

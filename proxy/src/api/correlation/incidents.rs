@@ -1,16 +1,21 @@
-//! `/api/v1/inspect` and `/api/v1/incidents`: finds problems, and lists and edits their incidents.
+//! `/api/v1/inspect`, `/api/v1/checks` and `/api/v1/incidents`: finds problems, and lists and edits their incidents.
 
 use axum::body::Body;
 use axum::response::IntoResponse;
+use tricord_api::time::TimeParam;
+use tricord_api::types::entities::EntityId;
 use tricord_api::types::incidents::{
     Incident, IncidentList, IncidentNote, IncidentParams, IncidentStatus, IncidentsParams,
 };
-use tricord_api::types::inspection::{InspectParams, InspectionReport};
+use tricord_api::types::inspection::{
+    CheckList, CheckParams, DisabledCheck, DisabledCheckList, InspectParams, InspectionReport,
+};
 use tricord_correlation::{CorrelationSession, Period};
 use tricord_incidents::incidents::{self, IncidentEdit, IncidentFilter};
-use tricord_incidents::inspection::{self, InspectionRequest};
+use tricord_incidents::inspection::{self, IngestionState, InspectionRequest, checks};
 use tricord_proxy_engine::Error;
 
+use super::catalog::parse_kind;
 use super::request::{read_small_body, reply, resolve_limit, run_in_session, start_session};
 use crate::api::response::ApiResponse;
 use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
@@ -19,19 +24,61 @@ use crate::response_body::bytes_writer;
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: u64 = 1_000;
 
-fn inspection_request(call: &ApiCall, params: &InspectParams) -> InspectionRequest {
+fn inspection_request(call: &ApiCall, time: Option<TimeParam>) -> InspectionRequest {
     let now_ms = call.context.now_ms;
     InspectionRequest {
-        time_ms: params.time.map_or(now_ms, |time| time.0),
+        time_ms: time.map_or(now_ms, |time| time.0),
         now_ms,
-        baseline: None,
+        wants_minor_findings: false,
+        ingestion: IngestionState::Unknown,
         definitions: call.proxy.entity_definitions(),
     }
 }
 
 pub(super) async fn inspect(call: ApiCall, params: InspectParams) -> ApiResult<InspectionReport> {
-    let request = Ok(inspection_request(&call, &params));
+    let request =
+        Ok(InspectionRequest { wants_minor_findings: true, ..inspection_request(&call, params.time) });
     run_in_session(&call, request, |session, request| Box::pin(inspection::inspect(session, request))).await
+}
+
+fn parse_check(params: CheckParams) -> Result<DisabledCheck, Error> {
+    let CheckParams { kind, name, namespace, environment, check, .. } = params;
+    if name.is_empty() {
+        return Err(Error::invalid_parameter("name", "the name of an entity is required"));
+    }
+
+    let kind = parse_kind(kind)?.unwrap_or_default();
+    Ok(DisabledCheck {
+        entity: EntityId { kind, environment, namespace, parent: String::new(), name },
+        check,
+    })
+}
+
+pub(super) async fn list_checks(call: ApiCall, params: CheckParams) -> ApiResult<CheckList> {
+    let inspection = inspection_request(&call, params.time);
+    let request = parse_check(params).map(|check| (inspection, check.entity));
+    run_in_session(&call, request, |session, (request, entity)| {
+        Box::pin(checks::list(session, request, entity))
+    })
+    .await
+}
+
+pub(super) async fn list_disabled_checks(call: ApiCall, (): ()) -> ApiResult<DisabledCheckList> {
+    run_in_session(&call, Ok(()), |session, ()| Box::pin(checks::list_disabled(session))).await
+}
+
+pub(super) async fn disable_check(call: ApiCall, params: CheckParams) -> ApiResult<DisabledCheckList> {
+    run_in_session(&call, parse_check(params), |session, check| {
+        Box::pin(checks::set_disabled(session, check, true))
+    })
+    .await
+}
+
+pub(super) async fn enable_check(call: ApiCall, params: CheckParams) -> ApiResult<DisabledCheckList> {
+    run_in_session(&call, parse_check(params), |session, check| {
+        Box::pin(checks::set_disabled(session, check, false))
+    })
+    .await
 }
 
 fn parse_filter(params: &IncidentsParams, now_ms: i64) -> Result<IncidentFilter, Error> {
@@ -70,7 +117,7 @@ pub(super) async fn update(call: ApiCall, params: InspectParams) -> ApiResult<In
         let tenant = call.context.tenants.single()?.clone();
         let session = CorrelationSession::for_all_clusters(call.proxy.engine(), tenant, call.context.now_ms);
         let known = incidents::load(&session).await?;
-        let incidents = incidents::update(&session, &inspection_request(&call, &params), known).await?;
+        let incidents = incidents::update(&session, &inspection_request(&call, params.time), known).await?;
 
         let list = IncidentList { incidents, inspection_enabled: call.proxy.is_inspection_enabled() };
         reply(&list, session, &call.context)

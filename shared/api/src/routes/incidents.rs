@@ -1,7 +1,7 @@
 //! The routes of inspection, incidents and SLOs.
 
 use crate::types::incidents::{Incident, IncidentList, IncidentNote, IncidentParams, IncidentsParams};
-use crate::types::inspection::{InspectParams, InspectionReport};
+use crate::types::inspection::{CheckList, CheckParams, DisabledCheckList, InspectParams, InspectionReport};
 use crate::types::slos::{Slo, SloDefinition, SloList, SloParams};
 
 crate::endpoint::endpoints! {
@@ -10,6 +10,14 @@ crate::endpoint::endpoints! {
     under ["/api/v1"] {
         /// [Find problems at any time](incidents.md#inspection)
         INSPECT(InspectParams) -> InspectionReport = GET|POST ["/inspect"], Read;
+        /// [List the checks of an entity, with their normal ranges](incidents.md#checks-of-an-entity)
+        LIST_CHECKS(CheckParams) -> CheckList = GET ["/checks"], Read;
+        /// List the disabled checks
+        LIST_DISABLED_CHECKS(()) -> DisabledCheckList = GET ["/checks/disabled"], Read;
+        /// Disable a check for one entity
+        DISABLE_CHECK(CheckParams) -> DisabledCheckList = PUT ["/checks/disabled"], Admin;
+        /// Enable that check again
+        ENABLE_CHECK(CheckParams) -> DisabledCheckList = DELETE ["/checks/disabled"], Admin;
         /// [List incidents](incidents.md#api)
         LIST(IncidentsParams) -> IncidentList = GET ["/incidents"], Read;
         /// Inspect a time, update the incidents with its findings, and list the open incidents

@@ -18,6 +18,72 @@ parameters! {
     }
 }
 
+parameters! {
+    /// Selects the checks of an entity.
+    pub struct CheckParams {
+        /// The kind of the entity. The default is `service`.
+        pub kind: String,
+        /// The name of the entity.
+        pub name: String,
+        /// The namespace of the entity, if it has one.
+        pub namespace: String,
+        /// The environment of the entity, if it has one.
+        pub environment: String,
+        /// The name of the check to disable or to enable.
+        pub check: String,
+        /// The time of the listed values. The default is now.
+        pub time: Option<TimeParam>,
+    }
+}
+
+/// A check that applies to an entity.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct EntityCheck {
+    /// The `check` of its findings.
+    pub name: String,
+    /// States when the check has a finding.
+    pub description: String,
+    /// `ratio`, `bytes`, `seconds`, `cores` or `per_second`. Absent for a plain number.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub unit: String,
+    /// The current value. If there are several series, this is the worst.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<f64>,
+    /// The usual value at this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub usual: Option<f64>,
+    /// The lowest normal value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min: Option<f64>,
+    /// The highest normal value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max: Option<f64>,
+    /// The PromQL condition of a known bad state.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub query: String,
+    /// Whether the findings of this check and entity are only `info`.
+    pub is_disabled: bool,
+}
+
+/// The checks of an entity.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct CheckList {
+    pub checks: Vec<EntityCheck>,
+}
+
+/// A check that opens no incident for one entity.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DisabledCheck {
+    pub entity: EntityId,
+    pub check: String,
+}
+
+/// The disabled checks of a tenant.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DisabledCheckList {
+    pub disabled: Vec<DisabledCheck>,
+}
+
 /// How urgent a finding is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -81,6 +147,9 @@ pub struct Finding {
     pub summary: String,
     /// Distinguishes the problems of one entity and kind, such as `failures KeyError` or `disk utilization`.
     pub symptom: String,
+    /// The name with which the check can be disabled for the entity, such as `latency`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub check: String,
     /// The start of the problem in Unix seconds, if it is known.
     #[serde(rename = "onset", skip_serializing_if = "Option::is_none")]
     pub onset_s: Option<i64>,

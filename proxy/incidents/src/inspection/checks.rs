@@ -1,0 +1,261 @@
+//! Lists the checks of an entity with their normal ranges, and stores which of them are disabled.
+
+use std::collections::BTreeMap;
+
+use tricord_api::types::entities::{EntityId, EntityKind, MetricRole};
+use tricord_api::types::inspection::{
+    CheckList, DisabledCheck, DisabledCheckList, EntityCheck, Finding, Severity,
+};
+use tricord_correlation::definitions::{HarmfulDirection, MetricDefinition};
+use tricord_correlation::reader::{MetricSeries, OperationScope};
+use tricord_correlation::session::CorrelationSession;
+use tricord_correlation::significance::MIN_FACTOR;
+use tricord_model::text::format_duration;
+use tricord_model::{Labels, Signal};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::edit_lock::Precondition;
+
+use super::abrupt::{BaselineLevels, MAX_REMAINING_TRAFFIC};
+use super::context::{InspectedResources, InspectionContext, WINDOW_MS};
+use super::indicator::Indicator;
+use super::seasonal::SeasonalComparison;
+use super::sources::list_sources;
+use super::states::{EXPIRY_WARNING_MS, SATURATED_SHARE};
+use super::{InspectionRequest, conditions, error_logs, lower_severity, missing_data, pressure};
+use crate::incidents;
+
+const DOCUMENT_KIND: &str = "disabled-checks";
+const MAX_DOCUMENT_BYTES: usize = 2_048;
+
+/// Returns the disabled checks.
+///
+/// # Errors
+/// Fails if the shard with the tenant's documents is missing.
+#[tricord_runtime::boxed_future]
+pub async fn list_disabled(session: &CorrelationSession<'_>) -> Result<DisabledCheckList, Error> {
+    let documents = session.list_documents(DOCUMENT_KIND).await?;
+    Ok(DisabledCheckList { disabled: documents.into_iter().map(|(_, check)| check).collect() })
+}
+
+/// Disables or enables a check, and returns all disabled checks.
+///
+/// # Errors
+/// [`Error::BadData`] if a name is empty or too long, or if the tenant has too many disabled checks.
+#[tricord_runtime::boxed_future]
+pub async fn set_disabled(
+    session: &CorrelationSession<'_>,
+    check: &DisabledCheck,
+    is_disabled: bool,
+) -> Result<DisabledCheckList, Error> {
+    let encoded = serde_json::to_vec(check).unwrap_or_default();
+    if check.check.is_empty() || encoded.len() > MAX_DOCUMENT_BYTES {
+        return Err(Error::BadData(format!(
+            "check is required, and all names may have {MAX_DOCUMENT_BYTES} bytes together"
+        )));
+    }
+
+    let name = format!("{:032x}", Labels::fingerprint_encoded(&encoded));
+    let edit = async {
+        if is_disabled {
+            session.put_document(DOCUMENT_KIND, &name, check).await
+        } else {
+            session.remove_document(DOCUMENT_KIND, &name).await
+        }
+    };
+    session.edit_documents(DOCUMENT_KIND, &Precondition::Unconditional, Box::pin(edit)).await?;
+    list_disabled(session).await
+}
+
+/// Lowers the findings of disabled checks to `info`.
+pub(super) async fn discount_disabled(
+    session: &CorrelationSession<'_>,
+    findings: &mut [Finding],
+) -> Result<(), Error> {
+    if findings.iter().any(|finding| finding.severity > Severity::Info) {
+        for DisabledCheck { entity, check } in list_disabled(session).await?.disabled {
+            for finding in
+                findings.iter_mut().filter(|finding| finding.check == check && finding.entity == entity)
+            {
+                lower_severity(finding, Severity::Info, "This check is disabled.");
+            }
+        }
+    }
+    Ok(())
+}
+
+fn new_check(name: &str, description: &str) -> EntityCheck {
+    EntityCheck { name: name.to_owned(), description: description.to_owned(), ..EntityCheck::default() }
+}
+
+async fn list_request_checks(
+    context: &InspectionContext<'_>,
+    entity: &EntityId,
+) -> Result<Vec<EntityCheck>, Error> {
+    let service = &incidents::to_service(entity.clone());
+    let level = BaselineLevels::load(context).await?.get(service, OperationScope::Requests);
+    let sums = context.requests_of(service);
+    if level.is_none() && sums.count == 0.0 {
+        return Ok(Vec::new());
+    }
+
+    let seasonal = SeasonalComparison::load(context).await?;
+    let checks = Indicator::ALL.map(|indicator| {
+        let mut description = "is significantly worse for 2 minutes than in an earlier hour";
+        let mut value = indicator.value(sums, WINDOW_MS);
+        let mut usual = level.map_or(f64::NAN, |level| level.get(indicator));
+        let mut limit = match indicator {
+            Indicator::Traffic => MAX_REMAINING_TRAFFIC * usual,
+            _ => (MIN_FACTOR * usual).max(usual + indicator.min_rise()),
+        };
+
+        if let Some(range) = seasonal.history.get(service, indicator).normal_range() {
+            description = "leaves the range of earlier days for 10 minutes, or gets worse abruptly";
+            value = seasonal.current_value(service, indicator).unwrap_or(value);
+            usual = range.usual;
+            limit = range.limit;
+        }
+
+        let [value, usual, limit] = [value, usual, limit].map(|number| number.is_finite().then_some(number));
+        EntityCheck {
+            unit: indicator.unit().name().to_owned(),
+            value,
+            usual,
+            min: limit.filter(|_| indicator == Indicator::Traffic),
+            max: limit.filter(|_| indicator != Indicator::Traffic),
+            ..new_check(indicator.check_name(), &format!("The {} {description}.", indicator.title()))
+        }
+    });
+    Ok(checks.into())
+}
+
+/// Returns the check of a metric without its values, if it can open an incident.
+fn describe_metric(definition: &MetricDefinition) -> Option<EntityCheck> {
+    let new = |description| EntityCheck {
+        unit: definition.unit.name().to_owned(),
+        ..new_check(&definition.title, description)
+    };
+    Some(match (definition.role, definition.limit) {
+        (MetricRole::Up, _) => new("It is 0 for 2 minutes."),
+        (MetricRole::Restarts, _) => new("It is above 0 for 7 of the last 15 minutes."),
+        (MetricRole::Expiry, _) => {
+            EntityCheck { min: Some(EXPIRY_WARNING_MS as f64 / 1000.0), ..new("Less than 14 days remain.") }
+        }
+        (_, Some(limit)) => EntityCheck {
+            max: Some(SATURATED_SHARE * limit),
+            ..new("It is at 95% of its limit for 2 minutes, or will reach the limit within a day.")
+        },
+        _ if pressure::applies_to(definition) => new("It is above the range of its history for 15 minutes."),
+        _ => return None,
+    })
+}
+
+async fn list_metric_checks(
+    context: &InspectionContext<'_>,
+    entity: &EntityId,
+) -> Result<Vec<EntityCheck>, Error> {
+    let instant = context.instant();
+    let reader = context.reader.with_timeline(context.session, &instant);
+    let peers = context.find_peers().await?;
+    let is_own = |series: &MetricSeries| peers.get(&series.entity).unwrap_or(&series.entity) == entity;
+    let may_apply = |definition: &MetricDefinition| {
+        definition.entity == entity.kind
+            || (definition.entity, entity.kind) == (EntityKind::Service, EntityKind::External)
+    };
+
+    let select = |definition: &MetricDefinition| {
+        describe_metric(definition).filter(|_| may_apply(definition)).map(|_| String::new())
+    };
+    let mut series = reader.read_selected_metrics(&select).await?;
+    series.retain(|one| is_own(one) && one.last_value().is_some());
+
+    // The worst series of each title is last.
+    let badness = |one: &MetricSeries| {
+        if one.definition.harmful == HarmfulDirection::Rise { one.values[0] } else { -one.values[0] }
+    };
+    series.sort_by(|a, b| badness(a).total_cmp(&badness(b)));
+    let worst = BTreeMap::from_iter(series.iter().map(|one| (&one.definition.title, one)));
+
+    let mut checks = Vec::new();
+    for series in worst.into_values() {
+        let mut check = EntityCheck {
+            value: series.last_value(),
+            ..describe_metric(&series.definition).unwrap_or_default()
+        };
+        if pressure::applies_to(&series.definition)
+            && let Some(range) = pressure::load_range(context, context.session, series).await?
+        {
+            check.usual = Some(range.usual);
+            check.max = check.max.or(Some(range.limit));
+        }
+        checks.push(check);
+    }
+
+    for (_, condition) in conditions::list_applicable(context) {
+        let metric = condition.to_metric(condition.full_query());
+        if !may_apply(&metric) || checks.iter().any(|check| check.name == condition.title) {
+            continue;
+        }
+        if let Some(mut series) =
+            reader.read_definition(condition.to_subjects()).await?.into_iter().find(is_own)
+        {
+            let description = format!("The condition holds for {}.", format_duration(condition.duration_ms));
+            series.definition = metric.into();
+            checks.push(EntityCheck { query: series.query(), ..new_check(&condition.title, &description) });
+        }
+    }
+    Ok(checks)
+}
+
+/// Returns the checks that apply to an entity, and those that are disabled for it.
+///
+/// # Errors
+/// The errors of [`inspect`](super::inspect).
+#[tricord_runtime::boxed_future]
+pub async fn list(
+    session: &CorrelationSession<'_>,
+    request: &InspectionRequest,
+    entity: &EntityId,
+) -> Result<CheckList, Error> {
+    let resources = InspectedResources::load(session, request).await?;
+    let incidents = incidents::load(session).await?;
+    let context = InspectionContext::new(session, request, &resources, &incidents).await?;
+
+    let mut checks = Vec::new();
+    if entity.kind == EntityKind::Service {
+        checks = list_request_checks(&context, entity).await?;
+    } else if context.is_called(entity) {
+        checks.push(new_check(
+            Indicator::Failures.check_name(),
+            "More calls to it fail than in an earlier hour.",
+        ));
+        checks.push(new_check(
+            Indicator::Latency.check_name(),
+            "Slower calls to it delay the requests of services.",
+        ));
+    }
+
+    let sends = |signal| {
+        list_sources(resources.directory.entries(), signal).iter().any(|source| source.entity == *entity)
+    };
+    if sends(Some(Signal::Logs)) {
+        checks.push(new_check(
+            error_logs::CHECK_NAME,
+            "The error lines triple, or a new error message lasts for 5 minutes.",
+        ));
+    }
+    if sends(None) {
+        checks.push(new_check(
+            missing_data::CHECK_NAME,
+            "No data arrives for 2 minutes, and for much longer than usual.",
+        ));
+    }
+    checks.extend(list_metric_checks(&context, entity).await?);
+
+    for disabled in list_disabled(session).await?.disabled.into_iter().filter(|one| one.entity == *entity) {
+        match checks.iter_mut().find(|check| check.name == disabled.check) {
+            Some(check) => check.is_disabled = true,
+            None => checks.push(EntityCheck { is_disabled: true, ..new_check(&disabled.check, "") }),
+        }
+    }
+    Ok(CheckList { checks })
+}

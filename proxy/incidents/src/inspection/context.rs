@@ -1,0 +1,202 @@
+//! The data that all checks of one inspection share.
+
+use std::collections::BTreeMap;
+
+use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_api::types::incidents::Incident;
+use tricord_api::types::inspection::Finding;
+use tricord_correlation::causes::{EXPORT_DELAY_MS, default_baseline, history_of};
+use tricord_correlation::period::{MINUTE_MS, Period};
+use tricord_correlation::reader::{
+    EntityDirectory, MetricSeries, Operation, OperationOptions, OperationSums, RequestSums, SystemReader,
+    Timeline, assign_exporters,
+};
+use tricord_correlation::resource::ServiceId;
+use tricord_correlation::session::CorrelationSession;
+use tricord_correlation::wording::count_of;
+use tricord_model::Signal;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::CatalogEntry;
+use tricord_proxy_engine::summary_cache::SummaryKey;
+
+use super::InspectionRequest;
+use crate::incidents::FrozenBaselines;
+
+/// The length of the period whose requests are compared with the baseline.
+pub(super) const WINDOW_MS: i64 = 2 * MINUTE_MS;
+/// The interval of the checks whose problems take longer than this to develop.
+pub(super) const TREND_INTERVAL_MS: i64 = 5 * MINUTE_MS;
+/// The estimated size of the texts of a cached finding.
+pub(super) const FINDING_BYTES: usize = 1_500;
+pub(super) const OPERATION_OPTIONS: OperationOptions<'static> =
+    OperationOptions { service: None, is_for_causes: true };
+
+pub(super) fn round_down(time_ms: i64, interval_ms: i64) -> i64 {
+    time_ms - time_ms.rem_euclid(interval_ms)
+}
+
+pub(super) fn metric_summary_key(name: String, end_ms: i64) -> SummaryKey {
+    SummaryKey { name, signals: vec![Signal::Metrics], end_ms }
+}
+
+fn is_exported(kind: EntityKind) -> bool {
+    matches!(kind, EntityKind::Database | EntityKind::Cache | EntityKind::Queue)
+}
+
+/// A timeline and the resources that its readers know.
+pub(super) struct InspectedResources {
+    pub(super) timeline: Timeline,
+    pub(super) directory: EntityDirectory,
+}
+
+impl InspectedResources {
+    /// Returns the window of a request in steps of a minute, with the resources of its recent history.
+    pub(super) async fn load(
+        session: &CorrelationSession<'_>,
+        request: &InspectionRequest,
+    ) -> Result<Self, Error> {
+        let end_ms = round_down(request.time_ms.min(request.now_ms - EXPORT_DELAY_MS).max(0), 1_000);
+        let window = Period::new("inspected time", end_ms - WINDOW_MS, end_ms)?;
+        let directory = EntityDirectory::new(session.list_resources(history_of(window, None)).await?);
+        Ok(Self { timeline: Timeline::until(end_ms, MINUTE_MS, WINDOW_MS / MINUTE_MS), directory })
+    }
+
+    pub(super) async fn for_timeline(
+        session: &CorrelationSession<'_>,
+        timeline: Timeline,
+    ) -> Result<Self, Error> {
+        let directory = EntityDirectory::new(session.list_resources(timeline.period()).await?);
+        Ok(Self { timeline, directory })
+    }
+
+    /// Returns whether there are spans that no span metrics count, as after an import.
+    pub(super) fn has_uncounted_spans(&self) -> bool {
+        let entries = self.directory.entries();
+        let start_ms = self.timeline.period().start_ms;
+        let is_counter = |entry: &CatalogEntry| {
+            entry.is_span_metrics() && entry.first_seen_ms <= start_ms + TREND_INTERVAL_MS
+        };
+        entries.iter().any(|entry| entry.signal == Signal::Traces) && !entries.iter().any(is_counter)
+    }
+
+    /// Returns a reader that takes the requests of traced services from their spans.
+    pub(super) async fn reader<'a>(
+        &'a self,
+        session: &'a CorrelationSession<'a>,
+        request: &'a InspectionRequest,
+    ) -> Result<SystemReader<'a>, Error> {
+        let reader =
+            SystemReader::new(session, &request.definitions, &self.directory, &self.timeline).await?;
+        Ok(reader.without_repeated_spans())
+    }
+}
+
+/// One inspection, with the requests of its window.
+pub(super) struct InspectionContext<'a> {
+    pub(super) session: &'a CorrelationSession<'a>,
+    pub(super) request: &'a InspectionRequest,
+    pub(super) resources: &'a InspectedResources,
+    pub(super) incidents: &'a [Incident],
+    /// The reader of the window.
+    pub(super) reader: SystemReader<'a>,
+    pub(super) window: Period,
+    /// The baseline of the services that have no frozen one.
+    pub(super) baseline: Period,
+    pub(super) frozen: FrozenBaselines,
+    operations: Vec<Operation>,
+    pub(super) services: BTreeMap<ServiceId, OperationSums>,
+    pub(super) wants_minor_findings: bool,
+}
+
+impl<'a> InspectionContext<'a> {
+    pub(super) async fn new(
+        session: &'a CorrelationSession<'a>,
+        request: &'a InspectionRequest,
+        resources: &'a InspectedResources,
+        incidents: &'a [Incident],
+    ) -> Result<Self, Error> {
+        let window = resources.timeline.period();
+        let reader = resources.reader(session, request).await?;
+        let operations = reader.read_operations(OPERATION_OPTIONS).await?.operations;
+        let frozen = FrozenBaselines::new(incidents, window.end_ms / 1000);
+
+        Ok(Self {
+            session,
+            request,
+            resources,
+            incidents,
+            reader,
+            window,
+            baseline: frozen
+                .of_tenant
+                .unwrap_or_else(|| default_baseline(window, &resources.directory, &ServiceId::default())),
+            frozen,
+            services: OperationSums::by_service(&operations, resources.timeline.steps.len()),
+            operations,
+            wants_minor_findings: request.wants_minor_findings && resources.directory.is_small(),
+        })
+    }
+
+    /// Returns the requests that a service has served in the window.
+    pub(super) fn requests_of(&self, service: &ServiceId) -> RequestSums {
+        RequestSums::from_steps(
+            self.services.get(service).and_then(OperationSums::requests).unwrap_or_default(),
+        )
+    }
+
+    /// Returns whether any service has called a database, cache, queue or external API in the window.
+    pub(super) fn is_called(&self, peer: &EntityId) -> bool {
+        self.operations.iter().any(|operation| operation.calls(peer))
+    }
+
+    pub(super) fn baseline_of(&self, service: &ServiceId) -> Period {
+        self.frozen.of_services.get(service).copied().unwrap_or(self.baseline)
+    }
+
+    /// Returns the last multiple of `interval_ms` whose data has arrived, so that its summaries stay valid.
+    pub(super) fn settled_time_ms(&self, interval_ms: i64) -> i64 {
+        round_down(self.window.end_ms - MINUTE_MS, interval_ms)
+    }
+
+    /// Returns a timeline with only the inspected time.
+    pub(super) fn instant(&self) -> Timeline {
+        Timeline::until(self.window.end_ms, MINUTE_MS, 1)
+    }
+
+    /// Lists the kinds of data that the checks read.
+    pub(super) fn describe_data(&self) -> Vec<String> {
+        let mut checked = Vec::new();
+        for (source, is_traced) in [("spans", true), ("request metrics", false)] {
+            let count = self.services.values().filter(|sums| sums.is_traced == is_traced).count();
+            checked.extend((count > 0).then(|| format!("{source} of {}", count_of(count, "service"))));
+        }
+        checked.extend(self.reader.has_metrics().then(|| "health metrics".to_owned()));
+        checked.extend(self.reader.has_signal(Signal::Logs).then(|| "error logs".to_owned()));
+        checked
+    }
+
+    /// Returns the database, cache or queue that services call for each one that an exporter reports.
+    pub(super) async fn find_peers(&self) -> Result<BTreeMap<EntityId, EntityId>, Error> {
+        let mut series: Vec<MetricSeries> = self
+            .reader
+            .read_selected_metrics(&|definition| is_exported(definition.entity).then(String::new))
+            .await?;
+
+        let exported = Vec::from_iter(series.iter().map(|one| one.entity.clone()));
+        assign_exporters(&mut series, &self.operations);
+        Ok(exported.into_iter().zip(series.into_iter().map(|one| one.entity)).collect())
+    }
+
+    /// Gives the findings of exporters the entities that root cause analysis uses.
+    pub(super) async fn assign_peers(&self, findings: &mut [Finding]) -> Result<(), Error> {
+        if findings.iter().any(|finding| is_exported(finding.entity.kind)) {
+            let peers = self.find_peers().await?;
+            for entity in
+                findings.iter_mut().flat_map(|finding| finding.path.iter_mut().chain([&mut finding.entity]))
+            {
+                *entity = peers.get(entity).unwrap_or(entity).clone();
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,190 @@
+//! Finds the services that log more errors than in their baseline, and the error messages that are new.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
+use tricord_api::types::inspection::{Finding, FindingKind, Severity};
+use tricord_correlation::QueryLanguage;
+use tricord_correlation::causes::shorten;
+use tricord_correlation::period::{HOUR_MS, MINUTE_MS, Period};
+use tricord_correlation::reader::{ErrorMessage, SystemReader, Timeline, service_entity};
+use tricord_correlation::resource::ServiceId;
+use tricord_correlation::significance::{SIGNIFICANT_SURPRISE, poisson_surprise};
+use tricord_correlation::wording::{format_time_of_day, new_finding};
+use tricord_model::Signal;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::summary_cache::SummaryKey;
+
+use super::abrupt::list_slots;
+use super::context::{
+    FINDING_BYTES, InspectedResources, InspectionContext, TREND_INTERVAL_MS, WINDOW_MS, round_down,
+};
+use super::indicator::median;
+
+pub(super) const CHECK_NAME: &str = "error logs";
+/// A rise by this factor is normal.
+const NORMAL_FACTOR: f64 = 2.0;
+/// The lines in a window that are assumed if the baseline has none.
+const MIN_EXPECTED_LINES: f64 = 0.1;
+/// A new message needs this many lines in the last minutes, with a line in each of them.
+const MIN_MESSAGE_LINES: usize = 10;
+const MIN_MESSAGE_MINUTES: usize = 5;
+/// A message is known if it has this many lines in this time before the end of the baseline.
+const KNOWN_LINES: u32 = 3;
+const KNOWN_HISTORY_MS: i64 = 25 * HOUR_MS;
+
+/// The result of the check.
+#[derive(Default)]
+pub(super) struct ErrorLogChanges {
+    /// The services that have more error lines.
+    pub(super) changed: BTreeSet<ServiceId>,
+    pub(super) new_messages: Vec<Finding>,
+}
+
+/// Returns the error lines that each service typically has in a window, in the order of the services.
+async fn load_slot(
+    context: &InspectionContext<'_>,
+    timeline: Timeline,
+) -> Result<Arc<[(ServiceId, f64)]>, Error> {
+    let Period { start_ms, end_ms } = timeline.period();
+    let scale = WINDOW_MS as f64 / timeline.steps[0].duration_ms() as f64;
+
+    let fork = context.session.fork();
+    let compute = async {
+        let InspectedResources { timeline, directory } =
+            InspectedResources::for_timeline(&fork, timeline).await?;
+        let reader =
+            SystemReader::without_metrics(&fork, &context.request.definitions, &directory, &timeline);
+        let services = reader.count_error_lines().await?.into_iter();
+        Ok(services.map(|(service, steps)| (service, scale * median(steps.into_iter()))).collect())
+    };
+
+    let key =
+        SummaryKey { name: format!("error lines from {start_ms}"), signals: vec![Signal::Logs], end_ms };
+    context.session.load_summary(key, size_of::<ServiceId>(), &fork, Box::pin(compute)).await
+}
+
+async fn has_more_lines(
+    context: &InspectionContext<'_>,
+    service: &ServiceId,
+    lines: f64,
+) -> Result<bool, Error> {
+    let exceeds = |usual: f64| {
+        poisson_surprise(lines, (NORMAL_FACTOR * usual).max(MIN_EXPECTED_LINES)) >= SIGNIFICANT_SURPRISE
+    };
+    if !exceeds(0.0) {
+        return Ok(false);
+    }
+
+    let mut usual = Vec::new();
+    for timeline in list_slots(context.baseline_of(service)) {
+        let slot = load_slot(context, timeline).await?;
+        usual.push(slot.binary_search_by(|(other, _)| other.cmp(service)).map_or(0.0, |index| slot[index].1));
+    }
+    Ok(exceeds(median(usual.into_iter())))
+}
+
+/// Returns a finding if a message has started in the `recent` period, and lasts until its end.
+async fn check_message(
+    reader: &SystemReader<'_>,
+    service: &ServiceId,
+    message: ErrorMessage,
+    recent: Period,
+) -> Result<Option<Finding>, Error> {
+    let before = Period { end_ms: recent.start_ms, ..recent }.widen(KNOWN_HISTORY_MS, 0);
+    if message.count < MIN_MESSAGE_LINES || reader.has_lines(&message, before, KNOWN_LINES).await? {
+        return Ok(None);
+    }
+
+    // Earlier bursts belong to other problems.
+    let all_minutes = reader.count_message(&message, recent, MINUTE_MS).await?;
+    let minutes = all_minutes.chunk_by(|a, b| b.0 - a.0 <= WINDOW_MS).next_back().unwrap_or_default();
+    let last_minutes = minutes.iter().filter(|(end_ms, _)| *end_ms > recent.end_ms - TREND_INTERVAL_MS);
+    if last_minutes.count() < MIN_MESSAGE_MINUTES {
+        return Ok(None);
+    }
+
+    let onset_ms = minutes[0].0 - MINUTE_MS;
+    let lines: f64 = minutes.iter().map(|(_, lines)| lines).sum();
+    let evidence = CauseEvidence {
+        kind: EvidenceKind::ErrorLogs,
+        description: format!(
+            "since {}, {service} has logged a new error {lines} times: \"{}\"",
+            format_time_of_day(onset_ms),
+            shorten(&message.example)
+        ),
+        language: QueryLanguage::Logql,
+        query: message.query,
+        period: recent,
+        count: Some(lines as u64),
+    };
+
+    Ok(Some(Finding {
+        severity: Severity::Warning,
+        symptom: CHECK_NAME.to_owned(),
+        check: CHECK_NAME.to_owned(),
+        onset_s: Some(onset_ms / 1000),
+        ..new_finding(
+            FindingKind::Anomaly,
+            service_entity(service),
+            evidence,
+            &format!("read the error logs of {service}"),
+        )
+    }))
+}
+
+/// Returns the most frequent new message of a service, if there is one.
+async fn find_new_message(
+    context: &InspectionContext<'_>,
+    service: &ServiceId,
+    recent: Period,
+) -> Result<Arc<[Finding]>, Error> {
+    let fork = context.session.fork();
+    let search = async {
+        let timeline = Timeline::until(recent.end_ms, TREND_INTERVAL_MS, 1);
+        let reader = context.reader.with_timeline(&fork, &timeline);
+        for message in reader.sample_error_messages(service).await? {
+            if let Some(finding) = check_message(&reader, service, message, recent).await? {
+                return Ok(vec![finding]);
+            }
+        }
+        Ok(Vec::new())
+    };
+    let compute = async { Ok(fork.skip_over_limit("new error messages", search.await)?.unwrap_or_default()) };
+
+    let name = format!("new errors of {service:?} from {}", recent.start_ms);
+    let key = SummaryKey { name, signals: vec![Signal::Logs], end_ms: recent.end_ms };
+    context.session.load_summary(key, FINDING_BYTES, &fork, Box::pin(compute)).await
+}
+
+#[tricord_runtime::boxed_future]
+pub(super) async fn detect(context: &InspectionContext<'_>) -> Result<ErrorLogChanges, Error> {
+    let mut first_lines_ms: BTreeMap<ServiceId, i64> = BTreeMap::new();
+    for entry in context.resources.directory.entries().iter().filter(|entry| entry.signal == Signal::Logs) {
+        let first_ms = first_lines_ms.entry(ServiceId::from(&entry.resource)).or_insert(i64::MAX);
+        *first_ms = entry.first_seen_ms.min(*first_ms);
+    }
+
+    let mut changes = ErrorLogChanges::default();
+    let end_ms = context.settled_time_ms(TREND_INTERVAL_MS);
+    for (service, steps) in context.reader.count_error_lines().await? {
+        // All messages of a new service are new.
+        let start_ms = round_down(context.baseline_of(&service).end_ms, TREND_INTERVAL_MS);
+        let has_history = context.frozen.of_services.contains_key(&service)
+            || first_lines_ms
+                .get(&service)
+                .is_some_and(|first_ms| first_ms + 2 * TREND_INTERVAL_MS <= start_ms);
+        if has_history && start_ms < end_ms {
+            changes
+                .new_messages
+                .extend_from_slice(&find_new_message(context, &service, Period { start_ms, end_ms }).await?);
+        }
+
+        // Error lines are a warning only if they last for the whole window.
+        if !steps.contains(&0.0) && has_more_lines(context, &service, steps.iter().sum()).await? {
+            changes.changed.insert(service);
+        }
+    }
+    Ok(changes)
+}

@@ -1,0 +1,128 @@
+//! Finds the backlogs, waiting times and error rates that stay above their own history.
+
+use std::sync::Arc;
+
+use tricord_api::types::entities::MetricRole;
+use tricord_api::types::inspection::{Finding, FindingKind, Severity};
+use tricord_correlation::definitions::{HarmfulDirection, MetricDefinition};
+use tricord_correlation::period::{DAY_MS, HOUR_MS, MINUTE_MS};
+use tricord_correlation::reader::{MetricSeries, Timeline};
+use tricord_correlation::session::CorrelationSession;
+use tricord_correlation::significance::{MIN_FACTOR, quantile};
+use tricord_correlation::wording::{format_time_of_day, format_value};
+use tricord_proxy_engine::Error;
+
+use super::abrupt::SLOT_MS;
+use super::context::{FINDING_BYTES, InspectionContext, TREND_INTERVAL_MS, metric_summary_key, round_down};
+use super::indicator::median;
+use super::states::{describe_instance, series_finding};
+
+const MIN_MINUTES: i64 = 15;
+const HISTORY_MS: i64 = 7 * DAY_MS;
+/// The history ends at a multiple of this time, and at least this long ago.
+const HISTORY_DELAY_MS: i64 = HOUR_MS / 2;
+const MIN_HISTORY_SLOTS: usize = 3;
+
+/// The normal values of one series.
+#[derive(Clone, Copy)]
+pub(super) struct PressureRange {
+    pub(super) usual: f64,
+    pub(super) limit: f64,
+}
+
+impl PressureRange {
+    fn from_history(history: &MetricSeries) -> Option<Self> {
+        let values = Vec::from_iter(history.values.iter().copied().skip_while(|value| value.is_nan()));
+        let usual = quantile(values.iter().copied(), 0.25).filter(|_| values.len() >= MIN_HISTORY_SLOTS)?;
+
+        // The last hours may already have the problem, so they do not count as a peak.
+        let day_slots = (DAY_MS / SLOT_MS) as usize;
+        let days = values[..values.len().saturating_sub(day_slots / 2)].rchunks(day_slots);
+        let typical_peak = median(days.map(|day| day.iter().copied().fold(f64::NAN, f64::max)));
+        Some(Self {
+            usual,
+            limit: (MIN_FACTOR * usual.max(typical_peak)).max(usual + history.definition.min_change),
+        })
+    }
+}
+
+pub(super) fn applies_to(definition: &MetricDefinition) -> bool {
+    matches!(definition.role, MetricRole::Errors | MetricRole::Waiting | MetricRole::Backlog)
+        && definition.harmful == HarmfulDirection::Rise
+}
+
+/// Returns the normal range of a series, if it has a history.
+pub(super) async fn load_range(
+    context: &InspectionContext<'_>,
+    session: &CorrelationSession<'_>,
+    series: &MetricSeries,
+) -> Result<Option<PressureRange>, Error> {
+    let end_ms = round_down(context.settled_time_ms(TREND_INTERVAL_MS) - HISTORY_DELAY_MS, HISTORY_DELAY_MS);
+    let fork = session.fork();
+    let compute = async {
+        let timeline = Timeline::until(end_ms, SLOT_MS, HISTORY_MS / SLOT_MS);
+        let result =
+            context.reader.with_timeline(&fork, &timeline).read_again(std::slice::from_ref(series)).await;
+
+        // Old data that cannot be read must not hide the other problems.
+        let history = result
+            .inspect_err(|error| fork.warn(format!("skipped the history of {}: {error}", series.metric)));
+        Ok(history.unwrap_or_default().iter().filter_map(PressureRange::from_history).collect())
+    };
+
+    let key = metric_summary_key(
+        format!("range of {} {}{}", series.definition.title, series.metric, series.labels),
+        end_ms,
+    );
+    Ok(session.load_summary(key, 0, &fork, Box::pin(compute)).await?.first().copied())
+}
+
+async fn find_pressure(
+    context: &InspectionContext<'_>,
+    session: &CorrelationSession<'_>,
+    end_ms: i64,
+) -> Result<Vec<Finding>, Error> {
+    let instant = Timeline::until(end_ms, MINUTE_MS, 1);
+    let select = |definition: &MetricDefinition| {
+        applies_to(definition).then(|| format!("> {}", definition.min_change))
+    };
+    let raised = context.reader.with_timeline(session, &instant).read_selected_metrics(&select).await?;
+
+    let timeline = Timeline::until(end_ms, MINUTE_MS, 2 * MIN_MINUTES);
+    let mut findings = Vec::new();
+    for series in context.reader.with_timeline(session, &timeline).read_again(&raised).await? {
+        let minutes_above =
+            |limit: f64| series.values.iter().rev().take_while(|value| **value > limit).count() as i64;
+        if minutes_above(series.definition.min_change) < MIN_MINUTES {
+            continue;
+        }
+        let range = load_range(context, session, &series).await?;
+        let Some(range) = range.filter(|range| minutes_above(range.limit) >= MIN_MINUTES) else { continue };
+
+        let onset_ms = end_ms - minutes_above(range.limit) * MINUTE_MS;
+        let [value, usual] = [series.last_value().unwrap_or_default(), range.usual]
+            .map(|value| format_value(value, series.definition.unit));
+        let description = format!(
+            "since {}{}, {}{} is {value} instead of about {usual}",
+            format_time_of_day(onset_ms),
+            if onset_ms == timeline.period().start_ms { " or earlier" } else { "" },
+            series.describe(),
+            describe_instance(&series)
+        );
+        let finding =
+            series_finding(FindingKind::Anomaly, &series, description, timeline.period().widen(HOUR_MS, 0));
+        findings.push(Finding { severity: Severity::Warning, onset_s: Some(onset_ms / 1000), ..finding });
+    }
+    Ok(findings)
+}
+
+#[tricord_runtime::boxed_future]
+pub(super) async fn detect(context: &InspectionContext<'_>) -> Result<Arc<[Finding]>, Error> {
+    let end_ms = context.settled_time_ms(TREND_INTERVAL_MS);
+    let fork = context.session.fork();
+    let key = metric_summary_key("pressure".to_owned(), end_ms);
+    context
+        .session
+        .load_summary(key, FINDING_BYTES, &fork, Box::pin(find_pressure(context, &fork, end_ms)))
+        .await
+}

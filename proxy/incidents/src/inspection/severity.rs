@@ -1,0 +1,148 @@
+//! Decides how urgent a cause is, from the figures and the history of only the services that it harms.
+
+use tricord_api::types::causes::{AffectedEndpoint, EvidenceKind};
+use tricord_api::types::inspection::{Finding, Severity};
+use tricord_correlation::reader::OperationScope;
+use tricord_correlation::resource::ServiceId;
+use tricord_correlation::significance::MIN_FACTOR;
+
+use super::abrupt::{BaselineLevels, MIN_SLOWDOWN_FACTOR, OperationLevel};
+use super::context::{InspectionContext, WINDOW_MS};
+use super::indicator::Indicator;
+use super::lower_severity;
+use super::seasonal::SeasonalComparison;
+
+/// The loss of this share of a service's requests is critical after [`LASTING_S`].
+const LASTING_CRITICAL_SHARE: f64 = 0.01;
+const LASTING_S: i64 = 120;
+/// A rise by [`Indicator::critical_rise`] is critical after this time.
+const SEVERE_S: i64 = 60;
+/// The weight of the failed share of one endpoint, however few of the service's requests it has.
+const ENDPOINT_WEIGHT: f64 = 0.1;
+/// The earlier days on which a slowdown or a lack of traffic is usual.
+const SEASONS: [(usize, &str); 2] = [(1, "yesterday"), (7, "a week ago")];
+/// A drop of the traffic is usual if an earlier slot had less than this part of the baseline's rate, plus the part that
+/// remains now, up to a limit.
+const USUAL_DROP_RATIO: f64 = 0.25;
+const MAX_REMAINING_RATIO: f64 = 0.3;
+/// A service that has sent nothing for this long is down rather than idle.
+const MIN_DEAD_MS: i64 = 90_000;
+
+/// A lower severity, and the sentence that explains it.
+type Discount = (Severity, String);
+
+/// The figures that decide the severity of causes.
+pub(super) struct SeverityRater<'a> {
+    pub(super) context: &'a InspectionContext<'a>,
+    pub(super) levels: BaselineLevels,
+    pub(super) seasonal: SeasonalComparison,
+}
+
+impl SeverityRater<'_> {
+    fn level(&self, service: &ServiceId) -> OperationLevel {
+        self.levels.get(service, OperationScope::Requests).unwrap_or_default()
+    }
+
+    fn is_critical(&self, endpoint: &AffectedEndpoint, duration_s: i64) -> bool {
+        let level = self.level(&endpoint.service);
+        let sums = self.context.requests_of(&endpoint.service);
+
+        let lost_share =
+            level.lost_share(sums).min(endpoint.failed_share).max(ENDPOINT_WEIGHT * endpoint.failed_share);
+        let usual_seconds = level.get(Indicator::Latency);
+        let added_seconds =
+            endpoint.added_seconds.min(Indicator::Latency.value(sums, WINDOW_MS) - usual_seconds);
+
+        let is_severe = lost_share >= Indicator::Failures.critical_rise()
+            || added_seconds >= usual_seconds.max(Indicator::Latency.critical_rise());
+        let is_lasting = lost_share >= LASTING_CRITICAL_SHARE.max(level.get(Indicator::Failures))
+            && duration_s >= LASTING_S;
+        (is_severe && duration_s >= SEVERE_S) || is_lasting
+    }
+
+    /// Discounts failures or a slowdown if the service's history has such peaks.
+    fn discount_peak(
+        &self,
+        service: &ServiceId,
+        indicator: Indicator,
+        severity: Severity,
+    ) -> Option<Discount> {
+        let history = self.seasonal.history.get(service, indicator);
+        let value = self.seasonal.current_value(service, indicator)?;
+        let level = self.level(service).get(indicator);
+
+        // The ten-minute value of a fault that has just started is still low.
+        let sums = self.context.requests_of(service);
+        let value = value.max(indicator.value(sums, WINDOW_MS) / MIN_FACTOR);
+        let is_alike =
+            |peak: f64| peak > MIN_SLOWDOWN_FACTOR * level && value > level && value <= MIN_FACTOR * peak;
+
+        let lower = if severity == Severity::Critical { Severity::Warning } else { Severity::Info };
+        if history.recurring_peak().is_some_and(is_alike) {
+            let severity = if indicator == Indicator::Latency { Severity::Info } else { lower };
+            return Some((severity, "The same usually happens at this time.".to_owned()));
+        }
+        if history.typical_worst().is_some_and(is_alike) {
+            return Some((lower, "The same happens on most days.".to_owned()));
+        }
+
+        let (_, name) = SEASONS
+            .into_iter()
+            .find(|(age, _)| indicator == Indicator::Latency && is_alike(history.worst_at(*age)))?;
+        Some((lower, format!("The same happened at this time {name}.")))
+    }
+
+    /// Discounts missing requests if the traffic was as low at about this time a day or a week earlier. Without that
+    /// history, they are critical only if the service has stopped sending data too.
+    fn discount_silence(&self, endpoint: &AffectedEndpoint) -> Option<Discount> {
+        let service = &endpoint.service;
+        let history = self.seasonal.history.get(service, Indicator::Traffic);
+        let remaining = (1.0 - endpoint.failed_share).clamp(0.0, MAX_REMAINING_RATIO);
+        let low_rate = (USUAL_DROP_RATIO + remaining) * self.level(service).get(Indicator::Traffic);
+
+        if let Some((_, name)) = SEASONS.into_iter().find(|(age, _)| history.worst_at(*age) < low_rate) {
+            return Some((Severity::Info, format!("The traffic was also low at about this time {name}.")));
+        }
+
+        let mut entries = self.context.resources.directory.entries().iter();
+        let is_alive = entries.any(|entry| {
+            entry.last_seen_ms > self.context.window.end_ms - MIN_DEAD_MS
+                && !entry.is_span_metrics()
+                && ServiceId::from(&entry.resource) == *service
+        });
+        (is_alive && history.worst_at(1).is_nan()).then(|| (Severity::Warning, String::new()))
+    }
+
+    /// Sets the severity of a cause.
+    pub(super) fn rate(&self, finding: &mut Finding) {
+        let window = self.context.window;
+        let duration_s = finding.recovered_s.unwrap_or(window.end_ms / 1000)
+            - finding.onset_s.unwrap_or(window.start_ms / 1000);
+
+        // Failures that callers handle, and lasting errors that only logs show, may still harm users.
+        let severity = match finding.evidence.first().map(|evidence| evidence.kind) {
+            _ if finding.affected.iter().any(|endpoint| self.is_critical(endpoint, duration_s)) => {
+                Severity::Critical
+            }
+            _ if finding.harm.is_some() => Severity::Warning,
+            Some(EvidenceKind::Errors) => Severity::Warning,
+            Some(EvidenceKind::ErrorLogs) if duration_s >= LASTING_S => Severity::Warning,
+            _ => Severity::Info,
+        };
+        finding.severity = severity;
+
+        let discounts =
+            finding.affected.iter().map(|endpoint| match Indicator::from_symptom(&finding.symptom) {
+                _ if finding.change.is_some() => None,
+                Some(Indicator::Traffic) => self.discount_silence(endpoint),
+                _ if endpoint.failed_share > 0.0 => {
+                    self.discount_peak(&endpoint.service, Indicator::Failures, severity)
+                }
+                _ => self.discount_peak(&endpoint.service, Indicator::Latency, severity),
+            });
+        let discounts: Option<Vec<Discount>> = discounts.collect();
+        if let Some((severity, reason)) = discounts.into_iter().flatten().max() {
+            lower_severity(finding, severity, &reason);
+        }
+    }
+}
