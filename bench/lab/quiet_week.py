@@ -158,7 +158,7 @@ class Target:
         yield "up", {}, 1
         for mode, usage in (("user", cores), ("idle", HOST_CORES - cores)):
             seconds = self.accumulate(mode, 60 * usage.clip(0, HOST_CORES))
-            yield "node_cpu_seconds_total", {"cpu": "0", "mode": mode}, seconds
+            yield "node_cpu_seconds_total", {"mode": mode}, seconds
         yield "node_memory_MemTotal_bytes", {}, 32 * GIB
         yield "node_memory_MemAvailable_bytes", {}, (32 * GIB - used_bytes).astype(int)
 

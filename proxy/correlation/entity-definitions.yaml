@@ -190,8 +190,9 @@ requests:
     matchers: reporter!="source"
     service_labels: [destination_canonical_service, destination_workload]
     namespace_labels: [destination_workload_namespace]
-    status_labels: [response_code]
-    failed_status: ^[05]
+    # The status 0 is a success in gRPC, so the flag DC identifies the HTTP requests that the client abandoned.
+    status_labels: &istio_status [response_code, grpc_response_status, response_flags]
+    failed_status: &istio_failure ^(5..|2|4|12|13|14|15|DC)$
   - role: call
     total: istio_requests_total
     durations: [istio_request_duration_milliseconds]
@@ -199,8 +200,8 @@ requests:
     service_labels: [source_canonical_service, source_workload]
     namespace_labels: [source_workload_namespace]
     peer_labels: [destination_service_name, destination_workload]
-    status_labels: [response_code]
-    failed_status: ^[05]
+    status_labels: *istio_status
+    failed_status: *istio_failure
   - role: serve
     total: response_total
     matchers: direction="inbound"
@@ -230,8 +231,19 @@ requests:
     peer_labels: [proxy, backend]
     status_labels: [code]
     failed_status: ^5
+  # Istio's clusters lack this label, or have a | in it. The other omitted clusters serve Envoy itself.
+  - role: call
+    is_proxy: true
+    total: envoy_cluster_upstream_rq
+    matchers: envoy_cluster_name!~"|.*[|].*|[xs]ds[-_].*|prometheus_stats|self_admin|local_(app|agent)"
+    peer_labels: [envoy_cluster_name]
+    status_labels: [envoy_response_code]
+    failed_status: ^5
+  # Caddy counts a request in each top-level route. A site with a host name is one route.
+  - {<<: *http_server, durations: [caddy_http_request_duration_seconds], endpoint_labels: []}
   # Span metrics and service graphs, for services whose spans are stored elsewhere
-  - role: serve
+  - &span_metrics
+    role: serve
     is_from_spans: true
     total: traces_spanmetrics_calls_total
     durations: [traces_spanmetrics_latency]
@@ -239,6 +251,9 @@ requests:
     endpoint_labels: [span_name]
     status_labels: [status_code]
     failed_status: ERROR
+  - <<: *span_metrics
+    total: traces_span_metrics_calls_total
+    durations: [traces_span_metrics_duration_milliseconds, traces_span_metrics_duration_seconds]
   - &service_graph
     role: call
     is_from_spans: true
@@ -478,7 +493,8 @@ metrics:
   # Certificates and probes
   - title: time until the certificate expires
     names: [probe_ssl_earliest_cert_expiry, certmanager_certificate_expiration_timestamp_seconds]
-    query: $metric{$filter} - time()
+    # A certificate of cert-manager is healthy until its renewal is 15 minutes late.
+    query: $metric{$filter} - time() unless certmanager_certificate_renewal_timestamp_seconds{$filter} > time() - 900
     role: expiry
     unit: seconds
     harmful: fall
@@ -496,15 +512,18 @@ metrics:
   - &host_cpu
     title: CPU utilization
     names: [node_cpu_seconds_total, system_cpu_time_seconds_total]
+    # The other modes are needed only if a series is the sum of all CPUs, which is the Collector's default.
     query: >-
-      1 - sum by ($resource) (irate($metric{mode=~"idle|", state=~"idle|", cpu_mode=~"idle|", $filter}[3m]))
-      / sum by ($resource) (irate($metric{$filter}[3m]))
+      1 - (clamp_max(avg by ($resource) (irate($metric{cpu!="", mode=~"idle|", state=~"idle|", cpu_mode=~"idle|", $filter}[3m])), 1)
+      or sum by ($resource) (irate($metric{cpu="", mode=~"idle|", state=~"idle|", cpu_mode=~"idle|", $filter}[3m]))
+      / sum by ($resource) (irate($metric{cpu="", $filter}[3m])))
     entity: host
     role: usage
     unit: ratio
     min_change: 0.4
     next_step: find the busiest process on $name
   - {<<: *host_cpu, names: [k8s_node_cpu_utilization_ratio], query: '$metric{$filter}'}
+  - {<<: *host_cpu, title: CPU usage, names: [k8s_node_cpu_usage], query: '$metric{$filter}', unit: cores, min_change: 1}
   - &host_memory
     title: memory utilization
     names: [node_memory_MemAvailable_bytes]
@@ -517,7 +536,11 @@ metrics:
     next_step: find the largest process on $name
   - <<: *host_memory
     names: [system_memory_usage_bytes]
-    query: sum by ($resource) ($metric{state="used", $filter}) / sum by ($resource) ($metric{$filter})
+    # Slabs are part of other states. Shared memory is both used and cached, so only the optional limit is an exact total.
+    query: >-
+      sum by ($resource) ($metric{state="used", $filter} or $metric{system_memory_state="used", $filter})
+      / (sum by ($resource) (system_memory_limit_bytes{$filter})
+      or sum by ($resource) ($metric{state!~"slab.*", system_memory_state!~"slab.*", $filter}))
   - &host_disk
     title: disk utilization
     names: [node_filesystem_avail_bytes]
@@ -530,7 +553,12 @@ metrics:
     next_step: free disk space on $name
   - <<: *host_disk
     names: [system_filesystem_usage_bytes]
-    query: sum by ($resource, mountpoint) ($metric{state="used", $filter}) / sum by ($resource, mountpoint) ($metric{$filter})
+    # Reserved blocks count as used, as with node_exporter.
+    query: >-
+      1 - sum by ($resource, mountpoint, system_filesystem_mountpoint) (
+      $metric{state="free", type!~"tmpfs|ramfs|squashfs|erofs|iso9660|overlay|devfs|CDFS|UDF", $filter}
+      or $metric{system_filesystem_state="free", system_filesystem_type!~"tmpfs|ramfs|squashfs|erofs|iso9660|overlay|devfs|CDFS|UDF", $filter})
+      / sum by ($resource, mountpoint, system_filesystem_mountpoint) ($metric{$filter})
   - &host_waiting
     title: share of time in which the disk is busy
     names: [node_disk_io_time_seconds_total, system_disk_io_time_seconds_total]
@@ -625,6 +653,7 @@ metrics:
   - {<<: *available, names: [mysql_up], system: mysql}
   - {<<: *connections, names: [mysql_global_status_threads_connected], system: mysql, query: '$metric{$filter} / mysql_global_variables_max_connections{$filter}'}
   - {<<: *replication, names: [mysql_slave_status_seconds_behind_master], system: mysql}
+  - {<<: *replication, names: [mysql_slave_status_seconds_behind_source], system: mysql}
   - &mysql_rate
     <<: *postgres
     title: rate of row lock waits
