@@ -23,7 +23,30 @@ pub(crate) use events::{EventDefinition, EventSource};
 
 const BUILT_IN: &str = include_str!("../entity-definitions.yaml");
 /// The metrics, conditions and removals of each system.
-const SYSTEMS: &[&str] = &[];
+const SYSTEMS: &[&str] = &[
+    include_str!("../definitions/cert-manager.yaml"),
+    include_str!("../definitions/coredns.yaml"),
+    include_str!("../definitions/elasticsearch.yaml"),
+    include_str!("../definitions/envoy.yaml"),
+    include_str!("../definitions/etcd.yaml"),
+    include_str!("../definitions/gpu.yaml"),
+    include_str!("../definitions/haproxy.yaml"),
+    include_str!("../definitions/kafka.yaml"),
+    include_str!("../definitions/kubernetes.yaml"),
+    include_str!("../definitions/linux.yaml"),
+    include_str!("../definitions/memcached.yaml"),
+    include_str!("../definitions/mongodb.yaml"),
+    include_str!("../definitions/mysql.yaml"),
+    include_str!("../definitions/nats.yaml"),
+    include_str!("../definitions/nginx.yaml"),
+    include_str!("../definitions/opentelemetry-collector.yaml"),
+    include_str!("../definitions/postgresql.yaml"),
+    include_str!("../definitions/probes.yaml"),
+    include_str!("../definitions/rabbitmq.yaml"),
+    include_str!("../definitions/redis.yaml"),
+    include_str!("../definitions/traefik.yaml"),
+    include_str!("../definitions/windows.yaml"),
+];
 
 /// The built-in definitions, together with the operator's.
 #[derive(Debug, Default, Deserialize)]

@@ -241,11 +241,14 @@ fn an_expected_problem_opens_an_incident_only_if_it_doubles_or_the_mark_ends() {
 }
 
 #[test]
-fn the_baseline_is_frozen_for_a_day() {
+fn the_baseline_of_the_involved_services_is_frozen_for_a_day() {
     let mut history = History::default();
     history.inspect(1..=1, &[harm("web pay", "errors", 0)]);
-    let frozen = [10, 60, 1441].map(|minute| frozen_baseline(&history.0, START_S + minute * 60).is_some());
-    assert_eq!(frozen, [false, true, false]);
+    let frozen = [10, 60, 1441].map(|minute| FrozenBaselines::new(&history.0, START_S + minute * 60));
+    assert_eq!(
+        frozen.map(|frozen| (frozen.of_services.len(), frozen.of_tenant)),
+        [(0, None), (2, None), (0, None)]
+    );
 }
 
 #[test]
