@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually};
 
 use super::causes::items;
+use super::inspection::write_minutes;
 use super::library_app::{LibraryApp, LibraryFault, WINDOW_S};
 use crate::BINARY;
 use crate::backup::{backup, restore};
@@ -165,9 +166,8 @@ async fn an_incident_opens_and_keeps_a_snapshot_without_rules_and_notifies_only_
     let id = replay(&other, &app).await?.first().context("no incident")?["id"].clone();
     server.terminate().await?;
     server.restart_with(&["--rules-inspection-interval=1s"]).await?;
-    // Only a tenant that sends new data is inspected.
-    eventually(START_TIMEOUT, || other.import("queue_length 1\n")).await?;
 
+    // The tenant is found although it sends no new data.
     let name = eventually(START_TIMEOUT, || async {
         let incident =
             list(&other).await?.into_iter().find(|incident| incident["id"] == id).context("no incident")?;
@@ -240,5 +240,30 @@ async fn first_inspection_resolves_the_alert_of_an_inherited_incident() -> Resul
     server.restart_with(&["--rules-inspection-interval=1s"]).await?;
     let alert = alertmanager.next_resolved(START_TIMEOUT).await?;
     ensure!(alert["labels"]["incident_id"] == incident["id"], "{alert}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_inspecting_proxy_covers_all_tenants_and_ignores_an_import() -> Result<()> {
+    let mut topology = ClusterTopology { proxies: 2, auto_restart: false, ..ClusterTopology::default() };
+    topology.flags.push("--rules-inspection-interval=0s".to_owned());
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
+
+    let series = |_| ["a", "b"].map(|job| format!("up{{job=\"{job}\"}} 1")).into();
+    write_minutes(&cluster.ingester()?.with_tenant("import"), now_ms() / 1000, -180..-60, &series).await?;
+    cluster.kill("proxy-1").await?;
+    cluster.restart_with("proxy-1", &[], &["--rules-inspection-interval=1s"]).await?;
+
+    let tenants = Vec::from_iter((0..8).map(|index| format!("team-{index}")));
+    for tenant in &tenants {
+        write_outage(&cluster.ingester()?.with_tenant(tenant), -300..i64::MAX).await?;
+    }
+
+    let address = &cluster.member("proxy-2")?.http;
+    for tenant in &tenants {
+        let client = TestClient::new(address).with_tenant(tenant);
+        eventually(START_TIMEOUT, || only_incident(&client)).await?;
+    }
+    assert_eq!(list(&TestClient::new(address).with_tenant("import")).await?, Vec::<Value>::new());
     Ok(())
 }

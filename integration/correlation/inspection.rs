@@ -1,9 +1,9 @@
-//! Tests what `/api/v1/inspect` finds in metrics alone: forecasts, dead sources and outages of ingestion.
+//! Tests what `/api/v1/inspect` finds apart from requests: forecasts, missing data, backlogs and new errors.
 
 use std::fmt::Write;
 
 use anyhow::{Result, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, eventually};
 
 use super::causes::items;
@@ -15,15 +15,48 @@ const HISTORY_MINUTES: i64 = 7 * 60;
 /// Returns the lines of one minute, without timestamps. The minute is 0 at the inspected time, and negative before.
 type SeriesAt<'a> = &'a dyn Fn(i64) -> Vec<String>;
 
-/// Writes a history that ends at `time_s`, and returns the findings at that time.
-async fn inspect(client: &TestClient, time_s: i64, series: SeriesAt<'_>) -> Result<Vec<Value>> {
+/// Writes the samples of some minutes around `time_s`.
+pub(super) async fn write_minutes(
+    client: &TestClient,
+    time_s: i64,
+    minutes: impl Iterator<Item = i64>,
+    series: SeriesAt<'_>,
+) -> Result<()> {
     let mut text = String::new();
-    for minute in -HISTORY_MINUTES..=0 {
+    for minute in minutes {
         for line in series(minute) {
             writeln!(text, "{line} {}000", time_s + minute * 60)?;
         }
     }
-    eventually(START_TIMEOUT, || client.import(&text)).await?;
+    eventually(START_TIMEOUT, || client.import(&text)).await
+}
+
+/// Returns the findings that can open an incident.
+pub(super) async fn find_problems(client: &TestClient, time_s: i64) -> Result<Vec<Value>> {
+    let response =
+        client.get("/api/v1/inspect", &[("time", &time_s.to_string())]).await?.success()?.json()?;
+    ensure!(items(&response["warnings"]).is_empty(), "{response}");
+    Ok(items(&response["data"]["findings"])
+        .iter()
+        .filter(|finding| finding["severity"] != "info")
+        .cloned()
+        .collect())
+}
+
+/// Compares the severity, the kind and the entity of those findings.
+pub(super) async fn check_problems(client: &TestClient, time_s: i64, expected: &[&str]) -> Result<()> {
+    let findings = find_problems(client, time_s).await?;
+    ensure!(
+        Vec::from_iter(findings.iter().map(describe)) == expected,
+        "expected {expected:?}: {}",
+        json!(findings)
+    );
+    Ok(())
+}
+
+/// Writes a history that ends at `time_s`, and returns the findings at that time.
+async fn inspect(client: &TestClient, time_s: i64, series: SeriesAt<'_>) -> Result<Vec<Value>> {
+    write_minutes(client, time_s, -HISTORY_MINUTES..=0, series).await?;
 
     let report = client.api("/api/v1/inspect", &[("time", &time_s.to_string())]).await?;
     Ok(items(&report["findings"]).to_vec())
@@ -91,5 +124,104 @@ async fn a_dead_service_differs_from_an_outage_of_ingestion() -> Result<()> {
 
     let empty = server.client().api("/api/v1/inspect", &[]).await?;
     ensure!(items(&empty["checked"]).is_empty(), "an empty tenant must not seem healthy: {empty}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn planned_removals_are_quiet_and_the_same_losses_otherwise_are_not() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let time_s = now_ms() / 1000 - 3600;
+
+    // A sign that follows the failure is the operator's reaction.
+    let unplanned = ["critical unavailable worker-2", "warning silence cart"];
+    for (tenant, sign_minute, expected) in [("planned", -21, &[][..]), ("reaction", -8, &unplanned)] {
+        let series = |minute: i64| {
+            let [is_running, has_sign] = [minute < -20, minute >= sign_minute].map(u8::from);
+            let node = r#"job="state",node="worker-2""#;
+            let mut lines = vec![
+                format!(
+                    r#"kube_node_status_condition{{{node},condition="Ready",status="true"}} {is_running}"#
+                ),
+                format!("kube_node_spec_unschedulable{{{node}}} {has_sign}"),
+                format!(
+                    r#"kube_deployment_spec_replicas{{job="state",namespace="shop",deployment="cart"}} {}"#,
+                    1 - has_sign
+                ),
+            ];
+            lines.extend(
+                (is_running == 1).then(|| r#"up{job="cart",namespace="shop",instance="a:80"} 1"#.to_owned()),
+            );
+            lines
+        };
+        let client = server.client().with_tenant(tenant);
+        write_minutes(&client, time_s, -120..=0, &series).await?;
+        check_problems(&client, time_s, expected).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_is_compared_with_itself_and_its_check_can_be_disabled() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    let time_s = now_ms() / 1000 - 3600;
+    let series = |minute: i64| {
+        let lengths = [("always-long", 9000), ("mail", if minute < -25 { 10 } else { 900 })];
+        lengths.map(|(key, length)| format!(r#"redis_key_size{{job="redis",key="{key}"}} {length}"#)).into()
+    };
+    write_minutes(&client, time_s, -180..=0, &series).await?;
+
+    let entity = "kind=queue&name=mail";
+    for (method, expected) in
+        [("DELETE", &["warning anomaly mail"][..]), ("PUT", &[]), ("DELETE", &["warning anomaly mail"])]
+    {
+        client
+            .request(method, &format!("/api/v1/checks/disabled?{entity}&check=length"), "")
+            .await?
+            .success()?;
+        check_problems(&client, time_s, expected).await?;
+
+        let listed = client
+            .request("GET", &format!("/api/v1/checks?{entity}&time={time_s}"), "")
+            .await?
+            .success()?
+            .json()?;
+        let fields =
+            ["name", "value", "usual", "max", "is_disabled"].map(|field| &listed["data"]["checks"][0][field]);
+        assert_eq!(json!(fields), json!(["length", 900.0, 10.0, 60.0, method == "PUT"]));
+    }
+    assert_eq!(client.request("PUT", &format!("/api/v1/checks/disabled?{entity}"), "").await?.status, 400);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_error_message_is_found_among_the_usual_ones() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    let time_s = now_ms() / 1000 - 3600;
+
+    let lines = (-7200..0).step_by(5).map(|offset_s| {
+        let problem = if offset_s > -900 && offset_s % 15 == 0 { "has no currency" } else { "was canceled" };
+        json!([
+            format!("{}000000000", time_s + offset_s),
+            format!("level=error msg=\"order {offset_s} {problem}\"")
+        ])
+    });
+    let body =
+        json!({ "streams": [{ "stream": { "service_name": "billing" }, "values": Vec::from_iter(lines) }] });
+    let request = tricord_testkit::http_client_builder().build()?.post(client.url("/loki/api/v1/push"));
+    request
+        .header("Content-Type", "application/json")
+        .body(body.to_string())
+        .send()
+        .await?
+        .error_for_status()?;
+
+    check_problems(&client, time_s - 900, &[]).await?;
+    let findings = find_problems(&client, time_s).await?;
+    ensure!(
+        findings.len() == 1 && findings[0]["summary"].to_string().contains("has no currency"),
+        "{findings:?}"
+    );
     Ok(())
 }
