@@ -87,6 +87,8 @@ pub struct CausesRequest {
     pub baseline: Option<Period>,
     /// The start of the problem, if it is known to be old. The default baseline is then before it.
     pub onset_ms: Option<i64>,
+    /// The times at which earlier incidents have recovered. A problem that was absent then has a later onset.
+    pub recoveries_ms: Vec<i64>,
     /// The time of the request, in Unix milliseconds.
     pub now_ms: i64,
     /// The knowledge of attribute names and exporters.
@@ -212,7 +214,7 @@ pub async fn analyze_system(
 
     let baseline =
         request.baseline.unwrap_or_else(|| default_baseline(after_lead, &directory, &request.service));
-    let periods = AnalysisPeriods::new(window, baseline, lead_end_ms);
+    let periods = AnalysisPeriods::new(window, baseline, lead_end_ms).with_recoveries(&request.recoveries_ms);
 
     let timeline = periods.timeline.clone();
     let reader = SystemReader::new(session, &request.definitions, &directory, &timeline).await?;

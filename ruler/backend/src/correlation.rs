@@ -110,6 +110,7 @@ impl CorrelationBackend for ProxyCorrelationBackend {
             window,
             baseline: None,
             onset_ms: None,
+            recoveries_ms: Vec::new(),
             now_ms,
             definitions,
         };

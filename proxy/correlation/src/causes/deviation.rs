@@ -62,10 +62,14 @@ impl Deviation {
             let Proportion { hits, total } = deviation.steps[step];
             idle_steps = if total > 0.0 { 0 } else { idle_steps + 1 };
             excess += hits - midpoint * if idle_steps > usual_gap { idle_total } else { total };
+
+            let has_recovered = max_excess > 0.0
+                && hits < MIN_RELATIVE_SHARE * midpoint * total
+                && periods.recovered_steps.contains(&step);
             if excess > max_excess {
                 max_excess = excess;
                 deviation.onset = step;
-            } else if excess < max_excess - Self::recovery_hits(midpoint, max_excess) {
+            } else if excess < max_excess - Self::recovery_hits(midpoint, max_excess) || has_recovered {
                 break;
             }
         }
@@ -183,6 +187,18 @@ mod tests {
             let steps = scrapes.map(|count| Proportion::new(400 * count, 1000 * count)).collect();
             assert_eq!(Deviation::new(steps, 0.3, &periods).onset, interval);
         }
+    }
+
+    #[test]
+    fn a_short_pause_separates_two_faults_if_an_incident_recovered_in_it() {
+        let window = Period { start_ms: 75_000, end_ms: 195_000 };
+        let periods = AnalysisPeriods::new(window, Period { start_ms: 0, end_ms: 15_000 }, window.start_ms);
+        let steps = [0, 5, 5, 5, 0, 5, 5, 5, 5, 5, 5, 5, 5].map(|hits| Proportion::new(hits, 10));
+
+        let onset = |recovered_ms| {
+            Deviation::new(steps.into(), 0.0, &periods.clone().with_recoveries(&[recovered_ms])).onset
+        };
+        assert_eq!([60_000, 120_000].map(onset), [5, 1]);
     }
 
     #[test]

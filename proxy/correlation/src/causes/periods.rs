@@ -65,6 +65,8 @@ pub(super) struct AnalysisPeriods {
     pub(super) is_baseline: Vec<bool>,
     /// The first step after the baseline.
     pub(super) first_recent_step: usize,
+    /// The steps that follow the recovery of an earlier incident.
+    pub(super) recovered_steps: Vec<usize>,
 }
 
 impl AnalysisPeriods {
@@ -82,7 +84,27 @@ impl AnalysisPeriods {
 
         let window_steps = timeline.push(window, step_ms, MAX_WINDOW_STEPS, MAX_WINDOW_SPANS);
         let is_baseline = (0..timeline.len()).map(|step| baseline_steps.contains(&step)).collect();
-        Self { timeline, window, baseline, window_steps, is_baseline, first_recent_step: baseline_steps.end }
+        Self {
+            timeline,
+            window,
+            baseline,
+            window_steps,
+            is_baseline,
+            first_recent_step: baseline_steps.end,
+            recovered_steps: Vec::new(),
+        }
+    }
+
+    pub(super) fn with_recoveries(self, times_ms: &[i64]) -> Self {
+        // Counters show a recovery up to a scrape later than spans do.
+        let follows_recovery = |step: &usize| {
+            let Period { start_ms, end_ms } = self.timeline.steps[*step].widen(MIN_STEP_MS, 0);
+            times_ms.iter().any(|time_ms| (start_ms..end_ms).contains(time_ms))
+        };
+        Self {
+            recovered_steps: (self.first_recent_step..self.step_count()).filter(follows_recovery).collect(),
+            ..self
+        }
     }
 
     pub(super) fn step_count(&self) -> usize {

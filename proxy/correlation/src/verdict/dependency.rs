@@ -66,6 +66,7 @@ async fn find_causes(
         window: analysis.window,
         baseline: Some(analysis.baseline),
         onset_ms: None,
+        recoveries_ms: Vec::new(),
         now_ms,
         definitions: catalogs.definitions.clone(),
     };

@@ -2,7 +2,7 @@
 
 use tricord_api::types::causes::EvidenceKind;
 use tricord_api::types::entities::{EntityId, EntityKind};
-use tricord_api::types::incidents::Incident;
+use tricord_api::types::incidents::{Incident, IncidentEventKind};
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
 use tricord_correlation::causes::SILENCE_SYMPTOM;
 use tricord_correlation::reader::service_entity;
@@ -108,7 +108,7 @@ fn mentions(finding: &Finding, entity: &EntityId) -> bool {
 
 /// Returns whether a finding is another view of an incident's problem. `has_cause` is whether the same inspection has found
 /// the incident's cause.
-pub(super) fn is_related(incident: &Incident, finding: &Finding, has_cause: bool) -> bool {
+pub(super) fn is_related(incident: &Incident, finding: &Finding, has_cause: bool, time_s: i64) -> bool {
     let cause = &incident.cause;
     let is_on_path = |of: &Finding, entity: &EntityId| entities_of(of).any(|own| is_same_entity(own, entity));
     let starts_within =
@@ -126,7 +126,12 @@ pub(super) fn is_related(incident: &Incident, finding: &Finding, has_cause: bool
         return false;
     }
 
-    let is_ongoing = incident.recovered_s.is_none();
+    // The aftermath of a problem can reopen its incident in the same inspection that finds the next problem.
+    let has_just_reopened = incident
+        .timeline
+        .iter()
+        .any(|event| event.kind == IncidentEventKind::Reopened && event.time_s == time_s);
+    let is_ongoing = incident.recovered_s.is_none() && (has_cause || !has_just_reopened);
     if is_same_entity(&cause.entity, &finding.entity) {
         return is_ongoing || starts_within(MAX_ANALYSIS_SPREAD_S);
     }

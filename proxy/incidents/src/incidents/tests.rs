@@ -277,3 +277,17 @@ fn markdown_keeps_text_as_text() {
     assert!(markdown.contains(r"**Summary:** \<img src=x\> \[a\](b) \# c \| \`d\`"), "{markdown}");
     assert!(markdown.contains("- **Path:** web → pay"), "{markdown}");
 }
+
+#[test]
+fn an_aftermath_does_not_pull_the_next_problem_into_a_recovered_incident() {
+    let mut history = History::default();
+    history.inspect(1..=1, &[harm("web pay", "timeouts", 0)]);
+    history.inspect(2..=2, &[]);
+
+    let aftermath = Finding { harm: Some(0.003), ..harm("web", "errors", 1) };
+    history.inspect(3..=3, &[aftermath, harm("web pay", "KeyError", 2)]);
+    assert_eq!(
+        Vec::from_iter(history.0.iter().map(|incident| &incident.cause.symptom)),
+        ["timeouts", "KeyError"]
+    );
+}

@@ -256,8 +256,9 @@ pub(super) fn track(
         // An inspection of an earlier time does not change what later ones have found.
         let mut candidates = incidents.iter().enumerate().filter(|(_, incident)| !is_newer(incident, time_s));
         let repeated = candidates.clone().find(|(_, incident)| is_repetition(incident, finding, time_s));
-        let found = repeated
-            .or_else(|| candidates.find(|(_, incident)| is_related(incident, finding, is_found(incident))));
+        let found = repeated.or_else(|| {
+            candidates.find(|(_, incident)| is_related(incident, finding, is_found(incident), time_s))
+        });
 
         if let Some((index, incident)) = found {
             let has_cause = is_found(incident);

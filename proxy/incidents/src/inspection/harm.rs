@@ -53,6 +53,11 @@ async fn find_causes(context: &InspectionContext<'_>, baseline: Option<Period>) 
         window: context.window,
         baseline,
         onset_ms: None,
+        recoveries_ms: context
+            .incidents
+            .iter()
+            .filter_map(|incident| Some(incident.recovered_s? * 1000))
+            .collect(),
         now_ms: context.request.now_ms,
         definitions: Arc::clone(&context.request.definitions),
     };

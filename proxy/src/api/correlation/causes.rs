@@ -21,6 +21,7 @@ fn parse_request(params: CausesParams, call: &ApiCall) -> Result<CausesRequest, 
         window: resolve_window(params.time, params.window, now_ms)?,
         baseline: resolve_baseline(params.baseline_start, params.baseline_end)?,
         onset_ms: None,
+        recoveries_ms: Vec::new(),
         now_ms,
         definitions: call.proxy.entity_definitions(),
     })
