@@ -27,7 +27,7 @@ function sendScrapes(name: string, scrape: (seconds: number) => string[]): Promi
   return sendSamples(tenant(name), lines);
 }
 
-test("a host with only node_exporter has charts with units, and a finding for its full disk", async () => {
+test("a host with only node_exporter has charts with units, and a disk check that can be turned off", async () => {
   const target = 'job="node",instance="db-1:9100"';
   await sendScrapes("node", (seconds) => [
     `node_cpu_seconds_total{${target},cpu="0",mode="idle"} ${seconds * 0.75}`,
@@ -64,6 +64,19 @@ test("a host with only node_exporter has charts with units, and a finding for it
       .first()
       .waitFor();
     await assertAccessible(page);
+
+    const check = page
+      .getByRole("table", { name: "Checks" })
+      .getByRole("row", { name: /disk utilization.*99.5%.*≤ 95%/ });
+    for (const [name, status, severity] of [
+      ["Turn off", /^Off$/, /^Info$/],
+      ["Turn on", /Warning|Critical/, /Warning|Critical/],
+    ] as const) {
+      await check.getByRole("button", { name }).click();
+      await page.getByRole("dialog").getByRole("button", { name }).click();
+      await check.getByText(status).waitFor();
+      await page.getByRole("list", { name: "Findings" }).getByText(severity).waitFor();
+    }
 
     await disk.getByRole("link", { name: "Open the query" }).click();
     await page.waitForURL(/metrics\?.*node_filesystem_avail_bytes/);

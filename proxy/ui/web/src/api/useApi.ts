@@ -66,6 +66,11 @@ export function useLiveApi<T>(request: ApiRequest | undefined): ApiQuery<T> {
   return toApiQuery(request, query);
 }
 
+/** Reloads the responses of some routes after a change, because a refresh skips those of `useApiOnce`. */
+export function reloadPaths(...paths: string[]): void {
+  for (const path of paths) queryClient.invalidateQueries({ queryKey: [{}, { path }] });
+}
+
 /** Keeps only some warnings of a response. Use it if the caller presents the others in its own way. */
 export function filterWarnings<T>(query: ApiQuery<T>, shouldKeep: (warning: string) => boolean): ApiQuery<T> {
   const { response } = query;

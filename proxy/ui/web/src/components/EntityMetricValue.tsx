@@ -19,7 +19,7 @@ const UNIT_FORMATTERS = new Map<string | undefined, ValueFormatter>([
   ["per_second", formatRate],
 ]);
 
-export function metricFormatter({ unit }: EntityMetric): ValueFormatter {
+export function metricFormatter({ unit }: Pick<EntityMetric, "unit">): ValueFormatter {
   return UNIT_FORMATTERS.get(unit) ?? formatNumber;
 }
 

@@ -51,7 +51,10 @@ export function traceHref(traceId: string, spanId?: string): string {
 }
 
 /** Returns a link to a query in the current time range, unless `params` has another. */
-export function queryHref({ language, query, span_id }: LinkedQuery, params?: Params): string {
+export function queryHref(
+  { language, query, span_id }: Omit<LinkedQuery, "start" | "end">,
+  params?: Params,
+): string {
   if (language === "pyroscope") return screenHref("profiles", { query, span_id, ...params });
   return screenHref(LANGUAGE_SCREENS[language], { q: query, ...params });
 }

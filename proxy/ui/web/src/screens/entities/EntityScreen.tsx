@@ -12,6 +12,7 @@ import { entityHref } from "../../state/links";
 import { useEnvironment } from "../../state/session";
 import { useParam } from "../../state/url";
 import { MeasureSummary } from "../services/measures";
+import { ChecksPanel } from "./ChecksPanel";
 import { EntityLogs } from "./EntityLogs";
 import { EntitiesPanel, formatKind } from "./EntityTable";
 import { entityKey, filterKind, findEntity, findSources, findTargets, mergeMetrics } from "./entities";
@@ -77,12 +78,16 @@ function EntityDetails({ entity, entities }: { entity: Entity; entities: readonl
   const services = filterKind(findTargets(entities, "part_of", instances), "service");
   const namesakes = findEntity(entities, { ...entity, kind: "service" });
   const owners = entity.kind === "workload" && services.length === 0 ? namesakes : services;
+  const checked = entity.kind === "workload" ? (namesakes[0] ?? services[0]) : entity;
   const logSources = entity.kind === "host" ? [entity] : [...services, ...namesakes];
   const logSource = logSources.find(({ signals }) => signals.includes("logs"));
 
   return (
     <div className="stack">
       <FindingsPanel entities={[entity, ...parts, ...owners]} />
+      {checked && !checked.parent && (
+        <ChecksPanel entity={checked} note={checked === entity ? "" : `Service ${checked.name}`} />
+      )}
       {entity.request_rate !== undefined && (
         <Panel title="Traffic">
           <MeasureSummary stats={entity} />

@@ -1,4 +1,4 @@
-// One service: its traffic, endpoints, exceptions, statements, versions, instances, calls and runtime metrics.
+// One service: its traffic, checks, endpoints, exceptions, statements, versions, instances, calls and runtime metrics.
 
 import { Boxes } from "lucide-react";
 import { type ReactElement, useState } from "react";
@@ -15,6 +15,7 @@ import { serviceHref } from "../../state/links";
 import { useEnvironment } from "../../state/session";
 import { useTimeRange } from "../../state/timeRange";
 import { screenHref, useParam } from "../../state/url";
+import { ChecksPanel } from "../entities/ChecksPanel";
 import {
   entityKey,
   filterKind,
@@ -162,6 +163,7 @@ function ServiceDetails({ service, map, query, entities }: ServiceDetailsProps):
               </Panel>
             )}
             {startsAtVersion && columns}
+            <ChecksPanel entity={id} />
             {!isTraced && metrics}
             {entities.isLoading && !entities.response && (
               <div className="skeleton" aria-busy style={{ height: 120 }} />
