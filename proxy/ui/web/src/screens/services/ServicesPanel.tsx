@@ -163,7 +163,7 @@ function serviceColumns(
   return [
     {
       header: "Service",
-      width: "minmax(120px, 1.4fr)",
+      width: "minmax(120px, 2fr)",
       sortValue: ({ service }) => service,
       render: (service) => <NameCell service={service} toHref={toHref} />,
     },

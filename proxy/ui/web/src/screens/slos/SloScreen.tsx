@@ -32,22 +32,22 @@ const CHART_HEIGHT = 200;
 const LINKED_QUERY_POINTS = 200;
 
 const BURN_RATE_COLUMNS: readonly TableColumn<SloBurnRate>[] = [
-  { header: "Severity", width: "80px", render: ({ severity }) => capitalize(severity) },
+  { header: "Severity", width: "56px", render: ({ severity }) => capitalize(severity) },
   {
     header: "Long window",
-    width: "minmax(104px, 1fr)",
+    width: "minmax(92px, 1fr)",
     isNumeric: true,
     render: (rate) => `${formatBurnRate(rate.long_rate)} in ${rate.long_window}`,
   },
   {
     header: "Short window",
-    width: "minmax(104px, 1fr)",
+    width: "minmax(92px, 1fr)",
     isNumeric: true,
     render: (rate) => `${formatBurnRate(rate.short_rate)} in ${rate.short_window}`,
   },
   {
     header: "Threshold",
-    width: "72px",
+    width: "64px",
     isNumeric: true,
     render: ({ threshold }) => formatBurnRate(threshold),
   },
