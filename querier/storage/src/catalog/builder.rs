@@ -43,6 +43,8 @@ struct Record {
 #[derive(Clone, Default)]
 pub(crate) struct CatalogBuilder {
     records: Vec<Record>,
+    /// The tenant of each record, so that a query does not read the records of all other tenants.
+    tenants: Vec<u32>,
     /// Indexes into `records`, hashed by tenant and key.
     by_key: HashTable<u32>,
     hasher: RandomState,
@@ -99,7 +101,7 @@ impl CatalogBuilder {
     }
 
     fn find_or_insert(&mut self, tenant: u32, key: &[u8], owned_key: impl FnOnce() -> Arc<[u8]>) -> RecordId {
-        let Self { records, by_key, hasher, bytes, .. } = self;
+        let Self { records, tenants, by_key, hasher, bytes, .. } = self;
         let hash = hasher.hash_one((tenant, key));
         let is_match = |index: &u32| {
             let record = &records[*index as usize];
@@ -113,6 +115,7 @@ impl CatalogBuilder {
         *bytes += RECORD_OVERHEAD_BYTES + key.len() / Arc::strong_count(&key);
 
         let new_index = records.len() as u32;
+        tenants.push(tenant);
         records.push(Record { tenant, key, buckets: SmallVec::new() });
         by_key.insert_unique(hash, new_index, |index| {
             let record = &records[*index as usize];
@@ -167,8 +170,12 @@ impl CatalogBuilder {
 
     /// Iterates over the key and buckets of each of a tenant's records that has data.
     pub(crate) fn records(&self, tenant: u32) -> impl Iterator<Item = (&[u8], &[TimeBounds])> {
-        let has_data = move |record: &&Record| record.tenant == tenant && !record.buckets.is_empty();
-        self.records.iter().filter(has_data).map(|record| (&*record.key, record.buckets.as_slice()))
+        let own = self
+            .tenants
+            .iter()
+            .zip(&self.records)
+            .filter(move |(owner, record)| **owner == tenant && !record.buckets.is_empty());
+        own.map(|(_, record)| (&*record.key, record.buckets.as_slice()))
     }
 
     /// Adds a record from another catalog to a builder with one tenant.

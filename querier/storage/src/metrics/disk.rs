@@ -215,7 +215,9 @@ impl<'a> GenerationReader<'a> {
             }
         };
 
-        let others = matchers.iter().filter(|matcher| !is_equal(matcher));
+        // Matchers that require their label come next, because the others rarely empty the selection.
+        let mut others = Vec::from_iter(matchers.iter().filter(|matcher| !is_equal(matcher)));
+        others.sort_by_key(|matcher| matcher.matches_empty());
         for matcher in others {
             if selected.is_empty() {
                 return Ok(selected);
