@@ -76,6 +76,15 @@ const MAX_ONSET_SEARCHES: usize = 3;
 /// The symptom of a cause whose requests or messages are missing.
 pub const SILENCE_SYMPTOM: &str = "missing requests";
 
+/// Knowledge that makes an analysis cheaper or more precise.
+#[derive(Clone, Debug, Default)]
+pub struct AnalysisHints {
+    /// The only services whose metrics can matter.
+    pub services: Option<BTreeSet<ServiceId>>,
+    /// The times at which earlier incidents have recovered. A problem that was absent then has a later onset.
+    pub recoveries_ms: Vec<i64>,
+}
+
 /// The problem to explain.
 #[derive(Clone, Debug)]
 pub struct CausesRequest {
@@ -87,8 +96,8 @@ pub struct CausesRequest {
     pub baseline: Option<Period>,
     /// The start of the problem, if it is known to be old. The default baseline is then before it.
     pub onset_ms: Option<i64>,
-    /// The times at which earlier incidents have recovered. A problem that was absent then has a later onset.
-    pub recoveries_ms: Vec<i64>,
+    /// What inspection already knows.
+    pub hints: AnalysisHints,
     /// The time of the request, in Unix milliseconds.
     pub now_ms: i64,
     /// The knowledge of attribute names and exporters.
@@ -214,20 +223,20 @@ pub async fn analyze_system(
 
     let baseline =
         request.baseline.unwrap_or_else(|| default_baseline(after_lead, &directory, &request.service));
-    let periods = AnalysisPeriods::new(window, baseline, lead_end_ms).with_recoveries(&request.recoveries_ms);
+    let periods =
+        AnalysisPeriods::new(window, baseline, lead_end_ms).with_recoveries(&request.hints.recoveries_ms);
 
     let timeline = periods.timeline.clone();
-    let reader = SystemReader::new(session, &request.definitions, &directory, &timeline).await?;
+    let mut reader = SystemReader::new(session, &request.definitions, &directory, &timeline).await?;
+    reader.scope = request.hints.services.as_ref();
+
     let options = OperationOptions { service: None, is_for_causes: true };
-    let read_metrics = async {
-        if depth == AnalysisDepth::Thorough || directory.is_small() {
-            reader.read_health_metrics().await
-        } else {
-            reader.read_changed_metrics().await
-        }
-    };
-    let (operations, mut metrics) = try_join(reader.read_operations(options), read_metrics).await?;
+    let (mut operations, mut metrics) =
+        try_join(reader.read_operations(options), reader.read_health_metrics()).await?;
     assign_exporters(&mut metrics, &operations.operations);
+    operations
+        .operations
+        .retain(|operation| reader.scope.is_none_or(|scope| scope.contains(operation.service())));
 
     let filter = request.service.clone();
     let has_default_baseline = request.baseline.is_none();

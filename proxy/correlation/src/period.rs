@@ -7,3 +7,5 @@ pub use tricord_model::time_units::{DAY_MS, HOUR_MS, MINUTE_MS, NANOS_PER_MS};
 /// A process without data for this long has stopped. This is the default interval of Prometheus' scrapes and of
 /// OpenTelemetry's metric exports, plus a margin.
 pub(crate) const REPORT_INTERVAL_MS: i64 = 75_000;
+/// The longest supported time between two samples of a series, with a margin.
+pub const MAX_SCRAPE_INTERVAL_MS: i64 = 310_000;

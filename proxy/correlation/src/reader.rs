@@ -13,7 +13,7 @@ mod error_messages;
 mod example;
 mod health_metrics;
 mod log_levels;
-mod metric_screening;
+mod metric_subsets;
 mod operation;
 mod request_metrics;
 mod request_sums;
@@ -29,6 +29,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::definitions::EntityDefinitions;
+use crate::period::MAX_SCRAPE_INTERVAL_MS;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 pub use directory::{EntityDirectory, host_entity, host_name, service_entity, split_address, workload_name};
@@ -53,6 +54,8 @@ pub struct SystemReader<'a> {
     pub(crate) timeline: &'a Timeline,
     /// The names of the metrics that have series in the timeline.
     metric_names: Arc<BTreeSet<String>>,
+    /// If set, the metrics of other services may be omitted.
+    pub(crate) scope: Option<&'a BTreeSet<ServiceId>>,
 }
 
 /// Selects the operations to read.
@@ -97,10 +100,17 @@ impl<'a> SystemReader<'a> {
     ) -> Result<Self, Error> {
         let mut metric_names = BTreeSet::new();
         for segment in timeline.segments.iter().filter(|segment| segment.has_own_series) {
-            let names = session.list_metric_names(segment.period).await;
+            let names = session.list_metric_names(segment.period.widen(MAX_SCRAPE_INTERVAL_MS, 0)).await;
             metric_names.extend(session.skip_over_limit("metrics", names)?.unwrap_or_default());
         }
-        Ok(Self { session, definitions, directory, timeline, metric_names: Arc::new(metric_names) })
+        Ok(Self {
+            session,
+            definitions,
+            directory,
+            timeline,
+            metric_names: Arc::new(metric_names),
+            scope: None,
+        })
     }
 
     /// Creates a reader that ignores all metrics.
@@ -110,7 +120,7 @@ impl<'a> SystemReader<'a> {
         directory: &'a EntityDirectory,
         timeline: &'a Timeline,
     ) -> Self {
-        Self { session, definitions, directory, timeline, metric_names: Arc::default() }
+        Self { session, definitions, directory, timeline, metric_names: Arc::default(), scope: None }
     }
 
     /// Returns a reader of the same entities and metrics for another session and timeline.

@@ -71,7 +71,7 @@ fn is_open(incident: &Incident) -> bool {
 }
 
 /// Returns the end of an incident's problem, or the largest time if it continues.
-pub(crate) fn end_s(incident: &Incident) -> i64 {
+fn end_s(incident: &Incident) -> i64 {
     incident.recovered_s.or(incident.resolved_s).unwrap_or(i64::MAX)
 }
 

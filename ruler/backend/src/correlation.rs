@@ -11,7 +11,7 @@ use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_correlation::alerts::{
     self, AlertCatalog, AlertSubject, CallCounts, ErrorLines, HintRequest, ServiceMatch,
 };
-use tricord_correlation::causes::{CausesRequest, find_causes};
+use tricord_correlation::causes::{AnalysisHints, CausesRequest, find_causes};
 use tricord_correlation::{CorrelationSession, EntityDefinitions, Period, changes};
 use tricord_incidents::incidents::{self, Incident};
 use tricord_model::{Labels, Tenant};
@@ -110,7 +110,7 @@ impl CorrelationBackend for ProxyCorrelationBackend {
             window,
             baseline: None,
             onset_ms: None,
-            recoveries_ms: Vec::new(),
+            hints: AnalysisHints::default(),
             now_ms,
             definitions,
         };

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::periods::AnalysisPeriods;
+use crate::period::MAX_SCRAPE_INTERVAL_MS;
 use crate::significance::{MIN_EXPECTED_HITS, Proportion};
 
 /// A step is abnormal if its share reaches this part of the window's share.
@@ -13,7 +14,6 @@ const ENDED_RELATIVE_SHARE: f64 = 0.15;
 const MAX_TRANSIENT_STEPS: usize = 2;
 /// A step without events counts as this part of a normal step.
 const IDLE_STEP_WEIGHT: f64 = 0.25;
-const MAX_SCRAPE_INTERVAL_MS: i64 = 300_000;
 
 /// How a deviation relates to the window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -35,7 +35,7 @@ type MetricSelector<'a> = dyn Fn(&MetricDefinition) -> Option<String> + Sync + '
 pub(super) struct MetricQuery {
     definition: Arc<MetricDefinition>,
     name: Arc<str>,
-    pub(super) text: String,
+    text: String,
 }
 
 impl MetricQuery {
@@ -79,8 +79,12 @@ pub(super) fn format_matchers(labels: &Labels) -> String {
 }
 
 impl MetricSeries {
-    pub(super) fn is_identity_label(&self, name: &str) -> bool {
+    fn is_identity_label(&self, name: &str) -> bool {
         is_identity_name(Signal::Metrics, name) || self.definition.name_labels.iter().any(|own| own == name)
+    }
+
+    pub(super) fn identity_labels(&self) -> Labels {
+        self.labels.filtered(|name| self.is_identity_label(name))
     }
 
     /// Returns the value of the last step, if it has one.
@@ -105,7 +109,7 @@ impl MetricSeries {
 
     /// Returns the PromQL query of the series, together with the other series of its process.
     pub fn query(&self) -> String {
-        let identity = self.labels.filtered(|name| self.is_identity_label(name));
+        let identity = self.identity_labels();
         let mut names: Vec<&str> = identity.iter().map(|(name, _)| name).collect();
         if names.is_empty() {
             names.push("instance");
@@ -134,7 +138,10 @@ fn infer_definition(name: &str, names: &BTreeSet<String>) -> MetricDefinition {
 impl SystemReader<'_> {
     /// Returns the series of all defined metrics.
     pub(crate) async fn read_health_metrics(&self) -> Result<Vec<MetricSeries>, Error> {
-        self.read_selected_metrics(&|_| Some(String::new())).await
+        match self.scope {
+            Some(services) => self.read_metrics_of(services).await,
+            None => self.read_selected_metrics(&|_| Some(String::new())).await,
+        }
     }
 
     /// Returns the series of the defined metrics for which `select` returns a comparison, such as `> 0`, or an empty string.
@@ -145,11 +152,9 @@ impl SystemReader<'_> {
         select: &MetricSelector<'_>,
     ) -> Result<Vec<MetricSeries>, Error> {
         let mut queries = Vec::new();
-        for definition in
-            self.definitions.metrics.iter().filter(|one| one.names.iter().any(|name| self.has_metric(name)))
-        {
+        for definition in &self.definitions.metrics {
             let Some(comparison) = select(definition) else { continue };
-            for query in self.list_queries(definition.clone()) {
+            for query in self.list_queries(definition, "") {
                 queries.push(MetricQuery { text: format!("({}) {comparison}", query.text), ..query });
             }
         }
@@ -159,13 +164,12 @@ impl SystemReader<'_> {
     /// Returns the series of any definition.
     #[tricord_runtime::boxed_future]
     pub async fn read_definition(&self, definition: MetricDefinition) -> Result<Vec<MetricSeries>, Error> {
-        self.read_metrics(self.list_queries(definition), true).await
+        self.read_metrics(self.list_queries(&definition, ""), true).await
     }
 
-    fn list_queries(&self, definition: MetricDefinition) -> Vec<MetricQuery> {
-        let definition = Arc::new(definition);
+    pub(super) fn list_queries(&self, definition: &MetricDefinition, matchers: &str) -> Vec<MetricQuery> {
         let existing = definition.names.iter().filter(|name| self.has_metric(name));
-        existing.map(|name| MetricQuery::new(Arc::clone(&definition), name, "")).collect()
+        existing.map(|name| MetricQuery::new(Arc::new(definition.clone()), name, matchers)).collect()
     }
 
     /// Returns the series that rise when a process reloads its configuration.
@@ -236,10 +240,11 @@ impl SystemReader<'_> {
 
     async fn read_metric(&self, query: &MetricQuery, is_defined: bool) -> Result<Vec<MetricSeries>, Error> {
         let MetricQuery { definition, name: metric, text } = query;
+        let lookback_ms = self.timeline.scrape_interval_ms.max(LOOKBACK_MS);
         let mut series: BTreeMap<Labels, Vec<f64>> = BTreeMap::new();
         for segment in &self.timeline.segments {
             let columns =
-                self.session.evaluate_promql_with_lookback(text, segment.grid(), LOOKBACK_MS).await?;
+                self.session.evaluate_promql_with_lookback(text, segment.grid(), lookback_ms).await?;
             for column in columns {
                 let labels = column.labels.filtered(|name| name != METRIC_NAME);
                 let values = series.entry(labels).or_insert_with(|| vec![f64::NAN; self.timeline.len()]);
@@ -272,8 +277,11 @@ impl SystemReader<'_> {
     /// markers, so a replaced process would otherwise stay abnormal for minutes.
     fn clear_after_stop(&self, labels: &Labels, values: &mut [f64]) {
         let steps = &self.timeline.steps;
-        let has_stopped =
-            |last_ms: &i64| steps.last().is_some_and(|step| step.end_ms - last_ms > REPORT_INTERVAL_MS);
+        let has_stopped = |last_ms: &i64| {
+            steps.last().is_some_and(|step| {
+                step.end_ms - last_ms > REPORT_INTERVAL_MS.max(self.timeline.scrape_interval_ms)
+            })
+        };
         let Some(last_ms) = self.directory.last_sample_ms(labels).filter(has_stopped) else { return };
 
         for (value, _) in values.iter_mut().zip(steps).filter(|(_, step)| step.start_ms > last_ms) {

@@ -163,11 +163,6 @@ impl Operation {
         self.outcome == OperationOutcome::OwnFailure && *self.failure == *failure
     }
 
-    /// Returns whether the target is a particular system without spans.
-    pub fn calls(&self, peer: &EntityId) -> bool {
-        self.target.peer().is_some_and(|own| own.id == *peer)
-    }
-
     /// Returns the number of served requests that have failed, or that have not.
     pub fn count_requests(&self, is_failed: bool) -> f64 {
         self.count(|_| self.role.is_inbound() && self.is_failed() == is_failed)

@@ -26,7 +26,7 @@ use crate::resource::{ResourceId, ServiceFilter, ServiceId, any_of};
 /// A counter keeps its value for this long after its last sample.
 const LOOKBACK_MS: i64 = 5 * 60_000;
 /// Keeps the regular expression of a selector within its size limit.
-pub(super) const MAX_PATTERN_BYTES: usize = 8 << 10;
+const MAX_PATTERN_BYTES: usize = 8 << 10;
 
 /// The counters of one definition that the tenant has.
 struct RequestSource<'a> {
@@ -393,11 +393,12 @@ pub(super) async fn add(
 ) -> Result<(), Error> {
     let OperationSet { operations, counted_requests, .. } = set;
     let traced_names: BTreeSet<&str> = traced.iter().map(|service| service.name.as_str()).collect();
+    let is_in_scope = |service: &ServiceId| reader.scope.is_none_or(|scope| scope.contains(service));
     let is_wanted = |service: &ServiceId| {
         let has_namesake = || {
             traced_names.contains(service.name.as_str()) && traced.iter().any(|other| service.matches(other))
         };
-        !traced.contains(service) && !has_namesake()
+        !traced.contains(service) && !has_namesake() && is_in_scope(service)
     };
 
     let definitions = &reader.definitions.requests;
@@ -405,8 +406,14 @@ pub(super) async fn add(
         (0..definitions.len()).filter_map(|index| RequestSource::find(reader, index, is_for_causes));
     let mut sources: Vec<_> = sources.collect();
     let untraced = find_metric_entries(reader, &is_wanted);
-    sources
-        .retain_mut(|source| (is_for_causes && source.counts_all_requests()) || source.restrict(&untraced));
+    let in_scope = reader.scope.map(|_| find_metric_entries(reader, &is_in_scope));
+    sources.retain_mut(|source| {
+        if is_for_causes && source.counts_all_requests() {
+            in_scope.as_ref().is_none_or(|entries| source.restrict(entries))
+        } else {
+            source.restrict(&untraced)
+        }
+    });
     let readings = read_sources(&sources, &is_wanted).await?;
 
     if is_for_causes {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 
 use foldhash::quality::FixedState;
+use tricord_api::types::entities::EntityId;
 use tricord_fragment::operation_stats::OperationRole;
 
 use super::Operation;
@@ -57,6 +58,8 @@ pub struct OperationSums {
     pub scopes: BTreeMap<OperationScope, Vec<RequestSums>>,
     /// The services that it calls or sends messages to.
     pub callees: BTreeSet<ServiceId>,
+    /// The databases, caches, queues and external APIs that it uses.
+    pub peers: BTreeSet<EntityId>,
     /// Whether the sums come from spans.
     pub is_traced: bool,
 }
@@ -93,7 +96,10 @@ impl OperationSums {
         for operation in operations {
             let sums = services.entry(operation.service()).or_default();
             sums.is_traced |= operation.span_key().is_some();
-            sums.callees.extend(operation.target.service().or(operation.consumer.as_deref()).cloned());
+            let callee = operation.target.service().or(operation.consumer.as_deref());
+            sums.callees.extend(callee.filter(|callee| !sums.callees.contains(callee)).cloned());
+            let peer = operation.target.peer().map(|peer| &peer.id);
+            sums.peers.extend(peer.filter(|peer| !sums.peers.contains(peer)).cloned());
 
             let Operation { role, endpoint, name, target, .. } = operation;
             let hasher = FixedState::default();

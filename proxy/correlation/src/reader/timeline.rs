@@ -42,6 +42,8 @@ pub struct Timeline {
     pub(crate) segments: Vec<TimelineSegment>,
     /// The period of each step.
     pub steps: Vec<Period>,
+    /// A gauge keeps its value for at least this long.
+    pub(super) scrape_interval_ms: i64,
 }
 
 impl Timeline {
@@ -62,6 +64,12 @@ impl Timeline {
             MAX_ROUTINE_SPANS,
         );
         timeline
+    }
+
+    /// Tolerates gauges that have a sample only every `scrape_interval_ms`. Those that end remain as long.
+    #[must_use]
+    pub fn with_scrape_interval(self, scrape_interval_ms: i64) -> Self {
+        Self { scrape_interval_ms, ..self }
     }
 
     /// Returns the time from the first step to the last.

@@ -12,7 +12,7 @@ use tricord_proxy_engine::Error;
 
 use super::analyze;
 use super::catalog_cache::CatalogCache;
-use crate::causes::{AnalysisDepth, CausesRequest, SystemAnalysis, analyze_system};
+use crate::causes::{AnalysisDepth, AnalysisHints, CausesRequest, SystemAnalysis, analyze_system};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 use crate::wording::describe_entity;
@@ -66,7 +66,7 @@ async fn find_causes(
         window: analysis.window,
         baseline: Some(analysis.baseline),
         onset_ms: None,
-        recoveries_ms: Vec::new(),
+        hints: AnalysisHints::default(),
         now_ms,
         definitions: catalogs.definitions.clone(),
     };

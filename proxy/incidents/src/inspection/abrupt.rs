@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::reader::{OperationScope, OperationSums, RequestSums, Timeline};
 use tricord_correlation::resource::ServiceId;
-use tricord_correlation::significance::{MIN_FACTOR, poisson_surprise};
+use tricord_correlation::significance::{MIN_FACTOR, poisson_surprise, quantile};
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::summary_cache::SummaryKey;
@@ -19,11 +19,19 @@ use super::indicator::{Indicator, median};
 
 /// The length of a summarized period.
 pub(super) const SLOT_MS: i64 = 10 * MINUTE_MS;
-const MIN_SURPRISE: f64 = 2.0;
+const MIN_SURPRISE: f64 = 3.0;
 const MIN_SAMPLES: f64 = 2.5;
-/// The share of failures that is assumed if the baseline has none.
-const MIN_EXPECTED_SHARE: f64 = 0.0005;
+/// The failures in a window that are assumed if the baseline has none.
+const MIN_EXPECTED_FAILURES: f64 = 0.1;
+/// The smallest slowdown that the means of counters reveal. Spans also show that only a few requests are slow.
 pub(super) const MIN_SLOWDOWN_FACTOR: f64 = 1.25;
+const MIN_TRACED_SLOWDOWN_FACTOR: f64 = 1.1;
+/// A slowdown must exceed this multiple of the usual deviation.
+const MIN_DEVIATIONS: f64 = 6.0;
+/// A change by this factor counts however much the steps vary.
+const CLEAR_FACTOR: f64 = 3.0;
+/// Traffic is bursty if this share of the steps has less than half of the mean rate.
+const QUIET_QUANTILE: f64 = 0.3;
 pub(super) const MAX_REMAINING_TRAFFIC: f64 = 0.5;
 const MIN_MISSING_REQUESTS: f64 = 10.0;
 
@@ -32,12 +40,31 @@ const MIN_MISSING_REQUESTS: f64 = 10.0;
 pub(super) struct OperationLevel {
     indicators: [f32; Indicator::ALL.len()],
     rejected_share: f32,
+    /// The median absolute deviation of the latency of a step.
+    latency_deviation: f32,
+    /// The rate of a quiet step.
+    quiet_rate: f32,
 }
 
 impl OperationLevel {
-    fn from_step(sums: RequestSums, duration_ms: i64) -> Self {
-        let indicators = Indicator::ALL.map(|indicator| indicator.value(sums, duration_ms) as f32);
-        Self { indicators, rejected_share: (sums.rejections / sums.count) as f32 }
+    fn from_steps(steps: &[RequestSums], step_ms: i64) -> Self {
+        let values = |indicator: Indicator| steps.iter().map(move |step| indicator.value(*step, step_ms));
+        let latency = median(values(Indicator::Latency));
+        let rate = values(Indicator::Traffic).sum::<f64>() / steps.len() as f64;
+
+        // The median of rare events is 0, so their mean counts up to one per step.
+        let total = RequestSums::from_steps(steps);
+        let typical_share = |events: fn(&RequestSums) -> f64| {
+            let rare_share = (events(&total) / total.count).min(steps.len() as f64 / total.samples);
+            median(steps.iter().map(|step| events(step) / step.count)).max(rare_share)
+        };
+
+        Self {
+            indicators: [typical_share(|step| step.failures), latency, rate].map(|value| value as f32),
+            rejected_share: typical_share(|step| step.rejections) as f32,
+            latency_deviation: median(values(Indicator::Latency).map(|value| (value - latency).abs())) as f32,
+            quiet_rate: quantile(values(Indicator::Traffic), QUIET_QUANTILE).unwrap_or_default() as f32,
+        }
     }
 
     fn from_parts(parts: &[Self]) -> Self {
@@ -46,6 +73,8 @@ impl OperationLevel {
         Self {
             indicators: std::array::from_fn(|index| median_of(&|part| part.indicators[index])),
             rejected_share: median_of(&|part| part.rejected_share),
+            latency_deviation: median_of(&|part| part.latency_deviation),
+            quiet_rate: median_of(&|part| part.quiet_rate),
         }
     }
 
@@ -60,30 +89,40 @@ impl OperationLevel {
             - f64::from(self.rejected_share)
     }
 
-    fn has_changed(self, scope: OperationScope, steps: &[RequestSums]) -> bool {
-        let sums = RequestSums::from_steps(steps);
-        let duration_ms = steps.len() as i64 * MINUTE_MS;
-        let has_more = |count: f64, usual_share: f64| {
+    fn has_more_failures(self, sums: RequestSums) -> bool {
+        let outcomes =
+            [(sums.failures, self.get(Indicator::Failures)), (sums.rejections, self.rejected_share.into())];
+        outcomes.into_iter().any(|(count, usual_share)| {
             let observed = count * sums.samples / sums.count;
-            let expected = sums.samples * (MIN_FACTOR * usual_share).max(MIN_EXPECTED_SHARE);
+            let expected = (sums.samples * MIN_FACTOR * usual_share).max(MIN_EXPECTED_FAILURES);
             observed >= MIN_SAMPLES && poisson_surprise(observed, expected) >= MIN_SURPRISE
-        };
+        })
+    }
 
-        let usual_seconds = self.get(Indicator::Latency);
-        let slow_seconds =
-            (MIN_SLOWDOWN_FACTOR * usual_seconds).max(usual_seconds + Indicator::Latency.min_rise());
-        let is_slow =
-            usual_seconds > 0.0 && sums.samples >= MIN_SAMPLES && sums.seconds > slow_seconds * sums.count;
+    fn is_slow(self, sums: RequestSums, duration_ms: i64, is_traced: bool) -> bool {
+        let usual = self.get(Indicator::Latency);
+        let noise = MIN_DEVIATIONS
+            * f64::from(self.latency_deviation)
+            * (WINDOW_MS as f64 / duration_ms as f64).sqrt();
+        let factor = if is_traced { MIN_TRACED_SLOWDOWN_FACTOR } else { MIN_SLOWDOWN_FACTOR };
 
+        let limit = (usual + noise)
+            .min(CLEAR_FACTOR * usual)
+            .max(factor * usual)
+            .max(usual + Indicator::Latency.min_rise());
+        usual > 0.0 && sums.samples >= MIN_SAMPLES && sums.seconds > limit * sums.count
+    }
+
+    fn is_missing(self, sums: RequestSums, duration_ms: i64) -> bool {
         let expected = self.get(Indicator::Traffic) * duration_ms as f64 / 1000.0;
-        let is_missing = matches!(scope, OperationScope::Role(_))
-            && sums.count <= (MAX_REMAINING_TRAFFIC * expected).min(expected - MIN_MISSING_REQUESTS).max(0.0)
-            && expected >= MIN_SAMPLES;
+        let limit = (MAX_REMAINING_TRAFFIC * expected).min(expected - MIN_MISSING_REQUESTS);
+        sums.count <= limit || (sums.count == 0.0 && expected >= 1.0)
+    }
 
-        is_slow
-            || is_missing
-            || has_more(sums.failures, self.get(Indicator::Failures))
-            || has_more(sums.rejections, self.rejected_share.into())
+    /// Returns whether a window without requests is nothing special.
+    fn is_bursty(self) -> bool {
+        let min_rate = MIN_MISSING_REQUESTS * 1000.0 / WINDOW_MS as f64;
+        f64::from(self.quiet_rate) < min_rate.max(MAX_REMAINING_TRAFFIC * self.get(Indicator::Traffic))
     }
 }
 
@@ -92,6 +131,10 @@ struct SlotLevel {
     service: Arc<ServiceId>,
     scope: OperationScope,
     level: OperationLevel,
+}
+
+fn slot_until(end_ms: i64) -> Timeline {
+    Timeline::until(end_ms, WINDOW_MS, SLOT_MS / WINDOW_MS)
 }
 
 /// Returns the aligned periods that stand for a baseline, each in steps of about the window's length.
@@ -104,7 +147,7 @@ pub(super) fn list_slots(baseline: Period) -> Vec<Timeline> {
     }
 
     let ends = (start_ms + SLOT_MS..=end_ms).step_by(SLOT_MS as usize);
-    ends.map(|end_ms| Timeline::until(end_ms, WINDOW_MS, SLOT_MS / WINDOW_MS)).collect()
+    ends.map(slot_until).collect()
 }
 
 async fn load_slot(context: &InspectionContext<'_>, timeline: Timeline) -> Result<Arc<[SlotLevel]>, Error> {
@@ -125,15 +168,9 @@ async fn load_slot(context: &InspectionContext<'_>, timeline: Timeline) -> Resul
         for (service, sums) in OperationSums::by_service(&set.operations, periods.len()) {
             let service = Arc::new(service);
             for (scope, steps) in sums.scopes {
-                let active = steps.into_iter().skip_while(|step| step.count == 0.0);
-                let parts = Vec::from_iter(
-                    active.map(|step| OperationLevel::from_step(step, periods[0].duration_ms())),
-                );
-                levels.push(SlotLevel {
-                    service: Arc::clone(&service),
-                    scope,
-                    level: OperationLevel::from_parts(&parts),
-                });
+                let first = steps.iter().take_while(|step| step.count == 0.0).count();
+                let level = OperationLevel::from_steps(&steps[first..], periods[0].duration_ms());
+                levels.push(SlotLevel { service: Arc::clone(&service), scope, level });
             }
         }
         Ok(levels)
@@ -141,6 +178,18 @@ async fn load_slot(context: &InspectionContext<'_>, timeline: Timeline) -> Resul
 
     let key = SummaryKey { name: format!("operations from {start_ms}"), signals, end_ms };
     context.session.load_summary(key, size_of::<ServiceId>(), &fork, Box::pin(compute)).await
+}
+
+/// Returns a rate of a service in the last complete slot, or `offset_ms` before it.
+pub(super) async fn read_rate(
+    context: &InspectionContext<'_>,
+    service: &ServiceId,
+    scope: OperationScope,
+    offset_ms: i64,
+) -> Result<f64, Error> {
+    let slot = load_slot(context, slot_until(context.settled_time_ms(SLOT_MS) - offset_ms)).await?;
+    let index = slot.binary_search_by(|one| (&*one.service, one.scope).cmp(&(service, scope)));
+    Ok(index.map_or(0.0, |index| slot[index].level.get(Indicator::Traffic)))
 }
 
 /// The levels of each service in its own baseline.
@@ -171,22 +220,48 @@ impl BaselineLevels {
         Some(OperationLevel::from_parts(self.0.get(service)?.get(&scope)?))
     }
 
-    /// Returns the services with a change in the whole window or in its last minute.
-    pub(super) fn find_changed(&self, context: &InspectionContext<'_>) -> BTreeSet<ServiceId> {
-        let idle = vec![RequestSums::default(); context.resources.timeline.steps.len()];
-        let has_changed = |service: &&ServiceId| {
-            let current = context.services.get(*service).map(|sums| &sums.scopes);
-            let earlier = self.0.get(*service).into_iter().flat_map(BTreeMap::keys);
-            let scopes = BTreeSet::from_iter(current.into_iter().flat_map(BTreeMap::keys).chain(earlier));
+    /// Returns whether a service has changed in the whole window or in its last minute.
+    async fn has_changed(&self, context: &InspectionContext<'_>, service: &ServiceId) -> Result<bool, Error> {
+        let idle = OperationSums::default();
+        let current = context.services.get(service).unwrap_or(&idle);
+        let mut scopes = BTreeSet::from_iter(current.scopes.keys().copied());
+        scopes.extend(self.0.get(service).into_iter().flat_map(BTreeMap::keys));
 
-            scopes.into_iter().any(|scope| {
-                let level = self.get(service, *scope).unwrap_or_default();
-                let steps = current.and_then(|scopes| scopes.get(scope)).unwrap_or(&idle);
-                (0..steps.len()).any(|first| level.has_changed(*scope, &steps[first..]))
-            })
-        };
+        for scope in scopes {
+            let level = self.get(service, scope).unwrap_or_default();
+            let steps = current.scopes.get(&scope).map_or(&[][..], Vec::as_slice);
 
-        let services = BTreeSet::from_iter(context.services.keys().chain(self.0.keys().map(Arc::as_ref)));
-        services.into_iter().filter(has_changed).cloned().collect()
+            for (sums, duration_ms) in [
+                (RequestSums::from_steps(steps), WINDOW_MS),
+                (steps.last().copied().unwrap_or_default(), MINUTE_MS),
+            ] {
+                let mut is_missing =
+                    matches!(scope, OperationScope::Role(_)) && level.is_missing(sums, duration_ms);
+                if is_missing && level.is_bursty() {
+                    is_missing = read_rate(context, service, scope, 0).await?
+                        < level.get(Indicator::Traffic) / CLEAR_FACTOR;
+                }
+                if is_missing
+                    || level.has_more_failures(sums)
+                    || level.is_slow(sums, duration_ms, current.is_traced)
+                {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    pub(super) async fn find_changed(
+        &self,
+        context: &InspectionContext<'_>,
+    ) -> Result<Vec<ServiceId>, Error> {
+        let mut changed = Vec::new();
+        for service in BTreeSet::from_iter(context.services.keys().chain(self.0.keys().map(Arc::as_ref))) {
+            if self.has_changed(context, service).await? {
+                changed.push(service.clone());
+            }
+        }
+        Ok(changed)
     }
 }

@@ -15,7 +15,7 @@ use tricord_model::{Labels, Signal};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::edit_lock::Precondition;
 
-use super::abrupt::{BaselineLevels, MAX_REMAINING_TRAFFIC};
+use super::abrupt::{BaselineLevels, MAX_REMAINING_TRAFFIC, SLOT_MS};
 use super::context::{InspectedResources, InspectionContext, WINDOW_MS};
 use super::indicator::Indicator;
 use super::seasonal::SeasonalComparison;
@@ -110,7 +110,7 @@ async fn list_request_checks(
 
         if let Some(range) = seasonal.history.get(service, indicator).normal_range() {
             description = "leaves the range of earlier days for 10 minutes, or gets worse abruptly";
-            value = seasonal.current_value(service, indicator).unwrap_or(value);
+            value = seasonal.current_value(service, indicator, SLOT_MS).unwrap_or(value);
             usual = range.usual;
             limit = range.limit;
         }
@@ -223,7 +223,7 @@ pub async fn list(
     let mut checks = Vec::new();
     if entity.kind == EntityKind::Service {
         checks = list_request_checks(&context, entity).await?;
-    } else if context.is_called(entity) {
+    } else if context.services.values().any(|sums| sums.peers.contains(entity)) {
         checks.push(new_check(
             Indicator::Failures.check_name(),
             "More calls to it fail than in an earlier hour.",

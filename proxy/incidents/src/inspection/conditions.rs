@@ -5,7 +5,7 @@
 
 use tricord_api::types::inspection::Finding;
 use tricord_correlation::definitions::ConditionDefinition;
-use tricord_correlation::period::{MINUTE_MS, Period};
+use tricord_correlation::period::{MAX_SCRAPE_INTERVAL_MS, MINUTE_MS, Period};
 use tricord_correlation::reader::{MetricSeries, Timeline};
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::wording::{describe_entity, format_time_of_day, format_value};
@@ -35,13 +35,19 @@ fn expand(template: &str, series: &MetricSeries, name: &str) -> String {
     text
 }
 
+/// Returns a timeline that tolerates rare scrapes, as long as the condition still needs several samples.
+fn build_timeline(condition: &ConditionDefinition, end_ms: i64, minutes: i64) -> Timeline {
+    let interval_ms = MAX_SCRAPE_INTERVAL_MS.min(condition.duration_ms * 2 / 3);
+    Timeline::until(end_ms, MINUTE_MS, minutes).with_scrape_interval(interval_ms)
+}
+
 async fn has_result(
     context: &InspectionContext<'_>,
     session: &CorrelationSession<'_>,
     condition: &ConditionDefinition,
     time_ms: i64,
 ) -> Result<bool, Error> {
-    let timeline = Timeline::until(time_ms, MINUTE_MS, 1);
+    let timeline = build_timeline(condition, time_ms, 1);
     let metric = condition.to_metric(condition.condition.clone());
     Ok(!context.reader.with_timeline(session, &timeline).read_definition(metric).await?.is_empty())
 }
@@ -95,9 +101,9 @@ pub(super) async fn detect(context: &InspectionContext<'_>) -> Result<Vec<Findin
     let mut findings = Vec::new();
     for (index, condition) in list_applicable(context) {
         if may_hold(context, index, condition).await? {
-            let timeline = Timeline::until(
+            let timeline = build_timeline(
+                condition,
                 context.window.end_ms,
-                MINUTE_MS,
                 condition.duration_ms / MINUTE_MS + ONSET_MINUTES,
             );
             let reader = context.reader.with_timeline(context.session, &timeline);

@@ -1,12 +1,13 @@
 //! The data that all checks of one inspection share.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_api::types::incidents::Incident;
 use tricord_api::types::inspection::Finding;
 use tricord_correlation::causes::{EXPORT_DELAY_MS, default_baseline, history_of};
-use tricord_correlation::period::{MINUTE_MS, Period};
+use tricord_correlation::period::{MAX_SCRAPE_INTERVAL_MS, MINUTE_MS, Period};
 use tricord_correlation::reader::{
     EntityDirectory, MetricSeries, Operation, OperationOptions, OperationSums, RequestSums, SystemReader,
     Timeline, assign_exporters,
@@ -26,6 +27,8 @@ use crate::incidents::FrozenBaselines;
 pub(super) const WINDOW_MS: i64 = 2 * MINUTE_MS;
 /// The interval of the checks whose problems take longer than this to develop.
 pub(super) const TREND_INTERVAL_MS: i64 = 5 * MINUTE_MS;
+/// An inspection reads no old data after this time. A later one continues with the missing summaries.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The estimated size of the texts of a cached finding.
 pub(super) const FINDING_BYTES: usize = 1_500;
 pub(super) const OPERATION_OPTIONS: OperationOptions<'static> =
@@ -37,6 +40,20 @@ pub(super) fn round_down(time_ms: i64, interval_ms: i64) -> i64 {
 
 pub(super) fn metric_summary_key(name: String, end_ms: i64) -> SummaryKey {
     SummaryKey { name, signals: vec![Signal::Metrics], end_ms }
+}
+
+/// Turns an error into a warning, because old data that cannot be read must not hide a current problem.
+pub(super) fn skip_failed<T>(
+    session: &CorrelationSession<'_>,
+    what: &str,
+    result: Result<Vec<T>, Error>,
+) -> Vec<T> {
+    result.inspect_err(|error| session.warn(format!("skipped {what}: {error}"))).unwrap_or_default()
+}
+
+/// Returns a timeline for the checks of slow trends, which tolerate rare scrapes.
+pub(super) fn trend_timeline(end_ms: i64, step_ms: i64, steps: i64) -> Timeline {
+    Timeline::until(end_ms, step_ms, steps).with_scrape_interval(MAX_SCRAPE_INTERVAL_MS)
 }
 
 fn is_exported(kind: EntityKind) -> bool {
@@ -106,6 +123,7 @@ pub(super) struct InspectionContext<'a> {
     operations: Vec<Operation>,
     pub(super) services: BTreeMap<ServiceId, OperationSums>,
     pub(super) wants_minor_findings: bool,
+    started: Instant,
 }
 
 impl<'a> InspectionContext<'a> {
@@ -133,6 +151,7 @@ impl<'a> InspectionContext<'a> {
             frozen,
             services: OperationSums::by_service(&operations, resources.timeline.steps.len()),
             operations,
+            started: Instant::now(),
             wants_minor_findings: request.wants_minor_findings && resources.directory.is_small(),
         })
     }
@@ -144,9 +163,9 @@ impl<'a> InspectionContext<'a> {
         )
     }
 
-    /// Returns whether any service has called a database, cache, queue or external API in the window.
-    pub(super) fn is_called(&self, peer: &EntityId) -> bool {
-        self.operations.iter().any(|operation| operation.calls(peer))
+    /// Returns a session for a summary that reads days of data.
+    pub(super) fn fork_for_history(&self) -> CorrelationSession<'a> {
+        self.session.fork().with_timeout(HISTORY_TIMEOUT.saturating_sub(self.started.elapsed()))
     }
 
     pub(super) fn baseline_of(&self, service: &ServiceId) -> Period {

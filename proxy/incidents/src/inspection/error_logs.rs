@@ -19,6 +19,7 @@ use tricord_proxy_engine::summary_cache::SummaryKey;
 use super::abrupt::list_slots;
 use super::context::{
     FINDING_BYTES, InspectedResources, InspectionContext, TREND_INTERVAL_MS, WINDOW_MS, round_down,
+    skip_failed,
 };
 use super::indicator::median;
 
@@ -33,6 +34,8 @@ const MIN_MESSAGE_MINUTES: usize = 5;
 /// A message is known if it has this many lines in this time before the end of the baseline.
 const KNOWN_LINES: u32 = 3;
 const KNOWN_HISTORY_MS: i64 = 25 * HOUR_MS;
+/// The same applies around this time last week, because a weekend has other errors than a Monday.
+const WEEKLY_OFFSET_MS: i64 = (7 * 24 - 12) * HOUR_MS;
 
 /// The result of the check.
 #[derive(Default)]
@@ -92,9 +95,11 @@ async fn check_message(
     message: ErrorMessage,
     recent: Period,
 ) -> Result<Option<Finding>, Error> {
-    let before = Period { end_ms: recent.start_ms, ..recent }.widen(KNOWN_HISTORY_MS, 0);
-    if message.count < MIN_MESSAGE_LINES || reader.has_lines(&message, before, KNOWN_LINES).await? {
-        return Ok(None);
+    for end_ms in [recent.start_ms, recent.start_ms - WEEKLY_OFFSET_MS] {
+        let before = Period { start_ms: end_ms - KNOWN_HISTORY_MS, end_ms };
+        if message.count < MIN_MESSAGE_LINES || reader.has_lines(&message, before, KNOWN_LINES).await? {
+            return Ok(None);
+        }
     }
 
     // Earlier bursts belong to other problems.
@@ -140,7 +145,7 @@ async fn find_new_message(
     service: &ServiceId,
     recent: Period,
 ) -> Result<Arc<[Finding]>, Error> {
-    let fork = context.session.fork();
+    let fork = context.fork_for_history();
     let search = async {
         let timeline = Timeline::until(recent.end_ms, TREND_INTERVAL_MS, 1);
         let reader = context.reader.with_timeline(&fork, &timeline);
@@ -151,7 +156,7 @@ async fn find_new_message(
         }
         Ok(Vec::new())
     };
-    let compute = async { Ok(fork.skip_over_limit("new error messages", search.await)?.unwrap_or_default()) };
+    let compute = async { Ok(skip_failed(&fork, "new error messages", search.await)) };
 
     let name = format!("new errors of {service:?} from {}", recent.start_ms);
     let key = SummaryKey { name, signals: vec![Signal::Logs], end_ms: recent.end_ms };

@@ -14,7 +14,9 @@ use tricord_correlation::significance::quantile;
 use tricord_correlation::wording::{format_date_and_time, format_value};
 use tricord_proxy_engine::Error;
 
-use super::context::{FINDING_BYTES, InspectionContext, TREND_INTERVAL_MS, metric_summary_key};
+use super::context::{
+    FINDING_BYTES, InspectionContext, TREND_INTERVAL_MS, metric_summary_key, trend_timeline,
+};
 use super::states::{SATURATED_SHARE, describe_instance, series_finding};
 
 const LONG_HISTORY_MS: i64 = 6 * HOUR_MS;
@@ -183,7 +185,7 @@ async fn find_forecasts(
     // The comparison removes the earlier values of a series that has just risen above it.
     let min_share = if context.wants_minor_findings { 0.0 } else { WARNING.1 };
     let select = |definition: &MetricDefinition| Some(format!(">= {}", min_share * definition.limit?));
-    let recent = Timeline::until(end_ms, SHORT_HISTORY_MS / 3, 4);
+    let recent = trend_timeline(end_ms, SHORT_HISTORY_MS / 3, 4);
     let mut rising = context.reader.with_timeline(session, &recent).read_selected_metrics(&select).await?;
     rising.retain(|series| {
         may_reach_limit(series)
@@ -194,7 +196,7 @@ async fn find_forecasts(
     for history_ms in [LONG_HISTORY_MS, CLEANUP_HISTORY_MS] {
         let short = Period { start_ms: end_ms - SHORT_HISTORY_MS, end_ms };
         let mut timeline =
-            Timeline::until(short.start_ms, LONG_STEP_MS, (history_ms - SHORT_HISTORY_MS) / LONG_STEP_MS);
+            trend_timeline(short.start_ms, LONG_STEP_MS, (history_ms - SHORT_HISTORY_MS) / LONG_STEP_MS);
         timeline.push(short, MINUTE_MS, i64::MAX, 0);
 
         let histories = context.reader.with_timeline(session, &timeline).read_again(&rising).await?;

@@ -5,17 +5,23 @@ use std::sync::Arc;
 
 use tricord_api::types::causes::Cause;
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
-use tricord_correlation::causes::{AnalysisDepth, CausesRequest, SILENCE_SYMPTOM, analyze_system};
+use tricord_correlation::causes::{
+    AnalysisDepth, AnalysisHints, CausesRequest, SILENCE_SYMPTOM, analyze_system,
+};
 use tricord_correlation::period::{DAY_MS, HOUR_MS, Period};
-use tricord_correlation::reader::{OperationSums, service_entity};
+use tricord_correlation::reader::{OperationScope, OperationSums, service_entity};
 use tricord_correlation::resource::ServiceId;
+use tricord_correlation::significance::MIN_FACTOR;
 use tricord_proxy_engine::Error;
 
-use super::abrupt::BaselineLevels;
-use super::context::{InspectionContext, WINDOW_MS};
+use super::abrupt::{BaselineLevels, read_rate};
+use super::context::{InspectionContext, WINDOW_MS, skip_failed};
 use super::indicator::Indicator;
 use super::seasonal::{SeasonalComparison, SeasonalDeviation};
 use super::severity::SeverityRater;
+
+/// A caller can suffer this much more than its callee, because a request makes several calls.
+const MAX_AMPLIFICATION: f64 = 10.0;
 
 fn to_finding(cause: Cause) -> Finding {
     let check = Indicator::from_symptom(&cause.symptom)
@@ -46,18 +52,47 @@ fn involves(finding: &Finding, service: &ServiceId) -> bool {
         || finding.affected.iter().any(|endpoint| endpoint.service == *service)
 }
 
-/// Compares the window with a baseline, or with the default one.
-async fn find_causes(context: &InspectionContext<'_>, baseline: Option<Period>) -> Result<Vec<Cause>, Error> {
-    let request = CausesRequest {
-        service: ServiceId::default(),
-        window: context.window,
-        baseline,
-        onset_ms: None,
+/// Returns some services, and those that calls or shared databases connect with them.
+fn list_connected(context: &InspectionContext<'_>, changed: &[&ServiceId]) -> BTreeSet<ServiceId> {
+    let mut services = BTreeSet::from_iter(changed.iter().copied());
+    let mut peers = BTreeSet::new();
+    loop {
+        let known = services.len() + peers.len();
+        for (service, sums) in &context.services {
+            let members = sums.callees.iter().chain([service]);
+            if members.clone().any(|member| services.contains(member))
+                || sums.peers.iter().any(|peer| peers.contains(peer))
+            {
+                services.extend(members);
+                peers.extend(&sums.peers);
+            }
+        }
+        if services.len() + peers.len() == known {
+            return services.into_iter().cloned().collect();
+        }
+    }
+}
+
+/// Compares the window with a baseline, or with the default one. In a large tenant, it omits unconnected services.
+async fn find_causes(
+    context: &InspectionContext<'_>,
+    changed: &[&ServiceId],
+    baseline: Option<Period>,
+) -> Result<Vec<Cause>, Error> {
+    let hints = AnalysisHints {
+        services: (!context.resources.directory.is_small()).then(|| list_connected(context, changed)),
         recoveries_ms: context
             .incidents
             .iter()
             .filter_map(|incident| Some(incident.recovered_s? * 1000))
             .collect(),
+    };
+    let request = CausesRequest {
+        service: ServiceId::default(),
+        window: context.window,
+        baseline,
+        onset_ms: None,
+        hints,
         now_ms: context.request.now_ms,
         definitions: Arc::clone(&context.request.definitions),
     };
@@ -71,7 +106,7 @@ async fn explain_changes(
     baseline: Option<Period>,
 ) -> Result<Vec<Finding>, Error> {
     let services = &rater.context.services;
-    let findings = find_causes(rater.context, baseline).await?.into_iter().map(|cause| {
+    let findings = find_causes(rater.context, changed, baseline).await?.into_iter().map(|cause| {
         let is_caller =
             |service| services.get(service).is_some_and(|sums| sums.callees.contains(&cause.service));
         let is_adjacent = changed.iter().any(|service| **service == cause.service || is_caller(*service));
@@ -114,19 +149,28 @@ fn absorb(
 ) -> bool {
     let downstream =
         Vec::from_iter(list_downstream(context, deviation.service).into_iter().map(service_entity));
+    let min_rise = (deviation.value - deviation.range.usual) / MAX_AMPLIFICATION;
     let explains = |finding: &&mut Finding| {
-        let has_failures = finding.affected.iter().any(|endpoint| endpoint.failed_share > 0.0);
+        let has_failures =
+            |min_share| finding.affected.iter().any(|endpoint| endpoint.failed_share > min_share);
         let is_downstream = || {
             involves(finding, deviation.service)
                 || finding.nearest_service().is_some_and(|own| downstream.contains(own))
         };
         match deviation.indicator {
-            Indicator::Failures => has_failures && finding.symptom != SILENCE_SYMPTOM && is_downstream(),
+            _ if finding.nearest_service() == Some(&service_entity(deviation.service))
+                && finding.check == deviation.indicator.check_name() =>
+            {
+                true
+            }
+            Indicator::Failures => {
+                has_failures(min_rise) && finding.symptom != SILENCE_SYMPTOM && is_downstream()
+            }
             Indicator::Latency => {
-                finding.affected.iter().any(|endpoint| endpoint.added_seconds > 0.0) && is_downstream()
+                finding.affected.iter().any(|endpoint| endpoint.added_seconds > min_rise) && is_downstream()
             }
             Indicator::Traffic => {
-                has_failures
+                has_failures(0.0)
                     && finding
                         .affected
                         .iter()
@@ -140,29 +184,41 @@ fn absorb(
     true
 }
 
+/// Returns whether a service has lost only spans. Unlike its history, its levels are scaled to its request counters.
+async fn is_sampled_less(context: &InspectionContext<'_>, deviation: &SeasonalDeviation<'_>) -> bool {
+    let rate = Indicator::Traffic.value(context.requests_of(deviation.service), WINDOW_MS);
+    if rate <= MIN_FACTOR * deviation.value {
+        return false;
+    }
+
+    let yesterday = read_rate(context, deviation.service, OperationScope::Requests, DAY_MS).await;
+    yesterday.is_ok_and(|usual| usual > 0.0 && MIN_FACTOR * rate > usual)
+}
+
 /// Adds the deviations from the history that no finding explains. Their cause is searched with yesterday as the baseline.
 async fn add_deviations(rater: &SeverityRater<'_>, findings: &mut Vec<Finding>, lacks_requests: bool) {
     let SeverityRater { context, seasonal, .. } = rater;
-    let mut deviations = seasonal.find_deviations();
-
-    // The window is scaled to the request counters, so it shows whether only fewer traces are sampled.
-    let is_lost = |one: &SeasonalDeviation<'_>| {
-        let rate = Indicator::Traffic.value(context.requests_of(one.service), WINDOW_MS);
-        !lacks_requests && rate < one.range.limit.midpoint(one.range.usual)
-    };
-    deviations.retain(|one| one.indicator != Indicator::Traffic || is_lost(one));
-    deviations.retain(|deviation| !absorb(context, findings, deviation));
+    let mut deviations = Vec::new();
+    for deviation in seasonal.find_deviations() {
+        let is_unreported = deviation.indicator == Indicator::Traffic
+            && (lacks_requests || is_sampled_less(context, &deviation).await);
+        if !is_unreported && !absorb(context, findings, &deviation) {
+            deviations.push(deviation);
+        }
+    }
 
     // A service that makes no calls is its own cause.
     let mut added = Vec::new();
     let has_calls =
         |one: &SeasonalDeviation<'_>| context.services.get(one.service).is_some_and(OperationSums::has_calls);
-    if deviations.iter().any(has_calls) {
+    let callers = Vec::from_iter(deviations.iter().filter(|one| has_calls(one)).map(|one| one.service));
+    if !callers.is_empty() {
         let end_ms = context.window.end_ms - DAY_MS;
-        match find_causes(context, Some(Period { start_ms: end_ms - HOUR_MS, end_ms })).await {
-            Ok(causes) => added.extend(causes.into_iter().map(to_finding)),
-            Err(error) => context.session.warn(format!("skipped the comparison with yesterday: {error}")),
-        }
+        let causes =
+            find_causes(context, &callers, Some(Period { start_ms: end_ms - HOUR_MS, end_ms })).await;
+        added.extend(
+            skip_failed(context.session, "the comparison with yesterday", causes).into_iter().map(to_finding),
+        );
     }
 
     // The origin of a problem comes first, so that it absorbs the others.
@@ -187,7 +243,7 @@ pub(super) async fn detect(
     lacks_requests: bool,
 ) -> Result<Vec<Finding>, Error> {
     let levels = BaselineLevels::load(context).await?;
-    changed.extend(levels.find_changed(context));
+    changed.extend(levels.find_changed(context).await?);
     let rater = SeverityRater { context, levels, seasonal: SeasonalComparison::load(context).await? };
 
     // Each service has differed from its own baseline, so the oldest one can explain them all.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use tricord_correlation::period::DAY_MS;
 use tricord_correlation::reader::{
@@ -16,19 +15,21 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::summary_cache::SummaryKey;
 
 use super::abrupt::{MAX_REMAINING_TRAFFIC, MIN_SLOWDOWN_FACTOR, SLOT_MS};
-use super::context::{InspectedResources, InspectionContext};
+use super::context::{InspectedResources, InspectionContext, skip_failed};
 use super::indicator::{Indicator, median};
 
 const SLOTS_PER_DAY: usize = 144;
 /// Jobs and peaks move, so "the same time" extends by this many slots in both directions.
 const MARGIN_SLOTS: usize = 6;
+/// The baseline of an abrupt change starts this many slots earlier.
+const BASELINE_SLOTS: usize = 9;
+/// The share of failures and the latency of fewer requests say little.
+pub(super) const MIN_SAMPLES: f64 = 20.0;
 const WEEK_DAYS: usize = 7;
 const HISTORY_DAYS: usize = 14;
 const MIN_DAYS: usize = 2;
 /// The history ends at this many consecutive days without requests.
 const MAX_EMPTY_DAYS: usize = 3;
-/// The time for reading one day. An inspection starts no further day after it, and the next one continues.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(15);
 /// The days of a service are alike if none has exceeded the usual value by this factor.
 const STEADY_FACTOR: f64 = 1.15;
 /// A value is abnormal if it is this much worse than ever at this time of the week, even if other hours are worse.
@@ -46,8 +47,17 @@ struct ServiceDay {
 
 impl ServiceDay {
     fn new(service: ServiceId, steps: &[RequestSums]) -> Self {
-        let slots = Indicator::ALL
-            .map(|indicator| std::array::from_fn(|slot| indicator.value(steps[slot], SLOT_MS) as f32));
+        // One failed request at night is not the worst moment of the day, so a quiet slot includes its neighbors.
+        let value = |indicator: Indicator, slot: usize| {
+            let widened = (0..=MARGIN_SLOTS)
+                .map(|margin| &steps[slot.saturating_sub(margin)..steps.len().min(slot + margin + 1)]);
+            let sums = widened
+                .map(RequestSums::from_steps)
+                .find(|sums| sums.samples >= MIN_SAMPLES || indicator == Indicator::Traffic);
+            indicator.value(sums.unwrap_or_default(), SLOT_MS) as f32
+        };
+
+        let slots = Indicator::ALL.map(|indicator| std::array::from_fn(|slot| value(indicator, slot)));
         Self { service, slots, first_slot: steps.iter().take_while(|step| step.count == 0.0).count() }
     }
 }
@@ -70,17 +80,15 @@ pub(super) async fn read_requests(
 
 /// Returns the services of the day that ends at `end_ms`, in order.
 async fn load_day(context: &InspectionContext<'_>, end_ms: i64) -> Result<Arc<[ServiceDay]>, Error> {
-    let fork = context.session.fork().with_timeout(LOAD_TIMEOUT);
+    let fork = context.fork_for_history();
     let read = async {
         let timeline = Timeline::until(end_ms, SLOT_MS, SLOTS_PER_DAY as i64);
         let resources = InspectedResources::for_timeline(&fork, timeline).await?;
         read_requests(context, &fork, &resources, &resources.timeline).await
     };
     let compute = async {
-        // Old data that cannot be read must not hide a current problem.
-        let result =
-            read.await.inspect_err(|error| fork.warn(format!("skipped a day of the history: {error}")));
-        let services = OperationSums::by_service(&result.unwrap_or_default(), SLOTS_PER_DAY);
+        let operations = skip_failed(&fork, "a day of the history", read.await);
+        let services = OperationSums::by_service(&operations, SLOTS_PER_DAY);
         Ok(services
             .into_iter()
             .filter_map(|(service, sums)| Some(ServiceDay::new(service, sums.requests()?)))
@@ -105,7 +113,6 @@ impl RequestHistory {
     pub(super) async fn load(context: &InspectionContext<'_>) -> Result<Self, Error> {
         let midnight_ms = context.settled_time_ms(DAY_MS);
         let horizon_ms = context.session.horizon_ms()?.max(0);
-        let started = Instant::now();
 
         let mut days: Vec<Arc<[ServiceDay]>> = Vec::new();
         for age in 0..HISTORY_DAYS as i64 {
@@ -113,10 +120,6 @@ impl RequestHistory {
             if end_ms - DAY_MS < horizon_ms
                 || days.iter().rev().take_while(|day| day.is_empty()).count() == MAX_EMPTY_DAYS
             {
-                break;
-            }
-            if started.elapsed() > LOAD_TIMEOUT {
-                context.session.warn(format!("only {age} days of the history have been summarized so far"));
                 break;
             }
             days.push(load_day(context, end_ms).await?);
@@ -141,6 +144,7 @@ impl RequestHistory {
                 }
                 Some(own) => values.extend(own.slots[indicator as usize]),
                 None if values.is_empty() => {}
+                None if day.is_empty() => values.extend([f32::NAN; SLOTS_PER_DAY]),
                 None => {
                     values.extend([indicator.value(RequestSums::default(), SLOT_MS) as f32; SLOTS_PER_DAY])
                 }
@@ -170,9 +174,14 @@ pub(super) struct IndicatorHistory {
 impl IndicatorHistory {
     /// Returns the values around this time, `age` days ago.
     fn same_time(&self, age: usize) -> impl Iterator<Item = f64> + Clone {
+        self.values_from(age, MARGIN_SLOTS)
+    }
+
+    /// Like [`Self::same_time`], but starts `earlier_slots` before this time.
+    fn values_from(&self, age: usize, earlier_slots: usize) -> impl Iterator<Item = f64> + Clone {
         let center = (self.values.len() + self.slot).checked_sub(age * SLOTS_PER_DAY);
         let slots = center.map_or(0..0, |center| {
-            center.saturating_sub(MARGIN_SLOTS)..self.values.len().min(center + MARGIN_SLOTS + 1)
+            center.saturating_sub(earlier_slots)..self.values.len().min(center + MARGIN_SLOTS + 1)
         });
         self.values[slots].iter().map(|value| f64::from(*value))
     }
@@ -180,6 +189,15 @@ impl IndicatorHistory {
     /// Returns the worst value around this time, `age` days ago, or NaN.
     pub(super) fn worst_at(&self, age: usize) -> f64 {
         self.indicator.worst(self.same_time(age))
+    }
+
+    /// Returns whether the traffic had just fallen below `ratio` times its level around this time, `age` days ago.
+    pub(super) fn has_dropped(&self, age: usize, ratio: f64) -> bool {
+        let mut peak = 0.0;
+        self.values_from(age, MARGIN_SLOTS + BASELINE_SLOTS).any(|rate| {
+            peak = rate.max(peak);
+            rate < ratio * peak && self.worst_at(age) < ratio * peak
+        })
     }
 
     /// Returns the worst value of each day of which at least half is known.
@@ -205,6 +223,16 @@ impl IndicatorHistory {
         Some(daily.max(last_week.min(week_before)))
     }
 
+    /// Returns whether a latency or a rate like `value` has lasted since this time yesterday, so that it counts as normal.
+    pub(super) fn is_established(&self, range: NormalRange, value: f64) -> bool {
+        let since =
+            &self.values[(self.values.len() + self.slot).saturating_sub(SLOTS_PER_DAY + MARGIN_SLOTS)..];
+        let known = since.iter().map(|value| f64::from(*value));
+        self.indicator != Indicator::Failures
+            && self.indicator.is_worse(median(known), range.limit)
+            && self.indicator.is_worse(median(self.same_time(1)), range.usual.midpoint(value))
+    }
+
     pub(super) fn normal_range(&self) -> Option<NormalRange> {
         let indicator = self.indicator;
         let typical_worst = self.typical_worst()?;
@@ -224,10 +252,8 @@ impl IndicatorHistory {
                 .min(typical_worst / MIN_FACTOR)
                 .max(worst_of_week / UNPRECEDENTED_FACTOR);
 
-            // After a day, a lower level counts as normal.
-            let is_established = self.same_time(1).all(|rate| rate < limit);
             let critical_limit = limit.min(typical_worst / UNPRECEDENTED_FACTOR);
-            return (usual >= MIN_REQUESTS_PER_SECOND && !is_established).then_some(NormalRange {
+            return (usual >= MIN_REQUESTS_PER_SECOND).then_some(NormalRange {
                 usual,
                 limit,
                 critical_limit,
@@ -239,8 +265,10 @@ impl IndicatorHistory {
         let factor = if is_steady { MIN_SLOWDOWN_FACTOR } else { MIN_FACTOR };
         let critical_level = usual + indicator.critical_rise();
 
-        let mut limit = (factor * typical_worst.max(usual)).max(usual + indicator.min_rise());
-        let critical_limit = (2.0 * limit).max(critical_level);
+        let mut limit =
+            (factor * typical_worst.max(usual).max(self.recurring_peak()?)).max(usual + indicator.min_rise());
+        let weekly_job = if indicator == Indicator::Latency { self.worst_at(WEEK_DAYS) } else { 0.0 };
+        let critical_limit = (2.0 * limit).max(critical_level).max(MIN_FACTOR * weekly_job);
         if !worst_of_week.is_nan() {
             limit = limit.min((UNPRECEDENTED_FACTOR * worst_of_week).max(critical_level));
         }

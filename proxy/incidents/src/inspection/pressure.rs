@@ -6,14 +6,17 @@ use tricord_api::types::entities::MetricRole;
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
 use tricord_correlation::definitions::{HarmfulDirection, MetricDefinition};
 use tricord_correlation::period::{DAY_MS, HOUR_MS, MINUTE_MS};
-use tricord_correlation::reader::{MetricSeries, Timeline};
+use tricord_correlation::reader::MetricSeries;
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::significance::{MIN_FACTOR, quantile};
 use tricord_correlation::wording::{format_time_of_day, format_value};
 use tricord_proxy_engine::Error;
 
 use super::abrupt::SLOT_MS;
-use super::context::{FINDING_BYTES, InspectionContext, TREND_INTERVAL_MS, metric_summary_key, round_down};
+use super::context::{
+    FINDING_BYTES, InspectionContext, TREND_INTERVAL_MS, metric_summary_key, round_down, skip_failed,
+    trend_timeline,
+};
 use super::indicator::median;
 use super::states::{describe_instance, series_finding};
 
@@ -22,6 +25,8 @@ const HISTORY_MS: i64 = 7 * DAY_MS;
 /// The history ends at a multiple of this time, and at least this long ago.
 const HISTORY_DELAY_MS: i64 = HOUR_MS / 2;
 const MIN_HISTORY_SLOTS: usize = 3;
+/// The daily peak of a young series, such as that of a new pod, as a multiple of its usual value.
+const ASSUMED_PEAK_FACTOR: f64 = 3.0;
 
 /// The normal values of one series.
 #[derive(Clone, Copy)]
@@ -39,10 +44,8 @@ impl PressureRange {
         let day_slots = (DAY_MS / SLOT_MS) as usize;
         let days = values[..values.len().saturating_sub(day_slots / 2)].rchunks(day_slots);
         let typical_peak = median(days.map(|day| day.iter().copied().fold(f64::NAN, f64::max)));
-        Some(Self {
-            usual,
-            limit: (MIN_FACTOR * usual.max(typical_peak)).max(usual + history.definition.min_change),
-        })
+        let peak = if typical_peak.is_nan() { ASSUMED_PEAK_FACTOR * usual } else { typical_peak };
+        Some(Self { usual, limit: (MIN_FACTOR * peak).max(usual + history.definition.min_change) })
     }
 }
 
@@ -58,16 +61,15 @@ pub(super) async fn load_range(
     series: &MetricSeries,
 ) -> Result<Option<PressureRange>, Error> {
     let end_ms = round_down(context.settled_time_ms(TREND_INTERVAL_MS) - HISTORY_DELAY_MS, HISTORY_DELAY_MS);
-    let fork = session.fork();
+    let fork = context.fork_for_history();
     let compute = async {
-        let timeline = Timeline::until(end_ms, SLOT_MS, HISTORY_MS / SLOT_MS);
+        let timeline = trend_timeline(end_ms, SLOT_MS, HISTORY_MS / SLOT_MS);
         let result =
             context.reader.with_timeline(&fork, &timeline).read_again(std::slice::from_ref(series)).await;
-
-        // Old data that cannot be read must not hide the other problems.
-        let history = result
-            .inspect_err(|error| fork.warn(format!("skipped the history of {}: {error}", series.metric)));
-        Ok(history.unwrap_or_default().iter().filter_map(PressureRange::from_history).collect())
+        Ok(skip_failed(&fork, "the history of a metric", result)
+            .iter()
+            .filter_map(PressureRange::from_history)
+            .collect())
     };
 
     let key = metric_summary_key(
@@ -82,13 +84,13 @@ async fn find_pressure(
     session: &CorrelationSession<'_>,
     end_ms: i64,
 ) -> Result<Vec<Finding>, Error> {
-    let instant = Timeline::until(end_ms, MINUTE_MS, 1);
+    let instant = trend_timeline(end_ms, MINUTE_MS, 1);
     let select = |definition: &MetricDefinition| {
         applies_to(definition).then(|| format!("> {}", definition.min_change))
     };
     let raised = context.reader.with_timeline(session, &instant).read_selected_metrics(&select).await?;
 
-    let timeline = Timeline::until(end_ms, MINUTE_MS, 2 * MIN_MINUTES);
+    let timeline = trend_timeline(end_ms, MINUTE_MS, 2 * MIN_MINUTES);
     let mut findings = Vec::new();
     for series in context.reader.with_timeline(session, &timeline).read_again(&raised).await? {
         let minutes_above =

@@ -1,6 +1,7 @@
 //! Recognizes the hosts and services that are gone on purpose, such as a drained node or a workload without replicas.
 
 use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_api::types::incidents::Incident;
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
 use tricord_correlation::causes::SILENCE_SYMPTOM;
 use tricord_correlation::definitions::RemovalDefinition;
@@ -12,6 +13,7 @@ use tricord_proxy_engine::catalog::resolve_labels;
 
 use super::context::{InspectionContext, WINDOW_MS};
 use super::lower_severity;
+use crate::incidents::has_finding;
 
 /// Signs are searched for as long as a removed source can be in the baseline.
 const HISTORY_MS: i64 = 100 * MINUTE_MS;
@@ -54,6 +56,16 @@ pub(super) async fn discount(context: &InspectionContext<'_>, findings: &mut [Fi
         let signs = context.session.skip_over_limit("planned removals", result)?.unwrap_or_default();
 
         for finding in findings.iter_mut().filter(|finding| is_absence(finding)) {
+            // A check sees only the recent part of a long failure, which a sign may precede.
+            let is_older = |incident: &Incident| {
+                incident.resolved_s.is_none()
+                    && incident.opened_s * 1000 < end_ms - MAX_KNOWN_ONSET_MS
+                    && has_finding(incident, finding)
+            };
+            if context.incidents.iter().any(is_older) {
+                continue;
+            }
+
             let onset_ms = finding.onset_s.map_or(end_ms, |onset_s| onset_s * 1000);
             let first_ms = if finding.symptom == SILENCE_SYMPTOM && end_ms - onset_ms >= MAX_KNOWN_ONSET_MS {
                 grid.start_ms

@@ -14,7 +14,7 @@ use tricord_proxy_engine::Error;
 
 use super::abrupt::SLOT_MS;
 use super::context::{InspectionContext, WINDOW_MS};
-use super::history::{NormalRange, RequestHistory, read_requests};
+use super::history::{MIN_SAMPLES, NormalRange, RequestHistory, read_requests};
 use super::indicator::Indicator;
 
 const STEP_MS: i64 = WINDOW_MS;
@@ -23,7 +23,6 @@ const SLOT_STEPS: usize = (SLOT_MS / STEP_MS) as usize;
 const MAX_STEPS: usize = 3 * SLOT_STEPS;
 /// A mean latency must exceed the usual one by this many standard errors, if durations vary as much as their mean.
 const MIN_STANDARD_ERRORS: f64 = 5.0;
-const MIN_LATENCY_SAMPLES: f64 = 20.0;
 /// The time before the onset that the evidence shows.
 const EVIDENCE_MS: i64 = 24 * HOUR_MS;
 
@@ -32,14 +31,16 @@ pub(super) struct SeasonalDeviation<'a> {
     pub(super) service: &'a ServiceId,
     pub(super) indicator: Indicator,
     pub(super) range: NormalRange,
-    value: f64,
+    pub(super) value: f64,
     /// The number of steps since the onset.
     steps: usize,
 }
 
 impl SeasonalDeviation<'_> {
     pub(super) fn severity(&self) -> Severity {
-        if self.indicator.is_worse(self.value, self.range.critical_limit) {
+        // Traffic that fades slowly may be a holiday or the first weekend.
+        let is_fading = self.indicator == Indicator::Traffic && self.steps == MAX_STEPS;
+        if self.indicator.is_worse(self.value, self.range.critical_limit) && !is_fading {
             Severity::Critical
         } else {
             Severity::Warning
@@ -55,13 +56,13 @@ fn test_steps(indicator: Indicator, range: NormalRange, steps: &[RequestSums], c
 
     let is_significant = match indicator {
         Indicator::Failures => {
-            let expected = sums.samples * range.usual.max(indicator.min_rise() / 10.0);
+            let expected = sums.samples * range.usual.midpoint(range.limit);
             poisson_surprise(sums.samples * value, expected) >= SIGNIFICANT_SURPRISE
         }
         Indicator::Latency => {
             let standard_error = range.usual / sums.samples.sqrt();
             range.usual > 0.0
-                && sums.samples >= MIN_LATENCY_SAMPLES
+                && sums.samples >= MIN_SAMPLES
                 && value - range.usual >= MIN_STANDARD_ERRORS * standard_error
         }
         Indicator::Traffic => true,
@@ -104,19 +105,26 @@ impl SeasonalComparison {
         Ok(Self { history, services: OperationSums::by_service(&operations, MAX_STEPS), operations, end_ms })
     }
 
-    /// Returns an indicator of the last ten minutes, if the service has recent requests.
-    pub(super) fn current_value(&self, service: &ServiceId, indicator: Indicator) -> Option<f64> {
-        let steps = &self.services.get(service)?.requests()?[MAX_STEPS - SLOT_STEPS..];
-        Some(indicator.value(RequestSums::from_steps(steps), SLOT_MS))
+    /// Returns an indicator of the last `duration_ms`, if the service has recent requests.
+    pub(super) fn current_value(
+        &self,
+        service: &ServiceId,
+        indicator: Indicator,
+        duration_ms: i64,
+    ) -> Option<f64> {
+        let steps = &self.services.get(service)?.requests()?[MAX_STEPS - (duration_ms / STEP_MS) as usize..];
+        Some(indicator.value(RequestSums::from_steps(steps), duration_ms))
     }
 
     /// Returns the deviations of the services that have had requests in the last half hour.
     pub(super) fn find_deviations(&self) -> Vec<SeasonalDeviation<'_>> {
         let test = |service, steps: &[RequestSums], indicator| {
-            let range = self.history.get(service, indicator).normal_range()?;
+            let history = self.history.get(service, indicator);
+            let range = history.normal_range()?;
             let value = [SLOT_STEPS, MAX_STEPS]
                 .into_iter()
-                .find_map(|count| test_steps(indicator, range, steps, count))?;
+                .find_map(|count| test_steps(indicator, range, steps, count))
+                .filter(|value| !history.is_established(range, *value))?;
 
             let abnormal = list_abnormal(indicator, range, steps);
             let (first, _) = abnormal.into_iter().rev().take_while(|(_, is_abnormal)| *is_abnormal).last()?;

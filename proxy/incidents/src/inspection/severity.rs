@@ -6,7 +6,7 @@ use tricord_correlation::reader::OperationScope;
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::significance::MIN_FACTOR;
 
-use super::abrupt::{BaselineLevels, MIN_SLOWDOWN_FACTOR, OperationLevel};
+use super::abrupt::{BaselineLevels, MIN_SLOWDOWN_FACTOR, OperationLevel, SLOT_MS};
 use super::context::{InspectionContext, WINDOW_MS};
 use super::indicator::Indicator;
 use super::lower_severity;
@@ -21,7 +21,7 @@ const SEVERE_S: i64 = 60;
 const ENDPOINT_WEIGHT: f64 = 0.1;
 /// The earlier days on which a slowdown or a lack of traffic is usual.
 const SEASONS: [(usize, &str); 2] = [(1, "yesterday"), (7, "a week ago")];
-/// A drop of the traffic is usual if an earlier slot had less than this part of the baseline's rate, plus the part that
+/// A drop of the traffic is usual if it fell to this part on an earlier day, plus the part that
 /// remains now, up to a limit.
 const USUAL_DROP_RATIO: f64 = 0.25;
 const MAX_REMAINING_RATIO: f64 = 0.3;
@@ -68,7 +68,7 @@ impl SeverityRater<'_> {
         severity: Severity,
     ) -> Option<Discount> {
         let history = self.seasonal.history.get(service, indicator);
-        let value = self.seasonal.current_value(service, indicator)?;
+        let value = self.seasonal.current_value(service, indicator, SLOT_MS)?;
         let level = self.level(service).get(indicator);
 
         // The ten-minute value of a fault that has just started is still low.
@@ -98,9 +98,14 @@ impl SeverityRater<'_> {
         let service = &endpoint.service;
         let history = self.seasonal.history.get(service, Indicator::Traffic);
         let remaining = (1.0 - endpoint.failed_share).clamp(0.0, MAX_REMAINING_RATIO);
-        let low_rate = (USUAL_DROP_RATIO + remaining) * self.level(service).get(Indicator::Traffic);
+        let rate = self.seasonal.current_value(service, Indicator::Traffic, WINDOW_MS).unwrap_or(0.0);
 
-        if let Some((_, name)) = SEASONS.into_iter().find(|(age, _)| history.worst_at(*age) < low_rate) {
+        // At the end of a peak, the traffic returns to the level of earlier days.
+        let is_usual = |age: usize| {
+            history.has_dropped(age, USUAL_DROP_RATIO + remaining)
+                || (history.worst_at(age) > 0.0 && history.worst_at(age) < MIN_FACTOR * rate)
+        };
+        if let Some((_, name)) = SEASONS.into_iter().find(|(age, _)| is_usual(*age)) {
             return Some((Severity::Info, format!("The traffic was also low at about this time {name}.")));
         }
 

@@ -1,7 +1,7 @@
 //! `GET /api/v1/causes`: ranks the likely causes of a problem.
 
 use tricord_api::types::causes::{CausesParams, CausesReport};
-use tricord_correlation::causes::CausesRequest;
+use tricord_correlation::causes::{AnalysisHints, CausesRequest};
 use tricord_incidents::incidents;
 use tricord_proxy_engine::Error;
 
@@ -21,7 +21,7 @@ fn parse_request(params: CausesParams, call: &ApiCall) -> Result<CausesRequest, 
         window: resolve_window(params.time, params.window, now_ms)?,
         baseline: resolve_baseline(params.baseline_start, params.baseline_end)?,
         onset_ms: None,
-        recoveries_ms: Vec::new(),
+        hints: AnalysisHints::default(),
         now_ms,
         definitions: call.proxy.entity_definitions(),
     })
