@@ -31,20 +31,27 @@ impl<'a> RequestWriter<'a> {
         Self { client, noon_s: now_ms() / 86_400_000 * 86_400 - 43_200 }
     }
 
+    /// `name` is a service, or `CALLER>CALLEE` for calls.
     async fn write(
         &self,
         name: &str,
         minutes: impl Iterator<Item = i64>,
         load: impl Fn(i64) -> MinuteLoad,
     ) -> Result<()> {
-        let counters = ["count{code=\"200\"", "count{code=\"500\"", "sum{code=\"200\""]
+        let (job, callee) = name.split_once('>').unwrap_or((name, ""));
+        let family = if callee.is_empty() {
+            "http_request_duration_seconds"
+        } else {
+            "http_client_request_duration_seconds"
+        };
+        let counters = ["count{status=\"200\"", "count{status=\"500\"", "sum{status=\"200\""]
             .map(|series| (series, Cell::new(0.0)));
         let series = |minute: i64| {
             let MinuteLoad { requests, failed_share, seconds } = load(minute);
             let lines = counters.iter().zip([1.0 - failed_share, failed_share, seconds]).map(
                 |((series, total), factor)| {
                     total.set(total.get() + requests * factor);
-                    format!("http_request_duration_seconds_{series},job=\"{name}\"}} {}", total.get())
+                    format!("{family}_{series},job=\"{job}\",server_address=\"{callee}\"}} {}", total.get())
                 },
             );
             lines.collect()
@@ -188,4 +195,28 @@ async fn a_long_incident_keeps_the_baseline_of_only_its_own_service() -> Result<
         assert_eq!(updated["data"]["incidents"].as_array().map(Vec::len), Some(1), "{updated}");
     }
     check_problems(&client, services.noon_s, &["critical harm failing"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_change_in_a_large_tenant_has_one_cause_with_its_evidence() -> Result<()> {
+    let server = start().await?;
+    let client = server.client();
+    let services = RequestWriter::new(&client);
+    let days = || -3 * DAY..=0;
+
+    for name in ["web", "web>cart", "cart"] {
+        services
+            .write(name, days(), |minute| MinuteLoad { seconds: 0.1 + 0.4 * ramp(minute), ..HEALTHY })
+            .await?;
+    }
+    let goroutines =
+        |minute| vec![format!("go_goroutines{{job=\"cart\"}} {}", 100.0 + 9000.0 * ramp(minute))];
+    write_minutes(&client, services.noon_s, days(), &goroutines).await?;
+    let others = |_| Vec::from_iter((0..250).map(|index| format!("up{{job=\"other{index}\"}} 1")));
+    write_minutes(&client, services.noon_s, -5..=0, &others).await?;
+
+    check_problems(&client, services.noon_s, &["critical harm cart"]).await?;
+    let finding = &find_problems(&client, services.noon_s).await?[0];
+    assert!(finding["evidence"].to_string().contains("number of goroutines"), "{finding}");
+    Ok(())
 }

@@ -49,6 +49,8 @@ pub enum OperationScope {
     Endpoint(u64),
     /// The calls to one target, by its hash.
     Calls(u64),
+    /// All messages that it sends.
+    SentMessages,
 }
 
 /// The sums of one service in each step, over all of its processes.
@@ -110,6 +112,9 @@ impl OperationSums {
                 add(OperationScope::Endpoint(hasher.hash_one((endpoint, name))));
             } else {
                 add(OperationScope::Calls(hasher.hash_one((target.service(), target.peer()))));
+            }
+            if *role == OperationRole::Produce {
+                add(OperationScope::SentMessages);
             }
         }
         services.into_iter().map(|(service, sums)| (service.clone(), sums)).collect()

@@ -1,7 +1,7 @@
 //! Selects the services whose last minutes differ from their baseline hour.
 //!
-//! The tests are more sensitive than root cause analysis, which decides whether there is a problem. The baseline consists
-//! of ten-minute summaries, so each minute reads only the window.
+//! The tests use only sums, and root cause analysis then decides whether there is a problem. The baseline consists of
+//! ten-minute summaries, so each minute reads only the window.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -119,6 +119,12 @@ impl OperationLevel {
         sums.count <= limit || (sums.count == 0.0 && expected >= 1.0)
     }
 
+    /// Returns whether a consumer that keeps its rate would miss many of these messages.
+    fn has_surged(self, sums: RequestSums, duration_ms: i64) -> bool {
+        let limit = MIN_FACTOR * self.get(Indicator::Traffic) * duration_ms as f64 / 1000.0;
+        sums.count >= limit + MIN_MISSING_REQUESTS
+    }
+
     /// Returns whether a window without requests is nothing special.
     fn is_bursty(self) -> bool {
         let min_rate = MIN_MISSING_REQUESTS * 1000.0 / WINDOW_MS as f64;
@@ -231,17 +237,18 @@ impl BaselineLevels {
             let level = self.get(service, scope).unwrap_or_default();
             let steps = current.scopes.get(&scope).map_or(&[][..], Vec::as_slice);
 
-            for (sums, duration_ms) in [
-                (RequestSums::from_steps(steps), WINDOW_MS),
-                (steps.last().copied().unwrap_or_default(), MINUTE_MS),
-            ] {
+            let last_minute = steps.last().copied().unwrap_or_default();
+            for (sums, duration_ms) in [(RequestSums::from_steps(steps), WINDOW_MS), (last_minute, MINUTE_MS)]
+            {
                 let mut is_missing =
                     matches!(scope, OperationScope::Role(_)) && level.is_missing(sums, duration_ms);
                 if is_missing && level.is_bursty() {
                     is_missing = read_rate(context, service, scope, 0).await?
                         < level.get(Indicator::Traffic) / CLEAR_FACTOR;
                 }
+
                 if is_missing
+                    || (scope == OperationScope::SentMessages && level.has_surged(sums, duration_ms))
                     || level.has_more_failures(sums)
                     || level.is_slow(sums, duration_ms, current.is_traced)
                 {
