@@ -7,38 +7,33 @@
 
 mod context;
 mod markdown;
-mod matching;
 mod profiles;
 mod snapshot;
-mod store;
 #[cfg(test)]
 mod tests;
 mod tracker;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use tricord_api::types::causes::CausesReport;
-use tricord_api::types::entities::EntityId;
 pub use tricord_api::types::incidents::{Incident, IncidentStatus};
 use tricord_api::types::incidents::{IncidentEventKind, IncidentNote};
-use tricord_api::types::inspection::{FindingKind, Severity};
+use tricord_api::types::inspection::FindingKind;
 use tricord_proxy_engine::Error;
 
 use crate::inspection::{InspectionRequest, run_checks};
+use crate::matching::{self, is_open, to_service};
+use crate::store;
+pub use crate::store::load;
 pub use markdown::format_markdown;
-pub(crate) use matching::has_finding;
 pub use snapshot::{needs_snapshot, preserve_evidence};
-pub use store::load;
-use tracker::{MAX_BASELINE_AGE_S, add_event};
-use tricord_correlation::causes::{CausesRequest, SILENCE_SYMPTOM, find_causes};
+use tracker::add_event;
+use tricord_correlation::causes::{CausesRequest, find_causes};
 use tricord_correlation::period::Period;
 use tricord_correlation::reader::service_entity;
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::session::CorrelationSession;
 
-/// The default baseline would soon include an incident of this age.
-const MIN_FROZEN_AGE_S: i64 = 20 * 60;
 const EXPECTED_DURATION_S: i64 = 30 * 86_400;
 const MAX_NOTE_BYTES: usize = 4_096;
 const MAX_AUTHOR_BYTES: usize = 256;
@@ -64,10 +59,6 @@ pub enum IncidentEdit {
     MarkExpected,
     /// Removes that mark. If the problem persists, the next inspection opens an incident.
     UnmarkExpected,
-}
-
-fn is_open(incident: &Incident) -> bool {
-    incident.status == IncidentStatus::Open
 }
 
 /// Returns the end of an incident's problem, or the largest time if it continues.
@@ -166,10 +157,6 @@ pub async fn list_involved_services(session: &CorrelationSession<'_>, period: Pe
     incidents.iter().flat_map(matching::involved_services).map(to_service).collect()
 }
 
-pub(crate) fn to_service(id: EntityId) -> ServiceId {
-    ServiceId { environment: id.environment, namespace: id.namespace, name: id.name }
-}
-
 /// Ranks the causes of a problem. If the default baseline is during its incident, an earlier one is used.
 ///
 /// # Errors
@@ -199,46 +186,12 @@ pub async fn investigate(
     find_causes(session, &CausesRequest { onset_ms: Some(onset_ms), ..request.clone() }).await
 }
 
-/// The baselines from before the problems that would otherwise become the normal state.
-#[derive(Default)]
-pub(crate) struct FrozenBaselines {
-    /// The baseline from before an outage of ingestion.
-    pub(crate) of_tenant: Option<Period>,
-    pub(crate) of_services: BTreeMap<ServiceId, Period>,
-}
-
-impl FrozenBaselines {
-    /// Returns the baselines of the incidents that were open at `time_s`.
-    pub(crate) fn new(incidents: &[Incident], time_s: i64) -> Self {
-        let mut lasting = Vec::from_iter(incidents.iter().filter(|incident| {
-            // An unconfirmed drop of the traffic is more likely the end of a peak.
-            let is_drop = incident.cause.symptom == SILENCE_SYMPTOM && incident.severity < Severity::Critical;
-            !is_drop
-                && (incident.opened_s..incident.resolved_s.unwrap_or(i64::MAX)).contains(&time_s)
-                && (MIN_FROZEN_AGE_S..MAX_BASELINE_AGE_S).contains(&(time_s - incident.onset_s))
-        }));
-
-        // The oldest incident of a service is last, so its baseline remains.
-        lasting.sort_by_key(|incident| Reverse(incident.onset_s));
-        let mut frozen = Self::default();
-        for incident in lasting {
-            if incident.cause.kind == FindingKind::IngestionOutage {
-                frozen.of_tenant = Some(incident.baseline);
-            } else if matching::is_analyzed(&incident.cause) {
-                let services = matching::involved_services(incident).into_iter().map(to_service);
-                frozen.of_services.extend(services.map(|service| (service, incident.baseline)));
-            }
-        }
-        frozen
-    }
-}
-
 /// Inspects a time, updates the incidents with the findings, and returns the open incidents. `known` is the result of
 /// [`load`], and the session must come from [`CorrelationSession::for_all_clusters`]. While a member of the federation is
 /// missing, no incident recovers.
 ///
 /// # Errors
-/// The errors of [`inspect`], and of writing documents.
+/// The errors of [`run_checks`], and of writing documents.
 #[tricord_runtime::boxed_future]
 pub async fn update(
     session: &CorrelationSession<'_>,

@@ -45,7 +45,7 @@ use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::wording::count_of;
 use tricord_proxy_engine::Error;
 
-use crate::{incidents, slos};
+use crate::{slos, store};
 use context::{InspectedResources, InspectionContext};
 pub(crate) use missing_data::is_total_outage;
 
@@ -87,7 +87,7 @@ pub async fn inspect(
     session: &CorrelationSession<'_>,
     request: &InspectionRequest,
 ) -> Result<InspectionReport, Error> {
-    run_checks(session, request, &incidents::load(session).await?).await
+    run_checks(session, request, &store::load(session).await?).await
 }
 
 /// Like [`inspect`], given the tenant's incidents.

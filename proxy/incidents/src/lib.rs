@@ -4,6 +4,9 @@
 //! keeps one record for each problem, from its onset to its resolution. All queries run in a
 //! [`CorrelationSession`](tricord_correlation::CorrelationSession).
 
+mod frozen_baselines;
 pub mod incidents;
 pub mod inspection;
+mod matching;
 pub mod slos;
+mod store;

@@ -1,4 +1,4 @@
-//! Computes summaries of past data at most once. [`summary_cache`] decides how long they are valid.
+//! Computes summaries of past data at most once. [`summary_reuse`] decides how long they are valid.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::summary_cache::{self, SummaryHandle, SummaryKey};
+use tricord_proxy_engine::summary_reuse::{self, SummaryHandle, SummaryKey};
 
 use super::{CorrelationSession, SessionOutcome};
 
@@ -43,7 +43,7 @@ impl CorrelationSession<'_> {
     async fn find_summary(&self, mut key: SummaryKey) -> Result<SummaryHandle<'_>, Error> {
         for signal in &key.signals {
             if !self.validated.lock().contains(signal) {
-                summary_cache::validate(self.engine, &self.next_context(), *signal).await?;
+                summary_reuse::validate(self.engine, &self.next_context(), *signal).await?;
                 self.validated.lock().insert(*signal);
             }
         }

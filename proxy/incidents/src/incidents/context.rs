@@ -14,8 +14,8 @@ use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
 
 use super::is_open;
-use super::matching::{involved_services, is_same_entity};
 use super::tracker::add_event;
+use crate::matching::{involved_services, is_same_entity};
 
 const FIRING_ALERTS: &str = r#"ALERTS{alertstate="firing"}"#;
 /// An alert that already fired this long before the onset is about something else.

@@ -20,7 +20,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors};
 
 use super::is_open;
-use super::matching::is_same_entity;
+use crate::matching::is_same_entity;
 
 /// Older incidents get no profiles.
 const MAX_INCIDENT_AGE_MS: i64 = 30 * MINUTE_MS;

@@ -10,8 +10,8 @@ use tricord_model::Tenant;
 use tricord_proxy_engine::{Engine, Error};
 use tricord_runtime::now_ms;
 
-use super::store;
 use super::tracker::add_event;
+use crate::store;
 
 /// The copy waits for this much data of the incident, unless it recovers earlier.
 const DELAY_S: i64 = 5 * 60;

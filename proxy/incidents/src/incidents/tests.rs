@@ -5,6 +5,7 @@ use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_api::types::inspection::{Finding, InspectionReport, Severity};
 
 use super::*;
+use crate::frozen_baselines::FrozenBaselines;
 
 const START_S: i64 = 1_800_000_000;
 

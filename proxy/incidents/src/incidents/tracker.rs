@@ -7,15 +7,14 @@ use tricord_api::types::incidents::{Incident, IncidentEvent, IncidentEventKind, 
 use tricord_api::types::inspection::{Finding, FindingKind, InspectionReport, Severity};
 
 use super::is_open;
-use super::matching::{
+use crate::frozen_baselines::MAX_BASELINE_AGE_S;
+use crate::inspection::is_total_outage;
+use crate::matching::{
     has_finding, is_expected, is_related, is_repetition, is_same_problem, is_sustaining, may_be_side_effect,
 };
-use crate::inspection::is_total_outage;
 
 /// An incident is resolved after its problem has been absent for this long.
 const RESOLVE_AFTER_S: i64 = 10 * 60;
-/// A problem is compared with the time before its onset for this long. Then it is the normal state.
-pub(super) const MAX_BASELINE_AGE_S: i64 = 86_400;
 /// A finding replaces its earlier version if its harm has grown by this factor, or its predicted time has moved by this
 /// part of the remaining time. Smaller changes are not worth a write.
 const MIN_HARM_GROWTH: f64 = 1.25;

@@ -12,7 +12,7 @@ use tricord_correlation::resource::ServiceId;
 use tricord_correlation::significance::{MIN_FACTOR, poisson_surprise, quantile};
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::summary_cache::SummaryKey;
+use tricord_proxy_engine::summary_reuse::SummaryKey;
 
 use super::context::{InspectedResources, InspectionContext, OPERATION_OPTIONS, WINDOW_MS, round_down};
 use super::indicator::{Indicator, median};

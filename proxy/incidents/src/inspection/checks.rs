@@ -22,7 +22,7 @@ use super::seasonal::SeasonalComparison;
 use super::sources::list_sources;
 use super::states::{EXPIRY_WARNING_MS, SATURATED_SHARE};
 use super::{InspectionRequest, conditions, error_logs, lower_severity, missing_data, pressure};
-use crate::incidents;
+use crate::{matching, store};
 
 const DOCUMENT_KIND: &str = "disabled-checks";
 const MAX_DOCUMENT_BYTES: usize = 2_048;
@@ -91,7 +91,7 @@ async fn list_request_checks(
     context: &InspectionContext<'_>,
     entity: &EntityId,
 ) -> Result<Vec<EntityCheck>, Error> {
-    let service = &incidents::to_service(entity.clone());
+    let service = &matching::to_service(entity.clone());
     let level = BaselineLevels::load(context).await?.get(service, OperationScope::Requests);
     let sums = context.requests_of(service);
     if level.is_none() && sums.count == 0.0 {
@@ -217,7 +217,7 @@ pub async fn list(
     entity: &EntityId,
 ) -> Result<CheckList, Error> {
     let resources = InspectedResources::load(session, request).await?;
-    let incidents = incidents::load(session).await?;
+    let incidents = store::load(session).await?;
     let context = InspectionContext::new(session, request, &resources, &incidents).await?;
 
     let mut checks = Vec::new();

@@ -18,10 +18,10 @@ use tricord_correlation::wording::count_of;
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
-use tricord_proxy_engine::summary_cache::SummaryKey;
+use tricord_proxy_engine::summary_reuse::SummaryKey;
 
 use super::InspectionRequest;
-use crate::incidents::FrozenBaselines;
+use crate::frozen_baselines::FrozenBaselines;
 
 /// The length of the period whose requests are compared with the baseline.
 pub(super) const WINDOW_MS: i64 = 2 * MINUTE_MS;

@@ -14,7 +14,7 @@ use tricord_correlation::significance::{SIGNIFICANT_SURPRISE, poisson_surprise};
 use tricord_correlation::wording::{format_time_of_day, new_finding};
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::summary_cache::SummaryKey;
+use tricord_proxy_engine::summary_reuse::SummaryKey;
 
 use super::abrupt::list_slots;
 use super::context::{

@@ -12,7 +12,7 @@ use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::significance::{MIN_FACTOR, quantile};
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::summary_cache::SummaryKey;
+use tricord_proxy_engine::summary_reuse::SummaryKey;
 
 use super::abrupt::{MAX_REMAINING_TRAFFIC, MIN_SLOWDOWN_FACTOR, SLOT_MS};
 use super::context::{InspectedResources, InspectionContext, skip_failed};

@@ -11,7 +11,7 @@ use tricord_proxy_engine::Error;
 
 use super::context::InspectionContext;
 use super::{IngestionState, lower_severity, missing_data};
-use crate::incidents::has_finding;
+use crate::matching::has_finding;
 
 const DOCUMENT_KIND: &str = "imports";
 const DOCUMENT_NAME: &str = "ends";

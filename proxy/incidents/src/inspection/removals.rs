@@ -13,7 +13,7 @@ use tricord_proxy_engine::catalog::resolve_labels;
 
 use super::context::{InspectionContext, WINDOW_MS};
 use super::lower_severity;
-use crate::incidents::has_finding;
+use crate::matching::has_finding;
 
 /// Signs are searched for as long as a removed source can be in the baseline.
 const HISTORY_MS: i64 = 100 * MINUTE_MS;

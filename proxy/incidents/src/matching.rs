@@ -2,13 +2,12 @@
 
 use tricord_api::types::causes::EvidenceKind;
 use tricord_api::types::entities::{EntityId, EntityKind};
-use tricord_api::types::incidents::{Incident, IncidentEventKind};
+use tricord_api::types::incidents::{Incident, IncidentEventKind, IncidentStatus};
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
 use tricord_correlation::causes::SILENCE_SYMPTOM;
 use tricord_correlation::reader::service_entity;
+use tricord_correlation::resource::ServiceId;
 use tricord_model::is_compatible;
-
-use super::is_open;
 
 /// A problem that returns within this time after its incident was resolved reopens it.
 const REOPEN_PERIOD_S: i64 = 30 * 60;
@@ -19,7 +18,15 @@ const MAX_ONSET_SPREAD_S: i64 = 3 * 60;
 /// An expected problem opens an incident if its harm grows by this factor.
 const UNEXPECTED_HARM_FACTOR: f64 = 2.0;
 
-pub(super) fn is_same_problem(a: &Finding, b: &Finding) -> bool {
+pub(crate) fn is_open(incident: &Incident) -> bool {
+    incident.status == IncidentStatus::Open
+}
+
+pub(crate) fn to_service(id: EntityId) -> ServiceId {
+    ServiceId { environment: id.environment, namespace: id.namespace, name: id.name }
+}
+
+pub(crate) fn is_same_problem(a: &Finding, b: &Finding) -> bool {
     a.entity == b.entity && a.kind == b.kind && a.symptom == b.symptom
 }
 
@@ -29,7 +36,7 @@ pub(crate) fn has_finding(incident: &Incident, finding: &Finding) -> bool {
 }
 
 /// Returns whether two IDs may name one entity. Different signals often omit the environment or the namespace.
-pub(super) fn is_same_entity(a: &EntityId, b: &EntityId) -> bool {
+pub(crate) fn is_same_entity(a: &EntityId, b: &EntityId) -> bool {
     (a.kind, &a.name, &a.parent) == (b.kind, &b.name, &b.parent)
         && is_compatible(&a.environment, &b.environment)
         && is_compatible(&a.namespace, &b.namespace)
@@ -40,20 +47,20 @@ fn entities_of(finding: &Finding) -> impl Iterator<Item = &EntityId> {
 }
 
 /// Returns the services that an incident is about or harms.
-pub(super) fn involved_services(incident: &Incident) -> Vec<EntityId> {
+pub(crate) fn involved_services(incident: &Incident) -> Vec<EntityId> {
     let findings = [&incident.cause].into_iter().chain(&incident.related);
     let named = findings.flat_map(entities_of).filter(|entity| entity.kind == EntityKind::Service).cloned();
     named.chain(incident.affected.iter().map(|endpoint| service_entity(&endpoint.service))).collect()
 }
 
 /// Returns whether a finding comes from root cause analysis, which has already merged the effects of each cause.
-pub(super) fn is_analyzed(finding: &Finding) -> bool {
+pub(crate) fn is_analyzed(finding: &Finding) -> bool {
     let is_metric = finding.evidence.first().is_some_and(|first| first.kind == EvidenceKind::ResourceUsage);
     finding.kind == FindingKind::Harm || (finding.kind == FindingKind::Anomaly && !is_metric)
 }
 
 /// Returns whether a user has marked the problem of a finding as expected.
-pub(super) fn is_expected(incident: &Incident, finding: &Finding, time_s: i64) -> bool {
+pub(crate) fn is_expected(incident: &Incident, finding: &Finding, time_s: i64) -> bool {
     let max_harm = incident.cause.harm.map(|harm| harm * UNEXPECTED_HARM_FACTOR);
     let is_no_worse = match finding.harm.zip(max_harm) {
         Some((harm, max_harm)) => harm <= max_harm,
@@ -66,12 +73,12 @@ pub(super) fn is_expected(incident: &Incident, finding: &Finding, time_s: i64) -
 
 /// Returns whether a finding means that the problem of an incident persists. A forecast or a burning error budget can
 /// outlast the harm by hours.
-pub(super) fn is_sustaining(incident: &Incident, finding: &Finding) -> bool {
+pub(crate) fn is_sustaining(incident: &Incident, finding: &Finding) -> bool {
     finding.kind <= FindingKind::Silence.max(incident.cause.kind)
 }
 
 /// Returns whether a finding repeats one of an incident that is open, or that it reopens.
-pub(super) fn is_repetition(incident: &Incident, finding: &Finding, time_s: i64) -> bool {
+pub(crate) fn is_repetition(incident: &Incident, finding: &Finding, time_s: i64) -> bool {
     let may_reopen = incident.expected_until_s.is_none()
         && is_sustaining(incident, finding)
         && incident.resolved_s.is_some_and(|resolved_s| time_s - resolved_s <= REOPEN_PERIOD_S);
@@ -80,7 +87,7 @@ pub(super) fn is_repetition(incident: &Incident, finding: &Finding, time_s: i64)
 
 /// Returns whether a finding is error logs or a missing signal that started during the harm of an open incident. Nearly
 /// every fault changes what other services log, so these get their own incident only if they outlast it.
-pub(super) fn may_be_side_effect(incident: &Incident, finding: &Finding) -> bool {
+pub(crate) fn may_be_side_effect(incident: &Incident, finding: &Finding) -> bool {
     let is_weak = match finding.kind {
         FindingKind::Anomaly => {
             finding.evidence.first().is_some_and(|first| first.kind == EvidenceKind::ErrorLogs)
@@ -108,7 +115,7 @@ fn mentions(finding: &Finding, entity: &EntityId) -> bool {
 
 /// Returns whether a finding is another view of an incident's problem. `has_cause` is whether the same inspection has found
 /// the incident's cause.
-pub(super) fn is_related(incident: &Incident, finding: &Finding, has_cause: bool, time_s: i64) -> bool {
+pub(crate) fn is_related(incident: &Incident, finding: &Finding, has_cause: bool, time_s: i64) -> bool {
     let cause = &incident.cause;
     let is_on_path = |of: &Finding, entity: &EntityId| entities_of(of).any(|own| is_same_entity(own, entity));
     let starts_within =

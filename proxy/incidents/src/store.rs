@@ -43,13 +43,13 @@ async fn remove_oldest(session: &CorrelationSession<'_>, incidents: &[Incident])
 }
 
 /// Deletes an incident under the edit lock, so that no concurrent edit stores it again.
-pub(super) async fn remove(session: &CorrelationSession<'_>, id: &str) -> Result<(), Error> {
+pub(crate) async fn remove(session: &CorrelationSession<'_>, id: &str) -> Result<(), Error> {
     let removal = Box::pin(session.remove_document(DOCUMENT_KIND, id));
     session.edit_documents(DOCUMENT_KIND, &Precondition::Unconditional, removal).await
 }
 
 /// Applies a change to the current incidents under the edit lock, and returns the result.
-pub(super) async fn edit(
+pub(crate) async fn edit(
     session: &CorrelationSession<'_>,
     change: IncidentChange<'_, Result<(), Error>>,
 ) -> Result<Vec<Incident>, Error> {
@@ -73,7 +73,7 @@ pub(super) async fn edit(
 }
 
 /// Like [`edit`], but takes no lock if the change has no effect on the incidents that were just loaded.
-pub(super) async fn edit_if_changed(
+pub(crate) async fn edit_if_changed(
     session: &CorrelationSession<'_>,
     mut loaded: Vec<Incident>,
     change: IncidentChange<'_, ()>,
