@@ -33,7 +33,7 @@ const SKIPPED_GROUPS: [&str; 10] = [
 /// The routes that query no telemetry, and the live tails, whose responses do not end.
 const SKIPPED_ROUTES: &str = "FORMAT_QUERY PARSE_QUERY WAL_REPLAY BUILD_INFO RUNTIME_INFO CONFIG FEATURES TARGETS \
     SCRAPE_POOLS TARGETS_METADATA INDEX_SHARDS DRILLDOWN_LIMITS LIST_DELETES READY ECHO LIST_SNAPSHOTS \
-    GET_SNAPSHOT LIST_TAG_TABLES GET_TAG_TABLE TAIL TAIL_LOGS GET_INCIDENT LIST_SLOS GET_SLO";
+    GET_SNAPSHOT LIST_TAG_TABLES GET_TAG_TABLE TAIL TAIL_LOGS GET_INCIDENT LIST_SLOS GET_SLO LIST_DISABLED_CHECKS";
 
 /// Sends a valid request to a route.
 async fn send_request(client: &TestClient, group: &str, entry: &RouteEntry) -> Result<HttpResponse> {
@@ -65,6 +65,7 @@ async fn send_request(client: &TestClient, group: &str, entry: &RouteEntry) -> R
         ("profiles", _) => vec![("query", profiles.as_str())],
         ("sql", _) => vec![("query", "SELECT count(*) FROM spans")],
         (_, "COMPARE") => vec![("signal", "logs"), ("selection", selector)],
+        (_, "LIST_CHECKS") => vec![("name", "web")],
         (_, "CORRELATE") => vec![("trace_id", TRACE_ID)],
         (_, "SOURCE_LINKS") => vec![("query", profiles.as_str())],
         _ => vec![("service", "web")],
