@@ -67,7 +67,7 @@ async fn write_batch(
                 pending.extend([middle..range.end, range.start..middle]);
                 continue;
             };
-            result = write_rejected_group(&metrics_guard, &batch.topic, group, &error.to_string()).await;
+            result = write_rejected_group(&metrics_guard, &batch, group, error).await;
         }
 
         match result {
@@ -108,13 +108,13 @@ fn report_invalid_messages(
 /// Writes the messages of a rejected group that can be repaired, and returns the others.
 async fn write_rejected_group(
     metrics_guard: &RequestMetricsGuard<'_>,
-    topic: &TopicConfig,
+    batch: &Batch,
     group: &[Message],
-    reason: &str,
+    rejection: &Error,
 ) -> Result<Vec<InvalidMessage>, Error> {
     let mut invalid = Vec::new();
     for message in group {
-        let reason = write_repaired(metrics_guard, topic, message, reason).await?;
+        let reason = write_repaired(metrics_guard, batch, message, rejection).await?;
         invalid.extend(reason.map(|reason| InvalidMessage { offset: message.offset, reason }));
     }
     Ok(invalid)
@@ -125,31 +125,35 @@ fn is_caused_by_data(error: &Error) -> bool {
     !error.retryable() && !matches!(error, Error::Internal(_))
 }
 
-/// Passes a rejected OTLP message to the OTLP receiver, which repairs invalid UTF-8. Returns the reason if the message
-/// remains invalid.
+/// Replaces the invalid UTF-8 of a rejected OTLP message and writes it. Returns the reason if it remains invalid.
 async fn write_repaired(
     metrics_guard: &RequestMetricsGuard<'_>,
-    topic: &TopicConfig,
+    batch: &Batch,
     message: &Message,
-    reason: &str,
+    rejection: &Error,
 ) -> Result<Option<String>, Error> {
+    let topic = &batch.topic;
+    let is_malformed = matches!(rejection, Error::Invalid(_));
     let (signal, encoding) = match topic.format {
         MessageFormat::OtlpProtobuf(_) if message.payload.starts_with(b"{") => {
             return Ok(Some("the message is JSON; set the topic's encoding to otlp_json or json".to_owned()));
         }
-        MessageFormat::OtlpProtobuf(signal) => (signal, OtlpEncoding::Protobuf),
-        MessageFormat::OtlpJson(signal) => (signal, OtlpEncoding::Json),
-        MessageFormat::JsonLogs(_) | MessageFormat::TextLogs | MessageFormat::RawLogs => {
-            return Ok(Some(reason.to_owned()));
-        }
+        MessageFormat::OtlpProtobuf(signal) if is_malformed => (signal, OtlpEncoding::Protobuf),
+        MessageFormat::OtlpJson(signal) if is_malformed => (signal, OtlpEncoding::Json),
+        _ => return Ok(Some(rejection.to_string())),
     };
 
+    let ingester = metrics_guard.ingester;
     let body = message.payload.clone();
-    let reservation = metrics_guard.ingester.in_flight.begin();
-    let result =
-        otlp::write(metrics_guard, &topic.tenant, signal, encoding, ContentEncoding::None, body, reservation)
-            .await;
-    match result {
+    let repaired =
+        otlp::repair_utf8(ingester, &topic.tenant, signal, encoding, ContentEncoding::None, body).await?;
+    let Some((payload, reservation)) = repaired else { return Ok(Some(rejection.to_string())) };
+    // The write reserves the payload again.
+    drop(reservation);
+
+    let groups = vec![vec![Message { payload, ..*message }]];
+    let batch = Arc::new(Batch { topic: topic.clone(), partition: batch.partition, groups });
+    match write_groups(metrics_guard, &batch, 0..1).await {
         Ok(_) => Ok(None),
         Err(error) if is_caused_by_data(&error) => Ok(Some(error.to_string())),
         Err(error) => Err(error),

@@ -137,7 +137,7 @@ pub(super) async fn write(
 
 /// Replaces invalid UTF-8 in a rejected body. Returns the repaired body and its memory reservation, or `None`
 /// if invalid UTF-8 did not cause the rejection.
-async fn repair_utf8(
+pub(super) async fn repair_utf8(
     ingester: &Ingester,
     tenant: &Tenant,
     signal: OtlpSignal,

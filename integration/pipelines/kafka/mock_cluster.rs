@@ -80,10 +80,10 @@ async fn consumes_the_default_topics_and_skips_invalid_messages() -> Result<()> 
     let metrics = to_protobuf(OtlpSignal::Metrics, otlp_json("Metrics", &gauge).as_bytes())?;
     kafka.send("otlp_metrics", 0, now, [metrics]).await?;
 
-    // A producer's retry repeats the first message. The last message has invalid UTF-8, which is repaired.
+    // A producer's retry repeats each message. The second message has invalid UTF-8, which is repaired.
     let log = to_protobuf(OtlpSignal::Logs, log_request("paid ~").as_bytes())?;
     let invalid_text: Vec<u8> = log.iter().map(|byte| if *byte == b'~' { 0xff } else { *byte }).collect();
-    kafka.send("otlp_logs", 0, now, [log.clone(), log, invalid_text]).await?;
+    kafka.send("otlp_logs", 0, now, [log.clone(), log, invalid_text.clone(), invalid_text]).await?;
 
     // The truncated message announces as many bytes as the next message has, and must not consume them.
     let second = span_request(2)?;
@@ -95,7 +95,7 @@ async fn consumes_the_default_topics_and_skips_invalid_messages() -> Result<()> 
     let flags = [format!("--kafka-brokers={}", brokers.bootstrap_servers())];
     let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client();
-    for (topic, offset) in [("otlp_metrics", 1), ("otlp_logs", 3), ("otlp_spans", 6)] {
+    for (topic, offset) in [("otlp_metrics", 1), ("otlp_logs", 4), ("otlp_spans", 6)] {
         wait_for_commit(&kafka, topic, offset).await?;
     }
 
