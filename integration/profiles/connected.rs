@@ -198,11 +198,14 @@ async fn fetch_flame_graph(client: &TestClient, source: &Value) -> Result<Value>
 #[tokio::test(flavor = "multi_thread")]
 async fn correlation_apis_include_profiles_on_one_process_and_on_a_cluster() -> Result<()> {
     let fixture = Fixture::new()?;
-    let single = SingleProcess::start(BINARY).await?;
+    // Span metrics are written periodically, and their exemplars would add to the size of only a later snapshot.
+    let flag = "--querier-span-metrics-enabled=false";
+    let single = SingleProcess::builder(BINARY).flags([flag]).start().await?;
     fixture.write(&single.client()).await?;
     let expected = fixture.check(&single.client()).await?;
 
-    let topology = ClusterTopology { metadata: 1, ..ClusterTopology::default() };
+    let mut topology = ClusterTopology { metadata: 1, ..ClusterTopology::default() };
+    topology.flags.push(flag.to_owned());
     let cluster = LocalCluster::start(BINARY, &topology).await?;
     fixture.write(&cluster.ingester()?).await?;
     assert_eq!(fixture.check(&cluster.proxy()?).await?, expected);
