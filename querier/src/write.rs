@@ -145,14 +145,13 @@ impl ShardWriter {
         } else {
             let _write = self.scheduler.begin_write();
             let is_short = run_inline && bytes <= MAX_NONBLOCKING_BYTES && restore == pb::RestoreKind::None;
-            if is_short && shards.iter().all(|shard| self.is_uncontended(ShardId(*shard))) {
-                let wake = WalWakeGuard(&self.replicas.store);
-                let parts = validate();
-                drop(wake);
-                wait_for_acks(parts, deadline).await
+            let parts = if is_short && shards.iter().all(|shard| self.is_uncontended(ShardId(*shard))) {
+                let _wake = WalWakeGuard(&self.replicas.store);
+                validate()
             } else {
-                self.append_and_wait(run_inline, validate, deadline).await
-            }
+                self.append_on_pool(run_inline, validate).await
+            };
+            wait_for_acks(parts, deadline).await
         };
         let response = self.build_response(shards, results);
 
@@ -212,18 +211,16 @@ impl ShardWriter {
             move || request.shards.into_iter().map(|target| job.start_delete(target, &deletion)).collect();
 
         let deadline = started + self.effective_timeout(request.timeout_ms);
-        let results = self.append_and_wait(false, validate, deadline).await;
-        Ok(self.build_response(shards, results))
+        let parts = self.append_on_pool(false, validate).await;
+        Ok(self.build_response(shards, wait_for_acks(parts, deadline).await))
     }
 
-    /// Runs `validate`, which appends each shard's part, and waits until every part is acknowledged, fails or
-    /// times out.
-    async fn append_and_wait(
+    /// Runs `validate`, which appends each shard's part, on the pool, and then wakes the WAL writer.
+    async fn append_on_pool(
         &self,
         run_inline: bool,
         validate: impl FnOnce() -> Vec<AppendOutcome> + Send + 'static,
-        deadline: Instant,
-    ) -> Vec<Result<WriteCounts, Error>> {
+    ) -> Vec<AppendOutcome> {
         let replicas = self.replicas.clone();
         // Once started, validation continues even if the caller disconnects, so that every appended entry is
         // recorded.
@@ -232,12 +229,10 @@ impl ShardWriter {
             validate()
         };
 
-        let parts = match run_inline {
+        match run_inline {
             true => self.pool.run_in_place(validate).await,
             false => self.pool.run(validate).await,
-        };
-
-        wait_for_acks(parts, deadline).await
+        }
     }
 
     fn build_response(
