@@ -5,21 +5,25 @@
 
 mod conditions;
 mod events;
+mod metrics;
+mod requests;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use regex_automata::meta::Regex;
 use serde::{Deserialize, Deserializer};
-use tricord_api::types::entities::{EntityKind, MetricRole};
-use tricord_fragment::operation_stats::{OperationField, OperationRole};
-use tricord_model::text::{is_plain_label, is_plain_metric};
-use tricord_model::{Signal, compile_search, identity_names};
+use tricord_api::types::entities::EntityKind;
+use tricord_fragment::operation_stats::OperationField;
+use tricord_model::compile_search;
+use tricord_model::text::is_plain_metric;
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_proxy_engine::Error;
 
 pub use conditions::{ConditionDefinition, RemovalDefinition};
 pub(crate) use events::{EventDefinition, EventSource};
+pub use metrics::{HarmfulDirection, MetricDefinition, MetricUnit};
+pub(crate) use requests::RequestDefinition;
 
 const BUILT_IN: &str = include_str!("../entity-definitions.yaml");
 /// The metrics, conditions and removals of each system.
@@ -122,239 +126,6 @@ pub(crate) struct FailureDefinition {
     pub(crate) entity: Option<EntityKind>,
     /// `$name` is the name of the blamed entity.
     pub(crate) next_step: String,
-}
-
-/// Counters of the requests that a service serves, or of the calls that it makes. Each list of labels is in order
-/// of preference.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RequestDefinition {
-    pub(crate) role: OperationRole,
-    /// The counter of all requests. The default is the count of the first of `durations`.
-    #[serde(default)]
-    pub(crate) total: String,
-    /// The counter of failed requests, if a status label does not identify them.
-    #[serde(default)]
-    pub(crate) failures: String,
-    /// Histograms or summaries of the duration, without a suffix. A name that ends in `milliseconds` has that
-    /// unit, and all others have seconds.
-    #[serde(default)]
-    pub(crate) durations: Vec<String>,
-    /// Label matchers that restrict all of these metrics.
-    #[serde(default)]
-    pub(crate) matchers: String,
-    #[serde(default)]
-    pub(crate) endpoint_labels: Vec<String>,
-    #[serde(default)]
-    pub(crate) status_labels: Vec<String>,
-    /// Matches the statuses of failed requests.
-    pub(crate) failed_status: Option<TextPattern>,
-    /// The labels that name the service, if it is not the target that exposes the metrics.
-    #[serde(default)]
-    pub(crate) service_labels: Vec<String>,
-    /// The labels of that service's namespace and environment.
-    #[serde(default)]
-    pub(crate) namespace_labels: Vec<String>,
-    #[serde(default)]
-    pub(crate) environment_labels: Vec<String>,
-    /// The labels with the name or address of the callee.
-    #[serde(default)]
-    pub(crate) peer_labels: Vec<String>,
-    #[serde(default)]
-    pub(crate) port_labels: Vec<String>,
-    /// Whether the calls are those of a proxy, which sees all requests of its backends.
-    #[serde(default)]
-    pub(crate) is_proxy: bool,
-    /// Whether the metrics are derived from spans, so that they lack the requests that sampling dropped.
-    #[serde(default)]
-    pub(crate) is_from_spans: bool,
-    /// The kind of the callee, unless it is a service or an external API.
-    pub(crate) peer_kind: Option<EntityKind>,
-}
-
-/// The direction in which a change of a metric is harmful.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum HarmfulDirection {
-    /// Higher values are worse.
-    #[default]
-    Rise,
-    /// Lower values are worse.
-    Fall,
-}
-
-/// The unit of a metric's values.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum MetricUnit {
-    /// A value without a unit.
-    #[default]
-    Number,
-    /// A fraction, shown as a percentage.
-    Ratio,
-    /// A size in bytes.
-    Bytes,
-    /// A duration in seconds.
-    Seconds,
-    /// CPU usage in cores.
-    Cores,
-    /// A rate of events.
-    PerSecond,
-}
-
-impl MetricUnit {
-    /// Returns the name in the definitions file, or an empty string for a plain number.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Number => "",
-            Self::Ratio => "ratio",
-            Self::Bytes => "bytes",
-            Self::Seconds => "seconds",
-            Self::Cores => "cores",
-            Self::PerSecond => "per_second",
-        }
-    }
-}
-
-/// A metric that shows the health of an entity.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct MetricDefinition {
-    /// A noun phrase, such as `CPU usage`.
-    pub title: String,
-    /// The spellings of the metric. The query runs for each that exists.
-    pub names: Vec<String>,
-    /// PromQL with the placeholders `$metric`, `$filter` for label matchers, and `$resource` for a `by` list.
-    #[serde(default = "default_query")]
-    pub query: String,
-    /// The kind of entity that the series describe.
-    #[serde(default)]
-    pub entity: EntityKind,
-    /// The product of a database, cache or queue, as spans name it.
-    #[serde(default)]
-    pub(crate) system: String,
-    /// The labels that name the entity, if its identity labels do not.
-    #[serde(default)]
-    pub(crate) name_labels: Vec<String>,
-    /// The labels with the address or URL of a probed service or external API, which is then the entity.
-    #[serde(default)]
-    pub(crate) address_labels: Vec<String>,
-    /// What the metric indicates about its entity.
-    pub role: MetricRole,
-    /// The unit in which values are shown.
-    #[serde(default)]
-    pub unit: MetricUnit,
-    /// The direction of a change for the worse.
-    #[serde(default)]
-    pub harmful: HarmfulDirection,
-    /// A smaller change is never abnormal.
-    pub min_change: f64,
-    /// The value at which the resource is exhausted. It enables forecasts.
-    pub limit: Option<f64>,
-    /// Whether the value also rises between two garbage collections, so that a short rise predicts little.
-    #[serde(default)]
-    pub includes_garbage: bool,
-    /// `$name` is the name of the entity.
-    #[serde(default)]
-    pub next_step: String,
-}
-
-fn default_query() -> String {
-    "$metric{$filter}".to_owned()
-}
-
-impl MetricDefinition {
-    /// Creates a definition of a service's metric that has no thresholds.
-    pub(crate) fn new(title: String, names: Vec<String>, query: String) -> Self {
-        Self {
-            title,
-            names,
-            query,
-            entity: EntityKind::Service,
-            system: String::new(),
-            name_labels: Vec::new(),
-            address_labels: Vec::new(),
-            role: MetricRole::Usage,
-            unit: MetricUnit::Number,
-            harmful: HarmfulDirection::Rise,
-            min_change: 0.0,
-            limit: None,
-            includes_garbage: false,
-            next_step: String::new(),
-        }
-    }
-
-    /// Returns the query for the metric `name`, grouped by `labels` and restricted by `matchers`.
-    pub(crate) fn expand(&self, name: &str, labels: &[&str], matchers: &str) -> String {
-        let query = self.query.replace("$metric", name).replace("$resource", &labels.join(", "));
-        // Label values come last, because they may contain the other placeholders.
-        query.replace("$filter", matchers)
-    }
-
-    fn validate(&self) -> Result<(), String> {
-        if !(self.min_change > 0.0 && self.min_change.is_finite()) {
-            return Err("min_change must be a positive number".to_owned());
-        }
-        let is_valid_limit =
-            |limit: f64| limit > 0.0 && limit.is_finite() && self.harmful == HarmfulDirection::Rise;
-        if !self.limit.is_none_or(is_valid_limit) {
-            return Err("limit must be a positive number, and harmful must be rise".to_owned());
-        }
-        if !self.query.contains("$filter") {
-            return Err("query must contain $filter".to_owned());
-        }
-        self.validate_source()
-    }
-
-    /// Checks the fields that select the series and their entities.
-    fn validate_source(&self) -> Result<(), String> {
-        use EntityKind::{Cache, Database, Host, Queue, Service};
-
-        if ![Service, Host, Database, Cache, Queue].contains(&self.entity) {
-            return Err("entity must be service, host, database, cache or queue".to_owned());
-        }
-        if self.names.is_empty() {
-            return Err("names must not be empty".to_owned());
-        }
-
-        let mut queries =
-            self.names.iter().map(|name| self.expand(name, identity_names(Signal::Metrics), ""));
-        queries.try_for_each(|query| check_query(&query))
-    }
-}
-
-impl RequestDefinition {
-    /// Returns the labels by which the counters are grouped, apart from the identity labels.
-    pub(crate) fn labels(&self) -> impl Iterator<Item = &str> {
-        let lists = [
-            &self.endpoint_labels,
-            &self.status_labels,
-            &self.service_labels,
-            &self.namespace_labels,
-            &self.environment_labels,
-            &self.peer_labels,
-            &self.port_labels,
-        ];
-        lists.into_iter().flatten().map(String::as_str)
-    }
-
-    fn validate(&self) -> Result<(), String> {
-        if self.total.is_empty() && self.durations.is_empty() {
-            return Err("set total or durations".to_owned());
-        }
-        if self.role.is_inbound() != self.peer_labels.is_empty() {
-            return Err(
-                "peer_labels must be set for the roles call and produce, and only for them".to_owned()
-            );
-        }
-
-        let mut metrics = self.durations.iter().chain([&self.total, &self.failures]).map(String::as_str);
-        let invalid_metric = metrics.find(|name| !name.is_empty() && !is_plain_metric(name));
-        if let Some(name) = invalid_metric.or_else(|| self.labels().find(|name| !is_plain_label(name))) {
-            return Err(format!("{name:?} is not a valid name"));
-        }
-        check_query(&format!("metric{{{}}}", self.matchers))
-    }
 }
 
 fn check_query(query: &str) -> Result<(), String> {
