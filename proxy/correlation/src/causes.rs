@@ -59,8 +59,7 @@ use crate::reader::{EntityDirectory, OperationOptions, SystemReader, Timeline, a
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 pub use failure_text::shorten;
-pub use harm::TIME_WEIGHT;
-pub use harm::WORST_ENTRY_WEIGHT;
+pub use harm::{TIME_WEIGHT, WORST_ENTRY_WEIGHT};
 use investigation::Investigation;
 use periods::AnalysisPeriods;
 pub use periods::{MIN_STEP_MS, default_baseline, history_of};
