@@ -204,12 +204,13 @@ fn select_bad_values(definition: &MetricDefinition) -> Option<String> {
     }
 }
 
-/// Checks the history of `suspects`, whose samples count for `interval_ms`. Only the series with recent gaps remain in it.
+/// Checks the history of `suspects`, whose samples count for `interval_ms`.
+/// Returns the findings, and the series with recent gaps.
 async fn confirm(
     context: &InspectionContext<'_>,
-    suspects: &mut Vec<MetricSeries>,
+    suspects: &[MetricSeries],
     interval_ms: i64,
-) -> Result<Vec<Finding>, Error> {
+) -> Result<(Vec<Finding>, Vec<MetricSeries>), Error> {
     let InspectionContext { session, reader, window: Period { end_ms, .. }, .. } = context;
     let select_available = |definition: &MetricDefinition| {
         let is_down = definition.role == MetricRole::Up
@@ -242,8 +243,7 @@ async fn confirm(
     let last_steps = (MAX_SCRAPE_INTERVAL_MS / STEP_MS) as usize;
     let has_gap =
         |series: &&MetricSeries| series.values.iter().rev().take(last_steps).any(|value| value.is_nan());
-    *suspects = states.iter().filter(has_gap).cloned().collect();
-    Ok(findings)
+    Ok((findings, states.iter().filter(has_gap).cloned().collect()))
 }
 
 #[tricord_runtime::boxed_future]
@@ -259,8 +259,8 @@ pub(super) async fn detect(context: &InspectionContext<'_>) -> Result<Vec<Findin
     suspects.extend(reader.with_timeline(session, &recent).read_selected_metrics(&select_restarts).await?);
 
     // Rare samples take longer to confirm, but then give the real onset.
-    let regular = confirm(context, &mut suspects, 0).await?;
-    let mut findings = confirm(context, &mut suspects, MAX_SCRAPE_INTERVAL_MS).await?;
+    let (regular, with_gaps) = confirm(context, &suspects, 0).await?;
+    let (mut findings, _) = confirm(context, &with_gaps, MAX_SCRAPE_INTERVAL_MS).await?;
     findings.extend(regular);
     Ok(findings)
 }
