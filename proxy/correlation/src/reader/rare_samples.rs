@@ -1,36 +1,54 @@
 //! Adapts the queries of definitions to series that have only one sample in a few minutes.
 
-use std::sync::LazyLock;
-
-use regex_automata::meta::Regex;
+use tricord_promql::ast::{Duration, Expr, ExprKind, MatrixSelector, VectorSelector};
+use tricord_promql::functions::Function;
+use tricord_promql::parser::{ParserOptions, parse};
+use tricord_proxy_engine::Error;
 
 use crate::period::{MAX_SCRAPE_INTERVAL_MS, MINUTE_MS};
 
 /// A range of this length always has two samples.
-const RANGE_MINUTES: i64 = 2 * MAX_SCRAPE_INTERVAL_MS / MINUTE_MS + 1;
+const LONG_RANGE_MS: i64 = (2 * MAX_SCRAPE_INTERVAL_MS / MINUTE_MS + 1) * MINUTE_MS;
 
-/// Matches a function that needs two samples, its selector, and a range of up to 10 minutes.
-static SHORT_RANGE_CALL: LazyLock<Option<Regex>> = LazyLock::new(|| {
-    Regex::new(r#"(?-u:\b)(i?rate|increase|delta|deriv)\(([a-zA-Z0-9_:]+(?:\{(?:[^"}]|"(?:[^"\\]|\\.)*")*\})?)\[([0-9]|10)m\]\)"#).ok()
-});
+fn parse_query(query: &str) -> Result<Expr, Error> {
+    parse(query, &ParserOptions::default())
+        .map_err(|error| Error::Internal(format!("invalid generated query {query}: {error}")))
+}
+
+/// If `expr` is a call whose range may have too few samples, returns its selector and a replacement for the call.
+fn build_fallback(expr: &Expr) -> Option<(&VectorSelector, String)> {
+    let ExprKind::Call(call) = &expr.kind else { return None };
+    let ExprKind::MatrixSelector(matrix) = &call.args.first()?.kind else { return None };
+    let Duration::Constant(range_ms) = matrix.range else { return None };
+
+    let function = call.func.as_str();
+    let selector = &matrix.selector;
+    let long = MatrixSelector { selector: selector.clone(), range: Duration::Constant(LONG_RANGE_MS) };
+    let replacement = match call.func {
+        _ if range_ms >= LONG_RANGE_MS => return None,
+        Function::Rate | Function::Irate | Function::Deriv => {
+            format!("({expr} or {function}({long}) and {selector})")
+        }
+        Function::Increase | Function::Delta => {
+            format!("({expr} or {function}({long}) * {range_ms} / {LONG_RANGE_MS} and {selector})")
+        }
+        _ => return None,
+    };
+    Some((selector, replacement))
+}
 
 /// Makes each call with a short range fall back to a longer one, for the current series that have too few samples.
-pub(super) fn add_longer_ranges(query: &str) -> String {
-    let mut adapted = String::new();
-    let mut position = 0;
-    for captures in SHORT_RANGE_CALL.iter().flat_map(|pattern| pattern.captures_iter(query)) {
-        let spans = [0, 1, 2, 3].map(|group| captures.get_group(group).map_or(0..0, |span| span.range()));
-        let [call, function, selector, minutes] = spans.clone().map(|span| &query[span]);
-        let scale = match function {
-            "increase" | "delta" => format!(" * {minutes} / {RANGE_MINUTES}"),
-            _ => String::new(),
-        };
-
-        adapted += &query[position..spans[0].start];
-        adapted += &format!("({call} or {function}({selector}[{RANGE_MINUTES}m]){scale} and {selector})");
-        position = spans[0].end;
+pub(super) fn add_longer_ranges(query: &str) -> Result<String, Error> {
+    let mut root = parse_query(query)?;
+    let mut pending = vec![&mut root];
+    while let Some(expr) = pending.pop() {
+        let fallback = build_fallback(expr);
+        match fallback {
+            Some((_, replacement)) => *expr = parse_query(&replacement)?,
+            None => pending.extend(expr.children_mut()),
+        }
     }
-    adapted + &query[position..]
+    Ok(root.to_string())
 }
 
 #[cfg(test)]
@@ -40,10 +58,10 @@ mod tests {
     #[test]
     fn only_short_ranges_get_a_fallback() {
         assert_eq!(
-            add_longer_ranges(r#"irate(a{b="\"})"}[3m]) / increase(c[5m]) > rate(d[15m])"#),
+            add_longer_ranges(r#"irate(a{b="\"})"}[3m]) / increase(c[5m]) > rate(d[15m])"#).unwrap(),
             concat!(
                 r#"(irate(a{b="\"})"}[3m]) or irate(a{b="\"})"}[11m]) and a{b="\"})"}) / "#,
-                "(increase(c[5m]) or increase(c[11m]) * 5 / 11 and c) > rate(d[15m])"
+                "(increase(c[5m]) or increase(c[11m]) * 300000 / 660000 and c) > rate(d[15m])"
             )
         );
     }
