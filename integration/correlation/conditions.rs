@@ -2,6 +2,7 @@
 //!
 //! A case starts with `CHECK: ENTITY`, or with `quiet: REASON`. Each further line has a series, its healthy value and its
 //! bad value. A value is a number, `+N` for a rise per minute, `@N` for the sample's time plus N seconds, or `_` for no sample.
+//! If the reason starts with `a single`, the case is also inspected shortly after its event.
 
 use std::fmt::Write;
 
@@ -48,6 +49,11 @@ async fn check_case(client: &TestClient, case: &str, interval_s: i64) -> Result<
 
     let before = find_problems(client, onset_s).await?;
     ensure!(before.is_empty(), "{header}, while healthy: {}", json!(before));
+
+    if header.starts_with("quiet: a single") {
+        let soon = find_problems(client, onset_s + 10 * 60).await?;
+        ensure!(soon.is_empty(), "{header}, after 10 minutes: {}", json!(soon));
+    }
 
     let after = find_problems(client, onset_s + PART_S).await?;
     let is_found =

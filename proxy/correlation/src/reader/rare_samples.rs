@@ -32,6 +32,10 @@ fn build_fallback(expr: &Expr) -> Option<(&VectorSelector, String)> {
         Function::Increase | Function::Delta => {
             format!("({expr} or {function}({long}) * {range_ms} / {LONG_RANGE_MS} and {selector})")
         }
+        _ if range_ms > MAX_SCRAPE_INTERVAL_MS => return None,
+        // These add only the sample before the last one. In a longer range, a single restart would look like a loop.
+        Function::Changes => format!("({expr} > 0 or idelta({long}) != bool 0 and {expr})"),
+        Function::MinOverTime => format!("(({selector}) - idelta({long}) < {expr} or {expr})"),
         _ => return None,
     };
     Some((selector, replacement))
