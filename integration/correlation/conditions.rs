@@ -3,6 +3,7 @@
 //! A case starts with `CHECK: ENTITY`, or with `quiet: REASON`. Each further line has a series, its healthy value and its
 //! bad value. A value is a number, `+N` for a rise per minute, `@N` for the sample's time plus N seconds, or `_` for no sample.
 //! If the reason starts with `a single`, the case is also inspected shortly after its event.
+//! The metric `frequent` always has a sample every minute.
 
 use std::fmt::Write;
 
@@ -33,7 +34,7 @@ fn generate_samples(lines: &str, onset_s: i64, interval_s: i64) -> Result<String
                 _ => rule.parse()?,
             };
             // The last of the rare samples is four minutes old at each inspected time.
-            if (time_s - onset_s - 60) % interval_s == 0 {
+            if (time_s - onset_s - 60) % interval_s == 0 || series.starts_with("frequent{") {
                 writeln!(text, "{series} {value} {time_s}000")?;
             }
         }

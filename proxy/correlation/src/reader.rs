@@ -60,6 +60,8 @@ pub struct SystemReader<'a> {
     pub(crate) scope: Option<&'a BTreeSet<ServiceId>>,
     /// Whether the rates of health metrics fall back to longer ranges, which doubles their cost.
     pub expects_rare_samples: bool,
+    /// The main metrics of the definitions that fall back even without `expects_rare_samples`.
+    pub rare_metrics: &'a [String],
 }
 
 /// Selects the operations to read.
@@ -128,6 +130,7 @@ impl<'a> SystemReader<'a> {
             metric_names: Arc::default(),
             scope: None,
             expects_rare_samples: false,
+            rare_metrics: &[],
         }
     }
 

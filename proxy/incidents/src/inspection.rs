@@ -113,9 +113,15 @@ pub(crate) async fn run_checks(
     findings.extend(missing.findings);
     findings.extend(logs.new_messages);
 
+    let rare_metrics: Vec<String>;
     if context.reader.has_metrics() {
         context.reader.expects_rare_samples =
             sources::has_rare_samples(session, context.window.end_ms).await?;
+        if !context.reader.expects_rare_samples {
+            rare_metrics = sources::find_rare_metrics(&context).await?;
+            context.reader.rare_metrics = &rare_metrics;
+        }
+
         let mut states = states::detect(&context).await?;
         states.extend(conditions::detect(&context).await?);
         states.extend(pressure::detect(&context).await?.iter().cloned());

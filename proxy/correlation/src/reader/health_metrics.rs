@@ -35,8 +35,8 @@ type MetricSelector<'a> = dyn Fn(&MetricDefinition) -> Option<String> + Sync + '
 /// The query for one name of a definition.
 pub(super) struct MetricQuery {
     definition: Arc<MetricDefinition>,
-    name: Arc<str>,
-    text: String,
+    pub(super) name: Arc<str>,
+    pub(super) text: String,
 }
 
 impl MetricQuery {
@@ -242,7 +242,7 @@ impl SystemReader<'_> {
     async fn read_metric(&self, query: &MetricQuery, is_defined: bool) -> Result<Vec<MetricSeries>, Error> {
         let MetricQuery { definition, name: metric, text } = query;
         let lookback_ms = self.timeline.scrape_interval_ms.max(LOOKBACK_MS);
-        let text = if self.expects_rare_samples { &add_longer_ranges(text)? } else { text };
+        let text = if self.has_rare_samples(metric) { &add_longer_ranges(text)? } else { text };
 
         let mut series: BTreeMap<Labels, Vec<f64>> = BTreeMap::new();
         for segment in &self.timeline.segments {

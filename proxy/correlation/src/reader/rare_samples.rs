@@ -1,14 +1,21 @@
 //! Adapts the queries of definitions to series that have only one sample in a few minutes.
 
+use std::collections::BTreeSet;
+
+use tricord_api::types::entities::MetricRole;
 use tricord_promql::ast::{Duration, Expr, ExprKind, MatrixSelector, VectorSelector};
 use tricord_promql::functions::Function;
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_proxy_engine::Error;
 
+use super::SystemReader;
 use crate::period::{MAX_SCRAPE_INTERVAL_MS, MINUTE_MS};
 
 /// A range of this length always has two samples.
 const LONG_RANGE_MS: i64 = (2 * MAX_SCRAPE_INTERVAL_MS / MINUTE_MS + 1) * MINUTE_MS;
+/// A step of the probe for rare samples has at least two frequent samples, and its range at least three rare ones.
+const PROBE_STEP_MS: i64 = 150_000;
+const PROBE_RANGE_MS: i64 = 7 * PROBE_STEP_MS;
 
 fn parse_query(query: &str) -> Result<Expr, Error> {
     parse(query, &ParserOptions::default())
@@ -53,6 +60,51 @@ pub(super) fn add_longer_ranges(query: &str) -> Result<String, Error> {
         }
     }
     Ok(root.to_string())
+}
+
+impl SystemReader<'_> {
+    /// Returns whether the definitions with the main metric `name` fall back to longer ranges.
+    pub fn has_rare_samples(&self, name: &str) -> bool {
+        self.expects_rare_samples || self.rare_metrics.iter().any(|rare| rare == name)
+    }
+
+    /// Returns the main metric and a selector of one probe step for each short range in the definitions of bad states.
+    fn list_short_range_selectors(&self) -> Result<BTreeSet<(String, String)>, Error> {
+        let conditions = self.definitions.conditions.iter().map(|one| one.to_metric(one.condition.clone()));
+        let metrics = self.definitions.metrics.iter();
+        let states = metrics.filter(|one| one.role == MetricRole::Restarts || one.limit.is_some());
+
+        let mut selectors = BTreeSet::new();
+        for query in conditions.chain(states.cloned()).flat_map(|one| self.list_queries(&one, "")) {
+            parse_query(&query.text)?.walk(&mut |expr| {
+                if let Some((selector, _)) = build_fallback(expr) {
+                    let step = MatrixSelector {
+                        selector: selector.clone(),
+                        range: Duration::Constant(PROBE_STEP_MS),
+                    };
+                    selectors.insert((query.name.to_string(), step.to_string()));
+                }
+            });
+        }
+        Ok(selectors)
+    }
+
+    /// Returns the value for [`Self::rare_metrics`]. The timeline must have one step.
+    #[tricord_runtime::boxed_future]
+    pub async fn find_rare_metrics(&self) -> Result<Vec<String>, Error> {
+        let selectors = self.list_short_range_selectors()?;
+        let mut names = Vec::new();
+        for (name, selector) in selectors {
+            // Counts the steps that have only one sample. With frequent samples, only the start and the end of a series do.
+            let steps = format!("(count_over_time({selector}) == 1)[{PROBE_RANGE_MS}ms:{PROBE_STEP_MS}ms]");
+            let query = format!("group(count_over_time({steps}) > 2)");
+            let result = self.session.evaluate_promql(&query, self.timeline.segments[0].grid()).await;
+            if !self.session.skip_over_limit(&name, result)?.unwrap_or_default().is_empty() {
+                names.push(name);
+            }
+        }
+        Ok(names)
+    }
 }
 
 #[cfg(test)]

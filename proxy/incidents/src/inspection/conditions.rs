@@ -112,7 +112,10 @@ async fn confirm(
         .with_scrape_interval(tolerated_interval_ms(duration_ms));
     let mut reader = context.reader.with_timeline(context.session, &timeline);
     // In a longer range, a single event would outlast a short duration.
-    reader.expects_rare_samples &= duration_ms >= RARE_SAMPLES_DURATION_MS;
+    if duration_ms < RARE_SAMPLES_DURATION_MS {
+        reader.expects_rare_samples = false;
+        reader.rare_metrics = &[];
+    }
     let to_finding = |series: &MetricSeries| describe(condition, series, timeline.period(), duration_ms);
 
     let series = reader.read_definition(condition.to_metric(condition.full_query())).await?;

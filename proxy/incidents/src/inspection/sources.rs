@@ -7,14 +7,16 @@ use std::collections::{BTreeMap, HashMap};
 
 use tricord_api::types::entities::EntityId;
 use tricord_correlation::period::{MAX_SCRAPE_INTERVAL_MS, MINUTE_MS, Period};
-use tricord_correlation::reader::{EntityDirectory, host_entity, host_name, service_entity};
+use tricord_correlation::reader::{
+    EntityDirectory, SystemReader, Timeline, host_entity, host_name, service_entity,
+};
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::session::CorrelationSession;
 use tricord_model::{Labels, Signal};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
-use super::context::{metric_summary_key, round_down};
+use super::context::{InspectionContext, metric_summary_key, round_down};
 
 const BUCKET_MS: i64 = 10 * MINUTE_MS;
 /// The number of boundaries at which pauses are sampled.
@@ -30,6 +32,8 @@ const MAX_STOP_SPREAD_MS: i64 = 3 * MINUTE_MS;
 const MIN_OUTAGE_SHARE: f64 = 0.75;
 /// The ranges of the definitions need a sample at least this often.
 const MAX_REGULAR_INTERVAL_MS: i64 = 80_000;
+/// The estimated size of a cached metric name.
+const METRIC_NAME_BYTES: usize = 64;
 
 /// The data of a service or of a host, in one signal or in all.
 #[derive(Clone, Debug)]
@@ -108,6 +112,23 @@ pub(super) async fn has_rare_samples(session: &CorrelationSession<'_>, time_ms: 
 
     let key = metric_summary_key("rare samples".to_owned(), after.end_ms);
     Ok(session.load_summary(key, 0, &fork, Box::pin(compute)).await?[0])
+}
+
+/// Returns the metrics with rare samples that the catalog does not show, because their resources send frequent ones too.
+#[tricord_runtime::boxed_future]
+pub(super) async fn find_rare_metrics(context: &InspectionContext<'_>) -> Result<Vec<String>, Error> {
+    let time_ms = context.settled_time_ms(BUCKET_MS);
+    let timeline = Timeline::until(time_ms, MINUTE_MS, 1);
+
+    let fork = context.session.fork();
+    let compute = async {
+        let directory = &context.resources.directory;
+        let reader = SystemReader::new(&fork, &context.request.definitions, directory, &timeline).await?;
+        reader.find_rare_metrics().await
+    };
+
+    let key = metric_summary_key("rare metrics".to_owned(), time_ms);
+    Ok(context.session.load_summary(key, METRIC_NAME_BYTES, &fork, Box::pin(compute)).await?.to_vec())
 }
 
 /// The first and the last time of each source and signal in one bucket.
