@@ -102,12 +102,16 @@ fn tolerated_interval_ms(duration_ms: i64) -> i64 {
     MAX_SCRAPE_INTERVAL_MS.min(duration_ms * 2 / 3)
 }
 
-/// Returns the problems for which a condition has held for `duration_ms`.
+fn has_gap(series: &MetricSeries) -> bool {
+    series.values.iter().skip_while(|value| value.is_nan()).any(|value| value.is_nan())
+}
+
+/// Returns the problems for which a condition has held for `duration_ms`, and whether any of its series has a gap.
 async fn confirm(
     context: &InspectionContext<'_>,
     condition: &ConditionDefinition,
     duration_ms: i64,
-) -> Result<Vec<Finding>, Error> {
+) -> Result<(Vec<Finding>, bool), Error> {
     let timeline = Timeline::until(context.window.end_ms, MINUTE_MS, duration_ms / MINUTE_MS + ONSET_MINUTES)
         .with_scrape_interval(tolerated_interval_ms(duration_ms));
     let mut reader = context.reader.with_timeline(context.session, &timeline);
@@ -120,13 +124,15 @@ async fn confirm(
 
     let series = reader.read_definition(condition.to_metric(condition.full_query())).await?;
     let mut findings = Vec::from_iter(series.iter().filter_map(to_finding));
+    let mut has_gaps = series.iter().any(has_gap);
 
     if let Some(query) = condition.ongoing_query().filter(|_| context.incidents.iter().any(is_open)) {
         let series = reader.read_definition(condition.to_metric(query)).await?;
         findings
             .extend(series.iter().filter_map(to_finding).filter(|one| context.find_incident(one).is_some()));
+        has_gaps |= series.iter().any(has_gap);
     }
-    Ok(findings)
+    Ok((findings, has_gaps))
 }
 
 #[tricord_runtime::boxed_future]
@@ -134,9 +140,14 @@ pub(super) async fn detect(context: &InspectionContext<'_>) -> Result<Vec<Findin
     let mut findings = Vec::new();
     for (index, condition) in list_applicable(context) {
         if may_hold(context, index, condition).await? {
-            findings.extend(confirm(context, condition, condition.duration_ms).await?);
-            if condition.duration_ms < RARE_SAMPLES_DURATION_MS {
-                findings.extend(confirm(context, condition, RARE_SAMPLES_DURATION_MS).await?);
+            let (regular, has_gaps) = confirm(context, condition, condition.duration_ms).await?;
+            findings.extend(regular);
+
+            // With rare samples, a gauge has gaps, and a rate may have no values at all.
+            let may_be_rare =
+                has_gaps || condition.names.iter().any(|name| context.reader.has_rare_samples(name));
+            if may_be_rare && condition.duration_ms < RARE_SAMPLES_DURATION_MS {
+                findings.extend(confirm(context, condition, RARE_SAMPLES_DURATION_MS).await?.0);
             }
         }
     }
