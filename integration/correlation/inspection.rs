@@ -167,6 +167,34 @@ async fn planned_removals_are_quiet_and_the_same_losses_otherwise_are_not() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_disconnect_in_istio_is_a_failure_only_without_a_response() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let time_s = now_ms() / 1000 - 3600;
+
+    for (tenant, status, is_failure) in [
+        ("abandoned", r#"response_code="0""#, true),
+        ("http", r#"response_code="200""#, false),
+        ("grpc", r#"response_code="200",grpc_response_status="0""#, false),
+    ] {
+        let series = |minute: i64| {
+            let labels = r#"job="mesh",reporter="destination",destination_workload="cart""#;
+            let disconnected = 300 * (minute + 5).max(0);
+            let completed = 600 * (minute + 60) - disconnected;
+            vec![
+                format!(r#"istio_requests_total{{{labels},response_code="200"}} {completed}"#),
+                format!(r#"istio_requests_total{{{labels},{status},response_flags="DC"}} {disconnected}"#),
+            ]
+        };
+        let client = server.client().with_tenant(tenant);
+        write_minutes(&client, time_s, -60..=0, &series).await?;
+
+        let findings = find_problems(&client, time_s).await?;
+        ensure!(findings.len() == usize::from(is_failure), "{tenant}: {findings:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_is_compared_with_itself_and_its_check_can_be_disabled() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let client = server.client();

@@ -190,9 +190,10 @@ requests:
     matchers: reporter!="source"
     service_labels: [destination_canonical_service, destination_workload]
     namespace_labels: [destination_workload_namespace]
-    # The status 0 is a success in gRPC, so the flag DC identifies the HTTP requests that the client abandoned.
-    status_labels: &istio_status [response_code, grpc_response_status, response_flags]
-    failed_status: &istio_failure ^(5..|2|4|12|13|14|15|DC)$
+    # The HTTP status 0 means that no response was sent. The flag DC is no failure, because clients also disconnect after one.
+    status_labels: &istio_status [response_code, grpc_response_status]
+    failed_status: &istio_failure ^(5..|0|2|4|12|13|14|15)$
+    ignored_statuses: &grpc_success {grpc_response_status: "0"}
   - role: call
     total: istio_requests_total
     durations: [istio_request_duration_milliseconds]
@@ -202,6 +203,7 @@ requests:
     peer_labels: [destination_service_name, destination_workload]
     status_labels: *istio_status
     failed_status: *istio_failure
+    ignored_statuses: *grpc_success
   - role: serve
     total: response_total
     matchers: direction="inbound"

@@ -1,5 +1,7 @@
 //! The metrics that count requests and calls.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use tricord_api::types::entities::EntityKind;
 use tricord_fragment::operation_stats::OperationRole;
@@ -32,6 +34,9 @@ pub(crate) struct RequestDefinition {
     pub(crate) status_labels: Vec<String>,
     /// Matches the statuses of failed requests.
     pub(crate) failed_status: Option<TextPattern>,
+    /// For some status labels, a value that is a failure only in the other labels.
+    #[serde(default)]
+    pub(crate) ignored_statuses: BTreeMap<String, String>,
     /// The labels that name the service, if it is not the target that exposes the metrics.
     #[serde(default)]
     pub(crate) service_labels: Vec<String>,

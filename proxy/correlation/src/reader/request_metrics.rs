@@ -252,7 +252,10 @@ impl<'a> RequestSource<'a> {
         for (labels, steps) in totals {
             let own_labels = self.operation_labels(labels);
             // A failed gRPC call has the HTTP status 200.
-            let statuses = definition.status_labels.iter().filter_map(|name| labels.get(name));
+            let statuses = definition.status_labels.iter().filter_map(|name| {
+                let ignored = definition.ignored_statuses.get(name).map(String::as_str);
+                labels.get(name).filter(|status| Some(*status) != ignored)
+            });
             let status = statuses
                 .min_by_key(|status| !self.is_failure(status) && parse_rejection(status).is_none())
                 .unwrap_or_default();
