@@ -135,27 +135,59 @@ async fn planned_removals_are_quiet_and_the_same_losses_otherwise_are_not() -> R
     // A sign that follows the failure is the operator's reaction.
     let unplanned = ["critical unavailable worker-2", "warning silence cart"];
     let cases = [
-        ("planned", -21, "prod", &[][..]),
-        ("reaction", -8, "prod", &unplanned),
-        ("elsewhere", -21, "staging", &unplanned[1..]),
+        ("planned", -21, "prod", "east", &[][..]),
+        ("reaction", -8, "prod", "east", &unplanned),
+        ("elsewhere", -21, "staging", "east", &unplanned[1..]),
+        ("other-cluster", -21, "prod", "west", &unplanned),
+        ("no-cluster", -21, "prod", "", &[][..]),
     ];
-    for (tenant, sign_minute, env, expected) in cases {
+    for (tenant, sign_minute, env, cluster, expected) in cases {
         let series = |minute: i64| {
             let [is_running, has_sign] = [minute < -20, minute >= sign_minute].map(u8::from);
             let node = r#"job="state",node="worker-2""#;
             let mut lines = vec![
                 format!(
-                    r#"kube_node_status_condition{{{node},condition="Ready",status="true"}} {is_running}"#
+                    r#"kube_node_status_condition{{{node},cluster="east",condition="Ready",status="true"}} {is_running}"#
                 ),
-                format!("kube_node_spec_unschedulable{{{node}}} {has_sign}"),
+                format!(r#"kube_node_spec_unschedulable{{{node},cluster="{cluster}"}} {has_sign}"#),
                 format!(
-                    r#"kube_deployment_spec_replicas{{job="state",env="{env}",namespace="shop",deployment="cart"}} {}"#,
+                    r#"kube_deployment_spec_replicas{{job="state",env="{env}",cluster="{cluster}",namespace="shop",deployment="cart"}} {}"#,
                     1 - has_sign
                 ),
             ];
+            lines.extend((is_running == 1).then(|| {
+                r#"up{job="cart",env="prod",cluster="east",namespace="shop",instance="a:80"} 1"#.to_owned()
+            }));
+            lines
+        };
+        let client = server.client().with_tenant(tenant);
+        write_minutes(&client, time_s, -120..=0, &series).await?;
+        check_problems(&client, time_s, expected).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_in_an_unknown_cluster_must_be_removed_from_all() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let time_s = now_ms() / 1000 - 3600;
+
+    let silence = ["warning silence cart"];
+    for (tenant, cluster, remaining, expected) in
+        [("all", "east", 0, &[][..]), ("one", "east", 1, &silence), ("unlabeled", "", 1, &silence)]
+    {
+        let series = |minute: i64| {
+            let replicas = u8::from(minute < -21);
+            let labels = r#"job="state",namespace="shop",deployment="cart""#;
+            let mut lines = vec![
+                format!(r#"kube_deployment_spec_replicas{{{labels},cluster="{cluster}"}} {replicas}"#),
+                format!(
+                    r#"kube_deployment_spec_replicas{{{labels},cluster="west"}} {}"#,
+                    replicas.max(remaining)
+                ),
+            ];
             lines.extend(
-                (is_running == 1)
-                    .then(|| r#"up{job="cart",env="prod",namespace="shop",instance="a:80"} 1"#.to_owned()),
+                (minute < -20).then(|| r#"up{job="cart",namespace="shop",instance="a:80"} 1"#.to_owned()),
             );
             lines
         };

@@ -432,7 +432,7 @@ metrics:
     next_step: read the Kubernetes events of $name
   - title: share of available replicas
     names: [kube_deployment_status_replicas_available]
-    query: sum by (namespace, deployment) ($metric{$filter} / (kube_deployment_spec_replicas{$filter} > 0))
+    query: sum by (cluster, namespace, deployment) ($metric{$filter} / (kube_deployment_spec_replicas{$filter} > 0))
     name_labels: [deployment]
     role: up
     unit: ratio
@@ -441,7 +441,7 @@ metrics:
     next_step: read the Kubernetes events of $name
   - title: readiness
     names: [kube_node_status_condition]
-    query: sum by (node) ($metric{condition="Ready", status="true", $filter})
+    query: sum by (cluster, node) ($metric{condition="Ready", status="true", $filter})
     entity: host
     role: up
     harmful: fall

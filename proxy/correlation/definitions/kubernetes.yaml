@@ -396,7 +396,8 @@ removals:
     title: the node was cordoned
     query: >-
       group by ($environment, node, internal_ip)
-      (kube_node_spec_unschedulable == 1 or (kube_node_info and on ($environment, cluster, node) kube_node_spec_unschedulable == 1))
+      (kube_node_spec_unschedulable == 1 or (kube_node_info and on ($environment, node) kube_node_spec_unschedulable == 1))
+      unless on ($environment, node) kube_node_spec_unschedulable == 0
     entity: host
     name_labels: [node, internal_ip]
     namespace_labels: []
@@ -404,11 +405,11 @@ removals:
     title: an autoscaler marked the node for removal
     query: >-
       group by ($environment, node, internal_ip) ((kube_node_info or kube_node_spec_taint)
-      and on ($environment, cluster, node) kube_node_spec_taint{key=~"ToBeDeletedByClusterAutoscaler|karpenter.sh/disrupt(ed|ion)"})
+      and on ($environment, node) kube_node_spec_taint{key=~"ToBeDeletedByClusterAutoscaler|karpenter.sh/disrupt(ed|ion)"})
   - &namespace_removal
     title: its namespace was deleted
     query: >-
-      group by ($environment, namespace) (kube_namespace_status_phase{phase="Terminating"} == 1)
+      min by ($environment, namespace) (kube_namespace_status_phase{phase="Terminating"}) == 1
       or group by ($environment, k8s_namespace_name) (target_info{k8s_namespace_name!="", k8s_pod_name=""} and on (instance) k8s_namespace_phase == 0)
     entity: service
     name_labels: []
@@ -417,7 +418,7 @@ removals:
   - <<: *namespace_removal
     query: >-
       group by ($environment, namespace) (last_over_time(kube_namespace_status_phase{phase="Active"}[1h])
-      and on ($environment, cluster, job, instance) kube_namespace_status_phase{phase="Active"}
+      and on ($environment, job, instance) kube_namespace_status_phase{phase="Active"}
       unless on ($environment, namespace) kube_namespace_status_phase{phase="Active"})
   # A workload that has long had no replicas, such as an idle canary, does not explain an outage.
   - &workload_removal
@@ -434,6 +435,8 @@ removals:
       group by ($environment, k8s_namespace_name, k8s_deployment_name, k8s_statefulset_name) (target_info{k8s_namespace_name!="", k8s_pod_name=""}
       and on (instance) ((k8s_deployment_desired or k8s_statefulset_desired_pods) == 0
       and (max_over_time(k8s_deployment_desired[1h]) or max_over_time(k8s_statefulset_desired_pods[1h])) > 0))
+      unless on ($environment, k8s_namespace_name, k8s_deployment_name, k8s_statefulset_name)
+      (target_info{k8s_namespace_name!="", k8s_pod_name=""} and on (instance) (k8s_deployment_desired or k8s_statefulset_desired_pods) > 0)
   # The same instance of kube-state-metrics must still report, so that a failed shard does not look like a deletion.
   - <<: *workload_removal
     title: its workload was deleted
@@ -441,6 +444,6 @@ removals:
       group by ($environment, namespace, deployment, statefulset, daemonset) (
       (last_over_time(kube_deployment_spec_replicas[1h]) or last_over_time(kube_statefulset_replicas[1h])
       or last_over_time(kube_daemonset_status_desired_number_scheduled[1h]))
-      and on ($environment, cluster, job, instance) (kube_deployment_spec_replicas or kube_node_info)
+      and on ($environment, job, instance) (kube_deployment_spec_replicas or kube_node_info)
       unless on ($environment, namespace, deployment, statefulset, daemonset)
       (kube_deployment_spec_replicas or kube_statefulset_replicas or kube_daemonset_status_desired_number_scheduled))

@@ -20,7 +20,7 @@ use tricord_model::text::is_plain_metric;
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_proxy_engine::Error;
 
-pub use conditions::{ConditionDefinition, RemovalDefinition};
+pub use conditions::{CLUSTER_LABELS, ConditionDefinition, RemovalDefinition};
 pub(crate) use events::{EventDefinition, EventSource};
 pub use metrics::{HarmfulDirection, MetricDefinition, MetricUnit};
 pub(crate) use requests::RequestDefinition;

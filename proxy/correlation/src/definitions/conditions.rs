@@ -10,6 +10,8 @@ use super::{MetricDefinition, MetricUnit, check_query};
 use crate::period::HOUR_MS;
 
 const MAX_DURATION_MS: i64 = 6 * HOUR_MS;
+/// The labels with the Kubernetes cluster of a series, in order of preference.
+pub const CLUSTER_LABELS: [&str; 2] = ["k8s_cluster_name", "cluster"];
 
 /// A state that is a problem whatever the entity's history is.
 #[derive(Debug, Deserialize)]
@@ -126,9 +128,10 @@ pub struct RemovalDefinition {
 }
 
 impl RemovalDefinition {
-    /// Returns the query without placeholders.
-    pub fn expand(&self) -> String {
-        self.query.replace("$environment", &ENVIRONMENT_LABELS.join(", "))
+    /// Returns the query without placeholders. Without `cluster_labels`, it treats all clusters as one.
+    pub fn expand(&self, cluster_labels: &[&str]) -> String {
+        let labels = [ENVIRONMENT_LABELS.as_slice(), cluster_labels].concat();
+        self.query.replace("$environment", &labels.join(", "))
     }
 
     pub(super) fn validate(&self) -> Result<(), String> {
@@ -138,6 +141,6 @@ impl RemovalDefinition {
         if self.name_labels.is_empty() && self.namespace_labels.is_empty() {
             return Err("set name_labels or namespace_labels".to_owned());
         }
-        check_query(&self.expand())
+        check_query(&self.expand(&CLUSTER_LABELS))
     }
 }

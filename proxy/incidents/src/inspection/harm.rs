@@ -34,6 +34,7 @@ fn to_finding(cause: Cause) -> Finding {
         check,
         entity: cause.entity,
         instance: cause.instance,
+        cluster: String::new(),
         summary: cause.summary,
         symptom: cause.symptom,
         onset_s: cause.onset.map(|onset| onset as i64),

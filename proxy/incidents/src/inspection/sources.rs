@@ -50,6 +50,15 @@ impl SourceActivity<'_> {
     }
 }
 
+/// Returns the service of an entry, or else its host.
+pub(super) fn source_entity(entry: &CatalogEntry) -> EntityId {
+    let resource = &entry.resource;
+    match resource.service.as_str() {
+        "" => host_entity(&resource.environment, host_name(resource)),
+        _ => service_entity(&ServiceId::from(resource)),
+    }
+}
+
 /// Returns the sources that sent `signal`, or any signal, sorted by their last data.
 pub(super) fn list_sources(entries: &[CatalogEntry], signal: Option<Signal>) -> Vec<SourceActivity<'_>> {
     let mut sources: BTreeMap<EntityId, SourceActivity<'_>> = BTreeMap::new();
@@ -57,12 +66,7 @@ pub(super) fn list_sources(entries: &[CatalogEntry], signal: Option<Signal>) -> 
         .iter()
         .filter(|entry| !entry.is_span_metrics() && signal.is_none_or(|own| own == entry.signal));
     for entry in sent {
-        let resource = &entry.resource;
-        let entity = match resource.service.as_str() {
-            "" => host_entity(&resource.environment, host_name(resource)),
-            _ => service_entity(&ServiceId::from(resource)),
-        };
-
+        let entity = source_entity(entry);
         let new =
             || SourceActivity { entity: entity.clone(), first_seen_ms: entry.first_seen_ms, latest: entry };
         let source = sources.entry(entity.clone()).or_insert_with(new);

@@ -15,6 +15,7 @@ use tricord_correlation::wording::{
 use tricord_proxy_engine::Error;
 
 use super::context::{InspectionContext, trend_timeline};
+use super::removals::cluster_name;
 
 /// A state must last this long, which is longer than a restart or a deployment.
 const MIN_DURATION_MS: i64 = 2 * MINUTE_MS;
@@ -53,6 +54,7 @@ pub(super) fn series_finding(
     let instance = named_instance(series).cloned();
     Finding {
         instance,
+        cluster: cluster_name(&series.labels).to_owned(),
         symptom,
         check: series.definition.title.clone(),
         ..new_finding(kind, series.entity.clone(), evidence, &next_step)
@@ -70,13 +72,29 @@ pub(super) fn describe_instance(series: &MetricSeries) -> String {
     named_instance(series).map(|instance| format!(" on {instance}")).unwrap_or_default()
 }
 
+/// The processes of an entity that one metric reports on.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ReplicaGroup<'a> {
+    entity: &'a EntityId,
+    title: &'a str,
+    /// Hosts with the same name in two clusters are different machines.
+    cluster: Option<&'a str>,
+}
+
+impl<'a> ReplicaGroup<'a> {
+    fn new(series: &'a MetricSeries) -> Self {
+        let cluster = (series.entity.kind == EntityKind::Host).then(|| cluster_name(&series.labels));
+        Self { entity: &series.entity, title: &series.definition.title, cluster }
+    }
+}
+
 /// The steps of the series in a bad state.
 struct StateChecker<'a> {
     steps: &'a [Period],
     end_ms: i64,
     min_duration_ms: i64,
-    /// The entities that have an available process, with the title of the metric that shows it.
-    available: BTreeSet<(&'a EntityId, &'a str)>,
+    /// The groups that have an available process.
+    available: BTreeSet<ReplicaGroup<'a>>,
 }
 
 impl StateChecker<'_> {
@@ -94,7 +112,7 @@ impl StateChecker<'_> {
     fn check_availability(&self, series: &MetricSeries) -> Option<Finding> {
         let since_ms = self.lasting_since(series, |value| value == 0.0)?;
         let was_available = series.values.iter().any(|value| *value > 0.0);
-        let has_replicas = self.available.contains(&(&series.entity, series.definition.title.as_str()));
+        let has_replicas = self.available.contains(&ReplicaGroup::new(series));
 
         let description = format!(
             "{}, {}{} is down ({} is 0){}",
@@ -226,10 +244,7 @@ async fn confirm(
         steps: &timeline.steps,
         end_ms: *end_ms,
         min_duration_ms: MIN_DURATION_MS + interval_ms,
-        available: available
-            .iter()
-            .map(|series| (&series.entity, series.definition.title.as_str()))
-            .collect(),
+        available: available.iter().map(ReplicaGroup::new).collect(),
     };
 
     let findings = states.iter().filter_map(|series| match series.definition.role {

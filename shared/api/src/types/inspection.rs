@@ -142,6 +142,9 @@ pub struct Finding {
     /// The instance of the service that has the problem, if the finding names one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
+    /// The Kubernetes cluster of the series that shows the problem. Only the inspection that found it knows it.
+    #[serde(skip)]
+    pub cluster: String,
     pub severity: Severity,
     /// States what is wrong, since when, who is affected and the next step.
     pub summary: String,
