@@ -254,8 +254,8 @@ impl RocksDb {
     ///
     /// # Errors
     /// Returns an [`Error`] if the column family is unknown.
-    pub fn sst_writer(&self, family: &str, path: &Path) -> Result<SstWriter, Error> {
-        SstWriter::create(&self.family_state(family)?.options, path)
+    pub fn sst_writer(&self, family: &str, path: &Path) -> Result<SstWriter<'_>, Error> {
+        Ok(SstWriter::create(&self.family_state(family)?.options, path))
     }
 
     /// Moves finished SST files into a column family, atomically and durably.

@@ -74,6 +74,28 @@ fn sst_is_ingested_at_bottom_level_and_dropped_entirely() {
 }
 
 #[test]
+fn sst_is_written_in_ascending_parts() {
+    let dir = tempfile::tempdir().unwrap();
+    let rocks = open(&dir.path().join("db"));
+    let write = |parts: [&[u8]; 3]| {
+        let path = dir.path().join("parts.sst");
+        let mut file = rocks.sst_writer("packed", &path)?;
+        for part in parts {
+            part.iter().for_each(|key| file.put(vec![*key], Vec::new()));
+            file.write_buffered()?;
+        }
+
+        assert!(!file.is_empty());
+        file.finish()?;
+        rocks.ingest("packed", &[path])
+    };
+
+    assert!(write([&[], &[3, 1], &[2]]).is_err());
+    write([&[], &[2, 1], &[3]]).unwrap();
+    assert_eq!(keys(&rocks, "packed").len(), 3);
+}
+
+#[test]
 fn rejects_unknown_column_family() {
     let dir = tempfile::tempdir().unwrap();
     let rocks = open(dir.path());

@@ -97,7 +97,7 @@ impl ShardFlush {
     /// Writes the shard's data for the writer's retention class, and returns its manifest entry.
     pub(super) fn write(
         &self,
-        writer: &mut FlushWriter,
+        writer: &mut FlushWriter<'_>,
         log_version: LogBlockVersion,
     ) -> Result<ManifestEntry, Error> {
         let Self { job, series, existing_spans, .. } = self;
@@ -123,6 +123,7 @@ impl ShardFlush {
 
         let (key, value) = manifest_entry_pair(writer.generation, job.shard, &entry);
         writer.put_data(key, value);
+        writer.finish_shard()?;
         Ok(entry)
     }
 }

@@ -12,7 +12,7 @@ use crate::keys::{self, KeySection};
 pub(crate) type CancelCheck<'c> = &'c dyn Fn() -> Result<(), Error>;
 
 /// Writes the catalog of each tenant in the writer's retention class.
-pub(crate) fn flush(job: &FlushJob, head_catalogs: &[&CatalogBuilder], writer: &mut FlushWriter) {
+pub(crate) fn flush(job: &FlushJob, head_catalogs: &[&CatalogBuilder], writer: &mut FlushWriter<'_>) {
     for (tenant_number, tenant) in &job.tenants {
         if job.classes.get(tenant) != Some(&writer.generation.class) {
             continue;

@@ -45,14 +45,14 @@ impl FlushJob {
 }
 
 /// Writes one generation of a window.
-pub(crate) struct FlushWriter {
+pub(crate) struct FlushWriter<'a> {
     pub(crate) generation: GenerationId,
     /// The number of windows that the generation covers.
     pub(crate) windows: u16,
     /// The approximate limit for memtable data that is decompressed at the same time, in bytes.
     pub(crate) max_decoded_bytes: u64,
-    index: (SstWriter, StagedFiles),
-    data: (SstWriter, StagedFiles),
+    index: (SstWriter<'a>, StagedFiles),
+    data: (SstWriter<'a>, StagedFiles),
 }
 
 /// The files of a generation, complete but not yet ingested.
@@ -78,17 +78,17 @@ pub(crate) fn ingest(rocks: &RocksDb, files: Vec<FlushOutput>) -> Result<u64, Er
     Ok(bytes)
 }
 
-impl FlushWriter {
+impl<'a> FlushWriter<'a> {
     /// Creates both files in the staging directory.
     pub(crate) fn create(
-        rocks: &RocksDb,
+        rocks: &'a RocksDb,
         config: &StoreConfig,
         generation: GenerationId,
         windows: u16,
     ) -> Result<Self, Error> {
         let dir = &config.staging_dir();
         std::fs::create_dir_all(dir).map_err(|error| Error::io("create directory", dir, &error))?;
-        let file = |family: &'static str| -> Result<(SstWriter, StagedFiles), Error> {
+        let file = |family: &'static str| -> Result<(SstWriter<'a>, StagedFiles), Error> {
             let path = dir.join(format!(
                 "{}-{}-{}-{family}.sst",
                 generation.class, generation.window_ms, generation.number
@@ -108,7 +108,7 @@ impl FlushWriter {
         self.windows > 1
     }
 
-    /// Adds a key-value pair to the index file. Keys may be added in any order.
+    /// Adds a key-value pair to the index file. The keys of a shard may be added in any order.
     pub(crate) fn put_index(&mut self, key: Vec<u8>, value: Vec<u8>) {
         self.index.0.put(key, value);
     }
@@ -116,6 +116,12 @@ impl FlushWriter {
     /// Adds a key-value pair to the data file. Keys may be added in any order.
     pub(crate) fn put_data(&mut self, key: Vec<u8>, value: Vec<u8>) {
         self.data.0.put(key, value);
+    }
+
+    /// Writes the index of the current shard, which is many times the size of its samples before compression. Shards must
+    /// be written in ascending order.
+    pub(crate) fn finish_shard(&mut self) -> Result<(), Error> {
+        Ok(self.index.0.write_buffered()?)
     }
 
     /// Writes both files to disk. An empty index file is skipped.

@@ -22,7 +22,7 @@ impl StagedFiles {
     }
 
     /// Adds a file and returns its writer, which the caller must finish before the ingestion.
-    pub(crate) fn create(&mut self, rocks: &RocksDb, path: &Path) -> Result<SstWriter, Error> {
+    pub(crate) fn create<'a>(&mut self, rocks: &'a RocksDb, path: &Path) -> Result<SstWriter<'a>, Error> {
         self.paths.push(path.to_owned());
         Ok(rocks.sst_writer(self.family, path)?)
     }

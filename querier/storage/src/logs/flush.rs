@@ -14,7 +14,7 @@ pub(crate) fn flush(
     job: &FlushJob,
     tables: &[&LogTable],
     version: LogBlockVersion,
-    writer: &mut FlushWriter,
+    writer: &mut FlushWriter<'_>,
 ) -> Result<u64, Error> {
     let mut count = 0;
     for (tenant_id, tenant) in &job.tenants {
@@ -38,7 +38,7 @@ pub(crate) fn flush(
     Ok(count)
 }
 
-fn put_block(prefix: &[u8], number: u32, block: EncodedLogBlock, writer: &mut FlushWriter) {
+fn put_block(prefix: &[u8], number: u32, block: EncodedLogBlock, writer: &mut FlushWriter<'_>) {
     writer.put_index(keys::block(prefix, KeySection::LogHeaders, number), block.header);
     writer.put_index(keys::block(prefix, KeySection::LogFilters, number), block.filter);
     if !block.minute_counts.is_empty() {

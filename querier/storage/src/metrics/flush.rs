@@ -31,7 +31,7 @@ pub(crate) fn flush(
     job: &FlushJob,
     tables: &[(i64, &MetricsTable)],
     series: &BTreeMap<u32, LabelSnapshot>,
-    writer: &mut FlushWriter,
+    writer: &mut FlushWriter<'_>,
 ) -> Result<u64, Error> {
     let mut samples = 0;
     for (tenant_number, snapshot) in series {
@@ -43,7 +43,7 @@ pub(crate) fn flush(
     Ok(samples)
 }
 
-impl FlushWriter {
+impl FlushWriter<'_> {
     /// Writes one tenant's series and returns the number of samples. Decodes only one series at a time.
     fn write_series(
         &mut self,

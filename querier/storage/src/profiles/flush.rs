@@ -14,7 +14,7 @@ use crate::keys::{self, KeySection};
 pub(crate) fn flush(
     job: &FlushJob,
     tables: &[&ProfileTable],
-    output: &mut FlushWriter,
+    output: &mut FlushWriter<'_>,
 ) -> Result<u64, Error> {
     let generation = output.generation;
     let buffer_bytes = output.max_decoded_bytes;

@@ -35,7 +35,7 @@ pub(crate) fn flush(
     job: &FlushJob,
     tables: &[&SpanTable],
     existing_spans: &BTreeMap<Tenant, ExistingSpans>,
-    writer: &mut FlushWriter,
+    writer: &mut FlushWriter<'_>,
 ) -> Result<u64, Error> {
     let mut count = 0;
     for (tenant, input) in inputs_by_tenant(writer.generation.class, job, tables) {
@@ -156,8 +156,8 @@ impl<'a> FlushPlan<'a> {
 }
 
 /// Writes the spans of one tenant and shard.
-struct SpanWriter<'a> {
-    writer: &'a mut FlushWriter,
+struct SpanWriter<'a, 'db> {
+    writer: &'a mut FlushWriter<'db>,
     prefix: Vec<u8>,
     block_count: u32,
     /// The total size of the span blocks.
@@ -171,7 +171,7 @@ struct SpanWriter<'a> {
     rollup: RollupBuilder,
 }
 
-impl SpanWriter<'_> {
+impl SpanWriter<'_, '_> {
     fn write_lists(&mut self, lists: &[Arc<SpanSegments>]) -> Result<(), Error> {
         let max_bytes = max_merged_bytes(self.writer.max_decoded_bytes);
         if let [list] = lists {
