@@ -186,6 +186,7 @@ impl Config {
                 max_series: self.max_series,
                 max_bytes: self.max_partial_bytes.as_u64(),
                 exempts_aggregations: !self.has_explicit_max_samples,
+                is_background: false,
             },
             result_cache_bytes: self.result_cache_bytes.as_u64(),
             max_fragments_in_flight: self.max_fragments_in_flight,

@@ -96,6 +96,12 @@ impl<'a> CorrelationSession<'a> {
         Self::new(engine, context.without_foreign_members().with_missing_members())
     }
 
+    /// Makes the queries use less CPU time and cache memory, at the cost of their latency.
+    #[must_use]
+    pub fn in_background(self) -> Self {
+        Self { context: self.context.in_background(), ..self }
+    }
+
     /// Releases the session's memory and returns its warnings.
     #[must_use]
     pub fn finish(self) -> SessionOutcome {

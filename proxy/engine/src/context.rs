@@ -91,6 +91,13 @@ impl QueryContext {
         self
     }
 
+    /// Sets [`QueryLimits::is_background`].
+    #[must_use]
+    pub fn in_background(mut self) -> Self {
+        self.limits.is_background = true;
+        self
+    }
+
     /// Reports missing shards without waiting for them. A client that runs many queries for one request uses
     /// this after the first of them has waited in vain.
     #[must_use]

@@ -63,6 +63,7 @@ impl TenantQueryLimits {
             max_series: self.limits.max_series.min(other.limits.max_series),
             max_bytes: self.limits.max_bytes.min(other.limits.max_bytes),
             exempts_aggregations: self.limits.exempts_aggregations && other.limits.exempts_aggregations,
+            ..self.limits
         };
         Self {
             limits,
@@ -78,8 +79,13 @@ mod tests {
 
     #[test]
     fn applies_overrides_and_uses_lowest_limit_of_several_tenants() {
-        let limits =
-            QueryLimits { max_samples: 10, max_series: 20, max_bytes: 30, exempts_aggregations: true };
+        let limits = QueryLimits {
+            max_samples: 10,
+            max_series: 20,
+            max_bytes: 30,
+            exempts_aggregations: true,
+            is_background: false,
+        };
         let defaults = TenantQueryLimits { limits, timeout: Duration::from_secs(9), max_concurrent: 5 };
         let raised =
             defaults.with_overrides(&LimitOverrides { max_query_samples: Some(50), ..Default::default() });

@@ -52,6 +52,7 @@ pub async fn execute(
         max_series: own.max_series.min(requested.max_series.max(1)),
         max_bytes: own.max_bytes.min(requested.max_bytes.max(1)),
         exempts_aggregations: own.exempts_aggregations && requested.exempts_aggregations,
+        ..requested
     };
 
     let body = fragment.body;

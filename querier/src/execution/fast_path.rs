@@ -96,6 +96,9 @@ impl FastPathCache {
             FragmentBody::LogStreams(query) if query.detail == StreamDetail::Labels => self
                 .hasher
                 .hash_one((hash_matchers(&query.matchers), nanos_bucket(query.start_ns, query.end_ns))),
+            FragmentBody::LogLines(query) if fragment.limits.is_background => {
+                self.hasher.hash_one((&query.query, nanos_bucket(query.start_ns, query.end_ns), query.limit))
+            }
             _ => return None,
         };
 

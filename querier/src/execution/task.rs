@@ -33,6 +33,8 @@ const TARGET_BATCH_COUNT: usize = 16;
 /// Remaining work that would take longer than this is shared with other threads. For less work, waking them
 /// costs more than it saves.
 const PARALLELISM_THRESHOLD: Duration = Duration::from_micros(400);
+/// The same for a background fragment, which leaves the other threads to users unless it would take long.
+const BACKGROUND_PARALLELISM_THRESHOLD: Duration = Duration::from_millis(200);
 /// Target maximum duration of a batch, so that its samples are still in the CPU cache when they are used.
 const MAX_BATCH_DURATION: Duration = Duration::from_micros(1_500);
 /// Maximum growth factor of the batch size after fast batches. The matching series may be concentrated on a
@@ -249,6 +251,12 @@ impl FragmentTask {
         let batch_size = match progress {
             // The first batch is small and serves to estimate the cost of the rest.
             None if self.batch_size < self.shards.len() => self.batch_size.div_ceil(4),
+            Some(progress)
+                if self.fragment.limits.is_background
+                    && progress.shards_in(MAX_BATCH_DURATION) > self.batch_size =>
+            {
+                progress.shards_in(MAX_BATCH_DURATION).min(progress.shards.saturating_mul(MAX_BATCH_GROWTH))
+            }
             Some(progress) if can_grow_batches(&self.fragment.body) => {
                 let min_size = progress.shards_in(MAX_BATCH_DURATION).clamp(1, self.batch_size);
                 progress
@@ -286,6 +294,11 @@ impl FragmentTask {
         let mut outcome = WorkerOutcome::Done;
         let mut progress: Option<WorkerProgress> = None;
         let clock = ThreadClock::start();
+        let threshold = if self.fragment.limits.is_background {
+            BACKGROUND_PARALLELISM_THRESHOLD
+        } else {
+            PARALLELISM_THRESHOLD
+        };
 
         loop {
             if progress.is_some()
@@ -327,7 +340,7 @@ impl FragmentTask {
             let elapsed = batch_start.elapsed();
             progress.get_or_insert_default().add(shards.len(), elapsed);
             self.record_batch(elapsed, used_files);
-            if elapsed * remaining as u32 > PARALLELISM_THRESHOLD * shards.len().max(1) as u32 {
+            if elapsed * remaining as u32 > threshold * shards.len().max(1) as u32 {
                 let (wall_time, cpu_time) = clock.elapsed();
                 // Low CPU time indicates disk waits only if the batch read stored blocks. Otherwise the
                 // worker was waiting for a CPU, and I/O threads would only add contention.
@@ -388,6 +401,7 @@ impl FragmentTask {
         let reader = self.store.reader(shards, &self.tenant, self.fragment.horizon_ms);
         let reader = reader
             .with_pause_hook(fair_scheduler::yield_if_throttled)
+            .with_background(self.fragment.limits.is_background)
             .with_downsampling(self.downsampling.clone())
             .with_cancel(Arc::clone(&self.cancelled))
             .with_cold_reads(self.cold_reads.clone());

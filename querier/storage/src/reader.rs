@@ -129,6 +129,15 @@ impl StoreReader {
         self
     }
 
+    /// Sets whether the reader serves a periodic query, which must not make the store's memory grow. Small span buffers
+    /// then stay unsealed. The blocks with the labels of series bypass the block cache, because the read cache has the few
+    /// series that the query selects from each block.
+    #[must_use]
+    pub fn with_background(mut self, is_background: bool) -> Self {
+        self.io_policy.is_background = is_background;
+        self
+    }
+
     /// Makes the reader part of one attempt of a query, which limits and counts its reads from cold storage.
     #[must_use]
     pub fn with_cold_reads(mut self, attempt: Option<Arc<ColdReads>>) -> Self {

@@ -187,7 +187,8 @@ impl Inspector {
         state: &mut InspectedTenant,
     ) -> Result<Vec<Incident>, Error> {
         let now_ms = now_ms();
-        let session = CorrelationSession::for_all_clusters(&self.engine, tenant.clone(), now_ms);
+        let session =
+            CorrelationSession::for_all_clusters(&self.engine, tenant.clone(), now_ms).in_background();
 
         // The previous inspector has sent alerts for the open incidents, and this update may already resolve them.
         let known = incidents::load(&session).await?;

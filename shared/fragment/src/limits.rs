@@ -17,6 +17,10 @@ pub struct QueryLimits {
     /// samples that it reads. Older releases ignore this field, and count all samples.
     #[serde(default, skip_serializing_if = "is_default")]
     pub exempts_aggregations: bool,
+    /// Whether nobody waits for the result, so that low CPU and memory usage matter more than latency. Older releases
+    /// ignore this field.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_background: bool,
 }
 
 impl Default for QueryLimits {
@@ -26,6 +30,7 @@ impl Default for QueryLimits {
             max_series: 2_000_000,
             max_bytes: 512 << 20,
             exempts_aggregations: false,
+            is_background: false,
         }
     }
 }

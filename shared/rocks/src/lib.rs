@@ -172,6 +172,16 @@ impl RocksDb {
         self.convert_result(self.db.get_pinned_cf(&self.family_handle(family)?, key))
     }
 
+    /// Like [`RocksDb::get`], but does not fill the block cache.
+    ///
+    /// # Errors
+    /// See [`RocksDb::get`].
+    pub fn get_uncached(&self, family: &str, key: &[u8]) -> Result<Option<PinnedValue<'_>>, Error> {
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        self.convert_result(self.db.get_pinned_cf_opt(&self.family_handle(family)?, key, &options))
+    }
+
     /// Visits the key-value pairs in `[from, to)` in order, until the visitor returns `false`.
     ///
     /// # Errors

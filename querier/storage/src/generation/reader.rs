@@ -63,6 +63,7 @@ pub(crate) struct IoPolicy {
     /// If set, the reader must not read files and must finish by this time.
     pub(crate) deadline: Option<Instant>,
     pub(crate) cold: ReaderColdState,
+    pub(crate) is_background: bool,
     has_needed_files: AtomicBool,
     check_count: AtomicU8,
 }
@@ -200,7 +201,24 @@ impl<'a> GenerationReader<'a> {
     }
 
     pub(crate) fn get(&self, family: &str, key: &[u8]) -> Result<Option<StoredValue<'a>>, Error> {
-        let value = self.attribute_corruption(self.source()?.get(family, key))?;
+        self.get_with_cache(family, key, true)
+    }
+
+    fn get_with_cache(
+        &self,
+        family: &str,
+        key: &[u8],
+        fills_cache: bool,
+    ) -> Result<Option<StoredValue<'a>>, Error> {
+        let result = match self.source()? {
+            GenerationSource::Local(rocks) if !fills_cache => rocks
+                .get_uncached(family, key)
+                .map(|value| value.map(StoredValue::Local))
+                .map_err(Error::from),
+            source => source.get(family, key),
+        };
+
+        let value = self.attribute_corruption(result)?;
         self.bytes_read.fetch_add(value.as_ref().map_or(0, |value| value.len() as u64), Ordering::Relaxed);
         Ok(value)
     }
@@ -212,7 +230,9 @@ impl<'a> GenerationReader<'a> {
         number: u32,
     ) -> Result<StoredValue<'a>, Error> {
         let key = keys::block(self.prefix(), section, number);
-        self.get(family, &key)?
+        let skips_cache = section == KeySection::Series
+            && self.context.io_policy.is_some_and(|policy| policy.is_background);
+        self.get_with_cache(family, &key, !skips_cache)?
             .ok_or_else(|| self.report_corruption(format!("block {number} of {section:?} is missing")))
     }
 }

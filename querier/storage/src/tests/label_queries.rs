@@ -153,3 +153,17 @@ fn repeated_label_queries_with_selectors_read_no_files() {
         }
     }
 }
+
+#[test]
+fn label_blocks_of_background_reads_bypass_the_block_cache() {
+    let node = TestNode::new();
+    let name = "x".repeat(500);
+    node.write(0, batch((0..2_000).map(|instance| series(&name, instance, &[(T0, 1.0)])).collect()));
+    node.store().flush().unwrap();
+
+    for is_background in [true, false] {
+        let reader = node.reader().with_background(is_background);
+        assert_eq!(reader.select(&[], T0, NOW_MS, u64::MAX).unwrap().len(), 2_000);
+        assert_eq!(node.store().stats().block_cache_bytes < 1_000_000, is_background);
+    }
+}
