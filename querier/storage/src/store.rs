@@ -302,8 +302,14 @@ impl Store {
         state.registry.series_by_tenant().for_each(|(tenant, series)| add(tenant, series));
 
         let memtables = state.windows.values().flat_map(|window| window.memtables());
-        let event_tenant_ids = memtables.flat_map(|memtable| memtable.tables.event_tenant_ids());
-        event_tenant_ids.filter_map(|id| state.registry.tenant_name(id)).for_each(|tenant| add(tenant, 0));
+        let mut event_tenant_ids =
+            Vec::from_iter(memtables.flat_map(|memtable| memtable.tables.event_tenant_ids()));
+        event_tenant_ids.sort_unstable();
+        event_tenant_ids.dedup();
+        event_tenant_ids
+            .into_iter()
+            .filter_map(|id| state.registry.tenant_name(id))
+            .for_each(|tenant| add(tenant, 0));
     }
 
     /// Returns the store's statistics for metrics.

@@ -252,6 +252,8 @@ pub(crate) fn decode(bytes: &[u8], seq: Seq) -> Result<Tombstone, Error> {
 #[derive(Default)]
 pub(crate) struct TombstoneSet {
     by_seq: BTreeMap<Seq, Arc<Tombstone>>,
+    /// The same tombstones by tenant, so that the cost of a query does not depend on the other tenants.
+    by_tenant: foldhash::HashMap<Tenant, BTreeMap<Seq, Arc<Tombstone>>>,
     /// For each tenant, the time up to which traces are sampled and the tombstone that records it.
     last_sampling: BTreeMap<Tenant, (i64, Seq)>,
 }
@@ -263,6 +265,10 @@ impl TombstoneSet {
             let last = self.last_sampling.entry(tombstone.tenant.clone()).or_insert(progress);
             *last = progress.max(*last);
         }
+        self.by_tenant
+            .entry(tombstone.tenant.clone())
+            .or_default()
+            .insert(tombstone.seq, Arc::clone(&tombstone));
         self.by_seq.insert(tombstone.seq, tombstone);
     }
 
@@ -326,7 +332,7 @@ impl TombstoneSet {
         from_ms: i64,
         until_ms: i64,
     ) -> PendingSampling {
-        PendingSampling::new(self.iter(), tenant, applied_through, from_ms, until_ms)
+        PendingSampling::new(self.for_tenant(tenant), tenant, applied_through, from_ms, until_ms)
     }
 
     /// Returns whether this is the sampling tombstone with the latest end time of its tenant.
@@ -357,11 +363,21 @@ impl TombstoneSet {
     }
 
     pub(crate) fn remove(&mut self, seq: Seq) {
-        if let Some(tombstone) = self.by_seq.remove(&seq)
-            && self.is_last_sampling(&tombstone)
-        {
+        let Some(tombstone) = self.by_seq.remove(&seq) else { return };
+        if self.is_last_sampling(&tombstone) {
             self.last_sampling.remove(&tombstone.tenant);
         }
+
+        let own = self.by_tenant.entry(tombstone.tenant.clone()).or_default();
+        own.remove(&seq);
+        if own.is_empty() {
+            self.by_tenant.remove(&tombstone.tenant);
+        }
+    }
+
+    /// Iterates over the tombstones of a tenant in WAL order.
+    pub(crate) fn for_tenant(&self, tenant: &Tenant) -> impl Iterator<Item = &Arc<Tombstone>> {
+        self.by_tenant.get(tenant).into_iter().flat_map(BTreeMap::values)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -380,20 +396,16 @@ impl TombstoneSet {
 
     /// Returns a matcher for the tombstones that may hide a tenant's samples in `[from_ms, until_ms]`.
     pub(crate) fn for_samples(&self, tenant: &Tenant, from_ms: i64, until_ms: i64) -> TombstoneMatcher {
-        let is_applicable = |tombstone: &&Arc<Tombstone>| {
-            tombstone.tenant == *tenant && tombstone.may_hide(Seq(0), from_ms, until_ms)
-        };
-        TombstoneMatcher::new(self.iter().filter(is_applicable).cloned().collect())
+        let is_applicable = |tombstone: &&Arc<Tombstone>| tombstone.may_hide(Seq(0), from_ms, until_ms);
+        TombstoneMatcher::new(self.for_tenant(tenant).filter(is_applicable).cloned().collect())
     }
 
     /// Returns the tombstones that may hide a tenant's log records in `[from_ms, until_ms]`.
     pub(crate) fn for_logs(&self, tenant: &Tenant, from_ms: i64, until_ms: i64) -> Vec<Arc<Tombstone>> {
         let is_applicable = |tombstone: &&Arc<Tombstone>| {
-            tombstone.deletion.log_query.is_some()
-                && tombstone.tenant == *tenant
-                && tombstone.may_hide(Seq(0), from_ms, until_ms)
+            tombstone.deletion.log_query.is_some() && tombstone.may_hide(Seq(0), from_ms, until_ms)
         };
-        self.iter().filter(is_applicable).cloned().collect()
+        self.for_tenant(tenant).filter(is_applicable).cloned().collect()
     }
 
     /// Returns the tombstones up to and including entry `seq`.

@@ -1,6 +1,5 @@
 //! The in-memory log records of one window.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::LogDeleteFilter;
@@ -9,6 +8,7 @@ use super::segment::{BufferedChunk, LogSegment};
 use super::stream_times::StreamBounds;
 use crate::Error;
 use crate::catalog::CatalogBuilder;
+use crate::fast_map::FastMap;
 use crate::segments::{DataSize, SegmentContents, SegmentList};
 
 /// The log data of a memtable.
@@ -16,7 +16,7 @@ use crate::segments::{DataSize, SegmentContents, SegmentList};
 pub(crate) struct LogTable {
     /// Each tenant's records. Readers and clones of the table share the lists, so a delete replaces a list
     /// instead of modifying it.
-    pub(crate) tenants: BTreeMap<u32, Arc<SegmentList<LogSegment>>>,
+    pub(crate) tenants: FastMap<u32, Arc<SegmentList<LogSegment>>>,
     /// The catalog records of the log records in this window.
     pub(crate) catalog: CatalogBuilder,
     /// The estimated memory usage in bytes, excluding the catalog.

@@ -9,6 +9,7 @@ use foldhash::HashMap;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use roaring::RoaringBitmap;
+use smallvec::SmallVec;
 use tricord_model::codec::{CodecError, Writer};
 use tricord_model::{Epoch, Labels, Matcher, Tenant};
 
@@ -62,7 +63,8 @@ impl TenantSeries {
 pub(crate) struct SeriesRegistry {
     tenants: Vec<TenantSeries>,
     /// Indexes into `tenants`. Clients choose tenant names, so this map uses a randomly keyed hash.
-    tenant_numbers: HashMap<Tenant, u32>,
+    /// Short names are inline, which saves every query a cache miss per shard.
+    tenant_numbers: HashMap<SmallVec<[u8; 16]>, u32>,
     slots: PagedVec<Option<HeadSeries>>,
     free_slots: Vec<u32>,
     /// The ID that corresponds to slot 0. Until a series is removed, the slot of a series is usually its ID
@@ -95,13 +97,13 @@ impl SeriesRegistry {
         }
         let number = self.tenants.len() as u32;
         self.tenants.push(TenantSeries { name: name.clone(), ..TenantSeries::default() });
-        self.tenant_numbers.insert(name.clone(), number);
+        self.tenant_numbers.insert(name.as_str().as_bytes().into(), number);
         number
     }
 
     /// Returns the number of a tenant, or `None` if it has none yet.
     pub(crate) fn find_tenant(&self, name: &Tenant) -> Option<u32> {
-        self.tenant_numbers.get(name).copied()
+        self.tenant_numbers.get(name.as_str().as_bytes()).copied()
     }
 
     /// Returns the number of a tenant's series that are not evicted.

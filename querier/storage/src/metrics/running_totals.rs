@@ -19,6 +19,8 @@ use crate::fast_map::FastMap;
 
 /// The index of a series that has no total. It is beyond the end of any list.
 const NO_TOTAL: u32 = u32::MAX;
+/// The lists of totals in flight keep this capacity, so that the entries of small tenants allocate nothing.
+const RETAINED_CAPACITY: usize = 56;
 
 /// The total of the series `id` after the entry `seq`.
 struct AppliedTotal {
@@ -149,10 +151,10 @@ impl RunningTotals {
 
         // One entry can update every series, so spare capacity could take more memory than the totals.
         if self.replaced.capacity() > 4 * self.replaced.len() {
-            self.replaced.shrink_to_fit();
+            self.replaced.shrink_to(RETAINED_CAPACITY);
         }
         if self.validated.capacity() > 4 * self.validated.len() {
-            self.validated.shrink_to_fit();
+            self.validated.shrink_to(RETAINED_CAPACITY);
         }
     }
 

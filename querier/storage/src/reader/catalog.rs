@@ -111,9 +111,11 @@ impl StoreReader {
     ) -> Result<(), Error> {
         self.check_cancel()?;
         let shard = self.lock_shard(handle)?;
-        let tombstones = shard.tombstones.iter().chain(&self.log_retention_tombstones).filter(|tombstone| {
-            tombstone.tenant == self.tenant && tombstone.may_hide(Seq(0), range.from_ms, range.until_ms)
-        });
+        let tombstones = shard
+            .tombstones
+            .for_tenant(&self.tenant)
+            .chain(&self.log_retention_tombstones)
+            .filter(|tombstone| tombstone.may_hide(Seq(0), range.from_ms, range.until_ms));
         let deletes: Vec<_> =
             tombstones.filter_map(|tombstone| RecordDelete::from_tombstone(tombstone)).collect();
 

@@ -13,6 +13,7 @@ use super::chunk::SpanChunk;
 use super::long_spans::LongSpan;
 use super::segment::SpanSegments;
 use crate::catalog::CatalogBuilder;
+use crate::fast_map::FastMap;
 use crate::segments::DataSize;
 
 /// A chunk is compressed only if its list stays below this size. The chunks of a larger list are usually sealed soon.
@@ -22,7 +23,7 @@ const SMALL_LIST_BYTES: usize = 16 << 10;
 #[derive(Clone, Default)]
 pub(crate) struct SpanTable {
     /// Spans by tenant.
-    pub(crate) spans: BTreeMap<u32, Arc<SpanSegments>>,
+    pub(crate) spans: FastMap<u32, Arc<SpanSegments>>,
     /// Long spans by tenant. They are also in `spans`.
     pub(crate) long_spans: BTreeMap<u32, Vec<LongSpan>>,
     /// The catalog records of the spans.
