@@ -130,6 +130,10 @@ impl TenantLimiter {
 pub fn rate_charges(tenant: &Tenant, limits: &TenantLimits, counts: &RequestCounts) -> Vec<RateCharge> {
     let TenantLimits { rate, burst, span_rate, log_rate, profile_rate, .. } = *limits;
     let name = tenant.as_str();
+    if rate <= 0.0 && span_rate <= 0.0 && log_rate <= 0.0 && profile_rate <= 0.0 {
+        return Vec::new();
+    }
+
     let signal_charge = |signal: &str, rate, items, item_description, setting| RateCharge {
         bucket: format!("{name}#{signal}"),
         limit: TokenRate::with_burst_seconds(rate, 10.0),
