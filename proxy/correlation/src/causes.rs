@@ -61,7 +61,7 @@ use crate::session::CorrelationSession;
 pub use failure_text::shorten;
 pub use harm::{TIME_WEIGHT, WORST_ENTRY_WEIGHT};
 use investigation::Investigation;
-use periods::AnalysisPeriods;
+use periods::{AnalysisPeriods, align_baseline};
 pub use periods::{MIN_STEP_MS, default_baseline, history_of};
 use request_analysis::RequestAnalysis;
 
@@ -85,6 +85,10 @@ pub struct AnalysisHints {
     pub recoveries_ms: Vec<i64>,
     /// Whether health metrics matter only if requests have a symptom.
     pub needs_symptom: bool,
+    /// Whether the analysis repeats every minute. The default baseline then moves less often, and its spans are cached.
+    pub is_periodic: bool,
+    /// Whether all metrics are derived from spans that are stored too.
+    pub has_only_span_metrics: bool,
 }
 
 /// The problem to explain.
@@ -240,13 +244,20 @@ pub async fn analyze_entities(
         .filter(|entry| !entry.is_span_metrics() && !entry.resource.service.is_empty());
     let known: BTreeSet<ServiceId> = entries.map(|entry| ServiceId::from(&entry.resource)).collect();
 
-    let baseline =
-        request.baseline.unwrap_or_else(|| default_baseline(after_lead, directory, &request.service));
+    let baseline = request.baseline.unwrap_or_else(|| {
+        let exact = default_baseline(after_lead, directory, &request.service);
+        if request.hints.is_periodic { align_baseline(exact) } else { exact }
+    });
     let periods = AnalysisPeriods::new(window, baseline, after_lead.start_ms)
         .with_recoveries(&request.hints.recoveries_ms);
 
     let timeline = periods.timeline.clone();
-    let mut reader = SystemReader::new(session, &request.definitions, directory, &timeline).await?;
+    let mut reader = if request.hints.has_only_span_metrics {
+        SystemReader::without_metrics(session, &request.definitions, directory, &timeline)
+    } else {
+        SystemReader::new(session, &request.definitions, directory, &timeline).await?
+    };
+    reader.is_periodic = request.hints.is_periodic;
     reader.scope = request.hints.services.as_ref();
     if depth == AnalysisDepth::Routine {
         reader = reader.without_repeated_spans();

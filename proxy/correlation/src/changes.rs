@@ -15,7 +15,7 @@ use tricord_api::types::changes::ChangesReport;
 use tricord_model::is_compatible;
 use tricord_proxy_engine::Error;
 
-use crate::period::Period;
+use crate::period::{MINUTE_MS, Period};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 
@@ -23,6 +23,9 @@ pub use detected::{entry_query, split_image};
 pub use merge::{MAX_REPORT_DISTANCE_MS, is_same_version};
 pub use recorded::{NewChange, record_change};
 pub use tricord_api::types::changes::Change;
+
+/// An incident needs the changes before its onset, so they start this much earlier than those of its window.
+const SHARED_LEAD_MS: i64 = 30 * MINUTE_MS;
 
 /// Returns the recorded and detected changes of all services in the period, newest first.
 ///
@@ -46,6 +49,29 @@ pub async fn list_changes(session: &CorrelationSession<'_>, period: Period) -> R
     session.reserve(changes.iter().map(Change::memory_bytes).sum())?;
     changes.sort_by(|a, b| b.time_ms.cmp(&a.time_ms).then_with(|| a.sort_key().cmp(&b.sort_key())));
     Ok(changes)
+}
+
+/// Like [`list_changes`], but the calls of one inspection usually share one result.
+///
+/// # Errors
+/// Same as [`list_changes`].
+#[tricord_runtime::boxed_future]
+pub async fn list_shared_changes(
+    session: &CorrelationSession<'_>,
+    period: Period,
+) -> Result<Vec<Change>, Error> {
+    if session.recent_changes.get().is_none() {
+        let shared = period.widen(SHARED_LEAD_MS, 0);
+        let changes = list_changes(session, shared).await?;
+        session.recent_changes.get_or_init(|| (shared, changes));
+    }
+
+    match session.recent_changes.get() {
+        Some((shared, changes)) if shared.start_ms <= period.start_ms && shared.end_ms == period.end_ms => {
+            Ok(changes.iter().filter(|change| change.time_ms >= period.start_ms).cloned().collect())
+        }
+        _ => list_changes(session, period).await,
+    }
 }
 
 /// Returns only the changes that were recorded through the API, newest first. Unlike [`list_changes`], it reads

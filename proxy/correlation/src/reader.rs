@@ -58,6 +58,8 @@ pub struct SystemReader<'a> {
     metric_names: Arc<BTreeSet<String>>,
     /// If set, the metrics of other services may be omitted.
     pub(crate) scope: Option<&'a BTreeSet<ServiceId>>,
+    /// Whether the reader belongs to the analysis of an inspection, so that later ones have the same first segment.
+    pub(crate) is_periodic: bool,
     /// Whether the rates of health metrics fall back to longer ranges, which doubles their cost.
     pub expects_rare_samples: bool,
     /// The main metrics of the definitions that fall back even without `expects_rare_samples`.
@@ -129,6 +131,7 @@ impl<'a> SystemReader<'a> {
             timeline,
             metric_names: Arc::default(),
             scope: None,
+            is_periodic: false,
             expects_rare_samples: false,
             rare_metrics: &[],
         }
@@ -142,19 +145,21 @@ impl<'a> SystemReader<'a> {
     /// Ignores the metrics if all of them are derived from spans that are stored too.
     #[must_use]
     pub fn without_repeated_spans(mut self) -> Self {
-        let entries = |signal| self.directory.entries().iter().filter(move |entry| entry.signal == signal);
-        let traced: BTreeSet<&String> =
-            entries(Signal::Traces).map(|entry| &entry.resource.service).collect();
         let is_derived =
             |name: &String| name.starts_with(SPAN_METRICS_PREFIX) || name.starts_with(SERVICE_GRAPH_PREFIX);
 
-        if !traced.is_empty()
-            && self.metric_names.iter().all(is_derived)
-            && entries(Signal::Metrics).all(|entry| traced.contains(&entry.resource.service))
-        {
+        if self.metric_names.iter().all(is_derived) && self.are_all_services_traced() {
             self.metric_names = Arc::default();
         }
         self
+    }
+
+    /// Returns whether there are spans, and every service with metrics has some.
+    pub fn are_all_services_traced(&self) -> bool {
+        let entries = |signal| self.directory.entries().iter().filter(move |entry| entry.signal == signal);
+        let traced: BTreeSet<&String> =
+            entries(Signal::Traces).map(|entry| &entry.resource.service).collect();
+        !traced.is_empty() && entries(Signal::Metrics).all(|entry| traced.contains(&entry.resource.service))
     }
 
     /// Returns whether any metric has series.

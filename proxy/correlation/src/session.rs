@@ -35,6 +35,7 @@ use tricord_trace_analysis::analysis::MAX_INLINE_SPANS;
 use tricord_traceql::ast::Body;
 use tricord_traceql::metric::{PartialSeries, TimeSeries};
 
+use crate::changes::Change;
 use crate::period::Period;
 pub use profiles::ProfileSelection;
 pub(crate) use span_counts::SpanGroup;
@@ -55,6 +56,8 @@ pub struct CorrelationSession<'a> {
     validated: Arc<Mutex<BTreeSet<Signal>>>,
     /// The operations of the window that an inspection checks, which its analyses read again.
     shared_operations: OnceLock<operations::SharedOperations>,
+    /// The changes of a period, which the analyses and the incidents of one inspection share.
+    pub(crate) recent_changes: OnceLock<(Period, Vec<Change>)>,
 }
 
 /// The ways in which a session's result is incomplete. The caller must report them.
@@ -85,6 +88,7 @@ impl<'a> CorrelationSession<'a> {
             memory: Mutex::default(),
             validated: Arc::default(),
             shared_operations: OnceLock::new(),
+            recent_changes: OnceLock::new(),
         }
     }
 

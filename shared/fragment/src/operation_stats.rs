@@ -8,6 +8,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tricord_model::Labels;
 
+/// Spans are related only to the spans that start at most this long before or after a query's time range.
+pub const JOIN_MARGIN_NS: u64 = 30_000_000_000;
+
 /// The resource attributes that identify the service of a [`Callee`].
 pub const SERVICE_ATTRIBUTES: [&str; 5] = [
     "service.name",

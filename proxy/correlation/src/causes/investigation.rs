@@ -17,7 +17,7 @@ use super::summary::describe_change;
 use super::suspect::{BlameContext, HarmfulSymptom, Suspect, target_entity};
 use super::symptom::{Symptom, SymptomKind};
 use super::{AnalysisDepth, behavior, cpu_profile, error_logs, event_findings, metric_anomalies, restarts};
-use crate::changes::list_changes;
+use crate::changes::{list_changes, list_shared_changes};
 use crate::log_fields::level_filter;
 use crate::period::{MINUTE_MS, Period};
 use crate::reader::{
@@ -324,7 +324,13 @@ impl<'a> Investigation<'a> {
         let start_ms = periods
             .step_start_ms(periods.first_recent_step)
             .min(periods.window.widen(MAX_CHANGE_AGE_MS, 0).start_ms);
-        let changes = list_changes(session, Period { start_ms, ..periods.window }).await;
+        let period = Period { start_ms, ..periods.window };
+        let changes = if self.reader.is_periodic {
+            list_shared_changes(session, period).await
+        } else {
+            list_changes(session, period).await
+        };
+
         let mut changes = session.skip_over_limit("changes", changes)?.unwrap_or_default();
         changes.retain(|change| suspects.iter().any(|suspect| change.service.matches(&suspect.service())));
         Ok(changes)

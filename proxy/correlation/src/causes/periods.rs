@@ -19,6 +19,8 @@ const DEFAULT_BASELINE_MS: i64 = 60 * MINUTE_MS;
 const LEAD_MS: i64 = 30 * MINUTE_MS;
 /// With less history before the lead, the default baseline is the older half of the history.
 const MIN_DEFAULT_BASELINE_MS: i64 = 10 * MINUTE_MS;
+/// An aligned baseline moves at this interval.
+const ALIGNMENT_MS: i64 = 5 * MINUTE_MS;
 /// The most spans that are read from each period. More spans are sampled.
 const MAX_BASELINE_SPANS: u64 = 70_000;
 const MAX_LEAD_SPANS: u64 = 30_000;
@@ -52,6 +54,13 @@ pub fn default_baseline(window: Period, directory: &EntityDirectory, service: &S
         window.start_ms
     };
     Period { start_ms, end_ms }
+}
+
+/// Shortens a default baseline so that it stays the same for several minutes, unless too little would remain.
+pub(super) fn align_baseline(baseline: Period) -> Period {
+    let end_ms = baseline.end_ms - baseline.end_ms % ALIGNMENT_MS;
+    let start_ms = baseline.start_ms.max(end_ms - DEFAULT_BASELINE_MS + ALIGNMENT_MS);
+    if end_ms - start_ms >= MIN_DEFAULT_BASELINE_MS { Period { start_ms, end_ms } } else { baseline }
 }
 
 /// The steps that an analysis compares.
@@ -125,5 +134,21 @@ impl AnalysisPeriods {
 
     pub(super) fn baseline_steps(&self) -> impl Iterator<Item = usize> + Clone {
         (0..self.first_recent_step).filter(|step| self.is_baseline[*step])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn aligned_baseline_is_stable_and_within_the_exact_one() {
+        let minutes =
+            |[start, end]: [i64; 2]| Period { start_ms: start * MINUTE_MS, end_ms: end * MINUTE_MS };
+        for (exact, aligned) in
+            [([40, 100], [45, 100]), ([44, 104], [45, 100]), ([83, 104], [83, 100]), ([93, 104], [93, 104])]
+        {
+            assert_eq!(align_baseline(minutes(exact)), minutes(aligned));
+        }
     }
 }

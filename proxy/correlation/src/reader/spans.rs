@@ -91,6 +91,10 @@ async fn read_segment(
         ..OperationStatsQuery::default()
     };
 
+    if reader.is_periodic && segment.steps.start == 0 {
+        return reader.session.read_cached_operations(query, segment.max_spans).await;
+    }
+
     let is_inspected_window = options.is_for_causes && reader.timeline.segments.len() == 1;
     reader.session.read_shared_operations(query, segment.max_spans, is_inspected_window).await
 }

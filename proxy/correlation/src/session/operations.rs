@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use tricord_fragment::LabelQuery;
-use tricord_fragment::operation_stats::OperationStatsQuery;
-use tricord_model::METRIC_NAME;
+use tricord_fragment::operation_stats::{JOIN_MARGIN_NS, OperationStatsQuery};
+use tricord_model::{METRIC_NAME, Signal};
 use tricord_proxy_engine::operation_stats::{SampledOperations, read_operations};
+use tricord_proxy_engine::summary_reuse::SummaryKey;
 use tricord_proxy_engine::{Error, lookup};
 
 use super::CorrelationSession;
-use crate::period::Period;
+use crate::period::{NANOS_PER_MS, Period};
 
 /// A query with its result.
 pub(super) struct SharedOperations {
@@ -54,6 +55,30 @@ impl CorrelationSession<'_> {
                 clusters: Arc::clone(&clusters),
             });
         }
+        Ok(clusters)
+    }
+
+    /// Like [`Self::read_operations`], but caches the result as a summary. Only the times of such queries may differ.
+    pub(crate) async fn read_cached_operations(
+        &self,
+        query: OperationStatsQuery,
+        max_spans: u64,
+    ) -> Result<Arc<[SampledOperations]>, Error> {
+        let end_ns = query.start_ns + query.step_ns * u64::from(query.steps) + JOIN_MARGIN_NS;
+        let key = SummaryKey {
+            name: format!("{} steps of operations from {}", query.steps, query.start_ns),
+            signals: vec![Signal::Traces],
+            end_ms: end_ns as i64 / NANOS_PER_MS,
+        };
+
+        let fork = self.fork();
+        let heap_bytes = |sample: &SampledOperations| sample.stats.memory_bytes() as usize;
+        let read = Box::pin(fork.read_operations(query, max_spans));
+        let clusters = self.load_sized_summary(key, &heap_bytes, &fork, read).await?;
+        drop(fork);
+
+        // The cache may evict the summary while it is in use.
+        self.reserve(clusters.iter().map(heap_bytes).sum::<usize>() as u64)?;
         Ok(clusters)
     }
 

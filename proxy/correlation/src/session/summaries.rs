@@ -27,6 +27,7 @@ impl CorrelationSession<'_> {
             memory: Mutex::default(),
             validated: Arc::clone(&self.validated),
             shared_operations: OnceLock::new(),
+            recent_changes: OnceLock::new(),
         }
     }
 
@@ -76,12 +77,23 @@ impl CorrelationSession<'_> {
         fork: &CorrelationSession<'_>,
         compute: BoxFuture<'_, Result<Vec<T>, Error>>,
     ) -> Result<Arc<[T]>, Error> {
+        self.load_sized_summary(key, &|_| heap_bytes, fork, compute).await
+    }
+
+    /// Like [`Self::load_summary`], for items of different sizes.
+    pub(super) async fn load_sized_summary<T: Send + Sync + 'static>(
+        &self,
+        key: SummaryKey,
+        heap_bytes: &(dyn Fn(&T) -> usize + Sync),
+        fork: &CorrelationSession<'_>,
+        compute: BoxFuture<'_, Result<Vec<T>, Error>>,
+    ) -> Result<Arc<[T]>, Error> {
         let handle = self.find_summary(key).await?;
         let summary = if let Some(cached) = handle.get::<CachedSummary<T>>() {
             cached
         } else {
             let items: Arc<[T]> = compute.await?.into();
-            let bytes = items.len() * (size_of::<T>() + heap_bytes);
+            let bytes = items.iter().map(|item| size_of::<T>() + heap_bytes(item)).sum();
             let summary = Arc::new(CachedSummary { items, outcome: fork.outcome.lock().clone() });
             if !fork.has_outage() {
                 handle.store(summary.clone(), bytes, summary.outcome.warnings.is_empty());

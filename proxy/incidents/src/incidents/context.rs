@@ -4,7 +4,7 @@ use tricord_api::types::changes::Change;
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_api::types::incidents::{Incident, IncidentAlert, IncidentEventKind};
 use tricord_correlation::alerts::AlertCatalog;
-use tricord_correlation::changes::{MAX_REPORT_DISTANCE_MS, list_changes};
+use tricord_correlation::changes::{MAX_REPORT_DISTANCE_MS, list_shared_changes};
 use tricord_correlation::period::{DAY_MS, HOUR_MS, MINUTE_MS, Period};
 use tricord_correlation::reader::{host_name, service_entity};
 use tricord_correlation::resource::ServiceId;
@@ -110,7 +110,7 @@ pub(super) async fn load(
 
     let period = Period { start_ms: onset_s * 1000, end_ms: time_ms }.widen(CHANGE_LEAD_MS, 0);
     let changes =
-        session.skip_over_limit("changes", list_changes(session, period).await)?.unwrap_or_default();
+        session.skip_over_limit("changes", list_shared_changes(session, period).await)?.unwrap_or_default();
 
     let mut catalog = None;
     let mut contexts = Vec::new();

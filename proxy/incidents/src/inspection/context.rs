@@ -172,6 +172,14 @@ impl<'a> InspectionContext<'a> {
         })
     }
 
+    /// Returns whether the metrics of the window and of its recent history only repeat stored spans.
+    pub(super) fn has_only_span_metrics(&self) -> bool {
+        let entries = self.resources.directory.entries().iter();
+        !self.reader.has_metrics()
+            && entries.filter(|entry| entry.signal == Signal::Metrics).all(CatalogEntry::is_span_metrics)
+            && self.reader.are_all_services_traced()
+    }
+
     /// Returns the open incident that has the problem of a finding.
     pub(super) fn find_incident(&self, finding: &Finding) -> Option<&Incident> {
         self.incidents.iter().find(|incident| is_open(incident) && has_finding(incident, finding))

@@ -80,8 +80,10 @@ async fn find_causes(
     context: &InspectionContext<'_>,
     changed: &[&ServiceId],
     baseline: Option<Period>,
-    needs_symptom: bool,
+    hints: AnalysisHints,
 ) -> Result<Vec<Cause>, Error> {
+    let is_in_directory =
+        baseline.is_none_or(|own| own.start_ms >= history_of(context.window, None).start_ms);
     let hints = AnalysisHints {
         services: (!context.resources.directory.is_small()).then(|| list_connected(context, changed)),
         recoveries_ms: context
@@ -89,7 +91,8 @@ async fn find_causes(
             .iter()
             .filter_map(|incident| Some(incident.recovered_s? * 1000))
             .collect(),
-        needs_symptom,
+        has_only_span_metrics: is_in_directory && context.has_only_span_metrics(),
+        ..hints
     };
     let request = CausesRequest {
         service: ServiceId::default(),
@@ -102,7 +105,7 @@ async fn find_causes(
     };
 
     let depth = AnalysisDepth::Routine;
-    let analysis = if baseline.is_none_or(|own| own.start_ms >= history_of(context.window, None).start_ms) {
+    let analysis = if is_in_directory {
         analyze_entities(context.session, &request, depth, &context.resources.directory).await?
     } else {
         analyze_system(context.session, &request, depth).await?
@@ -118,24 +121,24 @@ async fn explain_changes(
     needs_symptom: bool,
 ) -> Result<Vec<Finding>, Error> {
     let services = &rater.context.services;
-    let findings =
-        find_causes(rater.context, changed, baseline, needs_symptom).await?.into_iter().map(|cause| {
-            let is_caller =
-                |service| services.get(service).is_some_and(|sums| sums.callees.contains(&cause.service));
-            let is_adjacent = changed.iter().any(|service| **service == cause.service || is_caller(*service));
+    let hints = AnalysisHints { needs_symptom, is_periodic: true, ..AnalysisHints::default() };
+    let findings = find_causes(rater.context, changed, baseline, hints).await?.into_iter().map(|cause| {
+        let is_caller =
+            |service| services.get(service).is_some_and(|sums| sums.callees.contains(&cause.service));
+        let is_adjacent = changed.iter().any(|service| **service == cause.service || is_caller(*service));
 
-            // The caller of a failing database must keep its baseline too, even if it handles the failures.
-            let service = service_entity(&cause.service);
-            let mut finding = to_finding(cause);
-            if finding.nearest_service().is_none() && finding.check == Indicator::Failures.check_name() {
-                finding.path.insert(0, service);
-            }
+        // The caller of a failing database must keep its baseline too, even if it handles the failures.
+        let service = service_entity(&cause.service);
+        let mut finding = to_finding(cause);
+        if finding.nearest_service().is_none() && finding.check == Indicator::Failures.check_name() {
+            finding.path.insert(0, service);
+        }
 
-            if is_adjacent || changed.iter().any(|service| involves(&finding, service)) {
-                rater.rate(&mut finding);
-            }
-            finding
-        });
+        if is_adjacent || changed.iter().any(|service| involves(&finding, service)) {
+            rater.rate(&mut finding);
+        }
+        finding
+    });
     Ok(findings.collect())
 }
 
@@ -227,8 +230,8 @@ async fn add_deviations(rater: &SeverityRater<'_>, findings: &mut Vec<Finding>, 
     let callers = Vec::from_iter(deviations.iter().filter(|one| has_calls(one)).map(|one| one.service));
     if !callers.is_empty() {
         let end_ms = context.window.end_ms - DAY_MS;
-        let causes =
-            find_causes(context, &callers, Some(Period { start_ms: end_ms - HOUR_MS, end_ms }), false).await;
+        let yesterday = Period { start_ms: end_ms - HOUR_MS, end_ms };
+        let causes = find_causes(context, &callers, Some(yesterday), AnalysisHints::default()).await;
         added.extend(
             context.session.skip_failed("the comparison with yesterday", causes).into_iter().map(to_finding),
         );

@@ -15,7 +15,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tricord_fragment::operation_stats::{OperationStats, OperationStatsQuery};
+use tricord_fragment::operation_stats::{JOIN_MARGIN_NS, OperationStats, OperationStatsQuery};
 use tricord_fragment::{FragmentStats, QueryLimits};
 use tricord_storage::StoreReader;
 use tricord_storage::traces::BlockPredicate;
@@ -26,9 +26,6 @@ use super::span_reader::SpanReader;
 use aggregator::OperationAggregator;
 use request_counter::RequestCounter;
 use span_facts::SpanFacts;
-
-/// Spans are related only to the spans that start at most this long before or after the query's time range.
-const JOIN_MARGIN_NS: u64 = 30_000_000_000;
 
 /// The state of a query, which all of its batches share.
 pub(crate) struct OperationScan {
