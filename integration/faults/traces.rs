@@ -11,7 +11,8 @@ use super::{BINARY, TIMEOUT, check_healthy, ingester_and_proxy};
 
 /// The number of concurrent senders.
 const SENDERS: usize = 3;
-const SPANS_PER_S_PER_SENDER: f64 = 1_000.0;
+/// The verification searches all spans for each part, so its cost is quadratic in the rate and in the duration of the kills.
+const SPANS_PER_S_PER_SENDER: f64 = if cfg!(debug_assertions) { 250.0 } else { 1_000.0 };
 
 /// Kills processes in turn while spans arrive. Flushes and compactions in between split traces across
 /// memtables and generations.
