@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use tricord_model::Tenant;
 use tricord_wire::proto::metadata as pb;
 
 /// Time after which a process without a new heartbeat is removed.
@@ -14,8 +15,6 @@ const MAX_PROCESSES: usize = 4096;
 const MAX_STRING_BYTES: usize = 256;
 /// Maximum number of secrets whose last use is tracked.
 const MAX_TRACKED_SECRETS: usize = 100_000;
-/// Maximum number of tenants in the cluster status.
-const MAX_TENANTS: usize = 10_000;
 /// Maximum number of warnings in the cluster status.
 pub(crate) const MAX_WARNINGS: usize = 100;
 const MAX_LISTED_ADDRESSES: usize = 5;
@@ -159,10 +158,10 @@ pub(crate) fn aggregate_tenant_usage<'a>(
     }
     let with_name = |(tenant, sum): (&str, pb::TenantUse)| pb::TenantUse { tenant: tenant.to_owned(), ..sum };
     let mut totals: Vec<pb::TenantUse> = totals.into_iter().map(with_name).collect();
-    if totals.len() > MAX_TENANTS {
+    if totals.len() > Tenant::MAX_REPORTED {
         let weight = |usage: &pb::TenantUse| usage.series as f64 + usage.items_per_s;
         totals.sort_by(|a, b| weight(b).total_cmp(&weight(a)));
-        totals.truncate(MAX_TENANTS);
+        totals.truncate(Tenant::MAX_REPORTED);
         totals.sort_by(|a, b| a.tenant.cmp(&b.tenant));
     }
     totals

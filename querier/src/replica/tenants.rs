@@ -13,8 +13,6 @@ use super::ReplicaManager;
 
 /// Interval between counts. With many tenants, counting takes longer than the rest of a status report.
 const COUNT_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum number of tenants in a heartbeat.
-const MAX_TENANTS: usize = 10_000;
 
 /// The latest counts and the time at which they were taken.
 #[derive(Debug, Default)]
@@ -69,9 +67,9 @@ fn count_series(replicas: &ReplicaManager) -> Vec<TenantUse> {
     let tenant =
         |(name, series): (&str, u64)| TenantUse { tenant: name.to_owned(), series, ..TenantUse::default() };
     let mut tenants: Vec<TenantUse> = by_owner.into_iter().map(tenant).collect();
-    if tenants.len() > MAX_TENANTS {
+    if tenants.len() > Tenant::MAX_REPORTED {
         tenants.sort_by_key(|usage| std::cmp::Reverse(usage.series));
-        tenants.truncate(MAX_TENANTS);
+        tenants.truncate(Tenant::MAX_REPORTED);
     }
     tenants
 }

@@ -29,8 +29,6 @@ const MAX_CONCURRENT_INSPECTIONS: usize = 2;
 /// A tenant is inspected for this long after its last data, so that the silence is found.
 const IDLE_GRACE_PERIOD: Duration = Duration::from_secs(15 * 60);
 const MAX_SNAPSHOT_ATTEMPTS: u8 = 3;
-/// The cluster status lists at most this many tenants.
-const MAX_LISTED_TENANTS: usize = 10_000;
 /// A tenant that starts to send old data has this many rounds to reach the present.
 const CATCH_UP_ROUNDS: u32 = 10;
 
@@ -130,10 +128,10 @@ impl Inspector {
                 inspectors.retain(|address| !status.without_inspection.contains(address));
                 track_active_tenants(&mut tenants, &view, &self.engine.federation(), ingestion);
 
-                if view.tenants.len() >= MAX_LISTED_TENANTS {
+                if view.tenants.len() >= Tenant::MAX_REPORTED {
                     self.failures.inc();
                     tracing::warn!(
-                        limit = MAX_LISTED_TENANTS,
+                        limit = Tenant::MAX_REPORTED,
                         "inspection failed for the smallest tenants, because the cluster tracks no more; delete unused tenants"
                     );
                 }

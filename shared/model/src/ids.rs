@@ -72,6 +72,8 @@ impl Tenant {
     pub const DEFAULT: &'static str = "default";
     /// The tenant that stores Tricord's self-monitoring metrics, traces and logs.
     pub const SELF_MONITORING: &'static str = "tricord";
+    /// The most tenants in a heartbeat and in the cluster status.
+    pub const MAX_REPORTED: usize = 10_000;
     const ARCHIVE_SEPARATOR: char = '/';
 
     /// Validates a name by Mimir's rules, which Grafana users already follow.
