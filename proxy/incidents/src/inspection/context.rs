@@ -61,6 +61,7 @@ pub(super) enum HistoryKind {
     Requests,
     ErrorLogs,
     HealthMetrics,
+    SampleIntervals,
 }
 
 /// A timeline and the resources that its readers know.
@@ -127,7 +128,7 @@ pub(super) struct InspectionContext<'a> {
     pub(super) services: BTreeMap<ServiceId, OperationSums>,
     pub(super) wants_minor_findings: bool,
     /// The time at which each [`HistoryKind`] was first needed.
-    history_starts: [OnceLock<Instant>; 3],
+    history_starts: [OnceLock<Instant>; 4],
 }
 
 impl<'a> InspectionContext<'a> {

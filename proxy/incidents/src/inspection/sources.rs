@@ -16,7 +16,7 @@ use tricord_model::{Labels, Signal};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
-use super::context::{InspectionContext, metric_summary_key, round_down};
+use super::context::{HistoryKind, InspectionContext, metric_summary_key, round_down};
 
 const BUCKET_MS: i64 = 10 * MINUTE_MS;
 /// The number of boundaries at which pauses are sampled.
@@ -124,12 +124,13 @@ pub(super) async fn find_rare_metrics(context: &InspectionContext<'_>) -> Result
     let time_ms = context.settled_time_ms(BUCKET_MS);
     let timeline = Timeline::until(time_ms, MINUTE_MS, 1);
 
-    let fork = context.session.fork();
-    let compute = async {
+    let fork = context.fork_for_history(HistoryKind::SampleIntervals);
+    let probe = async {
         let directory = &context.resources.directory;
         let reader = SystemReader::new(&fork, &context.request.definitions, directory, &timeline).await?;
         reader.find_rare_metrics().await
     };
+    let compute = async { Ok(fork.skip_failed("the search for rare samples", probe.await)) };
 
     let key = metric_summary_key("rare metrics".to_owned(), time_ms);
     Ok(context.session.load_summary(key, METRIC_NAME_BYTES, &fork, Box::pin(compute)).await?.to_vec())
