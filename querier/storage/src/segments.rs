@@ -90,6 +90,14 @@ impl<S: Segment> SegmentContents<S> {
         segments.chain(chunks).sum()
     }
 
+    /// Returns the segments, followed by a temporary one with the buffered chunks.
+    pub(crate) fn into_segments(mut self) -> Result<Vec<Arc<S>>, Error> {
+        if !self.buffer.is_empty() {
+            self.segments.push(Arc::new(S::seal(&self.buffer, &self.segments)?));
+        }
+        Ok(self.segments)
+    }
+
     /// Returns whether the buffer is large enough for maintenance to seal it.
     fn is_worth_sealing(&self) -> bool {
         let sizes = self.buffer.iter().map(|chunk| chunk.buffered_bytes());

@@ -43,7 +43,8 @@ const UNKNOWN_TENANT: u64 = 0;
 #[derive(Default)]
 pub(crate) struct DedupWindow {
     /// The histories by the hash of the tenant's name, which is also XORed with each of their hashes.
-    histories: foldhash::HashMap<u64, RetryHistory>,
+    /// They are boxed, because up to half of the table is empty.
+    histories: foldhash::HashMap<u64, Box<RetryHistory>>,
     /// On the primary, the hashes of the entries that are validated but not yet applied.
     validated: foldhash::HashSet<u64>,
     /// The entries that have added or removed deletes or histories since the state row was written.
@@ -81,7 +82,7 @@ impl TenantDedupWindow<'_> {
         let history = self.window.histories.get(&self.tenant_hash);
         history.and_then(|history| history.deletes_since(hash)).or_else(|| {
             self.window.histories.get(&UNKNOWN_TENANT)?.deletes_since(hash)?;
-            Some(history.map(RetryHistory::deletes).unwrap_or_default())
+            Some(history.map(|history| history.deletes()).unwrap_or_default())
         })
     }
 
@@ -106,7 +107,7 @@ impl TenantDedupWindow<'_> {
 
     fn history(&mut self) -> &mut RetryHistory {
         let entry = self.window.histories.entry(self.tenant_hash);
-        entry.or_insert_with(|| RetryHistory::new(hash_name(self.tenant.owner_name())))
+        entry.or_insert_with(|| Box::new(RetryHistory::new(hash_name(self.tenant.owner_name()))))
     }
 }
 
@@ -169,7 +170,7 @@ impl DedupWindow {
 
         match self.maintained_ms.replace(now_ms) {
             Some(last_ms) => self.elapsed_ms += now_ms.saturating_sub(last_ms).clamp(0, MAX_CLOCK_STEP_MS),
-            None => self.histories.values_mut().for_each(RetryHistory::mark_replayed),
+            None => self.histories.values_mut().for_each(|history| history.mark_replayed()),
         }
 
         let mut has_expired_deletes = false;
@@ -187,7 +188,7 @@ impl DedupWindow {
         self.evict(max_hashes, RetryHistory::len);
 
         self.histories.retain(|_, history| history.len() > 0 || !history.deletes().is_empty());
-        self.histories.values_mut().for_each(RetryHistory::release_memory);
+        self.histories.values_mut().for_each(|history| history.release_memory());
 
         let covered_ms = self.histories.values().map(|history| history.covered_ms(self.elapsed_ms));
         self.uncovered_ms = RETRY_PERIOD_MS - covered_ms.fold(RETRY_PERIOD_MS, i64::min);
@@ -195,12 +196,12 @@ impl DedupWindow {
 
     /// Evicts the hashes beyond `target`, from the histories that have the most evictable ones.
     fn evict(&mut self, target: usize, evictable: fn(&RetryHistory) -> usize) {
-        let total: usize = self.histories.values().map(RetryHistory::len).sum();
+        let total: usize = self.histories.values().map(|history| history.len()).sum();
         if total <= target {
             return;
         }
 
-        let mut histories: Vec<&mut RetryHistory> = self.histories.values_mut().collect();
+        let mut histories: Vec<&mut RetryHistory> = self.histories.values_mut().map(Box::as_mut).collect();
         histories.sort_by_key(|history| evictable(history));
         let total_evictable: usize = histories.iter().map(|history| evictable(history)).sum();
 

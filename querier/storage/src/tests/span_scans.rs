@@ -23,10 +23,18 @@ fn scan_ends_at_the_minimum_start_time() {
 }
 
 #[test]
-fn unordered_scan_leaves_a_small_buffer_unsealed() {
+fn background_and_unordered_scans_leave_a_small_buffer_unsealed() {
     let node = TestNode::new();
     node.store().store_epoch(SHARD, Epoch(1)).unwrap();
     write(&node, 1..2, 1..4, DAY_START_MS);
+
+    let mut decoded = Vec::new();
+    let visit = &mut |span_batch: SpanBatch<'_>, _: &TraceLocator<'_>| {
+        let SpanBatch::Block(mut block) = span_batch else { panic!("expected a block") };
+        block.decode_spans(0..block.rows(), &mut decoded).map(ControlFlow::Continue)
+    };
+    let reader = node.reader().with_background(true);
+    reader.scan_span_batches((0, u64::MAX / 2), 0, &BlockPredicate::default(), visit).unwrap();
 
     let mut spans = Vec::new();
     let visit = &mut |span_batch: SpanBatch<'_>| {
@@ -36,6 +44,7 @@ fn unordered_scan_leaves_a_small_buffer_unsealed() {
     };
     node.reader().scan_unordered_batches((0, u64::MAX / 2), &BlockPredicate::default(), visit).unwrap();
     assert_eq!(spans, node.spans());
+    assert_eq!(decoded, spans);
 }
 
 /// Returns the number of spans that a scan decodes, and whether it read files. No roll-up has enough detail.

@@ -18,7 +18,7 @@ const MAGIC: Word = *b"retries2";
 const DELETION_MARKER_BITS: u64 = 0xff_ffff << 40;
 
 type Word = [u8; WORD_BYTES];
-type Histories = foldhash::HashMap<u64, RetryHistory>;
+type Histories = foldhash::HashMap<u64, Box<RetryHistory>>;
 
 /// Encodes the hashes and deletes of the entries up to `through`.
 pub(super) fn encode(histories: &Histories, through: Seq) -> Vec<u8> {
@@ -54,7 +54,7 @@ pub(super) fn decode(row: &[u8]) -> Result<Histories, Error> {
     if input.0.first() == Some(&MAGIC) {
         input.words(1)?;
         for _ in 0..input.number()? {
-            histories.insert(input.number()?, decode_history(&mut input)?);
+            histories.insert(input.number()?, Box::new(decode_history(&mut input)?));
         }
     }
 

@@ -167,6 +167,11 @@ impl StoreReader {
                 {
                     chunks.extend(contents.buffer);
                     contents.segments
+                } else if self.io_policy.is_background
+                    && let Some(contents) =
+                        spans.list.read_small_buffer(|chunk| chunk.bounds.overlaps(start_ns, end_ns))
+                {
+                    contents.into_segments()?
                 } else {
                     self.check_time_to_seal(&spans.list)?;
                     spans.list.read(is_needed)?
