@@ -1,13 +1,13 @@
 //! Reads and decompresses request bodies, enforcing timeouts and size limits and reserving memory as the data
 //! grows.
 
-use std::cell::RefCell;
 use std::io::Read;
 use std::time::Duration;
 
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::error::Error;
@@ -253,11 +253,9 @@ fn read_decompressed(
     }
 }
 
-thread_local! {
-    /// Reused for Snappy decompression, because allocating a buffer per request costs more than
-    /// decompressing.
-    static DECOMPRESSION_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-}
+/// Reused for Snappy decompression, because allocating a buffer per request costs more than decompressing. There is one for
+/// each concurrent decoder. They are not thread-local, because the decoders rotate through dozens of threads.
+static IDLE_BUFFERS: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 
 /// Larger decompression buffers are freed instead of reused.
 const MAX_REUSED_BUFFER_BYTES: usize = 2 << 20;
@@ -283,7 +281,7 @@ pub(super) fn with_snappy_decoded<R>(
     }
 
     reservation.grow(declared)?;
-    let mut buffer = DECOMPRESSION_BUFFER.take();
+    let mut buffer = IDLE_BUFFERS.lock().pop().unwrap_or_default();
     if buffer.len() < declared {
         buffer.resize(declared, 0);
     }
@@ -291,7 +289,7 @@ pub(super) fn with_snappy_decoded<R>(
     let decompressed = snap::raw::Decoder::new().decompress(body, &mut buffer).map_err(invalid);
     let result = decompressed.and_then(|len| work(&buffer[..len], reservation));
     if buffer.capacity() <= MAX_REUSED_BUFFER_BYTES {
-        DECOMPRESSION_BUFFER.set(buffer);
+        IDLE_BUFFERS.lock().push(buffer);
     }
     result
 }
