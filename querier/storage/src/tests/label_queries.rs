@@ -163,7 +163,7 @@ fn label_blocks_of_background_reads_bypass_the_block_cache() {
 
     for is_background in [true, false] {
         let reader = node.reader().with_background(is_background);
-        assert_eq!(reader.select(&[], T0, NOW_MS, u64::MAX).unwrap().len(), 2_000);
+        assert_eq!(reader.select(&[], T0 - 1, NOW_MS, u64::MAX).unwrap().len(), 2_000);
         assert_eq!(node.store().stats().block_cache_bytes < 1_000_000, is_background);
     }
 }
