@@ -15,6 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
+use tricord_api::types::changes::Change;
 use tricord_fragment::log::LogLines;
 use tricord_fragment::trace::{TraceSummary, TraceqlSearch, TraceqlSeries};
 use tricord_logql::ast::Expr as LogqlExpr;
@@ -35,7 +36,6 @@ use tricord_trace_analysis::analysis::MAX_INLINE_SPANS;
 use tricord_traceql::ast::Body;
 use tricord_traceql::metric::{PartialSeries, TimeSeries};
 
-use crate::changes::Change;
 use crate::period::Period;
 pub use profiles::ProfileSelection;
 pub(crate) use span_counts::SpanGroup;
