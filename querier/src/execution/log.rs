@@ -19,9 +19,9 @@ use tricord_logql::metric::{PushedAggregation, RangeAggregator};
 use tricord_logql::parse_checked;
 use tricord_logql::pipeline::fields::FieldQuery;
 use tricord_logql::pipeline::{self, Pipeline, RequiredLabels, TextUsage};
+use tricord_model::Labels;
 use tricord_model::logs::{DETECTED_LEVEL, PATTERN_LABEL};
 use tricord_model::time_units::NANOS_PER_MS;
-use tricord_model::{Labels, Matcher};
 use tricord_series::StepGrid;
 use tricord_storage::StoreReader;
 use tricord_storage::log_block::{FilterProbe, LineFilters, MINUTE_NS};
@@ -296,8 +296,9 @@ fn required_whole_values(fields: &FieldQuery) -> impl Iterator<Item = RequiredSt
 
     stored_labels.filter_map(|(name, value)| {
         let probe = FilterProbe::for_whole_value(value, fields.format()?)?;
-        let matcher = Matcher::equal(name, value);
-        let is_in_labels = move |labels: &Labels| labels.get(&matcher.name) == Some(matcher.value.as_str());
+        let name = name.to_owned();
+        let value = value.to_owned();
+        let is_in_labels = move |labels: &Labels| labels.get(&name) == Some(value.as_str());
 
         Some(RequiredStrings { any_of: vec![probe], is_in_labels: Arc::new(is_in_labels) })
     })

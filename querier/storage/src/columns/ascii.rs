@@ -1,5 +1,7 @@
 //! Byte classes and UUID detection, shared by the column codecs and by the tokenizers that feed them.
 
+use tricord_logql::pipeline::fields;
+
 pub(crate) const OTHER: u8 = 0;
 const LETTER: u8 = 1;
 pub(crate) const DIGIT: u8 = 2;
@@ -10,7 +12,7 @@ pub(crate) const BYTE_CLASSES: [u8; 256] = {
     while byte < 128 {
         if (byte as u8).is_ascii_digit() {
             classes[byte] = DIGIT;
-        } else if (byte as u8).is_ascii_alphabetic() || byte == b'_' as usize {
+        } else if fields::is_word_byte(byte as u8) {
             classes[byte] = LETTER;
         }
         byte += 1;
@@ -18,7 +20,7 @@ pub(crate) const BYTE_CLASSES: [u8; 256] = {
     classes
 };
 
-/// Returns whether a byte is an ASCII letter, digit or underscore.
+/// Like [`fields::is_word_byte`], but with a single table lookup.
 pub(crate) fn is_word_byte(byte: u8) -> bool {
     BYTE_CLASSES[usize::from(byte)] != OTHER
 }

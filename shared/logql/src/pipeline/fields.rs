@@ -6,15 +6,15 @@
 //! [`Pipeline::run_with_fields`](super::Pipeline::run_with_fields). If the labels of a template cannot be
 //! determined exactly, its lines are rebuilt and parsed.
 
+mod literal_masks;
 mod query;
 mod split;
 mod template;
 
+pub use literal_masks::{LiteralMasks, advance_through_token, is_word_byte};
 pub use query::{FieldMatch, FieldQuery, StreamFieldQuery};
 pub use split::{LeafField, LineFormat, split_fields};
-pub use template::{
-    LineTemplate, TemplateField, TemplateFields, TokenRule, ValuePiece, advance_through_token,
-};
+pub use template::{LineTemplate, TemplateField, TemplateFields, TokenRule, ValuePiece};
 
 /// Replaces each variable token in a line template.
 pub const PLACEHOLDER: char = '\u{1}';

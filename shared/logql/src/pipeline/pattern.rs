@@ -56,7 +56,13 @@ impl LinePattern {
     /// Parses the pattern of a `pattern` stage, which requires at least one named capture and no duplicate
     /// names.
     pub(super) fn for_parser(pattern: &str) -> Result<Self, String> {
-        let parsed = Self::new(pattern)?;
+        let mut parsed = Self::new(pattern)?;
+
+        // The literal after the last named capture ends its value. Later nodes cannot change any label.
+        let last_named = parsed.nodes.iter().rposition(|node| matches!(node, PatternNode::Capture(Some(_))));
+        let Some(last_named) = last_named else { return Err("at least one capture is required".to_owned()) };
+        parsed.nodes.truncate(last_named + 2);
+
         let mut seen: Vec<&str> = Vec::new();
         for name in parsed.capture_names() {
             if seen.contains(&name) {
@@ -64,7 +70,7 @@ impl LinePattern {
             }
             seen.push(name);
         }
-        if seen.is_empty() { Err("at least one capture is required".to_owned()) } else { Ok(parsed) }
+        Ok(parsed)
     }
 
     pub(super) fn capture_names(&self) -> impl Iterator<Item = &str> {
@@ -125,13 +131,11 @@ impl LinePattern {
             return;
         }
 
-        let is_named = |node: &PatternNode| matches!(node, PatternNode::Capture(Some(_)));
         let mut offset = 0;
         let mut open_capture: Option<&Option<String>> = None;
 
-        for (index, node) in self.nodes.iter().enumerate() {
+        for node in &self.nodes {
             match (node, open_capture.take()) {
-                (PatternNode::Capture(None), _) if !self.nodes[index..].iter().any(is_named) => return,
                 (PatternNode::Capture(name), _) => open_capture = Some(name),
                 (PatternNode::Literal(text, _), None) => {
                     if !search.starts_with(&line[offset..], text) {

@@ -1,22 +1,18 @@
 //! Determines where a search string can occur in the lines of a template.
 //!
-//! A literal is matched with the Shift-And algorithm: the state has one bit for each prefix of the literal that can end
-//! at the current position. A placeholder matches any sequence of the bytes that occur in its column.
+//! A literal is matched with [`LiteralMasks`]. A placeholder matches any sequence of the bytes that occur in its column.
 
 use memchr::memmem::{self, Finder};
-use tricord_logql::pipeline::fields::{PLACEHOLDER, advance_through_token};
+use tricord_logql::pipeline::fields::{LiteralMasks, PLACEHOLDER, advance_through_token};
 
 use crate::Error;
-use crate::columns::ascii::is_word_byte;
 use crate::columns::decode::ColumnContent;
 use crate::log_block::lines::LineReader;
 
-/// Longer literals are truncated to this length, because the match state is a `u128`.
-pub(super) const MAX_LITERAL_BYTES: usize = u128::BITS as usize;
+/// Longer literals are truncated to this length.
+pub(super) const MAX_LITERAL_BYTES: usize = LiteralMasks::MAX_LITERAL_BYTES;
 /// Larger columns are not scanned. They are assumed to contain every byte that a token can contain.
 const MAX_SCANNED_BYTES: usize = 1 << 10;
-/// The bytes other than letters and digits that occur in UUID and timestamp tokens.
-const TOKEN_PUNCTUATION: &[u8] = b"-+:., ";
 /// The two non-ASCII characters that case-fold to ASCII letters: the long s and the Kelvin sign.
 const ASCII_FOLDING_CHARS: [&str; 2] = ["\u{17f}", "\u{212a}"];
 
@@ -26,10 +22,7 @@ pub(super) struct SearchLiteral {
     /// Searches for the string, which is in lowercase if case is ignored.
     finder: Finder<'static>,
     ignore_case: bool,
-    /// For each byte value, a bit mask of the positions at which it occurs in the literal.
-    byte_masks: Vec<u128>,
-    /// The positions that the bytes of a word, a UUID or a timestamp can match.
-    word_token_mask: u128,
+    masks: LiteralMasks,
 }
 
 /// The parts of a template's lines that can contain a literal.
@@ -60,18 +53,8 @@ impl SearchLiteral {
             bytes.make_ascii_lowercase();
         }
 
-        let mut byte_masks = vec![0u128; 256];
-        let mut word_token_mask = 0;
-        for (offset, byte) in bytes.iter().copied().enumerate() {
-            byte_masks[usize::from(byte)] |= 1 << offset;
-            byte_masks[usize::from(byte.to_ascii_uppercase())] |= u128::from(ignore_case) << offset;
-            word_token_mask |= u128::from(is_word_byte(byte) || TOKEN_PUNCTUATION.contains(&byte)) << offset;
-        }
-        Self { finder: Finder::new(&bytes).into_owned(), ignore_case, byte_masks, word_token_mask }
-    }
-
-    fn accept_bit(&self) -> u128 {
-        1 << (self.finder.needle().len().max(1) - 1)
+        let masks = LiteralMasks::new(&bytes, ignore_case);
+        Self { finder: Finder::new(&bytes).into_owned(), ignore_case, masks }
     }
 
     /// Returns whether `text` contains the literal. If case is ignored, converts `text` to lowercase.
@@ -99,10 +82,8 @@ impl SearchLiteral {
     /// use it.
     fn match_column(&self, content: &ColumnContent<'_>, has_words: bool) -> ColumnMatch {
         let mask_for = |bytes: &[u8]| match bytes.len() {
-            ..=MAX_SCANNED_BYTES => {
-                bytes.iter().fold(0, |mask, byte| mask | self.byte_masks[usize::from(*byte)])
-            }
-            _ if has_words => self.word_token_mask,
+            ..=MAX_SCANNED_BYTES => bytes.iter().fold(0, |mask, byte| mask | self.masks.positions(*byte)),
+            _ if has_words => self.masks.token_positions(),
             _ => u128::MAX,
         };
 
@@ -123,7 +104,7 @@ impl SearchLiteral {
         column_matches: &mut Vec<Option<ColumnMatch>>,
     ) -> Result<LiteralOccurrence, Error> {
         // A literal that contains the placeholder byte must not match a placeholder.
-        if self.byte_masks[PLACEHOLDER as usize] == 0 && self.occurs_in(lines.template(template)) {
+        if self.masks.positions(PLACEHOLDER as u8) == 0 && self.occurs_in(lines.template(template)) {
             return Ok(LiteralOccurrence::Always);
         }
         if self.is_affected_by_folding(lines.template(template)) {
@@ -157,21 +138,21 @@ impl SearchLiteral {
 
         for byte in text.iter().copied() {
             if byte != PLACEHOLDER as u8 {
-                state = (state << 1 | 1) & self.byte_masks[usize::from(byte)];
-                if state & self.accept_bit() != 0 {
+                state = (state << 1 | 1) & self.masks.positions(byte);
+                if state & self.masks.accept_bit != 0 {
                     return LiteralOccurrence::Unknown;
                 }
             } else if let Some((placeholder, token)) = tokens.next() {
                 let carried = advance_through_token(state << 1, token.mask);
                 let started = advance_through_token(1, token.mask);
-                if carried & self.accept_bit() != 0 || token.has_folding_chars {
+                if carried & self.masks.accept_bit != 0 || token.has_folding_chars {
                     return LiteralOccurrence::Unknown;
                 }
 
-                if started & self.accept_bit() != 0 && token.may_contain {
+                if started & self.masks.accept_bit != 0 && token.may_contain {
                     placeholders.push(placeholder);
                 }
-                state = (carried | started) & (self.accept_bit() - 1);
+                state = (carried | started) & (self.masks.accept_bit - 1);
             }
         }
         LiteralOccurrence::InTokens(placeholders)

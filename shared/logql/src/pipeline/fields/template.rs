@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use std::ops::Range;
 
 use super::PLACEHOLDER;
+use super::literal_masks::{LiteralMasks, advance_through_token};
 use super::split::{LeafField, LineFormat, scan_key, split_fields};
 use crate::pipeline::json::{scan_value, skip_whitespace, unescape};
 use crate::pipeline::labels::{ERROR_LABEL, LineLabels, RequiredNames};
@@ -266,59 +267,36 @@ impl LiteralSearch for TemplateSearch {
         is_found
     }
 
-    /// Uses the Shift-And algorithm: a state has one bit for each prefix of the literal that can end at the current
-    /// position.
     fn find(&mut self, template: &str, from: usize, literal: &str, _: &SubstringFinder) -> Option<usize> {
-        if literal.len() > u128::BITS as usize || literal.contains(PLACEHOLDER) {
+        if literal.len() > LiteralMasks::MAX_LITERAL_BYTES || literal.contains(PLACEHOLDER) {
             self.is_exact = false;
             return None;
         }
 
-        let is_word_byte = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-        let mut byte_masks = [0u128; 256];
-        let mut word_mask = 0u128;
-        for (index, byte) in literal.bytes().enumerate() {
-            byte_masks[usize::from(byte)] |= 1 << index;
-            word_mask |= u128::from(is_word_byte(byte)) << index;
-        }
-
-        // The punctuation of timestamps and UUIDs.
-        let punctuation = b"-+:., ".iter().filter(|byte| byte_masks[usize::from(**byte)] != 0);
-        let accept_bit = 1u128 << (literal.len() - 1);
+        let masks = LiteralMasks::new(literal.as_bytes(), false);
         let mut placeholder = template[..from].matches(PLACEHOLDER).count();
         let mut constant_state = 0u128;
         let mut token_state = 0u128;
 
         for (offset, byte) in template.bytes().enumerate().skip(from) {
             if byte == PLACEHOLDER as u8 {
-                self.rules.extend(punctuation.clone().map(|byte| (placeholder, TokenRule::Without(*byte))));
+                self.rules
+                    .extend(masks.token_punctuation().map(|byte| (placeholder, TokenRule::Without(byte))));
                 placeholder += 1;
 
-                token_state = advance_through_token((constant_state | token_state) << 1 | 1, word_mask);
+                token_state =
+                    advance_through_token((constant_state | token_state) << 1 | 1, masks.word_positions);
                 constant_state = 0;
             } else {
-                token_state = token_state << 1 & byte_masks[usize::from(byte)];
-                constant_state = (constant_state << 1 | 1) & byte_masks[usize::from(byte)];
+                token_state = token_state << 1 & masks.positions(byte);
+                constant_state = (constant_state << 1 | 1) & masks.positions(byte);
             }
 
-            self.is_exact &= token_state & accept_bit == 0;
-            if constant_state & accept_bit != 0 {
+            self.is_exact &= token_state & masks.accept_bit == 0;
+            if constant_state & masks.accept_bit != 0 {
                 return Some(offset + 1 - literal.len());
             }
         }
         None
     }
-}
-
-/// Advances a Shift-And state through a token of any length. `first_step` has the prefixes that would end at the
-/// token's first byte, and `mask` the positions of the literal that a byte of the token can match.
-#[must_use]
-pub fn advance_through_token(first_step: u128, mask: u128) -> u128 {
-    let mut reachable = 0;
-    let mut frontier = first_step & mask;
-    while frontier & !reachable != 0 {
-        reachable |= frontier;
-        frontier = frontier << 1 & mask;
-    }
-    reachable
 }
