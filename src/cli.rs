@@ -150,7 +150,9 @@ pub fn run(commit: &'static str) -> ExitCode {
     os::raise_open_file_limit();
     // Needed by HTTPS clients. Fails only if a provider is already installed.
     let _ = tricord_auth::crypto_provider().install_default();
-    let mut command = command();
+
+    let first_argument = std::env::args_os().nth(1).and_then(|argument| argument.into_string().ok());
+    let mut command = command_for(first_argument.as_deref());
     if std::env::args_os().any(|argument| argument == "-h") {
         command = help::summarize(command);
     }
@@ -353,5 +355,10 @@ fn warn_about_unknown_variables() {
 
 /// Returns the command line definition, including the flags for settings.
 pub(crate) fn command() -> clap::Command {
-    flags::add_flags(Cli::command().version(build_info::version_with_commit()))
+    command_for(None)
+}
+
+/// Like [`command`], but can only parse the command lines that start with `first_argument`.
+pub(crate) fn command_for(first_argument: Option<&str>) -> clap::Command {
+    flags::add_flags(Cli::command().version(build_info::version_with_commit()), first_argument)
 }

@@ -53,12 +53,25 @@ const TENANT_COMMANDS: [(&str, &[&str]); 8] = [
 const DEMO_SETTINGS: [&str; 2] = ["http_listen", "log"];
 
 /// Adds the flags for settings to `root`, which must already have all subcommands.
-pub(super) fn add_flags(root: Command) -> Command {
-    let mut root = with_all_settings(root, None);
-    for (name, section) in ROLE_COMMANDS {
+///
+/// Eight commands have a flag for every setting, which takes most of the time to start a process. If `first_argument`
+/// is a subcommand, the others cannot be reached and are left without those flags.
+pub(super) fn add_flags(root: Command, first_argument: Option<&str>) -> Command {
+    let subcommand = first_argument.filter(|name| root.find_subcommand(name).is_some());
+    let is_reachable = |name: &str| subcommand.is_none_or(|subcommand| subcommand == name);
+
+    // A later flag overrides an earlier one, so that scripts can append to a command line. Subcommands inherit this.
+    let mut root = root.args_override_self(true);
+    if subcommand.is_none() {
+        root = with_all_settings(root, None);
+    }
+    for (name, section) in ROLE_COMMANDS.into_iter().filter(|(name, _)| is_reachable(name)) {
         root = root.mut_subcommand(name, |command| with_all_settings(command, section));
     }
-    root = root.mut_subcommand("demo", with_demo_flags);
+    if is_reachable("demo") {
+        root = root.mut_subcommand("demo", with_demo_flags);
+    }
+
     let config_flag =
         config_file_flag().help("Settings file of the server, used to find its address if --url is not set");
     for name in ["query", "sql", "logs", "services", "inspect", "investigate", "mcp"] {
@@ -102,7 +115,7 @@ fn with_demo_flags(command: Command) -> Command {
         }),
         false => setting_flag(setting).hide(true),
     });
-    command.args_override_self(true).arg(config_file_flag().hide(true)).args(flags).mut_arg("url", |url| {
+    command.arg(config_file_flag().hide(true)).args(flags).mut_arg("url", |url| {
         url.env(None::<&'static str>).help("Send the data to this server instead of starting one")
     })
 }
@@ -124,8 +137,7 @@ fn with_listed_settings(mut group: Command, commands: &[(&'static str, &[&str])]
 /// Adds a flag for every setting. Flags of other roles are accepted but hidden, so that a script can pass the
 /// same flags to all processes.
 fn with_all_settings(command: Command, section: Option<&str>) -> Command {
-    // A later flag overrides an earlier one, so that scripts can append to a command line.
-    let mut command = command.args_override_self(true).arg(config_file_flag());
+    let mut command = command.arg(config_file_flag());
     for setting in settings::all() {
         // The proxy evaluates rules, so its help also lists the `rules` section.
         let belongs_to_role = setting.section().is_none()

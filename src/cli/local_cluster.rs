@@ -96,7 +96,7 @@ const STARTUP_STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// environment.
 fn settings_from_flags(flags: &[String]) -> Result<Settings> {
     let command_line = ["tricord", "all"].into_iter().chain(flags.iter().map(String::as_str));
-    let mut command = cli::command();
+    let mut command = cli::command_for(Some("all"));
     let describe_error =
         || cli::prometheus_flags::describe(flags).unwrap_or_else(|| "invalid flags after `--`".to_owned());
     let matches = command.try_get_matches_from_mut(command_line).with_context(describe_error)?;
