@@ -8,7 +8,11 @@ use anyhow::{Result, bail};
 /// Timeout for process startup, sized for a busy machine.
 pub const START_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Calls `attempt` repeatedly until it succeeds, and returns its value.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Calls `attempt` repeatedly until it succeeds, and returns its value. The interval grows with the time already spent,
+/// because frequent attempts during a long wait take CPU time from the other tests.
 ///
 /// # Errors
 /// The last error if `timeout` elapses.
@@ -17,15 +21,17 @@ where
     F: FnMut() -> Fut,
     Fut: Future<Output = Result<T>>,
 {
-    let deadline = Instant::now() + timeout;
+    let started = Instant::now();
     loop {
         let error = match attempt().await {
             Ok(value) => return Ok(value),
             Err(error) => error,
         };
-        if Instant::now() >= deadline {
+        if started.elapsed() >= timeout {
             bail!("timeout after {timeout:?}: {error:#}");
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
+
+        let interval = (started.elapsed() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+        tokio::time::sleep(interval).await;
     }
 }
