@@ -258,7 +258,7 @@ async fn start_roles(
         cluster_connection::start(role, process, address).await?;
     let mut grpc = Routes::default();
     if let Some(member) = member {
-        grpc = grpc.add_service(MetadataServer::service(member));
+        grpc = MetadataServer::add_to(grpc, member);
     }
 
     cluster.register_metrics(&mut process.metrics.registry());
@@ -266,7 +266,7 @@ async fn start_roles(
 
     let startup_gate = StartupGate::default();
     if matches!(role, ProcessRole::All | ProcessRole::Querier) {
-        grpc = grpc.add_service(DataNodeServer::service(startup_gate.service()));
+        grpc = DataNodeServer::add_to(grpc, startup_gate.service());
     }
     // Serve RPCs before the roles are ready. Metadata members may be waiting for `cluster init`, and a data
     // node may be waiting for `cluster recover`, which reads the node's shard map. Both commands connect to

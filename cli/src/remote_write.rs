@@ -1,79 +1,10 @@
-//! Encodes remote write requests: a `prometheus.WriteRequest` in a Snappy block.
-
-#![expect(missing_docs, reason = "the messages mirror the protobuf schema of Prometheus")]
+//! Encodes samples as remote write requests.
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, Result};
-use prost::Message;
+use anyhow::Result;
 use tricord_model::{Labels, SampleValue};
-
-#[derive(Clone, PartialEq, Message)]
-pub struct WriteRequest {
-    #[prost(message, repeated, tag = "1")]
-    pub series: Vec<TimeSeries>,
-    #[prost(message, repeated, tag = "3")]
-    pub metadata: Vec<ProtoMetadata>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub struct TimeSeries {
-    #[prost(message, repeated, tag = "1")]
-    pub labels: Vec<ProtoLabel>,
-    #[prost(message, repeated, tag = "2")]
-    pub samples: Vec<ProtoSample>,
-    #[prost(message, repeated, tag = "3")]
-    pub exemplars: Vec<ProtoExemplar>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub struct ProtoLabel {
-    #[prost(string, tag = "1")]
-    pub name: String,
-    #[prost(string, tag = "2")]
-    pub value: String,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub struct ProtoSample {
-    // Optional, because protobuf would otherwise omit -0 as the default value.
-    #[prost(double, optional, tag = "1")]
-    pub value: Option<f64>,
-    #[prost(int64, tag = "2")]
-    pub t_ms: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub struct ProtoExemplar {
-    #[prost(message, repeated, tag = "1")]
-    pub labels: Vec<ProtoLabel>,
-    #[prost(double, tag = "2")]
-    pub value: f64,
-    #[prost(int64, tag = "3")]
-    pub t_ms: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub struct ProtoMetadata {
-    /// A value of `prometheus.MetricMetadata.MetricType`.
-    #[prost(int32, tag = "1")]
-    pub metric_type: i32,
-    #[prost(string, tag = "2")]
-    pub family: String,
-    #[prost(string, tag = "4")]
-    pub help: String,
-    #[prost(string, tag = "5")]
-    pub unit: String,
-}
-
-impl WriteRequest {
-    /// Returns the request body.
-    pub fn to_body(&self) -> Result<Vec<u8>> {
-        snap::raw::Encoder::new()
-            .compress_vec(&self.encode_to_vec())
-            .context("cannot compress the remote write request")
-    }
-}
+use tricord_remote_write::{ProtoLabel, ProtoSample, TimeSeries, WriteRequest};
 
 /// Encodes samples as a remote write request body. The samples of each series must be in timestamp order.
 pub fn encode_request(samples: &[(Labels, tricord_model::Sample)]) -> Result<Vec<u8>> {
@@ -90,12 +21,14 @@ pub fn encode_request(samples: &[(Labels, tricord_model::Sample)]) -> Result<Vec
         samples,
         exemplars: Vec::new(),
     });
-    WriteRequest { series: series.collect(), metadata: Vec::new() }.to_body()
+    Ok(WriteRequest { series: series.collect(), metadata: Vec::new() }.to_body()?)
 }
 
 /// Decodes a request body into the metric name, timestamp and value bits of each sample.
 #[cfg(test)]
 pub(crate) fn decode_request(body: &[u8]) -> Vec<(String, i64, u64)> {
+    use prost::Message;
+
     let request = WriteRequest::decode(&*snap::raw::Decoder::new().decompress_vec(body).unwrap()).unwrap();
     let series_samples = |series: TimeSeries| {
         let name = series.labels.iter().find(|label| label.name == tricord_model::METRIC_NAME).unwrap();

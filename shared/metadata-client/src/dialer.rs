@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, RwLock};
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint, Uri};
-use tower::{ServiceExt, service_fn};
+use tower::ServiceExt;
 use tricord_auth::{PeerStream, PeerTls};
-use tricord_wire::{DataNode, Error, ErrorKind, Metadata, RemoteDataNode, RemoteMetadata};
+use tricord_wire::{
+    DataNode, Error, ErrorKind, Metadata, PeerConnection, RemoteDataNode, RemoteMetadata, connect_lazily,
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for which a slow connection failure is returned without another attempt.
@@ -78,7 +79,7 @@ pub fn lazy_channel(address: &str) -> Result<Channel, Error> {
         port: port.parse().unwrap_or_default(),
         slow_failure: Mutex::default(),
     });
-    Ok(endpoint.connect_with_connector_lazy(service_fn(move |uri| Arc::clone(&connector).connect(uri))))
+    Ok(connect_lazily(&endpoint, Box::new(move |uri| Box::pin(Arc::clone(&connector).connect(uri)))))
 }
 
 /// Connects a channel to its peer. The channel makes one attempt for each queued request, one at a time, so a slow
@@ -90,7 +91,7 @@ struct PeerConnector {
 }
 
 impl PeerConnector {
-    async fn connect(self: Arc<Self>, uri: Uri) -> io::Result<TokioIo<PeerStream>> {
+    async fn connect(self: Arc<Self>, uri: Uri) -> io::Result<Box<dyn PeerConnection>> {
         let recent_failure =
             self.slow_failure.lock().clone().filter(|(time, _)| time.elapsed() < FAILURE_TTL);
         if let Some((_, message)) = recent_failure {
@@ -107,7 +108,7 @@ impl PeerConnector {
         {
             *self.slow_failure.lock() = Some((Instant::now(), error.to_string()));
         }
-        result.map(TokioIo::new)
+        Ok(Box::new(result?))
     }
 
     async fn open(&self, uri: Uri) -> io::Result<PeerStream> {

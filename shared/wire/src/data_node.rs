@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
+use tonic::service::Routes;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -209,12 +210,13 @@ impl DataNode for RemoteDataNode {
 pub struct DataNodeServer(Arc<dyn DataNode>);
 
 impl DataNodeServer {
-    /// Returns the tonic service for a data node.
+    /// Adds the methods of a data node to `routes`.
     #[must_use]
-    pub fn service(node: Arc<dyn DataNode>) -> data_node_server::DataNodeServer<Self> {
-        data_node_server::DataNodeServer::new(Self(node))
+    pub fn add_to(routes: Routes, node: Arc<dyn DataNode>) -> Routes {
+        let service = data_node_server::DataNodeServer::new(Self(node))
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
-            .max_encoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES);
+        routes.add_service(service)
     }
 }
 

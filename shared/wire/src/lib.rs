@@ -3,13 +3,18 @@
 //!
 //! A role always calls another role through its trait. Within a process, the trait object is the other role's
 //! service itself. Between processes, it is this crate's gRPC client. There is no second code path.
+//!
+//! The clients, servers and channels have no type parameters, so that tonic's and hyper's generic code is compiled
+//! here. The development build optimizes this crate, but not its callers.
 
 pub mod agent_dictionary;
+mod channel;
 mod data_node;
 mod error;
 mod metadata;
 mod resharder;
 
+pub use channel::{Connect, PeerConnection, connect_lazily};
 pub use data_node::{DataNode, DataNodeServer, RemoteDataNode, ResponseStream};
 pub use error::{Error, ErrorKind};
 pub use metadata::{Metadata, MetadataServer, RemoteMetadata};

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use tonic::service::Routes;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
@@ -131,11 +132,12 @@ impl RemoteMetadata {
 pub struct MetadataServer(Arc<dyn Metadata>);
 
 impl MetadataServer {
-    /// Returns the tonic service for a metadata member.
+    /// Adds the methods of a metadata member to `routes`.
     #[must_use]
-    pub fn service(member: Arc<dyn Metadata>) -> metadata_server::MetadataServer<Self> {
-        metadata_server::MetadataServer::new(Self(member))
+    pub fn add_to(routes: Routes, member: Arc<dyn Metadata>) -> Routes {
+        let service = metadata_server::MetadataServer::new(Self(member))
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
-            .max_encoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES);
+        routes.add_service(service)
     }
 }

@@ -10,10 +10,8 @@ use tricord_api::client::ApiRequest;
 use tricord_api::client::prometheus::QueryResult;
 use tricord_api::routes::{ingestion, prometheus};
 use tricord_cli::client::{ApiClient, ClientOptions};
-use tricord_cli::remote_write::{
-    ProtoExemplar, ProtoLabel, ProtoMetadata, ProtoSample, TimeSeries, WriteRequest,
-};
 use tricord_demo::{Exemplar, MetricFamily, MetricType, Series, ShowcaseBatch};
+use tricord_remote_write::{ProtoExemplar, ProtoLabel, ProtoMetadata, ProtoSample, TimeSeries, WriteRequest};
 use tricord_runtime::{Backoff, LogLimiter};
 
 use super::pprof::encode_push_request;
@@ -52,7 +50,7 @@ fn encode_series(series: Vec<Series>) -> Result<Vec<u8>> {
     let families: BTreeMap<&str, &MetricFamily> =
         series.iter().map(|series| (series.family.name, series.family)).collect();
     let metadata = families.into_values().map(to_metadata).collect();
-    WriteRequest { series: series.into_iter().map(to_time_series).collect(), metadata }.to_body()
+    Ok(WriteRequest { series: series.into_iter().map(to_time_series).collect(), metadata }.to_body()?)
 }
 
 fn to_metadata(family: &MetricFamily) -> ProtoMetadata {
