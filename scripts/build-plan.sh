@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 
 # The measurements in CONTRIBUTING.md, in CPU-seconds.
 DEV_SECONDS=2900
-RELEASE_SECONDS=6040
+RELEASE_SECONDS=5400
 ROCKSDB_SECONDS=350
 ROCKSDB_CRATE_SECONDS=1800
 # More jobs do not shorten the longest chain of crates.
