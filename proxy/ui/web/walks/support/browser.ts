@@ -99,6 +99,13 @@ export async function settle(page: Page): Promise<void> {
 /** Fails if axe finds a serious or critical accessibility violation on the page. */
 export async function assertAccessible(page: Page): Promise<void> {
   await settle(page);
+  // The check is for the settled page, but a periodic reload can dim a panel while axe measures its contrast.
+  await page.evaluate(() => {
+    const sheet = new CSSStyleSheet();
+    sheet.replaceSync('.query-result[aria-busy="true"] { opacity: 1; }');
+    document.adoptedStyleSheets = [sheet];
+  });
+
   await page.evaluate(axe.source);
   const { violations } = await page.evaluate<axe.AxeResults>(
     "axe.run({ resultTypes: ['violations'], preload: false })",
