@@ -22,6 +22,7 @@ const MAX_OVERHEAD_MIB: u64 = 200;
 const NEW_SERIES_PER_REQUEST: u64 = 2_000;
 /// Memory counts as full after writes have been rejected for this duration.
 const MIN_FULL_DURATION: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
 fn resident_mib(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -83,13 +84,13 @@ async fn rejects_series_flood_and_recovers_without_restart() -> Result<()> {
         floods.spawn(flood_new_series(ingester.clone(), next_series_id.clone(), stop.clone()));
     }
     // At first, flushes free memory. Eventually the series themselves fill it.
-    let full_since = std::sync::Mutex::new(None);
     let check_memory_full = async || {
-        let error = write_probe(&ingester).await.err().map(|error| format!("{error:#}"));
-        let is_full = error.is_some_and(|message| message.contains("memory"));
-        let mut since = full_since.lock().unwrap();
-        *since = since.filter(|_| is_full).or(is_full.then(Instant::now));
-        ensure!(since.is_some_and(|since| since.elapsed() > MIN_FULL_DURATION), "memory is not full yet");
+        let started = Instant::now();
+        while started.elapsed() <= MIN_FULL_DURATION {
+            let error = write_probe(&ingester).await.err().map(|error| format!("{error:#}"));
+            ensure!(error.is_some_and(|message| message.contains("memory")), "memory is not full yet");
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        }
         Ok(())
     };
     eventually(TIMEOUT * 2, check_memory_full).await?;
