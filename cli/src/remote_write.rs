@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use tricord_model::{Labels, SampleValue};
 use tricord_remote_write::{ProtoLabel, ProtoSample, TimeSeries, WriteRequest};
 
@@ -21,7 +21,9 @@ pub fn encode_request(samples: &[(Labels, tricord_model::Sample)]) -> Result<Vec
         samples,
         exemplars: Vec::new(),
     });
-    Ok(WriteRequest { series: series.collect(), metadata: Vec::new() }.to_body()?)
+
+    let request = WriteRequest { series: series.collect(), metadata: Vec::new() };
+    request.to_body().context("cannot compress the remote write request")
 }
 
 /// Decodes a request body into the metric name, timestamp and value bits of each sample.

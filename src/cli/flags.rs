@@ -54,8 +54,9 @@ const DEMO_SETTINGS: [&str; 2] = ["http_listen", "log"];
 
 /// Adds the flags for settings to `root`, which must already have all subcommands.
 ///
-/// Eight commands have a flag for every setting, which takes most of the time to start a process. If `first_argument`
-/// is a subcommand, the others cannot be reached and are left without those flags.
+/// Eight commands have a flag for every setting, which takes about 15% of the CPU time to start a process. If
+/// `first_argument` is a subcommand, the others cannot be reached and are left without those flags. [`Command::defer`]
+/// would not skip the flags of the root.
 pub(super) fn add_flags(root: Command, first_argument: Option<&str>) -> Command {
     let subcommand = first_argument.filter(|name| root.find_subcommand(name).is_some());
     let is_reachable = |name: &str| subcommand.is_none_or(|subcommand| subcommand == name);

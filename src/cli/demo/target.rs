@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use reqwest::StatusCode;
 use tricord_api::Endpoint;
 use tricord_api::client::ApiRequest;
@@ -50,7 +50,9 @@ fn encode_series(series: Vec<Series>) -> Result<Vec<u8>> {
     let families: BTreeMap<&str, &MetricFamily> =
         series.iter().map(|series| (series.family.name, series.family)).collect();
     let metadata = families.into_values().map(to_metadata).collect();
-    Ok(WriteRequest { series: series.into_iter().map(to_time_series).collect(), metadata }.to_body()?)
+
+    let request = WriteRequest { series: series.into_iter().map(to_time_series).collect(), metadata };
+    request.to_body().context("cannot compress the remote write request")
 }
 
 fn to_metadata(family: &MetricFamily) -> ProtoMetadata {

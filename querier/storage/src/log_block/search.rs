@@ -7,13 +7,14 @@
 mod literal;
 
 use foldhash::HashMap;
+use tricord_logql::pipeline::fields::LiteralMasks;
 use tricord_logql::pipeline::{CompiledLineFilter, FilterLiterals};
 
 use super::lines::LineReader;
 use super::token_selection::{TokenSelection, TokenSlot};
 use crate::Error;
 use crate::columns::ascii::is_word_byte;
-use literal::{ColumnMatch, LiteralOccurrence, MAX_LITERAL_BYTES, SearchLiteral};
+use literal::{ColumnMatch, LiteralOccurrence, SearchLiteral};
 
 /// The number of words of a literal that are searched for separately.
 const MAX_WORDS_PER_LITERAL: usize = 4;
@@ -82,7 +83,7 @@ impl LineFilters {
             FilterAlternative {
                 literal: add_literal(text),
                 words: words.into_iter().map(&mut add_literal).collect(),
-                is_sufficient: literals.is_exact && text.len() <= MAX_LITERAL_BYTES,
+                is_sufficient: literals.is_exact && text.len() <= LiteralMasks::MAX_LITERAL_BYTES,
             }
         };
         literals.alternatives.iter().map(to_alternative).collect()

@@ -9,8 +9,6 @@ use crate::Error;
 use crate::columns::decode::ColumnContent;
 use crate::log_block::lines::LineReader;
 
-/// Longer literals are truncated to this length.
-pub(super) const MAX_LITERAL_BYTES: usize = LiteralMasks::MAX_LITERAL_BYTES;
 /// Larger columns are not scanned. They are assumed to contain every byte that a token can contain.
 const MAX_SCANNED_BYTES: usize = 1 << 10;
 /// The two non-ASCII characters that case-fold to ASCII letters: the long s and the Kelvin sign.
@@ -47,8 +45,9 @@ pub(super) struct ColumnMatch {
 }
 
 impl SearchLiteral {
+    /// Truncates `text` to [`LiteralMasks::MAX_LITERAL_BYTES`].
     pub(super) fn new(text: &str, ignore_case: bool) -> Self {
-        let mut bytes = text.as_bytes()[..text.len().min(MAX_LITERAL_BYTES)].to_vec();
+        let mut bytes = text.as_bytes()[..text.len().min(LiteralMasks::MAX_LITERAL_BYTES)].to_vec();
         if ignore_case {
             bytes.make_ascii_lowercase();
         }
