@@ -116,7 +116,7 @@ impl Ingester {
             forwarder,
             ha: HaTracker::new(&config, &deps.metrics),
             in_flight,
-            collisions: Arc::new(CollisionDetector::new()),
+            collisions: Arc::default(),
             translations: [Arc::new(config.otlp.clone()), Arc::new(deriving)],
             label_cache,
             spreader: StreamSpreader::new(

@@ -4,10 +4,9 @@
 //! A write passes through these stages:
 //!
 //! 1. `receive` implements the protocols.
-//! 2. `decode` parses bodies, and `translate` converts OTLP metrics to Prometheus series.
-//! 3. `ha` deduplicates HA pairs, `log_rules` drops or changes log records, `write_rules` relabels series,
-//!    `limits` enforces tenant limits, and `route` splits the data by shard.
-//! 4. `forward` sends the batches and waits for acknowledgements.
+//! 2. The crate `tricord_ingester_stages` decodes the data, applies rules and limits, and splits it by shard. `ha`
+//!    deduplicates HA pairs after decoding.
+//! 3. `forward` sends the batches and waits for acknowledgements.
 //!
 //! `receive` calls the other stages, directly or through `ingester`, which holds the shared state. No stage
 //! imports `receive` or `ingester`, and each stage uses only the types of earlier stages. The crate
@@ -24,31 +23,24 @@
 mod admission;
 mod agent_dictionary;
 mod config;
-pub mod decode;
 mod forward;
 mod ha;
 mod in_flight;
 mod ingester;
-mod label_cache;
-pub mod limits;
-mod log_rules;
 mod metrics;
 pub mod receive;
 mod request_route;
-pub mod route;
 mod scrape;
 mod series_quota;
 mod server;
 #[cfg(test)]
 mod testing;
-pub mod translate;
 mod usage;
-mod utc_offset;
-mod write_rules;
 
 use tricord_ingest_types::{error, outcome};
+use tricord_ingester_stages::{label_cache, limits, log_rules, route, write_rules};
 
-pub use config::{Config, LimitsConfig, TenantLimits};
+pub use config::Config;
 pub use decode::DecodedRequest;
 pub use ingester::{Ingester, IngesterDeps};
 pub use log_rules::{DryRunRecord, KeySource, LogRules};
@@ -61,5 +53,5 @@ pub use receive::{
 pub use scrape::Scraper;
 pub use server::{IngesterListeners, run};
 pub use tricord_ingest_types::{Error, Rejections, WriteOutcome, WrittenCounts};
+pub use tricord_ingester_stages::{LimitsConfig, TenantLimits, UtcOffset, decode, translate};
 pub use tricord_scrape_targets::{ScrapeConfig, ScrapeJob, TargetRegistry};
-pub use utc_offset::UtcOffset;

@@ -63,6 +63,15 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         ],
     ),
     (
+        "querier-execution",
+        "querier",
+        &[
+            "fragment", "logql", "model", "platform", "profile", "promql", "runtime", "series", "sql",
+            "storage", "traceql", "wire",
+        ],
+    ),
+    ("querier-span-metrics", "querier", &["model", "routing", "storage"]),
+    (
         "proxy-engine",
         "proxy",
         &[
@@ -152,6 +161,23 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     ("postgres", "proxy", &["model", "runtime", "auth", "sql", "proxy-engine", "proxy-sql"]),
     ("ui", "proxy", &[]),
     ("ingest-types", "ingester", &["model", "wire"]),
+    (
+        "ingester-stages",
+        "ingester",
+        &[
+            "agent-protocols",
+            "ingest-types",
+            "logql",
+            "metadata-client",
+            "model",
+            "profile",
+            "relabel",
+            "routing",
+            "runtime",
+            "wire",
+            "yaml",
+        ],
+    ),
     ("kafka", "ingester", &["ingest-types", "model", "runtime", "yaml"]),
     ("agent-protocols", "ingester", &["ingest-types", "model"]),
     (

@@ -9,13 +9,13 @@ use tricord_model::{
     RetentionSettings,
 };
 use tricord_promql::parser::parse_selector;
+use tricord_querier_span_metrics::SpanMetricsConfig;
 use tricord_replication::ReplicationTiming;
 
 use crate::cold::ColdTierSettings;
 use crate::error::Error;
 use crate::execution::ExecutorLimits;
 use crate::expiry::ExpirySettings;
-use crate::span_metrics::SpanMetricsConfig;
 use crate::write::WriteLimits;
 use tricord_storage::logs::parse_retention_selector;
 use tricord_storage::{ExpiryTarget, FsyncMode, StoreConfig};
@@ -254,7 +254,7 @@ impl Config {
     pub fn validate(&self) -> Result<(), Error> {
         self.retention()?;
         self.timing()?;
-        self.span_metrics.check()?;
+        self.span_metrics.check().map_err(Error::Config)?;
         if self.max_concurrent_writes == 0 || self.max_concurrent_queries == 0 {
             let message = "max_concurrent_writes and max_concurrent_queries must be at least 1";
             return Err(Error::Config(message.to_owned()));

@@ -48,7 +48,7 @@ pub use config::{Config, Fsync};
 pub use error::Error;
 pub use node::{Querier, QuerierDeps, start, start_with_gate};
 pub use reshard::{ShardCounts, StoreResharder};
-pub use span_metrics::{Histograms, SpanMetricsConfig};
 pub use startup_gate::StartupGate;
 pub use trace_rules::{TraceRule, TraceRules};
+pub use tricord_querier_span_metrics::{Histograms, SpanMetricsConfig};
 pub use tricord_storage::{CheckFinding, CheckProgress, CheckReport, CheckStats};

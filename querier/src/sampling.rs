@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tricord_model::{Seq, ShardId, Tenant};
+use tricord_querier_execution::sample::{RuleStats, SamplingResult, evaluate_rules};
 use tricord_replication::ReplicaRole;
 use tricord_runtime::{Shutdown, blocking, now_ms};
 use tricord_storage::traces::{EmptyRangeCache, RandomnessSource, SamplingDecision, SamplingRange};
 use tricord_storage::{self as storage, ExpiryTarget};
 use tricord_traceql::sampling::SamplingRules;
 
-use crate::execution::sample::{RuleStats, SamplingResult, evaluate_rules};
 use crate::replica::ReplicaHandle;
 use crate::service::QuerierService;
 use crate::trace_rules::TraceRules;

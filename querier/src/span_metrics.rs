@@ -6,18 +6,6 @@
 //! have been delivered, and the receivers discard duplicates by the period's hash. The store tracks and
 //! retains the entries that still have to be counted.
 
-mod counter;
-mod durations;
-mod edge_key;
-mod edges;
-mod labels;
-mod outbox;
-mod peers;
-mod roots;
-mod series;
-mod settings;
-mod span;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,18 +14,18 @@ use futures::future::join_all;
 use tokio::time::Instant;
 use tricord_metadata_client::{ClusterHandle, WriteCommand};
 use tricord_model::{Epoch, Seq, ShardId};
+use tricord_querier_span_metrics::{
+    CounterConfig, PendingPeriod, PeriodOutbox, SpanCounter, SpanMetricsConfig, TARGET_GROUP_BYTES,
+    TenantMessage, remove_scopes,
+};
 use tricord_replication::ReplicaRole;
 use tricord_runtime::{LogLimiter, Shutdown, blocking};
 use tricord_storage as storage;
 use tricord_storage::traces::SpanEntry;
 use xxhash_rust::xxh3::Xxh3;
 
-pub use settings::{Histograms, SpanMetricsConfig};
-
 use crate::replica::{ReplicaHandle, ReplicaManager};
 use crate::service::QuerierService;
-use counter::{CounterConfig, SpanCounter};
-use outbox::{PendingPeriod, PeriodOutbox, TARGET_GROUP_BYTES, TenantMessage};
 
 /// Interval between reads of new spans. Frequent reads keep each batch small.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
@@ -318,7 +306,7 @@ impl SourceShard {
             // An older version may deliver this period too, before or after a failover. Both must use the same
             // series, because only the shards of those series recognize the duplicate.
             for (_, counts) in &mut counts {
-                counts.edges = edges::remove_scopes(std::mem::take(&mut counts.edges));
+                counts.edges = remove_scopes(std::mem::take(&mut counts.edges));
             }
         }
 

@@ -9,7 +9,7 @@ use tricord_model::{ShardId, Tenant};
 use tricord_wire::{Error as WireError, ErrorKind};
 
 use super::{Ingester, unavailable};
-use crate::config::TenantLimits;
+use crate::TenantLimits;
 use crate::error::Error;
 use crate::forward::ForwardResult;
 use crate::limits;

@@ -47,7 +47,7 @@ impl RemoteWriteVersion {
         }
     }
 
-    fn decode(self, body: &[u8], budget: &mut DecodeBudget, sink: &mut impl SeriesSink) -> Result<(), Error> {
+    fn decode(self, body: &[u8], budget: &mut DecodeBudget, sink: &mut dyn SeriesSink) -> Result<(), Error> {
         match self {
             Self::V1 => remote_write::decode(body, budget, sink),
             Self::V2 => remote_write_v2::decode(body, budget, sink),

@@ -13,10 +13,13 @@ use tower::ServiceExt;
 use tricord_model::protobuf::put;
 use tricord_model::{ByteSize, HumanDuration, SampleValue};
 use tricord_runtime::now_ms;
+use tricord_testkit::decoder_fixtures::loki::push_protobuf;
+use tricord_testkit::decoder_fixtures::remote_write::{
+    self as pb, float_sample, integer_histogram, labels, symbols,
+};
 
 use super::*;
 use crate::Config;
-use crate::decode::tests::{float_sample, integer_histogram, labels, pb, symbols};
 use crate::testing::{IngesterFixture, InjectedFault, setup};
 
 mod json_lines;
@@ -109,7 +112,7 @@ async fn remote_write(setup: &IngesterFixture, content_type: &str, bytes: &[u8])
 #[tokio::test]
 async fn mimir_path_accepts_remote_write_but_not_loki_push() {
     let setup = setup(Config::default());
-    let loki_push = crate::decode::logs::tests::push_protobuf();
+    let loki_push = push_protobuf();
     for (body, status) in [(v1_request().encode_to_vec(), 204), (loki_push, 400)] {
         let response = post(&setup, "/api/v1/push", &[("content-type", V1)], snappy(&body)).await;
         assert_eq!(response.status.as_u16(), status, "{}", response.text());

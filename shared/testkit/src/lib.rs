@@ -8,6 +8,7 @@
 pub mod chunks;
 mod client;
 mod cluster;
+pub mod decoder_fixtures;
 mod environment;
 mod fake_clock;
 mod histogram;

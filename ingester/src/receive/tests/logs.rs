@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use tricord_model::Labels;
 
 use super::*;
-use crate::decode::logs::tests::push_protobuf;
 use crate::testing::ReceivedRecord;
 
 const JSON: (&str, &str) = ("content-type", "application/json");

@@ -3,10 +3,10 @@
 use base64::Engine;
 use tricord_profile::ProfileHeader;
 use tricord_routing::ShardMap;
+use tricord_testkit::decoder_fixtures::pprof::pprof_message;
 use tricord_wire::{Error as WireError, ErrorKind};
 
 use super::*;
-use crate::decode::profiles::tests::pprof_message;
 use crate::testing::shard_map;
 
 const PUSH: &str = "/push.v1.PusherService/Push";

@@ -1,0 +1,206 @@
+//! Evaluates trace fragments: lookup by ID, search, TraceQL, and lists of operations, attribute names and
+//! values.
+
+mod compare;
+mod filter;
+mod indexed_lists;
+mod large_traces;
+mod lists;
+mod metrics;
+mod operation_stats;
+mod projected_columns;
+mod records;
+mod rollup;
+pub mod sample;
+mod search;
+mod span_reader;
+#[cfg(test)]
+mod tests;
+mod traceql;
+mod view;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use tricord_fragment::trace::{SpanCondition, SpanField, TraceById, TraceqlValues};
+use tricord_fragment::{Fragment, FragmentBody, FragmentStats, Partial, PartialBody, QueryLimits};
+use tricord_model::{ShardId, TraceId};
+
+use super::{Error, invalid};
+use filter::ConditionFilter;
+pub(super) use indexed_lists::is_indexed_list;
+pub(super) use metrics::MetricQuery;
+pub(super) use operation_stats::OperationScan;
+pub(super) use search::TraceSearch;
+use search::{ConditionMatcher, ScanResult, TraceMatcher, end_or_unbounded};
+use traceql::TraceqlMatcher;
+use tricord_storage::StoreReader;
+
+/// Returns the spans of one trace. If the trace exceeds the byte limit, the partial has the spans that fit,
+/// and its stats have the total span count.
+pub(super) fn by_id(
+    reader: &StoreReader,
+    query: &TraceById,
+    limits: &QueryLimits,
+    _cancelled: &AtomicBool,
+) -> Result<Partial, Error> {
+    let id = TraceId(query.trace_id);
+    let end_ns = end_or_unbounded(query.end_ns);
+    // Reserve part of the limit for resources and scopes.
+    let max_bytes = limits.max_bytes - limits.max_bytes / 16;
+    let (spans, omitted_spans) = reader.trace_with_limit(&id, query.start_ns, end_ns, max_bytes)?;
+    let is_sampled_out =
+        spans.is_empty() && omitted_spans == 0 && reader.is_sampled_out(&id, query.start_ns, end_ns)?;
+    let result =
+        ScanResult { spans: spans.len() as u64 + omitted_spans, items: spans, truncated: omitted_spans > 0 };
+    let mut partial = build_partial(reader, result, PartialBody::Spans);
+    partial.stats.is_sampled_out = is_sampled_out;
+    Ok(partial)
+}
+
+/// Prepares a search by conditions or by TraceQL.
+///
+/// # Errors
+/// Returns `Invalid` if the fragment is not a valid search.
+pub(super) fn prepare_search(fragment: &Fragment, cancelled: &Arc<AtomicBool>) -> Result<TraceSearch, Error> {
+    let matcher: Box<dyn TraceMatcher> = match &fragment.body {
+        FragmentBody::TraceSearch(query) => Box::new(ConditionMatcher::new(query)?),
+        FragmentBody::Traceql(query) => Box::new(TraceqlMatcher::new(query)?),
+        _ => return Err(invalid("expected a trace search")),
+    };
+    Ok(TraceSearch::new(matcher, fragment.now_ms, fragment.limits, Arc::clone(cancelled)))
+}
+
+/// Runs one pass of a search over `shards`. The partial has only statistics; [`finish_search`] adds the traces.
+pub(super) fn search(
+    reader: &StoreReader,
+    search: &TraceSearch,
+    shards: &[ShardId],
+    pass: usize,
+) -> Result<Partial, Error> {
+    search.scan(reader, shards, pass)?;
+    Ok(build_partial(reader, ScanResult::default(), PartialBody::Traces))
+}
+
+/// Evaluates the traces that a search has deferred, and returns the number of bytes read.
+pub(super) fn assemble_deferred(
+    search: &TraceSearch,
+    open_reader: impl Fn(&[ShardId]) -> Result<StoreReader, Error>,
+) -> Result<u64, Error> {
+    let mut bytes = 0;
+    while let Some(trace) = search.pop_deferred() {
+        let reader = open_reader(&trace.shards)?;
+        search.assemble(&reader, &trace)?;
+        bytes += reader.bytes_read();
+    }
+    Ok(bytes)
+}
+
+/// Moves the result of a search into the merged partial of its batches.
+pub(super) fn finish_search(search: &TraceSearch, partial: &mut Partial) -> Result<(), Error> {
+    let result = search.finish()?;
+    partial.stats.spans = result.spans;
+    partial.truncated = result.truncated;
+    partial.body = PartialBody::Traces(result.items);
+    Ok(())
+}
+
+/// Runs one batch of a TraceQL metrics query. The partial has only statistics; [`MetricQuery::finish`] returns the
+/// series.
+pub(super) fn traceql_series(
+    reader: &StoreReader,
+    query: &MetricQuery,
+    cancelled: &AtomicBool,
+) -> Result<Partial, Error> {
+    let mut stats = query.scan(reader, cancelled)?;
+    stats.bytes = reader.bytes_read();
+    Ok(Partial { stats, ..Partial::new(PartialBody::SpanSeries(Default::default())) })
+}
+
+/// Runs one batch of a query of operation statistics. [`OperationScan::finish`] returns the result.
+pub(super) fn operation_stats(
+    reader: &StoreReader,
+    scan: &OperationScan,
+    cancelled: &AtomicBool,
+) -> Result<Partial, Error> {
+    let mut stats =
+        if scan.query.is_summary { scan.summarize(reader)? } else { scan.scan(reader, cancelled)? };
+    stats.bytes = reader.bytes_read();
+    Ok(Partial { stats, ..Partial::new(PartialBody::OperationStats(Default::default())) })
+}
+
+/// Lists the attribute names, or the values of one attribute, of the spans that pass a TraceQL query's
+/// filter.
+pub(super) fn traceql_values(
+    reader: &StoreReader,
+    query: &TraceqlValues,
+    cancelled: &AtomicBool,
+) -> Result<Partial, Error> {
+    let result = match indexed_lists::values(reader, query)? {
+        Some(result) => result,
+        None => lists::traceql_values(reader, query, cancelled)?,
+    };
+    Ok(build_partial(reader, result, PartialBody::Names))
+}
+
+/// Lists the operations of `service`, or of all services if it is empty.
+pub(super) fn operations(reader: &StoreReader, service: &str, range: (u64, u64)) -> Result<Partial, Error> {
+    let result = indexed_lists::operations(reader, service, range)?;
+    Ok(build_partial(reader, result, PartialBody::Operations))
+}
+
+/// Lists the attribute names of the newest spans.
+pub(super) fn tags(
+    reader: &StoreReader,
+    start_ns: u64,
+    end_ns: u64,
+    _limits: &QueryLimits,
+    cancelled: &AtomicBool,
+) -> Result<Partial, Error> {
+    Ok(build_partial(reader, lists::tags(reader, (start_ns, end_ns), None, cancelled)?, PartialBody::Names))
+}
+
+/// Lists the values of a field in the newest spans.
+pub(super) fn tag_values(
+    reader: &StoreReader,
+    field: &SpanField,
+    conditions: &[SpanCondition],
+    range: (u64, u64),
+    limit: u64,
+    cancelled: &AtomicBool,
+) -> Result<Partial, Error> {
+    let filter = ConditionFilter::new(conditions, &[])?;
+    Ok(build_partial(
+        reader,
+        lists::tag_values(reader, field, &filter, range, limit, cancelled)?,
+        PartialBody::Names,
+    ))
+}
+
+/// Truncates a list that was merged from several batches to the fragment's limit.
+pub(crate) fn apply_list_limit(fragment: &Fragment, partial: &mut Partial) {
+    let limit = match &fragment.body {
+        FragmentBody::TraceqlValues(query) => query.limit,
+        FragmentBody::SpanTagValues { limit, .. } => *limit,
+        FragmentBody::SpanTags { .. } | FragmentBody::Operations { .. } => 0,
+        _ => return,
+    };
+    let limit = lists::effective_limit(limit);
+    partial.truncated |= match &mut partial.body {
+        PartialBody::Names(names) => truncate_list(names, limit),
+        PartialBody::Operations(operations) => truncate_list(operations, limit),
+        _ => false,
+    };
+}
+
+/// Truncates `list` to `limit` items and returns whether any were dropped.
+fn truncate_list<T>(list: &mut Vec<T>, limit: usize) -> bool {
+    let is_truncated = list.len() > limit;
+    list.truncate(limit);
+    is_truncated
+}
+
+fn build_partial<T>(reader: &StoreReader, result: ScanResult<T>, body: fn(Vec<T>) -> PartialBody) -> Partial {
+    let stats = FragmentStats { spans: result.spans, bytes: reader.bytes_read(), ..FragmentStats::default() };
+    Partial { stats, truncated: result.truncated, ..Partial::new(body(result.items)) }
+}
