@@ -15,6 +15,8 @@ use tricord_proxy_engine::plan::virtual_label::CLUSTER_LABEL;
 use tricord_sql::functions::JSON_AS_TEXT;
 use tricord_sql::ipc::record_batch;
 
+use crate::traversal::{RewriteTree};
+
 /// Returns a condition that lists the members whose rows can pass `filters`, unless all can.
 pub(crate) fn cluster_condition(
     session: &dyn Session,
@@ -49,7 +51,7 @@ fn rejects_member(session: &dyn Session, filter: &Expr, column: &str, name: &str
         return Ok(false);
     }
 
-    let constant = filter.clone().transform_down(|expr| match is_label(&expr) {
+    let constant = filter.clone().rewrite_down(|expr| match is_label(&expr) {
         true => Ok(Transformed::yes(lit(ScalarValue::Utf8View(Some(name.to_owned()))))),
         false => Ok(Transformed::no(expr)),
     })?;

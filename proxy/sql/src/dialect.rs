@@ -34,7 +34,7 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DFSchema, Result};
 use datafusion::config::ConfigOptions;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
@@ -48,7 +48,7 @@ use datafusion::sql::sqlparser::ast::{self, Query};
 use tricord_sql::functions;
 
 use crate::error::SqlError;
-use crate::traversal::{visit_expressions_mut, visit_mut};
+use crate::traversal::{RewritePlan, RewriteTree, visit_expressions_mut, visit_mut};
 pub(crate) use clauses::count_duplicates;
 pub(crate) use json::can_read_members_early;
 pub(crate) use names::{count_values, name_columns, remove_suffixes};
@@ -146,7 +146,7 @@ pub(crate) fn rewrite_argument(argument: Expr, config: &ConfigOptions) -> Result
     let schema = DFSchema::empty();
     let settings = SimplifyContext::builder().with_config_options(Arc::new(config.clone())).build();
     let coerced = ExprSimplifier::new(settings).coerce(numbers::rewrite_constant(argument)?, &schema)?;
-    coerced.transform_up(|part| rewrite_typed(part, &RewriteContext { schema: &schema })).data()
+    coerced.rewrite_up(|part| rewrite_typed(part, &RewriteContext { schema: &schema })).data()
 }
 
 /// Returns the text of a literal that is not NULL.
@@ -186,10 +186,10 @@ fn rewrite_parts(
     let names = NamePreserver::new(&node);
     let mut rewrite_column = |expr: Expr| -> Result<Transformed<Expr>> {
         let name = names.save(&expr);
-        Ok(expr.transform_up(&mut rewrite)?.update_data(|expr| name.restore(expr)))
+        Ok(expr.rewrite_up(&mut rewrite)?.update_data(|expr| name.restore(expr)))
     };
-    node.map_expressions(|expr| match expr {
-        Expr::GroupingSet(_) => expr.map_children(&mut rewrite_column),
+    node.rewrite_each_expression(|expr| match expr {
+        Expr::GroupingSet(_) => expr.rewrite_children(&mut rewrite_column),
         _ => rewrite_column(expr),
     })
 }
@@ -210,7 +210,7 @@ impl AnalyzerRule for TypedRewriteRule {
             // A function's result is nullable even if the expression that it replaces was not.
             node.map_data(LogicalPlan::recompute_schema)
         };
-        plan.transform_up_with_subqueries(rewrite_node).data()
+        plan.rewrite_up_with_subqueries(rewrite_node).data()
     }
 
     fn name(&self) -> &str {

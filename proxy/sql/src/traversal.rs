@@ -1,14 +1,50 @@
-//! Traverses syntax trees with visitors behind trait objects.
+//! Traverses syntax trees and logical plans with visitors behind trait objects.
 //!
-//! sqlparser's own functions compile the traversal of its 600 node types again for each visitor and closure. The
-//! functions here compile it once for each `Break` type.
+//! The functions of sqlparser and DataFusion compile the traversal of all node types again for each visitor and
+//! closure. The functions here compile it once for each node type or `Break` type.
 
 use std::ops::ControlFlow;
 
+use datafusion::common::Result;
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::logical_expr::{Expr as LogicalExpr, LogicalPlan};
 use datafusion::sql::sqlparser::ast::{
     Expr, GroupByExpr, Ident, ObjectName, OrderBy, OrderByExpr, Query, Select, Statement, TableFactor,
     ValueWithSpan, Visit, VisitMut, Visitor, VisitorMut,
 };
+
+type RewriteFn<'a, T> = &'a mut dyn FnMut(T) -> Result<Transformed<T>>;
+
+/// The rewriting methods of [`TreeNode`].
+pub(crate) trait RewriteTree: TreeNode {
+    fn rewrite_up(self, mut rewrite: impl FnMut(Self) -> Result<Transformed<Self>>) -> Result<Transformed<Self>> {
+        self.transform_up::<RewriteFn<'_, Self>>(&mut rewrite)
+    }
+
+    fn rewrite_down(self, mut rewrite: impl FnMut(Self) -> Result<Transformed<Self>>) -> Result<Transformed<Self>> {
+        self.transform_down::<RewriteFn<'_, Self>>(&mut rewrite)
+    }
+
+    fn rewrite_children(self, mut rewrite: impl FnMut(Self) -> Result<Transformed<Self>>) -> Result<Transformed<Self>> {
+        self.map_children::<RewriteFn<'_, Self>>(&mut rewrite)
+    }
+}
+
+impl<T: TreeNode> RewriteTree for T {}
+
+/// The rewriting methods of [`LogicalPlan`].
+pub(crate) trait RewritePlan: Into<LogicalPlan> {
+    fn rewrite_up_with_subqueries(self, mut rewrite: impl FnMut(LogicalPlan) -> Result<Transformed<LogicalPlan>>) -> Result<Transformed<LogicalPlan>> {
+        self.into().transform_up_with_subqueries::<RewriteFn<'_, LogicalPlan>>(&mut rewrite)
+    }
+
+    /// Rewrites the expressions of this node, but neither their operands nor the node's inputs.
+    fn rewrite_each_expression(self, mut rewrite: impl FnMut(LogicalExpr) -> Result<Transformed<LogicalExpr>>) -> Result<Transformed<LogicalPlan>> {
+        self.into().map_expressions::<RewriteFn<'_, LogicalExpr>>(&mut rewrite)
+    }
+}
+
+impl RewritePlan for LogicalPlan {}
 
 /// Passes each call on to a trait object, which sqlparser does not accept as a visitor.
 struct ForwardingVisitor<'a, V: ?Sized>(&'a mut V);

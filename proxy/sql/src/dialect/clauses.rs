@@ -16,6 +16,7 @@ use super::plans::{internal_name, keys_match, project, with_row_numbers};
 use super::syntax::{distinct_keys, item_expr, sort_keys};
 use super::{RewriteContext, arrays, ctes};
 use crate::error::SqlError;
+use crate::traversal::{RewritePlan};
 
 /// Rewrites the clauses of each query that it visits.
 pub(super) struct ClauseRewriter;
@@ -168,7 +169,7 @@ pub(crate) fn count_duplicates(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         other => Ok(Transformed::no(other)),
     };
-    plan.transform_up_with_subqueries(rewrite).data()
+    plan.rewrite_up_with_subqueries(rewrite).data()
 }
 
 /// Adds a column to `EXISTS (SELECT FROM …)`, which DataFusion cannot plan without one.

@@ -28,6 +28,7 @@ use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 pub(super) use decimals::replace_float_cast;
 pub(crate) use guards::guard_conditions;
 use kind::NumberKind;
+use crate::traversal::{RewritePlan, RewriteTree};
 pub(super) use operations::equate_zeros;
 pub(super) use syntax::{extend_prefix_operand, rewrite_syntax};
 
@@ -76,7 +77,7 @@ impl Rewriter {
             LogicalPlan::RecursiveQuery(query) => Some((query.name.clone(), Arc::clone(plan.schema()))),
             _ => None,
         };
-        let plan = plan.map_children(|input| {
+        let plan = plan.rewrite_children(|input| {
             let (mut input, kinds) = self.rewrite_plan(input)?;
             let mut schema = Arc::clone(input.data.schema());
             // The work table of a recursive query keeps its planned types, and has the query's name.
@@ -121,9 +122,9 @@ impl Rewriter {
             };
             Ok((expr, planned_kind.unwrap_or(kind)))
         };
-        node.map_expressions(|expr| match expr {
+        node.rewrite_each_expression(|expr| match expr {
             // The keys of grouping sets do not correspond to columns by position.
-            Expr::GroupingSet(_) => expr.map_children(|key| Ok(rewrite(key)?.0)),
+            Expr::GroupingSet(_) => expr.rewrite_children(|key| Ok(rewrite(key)?.0)),
             _ => {
                 let (expr, kind) = rewrite(expr)?;
                 kinds.push(kind);
@@ -164,7 +165,7 @@ impl Rewriter {
             (matches!(expr, Expr::ScalarFunction(_)) && expr.exists(is_division)?).then(|| expr.clone());
 
         let mut operands = Vec::new();
-        let mut expr = expr.map_children(|operand| {
+        let mut expr = expr.rewrite_children(|operand| {
             let (operand, kind) = self.rewrite_expr(operand, schema)?;
             operands.push(kind);
             Ok(operand)

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, Result};
 use datafusion::functions_window::row_number::row_number_udwf;
 use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::{Expr, LogicalPlan, Projection, SortExpr, Window};
 
 use super::call;
+use crate::traversal::{RewriteTree};
 
 /// Returns a new name for a column that the query's text cannot refer to.
 pub(super) fn internal_name(kind: &str) -> String {
@@ -39,7 +40,7 @@ pub(super) fn add_columns(plan: &mut LogicalPlan, kind: &str, values: Vec<Expr>)
 
 /// Replaces the only input of `node`, and leaves the node's schema as it is.
 pub(crate) fn replace_input(node: LogicalPlan, input: &LogicalPlan) -> Result<LogicalPlan> {
-    node.map_children(|_| Ok(Transformed::yes(input.clone()))).data()
+    node.rewrite_children(|_| Ok(Transformed::yes(input.clone()))).data()
 }
 
 /// Returns the condition that two lists of keys are equal. Within a struct, NULL is equal to NULL. DataFusion would

@@ -29,6 +29,7 @@ use super::row_order::has_subqueries;
 use domain::Domain;
 pub(crate) use domain::share_outer_rows;
 use outer_refs::outer_columns;
+use crate::traversal::{RewritePlan, RewriteTree};
 
 /// The last analyzer rule. The expressions that it adds need no type coercion.
 #[derive(Debug)]
@@ -61,7 +62,7 @@ fn rewrite(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         }
         other => other,
     };
-    plan.map_subqueries(rewrite)?.data.map_children(rewrite)?.data.recompute_schema().map(Transformed::yes)
+    plan.map_subqueries(rewrite)?.data.rewrite_children(rewrite)?.data.recompute_schema().map(Transformed::yes)
 }
 
 fn rewrite_expressions(node: LogicalPlan) -> Result<LogicalPlan> {
@@ -84,12 +85,12 @@ fn rewrite_expressions(node: LogicalPlan) -> Result<LogicalPlan> {
     let mut exprs = VecDeque::new();
     node.apply_expressions(|expr| {
         let rewritten =
-            expr.clone().transform_up(|part| rewrite_subquery(part, &mut input, allows_subqueries))?;
+            expr.clone().rewrite_up(|part| rewrite_subquery(part, &mut input, allows_subqueries))?;
         exprs.push_back(names.save(expr).restore(rewritten.data));
         Ok(TreeNodeRecursion::Continue)
     })?;
     let node = replace_input(node, &input)?
-        .map_expressions(|expr| Ok(Transformed::yes(exprs.pop_front().unwrap_or(expr))))?;
+        .rewrite_each_expression(|expr| Ok(Transformed::yes(exprs.pop_front().unwrap_or(expr))))?;
     let node = node.data.recompute_schema()?;
     if node.schema().fields().len() == columns.len() { Ok(node) } else { project(node, columns, Vec::new()) }
 }
@@ -279,7 +280,7 @@ fn rewrite_join_condition(mut join: Join) -> Result<LogicalPlan> {
     let Some(condition) = join.filter.take() else { return Ok(LogicalPlan::Join(join)) };
     let mut needs_both_sides = false;
 
-    let condition = condition.transform_up(|mut part| {
+    let condition = condition.rewrite_up(|mut part| {
         let Some(subquery) = subquery_of(&mut part) else { return Ok(Transformed::no(part)) };
         let mut used = outer_columns(&subquery.subquery)?;
         used.extend(part.column_refs().into_iter().cloned());

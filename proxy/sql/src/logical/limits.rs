@@ -9,6 +9,7 @@ use tricord_sql::functions::{SIZE_CHECK, scalar_function};
 
 use crate::error::SqlError;
 use crate::statement::too_complex;
+use crate::traversal::{RewritePlan, RewriteTree};
 
 /// An operator may copy a constant into each of the 8,192 rows of a batch, which the memory pool does not count.
 const MAX_CONSTANT_BYTES: usize = 32 << 10;
@@ -97,7 +98,7 @@ pub(super) fn split_cast_chains(plan: LogicalPlan) -> DataFusionResult<LogicalPl
         false => Ok(Transformed::no(expr)),
     };
     let plan =
-        plan.transform_up_with_subqueries(|node| node.map_expressions(|expr| expr.transform_up(split)))?;
+        plan.rewrite_up_with_subqueries(|node| node.rewrite_each_expression(|expr| expr.rewrite_up(split)))?;
     Ok(plan.data)
 }
 

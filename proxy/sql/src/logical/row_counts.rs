@@ -14,6 +14,7 @@ use tricord_sql::functions::sum_row_counts;
 
 use super::tie_breakers::keeping_name;
 use crate::stored_table::StoredTableProvider;
+use crate::traversal::{RewritePlan};
 
 /// Rewrites the aggregations of a plan that has not been optimized yet.
 pub(super) fn count_in_scans(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -32,7 +33,7 @@ pub(super) fn count_in_scans(plan: LogicalPlan) -> Result<LogicalPlan> {
             Aggregate::try_new(Arc::new(input), group_expr.clone(), sums.collect::<Result<_>>()?)?;
         Ok(Transformed::yes(LogicalPlan::Aggregate(aggregate)))
     };
-    plan.transform_up_with_subqueries(rewrite).data()
+    plan.rewrite_up_with_subqueries(rewrite).data()
 }
 
 fn counts_rows(expr: &Expr) -> bool {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::error::Result;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::find_aggregate_exprs;
@@ -18,6 +18,7 @@ use tricord_sql::functions::ORDER_DEPENDENT_AGGREGATES;
 
 use crate::dialect::replace_input;
 use crate::dialect::row_order::{is_generated, is_order_key, is_sorted, restore_order, with_order_keys};
+use crate::traversal::{RewritePlan, RewriteTree};
 
 /// The window functions that distinguish rows with equal sort keys, whatever their frame.
 const POSITIONAL_FUNCTIONS: [&str; 4] = ["row_number", "ntile", "lag", "lead"];
@@ -53,7 +54,7 @@ pub(super) fn order_rows(plan: LogicalPlan) -> Result<LogicalPlan> {
         LogicalPlan::Aggregate(_) | LogicalPlan::Window(_) => pass_on_order(node),
         other => Ok(Transformed::no(other)),
     };
-    restore_order(plan.transform_up_with_subqueries(order).data()?)
+    restore_order(plan.rewrite_up_with_subqueries(order).data()?)
 }
 
 /// Makes the window or aggregate functions of `node` follow the order of its input, if that has one.
@@ -65,7 +66,7 @@ fn pass_on_order(node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let ordered = match &node {
         LogicalPlan::Window(window) => order_windows(window.window_expr.clone(), Arc::new(input), &keys)?,
         _ => replace_input(node.clone(), &input)?
-            .map_expressions(|expr| keeping_name(expr, |part| order_aggregate(part, &keys)))?,
+            .rewrite_each_expression(|expr| keeping_name(expr, |part| order_aggregate(part, &keys)))?,
     };
     if !ordered.transformed {
         return Ok(Transformed::no(node));
@@ -87,7 +88,7 @@ pub(super) fn order_function_inputs(plan: LogicalPlan) -> Result<LogicalPlan> {
             for call in find_aggregate_exprs(&aggregate.aggr_expr) {
                 append_keys(&mut keys, ordered_value(&call).cloned().into_iter().collect());
             }
-            node.map_expressions(|expr| keeping_name(expr, |part| order_aggregate(part, &keys)))
+            node.rewrite_each_expression(|expr| keeping_name(expr, |part| order_aggregate(part, &keys)))
         }
         LogicalPlan::Window(window) if !window.window_expr.iter().all(is_order_key) => {
             let mut keys = Vec::new();
@@ -96,13 +97,13 @@ pub(super) fn order_function_inputs(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         other => Ok(Transformed::no(other)),
     };
-    plan.transform_up_with_subqueries(order).data()
+    plan.rewrite_up_with_subqueries(order).data()
 }
 
 /// Applies `change`, which returns whether it has changed something, to all parts of an expression.
 pub(super) fn keeping_name(expr: Expr, change: impl Fn(&mut Expr) -> bool) -> Result<Transformed<Expr>> {
     let name = NamePreserver::new_for_projection().save(&expr);
-    let changed = expr.transform_up(|mut part| {
+    let changed = expr.rewrite_up(|mut part| {
         let is_changed = change(&mut part);
         Ok(Transformed::new_transformed(part, is_changed))
     })?;

@@ -4,7 +4,7 @@
 //! would therefore evaluate only one of two subqueries that differ only in the arguments of a call. This
 //! planner gives each distinct call its own name.
 
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::{Transformed};
 use datafusion::common::{DFSchema, ScalarValue, TableReference};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::planner::{
@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tricord_sql::schema::TIME_ZONE;
 
 use crate::dialect;
+use crate::traversal::{RewriteTree};
 
 /// The planner of one query's table function calls.
 #[derive(Debug)]
@@ -44,7 +45,7 @@ impl TableCallPlanner {
 
     /// Replaces `now()` with the query's time, because arguments are folded before the plan is optimized.
     fn replace_now(&self, argument: Expr) -> Result<Expr> {
-        let replaced = argument.transform_up(|expr| {
+        let replaced = argument.rewrite_up(|expr| {
             if matches!(&expr, Expr::ScalarFunction(call) if call.name() == "now") {
                 let now = ScalarValue::TimestampNanosecond(Some(self.now_ns), Some(TIME_ZONE.into()));
                 return Ok(Transformed::yes(Expr::Literal(now, None)));

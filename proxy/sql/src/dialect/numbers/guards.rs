@@ -14,6 +14,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Filter, LogicalP
 use datafusion::optimizer::push_down_filter::replace_cols_by_name;
 
 use crate::dialect::rewrite_parts;
+use crate::traversal::{RewritePlan};
 
 const DIVISIONS: [&str; 5] = ["checked_divide", "checked_modulo", "div", "numeric_divide", "numeric_modulo"];
 const PARTIAL_FUNCTIONS: [&str; 13] =
@@ -48,7 +49,7 @@ pub(crate) fn guard_conditions(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         rewrite_parts(node, |expr| guard_parts(expr, schema))?.data.recompute_schema().map(Transformed::yes)
     };
-    plan.transform_up_with_subqueries(rewrite_node).data()
+    plan.rewrite_up_with_subqueries(rewrite_node).data()
 }
 
 /// The optimizer computes an expression that a filter repeats for all rows, in a projection below the filter. If it

@@ -17,6 +17,7 @@ use super::kind::COMMON_TYPE_FUNCTIONS;
 use super::kind::NumberKind::{self, Float, Numeric, Other};
 use crate::dialect::casts::convert;
 use crate::dialect::{RewriteContext, call};
+use crate::traversal::{RewriteTree};
 
 /// The functions that convert their arguments to text.
 const TEXT_FUNCTIONS: [&str; 5] = ["concat", "concat_ws", "format", "quote_literal", "quote_nullable"];
@@ -175,7 +176,7 @@ fn prepare_cast(value: Expr, kind: NumberKind, source: &DataType, target: &DataT
 
 fn to_text(expr: Expr, operands: &[NumberKind], schema: &DFSchema) -> Result<Transformed<Expr>> {
     let mut kinds = operands.iter();
-    expr.map_children(|operand| match kinds.next() {
+    expr.rewrite_children(|operand| match kinds.next() {
         Some(Numeric(scale)) if operand.get_type(schema)?.is_numeric() => {
             call("numeric_text", vec![operand, lit(*scale)]).map(Transformed::yes)
         }
@@ -196,7 +197,7 @@ fn align_operands(expr: Expr, operands: &[NumberKind], schema: &DFSchema) -> Res
     let compares_numbers = !is_case && !is_call && !operands.contains(&Other);
     let widens_reals = compares_numbers && operands.iter().any(|kind| *kind != Float);
 
-    expr.map_children(|operand| {
+    expr.rewrite_children(|operand| {
         let data_type = operand.get_type(schema)?;
         // DataFusion would convert a literal argument to a decimal with the rounding error of its float.
         if is_call

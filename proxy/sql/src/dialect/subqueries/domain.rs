@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, FieldRef};
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, DFSchema, JoinType, Result, plan_err};
 use datafusion::logical_expr::{
     Aggregate, Distinct, Expr, ExprSchemable, Join, Limit, LogicalPlan, LogicalPlanBuilder, MaterializedCte,
@@ -23,6 +23,7 @@ use crate::dialect::plans::{
 };
 use crate::dialect::rewrite_parts;
 use crate::dialect::row_order::{is_order_key, with_order_keys};
+use crate::traversal::{RewritePlan, RewriteTree};
 
 const PLACEHOLDER_NAME: &str = "__outer_rows";
 /// Each row of a correlated `VALUES` reads the domain again.
@@ -297,7 +298,7 @@ pub(crate) fn share_outer_rows(plan: LogicalPlan) -> Result<LogicalPlan> {
             let id = MaterializedCteId::next();
             let scan = MaterializedCteScan::new(id, "outer rows", Arc::clone(outer.schema()));
             let shared = LogicalPlan::MaterializedCte(MaterializedCtePlan::Scan(scan));
-            let bound = (**subquery).clone().transform_up(|part| read_shared_rows(part, &shared))?;
+            let bound = (**subquery).clone().rewrite_up(|part| read_shared_rows(part, &shared))?;
             if bound.transformed {
                 *subquery = Arc::new(bound.data);
                 let rows = std::mem::replace(outer, Arc::new(shared));
@@ -308,7 +309,7 @@ pub(crate) fn share_outer_rows(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         Ok(Transformed::no(LogicalPlan::Join(join)))
     };
-    plan.transform_up_with_subqueries(share).data()
+    plan.rewrite_up_with_subqueries(share).data()
 }
 
 /// Replaces `node` if it is a placeholder whose keys are in `shared`.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchemaRef, Result};
 use datafusion::logical_expr::expr_rewriter::strip_outer_reference;
 use datafusion::logical_expr::utils::{conjunction, find_out_reference_exprs, split_conjunction_owned};
@@ -11,6 +11,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator};
 use crate::dialect::plans::add_columns;
 use crate::dialect::rewrite_parts;
 use crate::dialect::row_order::has_subqueries;
+use crate::traversal::{RewriteTree};
 
 /// Returns the columns that `plan` refers to and does not define.
 pub(super) fn outer_columns(plan: &LogicalPlan) -> Result<Vec<Column>> {
@@ -39,7 +40,7 @@ pub(super) fn map_outer_columns(
     // The right side of a join can refer to its left side.
     let step = usize::from(matches!(plan, LogicalPlan::Join(_)));
     let mut visible_inputs = 0;
-    let plan = plan.map_children(|input| {
+    let plan = plan.rewrite_children(|input| {
         let input = map_outer_columns(input, &scopes(visible_inputs), replace)?;
         visible_inputs += step;
         Ok(Transformed::yes(input))
@@ -102,5 +103,5 @@ pub(super) fn extract_outer_values(subquery: LogicalPlan, outer: &mut LogicalPla
         }
         other => Ok(Transformed::no(other)),
     };
-    subquery.transform_down(rewrite).data()
+    subquery.rewrite_down(rewrite).data()
 }

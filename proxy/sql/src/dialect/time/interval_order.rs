@@ -20,6 +20,7 @@ use tricord_sql::schema::timestamp_type;
 
 use super::{DURATION, to_duration};
 use crate::dialect::{RewriteContext, call};
+use crate::traversal::{RewritePlan};
 
 fn is_interval(expr: &Expr, schema: &DFSchema) -> bool {
     matches!(expr.get_type(schema), Ok(DataType::Interval(_)))
@@ -181,7 +182,7 @@ pub(in crate::dialect) struct IntervalOrderRule;
 
 impl AnalyzerRule for IntervalOrderRule {
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        plan.transform_up_with_subqueries(order_by_length).data()
+        plan.rewrite_up_with_subqueries(order_by_length).data()
     }
 
     fn name(&self) -> &str {
