@@ -15,7 +15,7 @@ use tricord_proxy_engine::plan::virtual_label::CLUSTER_LABEL;
 use tricord_sql::functions::JSON_AS_TEXT;
 use tricord_sql::ipc::record_batch;
 
-use crate::traversal::{RewriteTree};
+use crate::traversal::RewriteTree;
 
 /// Returns a condition that lists the members whose rows can pass `filters`, unless all can.
 pub(crate) fn cluster_condition(

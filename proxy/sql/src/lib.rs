@@ -25,6 +25,7 @@ mod physical;
 mod predicates;
 mod query;
 mod result;
+mod scan_future;
 mod scheduled;
 mod scheduled_job;
 mod scope;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::error::Result;
@@ -14,6 +13,7 @@ use tricord_sql::schema::{scan_schema, table_columns};
 use crate::cluster_condition::cluster_condition;
 use crate::physical::TableScanExec;
 use crate::predicates::{exact_time_range, line_substrings, scan_conditions, time_range};
+use crate::scan_future::{ScanFuture, ready_scan};
 use crate::scope::QueryScope;
 
 const TIME_COLUMNS: &[&str] = &["time", "time_ns"];
@@ -63,7 +63,6 @@ impl StoredTableProvider {
     }
 }
 
-#[async_trait]
 impl TableProvider for StoredTableProvider {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
@@ -82,13 +81,19 @@ impl TableProvider for StoredTableProvider {
         Ok(filters.iter().map(support).collect())
     }
 
-    async fn scan(
-        &self,
-        session: &dyn Session,
-        projection: Option<&[usize]>,
-        filters: &[Expr],
+    fn scan<'a, 'b, 'c, 'd, 'future>(
+        &'a self,
+        session: &'b dyn Session,
+        projection: Option<&'c [usize]>,
+        filters: &'d [Expr],
         _limit: Option<usize>,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        Ok(self.plan_scan(projection, filters, session))
+    ) -> ScanFuture<'future>
+    where
+        'a: 'future,
+        'b: 'future,
+        'c: 'future,
+        'd: 'future,
+    {
+        ready_scan(Ok(self.plan_scan(projection, filters, session)))
     }
 }

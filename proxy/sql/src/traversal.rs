@@ -17,15 +17,24 @@ type RewriteFn<'a, T> = &'a mut dyn FnMut(T) -> Result<Transformed<T>>;
 
 /// The rewriting methods of [`TreeNode`].
 pub(crate) trait RewriteTree: TreeNode {
-    fn rewrite_up(self, mut rewrite: impl FnMut(Self) -> Result<Transformed<Self>>) -> Result<Transformed<Self>> {
+    fn rewrite_up(
+        self,
+        mut rewrite: impl FnMut(Self) -> Result<Transformed<Self>>,
+    ) -> Result<Transformed<Self>> {
         self.transform_up::<RewriteFn<'_, Self>>(&mut rewrite)
     }
 
-    fn rewrite_down(self, mut rewrite: impl FnMut(Self) -> Result<Transformed<Self>>) -> Result<Transformed<Self>> {
+    fn rewrite_down(
+        self,
+        mut rewrite: impl FnMut(Self) -> Result<Transformed<Self>>,
+    ) -> Result<Transformed<Self>> {
         self.transform_down::<RewriteFn<'_, Self>>(&mut rewrite)
     }
 
-    fn rewrite_children(self, mut rewrite: impl FnMut(Self) -> Result<Transformed<Self>>) -> Result<Transformed<Self>> {
+    fn rewrite_children(
+        self,
+        mut rewrite: impl FnMut(Self) -> Result<Transformed<Self>>,
+    ) -> Result<Transformed<Self>> {
         self.map_children::<RewriteFn<'_, Self>>(&mut rewrite)
     }
 }
@@ -34,12 +43,18 @@ impl<T: TreeNode> RewriteTree for T {}
 
 /// The rewriting methods of [`LogicalPlan`].
 pub(crate) trait RewritePlan: Into<LogicalPlan> {
-    fn rewrite_up_with_subqueries(self, mut rewrite: impl FnMut(LogicalPlan) -> Result<Transformed<LogicalPlan>>) -> Result<Transformed<LogicalPlan>> {
+    fn rewrite_up_with_subqueries(
+        self,
+        mut rewrite: impl FnMut(LogicalPlan) -> Result<Transformed<LogicalPlan>>,
+    ) -> Result<Transformed<LogicalPlan>> {
         self.into().transform_up_with_subqueries::<RewriteFn<'_, LogicalPlan>>(&mut rewrite)
     }
 
     /// Rewrites the expressions of this node, but neither their operands nor the node's inputs.
-    fn rewrite_each_expression(self, mut rewrite: impl FnMut(LogicalExpr) -> Result<Transformed<LogicalExpr>>) -> Result<Transformed<LogicalPlan>> {
+    fn rewrite_each_expression(
+        self,
+        mut rewrite: impl FnMut(LogicalExpr) -> Result<Transformed<LogicalExpr>>,
+    ) -> Result<Transformed<LogicalPlan>> {
         self.into().map_expressions::<RewriteFn<'_, LogicalExpr>>(&mut rewrite)
     }
 }

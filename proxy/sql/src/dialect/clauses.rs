@@ -16,7 +16,7 @@ use super::plans::{internal_name, keys_match, project, with_row_numbers};
 use super::syntax::{distinct_keys, item_expr, sort_keys};
 use super::{RewriteContext, arrays, ctes};
 use crate::error::SqlError;
-use crate::traversal::{RewritePlan};
+use crate::traversal::RewritePlan;
 
 /// Rewrites the clauses of each query that it visits.
 pub(super) struct ClauseRewriter;

@@ -25,10 +25,10 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 
+use crate::traversal::{RewritePlan, RewriteTree};
 pub(super) use decimals::replace_float_cast;
 pub(crate) use guards::guard_conditions;
 use kind::NumberKind;
-use crate::traversal::{RewritePlan, RewriteTree};
 pub(super) use operations::equate_zeros;
 pub(super) use syntax::{extend_prefix_operand, rewrite_syntax};
 

@@ -10,7 +10,7 @@ use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::{Expr, LogicalPlan, Projection, SortExpr, Window};
 
 use super::call;
-use crate::traversal::{RewriteTree};
+use crate::traversal::RewriteTree;
 
 /// Returns a new name for a column that the query's text cannot refer to.
 pub(super) fn internal_name(kind: &str) -> String {

@@ -26,10 +26,10 @@ use datafusion::optimizer::AnalyzerRule;
 
 use super::plans::{add_columns, internal_name, keys_match, project, replace_input};
 use super::row_order::has_subqueries;
+use crate::traversal::{RewritePlan, RewriteTree};
 use domain::Domain;
 pub(crate) use domain::share_outer_rows;
 use outer_refs::outer_columns;
-use crate::traversal::{RewritePlan, RewriteTree};
 
 /// The last analyzer rule. The expressions that it adds need no type coercion.
 #[derive(Debug)]
@@ -62,7 +62,12 @@ fn rewrite(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         }
         other => other,
     };
-    plan.map_subqueries(rewrite)?.data.rewrite_children(rewrite)?.data.recompute_schema().map(Transformed::yes)
+    plan.map_subqueries(rewrite)?
+        .data
+        .rewrite_children(rewrite)?
+        .data
+        .recompute_schema()
+        .map(Transformed::yes)
 }
 
 fn rewrite_expressions(node: LogicalPlan) -> Result<LogicalPlan> {

@@ -14,7 +14,7 @@ use tricord_sql::functions::sum_row_counts;
 
 use super::tie_breakers::keeping_name;
 use crate::stored_table::StoredTableProvider;
-use crate::traversal::{RewritePlan};
+use crate::traversal::RewritePlan;
 
 /// Rewrites the aggregations of a plan that has not been optimized yet.
 pub(super) fn count_in_scans(plan: LogicalPlan) -> Result<LogicalPlan> {

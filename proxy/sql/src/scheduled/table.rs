@@ -29,6 +29,7 @@ use tricord_sql::schema::{NANOS_PER_MS, timestamp_array, timestamp_type};
 
 use super::result::{read_batches, read_schema};
 use crate::predicates::time_range;
+use crate::scan_future::{ScanFuture, ready_scan};
 use crate::scope::QueryScope;
 
 /// The columns that precede the query's columns in every table.
@@ -173,7 +174,6 @@ impl fmt::Debug for ScheduledTable {
     }
 }
 
-#[async_trait]
 impl TableProvider for ScheduledTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
@@ -187,14 +187,20 @@ impl TableProvider for ScheduledTable {
         Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
     }
 
-    async fn scan(
-        &self,
-        _state: &dyn Session,
-        projection: Option<&[usize]>,
-        filters: &[Expr],
+    fn scan<'a, 'b, 'c, 'd, 'future>(
+        &'a self,
+        _state: &'b dyn Session,
+        projection: Option<&'c [usize]>,
+        filters: &'d [Expr],
         limit: Option<usize>,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        self.plan_scan(projection, filters, limit)
+    ) -> ScanFuture<'future>
+    where
+        'a: 'future,
+        'b: 'future,
+        'c: 'future,
+        'd: 'future,
+    {
+        ready_scan(self.plan_scan(projection, filters, limit))
     }
 }
 

@@ -4,7 +4,7 @@
 //! would therefore evaluate only one of two subqueries that differ only in the arguments of a call. This
 //! planner gives each distinct call its own name.
 
-use datafusion::common::tree_node::{Transformed};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, ScalarValue, TableReference};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::planner::{
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tricord_sql::schema::TIME_ZONE;
 
 use crate::dialect;
-use crate::traversal::{RewriteTree};
+use crate::traversal::RewriteTree;
 
 /// The planner of one query's table function calls.
 #[derive(Debug)]

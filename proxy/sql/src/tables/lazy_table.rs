@@ -3,7 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::catalog::{Session, TableProvider};
@@ -20,6 +19,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tricord_sql::operators::source_properties;
 
 use crate::physical::estimated_statistics;
+use crate::scan_future::{ScanFuture, ready_scan};
 use crate::scope::QueryScope;
 
 /// Makes a lazy table the build side of a join with a stored table, unless that is restricted to a few traces.
@@ -89,7 +89,6 @@ impl fmt::Debug for LazyTable {
     }
 }
 
-#[async_trait]
 impl TableProvider for LazyTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
@@ -99,14 +98,20 @@ impl TableProvider for LazyTable {
         TableType::Base
     }
 
-    async fn scan(
-        &self,
-        _state: &dyn Session,
-        projection: Option<&[usize]>,
-        filters: &[Expr],
+    fn scan<'a, 'b, 'c, 'd, 'future>(
+        &'a self,
+        _state: &'b dyn Session,
+        projection: Option<&'c [usize]>,
+        filters: &'d [Expr],
         _limit: Option<usize>,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        self.plan_scan(projection, filters)
+    ) -> ScanFuture<'future>
+    where
+        'a: 'future,
+        'b: 'future,
+        'c: 'future,
+        'd: 'future,
+    {
+        ready_scan(self.plan_scan(projection, filters))
     }
 
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {

@@ -12,7 +12,7 @@ use tricord_sql::functions::JSON_AS_TEXT;
 
 use super::source::{JsonSource, Scope, json_source};
 use crate::dialect::{call, rewrite_parts, text_literal};
-use crate::traversal::{RewritePlan};
+use crate::traversal::RewritePlan;
 
 /// A stored float below this value is written with `.0` instead of an exponent if it is whole.
 const MAX_PLAIN_FLOAT: u64 = 1_000_000_000_000_000;

@@ -14,7 +14,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Filter, LogicalP
 use datafusion::optimizer::push_down_filter::replace_cols_by_name;
 
 use crate::dialect::rewrite_parts;
-use crate::traversal::{RewritePlan};
+use crate::traversal::RewritePlan;
 
 const DIVISIONS: [&str; 5] = ["checked_divide", "checked_modulo", "div", "numeric_divide", "numeric_modulo"];
 const PARTIAL_FUNCTIONS: [&str; 13] =

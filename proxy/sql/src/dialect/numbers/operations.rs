@@ -17,7 +17,7 @@ use super::kind::COMMON_TYPE_FUNCTIONS;
 use super::kind::NumberKind::{self, Float, Numeric, Other};
 use crate::dialect::casts::convert;
 use crate::dialect::{RewriteContext, call};
-use crate::traversal::{RewriteTree};
+use crate::traversal::RewriteTree;
 
 /// The functions that convert their arguments to text.
 const TEXT_FUNCTIONS: [&str; 5] = ["concat", "concat_ws", "format", "quote_literal", "quote_nullable"];

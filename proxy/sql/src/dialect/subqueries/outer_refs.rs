@@ -11,7 +11,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator};
 use crate::dialect::plans::add_columns;
 use crate::dialect::rewrite_parts;
 use crate::dialect::row_order::has_subqueries;
-use crate::traversal::{RewriteTree};
+use crate::traversal::RewriteTree;
 
 /// Returns the columns that `plan` refers to and does not define.
 pub(super) fn outer_columns(plan: &LogicalPlan) -> Result<Vec<Column>> {

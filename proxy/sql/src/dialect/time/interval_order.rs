@@ -20,7 +20,7 @@ use tricord_sql::schema::timestamp_type;
 
 use super::{DURATION, to_duration};
 use crate::dialect::{RewriteContext, call};
-use crate::traversal::{RewritePlan};
+use crate::traversal::RewritePlan;
 
 fn is_interval(expr: &Expr, schema: &DFSchema) -> bool {
     matches!(expr.get_type(schema), Ok(DataType::Interval(_)))
