@@ -27,11 +27,11 @@ case " $* " in
     *" --crate-name simulation "*) exec "$@" -C opt-level=2 -C codegen-units=1 -C llvm-args=-inline-threshold=50 ;;
     # A profile applies to a package's library and its unit tests alike, so the tests would optimize the same code a second time.
     *" opt-level="*" --test "*)
-        case "$CARGO_CRATE_NAME" in
-            # These tests compute for longer than it takes to optimize them.
-            tricord_storage) exec "$@" -C opt-level=1 -C llvm-args=-inline-threshold=25 ;;
+        case "$CARGO_CRATE_NAME $*" in
+            # With the repetitions of `make soak`, these tests compute for longer than it takes to optimize them.
+            "tricord_storage "*"/release/deps "*) exec "$@" -C opt-level=1 -C llvm-args=-inline-threshold=25 ;;
             # These tests infer the binary's profile from their own debug assertions, which level 0 would enable.
-            integration) exec "$@" -C opt-level=0 -C codegen-units=8 -C debug-assertions=off ;;
+            "integration "*) exec "$@" -C opt-level=0 -C codegen-units=8 -C debug-assertions=off ;;
             *) exec "$@" -C opt-level=0 -C codegen-units=8 ;;
         esac
         ;;
