@@ -86,7 +86,7 @@ nice -n 19 scripts/test.sh --cargo --no-run &
 compiler_pid=$!
 case "$suite" in
     # Idle clusters and polling use CPU time for as long as a test lasts, so more concurrent tests would only add to the total.
-    test) stage "Rust integration tests" run_rust_tests --test-threads 4 ;;
+    test) stage "Rust integration tests" run_rust_tests --test-threads 5 ;;
     test-all) stage "deployment checks" env TRICORD_BINARY="$BUILT_BINARY" TRICORD="$BUILT_BINARY" deploy/check.sh ;;
 esac
 wait "$compiler_pid"
