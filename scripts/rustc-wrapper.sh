@@ -30,8 +30,9 @@ case " $* " in
         case "$CARGO_CRATE_NAME $*" in
             # With the repetitions of `make soak`, these tests compute for longer than it takes to optimize them.
             "tricord_storage "*"/release/deps "*) exec "$@" -C opt-level=1 -C llvm-args=-inline-threshold=25 ;;
-            # These tests infer the binary's profile from their own debug assertions, which level 0 would enable.
-            "integration "*) exec "$@" -C opt-level=0 -C codegen-units=8 -C debug-assertions=off ;;
+            # Level 0 would enable debug assertions. They slow down storage's tests, and the integration tests infer the binary's
+            # profile from them.
+            "tricord_storage "* | "integration "*) exec "$@" -C opt-level=0 -C codegen-units=8 -C debug-assertions=off ;;
             *) exec "$@" -C opt-level=0 -C codegen-units=8 ;;
         esac
         ;;
