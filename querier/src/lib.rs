@@ -9,6 +9,7 @@
 //! Background tasks replay the WAL and compact the store (`maintenance`), derive metrics from spans
 //! (`span_metrics`), apply trace sampling rules (`sampling`) and move old data to object storage (`cold`).
 //! `expiry` decides which old data may be deleted. The WAL, memtables and RocksDB are in `tricord_storage`.
+//! `tricord_querier_execution` evaluates the fragments, and `tricord_querier_span_metrics` counts the spans.
 //!
 //! [`start`] opens the store, registers the node and returns a running [`Querier`]. Other roles call it
 //! through [`Querier::service`]. [`Config`] has the settings.

@@ -2,7 +2,7 @@
 //! VictoriaMetrics' JSON lines, Zipkin, the tracing agents' protocols, and the log and profile protocols.
 //!
 //! Decoders are pure functions of their input, with no clock and no I/O. They keep the valid parts of a
-//! request, and count the invalid parts together with the first few human-readable reasons. `receive` handles
+//! request, and count the invalid parts together with the first few human-readable reasons. The receivers handle
 //! transport and decompression.
 
 mod deepflow;
