@@ -53,19 +53,25 @@ async fn request_metrics_need_only_a_sample_every_five_minutes() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_missed_sample_is_no_loss_of_traffic() -> Result<()> {
+async fn a_loss_of_traffic_in_rare_samples_differs_from_a_missed_sample() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
-    let client = server.client();
     let time_s = now_ms() / 1000 - 3600;
 
-    let series = |minute: i64| {
-        let requests = 600 * (minute + 4 * 1440) - 30 * minute.max(0);
-        vec![format!(r#"http_server_request_duration_seconds_count{{job="cart",code="200"}} {requests}"#)]
-    };
-    write_minutes(&client, time_s, (-4 * 1440..=10).step_by(5), &series).await?;
-    write_minutes(&client, time_s, -120..=20, &|_| vec![r#"frequent{job="other"} 1"#.to_owned()]).await?;
+    for (tenant, history_minutes, lost_per_minute, missed_minute, expected) in
+        [("lost", 180, 480, None, &["warning harm cart"][..]), ("missed", 4 * 1440, 30, Some(15), &[])]
+    {
+        let series = |minute: i64| {
+            let requests = 600 * (minute + history_minutes) - lost_per_minute * minute.max(0);
+            vec![format!(r#"http_server_request_duration_seconds_count{{job="cart",code="200"}} {requests}"#)]
+        };
+        let client = server.client().with_tenant(tenant);
+        let minutes = (-history_minutes..=15).step_by(5).filter(|minute| Some(*minute) != missed_minute);
+        write_minutes(&client, time_s, minutes, &series).await?;
+        write_minutes(&client, time_s, -120..=20, &|_| vec![r#"frequent{job="other"} 1"#.to_owned()]).await?;
 
-    check_problems(&client, time_s + 18 * 60, &[]).await
+        check_problems(&client, time_s + 18 * 60, expected).await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
