@@ -51,3 +51,7 @@ SELECT array_ndims('{}'::int[]), array_ndims(ARRAY[[1]]), NULL::int[] && '{}', a
 -- rows: [[null, 2, null, [2, 1]]]
 SELECT ARRAY[s] FROM (SELECT generate_series(1, 3) s) t ORDER BY s
 -- rows: [[[1]], [[2]], [[3]]]
+SELECT array_agg(s ORDER BY s) FROM (SELECT generate_series(1, 3) s) t
+-- rows: [[[1, 2, 3]]]
+SELECT array_prepend(s, ARRAY[0]) FROM (SELECT generate_series(1, 2) s) t ORDER BY s
+-- rows: [[[1, 0]], [[2, 0]]]

@@ -66,9 +66,8 @@ impl VisitorMut for UsedNames {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
-        // `ARRAY[column]` has become `make_array`, which says nothing about the type of the column.
         if let Some((_, arguments)) =
-            as_call(expr).filter(|(name, _)| takes_arrays(name) && name != "make_array")
+            as_call(expr).filter(|(name, _)| takes_arrays(name) && !takes_element_first(name))
         {
             self.arrays.extend(arguments.first().and_then(|array| column_name(array)));
         }
@@ -256,6 +255,12 @@ fn takes_arrays(function: &str) -> bool {
     ["array_", "list_"].iter().any(|prefix| function.starts_with(prefix))
         || function.ends_with(" any")
         || ["unnest", "cardinality", "empty", "flatten", "make_array", "arrow_typeof"].contains(&function)
+}
+
+/// Returns whether the first argument of an array function is an element. `ARRAY[…]` has become `make_array`.
+fn takes_element_first(function: &str) -> bool {
+    let operation = function.trim_start_matches("array_").trim_start_matches("list_");
+    ["make_array", "agg", "prepend", "push_front", "repeat"].contains(&operation)
 }
 
 /// Returns whether a result column is a call that remains an array: one whose name the query uses as an array, or
