@@ -62,7 +62,11 @@ async fn a_loss_of_traffic_in_rare_samples_differs_from_a_missed_sample() -> Res
     {
         let series = |minute: i64| {
             let requests = 600 * (minute + history_minutes) - lost_per_minute * minute.max(0);
-            vec![format!(r#"http_server_request_duration_seconds_count{{job="cart",code="200"}} {requests}"#)]
+            let name = "http_server_request_duration_seconds";
+            vec![
+                format!(r#"{name}_count{{job="cart",code="200"}} {requests}"#),
+                format!(r#"{name}_sum{{job="cart",code="200"}} {}"#, requests / 20),
+            ]
         };
         let client = server.client().with_tenant(tenant);
         let minutes = (-history_minutes..=15).step_by(5).filter(|minute| Some(*minute) != missed_minute);

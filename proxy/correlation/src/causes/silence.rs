@@ -76,43 +76,12 @@ fn count_missing(
     Some(steps.collect())
 }
 
-/// Returns the number of steps from one sample of the counters to the next, or `None` if steps are not skipped regularly.
-fn find_sample_interval(served: &[Totals], periods: &AnalysisPeriods) -> Option<usize> {
-    let active: Vec<usize> = periods.baseline_steps().filter(|step| served[*step].count > 0.0).collect();
-    let interval = active.windows(2).map(|pair| pair[1] - pair[0]).min()?;
-
-    let pause_ms = (interval as i64 - 1) * periods.step_ms();
-    (1..MAX_SCRAPE_INTERVAL_MS).contains(&pause_ms).then_some(interval)
-}
-
-/// Gives all steps between two samples the same missing share. Otherwise, each sample would look like a recovery.
-/// The last share also applies until the next sample is due.
-fn spread_between_samples(steps: &mut [Proportion], served: &[Totals], interval: usize) {
-    let mut start = 0;
-    let mut last_share = 0.0;
-    for group in served.split_inclusive(|step| step.count > 0.0) {
-        let steps = &mut steps[start..start + group.len()];
-        start += group.len();
-
-        let has_sample = group.last().is_some_and(|step| step.count > 0.0);
-        if has_sample {
-            last_share = steps.iter().copied().sum::<Proportion>().share();
-        }
-
-        // The sample after a missed one has the requests of both intervals.
-        let max_steps = if has_sample { 2 * interval } else { interval };
-        if steps.len() <= max_steps {
-            steps.iter_mut().for_each(|step| step.hits = last_share * step.total);
-        }
-    }
-}
-
-/// Returns whether the traffic was steady in the baseline and until just before it fell.
-fn is_sudden(missing: &Deviation, periods: &AnalysisPeriods) -> bool {
-    let mut ends = (STEPS_BEFORE_DROP..=periods.first_recent_step).chain([missing.onset]);
-    ends.all(|end| {
-        missing.sum(end.saturating_sub(STEPS_BEFORE_DROP)..end).share() < MIN_SUDDEN_MISSING_SHARE / 2.0
-    })
+/// Returns whether the traffic was steady in the baseline and until just before it fell. Each tested period is
+/// long enough to contain a sample.
+fn is_sudden(missing: &Deviation, steps_per_sample: usize, periods: &AnalysisPeriods) -> bool {
+    let steps = STEPS_BEFORE_DROP.max(steps_per_sample);
+    let mut ends = (steps..=periods.first_recent_step).chain([missing.onset]);
+    ends.all(|end| missing.sum(end.saturating_sub(steps)..end).share() < MIN_SUDDEN_MISSING_SHARE / 2.0)
 }
 
 fn detect_in_service(
@@ -130,17 +99,18 @@ fn detect_in_service(
         sent.iter_mut().flatten().for_each(|step| step.count -= step.failures);
     }
     let served = graph.totals_by_step(&groups, periods);
-    let mut steps = count_missing(&served, sent.as_deref(), periods)?;
+    let steps = count_missing(&served, sent.as_deref(), periods)?;
 
-    let has_only_counters = sent.is_none() && busiest.span_key().is_none();
-    if has_only_counters && let Some(interval) = find_sample_interval(&served, periods) {
-        spread_between_samples(&mut steps, &served, interval);
-    }
+    // A batch job is silent between its runs.
+    let normal: Vec<usize> = periods.baseline_steps().skip_while(|step| served[*step].count == 0.0).collect();
+    let longest_pause = normal.split(|step| served[*step].count > 0.0).map(<[usize]>::len).max().unwrap_or(0);
+    let max_interval_ms = if busiest.span_key().is_some() { 0 } else { MAX_SCRAPE_INTERVAL_MS };
+    let steps_per_sample = longest_pause.min((max_interval_ms / periods.step_ms()) as usize) + 1;
 
     let deviation = Deviation::new(steps, 0.0, periods);
     let min_share = match sent {
         Some(_) => MIN_MISSING_SENT_SHARE,
-        None if is_sudden(&deviation, periods) => MIN_SUDDEN_MISSING_SHARE,
+        None if is_sudden(&deviation, steps_per_sample, periods) => MIN_SUDDEN_MISSING_SHARE,
         None => MIN_MISSING_REQUEST_SHARE,
     };
 
@@ -148,9 +118,6 @@ fn detect_in_service(
     let missing = deviation.sum(affected.clone());
     let last_steps = deviation.sum(affected.end.saturating_sub(2).max(affected.start)..affected.end);
 
-    // A batch job is silent between its runs.
-    let normal: Vec<usize> = periods.baseline_steps().skip_while(|step| served[*step].count == 0.0).collect();
-    let longest_pause = normal.split(|step| served[*step].count > 0.0).map(<[usize]>::len).max().unwrap_or(0);
     let min_ms = if busiest.span_key().is_some() { MIN_SPAN_SILENCE_MS } else { MIN_METRIC_SILENCE_MS };
 
     // A few samples can overestimate the normal rate, so the baseline must have significantly more than its share.
