@@ -5,6 +5,7 @@ mod dashboards;
 mod depth_limits;
 mod grafana;
 mod grafana_provisioning;
+mod literal_lists;
 mod malformed_requests;
 mod openapi;
 pub(crate) mod otel_sdk;

@@ -84,15 +84,17 @@ impl QueryRoute {
     }
 }
 
-async fn write_each_signal(ingester: &TestClient) -> Result<()> {
+/// Writes a sample, a log line and a trace of one pod.
+pub(super) async fn write_each_signal(ingester: &TestClient, pod: &str) -> Result<()> {
     let time_ns = ((tricord_runtime::now_ms() - 30_000) * 1_000_000).to_string();
-    ingester.import("up 1\n").await?;
+    ingester.import(&format!("up{{pod={pod:?}}} 1\n")).await?;
 
-    let logs = json!({ "streams": [{ "stream": { "job": "a" }, "values": [[time_ns, "line"]] }] });
+    let stream = json!({ "job": "a", "pod": pod });
+    let logs = json!({ "streams": [{ "stream": stream, "values": [[time_ns, "line"]] }] });
     ingester.post_json("/loki/api/v1/push", &logs).await?.success()?;
 
     let span = json!({
-        "traceId": "01".repeat(16), "spanId": "02".repeat(8), "name": "request",
+        "traceId": format!("{:032x}", rand::random::<u128>()), "spanId": "02".repeat(8), "name": pod,
         "startTimeUnixNano": time_ns, "endTimeUnixNano": time_ns,
     });
     let traces = json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": [span] }] }] });
@@ -111,7 +113,7 @@ async fn queries_at_the_depth_limits_do_not_overflow_the_stack() -> Result<()> {
         ..ClusterTopology::default()
     };
     let cluster = LocalCluster::start(BINARY, &topology).await?;
-    write_each_signal(&cluster.ingester()?).await?;
+    write_each_signal(&cluster.ingester()?, "request").await?;
     let proxy = cluster.proxy()?;
 
     for route in ROUTES {

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tricord_metadata_client::DeleteCommand;
 use tricord_model::codec::Writer;
 use tricord_model::{DeletionSpec, ShardId, Tenant};
+use tricord_routing::LITERAL_SETS_FORMAT_LEVEL;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
 use crate::engine::Engine;
@@ -19,6 +20,8 @@ use crate::scatter::format_shards;
 
 /// Upper limit on the timeout of a delete.
 const MAX_DELETE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of a delete while a replica may have an earlier release, which cannot compile a longer list of literals.
+const MAX_BYTES_DURING_UPGRADE: usize = 48 << 10;
 
 /// Applies `deletion` on the shards that `is_selected` accepts, given a shard and the number of shards.
 pub(crate) async fn delete_in_shards(
@@ -36,15 +39,16 @@ pub(crate) async fn delete_in_shards(
 
     let mut bytes = Vec::new();
     deletion.encode(&mut Writer::new(&mut bytes));
-    if bytes.len() > DeletionSpec::MAX_BYTES {
-        let message = format!(
-            "the selectors exceed the limit of {} bytes; send fewer selectors per request",
-            DeletionSpec::MAX_BYTES
-        );
+
+    let map = cluster.map_with_shards(deadline).await?;
+    let is_upgraded = map.format_level >= LITERAL_SETS_FORMAT_LEVEL || deletion.is_erasure();
+    let max_bytes = if is_upgraded { DeletionSpec::MAX_BYTES } else { MAX_BYTES_DURING_UPGRADE };
+    if bytes.len() > max_bytes {
+        let message =
+            format!("the selectors exceed the limit of {max_bytes} bytes; send fewer selectors per request");
         return Err(Error::BadData(message));
     }
 
-    let map = cluster.map_with_shards(deadline).await?;
     let mut parts: Vec<_> = map.shards.iter().map(|config| (config.shard, Bytes::new())).collect();
     parts.retain(|(shard, _)| is_selected(*shard, map.shard_count()));
 

@@ -67,6 +67,18 @@ async fn refuses_erasure_until_all_nodes_are_upgraded() {
 }
 
 #[tokio::test]
+async fn refuses_long_list_of_literals_until_all_nodes_are_upgraded() {
+    let cluster = cluster_with_admin_api();
+    let form = format!("match[]=up%7Bpod%3D~%22{}%22%7D", "pod|".repeat(16_000));
+
+    for (format_level, expected) in [(6, StatusCode::BAD_REQUEST), (7, StatusCode::NO_CONTENT)] {
+        let map = ShardMap::clone(&cluster.handle.map());
+        cluster.handle.set_map(ShardMap { version: map.version + 1, format_level, ..map });
+        assert_eq!(delete(&cluster, "POST", &form).await.0, expected);
+    }
+}
+
+#[tokio::test]
 async fn rejects_invalid_requests_without_contacting_nodes() {
     let cluster = cluster_with_admin_api();
     for (form, error) in [

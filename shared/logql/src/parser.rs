@@ -18,8 +18,8 @@ use tricord_model::{MatchOp, Matcher, with_regex_budget};
 use crate::ast::Expr;
 use lexer::{Token, TokenKind};
 
-/// Maximum length of a query, in bytes.
-pub(crate) const MAX_QUERY_BYTES: usize = 128 << 10;
+/// Maximum length of a query in bytes, without the patterns after `=~` and `!~`.
+const MAX_QUERY_BYTES: usize = 128 << 10;
 
 /// Maximum height of a syntax tree, and maximum nesting of parentheses. `a + b + c` has one level per
 /// operator.
@@ -71,11 +71,12 @@ pub fn parse_checked(query: &str) -> Result<Expr, ParseError> {
 
 /// Returns the syntax tree and the number of regexes that were compiled while parsing.
 fn parse_syntax(query: &str) -> Result<(Expr, usize), ParseError> {
-    if query.len() > MAX_QUERY_BYTES {
+    let Some(tokens) = lexer::tokenize(query) else {
         let message = format!("input size too long ({} > {MAX_QUERY_BYTES})", query.len());
         return Err(ParseError::without_position(message));
-    }
-    let mut parser = Parser::new(query);
+    };
+
+    let mut parser = Parser::new(query, tokens);
     let expr = parser.parse_expr()?;
     if *parser.peek() != TokenKind::End {
         return Err(parser.unexpected_token(""));
@@ -108,8 +109,8 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    fn new(input: &'a str) -> Self {
-        Self { input, tokens: lexer::tokenize(input), token_index: 0, nesting: 0, height: 0, regex_count: 0 }
+    fn new(input: &'a str, tokens: Vec<Token<'a>>) -> Self {
+        Self { input, tokens, token_index: 0, nesting: 0, height: 0, regex_count: 0 }
     }
 
     fn peek(&self) -> &TokenKind<'a> {

@@ -32,6 +32,7 @@ mod member_kind;
 pub mod object_pool;
 pub mod period;
 pub mod protobuf;
+mod query_length;
 mod regexp;
 mod resource;
 mod resource_identity;
@@ -65,8 +66,11 @@ pub use limits::{LimitOverrides, TenantOverrides};
 pub use logs::{ChunkStream, LogRow, LogRows, LogsChunk, LogsWriter};
 pub use matcher::{MatchOp, Matcher};
 pub use member_kind::{LOCAL_ONLY_WARNING, MemberKind};
+pub use query_length::QueryLengthLimit;
 pub use regexp::expand::expand_template;
-pub use regexp::{MatcherError, compile_anchored, compile_search, escape_regexp, with_regex_budget};
+pub use regexp::{
+    AnchoredPattern, MatcherError, compile_anchored, compile_search, escape_regexp, with_regex_budget,
+};
 pub use resource::{
     RECORDED_METRICS, SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL,
     agreed_value, identity_names, is_compatible, is_identity_name, select_image_tag, series_identity,

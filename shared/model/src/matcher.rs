@@ -1,12 +1,10 @@
 //! Label matchers, as in `{job="api", code=~"5.."}`.
 
 use std::fmt;
-use std::sync::Arc;
 
-use regex_automata::meta::Regex;
 use serde::{Deserialize, Serialize};
 
-use crate::regexp::{MatcherError, compile_anchored_shared};
+use crate::regexp::{AnchoredPattern, MatcherError};
 
 /// The comparison operator of a matcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -48,7 +46,7 @@ pub struct Matcher {
     pub op: MatchOp,
     /// The value, or the regular expression as written.
     pub value: String,
-    regex: Option<Arc<Regex>>,
+    regex: Option<AnchoredPattern>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -63,11 +61,11 @@ impl Matcher {
     /// newlines.
     ///
     /// # Errors
-    /// [`MatcherError`] if the regular expression is invalid or compiles to more than 4 MiB.
+    /// [`MatcherError`] if the regular expression is invalid or too large.
     pub fn new(name: &str, op: MatchOp, value: &str) -> Result<Self, MatcherError> {
         let regex = match op {
             MatchOp::Equal | MatchOp::NotEqual => None,
-            MatchOp::Regex | MatchOp::NotRegex => Some(compile_anchored_shared(value)?),
+            MatchOp::Regex | MatchOp::NotRegex => Some(AnchoredPattern::new(value)?),
         };
         Ok(Self { name: name.to_owned(), op, value: value.to_owned(), regex })
     }

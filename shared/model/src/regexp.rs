@@ -5,23 +5,28 @@
 //! `\d` match only ASCII, `x{` and `[a--b]` are literal wherever Go treats them as literal, and patterns that
 //! Go rejects (`a**`, `\1`, a repeat count above 1000) fail with Go's error message.
 
+mod anchored;
 mod budget;
 mod class;
 mod escape;
 pub(crate) mod expand;
 mod translate;
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use regex_automata::meta::Regex;
 use regex_automata::util::syntax;
 
+pub use anchored::AnchoredPattern;
 pub use budget::with_regex_budget;
 
 /// Maximum size of one compiled expression. Larger expressions are rejected.
 const SIZE_LIMIT_BYTES: usize = 4 << 20;
+
+/// The characters that have a special meaning outside of a class.
+const METACHARACTERS: [char; 14] = ['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
 
 /// Cache of compiled expressions by translated pattern. Dashboards and rules repeat the same patterns, and
 /// compiling a pattern takes longer than running a small query.
@@ -56,11 +61,6 @@ pub fn compile_anchored(pattern: &str) -> Result<Regex, MatcherError> {
     compile(&format!("^(?:{})$", translate::translate(pattern)?))
 }
 
-/// Like [`compile_anchored`], but equal patterns in one request share the expression and its search state.
-pub(crate) fn compile_anchored_shared(pattern: &str) -> Result<Arc<Regex>, MatcherError> {
-    budget::share(pattern, || compile_anchored(pattern))
-}
-
 /// Like [`compile_anchored`], but matches anywhere in a string. `.` does not match newlines unless the
 /// pattern sets the `s` flag.
 ///
@@ -75,7 +75,7 @@ pub fn compile_search(pattern: &str) -> Result<Regex, MatcherError> {
 pub fn escape_regexp(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
-        if r"\.+*?()|[]{}^$".contains(c) {
+        if METACHARACTERS.contains(&c) {
             escaped.push('\\');
         }
         escaped.push(c);

@@ -2,6 +2,7 @@
 //!
 //! The lexer has three modes: top level, inside braces (label matchers) and inside brackets (durations).
 
+use tricord_model::QueryLengthLimit;
 use tricord_model::text::quote_char;
 
 mod literal;
@@ -80,8 +81,8 @@ pub(crate) struct TokenList {
     pub(crate) error: Option<String>,
 }
 
-/// Splits a query into tokens. Positions are 32-bit, so `input` must be shorter than 4 GiB.
-pub(crate) fn tokenize(input: &str) -> TokenList {
+/// Splits a query into tokens, or returns `None` if it exceeds a [`QueryLengthLimit`] of `max_bytes`.
+pub(crate) fn tokenize(input: &str, max_bytes: usize) -> Option<TokenList> {
     let mut lexer = Lexer {
         input,
         pos: 0,
@@ -92,14 +93,19 @@ pub(crate) fn tokenize(input: &str) -> TokenList {
         seen_colon: false,
         bracket_empty: true,
         after_value: false,
-        list: Vec::with_capacity(input.len() / 4 + 2),
+        list: Vec::with_capacity(input.len().min(max_bytes) / 4 + 2),
+        limit: QueryLengthLimit::new(max_bytes),
     };
     let error = lexer.run().err();
+    if lexer.limit.is_exceeded_at(lexer.pos) {
+        return None;
+    }
+
     if error.is_some() {
         let pos = Pos { start: lexer.start as u32, end: input.len() as u32 };
         lexer.list.push(Token { kind: TokenKind::Error, pos });
     }
-    TokenList { list: lexer.list, error }
+    Some(TokenList { list: lexer.list, error })
 }
 
 struct Lexer<'a> {
@@ -118,13 +124,14 @@ struct Lexer<'a> {
     /// except that the only valid identifiers are the duration keywords.
     after_value: bool,
     list: Vec<Token>,
+    limit: QueryLengthLimit,
 }
 
 type LexResult = Result<(), String>;
 
 impl Lexer<'_> {
     fn run(&mut self) -> LexResult {
-        loop {
+        while !self.limit.is_exceeded_at(self.pos) {
             self.skip_whitespace();
             self.start = self.pos;
             let Some(c) = self.next() else {
@@ -140,6 +147,7 @@ impl Lexer<'_> {
                 self.lex_top_level(c)?;
             }
         }
+        Ok(())
     }
 
     fn skip_whitespace(&mut self) {
@@ -401,6 +409,11 @@ impl Lexer<'_> {
     }
 
     fn emit(&mut self, kind: TokenKind) {
+        let previous = self.list.last().map(|token| token.kind);
+        if kind == TokenKind::String && matches!(previous, Some(TokenKind::EqlRegex | TokenKind::NeqRegex)) {
+            self.limit.exclude_pattern(self.pos - self.start);
+        }
+
         let pos = Pos { start: self.start as u32, end: self.pos as u32 };
         self.list.push(Token { kind, pos });
     }

@@ -17,7 +17,7 @@ use crate::ast::{Expr, ExprKind, Pos};
 use crate::lexer::{self, Token, TokenKind, TokenList};
 use tricord_model::{Matcher, with_regex_budget};
 
-/// Maximum length of a query, in bytes.
+/// Maximum length of a query in bytes, without the patterns after `=~` and `!~`.
 pub const MAX_QUERY_BYTES: usize = 1 << 20;
 
 /// Maximum depth of a syntax tree. A chain such as `a + b + c` adds one level per operator.
@@ -110,11 +110,10 @@ fn parse_selector_matchers(input: &str) -> Result<Vec<Matcher>, ParseError> {
 }
 
 fn tokenize_checked(input: &str) -> Result<TokenList, ParseError> {
-    if input.len() > MAX_QUERY_BYTES {
+    lexer::tokenize(input, MAX_QUERY_BYTES).ok_or_else(|| {
         let message = format!("query of {} bytes is longer than {MAX_QUERY_BYTES} bytes", input.len());
-        return Err(ParseError::new(input, Pos::default(), message));
-    }
-    Ok(lexer::tokenize(input))
+        ParseError::new(input, Pos::default(), message)
+    })
 }
 
 /// The two variable parts of the message "unexpected ... in CONTEXT, expected ALTERNATIVES".

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use regex_automata::meta::Regex;
+use tricord_model::AnchoredPattern;
 use tricord_model::agent_ids::parse_native_trace_id;
-use tricord_model::compile_anchored;
 
 use crate::ast::{Attribute, Expr, Intrinsic, Op, Scope};
 use crate::spans::{AttributeValues, SERVICE_NAME, SpanSource, TraceTree};
@@ -26,7 +25,7 @@ pub(crate) enum FilterNode {
     /// An existence check. The flag is true for `!= nil` and false for `= nil`.
     Exists(Box<Self>, bool),
     /// A regex match. The flag is true for a negated match.
-    Regex(Box<Self>, Regex, bool),
+    Regex(Box<Self>, AnchoredPattern, bool),
     Binary(Op, Box<Self>, Box<Self>),
     And(Vec<Self>),
     Or(Vec<Self>),
@@ -337,7 +336,7 @@ fn compile_node(expr: &Expr) -> FilterNode {
         Expr::Binary(Op::And, left, right) => FilterNode::And(vec![compile(left), compile(right)]),
         Expr::Binary(Op::Or, left, right) => FilterNode::Or(vec![compile(left), compile(right)]),
         Expr::Binary(op @ (Op::Regex | Op::NotRegex), left, right) => match &**right {
-            Expr::Value(Value::Text(pattern)) => match compile_anchored(pattern) {
+            Expr::Value(Value::Text(pattern)) => match AnchoredPattern::new(pattern) {
                 Ok(regex) => FilterNode::Regex(boxed(left), regex, *op == Op::NotRegex),
                 Err(_) => FilterNode::Value(Value::Bool(false)),
             },
@@ -411,7 +410,7 @@ impl<'a> EvalContext<'a> {
             FilterNode::Regex(operand, regex, negated) => {
                 let values = self.evaluate(operand);
                 let matches = |value: &Value<'_>| match value {
-                    Value::Text(text) => regex.is_match(text.as_bytes()) != *negated,
+                    Value::Text(text) => regex.is_match(text) != *negated,
                     _ => false,
                 };
                 match negated {

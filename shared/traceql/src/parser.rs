@@ -19,7 +19,7 @@ use crate::ast::{
 use crate::value::Value;
 use lexer::{Token, TokenKind, tokenize};
 
-/// Maximum query length in bytes.
+/// Maximum query length in bytes, without the patterns after `=~` and `!~`.
 const MAX_QUERY_BYTES: usize = 128 << 10;
 /// Maximum nesting depth of parentheses and unary operators.
 const MAX_NESTING: usize = 100;
@@ -53,9 +53,6 @@ pub fn parse(text: &str) -> ParseResult<Query> {
 }
 
 fn parse_query(text: &str) -> ParseResult<Query> {
-    if text.len() > MAX_QUERY_BYTES {
-        return Err(ParseError(format!("query exceeds the maximum length of {MAX_QUERY_BYTES} bytes")));
-    }
     if text.trim().is_empty() {
         let all = Stage::Spans(Spans::Filter(crate::ast::Expr::Value(Value::Bool(true))));
         return Ok(Query { body: Body::Spans(vec![all]), hints: Vec::new() });

@@ -1,7 +1,6 @@
 //! Determines which span attributes a search response includes: those that the query references.
 
-use regex_automata::meta::Regex;
-use tricord_model::compile_anchored;
+use tricord_model::AnchoredPattern;
 
 use crate::ast::{Attribute, Expr, Intrinsic, Op, Scope, Spans as SpansExpr, SpansOp, Stage};
 use crate::spans::{AttributeValues, SpanSource, TraceTree};
@@ -25,14 +24,14 @@ enum ValueSelection {
 enum ValuePredicate {
     Compare(Op, Value<'static>),
     /// A regex match. The flag is true for a negated match.
-    Regex(Regex, bool),
+    Regex(AnchoredPattern, bool),
 }
 
 impl ValuePredicate {
     fn new(op: Op, literal: &Value<'static>) -> Option<Self> {
         Some(match (op, literal) {
             (Op::Regex | Op::NotRegex, Value::Text(pattern)) => {
-                Self::Regex(compile_anchored(pattern).ok()?, op == Op::NotRegex)
+                Self::Regex(AnchoredPattern::new(pattern).ok()?, op == Op::NotRegex)
             }
             _ => Self::Compare(op, literal.clone()),
         })
@@ -41,7 +40,7 @@ impl ValuePredicate {
     fn matches(&self, value: &Value<'_>) -> bool {
         match (self, value) {
             (Self::Compare(op, literal), _) => value.holds(*op, literal),
-            (Self::Regex(regex, negated), Value::Text(text)) => regex.is_match(text.as_bytes()) != *negated,
+            (Self::Regex(regex, negated), Value::Text(text)) => regex.is_match(text) != *negated,
             (Self::Regex(..), _) => false,
         }
     }

@@ -108,7 +108,7 @@ pub(super) fn query_text(context: &RequestContext) -> &str {
     if params.get("q").is_empty() { params.get("query") } else { params.get("q") }
 }
 
-/// `GET /api/metrics/query_range`
+/// `GET|POST /api/metrics/query_range`
 pub(super) async fn query_range(
     State(proxy): State<Proxy>,
     context: RequestContext,
@@ -118,7 +118,7 @@ pub(super) async fn query_range(
     Ok(proxy.observe("trace", handler).await?)
 }
 
-/// `GET /api/metrics/query`
+/// `GET|POST /api/metrics/query`
 pub(super) async fn query(
     State(proxy): State<Proxy>,
     context: RequestContext,

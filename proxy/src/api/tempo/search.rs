@@ -20,7 +20,7 @@ use crate::state::Proxy;
 const DEFAULT_LIMIT: u64 = 20;
 const DEFAULT_SPANS_PER_SET: u64 = 3;
 
-/// `GET /api/search`
+/// `GET|POST /api/search`
 pub(super) async fn search(
     State(proxy): State<Proxy>,
     context: RequestContext,

@@ -9,7 +9,7 @@ crate::endpoint::endpoints! {
         /// Trace by ID, with a status
         TRACE_V2 = GET ["/v2/traces/{id}"], Read;
         /// [Trace search](trace-queries.md#searching-traces)
-        SEARCH = GET ["/search"], Read;
+        SEARCH = GET|POST ["/search"], Read;
         /// Attribute names
         TAGS = GET ["/search/tags"], Read;
         /// Attribute names by scope
@@ -19,9 +19,9 @@ crate::endpoint::endpoints! {
         /// Attribute values with their types
         TAG_VALUES_V2 = GET ["/v2/search/tag/{tag}/values"], Read;
         /// Instant TraceQL metrics query
-        QUERY = GET ["/metrics/query"], Read;
+        QUERY = GET|POST ["/metrics/query"], Read;
         /// Range TraceQL metrics query
-        QUERY_RANGE = GET ["/metrics/query_range"], Read;
+        QUERY_RANGE = GET|POST ["/metrics/query_range"], Read;
         /// [Where a query ran and what it cost](query-apis.md#explaining-traceql-queries)
         EXPLAIN = GET|POST ["/explain"], Read;
         /// [Validate and format a query](query-apis.md#validating-a-query)

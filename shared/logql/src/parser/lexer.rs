@@ -1,7 +1,9 @@
 //! The LogQL lexer. It reproduces the quirks that Loki inherits from Go's `text/scanner`: `//` starts a
 //! comment, an unknown character is an identifier, and `0B` starts a binary literal.
 
-use super::literal;
+use tricord_model::QueryLengthLimit;
+
+use super::{MAX_QUERY_BYTES, literal};
 
 /// The type and value of a token.
 #[derive(Clone, Debug, PartialEq)]
@@ -110,9 +112,11 @@ const FUNCTIONS: [&str; 34] = [
     "vector",
 ];
 
-/// Splits a query into tokens. The last token is [`TokenKind::End`] or [`TokenKind::Error`].
-pub(super) fn tokenize(input: &str) -> Vec<Token<'_>> {
-    let mut tokens = Vec::with_capacity(input.len() / 4 + 2);
+/// Splits a query into tokens. The last token is [`TokenKind::End`] or [`TokenKind::Error`]. Returns `None` if the
+/// query is too long.
+pub(super) fn tokenize(input: &str) -> Option<Vec<Token<'_>>> {
+    let mut tokens: Vec<Token<'_>> = Vec::with_capacity(input.len().min(MAX_QUERY_BYTES) / 4 + 2);
+    let mut limit = QueryLengthLimit::new(MAX_QUERY_BYTES);
     let mut offset = 0;
     loop {
         let (start, lexed) = match skip_whitespace_and_comments(input, offset) {
@@ -121,6 +125,15 @@ pub(super) fn tokenize(input: &str) -> Vec<Token<'_>> {
                 (start, LexedToken { kind: TokenKind::Error(message), end: start, is_composite: false })
             }
         };
+
+        let is_pattern = tokens.last().is_some_and(|last| matches!(last.kind, TokenKind::Word("=~" | "!~")));
+        if is_pattern && matches!(lexed.kind, TokenKind::Str(_)) {
+            limit.exclude_pattern(lexed.end - start);
+        }
+        if limit.is_exceeded_at(lexed.end) {
+            return None;
+        }
+
         let is_last = matches!(lexed.kind, TokenKind::End | TokenKind::Error(_));
         tokens.push(Token { kind: lexed.kind, start, is_composite: lexed.is_composite });
         if is_last {
@@ -129,7 +142,7 @@ pub(super) fn tokenize(input: &str) -> Vec<Token<'_>> {
         offset = lexed.end;
     }
     mark_function_names(&mut tokens);
-    tokens
+    Some(tokens)
 }
 
 /// A token and the byte offset of its end.

@@ -6,12 +6,10 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use regex_automata::meta::Regex;
 
-use super::MatcherError;
-use super::SIZE_LIMIT_BYTES;
+use super::{AnchoredPattern, MatcherError, SIZE_LIMIT_BYTES};
 
 /// Memory for all regular expressions of one request.
 const BUDGET_BYTES: usize = 64 << 20;
@@ -36,7 +34,7 @@ struct RegexBudget {
     /// Stays set after the first rejection, because some callers discard the error.
     is_exceeded: bool,
     /// Expressions by pattern, so that a repeated matcher is compiled and charged once.
-    shared: HashMap<String, Arc<Regex>>,
+    shared: HashMap<String, AnchoredPattern>,
 }
 
 /// Ends the budget when the outermost [`with_regex_budget`] returns or panics.
@@ -68,7 +66,7 @@ fn with_current<T>(access: impl FnOnce(&mut RegexBudget) -> T) -> Option<T> {
 }
 
 /// Fails if `bytes` more do not fit in the budget.
-fn check_available(bytes: usize) -> Result<(), MatcherError> {
+pub(super) fn check_available(bytes: usize) -> Result<(), MatcherError> {
     let is_exceeded = with_current(|budget| {
         budget.is_exceeded |= budget.used_bytes.saturating_add(bytes) > BUDGET_BYTES;
         budget.is_exceeded
@@ -110,10 +108,13 @@ pub(super) fn charge(regex: &Regex, cache_bytes: Option<usize>) -> Result<(), Ma
     // A search uses up to 32 bytes per capture group for each automaton state. Each state accounts for about
     // 48 bytes of `memory_usage` (forward and reverse automaton together), which gives the factor 2/3.
     let search_bytes = regex.memory_usage().saturating_mul(regex.captures_len()) / 3 * 2;
-    with_current(|budget| {
-        budget.used_bytes += regex.memory_usage() + search_bytes + 2 * cache_bytes.unwrap_or(0);
-        budget.compiled_count += 1;
-    });
+    with_current(|budget| budget.compiled_count += 1);
+    charge_bytes(regex.memory_usage() + search_bytes + 2 * cache_bytes.unwrap_or(0))
+}
+
+/// Charges the budget for memory that the request keeps.
+pub(super) fn charge_bytes(bytes: usize) -> Result<(), MatcherError> {
+    with_current(|budget| budget.used_bytes += bytes);
     check_available(0)
 }
 
@@ -121,13 +122,13 @@ pub(super) fn charge(regex: &Regex, cache_bytes: Option<usize>) -> Result<(), Ma
 /// `compile`.
 pub(super) fn share(
     pattern: &str,
-    compile: impl FnOnce() -> Result<Regex, MatcherError>,
-) -> Result<Arc<Regex>, MatcherError> {
+    compile: impl FnOnce() -> Result<AnchoredPattern, MatcherError>,
+) -> Result<AnchoredPattern, MatcherError> {
     if let Some(regex) = with_current(|budget| budget.shared.get(pattern).cloned()).flatten() {
         return Ok(regex);
     }
-    let regex = Arc::new(compile()?);
-    with_current(|budget| budget.shared.insert(pattern.to_owned(), Arc::clone(&regex)));
+    let regex = compile()?;
+    with_current(|budget| budget.shared.insert(pattern.to_owned(), regex.clone()));
     Ok(regex)
 }
 
@@ -149,7 +150,7 @@ mod tests {
         let pods: Vec<String> = (0..2000_u32)
             .map(|index| format!("checkout-{:08x}", index.wrapping_mul(2_654_435_761)))
             .collect();
-        assert!(fits(vec![format!("({})", pods.join("|")); 50]), "a repeated dashboard variable");
+        assert!(fits(vec![format!("({}).*", pods.join("|")); 50]), "a repeated dashboard variable");
     }
 
     #[test]
@@ -158,6 +159,7 @@ mod tests {
         assert!(!fits([r"\pL".repeat(5000)]), "a large syntax tree");
         assert!(!fits(["(a?)".repeat(3000)]), "a large search state");
         assert!(!fits((0..2000).map(|index| format!("[ab]*a[ab]{{9}}{index}"))), "many search caches");
+        assert!(!fits((0..20).map(|index| format!("{}{index}", "a|".repeat(100_000)))), "many long lists");
         assert!(fits(["a.*".to_owned()]), "the next request has a new budget");
     }
 

@@ -1,6 +1,6 @@
 //! Type checking: rejects expressions that can never match because their types are incompatible.
 
-use tricord_model::compile_anchored;
+use tricord_model::AnchoredPattern;
 
 use crate::ast::{Attribute, Expr, Intrinsic, Op, Scope};
 use crate::value::Value;
@@ -134,7 +134,7 @@ fn type_of_binary(op: Op, left: &Expr, right: &Expr) -> Result<StaticType, Strin
             let Expr::Value(Value::Text(pattern)) = right else {
                 return Err(format!("`{op}` requires a quoted regular expression, got {right}"));
             };
-            compile_anchored(pattern)
+            AnchoredPattern::new(pattern)
                 .map_err(|error| format!("invalid regular expression {right}: {error}"))?;
             (&[StaticType::Text], StaticType::Bool)
         }

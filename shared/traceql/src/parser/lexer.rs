@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 
-use super::ParseError;
+use tricord_model::QueryLengthLimit;
+
+use super::{MAX_QUERY_BYTES, ParseError};
 use crate::ast::{Attribute, PARENT_PREFIX, Scope, is_name_terminator};
 use crate::value::{Value, parse_duration_literal};
 
@@ -39,11 +41,22 @@ const SYMBOLS: [&str; 39] = [
 /// Splits a query into tokens. The last token is always `End`.
 pub(super) fn tokenize(text: &str) -> Result<Vec<Token<'_>>, ParseError> {
     let mut lexer = Lexer { text, offset: 0 };
-    let mut tokens = Vec::new();
+    let mut tokens: Vec<Token<'_>> = Vec::new();
+    let mut limit = QueryLengthLimit::new(MAX_QUERY_BYTES);
     loop {
         lexer.skip_whitespace_and_comments();
         let start = lexer.offset;
         let kind = lexer.next_token()?;
+
+        let is_pattern =
+            tokens.last().is_some_and(|last| matches!(last.kind, TokenKind::Symbol("=~" | "!~")));
+        if is_pattern && matches!(kind, TokenKind::Value(Value::Text(_))) {
+            limit.exclude_pattern(lexer.offset - start);
+        }
+        if limit.is_exceeded_at(lexer.offset) {
+            return Err(ParseError(format!("query exceeds the maximum length of {MAX_QUERY_BYTES} bytes")));
+        }
+
         let is_last = kind == TokenKind::End;
         tokens.push(Token { kind, start, end: lexer.offset });
         if is_last {

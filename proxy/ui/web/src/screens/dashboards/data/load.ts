@@ -39,12 +39,13 @@ interface InstantSeries extends HistogramSeries {
 
 function toRequest({ language, kind, text, range, stepMs, maxLines }: PanelQuery): ApiRequest {
   if (language === "sql") return sqlRequest(text, range, { limit: MAX_SQL_ROWS });
-  if (kind === "logs") return logsRequest(text, maxLines || DEFAULT_MAX_LINES, nanosParams(range));
 
-  const isForm = language === "promql" && text.length > MAX_URL_QUERY_LENGTH;
+  const isForm = text.length > MAX_URL_QUERY_LENGTH;
+  if (kind === "logs")
+    return { ...logsRequest(text, maxLines || DEFAULT_MAX_LINES, nanosParams(range)), isForm };
   if (kind === "range") return { ...rangeQueryRequest(language, text, range, stepMs), isForm };
   if (language === "logql")
-    return { path: "/loki/api/v1/query", params: { query: text, time: msToNanos(range.endMs) } };
+    return { path: "/loki/api/v1/query", params: { query: text, time: msToNanos(range.endMs) }, isForm };
   return { path: "/api/v1/query", params: { query: text, time: range.endMs / 1000 }, isForm };
 }
 
