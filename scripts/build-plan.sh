@@ -5,8 +5,8 @@ cd "$(dirname "$0")/.."
 . scripts/environment.sh
 
 # The measurements in CONTRIBUTING.md, in CPU-seconds.
-DEV_SECONDS=2900
-RELEASE_SECONDS=5400
+DEV_SECONDS=2030
+RELEASE_SECONDS=4540
 ROCKSDB_SECONDS=350
 ROCKSDB_CRATE_SECONDS=1800
 # More jobs do not shorten the longest chain of crates.
