@@ -132,7 +132,7 @@ impl SimulatedCluster {
         let mut is_done = done(&state);
         action.await;
         while !is_done {
-            assert!(started.elapsed() < PHASE_TIMEOUT, "timeout in phase {phase:?}");
+            assert!(started.elapsed() < PHASE_TIMEOUT, "timeout in phase {phase:?}: {:?}", state.shards);
             sleep(POLL_INTERVAL).await;
             let next = self.group.leader().await.state();
             if Arc::ptr_eq(&next, &state) {
@@ -233,6 +233,18 @@ fn is_replicated(state: &ClusterState, replicas: usize) -> bool {
     })
 }
 
+/// Returns true if each shard is in sync in both remaining zones, and has no other replicas. A shard that was moving
+/// keeps both its old and its new replica in one zone, because its target in the lost zone is missing.
+fn has_failed_over(state: &ClusterState) -> bool {
+    let is_dead_only_in_lost_zone = state.data_nodes().all(|node| node.alive != (node.zone == LOST_ZONE));
+    is_dead_only_in_lost_zone
+        && state.shards.iter().all(|config| {
+            config.joining.is_empty()
+                && config.in_sync.iter().all(|node| state.is_alive(*node))
+                && count_zones(state, &config.in_sync) == 2
+        })
+}
+
 fn count_zones(state: &ClusterState, nodes: &[NodeId]) -> usize {
     nodes.iter().map(|node| &state.nodes[node].info.zone).collect::<BTreeSet<_>>().len()
 }
@@ -251,9 +263,6 @@ async fn grow_and_lose_a_zone(nodes: usize, shards: u32) -> SimulatedCluster {
     cluster.measure_one_change().await;
 
     let lost = cluster.kill_zone(LOST_ZONE);
-    let has_failed_over = |state: &ClusterState| {
-        is_replicated(state, 2) && state.data_nodes().all(|node| node.alive != (node.zone == LOST_ZONE))
-    };
     cluster.measure("Fail over from a lost zone", async {}, has_failed_over).await;
 
     let is_rebuilt = |state: &ClusterState| is_replicated(state, 3);
