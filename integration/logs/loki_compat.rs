@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -53,13 +54,17 @@ const INTENTIONAL_DIFFERENCES: [(&str, &[&str]); 10] = [
     ),
 ];
 
+/// The day of the test data. By default, each script would derive it from the current time, which can pass midnight.
+static BASE_DATE: LazyLock<String> =
+    LazyLock::new(|| (jiff::Timestamp::now() - jiff::SignedDuration::from_hours(24)).to_string());
+
 fn corpus_dir() -> Result<PathBuf> {
     Ok(PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../shared/logql"))
 }
 
 fn run_script(script: &str, args: &[&str]) -> Result<()> {
     let mut command = Command::new("python3");
-    command.arg(corpus_dir()?.join(script)).args(args);
+    command.arg(corpus_dir()?.join(script)).args(args).args(["--base", &BASE_DATE]);
     let output = tokio::task::block_in_place(|| command.output())?;
     // Exit code 1 means that some responses differ, which the caller checks.
     let stderr = String::from_utf8_lossy(&output.stderr);

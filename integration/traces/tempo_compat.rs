@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use anyhow::{Result, ensure};
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess};
@@ -91,6 +92,11 @@ const DELIBERATE_DIFFERENCES: [(&str, &[&str]); 21] = [
     ),
 ];
 
+/// The start of the test spans in seconds, which must be a whole hour. By default, each run of the script would derive
+/// it from the current time, and could then query another hour than the one that was written.
+static BASE_TIME: LazyLock<String> =
+    LazyLock::new(|| ((tricord_runtime::now_ms() / 3_600_000 - 2) * 3600).to_string());
+
 fn cases_dir() -> Result<PathBuf> {
     Ok(PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../shared/traceql"))
 }
@@ -102,6 +108,7 @@ fn run_cases(api: &str, otlp: Option<&str>) -> Result<BTreeSet<String>> {
     let otlp = otlp.map(|address| format!("http://{address}"));
     let mut command = Command::new("python3");
     command.arg(cases_dir()?.join("check.py")).args(["--tempo", &tempo, "--show", "2000"]);
+    command.args(["--base", &BASE_TIME]);
     command.args(otlp.iter().flat_map(|address| ["--otlp", address.as_str()]));
     let output = tokio::task::block_in_place(|| command.output())?;
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));

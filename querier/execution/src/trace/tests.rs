@@ -420,7 +420,8 @@ fn fixture_time(text: &str) -> u64 {
 #[test]
 #[ignore = "needs ../shared/jaeger-fixtures"]
 fn passes_jaeger_storage_suite() {
-    let dir = Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("../../shared/jaeger-fixtures");
+    let dir =
+        Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("../../../shared/jaeger-fixtures");
     let mut names = Vec::new();
     let mut spans = Vec::new();
     for entry in std::fs::read_dir(dir.join("traces")).unwrap() {

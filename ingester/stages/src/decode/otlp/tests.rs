@@ -218,7 +218,7 @@ fn large_span_request_fits_default_budget() {
 #[test]
 #[ignore = "needs ../shared/otlp-examples"]
 fn decodes_published_examples() {
-    let directory = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../shared/otlp-examples";
+    let directory = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../../shared/otlp-examples";
     let trace = std::fs::read(format!("{directory}/trace.json")).unwrap();
     let decoded =
         decode_traces(&to_protobuf(OtlpSignal::Traces, &trace).unwrap().into(), &mut budget()).unwrap();
