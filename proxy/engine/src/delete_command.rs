@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use tricord_metadata_client::DeleteCommand;
 use tricord_model::codec::Writer;
-use tricord_model::{DeletionSpec, ShardId, Tenant};
+use tricord_model::{DeletionSpec, MatchOp, ShardId, Tenant, compile_anchored};
 use tricord_routing::LITERAL_SETS_FORMAT_LEVEL;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
@@ -20,8 +20,18 @@ use crate::scatter::format_shards;
 
 /// Upper limit on the timeout of a delete.
 const MAX_DELETE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum size of a delete while a replica may have an earlier release, which cannot compile a longer list of literals.
-const MAX_BYTES_DURING_UPGRADE: usize = 48 << 10;
+/// A list of literals in a query of this length always fits in the automaton of an earlier release.
+const MAX_QUERY_BYTES_DURING_UPGRADE: usize = 48 << 10;
+
+/// Returns whether an earlier release can apply a deletion. It compiles a list of literals like any other pattern.
+fn suits_earlier_release(deletion: &DeletionSpec) -> bool {
+    let matchers = deletion.selectors.iter().flatten();
+    let mut patterns = matchers.filter(|matcher| matches!(matcher.op, MatchOp::Regex | MatchOp::NotRegex));
+    let mut queries = deletion.log_query.iter().chain(&deletion.pin_query);
+
+    patterns.all(|matcher| compile_anchored(&matcher.value).is_ok())
+        && queries.all(|query| query.len() <= MAX_QUERY_BYTES_DURING_UPGRADE)
+}
 
 /// Applies `deletion` on the shards that `is_selected` accepts, given a shard and the number of shards.
 pub(crate) async fn delete_in_shards(
@@ -39,14 +49,18 @@ pub(crate) async fn delete_in_shards(
 
     let mut bytes = Vec::new();
     deletion.encode(&mut Writer::new(&mut bytes));
+    if bytes.len() > DeletionSpec::MAX_BYTES {
+        return Err(Error::BadData(format!(
+            "the selectors exceed the limit of {} bytes; send fewer selectors per request",
+            DeletionSpec::MAX_BYTES
+        )));
+    }
 
     let map = cluster.map_with_shards(deadline).await?;
-    let is_upgraded = map.format_level >= LITERAL_SETS_FORMAT_LEVEL || deletion.is_erasure();
-    let max_bytes = if is_upgraded { DeletionSpec::MAX_BYTES } else { MAX_BYTES_DURING_UPGRADE };
-    if bytes.len() > max_bytes {
+    if map.format_level < LITERAL_SETS_FORMAT_LEVEL && !suits_earlier_release(deletion) {
         let message =
-            format!("the selectors exceed the limit of {max_bytes} bytes; send fewer selectors per request");
-        return Err(Error::BadData(message));
+            "a pattern or query is too long until all nodes are upgraded; split it into several requests";
+        return Err(Error::BadData(message.to_owned()));
     }
 
     let mut parts: Vec<_> = map.shards.iter().map(|config| (config.shard, Bytes::new())).collect();

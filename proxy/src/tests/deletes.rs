@@ -69,12 +69,19 @@ async fn refuses_erasure_until_all_nodes_are_upgraded() {
 #[tokio::test]
 async fn refuses_long_list_of_literals_until_all_nodes_are_upgraded() {
     let cluster = cluster_with_admin_api();
-    let form = format!("match[]=up%7Bpod%3D~%22{}%22%7D", "pod|".repeat(16_000));
+    let selector = |list: &str| format!("match[]=up%7Bpod%3D~%22{list}%22%7D");
+    let pods: Vec<String> = (0..300).map(|index| format!("{index}{}", "x".repeat(210))).collect();
+    let one_list = selector(&pods.join("|"));
+    let short_lists = pods[..250].iter().map(|pod| selector(pod)).collect::<Vec<_>>().join("&");
 
-    for (format_level, expected) in [(6, StatusCode::BAD_REQUEST), (7, StatusCode::NO_CONTENT)] {
+    for (format_level, form, expected) in [
+        (6, &one_list, StatusCode::BAD_REQUEST),
+        (6, &short_lists, StatusCode::NO_CONTENT),
+        (7, &one_list, StatusCode::NO_CONTENT),
+    ] {
         let map = ShardMap::clone(&cluster.handle.map());
         cluster.handle.set_map(ShardMap { version: map.version + 1, format_level, ..map });
-        assert_eq!(delete(&cluster, "POST", &form).await.0, expected);
+        assert_eq!(delete(&cluster, "POST", form).await.0, expected, "format level {format_level}");
     }
 }
 
