@@ -53,5 +53,7 @@ SELECT ARRAY[s] FROM (SELECT generate_series(1, 3) s) t ORDER BY s
 -- rows: [[[1]], [[2]], [[3]]]
 SELECT array_agg(s ORDER BY s) FROM (SELECT generate_series(1, 3) s) t
 -- rows: [[[1, 2, 3]]]
+SELECT generate_series(1, cardinality(s)) s FROM (SELECT ARRAY[7, 8] s) t ORDER BY 1
+-- rows: [[1], [2]]
 SELECT array_prepend(s, ARRAY[0]) FROM (SELECT generate_series(1, 2) s) t ORDER BY s
 -- rows: [[[1, 0]], [[2, 0]]]

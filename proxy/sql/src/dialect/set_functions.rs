@@ -2,7 +2,7 @@
 
 mod planner;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
@@ -40,7 +40,8 @@ fn function_columns(name: &str) -> Option<&'static [(&'static str, &'static str)
 pub(super) fn rewrite_query(query: &mut Query) {
     let mut names = UsedNames::default();
     let ControlFlow::Continue(()) = visit_mut(query, &mut names);
-    let ControlFlow::Continue(()) = visit_mut(query, &mut SetFunctionRewriter { names });
+    let ControlFlow::Continue(()) =
+        visit_mut(query, &mut SetFunctionRewriter { names, array_outputs: Vec::new() });
 }
 
 /// The names that occur anywhere in a query, in lowercase.
@@ -49,8 +50,8 @@ struct UsedNames {
     /// The references to columns, with their table if they have one.
     columns: HashSet<String>,
     output_aliases: HashSet<String>,
-    /// The columns that are passed to functions of arrays.
-    arrays: HashSet<String>,
+    /// How often each column is passed to a function of arrays.
+    arrays: HashMap<String, usize>,
 }
 
 impl VisitorMut for UsedNames {
@@ -68,8 +69,9 @@ impl VisitorMut for UsedNames {
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
         if let Some((_, arguments)) =
             as_call(expr).filter(|(name, _)| takes_arrays(name) && !takes_element_first(name))
+            && let Some(column) = arguments.first().and_then(|array| column_name(array))
         {
-            self.arrays.extend(arguments.first().and_then(|array| column_name(array)));
+            *self.arrays.entry(column).or_default() += 1;
         }
 
         match expr {
@@ -86,6 +88,8 @@ impl VisitorMut for UsedNames {
 
 struct SetFunctionRewriter {
     names: UsedNames,
+    /// For each enclosing `SELECT`, the result columns that the rest of the query uses as arrays.
+    array_outputs: Vec<HashSet<String>>,
 }
 
 impl VisitorMut for SetFunctionRewriter {
@@ -96,9 +100,26 @@ impl VisitorMut for SetFunctionRewriter {
         ControlFlow::Continue(())
     }
 
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Infallible> {
+        let outputs = select.projection.iter().filter_map(item_name);
+        let mut arrays: HashSet<String> =
+            outputs.filter(|name| self.names.arrays.contains_key(name)).collect();
+
+        // Within the `SELECT`, such a name refers to one of its inputs.
+        if !arrays.is_empty() {
+            let mut inner = UsedNames::default();
+            let ControlFlow::Continue(()) = visit_mut(select, &mut inner);
+            arrays.retain(|name| self.names.arrays.get(name) > inner.arrays.get(name));
+        }
+
+        self.array_outputs.push(arrays);
+        ControlFlow::Continue(())
+    }
+
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Infallible> {
+        let arrays = self.array_outputs.pop().unwrap_or_default();
         for item in &mut select.projection {
-            let is_used_as_array = item_name(item).is_some_and(|name| self.names.arrays.contains(&name));
+            let is_used_as_array = item_name(item).is_some_and(|name| arrays.contains(&name));
             if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
                 && !is_released_list(expr, is_used_as_array)
             {
