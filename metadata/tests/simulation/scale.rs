@@ -22,6 +22,7 @@ use tricord_metadata::{Config, MemberDeps, MetadataMember};
 use tricord_metadata_client::{ClusterHandle, Dialer, convert};
 use tricord_model::{HumanDuration, NodeId};
 use tricord_platform::process_cpu_time;
+use tricord_routing::ShardConfig;
 use tricord_runtime::{Metrics, Shutdown};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{DataNode, Error, ErrorKind, Metadata};
@@ -173,7 +174,7 @@ impl SimulatedCluster {
         let input = PlacementInput { may_rebalance: true, ..PlacementInput::default() };
         self.measure(phase, async {}, |state| {
             state.data_nodes().filter(|node| node.alive).count() == self.nodes.len()
-                && is_replicated(state, 3)
+                && is_replicated(state)
                 && state.shards.iter().all(|config| count_zones(state, &config.in_sync) == 3)
                 && placement::plan(state, &input).is_empty()
                 && state.target_nodes.iter().flatten().collect::<BTreeSet<_>>().len() == self.nodes.len()
@@ -224,23 +225,25 @@ impl SimulatedCluster {
     }
 }
 
-/// Returns true if each shard has exactly `replicas` replicas, which are all alive and in sync.
-fn is_replicated(state: &ClusterState, replicas: usize) -> bool {
-    state.shards.iter().all(|config| {
-        config.joining.is_empty()
-            && config.in_sync.len() == replicas
-            && config.in_sync.iter().all(|node| state.is_alive(*node))
-    })
+/// Returns true if all replicas of a shard are alive and in sync.
+fn is_settled(state: &ClusterState, config: &ShardConfig) -> bool {
+    config.joining.is_empty() && config.in_sync.iter().all(|node| state.is_alive(*node))
 }
 
-/// Returns true if each shard is in sync in both remaining zones, and has no other replicas. A shard that was moving
-/// keeps both its old and its new replica in one zone, because its target in the lost zone is missing.
+/// Returns true if every shard has three live replicas, and no others.
+fn is_replicated(state: &ClusterState) -> bool {
+    state.shards.iter().all(|config| is_settled(state, config) && config.in_sync.len() == 3)
+}
+
+/// Returns true if each shard is in sync in both remaining zones. Only a shard that was moving may have a third replica:
+/// it keeps the one that is no longer a target, because its target in the lost zone is missing.
 fn has_failed_over(state: &ClusterState) -> bool {
     let is_dead_only_in_lost_zone = state.data_nodes().all(|node| node.alive != (node.zone == LOST_ZONE));
     is_dead_only_in_lost_zone
-        && state.shards.iter().all(|config| {
-            config.joining.is_empty()
-                && config.in_sync.iter().all(|node| state.is_alive(*node))
+        && state.shards.iter().zip(&state.target_nodes).all(|(config, targets)| {
+            let is_moving = config.in_sync.iter().any(|node| !targets.contains(node));
+            is_settled(state, config)
+                && config.in_sync.len() <= 2 + usize::from(is_moving)
                 && count_zones(state, &config.in_sync) == 2
         })
 }
@@ -265,8 +268,7 @@ async fn grow_and_lose_a_zone(nodes: usize, shards: u32) -> SimulatedCluster {
     let lost = cluster.kill_zone(LOST_ZONE);
     cluster.measure("Fail over from a lost zone", async {}, has_failed_over).await;
 
-    let is_rebuilt = |state: &ClusterState| is_replicated(state, 3);
-    cluster.measure("Rebuild in two zones", cluster.declare_zone_gone(), is_rebuilt).await;
+    cluster.measure("Rebuild in two zones", cluster.declare_zone_gone(), is_replicated).await;
 
     cluster.add_nodes(lost, &[LOST_ZONE]);
     cluster.measure_rebalancing("Replace the zone").await;
