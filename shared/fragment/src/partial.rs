@@ -27,6 +27,7 @@ use crate::sql::SqlRows;
 use crate::trace::{ServiceOperation, TraceSummary};
 
 mod bulk;
+mod local;
 
 /// The partial format version that this release writes.
 const PARTIAL_VERSION: u8 = 3;
@@ -139,7 +140,7 @@ impl Partial {
     /// # Errors
     /// [`Error::Encoding`] if serialization or compression fails.
     pub fn encode(&self) -> Result<Vec<u8>, Error> {
-        let uncompressed = self.encode_uncompressed()?;
+        let uncompressed = self.encode_with(|out| self.body.encode(out))?;
         let body = uncompressed.get(HEADER_BYTES..).unwrap_or_default();
         if body.len() < MIN_COMPRESS_BYTES {
             return Ok(uncompressed);
@@ -153,11 +154,21 @@ impl Partial {
         Ok(bytes)
     }
 
-    /// Like [`Partial::encode`], but never compresses. Use it for a reader in the same process.
+    /// Like [`Partial::encode`], but only for a reader in the same process. It never compresses.
     ///
     /// # Errors
     /// [`Error::Encoding`] if serialization fails.
     pub fn encode_uncompressed(&self) -> Result<Vec<u8>, Error> {
+        self.encode_with(|out| match &self.body {
+            PartialBody::OperationStats(stats) => local::write_operation_stats(stats, out),
+            body => body.encode(out),
+        })
+    }
+
+    fn encode_with(
+        &self,
+        write_body: impl FnOnce(&mut Writer<'_>) -> Result<(), Error>,
+    ) -> Result<Vec<u8>, Error> {
         let capacity = self.body.size_hint();
         allocation::charge(capacity);
 
@@ -165,7 +176,7 @@ impl Partial {
         bytes.extend_from_slice(&[PARTIAL_VERSION, 0]);
         let out = &mut Writer::new(&mut bytes);
         out.bytes(&to_msgpack(&(&self.annotations, &self.stats, self.truncated))?);
-        self.body.encode(out)?;
+        write_body(out)?;
         Ok(bytes)
     }
 
@@ -322,6 +333,7 @@ impl PartialBody {
             20 => Self::Raw(bulk::read_list(input, bulk::decode_downsampled)?),
             21 => Self::Changes(from_msgpack(input.bytes()?)?),
             22 => Self::OperationStats(from_msgpack(input.bytes()?)?),
+            local::OPERATION_STATS_KIND => Self::OperationStats(local::read_operation_stats(input.bytes()?)?),
             _ => return Err(encoding_error(&"unknown result type")),
         };
         if input.is_empty() { Ok(body) } else { Err(encoding_error(&"trailing bytes after the result")) }

@@ -6,11 +6,13 @@ use tricord_model::{FloatHistogram, Sample};
 use tricord_promql::value::ABSENT;
 
 use super::*;
+use crate::operation_stats::{OperationCell, OperationCells, OperationKey, OperationOutcome, OperationRole};
 
 #[track_caller]
 fn check_round_trip(body: PartialBody) {
     let partial = Partial { truncated: true, ..Partial::new(body) };
     assert_same(&Partial::decode(&partial.encode().unwrap()).unwrap(), &partial);
+    assert_same(&Partial::decode(&partial.encode_uncompressed().unwrap()).unwrap(), &partial);
 }
 
 /// Compares the debug output. Aggregation states do not implement `PartialEq`, because different states can
@@ -41,6 +43,30 @@ fn small_bodies_round_trip() {
         trace_id: [3; 16],
         ..TraceSummary::default()
     }]));
+}
+
+#[test]
+fn operations_keep_their_resources() {
+    let operation = |resource: Labels, name: &str| {
+        let key = OperationKey {
+            resource,
+            role: OperationRole::Serve,
+            endpoint: name.into(),
+            name: name.into(),
+            scope: "http".into(),
+            fields: Arc::default(),
+            callee: None,
+            outcome: OperationOutcome::OwnFailure,
+            exception: "Timeout".into(),
+        };
+        let cell = OperationCell { step: 1, bucket: 2, count: 3, duration_ns: 4, self_ns: 5 };
+        (key, OperationCells { cells: vec![cell], ..OperationCells::default() })
+    };
+
+    let operations =
+        vec![operation(Labels::empty(), "a"), operation(labels(), "a"), operation(labels(), "b")];
+    let stats = OperationStats { operations, spans: 6, weighted_spans: 7, has_sampled_storage: true };
+    check_round_trip(PartialBody::OperationStats(stats));
 }
 
 #[test]
