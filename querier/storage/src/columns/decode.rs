@@ -166,6 +166,20 @@ impl<'a> ColumnReader<'a> {
         Ok(u16::try_from(index).ok().filter(|_| has_few_values))
     }
 
+    /// Returns a value as a number, if its column has only unsigned integers.
+    #[inline]
+    pub(crate) fn integer(&mut self, column: u32, position: u32) -> Result<Option<u64>, Error> {
+        let (sections, values, index) = self.resolve(column, position)?;
+        Ok(match &values.encoding {
+            _ if !values.prefix.is_empty() || !values.suffix.is_empty() => None,
+            ColumnEncoding::Integers { base, planes, .. } => {
+                Some(base.wrapping_add(planes.get(sections.numbers.get()?, index)))
+            }
+            ColumnEncoding::Deltas { sums, .. } => Some(sums[index]),
+            _ => None,
+        })
+    }
+
     /// Returns a code for each value of a column, or an empty list if it has many distinct values. Values with equal
     /// codes are equal.
     pub(crate) fn value_codes(&mut self, column: u32) -> Result<Vec<u16>, Error> {

@@ -21,6 +21,19 @@ const MAX_CACHED_TEMPLATES: usize = 1 << 12;
 const FREE_RUN_KEYS: usize = 64;
 /// A filter's result is cached for the values with a smaller code.
 const MAX_CACHED_CODES: usize = 256;
+/// The codes of this many tokens fit in a run key, with one byte each.
+const MAX_CODED_TOKENS: usize = 4;
+/// Distinguishes the run keys of [`FieldReader::read_codes`] from those of [`FieldReader::run_key`].
+const CODED_KEY_FLAG: u64 = 1 << 63;
+
+/// A row whose fields are identified without their text.
+#[derive(Clone, Copy)]
+pub(crate) struct CodedRow {
+    /// Rows with the same key differ only in the unwrapped field.
+    pub(crate) run_key: u64,
+    /// The value of the unwrapped field.
+    pub(crate) value: f64,
+}
 
 /// The names and values of a row's fields.
 pub(crate) type FieldPairs<'a> = SmallVec<[(&'a str, &'a str); 8]>;
@@ -57,6 +70,10 @@ struct TemplatePlan {
     slots: Vec<TokenSlot>,
     /// The fields that are one token and have a filter of their own.
     filtered_tokens: Vec<FilteredToken>,
+    /// The index in `slots` of the unwrapped field, if it is one token.
+    unwrapped_slot: Option<usize>,
+    /// Whether rows can be [coded](CodedRow).
+    supports_codes: bool,
 }
 
 struct FilteredToken {
@@ -75,10 +92,15 @@ impl TemplatePlan {
     ) -> Self {
         let mut slots = Vec::new();
         let mut filtered_tokens = Vec::new();
+        let mut unwrapped_slot = None;
 
         for (field_index, field) in fields.fields.iter().enumerate() {
             for piece in &field.pieces {
                 let ValuePiece::Token(placeholder) = piece else { continue };
+                if field.pieces.len() == 1 && query.unwrapped_index() == Some(field.name_index) {
+                    unwrapped_slot = Some(slots.len());
+                }
+
                 let slot = select(*placeholder);
                 slots.push(slot);
 
@@ -87,7 +109,10 @@ impl TemplatePlan {
                 }
             }
         }
-        Self { fields, slots, filtered_tokens }
+
+        let supports_codes =
+            slots.len() <= MAX_CODED_TOKENS && unwrapped_slot.is_some() == query.unwrapped_index().is_some();
+        Self { fields, slots, filtered_tokens, unwrapped_slot, supports_codes }
     }
 }
 
@@ -170,6 +195,38 @@ impl FieldReader {
             }
         }
         Ok(false)
+    }
+
+    /// Identifies a row by its template and the codes of its tokens. Returns `None` if a field has many distinct values, or
+    /// if the unwrapped field is not an integer.
+    #[inline]
+    pub(crate) fn read_codes(
+        &mut self,
+        lines: &mut LineReader<'_>,
+        row: usize,
+    ) -> Result<Option<CodedRow>, Error> {
+        let template = lines.row_index.shape(row);
+        let Some(plan) = self.plans[template].as_ref().filter(|plan| plan.supports_codes) else {
+            return Ok(None);
+        };
+
+        let mut coded =
+            CodedRow { run_key: CODED_KEY_FLAG | (template as u64) << (8 * MAX_CODED_TOKENS), value: 0.0 };
+        for (index, slot) in plan.slots.iter().enumerate() {
+            let location = self.selection.locate(lines, row, *slot);
+            let tokens = lines.tokens()?;
+
+            if plan.unwrapped_slot == Some(index) {
+                let Some(integer) = tokens.token_integer(location, row)? else { return Ok(None) };
+                coded.value = integer as f64;
+            } else {
+                let Some(Ok(code)) = tokens.token_code(location, row)?.map(u8::try_from) else {
+                    return Ok(None);
+                };
+                coded.run_key |= u64::from(code) << (8 * index);
+            }
+        }
+        Ok(Some(coded))
     }
 
     /// Loads the fields of a row. Returns `false` if its line must be parsed instead.

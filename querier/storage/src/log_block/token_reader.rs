@@ -94,6 +94,13 @@ impl<'a> TokenReader<'a> {
         values.value_code(column, position)
     }
 
+    /// Returns a row's token as an [integer](ColumnReader::integer).
+    #[inline]
+    pub(super) fn token_integer(&mut self, location: (u32, u32), row: usize) -> Result<Option<u64>, Error> {
+        let (values, column, position) = self.locate(location, row)?;
+        values.integer(column, position)
+    }
+
     /// Returns the reader that has a column, and the column's index in that reader.
     pub(super) fn column(&mut self, column: u32) -> Result<(&mut ColumnReader<'a>, u32), Error> {
         self.locate((column, 0), 0).map(|(values, column, _)| (values, column))

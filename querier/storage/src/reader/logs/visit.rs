@@ -74,6 +74,8 @@ struct BlockScanner<'a> {
     fields: FieldReader,
     /// The query's parser and filters for the current stream.
     field_query: Option<StreamFieldQuery<'a>>,
+    /// Whether the codes of a row's fields determine its series in the current stream.
+    uses_field_codes: bool,
     /// `None` unless the query reads patterns.
     patterns: Option<PatternCache>,
     line: Vec<u8>,
@@ -123,6 +125,7 @@ impl<'a> BlockScanner<'a> {
             deletes: LogDeleteFilter::new(&block.tombstones)?,
             fields,
             field_query: None,
+            uses_field_codes: false,
             patterns: wants_pattern(reads).then(PatternCache::default),
             line: Vec::new(),
             values: MetadataBuffer::default(),
@@ -145,6 +148,13 @@ impl<'a> BlockScanner<'a> {
             stream.labels.get(name).is_some() || self.metadata.has_name(name) || name == PATTERN_LABEL
         };
         self.field_query = query.fields.as_deref().map(|fields| fields.for_stream(is_shadowed));
+        self.uses_field_codes = self.supports_runs
+            && query.reads.text == TextUsage::Full
+            && self.read_names.is_empty()
+            && self.patterns.is_none()
+            && self
+                .field_query
+                .is_some_and(|fields| fields.replaces_parser() && fields.unwraps_only_numbers());
 
         self.metadata.seek(rows.clone());
         self.lines.seek(rows.clone());
@@ -191,6 +201,27 @@ impl<'a> BlockScanner<'a> {
             return Ok(());
         }
 
+        if let Some(query) = &self.field_query
+            && self.fields.is_rejected(query, &mut self.lines, row, time_ns)?
+        {
+            return Ok(());
+        }
+
+        let order = self.first_order | row as u64;
+        let line_bytes = self.lengths.as_ref().map_or(0, |lengths| lengths.get(row));
+        let to_run =
+            |value: f64| RecordRun { time_ns, records: 1, line_bytes: line_bytes as u64, order, value };
+
+        let has_run_key = self.supports_runs && line_match == MatchResult::Yes;
+        let coded = if has_run_key && self.uses_field_codes {
+            self.fields.read_codes(&mut self.lines, row)?
+        } else {
+            None
+        };
+        if coded.is_some_and(|coded| visitor.visit_run(coded.run_key, to_run(coded.value))) {
+            return Ok(());
+        }
+
         let field_match = self.match_fields(row, time_ns)?;
         if field_match == Some(FieldMatch::Dropped) {
             return Ok(());
@@ -204,22 +235,13 @@ impl<'a> BlockScanner<'a> {
             _ => (None, None),
         };
 
-        let order = self.first_order | row as u64;
-        let line_bytes = self.lengths.as_ref().map_or(0, |lengths| lengths.get(row));
-        let has_run_key = self.supports_runs && line_match == MatchResult::Yes;
-        let run_key = if has_run_key { self.run_key(row, time_ns, field_query)? } else { None };
-
-        if let Some(run_key) = run_key {
-            let run = RecordRun {
-                time_ns,
-                records: 1,
-                line_bytes: line_bytes as u64,
-                order,
-                value: value.unwrap_or(0.0),
-            };
-            if visitor.visit_run(run_key, run) {
-                return Ok(());
-            }
+        let run_key = match coded {
+            Some(coded) if field_query.is_some() => Some(coded.run_key),
+            _ if has_run_key => self.run_key(row, time_ns, field_query)?,
+            _ => None,
+        };
+        if run_key.is_some_and(|run_key| visitor.visit_run(run_key, to_run(value.unwrap_or(0.0)))) {
+            return Ok(());
         }
 
         let reads = &self.query.reads;
@@ -260,9 +282,6 @@ impl<'a> BlockScanner<'a> {
     #[inline]
     fn match_fields(&mut self, row: usize, time_ns: i64) -> Result<Option<FieldMatch>, Error> {
         let Some(query) = self.field_query else { return Ok(None) };
-        if self.fields.is_rejected(&query, &mut self.lines, row, time_ns)? {
-            return Ok(Some(FieldMatch::Dropped));
-        }
         if !self.fields.load(&mut self.lines, row, time_ns)? {
             return Ok(None);
         }

@@ -166,6 +166,12 @@ impl FieldQuery {
         })
     }
 
+    /// Returns the index of the label that [`StreamFieldQuery::evaluate`] unwraps.
+    #[must_use]
+    pub fn unwrapped_index(&self) -> Option<usize> {
+        self.unwrap.map(|(index, _)| index)
+    }
+
     /// Returns whether a filter reads only the label with this index.
     #[must_use]
     pub fn has_own_filter(&self, name_index: usize) -> bool {
@@ -224,6 +230,15 @@ impl<'q> StreamFieldQuery<'q> {
     #[must_use]
     pub fn consumes(&self, name_index: usize) -> bool {
         self.consumed >> name_index & 1 == 1
+    }
+
+    /// Returns whether the unwrapped label, if there is one, is parsed as a plain number and has no other use.
+    #[must_use]
+    pub fn unwraps_only_numbers(&self) -> bool {
+        self.query.unwrap.is_none_or(|(index, conversion)| {
+            let is_filtered = self.query.filters.iter().any(|(_, labels)| labels >> index & 1 == 1);
+            conversion == Conversion::None && self.consumes(index) && !is_filtered
+        })
     }
 
     /// Returns whether a label may come from the stream or from metadata instead of a field.
