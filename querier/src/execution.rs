@@ -9,8 +9,8 @@ use tracing::{Instrument, Span};
 use tricord_fragment::{Fragment, LocalNode, Partial};
 use tricord_model::{Epoch, ShardId, Tenant};
 use tricord_querier_execution::{
-    EncodedResponse, FastPathCache, FragmentFingerprint, FragmentTask, QueryPools, ResponseEncoding, invalid,
-    run_parallel,
+    EncodedResponse, FastPathCache, FragmentFingerprint, FragmentTask, INLINE_TIME_BUDGET, QueryPools,
+    ResponseEncoding, invalid, run_parallel,
 };
 use tricord_runtime::{FairScheduler, MemoryBudget, Metrics as Registry, QueryMemoryError, fair_scheduler};
 use tricord_storage::ColdReads;
@@ -24,8 +24,6 @@ use crate::replica::ReplicaManager;
 
 /// The default and maximum timeout of a fragment.
 const MAX_FRAGMENT_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long a fast-path fragment may occupy the thread that received it.
-const INLINE_TIME_BUDGET: Duration = Duration::from_millis(5);
 
 /// The tenant, shards and start time of a fragment.
 struct FragmentContext<'a> {
@@ -120,8 +118,9 @@ impl FragmentExecutor {
             ms => Duration::from_millis(ms).min(MAX_FRAGMENT_TIMEOUT),
         };
         let context = self.context(&tenant, &shards, &fragment);
-        let inline_partial =
-            self.is_fast_path(&context, &fragment).then(|| self.run_inline(&context, &fragment)).flatten();
+        let inline_partial = self
+            .inline_budget(&context, &fragment)
+            .and_then(|budget| self.run_inline(&context, &fragment, budget));
         let response = match inline_partial {
             Some(partial) => EncodedResponse::new(partial, fragment.limits.max_bytes, encoding)?,
             None => {
@@ -161,9 +160,12 @@ impl FragmentExecutor {
         }
     }
 
-    fn is_fast_path(&self, context: &FragmentContext<'_>, fragment: &Fragment) -> bool {
-        fragment.is_change_probe()
-            || context.fingerprint.is_some_and(|fingerprint| self.fast_path.begin_run(fingerprint))
+    /// Returns how long the fragment may run inline, if at all.
+    fn inline_budget(&self, context: &FragmentContext<'_>, fragment: &Fragment) -> Option<Duration> {
+        if fragment.is_change_probe() {
+            return Some(INLINE_TIME_BUDGET);
+        }
+        self.fast_path.begin_run(context.fingerprint?, fragment.limits.is_background)
     }
 
     fn create_task(
@@ -185,11 +187,16 @@ impl FragmentExecutor {
 
     /// Returns the partial if it can be computed without blocking. Errors are ignored because the rerun in
     /// the pool reports them.
-    fn run_inline(&self, context: &FragmentContext<'_>, fragment: &Fragment) -> Option<Partial> {
+    fn run_inline(
+        &self,
+        context: &FragmentContext<'_>,
+        fragment: &Fragment,
+        budget: Duration,
+    ) -> Option<Partial> {
         let work = || {
             self.create_task(context, fragment.clone(), Arc::default())
                 .ok()?
-                .try_run_inline(context.started + INLINE_TIME_BUDGET)
+                .try_run_inline(context.started + budget)
         };
 
         // A probe needs no permit. Otherwise, its query would wait twice in the queue of a busy node.
@@ -271,11 +278,12 @@ impl LocalNode for FragmentExecutor {
         shards: &[(ShardId, Epoch)],
         fragment: &Fragment,
     ) -> Option<(Partial, u64)> {
-        let context = Some(self.context(tenant, shards, fragment))
-            .filter(|context| self.is_fast_path(context, fragment))?;
+        let context = self.context(tenant, shards, fragment);
+        let budget = self.inline_budget(&context, fragment)?;
+
         let _span = request_span(tenant.as_str(), &current_traceparent(), shards.len()).entered();
         self.replicas.check_all_readable(shards, false).ok()?;
-        let partial = self.run_inline(&context, fragment)?;
+        let partial = self.run_inline(&context, fragment, budget)?;
         self.replicas.check_all_readable(shards, false).ok()?;
         let bytes = partial.body.encoded_len().ok().filter(|bytes| *bytes <= fragment.limits.max_bytes)?;
         self.record_metrics(Ok(bytes), context.started);

@@ -15,10 +15,16 @@ use tricord_model::{Matcher, Tenant};
 
 /// A fragment qualifies for the fast path if it reads no files and finishes within this time.
 const FAST_PATH_THRESHOLD: Duration = Duration::from_millis(2);
+/// How long a fast-path fragment may occupy the thread that received it.
+pub const INLINE_TIME_BUDGET: Duration = Duration::from_millis(5);
+/// The same for the first run of a background fragment. Those of small tenants finish in this time, and others lose little.
+const FIRST_RUN_TIME_BUDGET: Duration = Duration::from_millis(1);
+/// This bit of a slot is inverted until a run has proved fast.
+const SLOW_BIT: u64 = 1 << 62;
 /// The cache capacity. On a collision, the later fingerprint replaces the earlier one.
 const CACHE_SLOTS: usize = 1 << 15;
 
-/// The fingerprints of fragments whose last run was fast.
+/// The fingerprints of fragments, with whether their last run was fast.
 #[derive(Debug)]
 pub struct FastPathCache {
     slots: Box<[AtomicU64]>,
@@ -110,14 +116,19 @@ impl FastPathCache {
         &self.slots[hash as usize % CACHE_SLOTS]
     }
 
-    fn contains(&self, fingerprint: FragmentFingerprint) -> bool {
-        self.slot(fingerprint).load(Ordering::Relaxed) == fingerprint.0
-    }
+    /// Returns how long a run may take inline, or `None` if it belongs in the pool. Until [`Self::end_run`], the fingerprint
+    /// counts as slow, so that a failed or cancelled run is not repeated inline.
+    pub fn begin_run(&self, fingerprint: FragmentFingerprint, is_background: bool) -> Option<Duration> {
+        let slot = self.slot(fingerprint);
+        let slow = fingerprint.0 ^ SLOW_BIT;
 
-    /// Removes a fingerprint at the start of a run, so that a failed or cancelled run does not count as fast.
-    /// Returns whether the previous run was fast.
-    pub fn begin_run(&self, fingerprint: FragmentFingerprint) -> bool {
-        self.contains(fingerprint) && self.slot(fingerprint).swap(0, Ordering::Relaxed) == fingerprint.0
+        let previous = slot.load(Ordering::Relaxed);
+        let budget = match previous {
+            _ if previous == fingerprint.0 => INLINE_TIME_BUDGET,
+            _ if previous != slow && is_background => FIRST_RUN_TIME_BUDGET,
+            _ => return None,
+        };
+        (slot.swap(slow, Ordering::Relaxed) == previous).then_some(budget)
     }
 
     /// Caches the fingerprint if the run was fast.
@@ -143,22 +154,35 @@ mod tests {
             cache.fingerprint(&Tenant::new(tenant).unwrap(), 64, &fragment).unwrap()
         };
         let hour = fingerprint("shop", 0, 3_600_000);
-        assert!(!cache.begin_run(hour));
+        let is_fast = |fingerprint| cache.begin_run(fingerprint, false).is_some();
+        assert!(!is_fast(hour));
+
         cache.end_run(hour, FAST_PATH_THRESHOLD / 2);
+        assert!(!is_fast(fingerprint("bank", 0, 3_600_000)) && !is_fast(fingerprint("shop", 0, 86_400_000)));
         assert!(
-            !cache.contains(fingerprint("bank", 0, 3_600_000))
-                && !cache.contains(fingerprint("shop", 0, 86_400_000))
-        );
-        assert!(
-            !cache.contains(fingerprint("shop", -86_400_000, 3_600_000)),
+            !is_fast(fingerprint("shop", -86_400_000, 3_600_000)),
             "an older range has a different fingerprint"
         );
         assert!(
-            cache.begin_run(fingerprint("shop", 15_000, 3_601_000)),
+            is_fast(fingerprint("shop", 15_000, 3_601_000)),
             "a slightly later range has the same fingerprint"
         );
-        assert!(!cache.begin_run(hour), "the previous run has not finished");
+        assert!(!is_fast(hour), "the previous run has not finished");
+
         cache.end_run(hour, FAST_PATH_THRESHOLD * 2);
-        assert!(!cache.begin_run(hour));
+        assert!(!is_fast(hour));
+    }
+
+    #[test]
+    fn tries_a_background_fragment_inline_once() {
+        let cache = FastPathCache::default();
+        let fingerprint = FragmentFingerprint(1 << 63);
+        assert_eq!(cache.begin_run(fingerprint, true), Some(FIRST_RUN_TIME_BUDGET));
+
+        cache.end_run(fingerprint, FAST_PATH_THRESHOLD * 2);
+        assert_eq!(cache.begin_run(fingerprint, true), None);
+
+        cache.end_run(fingerprint, FAST_PATH_THRESHOLD);
+        assert_eq!(cache.begin_run(fingerprint, true), Some(INLINE_TIME_BUDGET));
     }
 }
