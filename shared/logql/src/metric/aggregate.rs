@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use tricord_model::allocation;
 use tricord_series::{ExactSum, Moments, RankOrder, StepGrid};
 
-use super::{LabelPairs, MetricSeries};
+use super::MetricSeries;
 use crate::ast::{VectorAggregation, VectorOp};
 
 /// A timestamp, the index of the series and the value.
 type GroupSample = (i64, usize, f64);
+/// The labels that the series of a group share.
+type GroupLabels<'a> = Vec<&'a (String, String)>;
 
 /// Aggregates `series`, which must be sorted by labels. The result is also sorted by labels, except for
 /// `sort` and `sort_desc`.
@@ -22,7 +24,8 @@ pub(super) fn aggregate(
         VectorOp::Sort | VectorOp::SortDesc => sort_by_value(series, agg.op, steps),
         VectorOp::Topk | VectorOp::ApproxTopk | VectorOp::Bottomk => select_top_k(agg, series),
         _ => {
-            let reduce_group = |(labels, entries): (LabelPairs, Vec<GroupSample>)| {
+            let reduce_group = |(labels, entries): (GroupLabels<'_>, Vec<GroupSample>)| {
+                let labels = labels.into_iter().cloned().collect();
                 let steps = entries.chunk_by(|a, b| a.0 == b.0);
                 MetricSeries { labels, points: steps.map(|step| (step[0].0, reduce(agg.op, step))).collect() }
             };
@@ -32,12 +35,15 @@ pub(super) fn aggregate(
 }
 
 /// Returns the samples of each group, ordered by time and then by series index.
-fn group_samples(agg: &VectorAggregation, series: &[MetricSeries]) -> BTreeMap<LabelPairs, Vec<GroupSample>> {
-    let mut groups: BTreeMap<LabelPairs, Vec<GroupSample>> = BTreeMap::new();
+fn group_samples<'a>(
+    agg: &VectorAggregation,
+    series: &'a [MetricSeries],
+) -> BTreeMap<GroupLabels<'a>, Vec<GroupSample>> {
+    let mut groups: BTreeMap<GroupLabels<'a>, Vec<GroupSample>> = BTreeMap::new();
     for (series_index, member) in series.iter().enumerate() {
         let is_grouping_label =
             |name: &str| agg.grouping.as_ref().is_some_and(|grouping| grouping.retains_label(name));
-        let labels = member.labels.iter().filter(|(name, _)| is_grouping_label(name)).cloned().collect();
+        let labels = member.labels.iter().filter(|(name, _)| is_grouping_label(name)).collect();
         let entries = member.points.iter().map(|(time, value)| (*time, series_index, *value));
         allocation::charge(member.points.len() * size_of::<GroupSample>());
         groups.entry(labels).or_default().extend(entries);

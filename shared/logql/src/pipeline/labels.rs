@@ -67,7 +67,12 @@ impl LineLabels {
     }
 
     fn position(&self, name: &str) -> Result<usize, usize> {
-        self.entries.binary_search_by(|entry| self.slice(entry.name).as_bytes().cmp(name.as_bytes()))
+        let name = name.as_bytes();
+        self.entries.binary_search_by(|entry| {
+            let other = &self.buffer.as_bytes()[entry.name.start as usize..entry.name.end as usize];
+            // Most names differ in their first byte, which saves a call of `memcmp`.
+            other.first().cmp(&name.first()).then_with(|| other.cmp(name))
+        })
     }
 
     fn visible_entry(&self, name: &str) -> Option<LabelEntry> {
