@@ -55,7 +55,8 @@ async fn request_metrics_need_only_a_sample_every_five_minutes() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loss_of_traffic_in_rare_samples_differs_from_a_missed_sample() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
-    let time_s = now_ms() / 1000 - 3600;
+    // The last complete ten minutes then still have most of the usual traffic.
+    let time_s = now_ms() / 600_000 * 600 - 3540;
 
     for (tenant, history_minutes, lost_per_minute, missed_minute, expected) in
         [("lost", 180, 480, None, &["warning harm cart"][..]), ("missed", 4 * 1440, 30, Some(15), &[])]

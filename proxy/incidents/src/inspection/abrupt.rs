@@ -35,7 +35,12 @@ const QUIET_QUANTILE: f64 = 0.3;
 pub(super) const MAX_REMAINING_TRAFFIC: f64 = 0.5;
 const MIN_MISSING_REQUESTS: f64 = 10.0;
 
-/// The typical values of some operations, which a fault in a minority of the time does not affect.
+/// Returns the smaller of the middle values, or NaN. A short baseline has few values, so half of them may be of one fault.
+fn lower_median(values: impl Iterator<Item = f64>) -> f64 {
+    quantile(values, 0.5).unwrap_or(f64::NAN)
+}
+
+/// The typical values of some operations, which a fault in up to half of the time does not affect.
 #[derive(Clone, Copy, Default)]
 pub(super) struct OperationLevel {
     indicators: [f32; Indicator::ALL.len()],
@@ -49,14 +54,14 @@ pub(super) struct OperationLevel {
 impl OperationLevel {
     fn from_steps(steps: &[RequestSums], step_ms: i64) -> Self {
         let values = |indicator: Indicator| steps.iter().map(move |step| indicator.value(*step, step_ms));
-        let latency = median(values(Indicator::Latency));
+        let latency = lower_median(values(Indicator::Latency));
         let rate = values(Indicator::Traffic).sum::<f64>() / steps.len() as f64;
 
         // The median of rare events is 0, so their mean counts up to one per step.
         let total = RequestSums::from_steps(steps);
         let typical_share = |events: fn(&RequestSums) -> f64| {
             let rare_share = (events(&total) / total.count).min(steps.len() as f64 / total.samples);
-            median(steps.iter().map(|step| events(step) / step.count)).max(rare_share)
+            lower_median(steps.iter().map(|step| events(step) / step.count)).max(rare_share)
         };
 
         Self {
@@ -70,8 +75,13 @@ impl OperationLevel {
     fn from_parts(parts: &[Self]) -> Self {
         let median_of =
             |field: &dyn Fn(&Self) -> f32| median(parts.iter().map(|part| field(part).into())) as f32;
+        let typical = |indicator: Indicator| {
+            let values = parts.iter().map(|part| part.get(indicator));
+            if indicator == Indicator::Traffic { median(values) } else { lower_median(values) }
+        };
+
         Self {
-            indicators: std::array::from_fn(|index| median_of(&|part| part.indicators[index])),
+            indicators: Indicator::ALL.map(|indicator| typical(indicator) as f32),
             rejected_share: median_of(&|part| part.rejected_share),
             latency_deviation: median_of(&|part| part.latency_deviation),
             quiet_rate: median_of(&|part| part.quiet_rate),
@@ -242,7 +252,8 @@ impl BaselineLevels {
             {
                 let mut is_missing =
                     matches!(scope, OperationScope::Role(_)) && level.is_missing(sums, duration_ms);
-                if is_missing && level.is_bursty() {
+                // Rare samples look like bursts in the baseline, but the window has their mean rate.
+                if is_missing && level.is_bursty() && current.spread_ms == 0 {
                     is_missing = read_rate(context, service, scope, 0).await?
                         < level.get(Indicator::Traffic) / CLEAR_FACTOR;
                 }
@@ -270,5 +281,24 @@ impl BaselineLevels {
             }
         }
         Ok(changed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_in_half_of_the_baseline_does_not_hide_the_next_one() {
+        let healthy = RequestSums { count: 500.0, samples: 500.0, seconds: 2.0, ..RequestSums::default() };
+        let faulty = RequestSums { failures: 200.0, seconds: 400.0, ..healthy };
+        let current = RequestSums { failures: 50.0, seconds: 100.0, ..healthy };
+
+        let of_steps = OperationLevel::from_steps(&[healthy, healthy, faulty, faulty], WINDOW_MS);
+        let slots = [healthy, faulty].map(|sums| OperationLevel::from_steps(&[sums; 5], WINDOW_MS));
+        for level in [of_steps, OperationLevel::from_parts(&slots)] {
+            assert!(level.is_slow(current, WINDOW_MS, true) && level.has_more_failures(current));
+            assert!(!level.is_slow(healthy, WINDOW_MS, true) && !level.has_more_failures(healthy));
+        }
     }
 }
