@@ -1,5 +1,7 @@
 //! Tests the life of incidents: their notes and marks, their notifications, and their survival of kills.
 
+mod consecutive_faults;
+
 use std::ops::Range;
 use std::time::Duration;
 

@@ -198,7 +198,7 @@ pub async fn update(
     request: &InspectionRequest,
     known: Vec<Incident>,
 ) -> Result<Vec<Incident>, Error> {
-    let report = run_checks(session, request, &known).await?;
+    let (report, pauses) = run_checks(session, request, &known).await?;
     let time_s = report.window.end_ms / 1000;
 
     let gaps = InspectionGaps {
@@ -207,6 +207,7 @@ pub async fn update(
         conditions: &request.definitions.conditions,
     };
     let track = |incidents: &mut Vec<Incident>| {
+        tracker::record_pauses(incidents, &pauses, time_s);
         if let Some(warning) = tracker::track(incidents, &report, gaps) {
             session.warn(warning);
         }

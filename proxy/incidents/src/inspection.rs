@@ -14,7 +14,7 @@
 //! - [SLOs](crate::slos) report their burn rates.
 //!
 //! Planned [`removals`], [`imports`] and disabled [`checks`] lower a finding to `info`. [`incidents`](crate::incidents)
-//! follows the findings over time.
+//! follows the findings over time, and [`pauses`] tells it where one problem ends and the next one starts.
 
 mod abrupt;
 pub mod checks;
@@ -28,6 +28,7 @@ mod imports;
 mod indicator;
 mod metric_history;
 mod missing_data;
+mod pauses;
 mod pressure;
 mod removals;
 mod seasonal;
@@ -49,6 +50,7 @@ use tricord_proxy_engine::Error;
 use crate::{slos, store};
 use context::{InspectedResources, InspectionContext};
 pub(crate) use missing_data::is_total_outage;
+pub(crate) use pauses::IncidentPause;
 
 const MAX_FINDINGS: usize = 1_000;
 
@@ -90,16 +92,18 @@ pub async fn inspect(
     session: &CorrelationSession<'_>,
     request: &InspectionRequest,
 ) -> Result<InspectionReport, Error> {
-    run_checks(session, request, &store::load(session).await?).await
+    let incidents = store::load(session).await?;
+    let (report, _) = run_checks(session, request, &incidents).await?;
+    Ok(report)
 }
 
-/// Like [`inspect`], given the tenant's incidents.
+/// Like [`inspect`], given the tenant's incidents. Also returns their pauses.
 #[tricord_runtime::boxed_future]
 pub(crate) async fn run_checks(
     session: &CorrelationSession<'_>,
     request: &InspectionRequest,
     incidents: &[Incident],
-) -> Result<InspectionReport, Error> {
+) -> Result<(InspectionReport, Vec<IncidentPause>), Error> {
     let resources = InspectedResources::load(session, request).await?;
     let mut context = InspectionContext::new(session, request, &resources, incidents).await?;
     let mut checked = context.describe_data();
@@ -140,7 +144,9 @@ pub(crate) async fn run_checks(
         session.warn(format!("listing only the {MAX_FINDINGS} most severe of {} findings", findings.len()));
         findings.truncate(MAX_FINDINGS);
     }
-    Ok(InspectionReport { window: context.window, baseline: context.baseline, findings, checked })
+
+    let pauses = pauses::detect(&context, &findings).await?;
+    Ok((InspectionReport { window: context.window, baseline: context.baseline, findings, checked }, pauses))
 }
 
 /// Lowers the severity of a finding, and appends a sentence with the reason.

@@ -12,7 +12,7 @@ use tricord_model::is_compatible;
 /// A problem that returns within this time after its incident was resolved reopens it.
 const REOPEN_PERIOD_S: i64 = 30 * 60;
 /// The onsets that root cause analysis finds for one problem differ by at most this time.
-const MAX_ANALYSIS_SPREAD_S: i64 = 60;
+pub(crate) const MAX_ANALYSIS_SPREAD_S: i64 = 60;
 /// The same for other checks, which see a problem only with the next scrape.
 const MAX_ONSET_SPREAD_S: i64 = 3 * 60;
 /// An expected problem opens an incident if its harm grows by this factor.

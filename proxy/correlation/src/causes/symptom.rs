@@ -144,16 +144,16 @@ impl Symptom {
         steps[self.deviation.affected_steps(periods)].iter().copied().sum::<Proportion>().share()
     }
 
-    /// Returns the operation that has the most abnormal samples in the window.
+    /// Returns the operation that has the most abnormal samples since the onset.
     pub(super) fn typical_operation<'a>(
         &self,
         graph: &'a CallGraph,
         periods: &AnalysisPeriods,
     ) -> &'a Operation {
         let group = self.groups[0];
+        let steps = self.deviation.affected_steps(periods);
         let hits = |operation: &Operation| -> f64 {
-            let cells =
-                operation.cells.iter().filter(|cell| periods.window_steps.contains(&cell.step.into()));
+            let cells = operation.cells.iter().filter(|cell| steps.contains(&cell.step.into()));
             cells.filter(|cell| self.test.is_hit(group, operation, cell)).map(|cell| cell.count).sum()
         };
         let parts = graph.groups[group].parts.iter().map(|part| &graph.operations[*part]);
@@ -302,6 +302,13 @@ impl SymptomDetector<'_> {
 
             let steps = test.count_by_step(self.graph, &groups, self.periods);
             let deviation = Deviation::new(steps, pool(&counts).baseline.share(), self.periods);
+
+            // A group whose problem ended before the onset must not describe the current one.
+            groups.sort_by_cached_key(|group| {
+                let steps = test.count_by_step(self.graph, &[*group], self.periods);
+                steps[deviation.affected_steps(self.periods)].iter().all(|step| step.hits == 0.0)
+            });
+
             let course = deviation.course(self.periods, min_steps);
             let example = FailureExample::default();
             (!groups.is_empty()).then(|| Symptom {
