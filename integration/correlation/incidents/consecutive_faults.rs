@@ -1,4 +1,4 @@
-//! Tests faults of one service that follow each other within the interval of inspection.
+//! Tests faults of one database that follow each other within the interval of inspection.
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -7,38 +7,37 @@ use tricord_testkit::{SingleProcess, TestClient};
 use super::replay;
 use crate::BINARY;
 use crate::correlation::causes::items;
-use crate::correlation::library_app::{
-    LibraryApp, LibraryFault, SERVER, TraceBuilder, WINDOW_S, attributes, span,
-};
+use crate::correlation::library_app::{CLIENT, LibraryApp, LibraryFault, SERVER, TraceBuilder, span};
 
-/// The second of the window from which requests fail with another exception.
-const SECOND_ONSET_S: i64 = 150;
+const FIRST_ERROR: &str = "LockTimeout";
 
-/// Writes one request per second to each route. The first fault throws `KeyError`, and the second one `MemoryError`.
-async fn write_faults(client: &TestClient, first_end_s: i64, second_route: &str) -> Result<LibraryApp> {
+/// Writes one request per second for each of two tables. The statement on `books` fails for two minutes, and then in
+/// every fifth request if it `lingers`. That on `loans` fails from 30 seconds after those minutes.
+async fn write_faults(client: &TestClient, lingers: bool, second_error: &str) -> Result<LibraryApp> {
     let app = LibraryApp::new(LibraryFault::None);
-    let faults =
-        [("/borrow", 0..first_end_s, "KeyError"), (second_route, SECOND_ONSET_S..WINDOW_S, "MemoryError")];
+    let requests = |time_s: i64| {
+        let offset_s = time_s - app.start_s;
+        let has_first_fault = offset_s >= 0 && (offset_s < 120 || (lingers && offset_s % 5 == 0));
+        let statements = [("books", has_first_fault, FIRST_ERROR), ("loans", offset_s >= 150, second_error)];
 
-    let request = |time_s: i64, index: i64, route: &str| {
-        let fault =
-            faults.iter().find(|(own, period, _)| *own == route && period.contains(&(time_s - app.start_s)));
-        let status = if fault.is_some() { 500 } else { 200 };
-        let pairs = [("http.route", json!(route)), ("http.response.status_code", json!(status))];
+        let mut resources = Vec::new();
+        for (index, (table, is_failed, error)) in (0..).zip(statements) {
+            let mut pairs = vec![
+                ("db.system", json!("postgresql")),
+                ("db.statement", json!(format!("DELETE FROM {table}"))),
+                ("server.address", json!("db")),
+            ];
+            pairs.extend(is_failed.then(|| ("error.type", json!(error))));
 
-        let mut served = span("POST", SERVER, fault.is_some(), &pairs);
-        if let Some((.., exception)) = fault {
-            let details = attributes(&[("exception.type", json!(exception))]);
-            served["events"] = json!([{ "name": "exception", "attributes": details }]);
+            let mut trace = TraceBuilder::new(time_s, index, "1");
+            trace.add("web", [1, 0], [0, 20], span("POST /return", SERVER, is_failed, &[]));
+            trace.add("web", [2, 1], [1, 5], span("DELETE", CLIENT, is_failed, &pairs));
+            resources.extend(trace.resources);
         }
-
-        let mut trace = TraceBuilder::new(time_s, index, "1");
-        trace.add("web", [1, 0], [0, 20], served);
-        trace.resources
+        resources
     };
 
-    app.write_spans(client, |time_s| [request(time_s, 0, "/borrow"), request(time_s, 1, "/return")].concat())
-        .await?;
+    app.write_spans(client, requests).await?;
     Ok(app)
 }
 
@@ -50,21 +49,22 @@ fn list_status_changes(incident: &Value) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pause_between_two_inspections_is_a_recovery() -> Result<()> {
     let server = SingleProcess::builder(BINARY).flags(["--rules-inspection-interval=0s"]).start().await?;
-    let cases: [(&str, i64, &[&str]); 2] =
-        [("paused", 120, &["opened", "opened recovered"]), ("spreading", WINDOW_S, &["opened"])];
+    let cases: [(&str, bool, &str, &[&str]); 3] = [
+        ("same-error", false, FIRST_ERROR, &["opened recovered reopened"]),
+        ("other-error", false, "DiskFull", &["opened", "opened recovered"]),
+        ("no-pause", true, FIRST_ERROR, &["opened"]),
+    ];
 
-    for (tenant, first_end_s, expected) in cases {
+    for (tenant, lingers, second_error, expected) in cases {
         let client = server.client().with_tenant(tenant);
-        let app = write_faults(&client, first_end_s, "/return").await?;
+        let app = write_faults(&client, lingers, second_error).await?;
 
         // A second replay must change nothing.
         replay(&client, &app).await?;
         let open = replay(&client, &app).await?;
-        ensure!(
-            open.iter().map(list_status_changes).eq(expected.iter().copied()),
-            "{tenant}: {}",
-            json!(open)
-        );
+
+        let changes = Vec::from_iter(open.iter().map(list_status_changes));
+        ensure!(changes == expected, "{tenant}: {changes:?} in {}", json!(open));
     }
     Ok(())
 }
@@ -72,14 +72,12 @@ async fn a_pause_between_two_inspections_is_a_recovery() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_finding_describes_the_failures_since_its_onset() -> Result<()> {
     let server = SingleProcess::builder(BINARY).flags(["--rules-inspection-interval=0s"]).start().await?;
-    for (tenant, route) in [("same-route", "/borrow"), ("other-route", "/return")] {
-        let client = server.client().with_tenant(tenant);
-        let app = write_faults(&client, 120, route).await?;
+    let client = server.client();
+    let app = write_faults(&client, false, FIRST_ERROR).await?;
 
-        // Most failures of this window are those of the first fault.
-        let report = client.api("/api/v1/inspect", &[("time", &(app.start_s + 180).to_string())]).await?;
-        let summary = report["findings"][0]["summary"].as_str().unwrap_or_default();
-        ensure!(summary.contains("with MemoryError"), "{tenant}: {summary}");
-    }
+    // Most failures of this window are those of the first fault.
+    let report = client.api("/api/v1/inspect", &[("time", &(app.start_s + 180).to_string())]).await?;
+    let summary = report["findings"][0]["summary"].as_str().unwrap_or_default();
+    ensure!(summary.contains(r#"100% of the calls from web for "DELETE FROM loans""#), "{summary}");
     Ok(())
 }
