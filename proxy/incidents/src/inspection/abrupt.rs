@@ -82,7 +82,7 @@ impl OperationLevel {
 
         Self {
             indicators: Indicator::ALL.map(|indicator| typical(indicator) as f32),
-            rejected_share: median_of(&|part| part.rejected_share),
+            rejected_share: lower_median(parts.iter().map(|part| part.rejected_share.into())) as f32,
             latency_deviation: median_of(&|part| part.latency_deviation),
             quiet_rate: median_of(&|part| part.quiet_rate),
         }
@@ -291,13 +291,14 @@ mod tests {
     #[test]
     fn a_fault_in_half_of_the_baseline_does_not_hide_the_next_one() {
         let healthy = RequestSums { count: 500.0, samples: 500.0, seconds: 2.0, ..RequestSums::default() };
-        let faulty = RequestSums { failures: 200.0, seconds: 400.0, ..healthy };
+        let faulty = RequestSums { failures: 200.0, rejections: 200.0, seconds: 400.0, ..healthy };
         let current = RequestSums { failures: 50.0, seconds: 100.0, ..healthy };
 
         let of_steps = OperationLevel::from_steps(&[healthy, healthy, faulty, faulty], WINDOW_MS);
         let slots = [healthy, faulty].map(|sums| OperationLevel::from_steps(&[sums; 5], WINDOW_MS));
         for level in [of_steps, OperationLevel::from_parts(&slots)] {
             assert!(level.is_slow(current, WINDOW_MS, true) && level.has_more_failures(current));
+            assert!(level.has_more_failures(RequestSums { rejections: 50.0, ..healthy }));
             assert!(!level.is_slow(healthy, WINDOW_MS, true) && !level.has_more_failures(healthy));
         }
     }
