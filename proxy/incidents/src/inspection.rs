@@ -48,6 +48,7 @@ use tricord_correlation::wording::count_of;
 use tricord_proxy_engine::Error;
 
 use crate::{slos, store};
+use abrupt::BaselineLevels;
 use context::{InspectedResources, InspectionContext};
 pub(crate) use missing_data::is_total_outage;
 pub(crate) use pauses::IncidentPause;
@@ -114,7 +115,8 @@ pub(crate) async fn run_checks(
     );
 
     let logs = error_logs::detect(&context).await?;
-    let mut findings = harm::detect(&context, logs.changed, missing.lacks_requests).await?;
+    let levels = BaselineLevels::load(&context).await?;
+    let mut findings = harm::detect(&context, &levels, logs.changed, missing.lacks_requests).await?;
     findings.extend(missing.findings);
     findings.extend(logs.new_messages);
 
@@ -145,7 +147,7 @@ pub(crate) async fn run_checks(
         findings.truncate(MAX_FINDINGS);
     }
 
-    let pauses = pauses::detect(&context, &findings).await?;
+    let pauses = pauses::detect(&context, &levels, &findings);
     Ok((InspectionReport { window: context.window, baseline: context.baseline, findings, checked }, pauses))
 }
 

@@ -22,6 +22,11 @@ pub(crate) fn is_open(incident: &Incident) -> bool {
     incident.status == IncidentStatus::Open
 }
 
+/// Returns whether an incident is open and its problem has not ended.
+pub(crate) fn is_ongoing(incident: &Incident) -> bool {
+    is_open(incident) && incident.recovered_s.is_none()
+}
+
 pub(crate) fn to_service(id: EntityId) -> ServiceId {
     ServiceId { environment: id.environment, namespace: id.namespace, name: id.name }
 }

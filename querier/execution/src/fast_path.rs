@@ -123,11 +123,12 @@ impl FastPathCache {
         let slow = fingerprint.0 ^ SLOW_BIT;
 
         let previous = slot.load(Ordering::Relaxed);
-        let budget = match previous {
-            _ if previous == fingerprint.0 => INLINE_TIME_BUDGET,
-            _ if previous != slow && is_background => FIRST_RUN_TIME_BUDGET,
-            _ => return None,
-        };
+        let was_fast = previous == fingerprint.0;
+        if !was_fast && (previous == slow || !is_background) {
+            return None;
+        }
+
+        let budget = if was_fast { INLINE_TIME_BUDGET } else { FIRST_RUN_TIME_BUDGET };
         (slot.swap(slow, Ordering::Relaxed) == previous).then_some(budget)
     }
 

@@ -304,10 +304,12 @@ impl SymptomDetector<'_> {
             let deviation = Deviation::new(steps, pool(&counts).baseline.share(), self.periods);
 
             // A group whose problem ended before the onset must not describe the current one.
-            groups.sort_by_cached_key(|group| {
-                let steps = test.count_by_step(self.graph, &[*group], self.periods);
-                steps[deviation.affected_steps(self.periods)].iter().all(|step| step.hits == 0.0)
-            });
+            if deviation.onset > self.periods.window_steps.start {
+                groups.sort_by_cached_key(|group| {
+                    let steps = test.count_by_step(self.graph, &[*group], self.periods);
+                    steps[deviation.affected_steps(self.periods)].iter().all(|step| step.hits == 0.0)
+                });
+            }
 
             let course = deviation.course(self.periods, min_steps);
             let example = FailureExample::default();

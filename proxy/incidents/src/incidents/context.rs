@@ -13,9 +13,8 @@ use tricord_model::{Labels, METRIC_NAME};
 use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
 
-use super::is_open;
 use super::tracker::add_event;
-use crate::matching::{involved_services, is_same_entity};
+use crate::matching::{involved_services, is_ongoing, is_same_entity};
 
 const FIRING_ALERTS: &str = r#"ALERTS{alertstate="firing"}"#;
 /// An alert that already fired this long before the onset is about something else.
@@ -99,8 +98,7 @@ pub(super) async fn load(
     time_s: i64,
 ) -> Result<Vec<IncidentContext>, Error> {
     let time_ms = time_s * 1000;
-    let ongoing =
-        incidents.iter().filter(|one| is_open(one) && one.recovered_s.is_none() && one.opened_s <= time_s);
+    let ongoing = incidents.iter().filter(|one| is_ongoing(one) && one.opened_s <= time_s);
     // An incident that has lasted for days needs no further context.
     let ongoing: Vec<&Incident> =
         ongoing.filter(|incident| time_ms - incident.onset_s * 1000 < DAY_MS).collect();

@@ -11,7 +11,8 @@ use super::is_open;
 use crate::frozen_baselines::MAX_BASELINE_AGE_S;
 use crate::inspection::{IncidentPause, is_total_outage};
 use crate::matching::{
-    has_finding, is_expected, is_related, is_repetition, is_same_problem, is_sustaining, may_be_side_effect,
+    has_finding, is_expected, is_ongoing, is_related, is_repetition, is_same_problem, is_sustaining,
+    may_be_side_effect,
 };
 
 /// An incident is resolved after its problem has been absent for this long.
@@ -237,7 +238,7 @@ fn update_status(incident: &mut Incident, findings: &[&Finding], time_s: i64) {
 
 /// Marks the incidents whose problem has paused as recovered. [`track`] then reopens them, or opens others.
 pub(super) fn record_pauses(incidents: &mut [Incident], pauses: &[IncidentPause], time_s: i64) {
-    for incident in incidents.iter_mut().filter(|one| is_open(one) && one.recovered_s.is_none()) {
+    for incident in incidents.iter_mut().filter(|one| is_ongoing(one)) {
         let pause = pauses.iter().find(|pause| pause.incident_id == incident.id);
         if let Some(pause) = pause.filter(|_| !is_newer(incident, time_s)) {
             incident.recovered_s = Some(pause.start_s);

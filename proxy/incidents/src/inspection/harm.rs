@@ -255,13 +255,13 @@ async fn add_deviations(rater: &SeverityRater<'_>, findings: &mut Vec<Finding>, 
 #[tricord_runtime::boxed_future]
 pub(super) async fn detect(
     context: &InspectionContext<'_>,
+    levels: &BaselineLevels,
     mut changed: BTreeSet<ServiceId>,
     lacks_requests: bool,
 ) -> Result<Vec<Finding>, Error> {
     // Most changes of requests are noise, and a large tenant has one every minute.
     let needs_symptom = changed.is_empty() && !context.resources.directory.is_small();
 
-    let levels = BaselineLevels::load(context).await?;
     changed.extend(levels.find_changed(context).await?);
     let rater = SeverityRater { context, levels, seasonal: SeasonalComparison::load(context).await? };
 

@@ -6,13 +6,12 @@ use tricord_api::types::incidents::Incident;
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
 use tricord_correlation::causes::{MIN_STEP_MS, SILENCE_SYMPTOM};
 use tricord_correlation::reader::{OperationScope, RequestSums};
-use tricord_proxy_engine::Error;
 
 use super::abrupt::BaselineLevels;
 use super::context::InspectionContext;
 use super::history::MIN_SAMPLES;
 use super::indicator::Indicator;
-use crate::matching::{MAX_ANALYSIS_SPREAD_S, is_open, is_same_entity};
+use crate::matching::{MAX_ANALYSIS_SPREAD_S, is_ongoing, is_same_entity};
 
 /// The length of the shortest pause, in steps.
 const PAUSE_STEPS: usize = 2;
@@ -26,8 +25,7 @@ pub(crate) struct IncidentPause {
 /// Returns the onset of the harm that the entity of an ongoing incident now causes, if it is later than that of the cause.
 fn find_later_onset_s(incident: &Incident, findings: &[Finding]) -> Option<i64> {
     let cause = &incident.cause;
-    let is_ongoing = is_open(incident) && incident.recovered_s.is_none();
-    if !is_ongoing || cause.kind != FindingKind::Harm || cause.symptom == SILENCE_SYMPTOM {
+    if !is_ongoing(incident) || cause.kind != FindingKind::Harm || cause.symptom == SILENCE_SYMPTOM {
         return None;
     }
 
@@ -58,25 +56,20 @@ fn is_pause(context: &InspectionContext<'_>, levels: &BaselineLevels, cause: &Fi
 }
 
 /// Returns the pauses that precede the onsets of `findings`.
-pub(super) async fn detect(
+pub(super) fn detect(
     context: &InspectionContext<'_>,
+    levels: &BaselineLevels,
     findings: &[Finding],
-) -> Result<Vec<IncidentPause>, Error> {
-    let with_onset = |incident| Some((incident, find_later_onset_s(incident, findings)?));
-    let candidates = Vec::from_iter(context.incidents.iter().filter_map(with_onset));
-    if candidates.is_empty() {
-        return Ok(Vec::new());
-    }
-
-    let levels = BaselineLevels::load(context).await?;
+) -> Vec<IncidentPause> {
     let step_start_s = |step: usize| (context.window.start_ms + step as i64 * MIN_STEP_MS) / 1000;
-    let pauses = candidates.into_iter().filter_map(|(incident, onset_s)| {
+    let pauses = context.incidents.iter().filter_map(|incident| {
+        let onset_s = find_later_onset_s(incident, findings)?;
         let cause = &incident.cause;
         let mut steps = (0..).take_while(|step| step_start_s(step + PAUSE_STEPS) <= onset_s);
         let first = steps.find(|step| {
-            Some(step_start_s(*step)) > cause.onset_s && is_pause(context, &levels, cause, *step)
+            Some(step_start_s(*step)) > cause.onset_s && is_pause(context, levels, cause, *step)
         })?;
         Some(IncidentPause { incident_id: incident.id.clone(), start_s: step_start_s(first) })
     });
-    Ok(pauses.collect())
+    pauses.collect()
 }

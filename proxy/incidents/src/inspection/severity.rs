@@ -35,7 +35,7 @@ type Discount = (Severity, String);
 /// The figures that decide the severity of causes.
 pub(super) struct SeverityRater<'a> {
     pub(super) context: &'a InspectionContext<'a>,
-    pub(super) levels: BaselineLevels,
+    pub(super) levels: &'a BaselineLevels,
     pub(super) seasonal: SeasonalComparison,
 }
 
