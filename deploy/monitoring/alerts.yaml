@@ -382,7 +382,7 @@ groups:
         annotations:
           summary: Span metrics have reached their cardinality limit
           description: >-
-            A tenant's spans have too many distinct label sets. Spans with new label sets are counted by service only.
+            A tenant's spans have too many distinct label sets. Spans with new label sets are counted by service, kind and status only.
           runbook_url: docs/reference/runbook.md#tricordspanmetricsoverlimit
 
   # Route these alerts to a receiver that does not share a destination with the others. They do not replace a watchdog; see

@@ -121,7 +121,7 @@ impl QuerierMetrics {
             ),
             spans_over_limit: metrics.counter(
                 "tricord_querier_span_metrics_over_limit",
-                "Spans and calls that span metrics aggregated by service only, because the tenant \
+                "Spans and calls that span metrics aggregated by service, kind and status only, because the tenant \
                  exceeded its limit on label sets",
             ),
             replication_messages: metrics

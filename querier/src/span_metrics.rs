@@ -186,7 +186,7 @@ impl SpanMetricsGenerator {
             tracing::warn!(
                 spans = count,
                 "a tenant's spans have more label sets than querier.span_metrics.max_label_sets or the memory \
-                 limit allows; additional label sets are counted by service only"
+                 limit allows; additional label sets are counted by service, kind and status only"
             );
         }
         count

@@ -33,7 +33,7 @@ pub struct SpanMetricsConfig {
     /// a request once for each point at which it was captured.
     pub count_captures: bool,
     /// Maximum number of span metrics label sets per tenant on each data node. Spans with additional label
-    /// sets are counted by service only.
+    /// sets are counted by service, kind and status only.
     pub max_label_sets: usize,
 }
 
