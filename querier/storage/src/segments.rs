@@ -41,6 +41,8 @@ const NOT_SEEN: i64 = i64::MIN;
 pub(crate) enum MaintenanceMode {
     /// Seals the buffers that are full or old at this time.
     Periodic { now_ms: i64 },
+    /// Seals only the full buffers, because a flush will probably encode the others soon.
+    Backfill { now_ms: i64 },
     /// Seals buffers regardless of their age. The WAL replay uses it, because it has no clock.
     Replay,
 }
@@ -234,6 +236,7 @@ impl<S: Segment> SegmentList<S> {
             MaintenanceMode::Periodic { now_ms } => {
                 self.has_changed.load(Ordering::Relaxed) || self.is_buffer_old(now_ms)
             }
+            MaintenanceMode::Backfill { .. } => self.has_changed.load(Ordering::Relaxed),
             MaintenanceMode::Replay => true,
         }
     }
@@ -250,7 +253,8 @@ impl<S: Segment> SegmentList<S> {
     /// Seals the buffer if `mode` selects it, and runs the merges that are due.
     pub(crate) fn maintain(&self, mode: MaintenanceMode) -> Result<(), Error> {
         let should_seal = match mode {
-            MaintenanceMode::Periodic { now_ms } => self.inspect_buffer(now_ms),
+            MaintenanceMode::Periodic { now_ms } => self.inspect_buffer(now_ms) || self.is_buffer_old(now_ms),
+            MaintenanceMode::Backfill { now_ms } => self.inspect_buffer(now_ms),
             MaintenanceMode::Replay => self.contents.lock().is_worth_sealing(),
         };
         if should_seal {
@@ -259,7 +263,7 @@ impl<S: Segment> SegmentList<S> {
         self.run_due_merges()
     }
 
-    /// Records the state of the buffer for [`SegmentList::is_due`]. Returns whether the buffer is full or old.
+    /// Records the state of the buffer for [`SegmentList::is_due`]. Returns whether the buffer is full.
     fn inspect_buffer(&self, now_ms: i64) -> bool {
         let contents = self.contents.lock();
         let bytes = uncompressed_bytes(&contents.buffer);
@@ -270,7 +274,7 @@ impl<S: Segment> SegmentList<S> {
             self.first_seen_ms.store(now_ms, Ordering::Relaxed);
         }
 
-        bytes >= FULL_BUFFER_BYTES || self.is_buffer_old(now_ms)
+        bytes >= FULL_BUFFER_BYTES
     }
 
     /// Merges adjacent segments until no merge is due.

@@ -7,6 +7,11 @@ use super::handle::ShardHandle;
 use crate::Error;
 use crate::segments::{MaintenanceMode, Segment, SegmentList};
 
+/// Live data does not open a window that started this many window lengths ago.
+const MIN_BACKFILL_AGE_WINDOWS: i64 = 3;
+/// A backfill counts as finished if it has opened no window for this long.
+const BACKFILL_TIMEOUT_MS: i64 = 20_000;
+
 /// The maintenance of one segment list. It needs no shard lock.
 type MaintenanceJob = Box<dyn FnOnce() -> Result<(), Error>>;
 
@@ -47,9 +52,28 @@ impl Shard {
         open.map(|memtable| memtable.tables.logs.tenants.len() + memtable.tables.traces.spans.len()).sum()
     }
 
+    /// Returns the time before which windows belong to a running backfill, or `None` if no such window is new.
+    fn backfill_end_ms(&self, now_ms: i64) -> Option<i64> {
+        let end_ms = now_ms.saturating_sub(self.window_len_ms.saturating_mul(MIN_BACKFILL_AGE_WINDOWS));
+        let is_recent = |seen_ms: i64| (0..BACKFILL_TIMEOUT_MS).contains(&now_ms.saturating_sub(seen_ms));
+
+        let mut memtables = self.windows.range(..end_ms).filter_map(|(_, window)| window.open.as_ref());
+        memtables.any(|memtable| memtable.first_seen_ms.is_none_or(is_recent)).then_some(end_ms)
+    }
+
     fn segment_jobs(&self, mode: MaintenanceMode) -> Vec<MaintenanceJob> {
+        let backfill = match mode {
+            MaintenanceMode::Periodic { now_ms } => self.backfill_end_ms(now_ms).zip(Some(now_ms)),
+            _ => None,
+        };
+
         let mut jobs = Vec::new();
-        for memtable in self.windows.values().filter_map(|window| window.open.as_ref()) {
+        for (window_ms, window) in &self.windows {
+            let Some(memtable) = &window.open else { continue };
+            let mode = match backfill {
+                Some((end_ms, now_ms)) if *window_ms < end_ms => MaintenanceMode::Backfill { now_ms },
+                _ => mode,
+            };
             jobs.extend(memtable.tables.logs.lists().filter_map(|list| due_job(list, mode)));
             jobs.extend(memtable.tables.traces.lists().filter_map(|list| due_job(list, mode)));
         }

@@ -11,8 +11,8 @@ fn sealing_frees_memory_and_replay_needs_no_more() {
     let buffered = node.store().memory_usage().memtable_bytes;
     let total = node.store().core.shards.memory_bytes();
 
-    node.store().maintain_segments(NOW_MS, 1).unwrap();
-    node.store().maintain_segments(NOW_MS + 60_000, 2).unwrap();
+    node.store().maintain_segments(DAY_START_MS, 1).unwrap();
+    node.store().maintain_segments(DAY_START_MS + 60_000, 2).unwrap();
     let sealed = node.store().memory_usage().memtable_bytes;
     assert!(sealed < buffered / 4, "{sealed} of {buffered} bytes");
     assert_eq!(total - node.store().core.shards.memory_bytes(), buffered - sealed);
@@ -23,6 +23,25 @@ fn sealing_frees_memory_and_replay_needs_no_more() {
     node.commit_all();
     assert_eq!(node.store().flush().unwrap().logs, 50);
     assert_eq!(node.store().memory_usage().memtable_bytes, 0);
+}
+
+#[test]
+fn backfill_is_sealed_only_after_it_has_stopped() {
+    let node = TestNode::new();
+    for n in 0..50 {
+        node.write_logs(0, &[("a", DAY_START_MS + n, format!("request {n}"))]);
+    }
+    let buffered = node.store().memory_usage().memtable_bytes;
+    let is_sealed_at = |now_ms: i64| {
+        node.store().maintain_segments(now_ms, 1).unwrap();
+        node.store().memory_usage().memtable_bytes < buffered / 4
+    };
+
+    let start_ms = NOW_MS + 86_400_000;
+    assert!(!is_sealed_at(start_ms));
+    node.store().maintain(start_ms + 50_000).unwrap();
+    assert!(!is_sealed_at(start_ms + 60_000), "the buffer is old, but its window is new");
+    assert!(is_sealed_at(start_ms + 80_000));
 }
 
 #[test]
