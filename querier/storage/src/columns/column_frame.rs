@@ -33,6 +33,18 @@ impl<'a> LazyColumn<'a> {
     }
 }
 
+/// The column frames of a block by their index, with `None` for those that are still compressed.
+pub(crate) type DecompressedColumns = Vec<Option<ColumnReader<'static>>>;
+
+/// Returns the decompressed frames among `columns`.
+pub(crate) fn into_decompressed(columns: Vec<LazyColumn<'_>>) -> Result<DecompressedColumns, Error> {
+    let to_owned = |column| match column {
+        LazyColumn::Compressed(_) => Ok(None),
+        LazyColumn::Decompressed(column) => column.into_owned().map(Some),
+    };
+    columns.into_iter().map(to_owned).collect()
+}
+
 /// Decompresses the column frame at the start of `input`.
 pub(super) fn read_column<'a>(input: &mut Reader<'_>) -> Result<ColumnReader<'a>, Error> {
     let content = frame::read(input)?;

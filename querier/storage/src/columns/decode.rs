@@ -111,6 +111,29 @@ impl<'a> ColumnReader<'a> {
         Ok(Self { sections, columns })
     }
 
+    /// Returns a reader with decompressed sections, which does not borrow the block.
+    pub(crate) fn into_owned(self) -> Result<ColumnReader<'static>, Error> {
+        let ColumnSections { kinds, indexes, numbers, hex, text, lens } = self.sections;
+        let sections = ColumnSections {
+            kinds,
+            indexes: indexes.into_owned()?,
+            numbers: numbers.into_owned()?,
+            hex: hex.into_owned()?,
+            text: text.into_owned()?,
+            lens: lens.into_owned()?,
+        };
+        Ok(ColumnReader { sections, columns: self.columns })
+    }
+
+    /// Returns the approximate memory usage of the decompressed sections and the lookup tables, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let ColumnSections { kinds, indexes, numbers, hex, text, lens } = &self.sections;
+        let section_bytes: usize = [indexes, numbers, hex, text, lens].into_iter().map(LazyFrame::size).sum();
+        let table_bytes: usize = self.columns.iter().map(|column| column.count * size_of::<u32>()).sum();
+
+        size_of::<Self>() + size_of_val(self.columns.as_slice()) + kinds.len() + section_bytes + table_bytes
+    }
+
     /// Opens a column if necessary. Returns its values and the index into them for `position`.
     #[inline]
     fn resolve(
@@ -261,13 +284,13 @@ pub(crate) struct ColumnContent<'a> {
 fn decode_dictionary_indexes(planes: BytePlanes, section: &[u8], distinct: usize) -> Result<Vec<u16>, Error> {
     let mut seen = 0usize;
     let mut is_valid = distinct <= 1 << u16::BITS;
-    let mut entries = vec![0; planes.count()];
-    for (entry, distance) in entries.iter_mut().zip(planes.to_vec(section)) {
+    let mut entries = Vec::with_capacity(planes.count());
+    planes.for_each(section, |distance| {
         seen += usize::from(distance == 0);
         let position = seen.wrapping_sub(distance.max(1) as usize);
         is_valid &= position < distinct;
-        *entry = position as u16;
-    }
+        entries.push(position as u16);
+    });
 
     if is_valid { Ok(entries) } else { Err(corrupt()) }
 }
@@ -291,7 +314,7 @@ impl ColumnValues {
             ColumnEncoding::Strings { text, lens, ends } => {
                 let input = &mut Reader::new(&sections.lens.get()?[lens.clone()]);
                 let mut end = 0;
-                let mut offsets = Vec::new();
+                let mut offsets = Vec::with_capacity(self.count.min(lens.len()));
                 while !input.is_empty() {
                     end += u64::from(input.u32()?);
                     offsets.push(u32::try_from(end).map_err(|_| corrupt())?);

@@ -53,6 +53,11 @@ impl<'a> LazyFrame<'a> {
         Ok(self.content.get_or_init(|| content))
     }
 
+    /// Returns a decompressed frame, which does not borrow the block.
+    pub(crate) fn into_owned(self) -> Result<LazyFrame<'static>, Error> {
+        self.into_content().map(LazyFrame::from_decompressed)
+    }
+
     /// Consumes the frame and returns its decompressed content.
     pub(crate) fn into_content(self) -> Result<Vec<u8>, Error> {
         self.get()?;

@@ -158,8 +158,7 @@ impl<'a> MetadataReader<'a> {
         Ok(MetadataLayout::read(input, row_count)?.into_reader(encoded))
     }
 
-    /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the
-    /// first row.
+    /// Selects the rows that will be read next.
     pub fn seek(&mut self, rows: Range<usize>) {
         self.row_index.seek(rows);
     }

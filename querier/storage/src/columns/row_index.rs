@@ -1,13 +1,16 @@
 //! Maps rows to positions in sparse columns.
 //!
 //! Each row has a shape, which is a list of columns, and uses the next value of each of those columns.
-//! Positions are computed on demand for a range of rows. Earlier rows are only counted by shape.
+//! Positions are computed on demand, first for single rows and then for a whole range. Earlier rows are only counted by shape.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::byte_planes::BytePlanes;
 use crate::Error;
+
+/// Positions are computed for single rows until that has taken the time for the whole range divided by this value.
+const SINGLE_ROW_BUDGET_DIVISOR: usize = 8;
 
 /// The position of each row's values in the sparse columns of a block.
 #[derive(Clone, Debug)]
@@ -31,9 +34,11 @@ pub(crate) struct RowIndex {
     next_row: usize,
     /// The rows selected by [`RowIndex::seek`].
     range: Range<usize>,
-    /// Whether `row_offsets` and `positions` have been computed for `range`.
-    has_positions: bool,
-    /// The offset in `positions` of each row of the range.
+    /// The number of single rows of `range` whose positions were computed.
+    single_rows: usize,
+    /// The rows for which `row_offsets` and `positions` are valid.
+    computed_rows: Range<usize>,
+    /// The offset in `positions` of each of those rows.
     row_offsets: Vec<u32>,
     positions: Vec<u32>,
 }
@@ -69,7 +74,8 @@ impl RowIndex {
             rows_per_shape,
             next_row: 0,
             range: 0..0,
-            has_positions: false,
+            single_rows: 0,
+            computed_rows: 0..0,
             row_offsets: Vec::new(),
             positions: Vec::new(),
         })
@@ -105,14 +111,10 @@ impl RowIndex {
         &self.columns[start as usize..self.ends[shape] as usize]
     }
 
-    /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the
-    /// first row.
+    /// Selects the rows that will be read next.
     pub(crate) fn seek(&mut self, rows: Range<usize>) {
-        if rows.start < self.next_row {
-            self.rows_per_shape.fill(0);
-            self.next_row = 0;
-        }
-        (self.range, self.has_positions) = (rows, false);
+        self.range = rows;
+        self.single_rows = 0;
     }
 
     /// Returns the columns of a row, with its position in each.
@@ -127,15 +129,15 @@ impl RowIndex {
             }
             Some(self.first_shape_positions[row])
         } else {
-            if !self.has_positions {
-                self.compute_positions();
+            if !self.computed_rows.contains(&row) {
+                self.compute_positions(row);
             }
             None
         };
 
         let positions: &[u32] = match known_position {
             Some(_) => &[],
-            None => &self.positions[self.row_offsets[row - self.range.start] as usize..],
+            None => &self.positions[self.row_offsets[row - self.computed_rows.start] as usize..],
         };
         let columns = self.columns(shape).iter().enumerate();
         columns.map(move |(index, column)| (*column, known_position.unwrap_or_else(|| positions[index])))
@@ -153,10 +155,19 @@ impl RowIndex {
     }
 
     #[cold]
-    fn compute_positions(&mut self) {
-        for row in self.next_row..self.range.start {
+    fn compute_positions(&mut self, row: usize) {
+        // A single row costs about as much as one row of each shape.
+        self.single_rows += 1;
+        let is_sparse = self.single_rows * self.shape_count() * SINGLE_ROW_BUDGET_DIVISOR < self.range.len();
+        let rows = if is_sparse { row..row + 1 } else { self.range.clone() };
+
+        for row in self.next_row..rows.start {
             let shape = self.shape(row);
             self.rows_per_shape[shape] += 1;
+        }
+        for row in rows.start..self.next_row {
+            let shape = self.shape(row);
+            self.rows_per_shape[shape] -= 1;
         }
 
         let mut counts =
@@ -169,7 +180,7 @@ impl RowIndex {
 
         self.row_offsets.clear();
         self.positions.clear();
-        for row in self.range.clone() {
+        for row in rows.clone() {
             let shape = self.shape(row);
             self.rows_per_shape[shape] += 1;
             self.row_offsets.push(self.positions.len() as u32);
@@ -181,6 +192,7 @@ impl RowIndex {
             }
         }
 
-        (self.next_row, self.has_positions) = (self.range.end, true);
+        self.next_row = rows.end;
+        self.computed_rows = rows;
     }
 }

@@ -94,6 +94,8 @@ pub(crate) enum CacheKeyKind {
     ErasedTraces = 23,
     /// The requests among the spans of a segment, or of a generation in one window.
     RequestSummary = 24,
+    /// The decompressed column frames of a log block.
+    LogColumns = 25,
 }
 
 /// Builds a cache key.

@@ -26,7 +26,7 @@ use super::header::BlockHeader;
 use super::token_reader::TokenReader;
 use super::tokenizer::PLACEHOLDER;
 use crate::Error;
-use crate::columns::column_frame::LazyColumn;
+use crate::columns::column_frame::{DecompressedColumns, LazyColumn, into_decompressed};
 use crate::columns::decode::ColumnReader;
 use crate::columns::lazy_frame::LazyFrame;
 use crate::columns::metadata::MetadataReader;
@@ -158,8 +158,7 @@ impl<'a> LineReader<'a> {
         }
     }
 
-    /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the
-    /// first row.
+    /// Selects the rows that will be read next.
     pub fn seek(&mut self, rows: Range<usize>) {
         self.row_index.seek(rows);
     }
@@ -173,12 +172,28 @@ impl<'a> LineReader<'a> {
         self.columns.as_mut().ok_or_else(corrupt)
     }
 
+    /// Makes the reader use the column frames that an earlier reader of the same block has decompressed.
+    pub(crate) fn reuse_columns(&mut self, columns: DecompressedColumns) -> Result<(), Error> {
+        for (column, reused) in self.tokens()?.framed.iter_mut().zip(columns) {
+            if let Some(reused) = reused {
+                *column = LazyColumn::Decompressed(Box::new(reused));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the column frames that the reader has decompressed.
+    pub(crate) fn into_columns(self) -> Result<DecompressedColumns, Error> {
+        into_decompressed(self.columns.map(|tokens| tokens.framed).unwrap_or_default())
+    }
+
     #[cold]
     fn open_columns(&self) -> Result<TokenReader<'a>, Error> {
         let frames = &mut self.frames.clone();
         let own = ColumnReader::read(LazyFrame::read_sections(frames)?)?;
 
-        let mut framed = Vec::new();
+        let mut framed =
+            Vec::with_capacity(frames.rest().len().min((self.last_column - self.verbatim_column) as usize));
         for _ in self.verbatim_column..self.last_column {
             framed.push(LazyColumn::Compressed(frames.clone()));
             EncodedFrame::skip(frames)?;

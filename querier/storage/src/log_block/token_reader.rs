@@ -24,7 +24,7 @@ pub(super) struct TokenReader<'a> {
     /// The index of the last column in `own`.
     verbatim_column: u32,
     /// The columns with their own frames, whose indexes follow.
-    framed: Vec<LazyColumn<'a>>,
+    pub(super) framed: Vec<LazyColumn<'a>>,
     shared: Vec<SharedColumn<'a>>,
 }
 

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
+use crate::columns::column_frame::DecompressedColumns;
 use crate::generation::CacheWeight;
 use crate::log_block::{BlockHeader, MinuteCounts};
 
@@ -30,5 +33,15 @@ pub(crate) type BlockMinuteCounts = Vec<Option<Arc<MinuteCounts>>>;
 impl CacheWeight for BlockMinuteCounts {
     fn weight(&self) -> usize {
         self.iter().map(|counts| 8 + counts.as_ref().map_or(0, |counts| counts.memory_bytes())).sum()
+    }
+}
+
+/// The decompressed column frames of a block. Reading them needs exclusive access, so a scan takes them out of the cache
+/// and puts them back afterwards.
+pub(crate) struct CachedColumns(pub(crate) Mutex<DecompressedColumns>);
+
+impl CacheWeight for CachedColumns {
+    fn weight(&self) -> usize {
+        self.0.lock().iter().flatten().map(|column| column.memory_bytes()).sum()
     }
 }

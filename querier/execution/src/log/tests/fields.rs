@@ -165,3 +165,30 @@ fn columns_give_the_same_results_as_the_text() {
         }
     }
 }
+
+#[test]
+fn repeated_queries_of_flushed_lines_share_their_decompressed_columns() {
+    let node = TestStore::new();
+    let mut chunk = LogsWriter::new();
+    for index in 0..2_000 {
+        let fields = (0..20).map(|field| format!(r#""f{field}":"v{}x{}""#, index * field % 97, index % 13));
+        let line = format!("{{{}}}", Vec::from_iter(fields).join(","));
+        chunk.push(
+            &[("service_name", "pay")],
+            &LogRow { time_ns: START_NS + index, line: &line, metadata: &[] },
+        );
+    }
+    node.write_chunk(chunk);
+
+    let read_pages = || [true, false].map(|forward| node.lines(r#"{service_name="pay"}"#, 5, forward, None));
+    let expected = read_pages();
+    node.store.flush().unwrap();
+
+    let cache_bytes = || node.store.stats().read_cache_bytes;
+    node.lines(r#"{service_name="pay"}"#, 2_000, true, None);
+    let without_columns = cache_bytes();
+
+    assert_eq!(read_pages(), expected);
+    assert!(cache_bytes() > without_columns + 20 * 2_000, "{} and {without_columns} bytes", cache_bytes());
+    assert_eq!(read_pages(), expected);
+}

@@ -1,19 +1,28 @@
 //! Passes the records of a block to a visitor, decoding only the parts that the query needs.
 
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 use tricord_logql::pipeline::TextUsage;
 use tricord_logql::pipeline::fields::{FieldMatch, StreamFieldQuery};
 use tricord_model::logs::PATTERN_LABEL;
 use tricord_model::{Labels, LogRow};
 
-use super::select::SelectedBlock;
+use super::select::{BlockLocation, SelectedBlock};
 use crate::columns::metadata::{MetadataBuffer, MetadataPairs, MetadataReader, NameSet};
+use crate::generation::CacheKeyKind;
 use crate::log_block::{
     BlockMatcher, FieldPairs, FieldReader, LineLengths, LineReader, MatchResult, PatternCache, RowTimes,
     StreamSummary, TemplateFieldCache, line_as_str, line_pattern,
 };
+use crate::logs::cache::CachedColumns;
 use crate::logs::query::wants_pattern;
 use crate::logs::{LogDeleteFilter, LogsQuery, LogsVisitor, RecordInfo, RecordRun};
 use crate::{Error, StoreReader};
+
+/// A scan caches a block's columns only if the block has this many rows for each line that the scan has built. Otherwise,
+/// decompression is a small part of its cost.
+const MIN_ROWS_PER_CACHED_LINE: usize = 4;
 
 impl StoreReader {
     pub(super) fn visit_log_block(
@@ -31,7 +40,36 @@ impl StoreReader {
         self.read_log_block(block, true, |row_times, texts| {
             let mut scanner =
                 BlockScanner::new(query, block, (row_times, texts), field_cache, visitor.supports_runs())?;
-            block.streams().try_for_each(|stream| scanner.visit_stream(stream, visitor))
+
+            let cache_key = self.column_cache_key(query, block);
+            if let Some(cached) = cache_key.and_then(|key| self.core.cache.get::<CachedColumns>(key)) {
+                let columns = std::mem::take(&mut *cached.0.lock());
+                scanner.lines.reuse_columns(columns)?;
+            }
+
+            block.streams().try_for_each(|stream| scanner.visit_stream(stream, visitor))?;
+
+            let is_sparse_read = scanner.built_lines * MIN_ROWS_PER_CACHED_LINE <= block.header.row_count();
+            if let Some(key) = cache_key.filter(|_| is_sparse_read) {
+                let columns = scanner.lines.into_columns()?;
+                if columns.iter().any(Option::is_some) {
+                    self.core.cache.put(key, Arc::new(CachedColumns(Mutex::new(columns))));
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Returns the key of a block's decompressed columns, if the query lists lines without a filter. Such a query needs
+    /// all columns of one block per shard, and clients repeat it to detect fields, list their values and turn pages.
+    fn column_cache_key(&self, query: &LogsQuery, block: &SelectedBlock) -> Option<u128> {
+        let BlockLocation::Disk { generation, number } = block.location else { return None };
+        let lists_lines =
+            query.reads.text == TextUsage::Full && query.line_filters.is_empty() && query.fields.is_none();
+
+        lists_lines.then(|| {
+            let mut key = self.generation_reader(generation, block.shard).cache_key(CacheKeyKind::LogColumns);
+            key.number(u64::from(number)).finish()
         })
     }
 }
@@ -79,6 +117,8 @@ struct BlockScanner<'a> {
     /// `None` unless the query reads patterns.
     patterns: Option<PatternCache>,
     line: Vec<u8>,
+    /// The number of lines that were built for the visitor.
+    built_lines: usize,
     values: MetadataBuffer,
 }
 
@@ -128,6 +168,7 @@ impl<'a> BlockScanner<'a> {
             uses_field_codes: false,
             patterns: wants_pattern(reads).then(PatternCache::default),
             line: Vec::new(),
+            built_lines: 0,
             values: MetadataBuffer::default(),
         })
     }
@@ -257,6 +298,7 @@ impl<'a> BlockScanner<'a> {
         self.line.clear();
         if needs_line || line_match == MatchResult::Maybe {
             self.lines.append_line(row, time_ns, &mut self.line)?;
+            self.built_lines += 1;
         }
 
         let line = line_as_str(&self.line)?;
