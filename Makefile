@@ -139,7 +139,7 @@ bench-workloads: bench-tool ## measures recorded and generated logs and spans, r
 	$(TRICORD_CACHE)/venv/bin/python -m doctest bench/workloads/synthetic_queries.py
 	$(TRICORD_CACHE)/venv/bin/python -m bench.workloads.run --tricord $(TRICORD) --generator $(TRICORD)-bench $(ARGS)
 
-bench-retention: build ## measures the cold tier, downsampling, roll-ups and federation (ARGS="--parts cold,federation")
+bench-retention: build ## measures the cold tier, downsampling, roll-ups, federation and long joins (ARGS="--parts cold,federation")
 	@scripts/install-deps.sh test bench s3
 	$(TRICORD_CACHE)/venv/bin/python -m bench.retention.run --tricord $(TRICORD) $(ARGS)
 

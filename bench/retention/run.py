@@ -5,6 +5,7 @@ Parts:
   downsampling  queries over downsampled data, compared with raw samples
   rollups       the size of a per-minute histogram, compared with the raw gauge
   federation    the latency that an entry point adds to its slowest member
+  joins         joins over 30 days of churning pods, with a memory limit of 1 GiB
 """
 
 import argparse
@@ -12,7 +13,7 @@ import importlib
 import tempfile
 from pathlib import Path
 
-PARTS = ["cold", "downsampling", "rollups", "federation"]
+PARTS = ["cold", "downsampling", "rollups", "federation", "joins"]
 
 
 def main() -> None:

@@ -145,6 +145,8 @@ fn fragment_seeds() -> Vec<Vec<u8>> {
         count_steps: false,
         histogram_stats: false,
         series_limit: 0,
+        max_slice_bytes: 0,
+        operand: Vec::new(),
         aggregate: Some(AggregateSpec {
             op: AggregateOp::Topk,
             grouping: Grouping::default(),

@@ -9,6 +9,7 @@
 mod compare;
 mod data;
 mod grammar;
+mod joins;
 mod known_differences;
 mod mutate;
 mod query_case;

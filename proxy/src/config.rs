@@ -21,10 +21,10 @@ pub struct Config {
     pub max_queued_queries: usize,
     /// Maximum duration of a query. A request's `timeout` parameter can only shorten it.
     pub query_timeout: HumanDuration,
-    /// Maximum number of raw samples that one query may read. With the default value, the PromQL
-    /// aggregations that run on data nodes may read any number of samples, within the memory limit and the timeout.
+    /// Maximum number of raw samples that one query may read. With the default value, the parts of a PromQL
+    /// query that run on data nodes may read any number of samples, within the memory limit and the timeout.
     pub max_samples: u64,
-    /// Whether `max_samples` differs from its default. If so, it also limits the samples that aggregations read.
+    /// Whether `max_samples` differs from its default. If so, it also limits the samples that data nodes evaluate.
     #[serde(skip)]
     pub has_explicit_max_samples: bool,
     /// Maximum number of series that a selector may match on one data node. Also limits the number of results
@@ -69,7 +69,7 @@ pub struct Config {
     pub delayed_name_removal: bool,
     /// Uses the start timestamps of samples to detect counter resets.
     pub start_timestamps: bool,
-    /// Enables the endpoints that delete series, log lines, traces and expired data, such as
+    /// Enables the endpoints that delete series, log lines, traces, profiles and expired data, such as
     /// /api/v1/admin/tsdb/delete_series and /loki/api/v1/delete. Also allows changes to write relabeling rules.
     pub enable_admin_api: bool,
     /// Origins whose web pages may read query responses (CORS), such as `https://app.example`. `*` is a
@@ -185,7 +185,7 @@ impl Config {
                 max_samples: self.max_samples,
                 max_series: self.max_series,
                 max_bytes: self.max_partial_bytes.as_u64(),
-                exempts_aggregations: !self.has_explicit_max_samples,
+                exempts_pushdown: !self.has_explicit_max_samples,
                 is_background: false,
             },
             result_cache_bytes: self.result_cache_bytes.as_u64(),

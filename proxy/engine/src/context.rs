@@ -29,6 +29,7 @@ pub struct QueryContext {
     pub(crate) is_internal: bool,
     /// `None` if the query reads only the local cluster, without the cluster label.
     pub(crate) federation: Option<Arc<FederatedQuery>>,
+    pub(crate) allows_sparse_result: bool,
     allows_partial: bool,
     allows_result_cache: bool,
 }
@@ -47,6 +48,7 @@ impl QueryContext {
             is_admitted: false,
             is_internal: true,
             federation: None,
+            allows_sparse_result: false,
             allows_partial: false,
             allows_result_cache: false,
         }
@@ -73,6 +75,13 @@ impl QueryContext {
     #[must_use]
     pub fn with_result_cache(mut self, allowed: bool) -> Self {
         self.allows_result_cache = allowed;
+        self
+    }
+
+    /// Allows a range query to return series with timestamps instead of columns, if most of their steps are empty.
+    #[must_use]
+    pub fn with_sparse_result(mut self) -> Self {
+        self.allows_sparse_result = true;
         self
     }
 

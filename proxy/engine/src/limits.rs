@@ -43,7 +43,7 @@ impl TenantQueryLimits {
         let max_samples = nonzero(overrides.max_query_samples);
         let limits = QueryLimits {
             max_samples: max_samples.unwrap_or(self.limits.max_samples),
-            exempts_aggregations: self.limits.exempts_aggregations && max_samples.is_none(),
+            exempts_pushdown: self.limits.exempts_pushdown && max_samples.is_none(),
             max_bytes: nonzero(overrides.max_query_bytes).unwrap_or(self.limits.max_bytes),
             ..self.limits
         };
@@ -62,7 +62,7 @@ impl TenantQueryLimits {
             max_samples: self.limits.max_samples.min(other.limits.max_samples),
             max_series: self.limits.max_series.min(other.limits.max_series),
             max_bytes: self.limits.max_bytes.min(other.limits.max_bytes),
-            exempts_aggregations: self.limits.exempts_aggregations && other.limits.exempts_aggregations,
+            exempts_pushdown: self.limits.exempts_pushdown && other.limits.exempts_pushdown,
             ..self.limits
         };
         Self {
@@ -83,7 +83,7 @@ mod tests {
             max_samples: 10,
             max_series: 20,
             max_bytes: 30,
-            exempts_aggregations: true,
+            exempts_pushdown: true,
             is_background: false,
         };
         let defaults = TenantQueryLimits { limits, timeout: Duration::from_secs(9), max_concurrent: 5 };
@@ -99,8 +99,8 @@ mod tests {
             (lowered.limits, lowered.timeout, lowered.max_concurrent),
             (defaults.limits, Duration::from_millis(7), 1)
         );
-        assert!(!raised.limits.exempts_aggregations);
-        let limits = QueryLimits { exempts_aggregations: false, ..limits };
+        assert!(!raised.limits.exempts_pushdown);
+        let limits = QueryLimits { exempts_pushdown: false, ..limits };
         assert_eq!(raised.strictest(lowered), TenantQueryLimits { limits, ..lowered });
         let zero_overrides =
             LimitOverrides { max_query_samples: Some(0), max_query_ms: Some(0), ..Default::default() };

@@ -51,7 +51,7 @@ pub async fn execute(
         max_samples: own.max_samples.min(requested.max_samples.max(1)),
         max_series: own.max_series.min(requested.max_series.max(1)),
         max_bytes: own.max_bytes.min(requested.max_bytes.max(1)),
-        exempts_aggregations: own.exempts_aggregations && requested.exempts_aggregations,
+        exempts_pushdown: own.exempts_pushdown && requested.exempts_pushdown,
         ..requested
     };
 
@@ -105,6 +105,8 @@ fn validate(body: &FragmentBody, limits: QueryLimits) -> Result<(), Error> {
     match body {
         _ if !is_federated(body) => Err(Error::BadData("this kind of fragment is not federated".to_owned())),
         B::Promql(fragment) => {
+            check("bytes in the operand of a join", fragment.operand.len() as u64, 0)?;
+
             let query = fragment.query_grid;
             let grid = fragment.grid;
             check_steps(query.start_ms, query.end_ms, query.step_ms, MAX_STEPS)?;

@@ -1,6 +1,7 @@
 //! Query planning: turns a query into fragments. Uses no clock and no network.
 
 pub mod explain;
+pub(crate) mod join;
 pub mod logql;
 pub mod promql;
 pub mod pushdown;

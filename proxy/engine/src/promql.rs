@@ -3,8 +3,11 @@
 
 mod caching;
 mod raw_samples;
+mod slices;
+mod subplans;
 mod tag_support;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -13,7 +16,8 @@ use futures::future::try_join_all;
 use tricord_fragment::{FragmentBody, FragmentStats, LabelQuery};
 use tricord_promql::ast::{Expr, ExprKind, RangeMode};
 use tricord_promql::eval::{
-    EvalError, EvalOptions, EvalResult, EvalStats, StepSamples, evaluate, finish_columns, has_explicit_order,
+    AnnotationCollector, EvalError, EvalOptions, EvalStats, evaluate_unrendered, finish_columns,
+    has_explicit_order,
 };
 use tricord_promql::value::{Annotations, EvalGrid, QueryValue, SeriesColumn};
 use tricord_runtime::fair_scheduler;
@@ -22,18 +26,19 @@ use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::{Error, timed_out, too_many_samples};
 use crate::merge;
-use crate::merge::promql::{MergedColumns, SubplanResults};
-use crate::plan::promql::{PromqlPlan, Subplan, plan_with_virtual_labels};
+use crate::plan::promql::{PromqlPlan, plan_with_virtual_labels};
 use crate::plan::pushdown;
 use crate::plan::tree::{PlanStep, SampleRead, build_tree};
-use crate::resources::{MAX_INLINE_MERGE_BYTES, QueryResources, drop_in_background, estimate_value_bytes};
+use crate::resources::{QueryResources, drop_in_background, estimate_value_bytes};
 use crate::scatter::{
     CallReport, MissingShard, ReplicaSelection, ScatterResult, ShardSelection, describe_missing,
 };
 use crate::settings::EngineSettings;
 use crate::tags::QueryTags;
-use crate::tenant_fanout::{fetch, fetch_with_tags};
+use crate::tenant_fanout::fetch;
 use raw_samples::{PendingSelection, RawSampleCache};
+use subplans::FetchedSlice;
+pub use subplans::{JoinStrategy, SubplanReport};
 use tag_support::{generate_info_samples, resolve_tags};
 
 /// A PromQL query.
@@ -54,26 +59,6 @@ pub struct QueryRequest {
     /// The number of series that the caller needs, or 0 for all. If more series exist, the result contains
     /// more than `limit`, so the caller can detect truncation.
     pub limit: u64,
-}
-
-/// The cost of one subplan.
-#[derive(Clone, Debug, Default)]
-pub struct SubplanReport {
-    /// The calls to data nodes.
-    pub calls: Vec<CallReport>,
-    /// The number of series or groups after merging.
-    pub series_count: usize,
-}
-
-impl SubplanReport {
-    /// Returns the samples per step, summed over all data nodes, or `None` if the fragment does not count
-    /// them.
-    fn step_samples(&self, subplan: &Subplan) -> Option<StepSamples> {
-        let fragment = &subplan.fragment;
-        let mut sum = fragment.count_steps.then(|| StepSamples::new(fragment.grid.steps()))?;
-        self.calls.iter().filter_map(|call| call.stats.steps.as_ref()).for_each(|steps| sum.add(steps));
-        Some(sum)
-    }
 }
 
 /// The durations of a query's phases.
@@ -98,7 +83,7 @@ pub struct QueryResult {
     pub annotations: Annotations,
     /// Shards that the value does not cover completely, sorted.
     pub missing: Vec<MissingShard>,
-    /// The plan that was executed.
+    /// The plan that was executed, for the last time slice.
     pub plan: PromqlPlan,
     /// The cost of each subplan, in the order of the plan.
     pub subplans: Vec<SubplanReport>,
@@ -113,8 +98,34 @@ pub struct QueryResult {
     /// The query's permit and memory reservation. The caller must keep them for as long as it keeps the
     /// value.
     pub resources: QueryResources,
-    /// The samples in `stats` that do not count toward `max_samples`, because data nodes aggregated them.
-    exempt_samples: u64,
+    /// The number of time slices.
+    pub slice_count: usize,
+    /// The samples in `stats` that count toward `max_samples`.
+    counted_samples: u64,
+    /// The source of `annotations`.
+    collected_annotations: AnnotationCollector,
+}
+
+/// A query with the state that its time slices share.
+struct PreparedQuery<'a> {
+    engine: &'a Engine,
+    request: &'a QueryRequest,
+    options: Arc<EvalOptions>,
+    tags: QueryTags,
+    /// The number of series that the data nodes may limit their results to, or 0.
+    series_limit: u64,
+}
+
+impl PreparedQuery<'_> {
+    /// Returns the context for the next fragments, which do not wait again for shards that are missing.
+    fn context_after(&self, output: &QueryResult) -> Cow<'_, QueryContext> {
+        let context = &self.request.context;
+        if output.missing.is_empty() {
+            Cow::Borrowed(context)
+        } else {
+            Cow::Owned(context.clone().without_shard_wait())
+        }
+    }
 }
 
 /// Up to this many values are evaluated on the async threads, which is faster than handing them to the
@@ -169,28 +180,15 @@ async fn run_query(engine: &Engine, request: &QueryRequest) -> Result<QueryResul
 async fn evaluate_query(
     engine: &Engine,
     request: &QueryRequest,
-    mut resources: QueryResources,
+    resources: QueryResources,
 ) -> Result<QueryResult, Error> {
     let admitted = Instant::now();
 
     let canceled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
     let mut options = eval_options(engine.settings(), request, &canceled.0);
-    let mut plan = plan_query(request, &options)?;
+    let plan = plan_query(request, request.grid, &options)?;
     let mut tags = resolve_tags(engine, request, &plan, &mut options).await?;
-    resources.join(std::mem::take(&mut tags.resources));
-
-    // Tags change the order and the number of series, so the data nodes cannot apply a limit.
-    let limit = if options.tags.is_some() { 0 } else { request.limit };
-    plan.push_down_limit(limit, &options);
-
-    let runs = plan.subplans.iter().map(|subplan| {
-        let shards = subplan.target.clone().map_or(ShardSelection::All, ShardSelection::Target);
-        run_subplan(engine, request, shards, subplan, &tags)
-    });
-    let mut scattered = try_join_all(runs).await?;
-    let limits = request.context.limits;
-    let exempt_samples =
-        if limits.exempts_aggregations { count_aggregated_samples(&plan, &scattered) } else { 0 };
+    let tag_memory = std::mem::take(&mut tags.resources);
 
     let mut output = QueryResult {
         value: QueryValue::Vector(vec![]),
@@ -203,36 +201,51 @@ async fn evaluate_query(
         timings: QueryTimings { scatter: admitted.elapsed(), ..QueryTimings::default() },
         plan,
         resources,
-        exempt_samples,
+        slice_count: 0,
+        counted_samples: 0,
+        collected_annotations: AnnotationCollector::default(),
     };
 
-    for response in &mut scattered {
-        output.absorb_costs(response);
-        let report = SubplanReport { calls: std::mem::take(&mut response.calls), series_count: 0 };
-        output.subplans.push(report);
-    }
-    output.check_absent(&request.expr)?;
-    output.check_samples(limits.max_samples)?;
-
-    let started = Instant::now();
-    let subplan_results = merge_subplans(&mut output, scattered).await?;
-    output.timings.merge = started.elapsed();
-
-    let started = Instant::now();
-    match output.plan.root_subplan().filter(|id| subplan_results.is_plain(*id)) {
-        Some(id) => {
-            finish_pushed_down(request, options, subplan_results.into_columns(id), &mut output).await?
-        }
-        None => {
-            evaluate_rest(engine, request, options, &tags, Arc::new(subplan_results), &mut output).await?
-        }
-    }
-    output.timings.evaluation = started.elapsed();
+    // Tags change the order and the number of series, so the data nodes cannot apply a limit.
+    let series_limit = if options.tags.is_some() { 0 } else { request.limit };
+    let query = PreparedQuery { engine, request, options: Arc::new(options), tags, series_limit };
+    slices::evaluate_in_slices(&query, &mut output).await?;
+    drop(tag_memory);
 
     engine.metrics().samples.inc_by(output.stats.samples);
+    output.annotations = output.collected_annotations.render(Some(&request.text));
     output.annotations.warnings.extend(request.context.federation_warnings());
     output.missing = request.context.check_missing(output.missing)?;
     Ok(output)
+}
+
+/// Evaluates the steps of `grid` into `output.value`. Returns the size of the subplans' values in bytes, or `None` if a
+/// data node has stopped because of `max_slice_bytes`.
+#[tricord_runtime::boxed_future]
+async fn evaluate_slice(
+    query: &PreparedQuery<'_>,
+    grid: EvalGrid,
+    max_slice_bytes: u64,
+    output: &mut QueryResult,
+) -> Result<Option<u64>, Error> {
+    // The first slice is the whole query, which is already planned.
+    if grid != query.request.grid {
+        output.plan = plan_query(query.request, grid, &query.options)?;
+    }
+    output.plan.push_down_limit(query.series_limit, &query.options);
+    output.plan.subplans.iter_mut().for_each(|subplan| subplan.fragment.max_slice_bytes = max_slice_bytes);
+
+    let Some(slice) = subplans::fetch_slice(query, grid, output).await? else { return Ok(None) };
+    let value_bytes = slice.results.series_count() * grid.steps() * size_of::<f64>();
+
+    let started = Instant::now();
+    match output.plan.root_subplan().filter(|id| slice.results.is_plain(*id)) {
+        Some(id) => finish_pushed_down(query, grid, slice.results.into_columns(id), output).await?,
+        None => evaluate_rest(query, grid, slice, output).await?,
+    }
+    output.timings.evaluation += started.elapsed();
+
+    Ok(Some(value_bytes as u64))
 }
 
 /// Returns the plan of a query as a tree, with the estimated cost of each read.
@@ -244,7 +257,7 @@ pub async fn explain(engine: &Engine, request: &QueryRequest) -> Result<PlanStep
     let _permit = engine.admit(&request.context).await?;
     let canceled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
     let mut options = eval_options(engine.settings(), request, &canceled.0);
-    let plan = plan_query(request, &options)?;
+    let plan = plan_query(request, request.grid, &options)?;
     let _tags = resolve_tags(engine, request, &plan, &mut options).await?;
     let mut root = build_tree(&plan, request.grid, &options);
     let mut reads: Vec<&mut SampleRead> = Vec::new();
@@ -276,21 +289,6 @@ fn eval_options(
     }
 }
 
-async fn run_subplan(
-    engine: &Engine,
-    request: &QueryRequest,
-    shards: ShardSelection,
-    subplan: &Subplan,
-    tags: &QueryTags,
-) -> Result<ScatterResult, Error> {
-    if subplan.fragment.grid.steps() == 0 {
-        return Ok(ScatterResult::default());
-    }
-    let body = FragmentBody::Promql(subplan.fragment.clone());
-    fetch_with_tags(engine, &request.context, shards, ReplicaSelection::Even, body, tags.mapping.clone())
-        .await
-}
-
 async fn run_fragment(
     engine: &Engine,
     request: &QueryRequest,
@@ -299,105 +297,68 @@ async fn run_fragment(
     fetch(engine, &request.context, ShardSelection::All, ReplicaSelection::Even, body).await
 }
 
-/// Returns the number of samples that the data nodes read for pushed-down aggregations.
-fn count_aggregated_samples(plan: &PromqlPlan, scattered: &[ScatterResult]) -> u64 {
-    let aggregations =
-        plan.subplans.iter().zip(scattered).filter(|(subplan, _)| subplan.fragment.aggregate.is_some());
-    aggregations.flat_map(|(_, response)| &response.calls).map(|call| call.stats.samples).sum()
-}
-
-/// Merges the partials of each subplan, in the blocking pool if they are large.
-async fn merge_subplans(
-    output: &mut QueryResult,
-    scattered: Vec<ScatterResult>,
-) -> Result<SubplanResults, Error> {
-    let subplans = output.plan.subplans.clone();
-    let step_samples: Vec<Option<StepSamples>> =
-        subplans.iter().zip(&output.subplans).map(|(subplan, report)| report.step_samples(subplan)).collect();
-    let is_heavy =
-        output.subplans.iter().flat_map(|subplan| &subplan.calls).map(|call| call.bytes).sum::<u64>()
-            > MAX_INLINE_MERGE_BYTES;
-
-    let merged = tricord_runtime::blocking_when(is_heavy, move || {
-        let mut subplan_results = SubplanResults::default();
-        for ((subplan, step_samples), scattered) in subplans.iter().zip(step_samples).zip(scattered) {
-            let (merged, annotations) = merge::promql::merge_subplan(subplan, scattered.partials)?;
-            subplan_results.push(MergedColumns { columns: merged, annotations, step_samples });
-        }
-        Ok::<_, Error>(subplan_results)
-    });
-    let subplan_results = merged.await?;
-
-    for (report, series_count) in output.subplans.iter_mut().zip(subplan_results.series_counts()) {
-        report.series_count = series_count;
-    }
-    Ok(subplan_results)
-}
-
 /// Completes a query that was pushed down entirely.
 async fn finish_pushed_down(
-    request: &QueryRequest,
-    options: EvalOptions,
+    query: &PreparedQuery<'_>,
+    grid: EvalGrid,
     columns: Vec<SeriesColumn>,
     output: &mut QueryResult,
 ) -> Result<(), Error> {
     let rest = output.plan.rest.clone();
-    let grid = request.grid;
+    let options = Arc::clone(&query.options);
     let is_heavy = columns.len() * grid.steps() > MAX_INLINE_VALUES;
-    let is_ordered = has_explicit_order(&request.expr);
+    let is_ordered = has_explicit_order(&query.request.expr);
     let finish = move || {
         finish_columns(columns, &rest, grid, &options)
             .map(|(value, stats)| (sort_unless_ordered(value, is_ordered), stats))
     };
-    (output.value, output.evaluation) = tricord_runtime::blocking_when(is_heavy, finish).await?;
+
+    let (value, stats) = tricord_runtime::blocking_when(is_heavy, finish).await?;
+    output.value = value;
+    output.evaluation.merge(stats);
     Ok(())
 }
 
 /// Evaluates the part of the expression that was not pushed down. If its selectors need raw samples, fetches
 /// them and evaluates again.
 async fn evaluate_rest(
-    engine: &Engine,
-    request: &QueryRequest,
-    options: EvalOptions,
-    tags: &QueryTags,
-    subplan_results: Arc<SubplanResults>,
+    query: &PreparedQuery<'_>,
+    grid: EvalGrid,
+    slice: FetchedSlice,
     output: &mut QueryResult,
 ) -> Result<(), Error> {
-    let rest = Arc::new(output.plan.rest.clone());
-    let grid = request.grid;
-    let options = Arc::new(options);
+    let PreparedQuery { engine, request, options, tags, series_limit } = query;
+    let slice = Arc::new(slice);
     let is_ordered = has_explicit_order(&request.expr);
     let mut fetched = Arc::new(RawSampleCache::default());
 
     for _ in 0..MAX_EVALUATION_ROUNDS {
-        let work = (rest.clone(), options.clone(), subplan_results.clone(), fetched.clone());
-        let is_heavy =
-            !fetched.is_empty() || is_heavy(&rest, subplan_results.series_counts().sum::<usize>(), grid);
+        let work = (slice.clone(), options.clone(), fetched.clone());
+        let is_heavy = !fetched.is_empty() || is_heavy(&slice.rest, slice.results.series_count(), grid);
         let evaluating = tricord_runtime::blocking_when(is_heavy, move || {
-            let (rest, options, subplan_results, fetched) = work;
-            let result = evaluate(&rest, grid, &*fetched, &*subplan_results, &options).map(|evaluated| {
-                EvalResult { value: sort_unless_ordered(evaluated.value, is_ordered), ..evaluated }
-            });
+            let (slice, options, fetched) = work;
+            let result = evaluate_unrendered(&slice.rest, grid, &*fetched, &slice.results, &options).map(
+                |(value, annotations, stats)| (sort_unless_ordered(value, is_ordered), annotations, stats),
+            );
             (result, fetched.take_misses())
         });
 
         let remaining = request.context.deadline.saturating_duration_since(Instant::now());
         let (result, pending) = tokio::time::timeout(remaining, evaluating).await.map_err(|_| timed_out())?;
         if pending.is_empty() {
-            let evaluated = result?;
-            output.value = evaluated.value;
-            output.annotations = evaluated.annotations;
-            output.evaluation = evaluated.stats;
+            let (value, annotations, stats) = result?;
+            output.value = value;
+            output.collected_annotations.merge(annotations);
+            output.evaluation.merge(stats);
             if is_heavy {
-                drop_in_background((subplan_results, fetched));
+                drop_in_background((slice, fetched));
             }
             return Ok(());
         }
 
         let mut extended = RawSampleCache::clone(&fetched);
-        let pending = generate_info_samples(engine, tags, &options, pending, &mut extended, output).await?;
-        let limit = if options.tags.is_some() { 0 } else { request.limit };
-        fetch_raw(engine, request, limit, pending, &mut extended, output).await?;
+        let pending = generate_info_samples(engine, tags, options, pending, &mut extended, output).await?;
+        fetch_raw(engine, request, *series_limit, pending, &mut extended, output).await?;
         fetched = Arc::new(extended);
     }
     Err(Error::Internal("the query's selectors kept changing while it was evaluated".to_owned()))
@@ -430,7 +391,7 @@ async fn fetch_raw(
     let scattered = try_join_all(runs).await?;
 
     for (pending, mut response) in pending.into_iter().zip(scattered) {
-        output.absorb_costs(&mut response);
+        output.absorb_costs(&mut response, true);
         output.check_absent(&request.expr)?;
         output.raw_calls.append(&mut response.calls);
         fetched.insert(pending, merge::lists::merge_raw_samples(response.partials)?);
@@ -441,9 +402,10 @@ async fn fetch_raw(
 
 impl QueryResult {
     /// Adds the cost of `scattered` to this result, and takes over its memory reservation and missing shards.
-    fn absorb_costs(&mut self, scattered: &mut ScatterResult) {
+    fn absorb_costs(&mut self, scattered: &mut ScatterResult, counts_samples: bool) {
         for call in &scattered.calls {
             self.stats.add(&call.stats);
+            self.counted_samples += if counts_samples { call.stats.samples } else { 0 };
         }
         self.resources.join(std::mem::take(&mut scattered.resources));
         self.missing.append(&mut scattered.missing);
@@ -453,7 +415,7 @@ impl QueryResult {
 
     /// Fails if the query has read too many samples.
     fn check_samples(&self, max_samples: u64) -> Result<(), Error> {
-        if self.stats.samples.saturating_sub(self.exempt_samples) > max_samples {
+        if self.counted_samples > max_samples {
             return Err(too_many_samples(max_samples));
         }
         Ok(())
@@ -469,8 +431,12 @@ impl QueryResult {
     }
 }
 
-fn plan_query(request: &QueryRequest, options: &EvalOptions) -> Result<PromqlPlan, EvalError> {
-    plan_with_virtual_labels(&request.expr, request.grid, options, &request.context.virtual_labels())
+fn plan_query(
+    request: &QueryRequest,
+    grid: EvalGrid,
+    options: &EvalOptions,
+) -> Result<PromqlPlan, EvalError> {
+    plan_with_virtual_labels(&request.expr, grid, options, &request.context.virtual_labels())
 }
 
 /// Returns whether evaluating `rest` over `series` series may be slow.

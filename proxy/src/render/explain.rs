@@ -11,7 +11,7 @@ use tricord_cluster_status::format_count;
 use tricord_fragment::{ColdReadStats, FragmentStats};
 use tricord_model::format_timestamp;
 use tricord_proxy_engine::plan::tree::{ExecutionSite, PlanStep};
-use tricord_proxy_engine::promql::{QueryResult, QueryTimings, SubplanReport};
+use tricord_proxy_engine::promql::{JoinStrategy, QueryResult, QueryTimings, SubplanReport};
 use tricord_proxy_engine::scatter::CallReport;
 
 pub use subplans::{SubplanExplainOutput, render_subplans};
@@ -35,7 +35,10 @@ pub struct PromqlExplainOutput<'a> {
 #[must_use]
 pub fn render_promql_plan(output: &PromqlExplainOutput<'_>) -> String {
     let mut out = format!("{}\n", output.query);
-    let steps = if output.steps == 1 { "1 step".to_owned() } else { format!("{} steps", output.steps) };
+    let mut steps = if output.steps == 1 { "1 step".to_owned() } else { format!("{} steps", output.steps) };
+    if let Some(result) = output.result.filter(|result| result.slice_count > 1) {
+        let _ = write!(steps, " in {} time slices", result.slice_count);
+    }
     match output.result {
         None => {
             let _ = writeln!(out, "{steps}; planned, not run\n");
@@ -81,6 +84,7 @@ fn annotate_step(step: &PlanStep, result: Option<&QueryResult>) -> NodeAnnotatio
     let report: Option<&SubplanReport> = step.part.and_then(|id| result?.subplans.get(id));
     if let Some(report) = report {
         let _ = write!(suffix, "  [{}]", format_count(report.series_count, "series"));
+        detail_lines.extend(report.join.map(|strategy| describe_join(strategy).to_owned()));
         detail_lines.extend(report.calls.iter().map(format_call));
     }
     if let Some(read) = &step.read {
@@ -92,6 +96,14 @@ fn annotate_step(step: &PlanStep, result: Option<&QueryResult>) -> NodeAnnotatio
         }
     }
     NodeAnnotations { suffix, detail_lines }
+}
+
+fn describe_join(strategy: JoinStrategy) -> &'static str {
+    match strategy {
+        JoinStrategy::Proxy => "join: the proxy joined all series",
+        JoinStrategy::Keys => "join: the keys of the other side narrowed the selector",
+        JoinStrategy::Operand => "join: the data nodes received the other side, joined and aggregated",
+    }
 }
 
 fn write_step<R>(

@@ -34,11 +34,13 @@ async fn sample_limit_error_names_setting() {
 }
 
 #[tokio::test]
-async fn default_sample_limit_exempts_only_aggregations() {
+async fn default_sample_limit_exempts_only_what_data_nodes_evaluate() {
     for (query, has_explicit_max_samples, expected) in [
         ("sum(rate(requests_total[5m]))", false, StatusCode::OK),
         ("sum(rate(requests_total[5m]))", true, StatusCode::UNPROCESSABLE_ENTITY),
-        ("sum(up) or rate(requests_total[5m])", false, StatusCode::UNPROCESSABLE_ENTITY),
+        ("sum(up) or rate(requests_total[5m])", false, StatusCode::OK),
+        ("sum(up) or rate(requests_total[5m])", true, StatusCode::UNPROCESSABLE_ENTITY),
+        ("requests_total[5m]", false, StatusCode::UNPROCESSABLE_ENTITY),
     ] {
         let config = Config { max_samples: 100, has_explicit_max_samples, ..Config::default() };
         let (status, _, text) =

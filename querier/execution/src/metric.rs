@@ -1,5 +1,6 @@
 //! Evaluates metric fragments: PromQL expressions and raw samples. Label queries are in `labels`.
 
+mod join_operand;
 pub(super) mod labels;
 mod series_limit;
 #[cfg(test)]
@@ -13,11 +14,13 @@ use parking_lot::Mutex;
 use tricord_fragment::{
     AggregateSpec, FragmentStats, LabelQuery, Partial, PartialBody, PromqlFragment, QueryLimits,
 };
+use tricord_model::time_units::DAY_MS;
 use tricord_model::{Labels, Matcher, SeriesPoints, TagMapping};
 use tricord_promql::aggregate::{MergedGroups, retain_selected_series};
 use tricord_promql::ast::{Expr, ExprKind, RangeMode, VectorSelector};
 use tricord_promql::eval::{
     self, AggregateParam, AnnotationCollector, EvalError, EvalOptions, EvalStats, NoRemoteParts, PartialSpec,
+    RemotePartResults,
 };
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError};
@@ -27,8 +30,16 @@ use tricord_wire::ErrorKind;
 
 use super::Error;
 use super::limit::{LimitCutoff, truncate_to_live_series};
+use join_operand::JoinOperand;
 use series_limit::run_with_series_limit;
 use tricord_storage::{SeriesPartition, StoreReader};
+
+/// Without an aggregation, one read of samples may take this many times the limit for the values of a time slice.
+const READ_BYTES_PER_SLICE_BYTE: u64 = 4;
+/// Each partition scans the index entries of all series. A slice that needs more partitions than this is therefore stopped,
+/// unless it is at most [`LONG_SLICE_MS`] long. Shorter slices would read the same days repeatedly.
+const MAX_LONG_SLICE_PARTITIONS: usize = 8;
+const LONG_SLICE_MS: i64 = 2 * DAY_MS;
 
 /// The limits that all batches of a fragment share, and their usage so far.
 pub(crate) struct FragmentBudget {
@@ -110,7 +121,7 @@ struct StorageAdapter<'a> {
     budget: &'a FragmentBudget,
     /// Series that sort after these labels are skipped.
     last_series: Option<&'a Labels>,
-    /// The series to read. Only aggregations have a partition.
+    /// The series to read, and the limit for their samples.
     partition: Option<&'a SeriesPartition<'a>>,
     oversized_read: Cell<Option<OversizedRead>>,
     charged_series: Cell<u64>,
@@ -135,8 +146,7 @@ impl<'a> StorageAdapter<'a> {
     }
 
     fn charge(&self, series: &[(Labels, SeriesPoints)]) -> Result<(), StorageError> {
-        let is_exempt = self.partition.is_some() && self.budget.limits.exempts_aggregations;
-        let samples = if is_exempt { 0 } else { count_samples(series) };
+        let samples = if self.budget.limits.exempts_pushdown { 0 } else { count_samples(series) };
         let series = series.len() as u64;
 
         self.charged_series.set(self.charged_series.get() + series);
@@ -202,6 +212,9 @@ pub(crate) struct PreparedFragment {
     series_limit: u64,
     /// The memory for the samples that each worker of an aggregation holds at a time.
     max_partition_bytes: u64,
+    /// See [`PromqlFragment::max_slice_bytes`].
+    max_slice_bytes: u64,
+    operand: JoinOperand,
 }
 
 impl PreparedFragment {
@@ -237,7 +250,21 @@ impl PreparedFragment {
             aggregate,
             series_limit: fragment.series_limit,
             max_partition_bytes,
+            max_slice_bytes: fragment.max_slice_bytes,
+            operand: JoinOperand::new(fragment.operand.clone()),
         })
+    }
+
+    /// Returns whether values of this size make the time slice too large.
+    pub(crate) fn exceeds_slice(&self, value_bytes: usize) -> bool {
+        self.max_slice_bytes > 0 && value_bytes as u64 > self.max_slice_bytes
+    }
+
+    /// Returns the result of a fragment that has stopped, so that the proxy must change it.
+    pub(crate) fn stopped_partial(&self, stats: FragmentStats) -> Partial {
+        let body =
+            if self.aggregate.is_some() { PartialBody::Groups(vec![]) } else { PartialBody::Columns(vec![]) };
+        Partial { stats, truncated: true, ..Partial::new(body) }
     }
 
     /// Evaluates the expression and aggregates it if requested. If only the first series are needed, series
@@ -282,10 +309,17 @@ impl PreparedFragment {
         budget: &FragmentBudget,
         last_series: Option<&Labels>,
     ) -> Result<Partial, Error> {
-        let storage = StorageAdapter { last_series, ..StorageAdapter::new(reader, budget) };
-        let (columns, annotations, stats) =
-            eval::evaluate_part(&self.expr, self.grid, &storage, &NoRemoteParts, &self.options)
-                .map_err(|error| storage.map_error(&error))?;
+        let max_read_bytes = self.max_slice_bytes.saturating_mul(READ_BYTES_PER_SLICE_BYTE);
+        let all_series = SeriesPartition::new(max_read_bytes, self.grid.steps(), None);
+        let partition = (max_read_bytes > 0).then_some(&all_series);
+
+        let storage = StorageAdapter { last_series, partition, ..StorageAdapter::new(reader, budget) };
+        let result = eval::evaluate_part(&self.expr, self.grid, &storage, &NoRemoteParts, &self.options);
+        if storage.oversized_read.take().is_some() {
+            return Ok(self.stopped_partial(FragmentStats::default()));
+        }
+
+        let (columns, annotations, stats) = result.map_err(|error| storage.map_error(&error))?;
         Ok(build_partial(PartialBody::Columns(columns), annotations, stats, reader))
     }
 
@@ -305,16 +339,29 @@ impl PreparedFragment {
         let mut all_annotations = AnnotationCollector::default();
         let mut total_stats = EvalStats::default();
 
+        let operand = self.operand.get(&self.expr)?;
+        let remote_parts = operand.map_or(&NoRemoteParts as &dyn RemotePartResults, |operand| operand);
+        let is_long_slice =
+            self.max_slice_bytes > 0 && self.grid.end_ms.saturating_sub(self.grid.start_ms) > LONG_SLICE_MS;
+
         while let Some(partition) = pending.pop() {
             let storage =
                 StorageAdapter { partition: Some(&partition), ..StorageAdapter::new(reader, budget) };
             let result =
-                eval::evaluate_partial(spec, &self.expr, self.grid, &storage, &NoRemoteParts, &self.options);
+                eval::evaluate_partial(spec, &self.expr, self.grid, &storage, remote_parts, &self.options);
             if let Some(read) = storage.oversized_read.take() {
                 storage.refund();
                 pending.extend(partition.split(reader, &read.matchers, read.range)?);
+                if is_long_slice && pending.len() > MAX_LONG_SLICE_PARTITIONS {
+                    return Ok(self.stopped_partial(FragmentStats::default()));
+                }
                 has_split = true;
                 continue;
+            }
+
+            // Only the proxy can tell which error of a join comes first.
+            if operand.is_some() && matches!(result, Err(EvalError::Execution(_))) {
+                return Ok(self.stopped_partial(FragmentStats::default()));
             }
 
             let (groups, annotations, stats) = result.map_err(|error| storage.map_error(&error))?;
@@ -324,6 +371,9 @@ impl PreparedFragment {
             merged.add(groups).map_err(|error| super::invalid(error.to_string()))?;
             all_annotations.merge(annotations);
             total_stats.merge(stats);
+            if self.exceeds_slice(merged.value_bytes()) {
+                return Ok(self.stopped_partial(FragmentStats::default()));
+            }
         }
 
         let mut groups = merged.finish();

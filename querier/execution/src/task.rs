@@ -80,6 +80,8 @@ pub struct FragmentTask {
     /// The number of claimed shards, summed over all passes.
     next_shard: AtomicUsize,
     budget: FragmentBudget,
+    /// The size of the PromQL values that all workers hold, in bytes.
+    value_bytes: AtomicUsize,
     max_io_worker_bytes: u64,
     cutoff: LimitCutoff,
     cancelled: Arc<AtomicBool>,
@@ -169,6 +171,7 @@ impl FragmentTask {
             batch_size,
             next_shard,
             budget,
+            value_bytes: AtomicUsize::new(0),
             max_io_worker_bytes: memory.limit() / IO_WORKER_MEMORY_DIVISOR,
             cutoff,
             cancelled,
@@ -285,6 +288,9 @@ impl FragmentTask {
                 self.cutoff.trim_list(&self.fragment, body)?;
                 self.apply_result_limit(body);
             }
+            if let Some(merger) = &mut merger {
+                self.stop_if_too_large(merger);
+            }
 
             let elapsed = batch_start.elapsed();
             progress.get_or_insert_default().add(shards.len(), elapsed, has_large_result);
@@ -312,6 +318,24 @@ impl FragmentTask {
                     }
                 }
             }
+        }
+    }
+
+    /// Ends a PromQL fragment if a batch has stopped, or if the values of all workers exceed the limit of its time slice.
+    fn stop_if_too_large(&self, merger: &mut PartialMerger) {
+        let (PreparedBody::Promql(prepared), FragmentBody::Promql(fragment)) =
+            (&self.prepared, &self.fragment.body)
+        else {
+            return;
+        };
+
+        if fragment.max_slice_bytes > 0 {
+            let added = merger.take_added_value_bytes();
+            merger.truncated |=
+                prepared.exceeds_slice(self.value_bytes.fetch_add(added, Ordering::Relaxed) + added);
+        }
+        if merger.truncated {
+            self.next_shard.store(self.total_shard_visits(), Ordering::Relaxed);
         }
     }
 
@@ -405,6 +429,9 @@ impl FragmentTask {
     fn finalize(&self, merger: PartialMerger) -> Result<Partial, Error> {
         let mut partial = merger.finish()?;
         match &self.prepared {
+            PreparedBody::Promql(prepared) if partial.truncated => {
+                partial = prepared.stopped_partial(partial.stats)
+            }
             PreparedBody::TraceSearch(search) => trace::finish_search(search, &mut partial)?,
             PreparedBody::TraceMetric(query) => partial.body = PartialBody::SpanSeries(query.finish()?),
             PreparedBody::OperationStats(scan) => partial.body = PartialBody::OperationStats(scan.finish()),

@@ -13,10 +13,11 @@ pub struct QueryLimits {
     pub max_series: u64,
     /// Maximum size of the encoded partial in bytes.
     pub max_bytes: u64,
-    /// Whether `max_samples` limits only the samples that a PromQL aggregation holds at a time, instead of all
-    /// samples that it reads. Older releases ignore this field, and count all samples.
+    /// Whether `max_samples` limits only the samples that a PromQL fragment holds at a time, instead of all samples
+    /// that it reads. Older releases count all samples, except perhaps those of an aggregation.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub exempts_aggregations: bool,
+    #[serde(rename = "exempts_aggregations")]
+    pub exempts_pushdown: bool,
     /// Whether nobody waits for the result, so that low CPU and memory usage matter more than latency. Older releases
     /// ignore this field.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -29,7 +30,7 @@ impl Default for QueryLimits {
             max_samples: 50_000_000,
             max_series: 2_000_000,
             max_bytes: 512 << 20,
-            exempts_aggregations: false,
+            exempts_pushdown: false,
             is_background: false,
         }
     }

@@ -245,6 +245,9 @@ impl PartialBody {
             Self::Columns(columns) => {
                 columns.iter().map(|column| LABELS_SIZE_HINT + 8 * column.floats.len()).sum()
             }
+            Self::Groups(groups) => {
+                groups.iter().map(|group| LABELS_SIZE_HINT + group.value_bytes() / 2).sum()
+            }
             Self::Raw(series) => series.iter().map(|(_, points)| LABELS_SIZE_HINT + 16 * points.len()).sum(),
             Self::Spans(spans) => {
                 LABELS_SIZE_HINT + spans.iter().map(|span| 64 + span.span.len()).sum::<usize>()

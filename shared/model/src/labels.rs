@@ -3,9 +3,11 @@
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::{CodecError, Reader, Writer};
@@ -127,8 +129,33 @@ impl Labels {
     /// Returns the labels whose names satisfy `keep`.
     #[must_use]
     pub fn filtered(&self, mut keep: impl FnMut(&str) -> bool) -> Self {
-        let retained: Vec<_> = self.iter().filter(|(n, _)| keep(n)).collect();
-        if retained.len() == self.len() { self.clone() } else { Self::from_sorted(&retained) }
+        let source = &*self.0;
+        let mut ends: SmallVec<[u32; 64]> = SmallVec::new();
+        // Adjacent labels are copied together.
+        let mut ranges: SmallVec<[Range<usize>; 8]> = SmallVec::new();
+        let mut start = 0;
+        let mut removed_bytes = 0;
+
+        for &[name_end, value_end] in source.ends.as_chunks::<2>().0 {
+            if keep(&source.text[start as usize..name_end as usize]) {
+                ends.push(name_end - removed_bytes);
+                ends.push(value_end - removed_bytes);
+                match ranges.last_mut().filter(|last| last.end == start as usize) {
+                    Some(last) => last.end = value_end as usize,
+                    None => ranges.push(start as usize..value_end as usize),
+                }
+            } else {
+                removed_bytes += value_end - start;
+            }
+            start = value_end;
+        }
+        if ends.len() == source.ends.len() {
+            return self.clone();
+        }
+
+        let mut text = String::with_capacity(source.text.len() - removed_bytes as usize);
+        ranges.into_iter().for_each(|range| text.push_str(&source.text[range]));
+        Self(Arc::new(PackedLabels { text: text.into_boxed_str(), ends: ends.as_slice().into() }))
     }
 
     /// Returns these labels without `__name__`.
@@ -172,15 +199,26 @@ impl Labels {
     /// [`CodecError`] if the input is truncated, is not valid UTF-8, or is not sorted by name.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let count = input.count(2)?;
-        let mut pairs: Vec<(&str, &str)> = Vec::with_capacity(count);
-        for _ in 0..count {
-            let pair = (input.str()?, input.str()?);
-            if pairs.last().is_some_and(|last| last.0 >= pair.0) {
-                return Err(CodecError::Invalid("labels are not sorted"));
-            }
-            pairs.push(pair);
+        let mut strings: SmallVec<[&[u8]; 64]> = SmallVec::new();
+        for _ in 0..2 * count {
+            strings.push(input.bytes()?);
         }
-        Ok(Self::from_sorted(&pairs))
+        if !strings.iter().step_by(2).is_sorted_by(|a, b| a < b) {
+            return Err(CodecError::Invalid("labels are not sorted"));
+        }
+
+        let mut text = Vec::with_capacity(strings.iter().map(|string| string.len()).sum());
+        let append = |string: &&[u8]| {
+            text.extend_from_slice(string);
+            text.len() as u32
+        };
+        let ends: Box<[u32]> = strings.iter().map(append).collect();
+
+        // Validating one long text is much faster than validating many short ones.
+        let is_split_correctly = |text: &String| ends.iter().all(|end| text.is_char_boundary(*end as usize));
+        let text = String::from_utf8(text).ok().filter(is_split_correctly);
+        let text = text.ok_or(CodecError::Invalid("string is not valid UTF-8"))?;
+        Ok(Self(Arc::new(PackedLabels { text: text.into_boxed_str(), ends })))
     }
 
     /// Skips one encoded label set without decoding it and returns its bytes.
@@ -341,6 +379,13 @@ impl LabelsBuilder {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rejects_a_character_that_spans_a_name_and_its_value() {
+        let [first, second] = *"é".as_bytes() else { unreachable!() };
+        assert!(Labels::decode_all(&[1, 1, first, 1, second]).is_err());
+        assert_eq!(Labels::decode_all(&[1, 1, b'a', 2, first, second]), Ok(Labels::from_pairs([("a", "é")])));
+    }
 
     #[test]
     fn from_ascending_validates_pairs() {

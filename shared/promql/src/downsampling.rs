@@ -22,7 +22,8 @@ use tricord_model::{Labels, SeriesPoints};
 pub use buckets::{BucketResets, is_classic_bucket};
 
 /// Returns whether a metric name is that of a counter. Metadata is not used, because it changes over time.
-pub(crate) fn is_counter_name(name: &str) -> bool {
+#[must_use]
+pub fn is_counter_name(name: &str) -> bool {
     ["_total", "_sum", "_count", "_bucket"].iter().any(|suffix| name.ends_with(suffix))
 }
 

@@ -7,6 +7,7 @@
 
 mod aggregate;
 mod binary;
+mod broadcast;
 mod call;
 mod count_values;
 mod downsampled;
@@ -35,6 +36,7 @@ use crate::ast::{AggregateOp, Expr, ExprKind, ValueType};
 use crate::storage::Storage;
 use crate::value::{Annotations, EvalGrid, QueryValue, SeriesColumn};
 
+pub use broadcast::{BroadcastOperand, has_duplicate_matches, reduce_operand};
 pub use duration::{resolve_duration_ms, subquery_grid};
 pub use histogram_usage::reads_stats_only;
 pub use info::first_selector;
@@ -72,6 +74,11 @@ pub trait RemotePartResults {
 
     /// Returns the annotations of a part. Their positions are node numbers within the part.
     fn annotations(&self, _id: usize) -> Option<&AnnotationCollector> {
+        None
+    }
+
+    /// Returns the "one" side of the expression's only many-to-one join, if it was evaluated elsewhere.
+    fn broadcast_operand(&self) -> Option<&BroadcastOperand> {
         None
     }
 }
@@ -113,6 +120,22 @@ pub fn evaluate(
     remote_results: &dyn RemotePartResults,
     options: &EvalOptions,
 ) -> std::result::Result<EvalResult, EvalError> {
+    let (value, collector, stats) = evaluate_unrendered(expr, grid, storage, remote_results, options)?;
+    let annotations = collector.render(options.query_text.as_deref());
+    Ok(EvalResult { value, annotations, stats })
+}
+
+/// Like [`evaluate`], but returns annotations that can be merged with those of other steps.
+///
+/// # Errors
+/// See [`evaluate`].
+pub fn evaluate_unrendered(
+    expr: &Expr,
+    grid: EvalGrid,
+    storage: &dyn Storage,
+    remote_results: &dyn RemotePartResults,
+    options: &EvalOptions,
+) -> std::result::Result<(QueryValue, AnnotationCollector, EvalStats), EvalError> {
     let mut evaluator = Evaluator::new(storage, remote_results, options, grid)?;
     if options.query.start_ms != options.query.end_ms {
         check_range_type(expr)?;
@@ -121,9 +144,8 @@ pub fn evaluate(
         ExprKind::Aggregate(aggregate) if aggregate.op == AggregateOp::CountValues);
     let value = evaluator.eval(expr, grid)?;
     let value = result::finish(value, expr, grid, options.delayed_name_removal)?;
-    let (collector, stats) = evaluator.finish();
-    let annotations = collector.render(options.query_text.as_deref());
-    Ok(EvalResult { value, annotations, stats })
+    let (annotations, stats) = evaluator.finish();
+    Ok((value, annotations, stats))
 }
 
 /// Evaluates an instant vector that is part of a larger query. Metric names that are marked for removal are

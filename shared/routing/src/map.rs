@@ -70,7 +70,7 @@ impl NodeRole {
 /// | 4 | [`RestoreState`] |
 /// | 5 | [archives](tricord_model::Tenant::archive), [`StoredWriteRules`], version 2 log blocks, profiles, roll-ups, downsampled series, the cold tier and notification state |
 /// | 6 | namespaces, imports and mirrors of the configuration store; change probes; operation statistics; the TraceQL hint `zero_bucket`; batches of metadata commands; changes of the replica count |
-/// | 7 | deletes of profiles; long lists of literals in deletes; the shard counts of high-volume log streams in the configuration store; health probes and [`Demotion`] |
+/// | 7 | deletes of profiles; long lists of literals in deletes; the shard counts of high-volume log streams in the configuration store; health probes and [`Demotion`]; operands in PromQL fragments |
 pub const FORMAT_LEVEL: u32 = 7;
 
 /// The format level from which all data nodes can delete profiles.
@@ -78,6 +78,9 @@ pub const PROFILE_DELETES_FORMAT_LEVEL: u32 = 7;
 
 /// The format level from which all data nodes match a list of literals as a set, however long it is.
 pub const LITERAL_SETS_FORMAT_LEVEL: u32 = 7;
+
+/// The format level from which all data nodes can join the series of a fragment with its operand.
+pub const JOIN_OPERANDS_FORMAT_LEVEL: u32 = 7;
 
 /// The format level from which the configuration store has namespaces, and data nodes mirror it.
 pub const STORE_FORMAT_LEVEL: u32 = 6;

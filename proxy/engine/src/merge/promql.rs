@@ -29,9 +29,10 @@ pub struct MergedColumns {
 }
 
 impl SubplanResults {
-    /// Appends the result of the next subplan.
-    pub fn push(&mut self, subplan: MergedColumns) {
-        self.0.push(subplan);
+    /// Sets the result of subplan `id`.
+    pub fn insert(&mut self, id: usize, subplan: MergedColumns) {
+        self.0.resize_with(self.0.len().max(id + 1), MergedColumns::default);
+        self.0[id] = subplan;
     }
 
     /// Returns whether subplan `id` has only series, with no annotations and no per-step sample counts.
@@ -46,9 +47,10 @@ impl SubplanResults {
         if id < self.0.len() { self.0.swap_remove(id).columns } else { vec![] }
     }
 
-    /// Returns the number of series in each subplan.
-    pub fn series_counts(&self) -> impl Iterator<Item = usize> + '_ {
-        self.0.iter().map(|subplan| subplan.columns.len())
+    /// Returns the number of series in all subplans.
+    #[must_use]
+    pub fn series_count(&self) -> usize {
+        self.0.iter().map(|subplan| subplan.columns.len()).sum()
     }
 }
 
@@ -131,7 +133,8 @@ fn finish_groups(
     let fragment = &subplan.fragment;
     let Some(spec) = &fragment.aggregate else { return Ok(vec![]) };
     let param = AggregateParam::from_values(&spec.param);
-    let spec = PartialSpec::with_node_numbers(spec.op, spec.grouping.clone(), param, subplan.node_count);
+    let node_count = subplan.expr.places().len() as u32;
+    let spec = PartialSpec::with_node_numbers(spec.op, spec.grouping.clone(), param, node_count);
     let result = finish(&spec, groups, fragment.grid);
     let (columns, final_annotations) = result.map_err(|error| Error::Internal(error.to_string()))?;
     annotations.merge(final_annotations);

@@ -9,18 +9,17 @@
 use tricord_fragment::{AggregateSpec, PromqlFragment};
 use tricord_model::{Labels, LabelsBuilder, MatchOp};
 use tricord_promql::ast::{
-    Aggregate, AggregateOp, Binary, Call, Expr, ExprKind, Grouping, Pos, Remote, Subquery, ValueType,
-    VectorSelector,
+    Aggregate, AggregateOp, Binary, Call, Expr, ExprKind, Grouping, Pos, Subquery, ValueType, VectorSelector,
 };
 use tricord_promql::eval::{
-    EvalError, EvalOptions, NoRemoteParts, evaluate, first_selector, is_step_invariant, reads_stats_only,
-    subquery_grid,
+    EvalError, EvalOptions, NoRemoteParts, evaluate, reads_stats_only, subquery_grid,
 };
 use tricord_promql::functions::Function;
 use tricord_promql::seasonal::{SeasonalPeriods, is_seasonal};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError};
 use tricord_promql::value::{EvalGrid, QueryValue};
 
+use super::join::remote_leaf;
 use super::pushdown::{self, Locality};
 use super::target::ScrapeTarget;
 use super::virtual_label::VirtualLabel;
@@ -39,8 +38,8 @@ pub struct PromqlPlan {
 pub struct Subplan {
     /// The fragment that each data node runs.
     pub fragment: PromqlFragment,
-    /// The number of nodes in the fragment's expression.
-    pub node_count: u32,
+    /// The fragment's expression.
+    pub expr: Expr,
     /// How the partials are merged into columns.
     pub merge_strategy: MergeStrategy,
     /// The scrape target, if the fragment selects the series of only one target.
@@ -263,22 +262,18 @@ impl<'a> PromqlPlanner<'a> {
             count_steps: self.options.count_steps,
             histogram_stats: reads_stats_only(self.path.iter().copied()),
             series_limit: 0,
+            max_slice_bytes: 0,
+            operand: Vec::new(),
             aggregate,
         };
 
-        let node_count = pushed.places().len() as u32;
-        let subplan =
-            Subplan { fragment, node_count, merge_strategy, target: ScrapeTarget::from_expr(pushed) };
+        let target = ScrapeTarget::from_expr(pushed);
+        let subplan = Subplan { fragment, expr: pushed.clone(), merge_strategy, target };
         let id = self.subplans.iter().position(|existing| *existing == subplan).unwrap_or_else(|| {
             self.subplans.push(subplan);
             self.subplans.len() - 1
         });
-
-        let value_type = ValueType::Vector;
-        let fixed = is_step_invariant(original);
-        let selector = first_selector(original).cloned().map(Box::new);
-        let remote = Remote { id, value_type, fixed, selector, places: positions.into() };
-        Expr { pos: original.pos, kind: ExprKind::Remote(remote) }
+        remote_leaf(original, id, positions)
     }
 
     /// Evaluates a parameter that depends only on time. Returns one value per step, or a single value if all
@@ -296,14 +291,14 @@ impl<'a> PromqlPlanner<'a> {
 }
 
 /// Storage for expressions that must not read samples. Every selection fails.
-struct NoStorage;
+pub(crate) struct NoStorage;
 
 impl Storage for NoStorage {
     fn select(
         &self,
         _selection: &SelectRequest<'_>,
     ) -> Result<Vec<(Labels, tricord_model::SeriesPoints)>, StorageError> {
-        Err(StorageError::Failed("a constant parameter must not read samples".to_owned()))
+        Err(StorageError::Failed("a constant parameter or an operand must not read samples".to_owned()))
     }
 }
 

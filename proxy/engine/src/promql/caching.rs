@@ -62,6 +62,8 @@ pub(super) async fn look_up<'a>(engine: &'a Engine, request: &QueryRequest) -> O
 pub(super) fn remaining_request(lookup: &CacheLookup<'_>, request: &QueryRequest) -> QueryRequest {
     let mut remaining = request.clone();
     remaining.grid.start_ms = lookup.remaining_grid().start_ns / NANOS_PER_MS;
+    // Only columns can be appended to the cached steps.
+    remaining.context.allows_sparse_result &= lookup.reused::<CachedColumns>().is_none();
     remaining
 }
 
@@ -106,7 +108,7 @@ fn estimate_entry_bytes(columns: &[SeriesColumn]) -> u64 {
 
 /// Returns how far before a step `expr` reads samples, or `None` if the value at a step can also depend on
 /// later samples or on the range of the query.
-fn history_ms(expr: &Expr, lookback_ms: i64) -> Option<i64> {
+pub(super) fn history_ms(expr: &Expr, lookback_ms: i64) -> Option<i64> {
     let own_ms = match &expr.kind {
         ExprKind::VectorSelector(selector) => offset_ms(selector)?.checked_add(lookback_ms)?,
         ExprKind::MatrixSelector(matrix) => {

@@ -58,6 +58,7 @@ pub(super) async fn generate_info_samples(
             metric.select(&pending.matchers, pending.after_ms, pending.until_ms, options.lookback_ms);
         let samples = selection.max_samples();
         output.stats.samples = output.stats.samples.saturating_add(samples);
+        output.counted_samples = output.counted_samples.saturating_add(samples);
         output.check_samples(options.max_samples)?;
 
         let mut memory = QueryResources::default();

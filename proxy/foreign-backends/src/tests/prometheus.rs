@@ -24,6 +24,8 @@ fn promql(expr: &str) -> PromqlFragment {
         count_steps: false,
         histogram_stats: false,
         series_limit: 0,
+        max_slice_bytes: 0,
+        operand: Vec::new(),
         aggregate: None,
     }
 }

@@ -91,6 +91,7 @@ async fn build_explain_reply(
 
 fn add_measurements(data: &mut Value, result: &QueryResult, micros: u64) {
     data["proxy"] = json!(result.plan.rest.to_string());
+    data["slices"] = result.slice_count.into();
     data["parts"] = subplans_to_json(result).into();
     data["raw"] = result.raw_calls.iter().map(call_to_json).collect::<Vec<_>>().into();
     let totals = json!({
@@ -109,13 +110,17 @@ fn add_measurements(data: &mut Value, result: &QueryResult, micros: u64) {
 fn subplans_to_json(result: &QueryResult) -> Vec<Value> {
     let subplans = result.plan.subplans.iter().zip(&result.subplans).enumerate();
     let subplans = subplans.map(|(id, (subplan, report))| {
-        json!({
+        let mut part = json!({
             "part": id,
             "pushed": describe_subplan(subplan),
             "merge": describe_merge(subplan),
             "columns": report.series_count,
             "ran": report.calls.iter().map(call_to_json).collect::<Vec<_>>(),
-        })
+        });
+        if let Some(strategy) = report.join {
+            part["join"] = json!(strategy);
+        }
+        part
     });
     subplans.collect()
 }

@@ -113,6 +113,7 @@ pub(super) fn parse_range_request(proxy: &Proxy, context: &RequestContext) -> Re
     }
     let text = context.params.get("query").into();
     let (grid, count_steps) = (EvalGrid { start_ms, end_ms, step_ms }, stats::is_requested(context));
+    let query_context = query_context.with_sparse_result();
     Ok(QueryRequest { context: query_context, expr, text, grid, lookback_ms, count_steps, limit })
 }
 

@@ -58,6 +58,8 @@ fn aggregate(
         count_steps: false,
         histogram_stats: false,
         series_limit: 0,
+        max_slice_bytes: 0,
+        operand: Vec::new(),
         aggregate: Some(AggregateSpec { op, grouping: Grouping::default(), param }),
     };
     let prepared = PreparedFragment::new(&fragment, None, limits, max_partition_bytes, &Arc::default())?;
@@ -90,7 +92,7 @@ fn partitions_hold_fewer_samples_and_change_neither_results_nor_explicit_limits(
         let (expected, stats) = aggregate(&store, op, expr, defaults, u64::MAX).unwrap();
         let exact = QueryLimits { max_samples: stats.samples, max_series: stats.series, ..defaults };
         let too_low = QueryLimits { max_samples: stats.samples - 1, ..exact };
-        let exempt = QueryLimits { max_samples: stats.samples / 2, exempts_aggregations: true, ..exact };
+        let exempt = QueryLimits { max_samples: stats.samples / 2, exempts_pushdown: true, ..exact };
 
         for max_partition_bytes in [15_000, 30_000, 60_000] {
             let run = |limits| aggregate(&store, op, expr, limits, max_partition_bytes);

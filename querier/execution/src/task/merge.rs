@@ -13,8 +13,10 @@ use crate::invalid;
 pub(super) struct PartialMerger {
     annotations: AnnotationCollector,
     stats: FragmentStats,
-    truncated: bool,
+    pub(super) truncated: bool,
     body: MergedBody,
+    /// The sum of the results of [`PartialMerger::take_added_value_bytes`].
+    reported_bytes: usize,
 }
 
 enum MergedBody {
@@ -49,7 +51,7 @@ impl PartialMerger {
             }
             (body, _) => MergedBody::Other(body),
         };
-        Self { annotations, stats, truncated, body }
+        Self { annotations, stats, truncated, body, reported_bytes: 0 }
     }
 
     pub(super) fn merge_partial(mut self, partial: Partial) -> Result<Self, Error> {
@@ -76,8 +78,20 @@ impl PartialMerger {
     }
 
     pub(super) fn merge(self, other: Self) -> Result<Self, Error> {
-        let Self { annotations, stats, truncated, body } = other;
+        let Self { annotations, stats, truncated, body, .. } = other;
         self.merge_partial(Partial { annotations, stats, truncated, body: body.finish()? })
+    }
+
+    /// Returns by how many bytes the PromQL values have grown since the last call.
+    pub(super) fn take_added_value_bytes(&mut self) -> usize {
+        let bytes = match &self.body {
+            MergedBody::Groups(groups) => groups.value_bytes(),
+            MergedBody::Other(PartialBody::Columns(columns)) => {
+                columns.first().map_or(0, |column| columns.len() * size_of_val(column.floats.as_slice()))
+            }
+            _ => 0,
+        };
+        bytes.saturating_sub(std::mem::replace(&mut self.reported_bytes, bytes))
     }
 
     /// Returns the merged body, unless it consists of aggregation groups or profile results.

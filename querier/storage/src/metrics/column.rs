@@ -9,6 +9,7 @@ use tricord_model::{
 };
 
 use super::chunks::RowBytes;
+use super::merge::SampleMerger;
 use super::sample_encoding::EncodedSamples;
 use super::scratch_file::{ScratchFileReader, SpilledRow};
 use crate::Error;
@@ -123,13 +124,27 @@ impl<'a> SeriesColumn<'a> {
         from_ms: i64,
         until_ms: i64,
     ) -> Result<SeriesPoints, Error> {
+        let mut merger = SampleMerger::default();
+        self.add_to(&mut merger, file_reader, window_ms, (from_ms, until_ms))?;
+        Ok(merger.finish())
+    }
+
+    /// Adds the result of [`SeriesColumn::points`] to `merger`.
+    pub(crate) fn add_to(
+        &self,
+        merger: &mut SampleMerger,
+        file_reader: &mut ScratchFileReader<'a>,
+        window_ms: i64,
+        (from_ms, until_ms): (i64, i64),
+    ) -> Result<(), Error> {
         if self.floats.is_unsorted() {
-            return self.unsorted_points(file_reader, window_ms, from_ms, until_ms);
+            merger.push(self.unsorted_points(file_reader, window_ms, from_ms, until_ms)?);
+            return Ok(());
         }
 
-        let mut points = SeriesPoints::default();
-        points.t_ms.reserve_exact(self.floats.len());
-        points.floats.reserve_exact(self.floats.len());
+        merger.reserve(self.floats.len());
+        let points = merger.buffer_for(window_ms);
+        let base = points.len();
         let mut from = 0;
         self.read(file_reader, |offset, value| {
             let t_ms = window_ms + i64::from(offset);
@@ -146,16 +161,21 @@ impl<'a> SeriesColumn<'a> {
         })?;
 
         if let Some(non_float) = self.non_float {
-            let to = from + points.t_ms.len();
+            let indexes = from..from + points.len() - base;
             let in_range =
-                non_float.histograms.iter().filter(|(index, _)| (from..to).contains(&(*index as usize)));
-            points.histograms =
-                in_range.map(|(index, histogram)| (index - from as u32, Arc::clone(histogram))).collect();
-            if !non_float.starts.is_empty() {
-                points.start_ms = (from..to).map(|index| non_float.start_at(index)).collect();
+                non_float.histograms.iter().filter(|(index, _)| indexes.contains(&(*index as usize)));
+            points.histograms.extend(
+                in_range.map(|(index, histogram)| (index - from as u32 + base as u32, Arc::clone(histogram))),
+            );
+            if !non_float.starts.is_empty() && !indexes.is_empty() {
+                points.start_ms.resize(base, 0);
+                points.start_ms.extend(indexes.map(|index| non_float.start_at(index)));
             }
         }
-        Ok(points)
+        if !points.start_ms.is_empty() {
+            points.start_ms.resize(points.t_ms.len(), 0);
+        }
+        Ok(())
     }
 
     fn unsorted_points(

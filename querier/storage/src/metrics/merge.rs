@@ -27,8 +27,7 @@ impl SampleMerger {
         }
     }
 
-    /// Returns the buffer for a batch that starts at `first_ms`. The caller must append at least one sample,
-    /// in ascending order.
+    /// Returns the buffer for a batch that starts at `first_ms` or later. The caller must append in ascending order.
     pub(crate) fn buffer_for(&mut self, first_ms: i64) -> &mut SeriesPoints {
         let is_ascending =
             self.out_of_order.is_empty() && self.sorted.t_ms.last().is_none_or(|last| *last < first_ms);

@@ -12,7 +12,7 @@ use hashbrown::HashTable;
 use roaring::{MultiOps, RoaringBitmap};
 use smallvec::SmallVec;
 use tricord_model::codec::{CodecError, Reader};
-use tricord_model::{Labels, MatchOp, Matcher, allocation};
+use tricord_model::{Labels, METRIC_NAME, MatchOp, Matcher, allocation};
 
 use super::label_sets::{LabelPair, LabelSetPool, LabelSetRef};
 
@@ -25,6 +25,8 @@ const POSTING_BYTES: usize = 5;
 const ARRAY_CONTAINER_LIMIT: u64 = 4096;
 /// The index is built if there are more series or more label pairs than this.
 const MAX_UNINDEXED_LEN: usize = 64;
+/// Reading the label pairs of one series takes about as long as adding this many IDs to a union of postings.
+const POSTINGS_PER_CANDIDATE: u64 = if cfg!(test) { 2 } else { 12 };
 
 /// The label pair IDs of one series.
 type PairIds = SmallVec<[u32; 32]>;
@@ -256,7 +258,12 @@ impl HeadPostings {
     ) -> RoaringBitmap {
         let is_exact = |matcher: &&Matcher| matcher.op == MatchOp::Equal && !matcher.value.is_empty();
         let find = |matcher: &Matcher| self.find_pair(as_bytes((&matcher.name, &matcher.value)));
-        let exact_pairs: Option<PairIds> = matchers.iter().filter(is_exact).map(find).collect();
+
+        // Most shards lack the metric of a query, so its name is looked up first.
+        let is_name = |matcher: &&Matcher| matcher.name == METRIC_NAME;
+        let name_first =
+            matchers.iter().filter(is_name).chain(matchers.iter().filter(|matcher| !is_name(matcher)));
+        let exact_pairs: Option<PairIds> = name_first.filter(is_exact).map(find).collect();
         let Some(exact_pairs) = exact_pairs else { return RoaringBitmap::new() };
 
         let Some(index) = self.index.get() else {
@@ -283,8 +290,8 @@ impl HeadPostings {
                     let matches = |id: &u32| labels(*id).is_some_and(|set| self.is_match(set, matcher));
                     selected.iter().filter(matches).collect()
                 }
-                Some(selected) => selected & self.select_one(matcher),
-                None => self.select_one(matcher),
+                Some(selected) => self.select_by_values(matcher, &selected, &labels),
+                None => self.select_by_values(matcher, &index.all_series, &labels),
             });
         }
         selected.unwrap_or_else(|| index.all_series.clone())
@@ -295,12 +302,32 @@ impl HeadPostings {
         matcher.matches(pair.map_or("", |(_, value)| value))
     }
 
-    fn select_one(&self, matcher: &Matcher) -> RoaringBitmap {
-        // If series without the label match, subtract the non-matching series from all series.
+    /// Returns the `candidates` that satisfy a matcher, by testing each value of its label.
+    fn select_by_values(
+        &self,
+        matcher: &Matcher,
+        candidates: &RoaringBitmap,
+        labels: impl Fn(u32) -> Option<LabelSetRef>,
+    ) -> RoaringBitmap {
+        // If series without the label match, the series with a value that does not match are removed.
+        let index = self.index();
         let matches_empty = matcher.matches_empty();
-        let values = self.values(&matcher.name).filter(|(value, _)| matcher.matches(value) != matches_empty);
-        let differing = values.map(|(_, ids)| ids).union();
-        if matches_empty { &self.index().all_series - differing } else { differing }
+        let values = index.by_name.get(&*matcher.name).into_iter().flatten();
+        let differing = values.filter(|(value, _)| matcher.matches(value) != matches_empty);
+        let pair_ids: Vec<u32> = differing.map(|(_, pair_id)| *pair_id).collect();
+        let postings = || pair_ids.iter().map(|pair_id| &index.series_by_pair[*pair_id as usize]);
+
+        if postings().map(RoaringBitmap::len).sum::<u64>() <= candidates.len() * POSTINGS_PER_CANDIDATE {
+            let differing = postings().union();
+            return if matches_empty { candidates - differing } else { candidates & differing };
+        }
+
+        let mut is_differing = vec![false; index.series_by_pair.len()];
+        pair_ids.iter().for_each(|pair_id| is_differing[*pair_id as usize] = true);
+        let has_differing = |set| self.sets.pair_ids(set).any(|pair_id| is_differing[pair_id as usize]);
+
+        let selected = candidates.iter().filter(|id| labels(*id).is_some_and(has_differing) != matches_empty);
+        selected.collect()
     }
 }
 

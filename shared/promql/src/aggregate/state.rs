@@ -245,6 +245,21 @@ impl GroupState {
         Self { labels, drop_name: false, histogram_name: None, steps: StepStates::new(op, steps) }
     }
 
+    /// Returns the approximate size of the values, in bytes.
+    #[must_use]
+    pub fn value_bytes(&self) -> usize {
+        match &self.steps {
+            StepStates::Sum(sums) => sums.floats.len() * ColumnSums::STEP_BYTES,
+            StepStates::Count(counts) => size_of_val(counts.as_slice()),
+            StepStates::Value(values) => size_of_val(values.as_slice()),
+            StepStates::Moments(moments) => size_of_val(moments.as_slice()),
+            StepStates::Values(values) => values.iter().map(|values| size_of_val(values.as_slice())).sum(),
+            StepStates::Series(columns) => {
+                columns.iter().map(|column| size_of_val(column.floats.as_slice())).sum()
+            }
+        }
+    }
+
     pub(crate) fn record_histogram_name(&mut self, name: &str) {
         if self.histogram_name.as_ref().is_none_or(|current| name < current.as_str()) {
             self.histogram_name = Some(name.to_owned());
@@ -351,14 +366,17 @@ impl GroupState {
 #[derive(Debug)]
 pub struct MergedGroups {
     op: AggregateOp,
-    groups: HashMap<Labels, GroupState, foldhash::fast::RandomState>,
+    /// The groups in order of arrival. Each partial result is sorted, which makes the final sort cheap.
+    groups: Vec<GroupState>,
+    /// The index of each group. It is built only if there are several partial results.
+    indexes: HashMap<Labels, usize, foldhash::fast::RandomState>,
 }
 
 impl MergedGroups {
     /// Starts with the groups of one partial result. Their label sets must be distinct.
     #[must_use]
     pub fn from_distinct(op: AggregateOp, groups: Vec<GroupState>) -> Self {
-        Self { op, groups: groups.into_iter().map(|group| (group.labels.clone(), group)).collect() }
+        Self { op, groups, indexes: HashMap::default() }
     }
 
     /// Merges the groups of another partial result.
@@ -366,21 +384,35 @@ impl MergedGroups {
     /// # Errors
     /// [`StateMismatchError`] if the states belong to different aggregations or grids.
     pub fn add(&mut self, part: Vec<GroupState>) -> Result<(), StateMismatchError> {
+        if self.groups.is_empty() && part.is_sorted_by(|a, b| a.labels < b.labels) {
+            self.groups = part;
+            return Ok(());
+        }
+
+        let unindexed = self.groups.iter().enumerate().skip(self.indexes.len());
+        self.indexes.extend(unindexed.map(|(index, group)| (group.labels.clone(), index)));
+
         for state in part {
-            match self.groups.get_mut(&state.labels) {
+            let index = *self.indexes.entry(state.labels.clone()).or_insert(self.groups.len());
+            match self.groups.get_mut(index) {
                 Some(group) => group.merge(self.op, state)?,
-                None => drop(self.groups.insert(state.labels.clone(), state)),
+                None => self.groups.push(state),
             }
         }
         Ok(())
     }
 
+    /// Returns the approximate size of the groups' values, in bytes.
+    #[must_use]
+    pub fn value_bytes(&self) -> usize {
+        self.groups.iter().map(GroupState::value_bytes).sum()
+    }
+
     /// Returns the merged groups, sorted by labels.
     #[must_use]
-    pub fn finish(self) -> Vec<GroupState> {
-        let mut groups: Vec<GroupState> = self.groups.into_values().collect();
-        groups.sort_unstable_by(|a, b| a.labels.cmp(&b.labels));
-        groups
+    pub fn finish(mut self) -> Vec<GroupState> {
+        self.groups.sort_by(|a, b| a.labels.cmp(&b.labels));
+        self.groups
     }
 }
 

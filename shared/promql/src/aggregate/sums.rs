@@ -32,8 +32,11 @@ pub(crate) struct ColumnSums {
 const CHUNK_STEPS: usize = 64;
 
 impl ColumnSums {
+    /// The size of the state of one step.
+    pub(crate) const STEP_BYTES: usize = 3 * size_of::<f64>() + size_of::<u8>() + size_of::<u64>();
+
     pub(crate) fn new(steps: usize) -> Self {
-        allocation::charge(steps * (3 * size_of::<f64>() + size_of::<u8>() + size_of::<u64>()));
+        allocation::charge(steps * Self::STEP_BYTES);
         Self {
             high: vec![0.0; steps],
             middle: vec![0.0; steps],

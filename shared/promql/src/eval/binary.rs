@@ -9,7 +9,7 @@ use tricord_series::histogram::{self, CombineFlags, IncompatibleSchemas};
 use super::metric_schema::drop_name;
 use super::{EvalError, Evaluator, Result, merge_same_labels};
 use crate::annotations::{AnnotationCollector, HistogramOp};
-use crate::ast::{Binary, BinaryOp, Pos};
+use crate::ast::{Binary, BinaryOp, Cardinality, Pos};
 use crate::kernels::math::float_operator;
 use crate::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn, is_absent};
 
@@ -149,6 +149,13 @@ fn annotate_combine_result(
 
 impl Evaluator<'_> {
     pub(super) fn eval_binary(&mut self, binary: &Binary, pos: Pos, grid: EvalGrid) -> Result<QueryValue> {
+        if let Some(operand) = self.remote_results.broadcast_operand()
+            && let Some(matching) = &binary.matching
+            && matches!(matching.card, Cardinality::ManyToOne | Cardinality::OneToMany)
+        {
+            return self.eval_broadcast_join((binary, matching), operand, pos, grid).map(QueryValue::Vector);
+        }
+
         let lhs = self.eval(&binary.lhs, grid)?;
         let rhs = self.eval(&binary.rhs, grid)?;
         match (lhs, rhs) {

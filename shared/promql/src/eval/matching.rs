@@ -13,13 +13,15 @@ use crate::ast::{Binary, BinaryOp, Cardinality, Pos, VectorMatching};
 use crate::kernels::math::float_operator;
 use crate::value::{ABSENT, SeriesColumn, is_absent};
 
+/// Returns whether series are matched on a label.
+pub(super) fn is_signature_label(name: &str, matching: &VectorMatching) -> bool {
+    let is_listed = matching.labels.iter().any(|label| label == name);
+    if matching.on { is_listed } else { !is_listed && name != METRIC_NAME }
+}
+
 /// Returns the labels that a series is matched on.
-fn signature(labels: &Labels, matching: &VectorMatching) -> Labels {
-    let is_listed = |name: &str| matching.labels.iter().any(|label| label == name);
-    match matching.on {
-        true => labels.filtered(is_listed),
-        false => labels.filtered(|name| name != METRIC_NAME && !is_listed(name)),
-    }
+pub(super) fn signature(labels: &Labels, matching: &VectorMatching) -> Labels {
+    labels.filtered(|name| is_signature_label(name, matching))
 }
 
 /// The series from both operands that have the same signature.
@@ -56,7 +58,7 @@ fn group_by_signature(
     groups
 }
 
-fn has_value(column: &SeriesColumn, step: usize) -> bool {
+pub(super) fn has_value(column: &SeriesColumn, step: usize) -> bool {
     !is_absent(column.floats[step]) || column.histogram_at(step).is_some()
 }
 
@@ -384,11 +386,14 @@ impl VectorJoin<'_> {
         if self.matching.include.is_empty() {
             return labels;
         }
-        let mut builder = labels.to_builder();
-        for name in &self.matching.include {
-            builder.set(name, one.get(name).unwrap_or(""));
-        }
-        builder.finish()
+
+        let include = &self.matching.include;
+        let own = labels.iter().filter(|(name, _)| !include.iter().any(|label| label == name));
+        let copied = one.iter().filter(|(name, _)| include.iter().any(|label| label == name));
+
+        let mut pairs: SmallVec<[(&str, &str); 32]> = own.chain(copied).collect();
+        pairs.sort_by_key(|(name, _)| *name);
+        Labels::from_sorted(&pairs)
     }
 }
 

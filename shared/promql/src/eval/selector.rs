@@ -25,6 +25,17 @@ impl TimeModifiers {
         self.at_ms.unwrap_or_else(|| grid.time(step)).saturating_sub(self.offset_ms)
     }
 
+    /// Returns the number of steps that read at a time before `time_ms`.
+    fn steps_before(&self, grid: EvalGrid, time_ms: i64) -> usize {
+        let mut steps = 0..grid.steps();
+        while !steps.is_empty() {
+            let middle = steps.start.midpoint(steps.end);
+            steps =
+                if self.time(grid, middle) < time_ms { middle + 1..steps.end } else { steps.start..middle };
+        }
+        steps.start
+    }
+
     /// Returns the read times of the first and last step.
     pub(super) fn time_range(&self, grid: EvalGrid) -> (i64, i64) {
         (self.time(grid, 0), self.time(grid, grid.steps().saturating_sub(1)))
@@ -136,8 +147,15 @@ impl Evaluator<'_> {
         let mut column =
             SeriesColumn { labels, drop_name: false, floats: vec![ABSENT; steps], histograms: vec![] };
         if field == SampleField::Value && points.histograms.is_empty() && points.downsampling.is_none() {
-            let times = (0..steps).map(|step| time_modifiers.time(grid, step));
-            fill_latest_floats(points, times, self.options.lookback_ms, &mut column.floats);
+            let Some((first_ms, last_ms)) = points.t_ms.first().zip(points.t_ms.last()) else {
+                return column;
+            };
+            let lookback_ms = self.options.lookback_ms;
+            let from = time_modifiers.steps_before(grid, *first_ms);
+            let to = time_modifiers.steps_before(grid, last_ms.saturating_add(lookback_ms.max(0)));
+
+            let times = (from..to).map(|step| time_modifiers.time(grid, step));
+            fill_latest_floats(points, times, lookback_ms, &mut column.floats[from..to]);
             return column;
         }
         let mut next = 0;
@@ -315,13 +333,23 @@ fn fill_latest_floats(
     }
 }
 
-pub(super) fn remove_stale_markers(points: SeriesPoints) -> SeriesPoints {
+pub(super) fn remove_stale_markers(mut points: SeriesPoints) -> SeriesPoints {
     // Scan without an early exit, which is much faster than a short-circuiting loop.
     let has_stale = points.floats.iter().fold(false, |any, value| any | is_stale(*value))
         || points.histograms.iter().any(|(_, histogram)| is_stale(histogram.sum));
     if !has_stale {
         return points;
     }
+
+    if points.histograms.is_empty() {
+        for times in [&mut points.t_ms, &mut points.start_ms] {
+            let mut values = points.floats.iter();
+            times.retain(|_| values.next().is_some_and(|value| !is_stale(*value)));
+        }
+        points.floats.retain(|value| !is_stale(*value));
+        return points;
+    }
+
     let live: SeriesPoints = (0..points.len())
         .filter(|index| !is_stale_at(&points, *index))
         .filter_map(|index| points.get(index))

@@ -1,6 +1,5 @@
 //! Selects samples by label matchers and time range.
 
-use std::cell::LazyCell;
 use std::collections::hash_map::Entry;
 
 use roaring::RoaringBitmap;
@@ -15,8 +14,10 @@ use crate::fast_map::FastMap;
 use crate::generation::CacheKeyKind;
 use crate::manifest::ManifestEntry;
 use crate::metrics::cache::CachedSeries;
+use crate::metrics::column::SeriesColumn;
 use crate::metrics::disk::SelectedSeries;
 use crate::metrics::merge::{SampleMerger, drop_before};
+use crate::metrics::registry::{HeadSeries, SeriesRegistry};
 use crate::metrics::sample_runs::{LoadedBlocks, SampleRun};
 use crate::metrics::scratch_file::ScratchFileReader;
 use crate::reader::{StoreReader, TimeRange};
@@ -31,6 +32,8 @@ const CACHE_MIN_GENERATIONS: usize = 4;
 /// that runs in batches reads fewer shards per batch. Those batches vary over time, so they are not worth
 /// caching.
 const CACHE_MIN_SHARDS: usize = if cfg!(test) { 2 } else { 20 };
+/// The columns of this many head series are looked up before any is decoded, so that their cache misses overlap.
+const SERIES_PER_LOOKUP: usize = 64;
 
 /// The series that a query reads, and its limit.
 #[derive(Clone, Copy)]
@@ -59,9 +62,10 @@ struct ShardScan {
 struct CollectedSeries {
     labels: Labels,
     /// Runs that are not decoded yet. They follow the samples in `decoded`.
-    pending_runs: SmallVec<[SampleRun; 8]>,
-    decoded: SampleMerger,
-    head: Vec<SeriesPoints>,
+    pending_runs: SmallVec<[SampleRun; 4]>,
+    /// It is set only if the loaded blocks have exceeded their limit.
+    decoded: Option<Box<SampleMerger>>,
+    head: SmallVec<[SeriesPoints; 1]>,
 }
 
 /// Collects the series of one query and enforces its sample limit.
@@ -83,6 +87,28 @@ impl<'a> SampleCollector<'a> {
         let blocks = LoadedBlocks::default();
         let partition = PartitionFilter::new(partition);
         Self { by_fingerprint, series, blocks, samples: 0, max_samples, max_labels, partition }
+    }
+
+    /// Returns the series of a shard's head that have samples and should be collected.
+    fn filter_head_series<'r>(
+        &mut self,
+        registry: &'r SeriesRegistry,
+        tenant: u32,
+        matchers: &[Matcher],
+    ) -> Result<Vec<&'r HeadSeries>, Error> {
+        let mut selected = Vec::new();
+        for id in registry.select(tenant, matchers) {
+            let Some(series) = registry.get(id).filter(|series| series.memtable_count() > 0) else {
+                continue;
+            };
+            let is_wanted = self.max_labels.is_none_or(|max_labels| registry.labels(series) <= *max_labels)
+                && (!self.partition.has_bounds()
+                    || self.partition.contains(series.fingerprint, || Ok(registry.labels(series)))?);
+            if is_wanted {
+                selected.push(series);
+            }
+        }
+        Ok(selected)
     }
 
     fn should_collect(&self, labels: &Labels) -> bool {
@@ -115,8 +141,8 @@ impl<'a> SampleCollector<'a> {
                 self.series.push(CollectedSeries {
                     labels,
                     pending_runs: SmallVec::new(),
-                    decoded: SampleMerger::default(),
-                    head: Vec::new(),
+                    decoded: None,
+                    head: SmallVec::new(),
                 });
                 *vacant.insert(index)
             }
@@ -163,7 +189,7 @@ impl<'a> SampleCollector<'a> {
         for CollectedSeries { pending_runs, decoded, .. } in
             self.series.iter_mut().filter(|series| !series.pending_runs.is_empty())
         {
-            self.blocks.read(pending_runs, decoded)?;
+            self.blocks.read(pending_runs, decoded.get_or_insert_default())?;
             pending_runs.clear();
             allocation::checkpoint();
         }
@@ -342,11 +368,15 @@ impl StoreReader {
     ) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
         let SampleCollector { series, mut blocks, .. } = collector;
         let mut result = Vec::with_capacity(series.len());
-        for (index, CollectedSeries { labels, pending_runs, mut decoded, head }) in
-            series.into_iter().enumerate()
+        for (index, CollectedSeries { labels, pending_runs, decoded, head }) in series.into_iter().enumerate()
         {
             self.check_cancel_at(index)?;
-            blocks.read(&pending_runs, &mut decoded)?;
+            let mut decoded = decoded.map_or_else(SampleMerger::default, |decoded| *decoded);
+            if !pending_runs.is_empty() {
+                let lens = pending_runs.iter().map(|run| run.len()).chain(head.iter().map(SeriesPoints::len));
+                decoded.reserve(lens.sum());
+                blocks.read(&pending_runs, &mut decoded)?;
+            }
             head.into_iter().for_each(|batch| decoded.push(batch));
 
             let mut points = decoded.finish();
@@ -372,49 +402,67 @@ impl StoreReader {
         self.add_generations(&shard, range, |entry| entry.records[Signal::Metrics] > 0, generations)?;
         let deletes = self.tombstone_matcher(&shard, range);
 
-        let windows: SmallVec<[_; 4]> = self.overlapping_windows(&shard.windows, range).collect();
-        if windows.is_empty() {
+        let windows = self.overlapping_windows(&shard.windows, range);
+        let memtables: SmallVec<[_; 4]> = windows
+            .flat_map(|(window_ms, window)| window.memtables().map(move |memtable| (window_ms, memtable)))
+            .collect();
+        if memtables.is_empty() {
             return Ok(deletes);
         }
         let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(deletes) };
 
+        let selected = collector.filter_head_series(&shard.registry, tenant, matchers)?;
+        collector.series.reserve(selected.len());
+        collector.by_fingerprint.reserve(selected.len());
+
         let mut file_reader = ScratchFileReader::default();
+        let mut columns = Vec::new();
         // Series IDs and the memtables of a window are both in WAL order.
-        for id in shard.registry.select(tenant, matchers) {
-            let series = shard.registry.get(id).filter(|series| series.memtable_count() > 0);
-            let Some(series) = series else { continue };
-            let labels = LazyCell::new(|| shard.registry.labels(series));
-            if collector.max_labels.is_some() && !collector.should_collect(&labels) {
-                continue;
-            }
-            if collector.partition.has_bounds()
-                && !collector.partition.contains(series.fingerprint, || Ok(Labels::clone(&labels)))?
-            {
-                continue;
+        for chunk in selected.chunks(SERIES_PER_LOOKUP) {
+            columns.clear();
+            for series in chunk {
+                columns.extend(memtables.iter().map(|(window_ms, memtable)| {
+                    Some((*window_ms, memtable.tables.metrics.columns.get(&series.id)?))
+                }));
             }
 
-            for (window_ms, window) in &windows {
-                for column in
-                    window.memtables().filter_map(|memtable| memtable.tables.metrics.columns.get(&id))
-                {
-                    if column.is_spilled() {
-                        self.io_policy.begin_file_read()?;
-                    }
-                    // Counter reset hints also need the histograms before the range.
-                    let has_histograms = column.has_histograms();
-                    let from_ms = if has_histograms { *window_ms } else { range.from_ms };
-                    let points = column.points(&mut file_reader, *window_ms, from_ms, range.until_ms)?;
-                    if !points.is_empty() {
-                        let counted = range.count(&points.t_ms);
-                        collector
-                            .charge_series(series.fingerprint, counted, has_histograms, &labels)?
-                            .head
-                            .push(points);
-                    }
+            for (series, columns) in chunk.iter().zip(columns.chunks(memtables.len())) {
+                let points = self.read_columns(columns, &mut file_reader, range)?;
+                if points.is_empty() {
+                    continue;
                 }
+
+                let labels = shard.registry.labels(series);
+                let counted = range.count(&points.t_ms);
+                let has_histograms = !points.histograms.is_empty();
+                collector
+                    .charge_series(series.fingerprint, counted, has_histograms, &labels)?
+                    .head
+                    .push(points);
             }
         }
         Ok(deletes)
+    }
+
+    /// Decodes the head columns of one series, each with the start of its window, into one buffer.
+    fn read_columns<'c>(
+        &self,
+        columns: &[Option<(i64, SeriesColumn<'c>)>],
+        file_reader: &mut ScratchFileReader<'c>,
+        range: TimeRange,
+    ) -> Result<SeriesPoints, Error> {
+        let mut merger = SampleMerger::default();
+        merger.reserve(columns.iter().flatten().map(|(_, column)| column.len()).sum());
+
+        for (window_ms, column) in columns.iter().flatten() {
+            if column.is_spilled() {
+                self.io_policy.begin_file_read()?;
+            }
+            // Counter reset hints also need the histograms before the range.
+            let from_ms = if column.has_histograms() { *window_ms } else { range.from_ms };
+            column.add_to(&mut merger, file_reader, *window_ms, (from_ms, range.until_ms))?;
+        }
+        Ok(merger.finish())
     }
 
     /// Collects the sample runs of a generation. Returns whether it has any matching series, regardless of
