@@ -16,7 +16,7 @@ use crate::value::is_absent;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ColumnSums {
     /// The three accumulators. The exact sum at a step is `high + middle + low` plus its entry in
-    /// `residuals`.
+    /// `residuals`. `middle` and `low` are empty until they are needed.
     high: Vec<f64>,
     middle: Vec<f64>,
     low: Vec<f64>,
@@ -30,6 +30,8 @@ pub(crate) struct ColumnSums {
 
 /// The number of steps processed per chunk, so that their rounding errors fit in a stack buffer.
 const CHUNK_STEPS: usize = 64;
+/// Smaller counts are encoded as one byte, so they can be converted in bulk.
+const MIN_TWO_BYTE_VARINT: u64 = 128;
 
 impl ColumnSums {
     /// The size of the state of one step.
@@ -39,8 +41,8 @@ impl ColumnSums {
         allocation::charge(steps * Self::STEP_BYTES);
         Self {
             high: vec![0.0; steps],
-            middle: vec![0.0; steps],
-            low: vec![0.0; steps],
+            middle: Vec::new(),
+            low: Vec::new(),
             flags: vec![0; steps],
             counts: vec![0; steps],
             residuals: BTreeMap::new(),
@@ -73,10 +75,14 @@ impl ColumnSums {
         self.counts[step] += 1;
         if ExactSum::is_ordinary(value) {
             self.flags[step] |= ExactSum::ORDINARY_FLAGS;
-            let (high, error) = two_sum(self.high[step], value);
-            let (middle, error) = two_sum(self.middle[step], error);
-            let (low, error) = two_sum(self.low[step], error);
-            (self.high[step], self.middle[step], self.low[step]) = (high, middle, low);
+            let steps = self.len();
+            let mut error = value;
+            for sums in [&mut self.high, &mut self.middle, &mut self.low] {
+                if error != 0.0 {
+                    sums.resize(steps, 0.0);
+                    (sums[step], error) = two_sum(sums[step], error);
+                }
+            }
             if error != 0.0 {
                 self.residual_at(step).add(error);
             }
@@ -92,36 +98,38 @@ impl ColumnSums {
     /// Adds one float per step to the accumulators. Each must be absent, an ordinary value, or a sum or
     /// rounding error of ordinary values.
     fn add_ordinary(&mut self, floats: &[f64]) {
+        let steps = self.len();
         let mut errors = [0.0; CHUNK_STEPS];
-        let sums = self
-            .high
-            .chunks_mut(CHUNK_STEPS)
-            .zip(self.middle.chunks_mut(CHUNK_STEPS))
-            .zip(self.low.chunks_mut(CHUNK_STEPS));
-        let mut residual_errors = Vec::new();
-        for (chunk, (((high, middle), low), floats)) in sums.zip(floats.chunks(CHUNK_STEPS)).enumerate() {
-            // Slices of equal length let the compiler remove the bounds checks.
-            let len = floats.len();
-            let (high, middle, low) = (&mut high[..len], &mut middle[..len], &mut low[..len]);
-            let errors = &mut errors[..len];
-            for i in 0..len {
-                let value = if is_absent(floats[i]) { 0.0 } else { floats[i] };
-                let (sum, error) = two_sum(high[i], value);
-                high[i] = sum;
-                let (sum, error) = two_sum(middle[i], error);
-                middle[i] = sum;
-                errors[i] = error;
+
+        for (first, floats) in (0..).step_by(CHUNK_STEPS).zip(floats.chunks(CHUNK_STEPS)) {
+            let errors = &mut errors[..floats.len()];
+            for ((high, error), value) in self.high[first..].iter_mut().zip(&mut *errors).zip(floats) {
+                (*high, *error) = two_sum(*high, if is_absent(*value) { 0.0 } else { *value });
             }
-            // Two accumulators are usually enough for values of similar magnitude.
-            if errors.iter().fold(false, |any, error| any | (*error != 0.0)) {
-                for i in 0..len {
-                    (low[i], errors[i]) = two_sum(low[i], errors[i]);
+
+            // Sums of integers need one accumulator, and two are usually enough for values of similar magnitude.
+            let has_error = |errors: &[f64]| errors.iter().fold(false, |any, error| any | (*error != 0.0));
+            for sums in [&mut self.middle, &mut self.low] {
+                if !has_error(errors) {
+                    break;
                 }
-                let nonzero = errors.iter().enumerate().filter(|(_, error)| **error != 0.0);
-                residual_errors.extend(nonzero.map(|(i, error)| (chunk * CHUNK_STEPS + i, *error)));
+                sums.resize(steps, 0.0);
+                for (sum, error) in sums[first..].iter_mut().zip(&mut *errors) {
+                    (*sum, *error) = two_sum(*sum, *error);
+                }
+            }
+
+            if !self.low.is_empty() {
+                let nonzero = (first..).zip(errors).filter(|(_, error)| **error != 0.0);
+                nonzero.for_each(|(step, error)| self.residual_at(step).add_part(*error));
             }
         }
-        residual_errors.into_iter().for_each(|(step, error)| self.residual_at(step).add_part(error));
+    }
+
+    /// Returns the low, middle and high accumulator at `step`.
+    #[inline]
+    fn parts(&self, step: usize) -> [f64; 3] {
+        [&self.low, &self.middle, &self.high].map(|sums| sums.get(step).copied().unwrap_or(0.0))
     }
 
     /// Merges sums that were computed on the same grid.
@@ -136,8 +144,7 @@ impl ColumnSums {
 
     /// Returns the exact sum of the floats at `step`.
     pub(crate) fn sum(&self, step: usize) -> ExactSum {
-        let parts = [self.low[step], self.middle[step], self.high[step]];
-        let mut sum = ExactSum::from_parts(self.flags[step], parts);
+        let mut sum = ExactSum::from_parts(self.flags[step], self.parts(step));
         if let Some(residual) = self.residuals.get(&(step as u32)) {
             sum.merge(residual);
         }
@@ -146,12 +153,13 @@ impl ColumnSums {
 
     /// Returns [`ColumnSums::sum`], rounded. The sum usually consists of only two floats, so a single
     /// addition rounds it correctly.
+    #[inline]
     pub(crate) fn value(&self, step: usize) -> f64 {
-        let is_two_floats = self.low[step] == 0.0
-            && self.residuals.is_empty()
-            && self.flags[step] == ExactSum::ORDINARY_FLAGS;
+        let [low, middle, high] = self.parts(step);
+        let is_two_floats =
+            low == 0.0 && self.residuals.is_empty() && self.flags[step] == ExactSum::ORDINARY_FLAGS;
         // Adding 0.0 turns a negative zero into a positive zero.
-        if is_two_floats { self.high[step] + self.middle[step] + 0.0 } else { self.sum(step).value() }
+        if is_two_floats { high + middle + 0.0 } else { self.sum(step).value() }
     }
 
     /// Returns whether no float has been added at `step`.
@@ -162,12 +170,16 @@ impl ColumnSums {
     /// Appends the encoded sums to `out`.
     pub(crate) fn encode(&self, out: &mut Writer<'_>) {
         out.u64(self.len() as u64);
-        self.counts.iter().for_each(|count| out.u64(*count));
+        if self.counts.iter().fold(0, |bits, count| bits | count) < MIN_TWO_BYTE_VARINT {
+            out.raw(&Vec::from_iter(self.counts.iter().map(|count| *count as u8)));
+        } else {
+            self.counts.iter().for_each(|count| out.u64(*count));
+        }
         out.raw(&self.flags);
         out.f64s(&self.high);
-        // Omit accumulators that are all zero. Sums of integers use only `high`.
+        // Omit the accumulators that were never needed. Sums of integers use only `high`.
         for sums in [&self.middle, &self.low] {
-            let is_used = sums.iter().any(|sum| *sum != 0.0);
+            let is_used = !sums.is_empty();
             out.u8(u8::from(is_used));
             if is_used {
                 out.f64s(sums);
@@ -186,11 +198,17 @@ impl ColumnSums {
     /// [`CodecError`] if the input is truncated or invalid.
     pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let steps = input.count(10)?;
-        let counts = (0..steps).map(|_| input.u64()).collect::<Result<_, _>>()?;
+        let counts = if input.rest()[..steps].iter().fold(0, |bits, byte| bits | u64::from(*byte))
+            < MIN_TWO_BYTE_VARINT
+        {
+            input.raw(steps)?.iter().map(|count| u64::from(*count)).collect()
+        } else {
+            (0..steps).map(|_| input.u64()).collect::<Result<_, _>>()?
+        };
         let flags = input.raw(steps)?.to_vec();
         let high = decode_sums(input, steps)?;
         let decode_optional = |input: &mut Reader<'_>| match input.u8()? {
-            0 => Ok(vec![0.0; steps]),
+            0 => Ok(Vec::new()),
             _ => decode_sums(input, steps),
         };
         let (middle, low) = (decode_optional(input)?, decode_optional(input)?);

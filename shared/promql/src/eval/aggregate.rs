@@ -199,10 +199,13 @@ fn is_order_independent(op: AggregateOp) -> bool {
     matches!(op, Op::Sum | Op::Avg | Op::Count | Op::Min | Op::Max | Op::Group | Op::Stddev | Op::Stdvar)
 }
 
-/// Returns whether `expr` is an instant selector, or a function over a single range selector.
+/// Returns whether `expr` is an instant selector or a function over one range selector, possibly combined with a number.
 fn is_single_read(expr: &Expr) -> bool {
     match &expr.without_parens().kind {
         ExprKind::VectorSelector(_) => true,
+        ExprKind::Binary(binary) => {
+            matches!(binary.rhs.kind, ExprKind::Number(_)) && is_single_read(&binary.lhs)
+        }
         ExprKind::Call(call) => {
             let is_range = |arg: &Expr| matches!(arg.without_parens().kind, ExprKind::MatrixSelector(_));
             call.args.iter().any(is_range) && expr.selectors().len() == 1

@@ -310,27 +310,33 @@ fn fill_latest_floats(
     lookback_ms: i64,
     out: &mut [f64],
 ) {
-    let (t_ms, floats) = (&points.t_ms[..], &points.floats[..]);
-    let (mut next, mut stride) = (0usize, 0usize);
+    let t_ms = &points.t_ms[..];
+    let floats = &points.floats[..t_ms.len()];
+    let mut next = 0usize;
+    let mut stride = 0;
+
     for (now, out) in times.zip(out) {
-        // Samples are usually evenly spaced, so first try to advance by as many samples as in the previous
-        // step.
-        let previous = next;
-        if t_ms.get((next + stride).wrapping_sub(1)).is_some_and(|t_ms| *t_ms <= now) {
-            next += stride;
+        // Samples are usually evenly spaced, so first try to advance by as many samples as in the previous step.
+        let guess = (next + stride).wrapping_sub(1);
+        let is_latest = t_ms.get(guess).is_some_and(|t_ms| *t_ms <= now)
+            && t_ms.get(guess + 1).is_some_and(|t_ms| *t_ms > now);
+        if !is_latest {
+            stride = count_until(&t_ms[next..], now);
         }
-        while t_ms.get(next).is_some_and(|t_ms| *t_ms <= now) {
-            next += 1;
-        }
-        stride = next - previous;
+        next += stride;
+
         let index = next.wrapping_sub(1);
-        if let (Some(t_ms), Some(value)) = (t_ms.get(index), floats.get(index))
-            && *t_ms > now.saturating_sub(lookback_ms)
-            && !is_stale(*value)
-        {
-            *out = *value;
+        // A stale marker equals `ABSENT`.
+        if t_ms.get(index).is_some_and(|t_ms| *t_ms > now.saturating_sub(lookback_ms)) {
+            *out = floats[index];
         }
     }
+}
+
+/// Returns the number of leading timestamps up to `until_ms`.
+#[cold]
+fn count_until(t_ms: &[i64], until_ms: i64) -> usize {
+    t_ms.iter().take_while(|t_ms| **t_ms <= until_ms).count()
 }
 
 pub(super) fn remove_stale_markers(mut points: SeriesPoints) -> SeriesPoints {
