@@ -38,9 +38,9 @@ impl CacheWeight for BlockMinuteCounts {
 
 /// The decompressed column frames of a block. Reading them needs exclusive access, so a scan takes them out of the cache
 /// and puts them back afterwards.
-pub(crate) struct CachedColumns(pub(crate) Mutex<DecompressedColumns>);
+pub(crate) struct CachedLogColumns(pub(crate) Mutex<DecompressedColumns>);
 
-impl CacheWeight for CachedColumns {
+impl CacheWeight for CachedLogColumns {
     fn weight(&self) -> usize {
         self.0.lock().iter().flatten().map(|column| column.memory_bytes()).sum()
     }

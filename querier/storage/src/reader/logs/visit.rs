@@ -15,7 +15,7 @@ use crate::log_block::{
     BlockMatcher, FieldPairs, FieldReader, LineLengths, LineReader, MatchResult, PatternCache, RowTimes,
     StreamSummary, TemplateFieldCache, line_as_str, line_pattern,
 };
-use crate::logs::cache::CachedColumns;
+use crate::logs::cache::CachedLogColumns;
 use crate::logs::query::wants_pattern;
 use crate::logs::{LogDeleteFilter, LogsQuery, LogsVisitor, RecordInfo, RecordRun};
 use crate::{Error, StoreReader};
@@ -42,7 +42,7 @@ impl StoreReader {
                 BlockScanner::new(query, block, (row_times, texts), field_cache, visitor.supports_runs())?;
 
             let cache_key = self.column_cache_key(query, block);
-            if let Some(cached) = cache_key.and_then(|key| self.core.cache.get::<CachedColumns>(key)) {
+            if let Some(cached) = cache_key.and_then(|key| self.core.cache.get::<CachedLogColumns>(key)) {
                 let columns = std::mem::take(&mut *cached.0.lock());
                 scanner.lines.reuse_columns(columns)?;
             }
@@ -53,7 +53,7 @@ impl StoreReader {
             if let Some(key) = cache_key.filter(|_| is_sparse_read) {
                 let columns = scanner.lines.into_columns()?;
                 if columns.iter().any(Option::is_some) {
-                    self.core.cache.put(key, Arc::new(CachedColumns(Mutex::new(columns))));
+                    self.core.cache.put(key, Arc::new(CachedLogColumns(Mutex::new(columns))));
                 }
             }
             Ok(())
