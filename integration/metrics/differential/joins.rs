@@ -26,19 +26,22 @@ const FLAGS: [&str; 3] = ["--retention=0", "--own-telemetry=false", "--proxy-ena
 const LOW_MEMORY_FLAG: &str = "--memory-limit=256MiB";
 
 /// Queries whose errors or annotations a careless pushdown would lose.
-const FIXED_QUERIES: [&str; 10] = [
+const FIXED_QUERIES: [&str; 12] = [
     "sum by (kind) (memory * on (namespace, pod) group_left (kind) pod_info)",
     "sum by (pod) (memory)",
     // The duplicates have no match on the other side.
     r#"sum(memory{namespace="n1"} * on (pod) group_left (kind) repeated_info)"#,
     // The results that collide come from different shards.
     "count(replicated * on (pod) group_left (instance) pod_info)",
+    "count(measured * on (pod) group_left pod_info)",
     r#"sum by (job) (memory * on (pod) group_left (job) pod_info{workload="w3"})"#,
     r#"sum(rate(memory[10m]) * on (pod) group_left pod_info{workload="none"})"#,
     "sum(cpu_total * on (pod) group_left rate(pod_info[10m]))",
     "max(latency * on (pod) group_left pod_info)",
     "sum by (kind) (latency * on (pod) group_left (kind) pod_info)",
     r#"memory / on (pod) pod_info{workload="w4"}"#,
+    // Only a result of this size stays sparse.
+    r#"latency or pod_info or label_replace(memory, "copy", "a", "", "") or label_replace(memory, "copy", "b", "", "")"#,
 ];
 const MANY_SIDES: [&str; 6] = [
     "memory",
@@ -119,6 +122,7 @@ fn pod_series(
     if workload == 2 && scrapes.start > SCRAPES / 2 {
         for instance in ["a", "b"] {
             add("replicated", &[("job", "replica"), ("instance", instance)], one);
+            add("measured", &[("__unit__", instance)], one);
         }
     }
     series
@@ -154,7 +158,7 @@ fn random_query(rng: &mut StdRng) -> String {
 async fn request(client: &TestClient, path: &str, query: &str, stats: &str) -> Result<Value> {
     let start = START_S.to_string();
     let end = (START_S + SCRAPES * SCRAPE_INTERVAL_S).to_string();
-    let parameters = [("query", query), ("start", &start), ("end", &end), ("step", "300"), ("stats", stats)];
+    let parameters = [("query", query), ("start", &start), ("end", &end), ("step", "240"), ("stats", stats)];
 
     let mut response: Value = serde_json::from_str(&client.post_form(path, &parameters).await?.text())?;
     if let Some(data) = response.get_mut("data").and_then(Value::as_object_mut) {
@@ -193,7 +197,7 @@ async fn slices_and_join_pushdown_change_no_response() -> Result<()> {
     for (name, client) in &systems[1..] {
         let choices = |query| explain_choices(client, query);
         ensure!(choices(FIXED_QUERIES[0]).await? == ["operand", "slices"].map(String::from).into(), "{name}");
-        ensure!(choices(FIXED_QUERIES[4]).await? == ["keys"].map(String::from).into(), "{name}");
+        ensure!(choices(FIXED_QUERIES[5]).await? == ["keys"].map(String::from).into(), "{name}");
     }
 
     let rng = &mut StdRng::seed_from_u64(SEED);

@@ -30,7 +30,7 @@ use tricord_wire::ErrorKind;
 
 use super::Error;
 use super::limit::{LimitCutoff, truncate_to_live_series};
-use join_operand::JoinOperand;
+use join_operand::EncodedOperand;
 use series_limit::run_with_series_limit;
 use tricord_storage::{SeriesPartition, StoreReader};
 
@@ -214,7 +214,7 @@ pub(crate) struct PreparedFragment {
     max_partition_bytes: u64,
     /// See [`PromqlFragment::max_slice_bytes`].
     max_slice_bytes: u64,
-    operand: JoinOperand,
+    operand: EncodedOperand,
 }
 
 impl PreparedFragment {
@@ -251,7 +251,7 @@ impl PreparedFragment {
             series_limit: fragment.series_limit,
             max_partition_bytes,
             max_slice_bytes: fragment.max_slice_bytes,
-            operand: JoinOperand::new(fragment.operand.clone()),
+            operand: EncodedOperand::new(fragment.operand.clone()),
         })
     }
 
@@ -357,11 +357,6 @@ impl PreparedFragment {
                 }
                 has_split = true;
                 continue;
-            }
-
-            // Only the proxy can tell which error of a join comes first.
-            if operand.is_some() && matches!(result, Err(EvalError::Execution(_))) {
-                return Ok(self.stopped_partial(FragmentStats::default()));
             }
 
             let (groups, annotations, stats) = result.map_err(|error| storage.map_error(&error))?;

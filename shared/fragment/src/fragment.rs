@@ -209,13 +209,12 @@ pub struct PromqlFragment {
     /// The aggregation to apply to the resulting series, if any.
     pub aggregate: Option<AggregateSpec>,
     /// If the values of the result need more bytes than this, or the read is much larger than memory allows, the data node
-    /// stops and returns an empty, truncated partial. The proxy then asks for a shorter range. 0 is unlimited, and older
+    /// stops and returns an empty, truncated partial. The proxy then requests a shorter range. 0 is unlimited, and older
     /// releases ignore this field.
     #[serde(default, skip_serializing_if = "is_default")]
     pub max_slice_bytes: u64,
     /// Unless this is empty, the root of the expression is a many-to-one join, and this is an encoded partial with the
-    /// columns of its "one" side. If the data node cannot join them, it returns an empty, truncated partial. Requires
-    /// cluster format level 7.
+    /// columns of its "one" side. Requires cluster format level 7.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "serde_bytes")]
     pub operand: Vec<u8>,
 }

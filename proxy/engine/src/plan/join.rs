@@ -126,7 +126,8 @@ impl JoinFinder<'_> {
             return None;
         }
 
-        let key_labels = matching.labels.iter().filter(|name| matching.on && can_narrow(subplan, name));
+        let can_narrow = matching.on && narrowable_selector(&mut subplan.expr.clone(), subplan).is_some();
+        let key_labels = matching.labels.iter().filter(|name| can_narrow && keeps_label(subplan, name));
         let key_labels: Vec<String> = key_labels.cloned().collect();
         let aggregation = aggregation.and_then(|(node, path_len)| {
             JoinAggregation::new(node, self.path[..path_len].to_vec(), (binary, pos), (id, subplan))
@@ -170,7 +171,7 @@ impl DeferredJoin {
         }
 
         let mut narrowed = subplan.clone();
-        narrowable_selector(&mut narrowed.expr)?.matchers.extend(matchers);
+        narrowable_selector(&mut narrowed.expr, subplan)?.matchers.extend(matchers);
         narrowed.fragment.expr = narrowed.expr.to_string();
         Some(narrowed)
     }
@@ -236,8 +237,8 @@ fn with_many_side(join: &Binary, pos: Pos, many: &Expr) -> Expr {
 }
 
 /// Returns whether a matcher on a label removes exactly those results of a subplan whose label does not satisfy it.
-fn can_narrow(subplan: &Subplan, name: &str) -> bool {
-    let keeps_label = match (&subplan.merge_strategy, &subplan.fragment.aggregate) {
+fn keeps_label(subplan: &Subplan, name: &str) -> bool {
+    let is_kept = match (&subplan.merge_strategy, &subplan.fragment.aggregate) {
         (MergeStrategy::Concatenate { .. }, _) => true,
         (MergeStrategy::States, Some(AggregateSpec { op, grouping, .. })) => {
             // The other aggregations report the histograms that they ignore.
@@ -246,15 +247,17 @@ fn can_narrow(subplan: &Subplan, name: &str) -> bool {
         }
         _ => false,
     };
-    keeps_label && !is_metric_schema_label(name) && narrowable_selector(&mut subplan.expr.clone()).is_some()
+    is_kept && !is_metric_schema_label(name)
 }
 
 /// Returns the selector of an expression that is a selector of one metric, or the rate of a counter. Other expressions can
 /// fail or have an annotation because of an ordinary series that the join then drops.
-fn narrowable_selector(expr: &mut Expr) -> Option<&mut VectorSelector> {
+fn narrowable_selector<'e>(expr: &'e mut Expr, subplan: &Subplan) -> Option<&'e mut VectorSelector> {
     let selector = match &mut expr.kind {
-        ExprKind::Paren(inner) => return narrowable_selector(inner),
+        ExprKind::Paren(inner) => return narrowable_selector(inner, subplan),
         ExprKind::VectorSelector(selector) => selector,
+        // A rate then warns about overlapping start timestamps.
+        _ if subplan.fragment.start_timestamps => return None,
         ExprKind::Call(call)
             if matches!(call.func, Function::Rate | Function::Irate | Function::Increase) =>
         {

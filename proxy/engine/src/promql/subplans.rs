@@ -7,7 +7,7 @@ use std::time::Instant;
 use futures::future::try_join_all;
 use serde::Serialize;
 use tricord_fragment::{FragmentBody, Partial, PartialBody};
-use tricord_promql::ast::Expr;
+use tricord_promql::ast::{Expr, ExprKind};
 use tricord_promql::eval::{
     AnnotationCollector, EvalOptions, StepSamples, evaluate_unrendered, has_duplicate_matches, reduce_operand,
 };
@@ -57,6 +57,14 @@ pub(super) struct FetchedSlice {
     pub(super) results: SubplanResults,
 }
 
+/// The end of one round of subplans.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RoundOutcome {
+    Complete,
+    /// A data node has found the slice too large.
+    Stopped,
+}
+
 /// A join whose first side has been evaluated.
 struct PreparedJoin {
     join: DeferredJoin,
@@ -80,7 +88,8 @@ pub(super) async fn fetch_slice(
 
     let joins = if can_push_down_joins(query) { find_deferred_joins(&output.plan) } else { Vec::new() };
     let first = (0..subplan_count).filter(|id| joins.iter().all(|join| join.subplan != *id));
-    if !run_subplans(query, first.collect(), &mut slice.results, output).await?.is_empty() {
+    if run_subplans(query, &Vec::from_iter(first), &mut slice.results, output).await? == RoundOutcome::Stopped
+    {
         return Ok(None);
     }
     if joins.is_empty() {
@@ -93,18 +102,19 @@ pub(super) async fn fetch_slice(
     deferred.iter().for_each(|id| output.subplans[*id].join = Some(JoinStrategy::Proxy));
     prepared.iter().for_each(|join| join.choose_subplan(&originals, output));
 
-    let mut stopped = run_subplans(query, deferred, &mut slice.results, output).await?;
+    let earlier_samples = output.counted_samples;
+    let mut outcome = run_subplans(query, &deferred, &mut slice.results, output).await;
 
-    // If the data nodes cannot join, the proxy does. It also reports the errors of a join.
-    let mut retried = Vec::new();
-    for join in prepared.iter_mut().filter(|join| stopped.contains(&join.join.subplan)) {
-        if join.joined.take().is_some() {
+    // If the data nodes cannot join, the proxy does. Only it can determine which error of a join comes first.
+    if matches!(outcome, Err(Error::Execution(_))) && prepared.iter().any(|join| join.joined.is_some()) {
+        for join in &mut prepared {
+            join.joined = None;
             join.choose_subplan(&originals, output);
-            retried.push(join.join.subplan);
         }
+        output.counted_samples = earlier_samples;
+        outcome = run_subplans(query, &deferred, &mut slice.results, output).await;
     }
-    stopped.retain(|id| !retried.contains(id));
-    if !stopped.is_empty() || !run_subplans(query, retried, &mut slice.results, output).await?.is_empty() {
+    if outcome? == RoundOutcome::Stopped {
         return Ok(None);
     }
 
@@ -123,13 +133,13 @@ fn can_push_down_joins(query: &PreparedQuery<'_>) -> bool {
         && !options.count_steps
 }
 
-/// Runs some subplans of `output.plan`, and stores their results. Returns the IDs of those that a data node has stopped.
+/// Runs some subplans of `output.plan`, and stores their results.
 async fn run_subplans(
     query: &PreparedQuery<'_>,
-    ids: Vec<usize>,
+    ids: &[usize],
     results: &mut SubplanResults,
     output: &mut QueryResult,
-) -> Result<Vec<usize>, Error> {
+) -> Result<RoundOutcome, Error> {
     let started = Instant::now();
     let context = query.context_after(output);
     let runs = ids.iter().map(|id| async {
@@ -146,23 +156,22 @@ async fn run_subplans(
     let scattered = try_join_all(runs).await?;
     output.timings.scatter += started.elapsed();
 
-    let mut stopped = Vec::new();
+    let mut partials = scattered.iter().flat_map(|response| &response.partials);
+    let is_stopped = partials.any(|partial| partial.truncated);
+
     let mut complete = Vec::new();
     let mut bytes = 0;
-    for (id, mut response) in ids.into_iter().zip(scattered) {
+    for (id, mut response) in ids.iter().copied().zip(scattered) {
         let subplan = output.plan.subplans[id].clone();
-        let is_stopped = response.partials.iter().any(|partial| partial.truncated);
-        output.absorb_costs(&mut response, !is_stopped && !context.limits.exempts_pushdown);
+        output.absorb_costs(&mut response, !context.limits.exempts_pushdown);
 
         bytes += response.calls.iter().map(|call| call.bytes).sum::<u64>();
         let step_samples = sum_step_samples(&subplan, &response.calls);
         output.subplans[id].calls.append(&mut response.calls);
-
-        if is_stopped {
-            stopped.push(id);
-        } else {
-            complete.push((id, subplan, response.partials, step_samples));
-        }
+        complete.push((id, subplan, response.partials, step_samples));
+    }
+    if is_stopped {
+        return Ok(RoundOutcome::Stopped);
     }
     output.check_absent(&query.request.expr)?;
     output.check_samples(context.limits.max_samples)?;
@@ -182,7 +191,7 @@ async fn run_subplans(
     }
     output.timings.merge += started.elapsed();
 
-    Ok(stopped)
+    Ok(RoundOutcome::Complete)
 }
 
 /// Returns the samples per step, summed over all data nodes, or `None` if the fragment does not count them.
@@ -270,6 +279,9 @@ impl PreparedJoin {
         let Self { join, operand, annotations, joined, .. } = self;
         if let Some(aggregation) = join.aggregation.filter(|_| joined.is_some()) {
             replace_node(&mut slice.rest, &aggregation.path, aggregation.leaf);
+        } else if matches!(join.operand.without_parens().kind, ExprKind::Remote(_)) {
+            // The leaf of the operand provides its series and annotations again.
+            return AnnotationCollector::default();
         } else {
             let leaf = remote_leaf(&join.operand, operand_id, Vec::new());
             replace_node(&mut slice.rest, &join.operand_path, leaf);

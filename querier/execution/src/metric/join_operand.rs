@@ -9,13 +9,13 @@ use tricord_promql::eval::BroadcastOperand;
 use crate::{Error, invalid};
 
 /// An operand that the first worker decodes, so that the thread of the request is not blocked.
-pub(super) struct JoinOperand {
+pub(super) struct EncodedOperand {
     /// Empty if the fragment has no operand.
     encoded: Vec<u8>,
     decoded: OnceLock<Result<BroadcastOperand, String>>,
 }
 
-impl JoinOperand {
+impl EncodedOperand {
     pub(super) fn new(encoded: Vec<u8>) -> Self {
         Self { encoded, decoded: OnceLock::new() }
     }

@@ -60,8 +60,7 @@ impl BroadcastOperand {
         Self { by_signature }
     }
 
-    /// Returns the series that match any of `many`. Fails if the join would overwrite a label, because a series on
-    /// another shard may differ in only that label.
+    /// Returns the series that match any of `many`. Fails if one of those [may collide](may_collide) with another series.
     fn find_matches(&self, many: &[SeriesColumn], matching: &VectorMatching) -> Result<Vec<SeriesColumn>> {
         let mut seen = HashSet::with_hasher(foldhash::fast::RandomState::default());
         let mut matches = Vec::new();
@@ -71,10 +70,8 @@ impl BroadcastOperand {
             else {
                 continue;
             };
-            if let Some(name) = matching.include.iter().find(|name| column.labels.get(name).is_some()) {
-                return Err(EvalError::Execution(format!(
-                    "a data node cannot overwrite the label {name} in a join"
-                )));
+            if may_collide(&column.labels, matching) {
+                return Err(EvalError::Execution("this join must be evaluated in the proxy".to_owned()));
             }
             if seen.insert(key) {
                 matches.extend_from_slice(group);
@@ -82,6 +79,14 @@ impl BroadcastOperand {
         }
         Ok(matches)
     }
+}
+
+/// Returns whether a series on another shard may differ in only a label that the join overwrites or drops. The series of one job
+/// and instance are on one shard, and so are those that differ in only their names.
+fn may_collide(labels: &Labels, matching: &VectorMatching) -> bool {
+    let has = |name: &str| labels.get(name).is_some();
+    let has_target = has("job") && has("instance");
+    matching.include.iter().any(|name| has(name)) || (!has_target && (has("__type__") || has("__unit__")))
 }
 
 impl RemotePartResults for BroadcastOperand {
