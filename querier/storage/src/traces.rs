@@ -23,7 +23,6 @@ pub(crate) mod flush;
 pub(crate) mod long_spans;
 mod merge;
 pub(crate) mod operations;
-pub(crate) mod partial_block;
 mod query;
 pub(crate) mod request_summary;
 pub(crate) mod rollup;

@@ -15,7 +15,7 @@ use crate::Error;
 use crate::block::integers::zigzag_decode;
 
 /// Integers up to this value, such as span kinds and HTTP status codes, can be their own codes.
-pub(super) const MAX_INTEGER_CODE: u64 = 1023;
+const MAX_INTEGER_CODE: u64 = 1023;
 
 /// A set of columns whose sections are decompressed on first access.
 #[derive(Debug)]

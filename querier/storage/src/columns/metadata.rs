@@ -6,6 +6,7 @@
 //! planes). A shape is the list of names that a row has. The values of a name are in a
 //! [column frame](super::column_frame).
 
+mod compact_column;
 mod shared_text;
 
 use std::collections::HashMap;
@@ -20,10 +21,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::check_version;
 use super::column_frame::{ColumnFrameWriter, LazyColumn, read_column};
-use super::decode::{ColumnReader, MAX_INTEGER_CODE};
+use super::decode::ColumnReader;
 use super::frame_builder::{Compression, FrameBuilder, byte_width};
 use super::row_index::RowIndex;
 use crate::Error;
+pub(crate) use compact_column::CompactColumn;
 pub(crate) use shared_text::ColumnValue;
 
 const VERSION: u8 = 1;
@@ -161,12 +163,6 @@ impl<'a> MetadataReader<'a> {
     /// Selects the rows that will be read next.
     pub fn seek(&mut self, rows: Range<usize>) {
         self.row_index.seek(rows);
-    }
-
-    /// Returns whether a column has few enough distinct values that decoding all of them is cheap.
-    pub(crate) fn has_few_values(&mut self, name_index: usize) -> Result<bool, Error> {
-        let codes = self.columns[name_index].open()?.value_codes(0)?;
-        Ok(codes.into_iter().max().is_some_and(|code| u64::from(code) <= MAX_INTEGER_CODE))
     }
 
     /// Returns the first value for the index of a name in each of the ascending `rows`.

@@ -75,7 +75,6 @@ pub(crate) enum CacheKeyKind {
     /// Traces of a segment or generation that may repeat the spans of earlier ones.
     RepeatedTraces = 15,
     SpanBlockIndex = 30,
-    SpanBlockPrefix = 31,
     /// The first block of a window whose spans differ from the counts in its roll-up, if there is one.
     RollupMismatch = 16,
     /// The span blocks of a small window.

@@ -128,26 +128,19 @@ impl<'a> GenerationReader<'a> {
         })
     }
 
-    fn duration_ms(&self) -> i64 {
-        self.context.window_len_ms.saturating_mul(i64::from(self.manifest_entry.window_count))
-    }
-
-    /// Returns the error for a generation that was removed or replaced during the read.
-    pub(crate) fn removed_error(&self) -> Error {
-        let until = format_timestamp(self.window_ms.saturating_add(self.duration_ms()));
-        Error::Removed { shard: self.shard, from: format_timestamp(self.window_ms), until }
-    }
-
     pub(crate) fn report_corruption(&self, reason: String) -> Error {
+        let duration_ms =
+            self.context.window_len_ms.saturating_mul(i64::from(self.manifest_entry.window_count));
         let shards = self.context.shards;
         if shards.is_some_and(|shards| !shards.is_live(self.shard, self.window_ms, &self.manifest_entry)) {
-            return self.removed_error();
+            let until = format_timestamp(self.window_ms.saturating_add(duration_ms));
+            return Error::Removed { shard: self.shard, from: format_timestamp(self.window_ms), until };
         }
         self.context.corruptions.record_corruption(
             self.shard,
             self.window_ms,
             &self.manifest_entry,
-            self.duration_ms(),
+            duration_ms,
             reason,
         )
     }

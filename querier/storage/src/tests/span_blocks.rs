@@ -140,39 +140,6 @@ fn scan_selects_the_rows_or_traces_of_one_service() {
 }
 
 #[test]
-fn scan_of_one_service_reads_a_cached_block_only_for_its_values() {
-    // The window has too many spans for the cache of small windows.
-    let mut spans = Vec::new();
-    for trace in 1..=250u8 {
-        let service = if trace <= 2 { "pay" } else { "shop" };
-        spans.extend((1..=9u8).map(|id| service_span(service, trace, id)));
-    }
-
-    let node = TestNode::new();
-    node.write(SHARD.0, Batch { spans: spans.clone(), ..Batch::default() });
-    node.store().flush().unwrap();
-
-    let predicate = BlockPredicate::new([("service.name", "pay")]).with_service(Some("pay")).span_local(true);
-    for reads_files in [true, false] {
-        let reader = node.reader();
-        let mut row_count = 0;
-        let visit = &mut |span_batch: SpanBatch<'_>, _: &TraceLocator<'_>| {
-            let SpanBatch::Block(block) = span_batch else { panic!("expected a block") };
-            row_count += block.rows();
-            Ok(ControlFlow::Continue(()))
-        };
-
-        reader.scan_span_batches((0, u64::MAX / 2), 0, &predicate, visit).unwrap();
-        assert_eq!(row_count, 18);
-        assert_eq!(reader.has_attempted_file_read(), reads_files);
-    }
-
-    let mut found = scan_blocks(&node, &predicate, |block| block.into_spans().unwrap()).concat();
-    found.sort_by_key(|span| (span.trace_id, span.span_id));
-    assert_eq!(found, &spans[..18]);
-}
-
-#[test]
 fn small_tenants_do_not_repeat_common_text_on_disk() {
     // The scope is incompressible on its own.
     let scope: Bytes =

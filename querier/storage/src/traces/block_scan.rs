@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use super::block::{BlockIndex, BlockPredicate, EncodedBlock};
-use super::partial_block::{BLOCK_IDENTITY_BYTES, BlockPrefix, DeferredBlock, PartialBlock};
 use super::segment::IndexedBlock;
 use super::spans::{self, StoredBlock};
 use crate::Error;
@@ -19,18 +18,12 @@ pub(crate) const SPANS_PER_INDEX_LOOKUP: u64 = 64;
 const MAX_CACHED_SPANS: u64 = 2048;
 /// A window's blocks are not cached if they exceed this size.
 const MAX_CACHED_BYTES: usize = 128 << 10;
+/// The number of leading bytes that identify a block, together with its length. A snapshot can replace a block during
+/// a query. These bytes include the time bounds and, unless the block has weights, the checksum of the headers.
+const BLOCK_IDENTITY_BYTES: usize = 64;
 
 /// Receives a block, and returns whether to continue.
-pub(crate) type BlockVisitor<'v> = &'v mut dyn FnMut(PartialBlock<'_>) -> Result<bool, Error>;
-
-/// The data that a scan keeps in the read cache. Each level includes the previous one.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum BlockCaching {
-    Nothing,
-    Indexes,
-    /// The headers and IDs of blocks. They would only evict indexes if the visitor reads each entire block anyway.
-    Prefixes,
-}
+pub(crate) type BlockVisitor<'v> = &'v mut dyn FnMut(StoredBlock<'_>) -> Result<bool, Error>;
 
 /// A scan of one window of a generation.
 pub(crate) struct BlockScan<'a> {
@@ -39,7 +32,7 @@ pub(crate) struct BlockScan<'a> {
     /// The average number of spans in the generation's windows.
     pub(crate) window_spans: u64,
     pub(crate) predicate: &'a BlockPredicate,
-    pub(crate) caching: BlockCaching,
+    pub(crate) caches_indexes: bool,
     pub(crate) is_in_range: &'a dyn Fn(&[u8]) -> Result<bool, Error>,
 }
 
@@ -65,39 +58,18 @@ impl BlockScan<'_> {
 
         let Some(numbers) = candidates else { return self.visit_section(reader, KeySection::Spans, visit) };
         for number in numbers {
-            if !reader.attribute_corruption(self.visit_candidate(reader, number, visit))? {
+            let bytes = reader.required_block(keys::DATA, KeySection::Spans, number)?;
+            if !reader.attribute_corruption(self.visit_block(
+                reader,
+                KeySection::Spans,
+                number,
+                &bytes,
+                visit,
+            ))? {
                 break;
             }
         }
         Ok(())
-    }
-
-    /// Visits a block by its number. A query about one service uses the block's cached prefix, or caches it.
-    fn visit_candidate(
-        &self,
-        reader: &GenerationReader<'_>,
-        number: u32,
-        visit: BlockVisitor<'_>,
-    ) -> Result<bool, Error> {
-        // The key is built before the block is read, so that a snapshot installation invalidates it.
-        let uses_prefix = self.caching == BlockCaching::Prefixes && self.predicate.is_single_service();
-        let key = uses_prefix
-            .then(|| reader.cache_key(CacheKeyKind::SpanBlockPrefix).number(u64::from(number)).finish());
-
-        if let Some(deferred) = key.and_then(|key| DeferredBlock::from_cache(reader, number, key)) {
-            let block = deferred.as_partial();
-            return if (self.is_in_range)(block.prefix.bytes)? { visit(block) } else { Ok(true) };
-        }
-
-        let bytes = reader.required_block(keys::DATA, KeySection::Spans, number)?;
-        self.visit_block(reader, KeySection::Spans, number, &bytes, &mut |block| {
-            if let Some((key, index)) = key.zip(block.prefix.index)
-                && index.is_selective(self.predicate)
-            {
-                reader.cache.put(key, Arc::new(BlockPrefix::new(&bytes, index)));
-            }
-            visit(block)
-        })
     }
 
     fn visit_section(
@@ -124,12 +96,8 @@ impl BlockScan<'_> {
             return Ok(true);
         }
 
-        let index = if self.caching >= BlockCaching::Indexes {
-            reader.block_index(section, number, bytes)?
-        } else {
-            None
-        };
-        visit(StoredBlock { bytes, index: index.as_ref() }.into())
+        let index = if self.caches_indexes { reader.block_index(section, number, bytes)? } else { None };
+        visit(StoredBlock { bytes, index: index.as_ref() })
     }
 
     /// Returns `false`, without visiting a block, if the cache cannot serve the window.
@@ -139,7 +107,7 @@ impl BlockScan<'_> {
         candidates: Option<&[u32]>,
         visit: BlockVisitor<'_>,
     ) -> Result<bool, Error> {
-        if self.caching == BlockCaching::Nothing || self.window_spans > MAX_CACHED_SPANS {
+        if !self.caches_indexes || self.window_spans > MAX_CACHED_SPANS {
             return Ok(false);
         }
 
@@ -156,9 +124,7 @@ impl BlockScan<'_> {
         for (_, block) in
             blocks.iter().filter(|(number, _)| candidates.is_none_or(|wanted| wanted.contains(number)))
         {
-            if (self.is_in_range)(&block.bytes)?
-                && !reader.attribute_corruption(visit(block.stored().into()))?
-            {
+            if (self.is_in_range)(&block.bytes)? && !reader.attribute_corruption(visit(block.stored()))? {
                 break;
             }
         }

@@ -16,9 +16,8 @@ use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::tombstone::PendingSampling;
-use crate::traces::block_scan::{BlockCaching, BlockScan, BlockVisitor};
+use crate::traces::block_scan::{BlockScan, BlockVisitor};
 use crate::traces::chunk::SpanChunk;
-use crate::traces::partial_block::PartialBlock;
 use crate::traces::segment::{SpanSegment, SpanSegments};
 use crate::traces::spans::{self, StoredBlock};
 use crate::traces::{BlockPredicate, block};
@@ -225,22 +224,9 @@ impl StoreReader {
     pub(super) fn visit_span_blocks(
         &self,
         source: &SpanSource<'_>,
-        range: (u64, u64),
-        predicate: &BlockPredicate,
-        caches_indexes: bool,
-        visit: &mut dyn FnMut(StoredBlock<'_>) -> Result<bool, Error>,
-    ) -> Result<bool, Error> {
-        let caching = if caches_indexes { BlockCaching::Indexes } else { BlockCaching::Nothing };
-        self.visit_partial_blocks(source, range, predicate, caching, &mut |block| visit(block.load()?))
-    }
-
-    /// Like [`StoreReader::visit_span_blocks`], but leaves it to the visitor to read a block whose prefix is cached.
-    pub(super) fn visit_partial_blocks(
-        &self,
-        source: &SpanSource<'_>,
         (start_ns, end_ns): (u64, u64),
         predicate: &BlockPredicate,
-        caching: BlockCaching,
+        caches_indexes: bool,
         visit: BlockVisitor<'_>,
     ) -> Result<bool, Error> {
         let is_in_range = |block: &[u8]| -> Result<bool, Error> {
@@ -251,12 +237,12 @@ impl StoreReader {
 
         let has_hidden_spans = source.sampling.has_decisions() || self.has_erased_traces(source)?;
         let mut should_continue = true;
-        let mut visit_block = |block: PartialBlock<'_>| {
-            self.bytes_read.fetch_add(block.prefix.bytes.len() as u64, Ordering::Relaxed);
+        let mut visit_block = |block: StoredBlock<'_>| {
+            self.bytes_read.fetch_add(block.bytes.len() as u64, Ordering::Relaxed);
             if !has_hidden_spans {
                 should_continue = visit(block)?;
-            } else if let Some(sampled) = block::apply_sampling(block.load()?, &source.sampling)? {
-                should_continue = visit(StoredBlock::from(sampled.as_slice()).into())?;
+            } else if let Some(sampled) = block::apply_sampling(block, &source.sampling)? {
+                should_continue = visit(sampled.as_slice().into())?;
             }
             Ok(should_continue)
         };
@@ -264,7 +250,7 @@ impl StoreReader {
         match &source.storage {
             SourceStorage::Segment(segment, _) => {
                 for block in segment.blocks.iter().filter(|block| predicate.may_match(&block.filter)) {
-                    if is_in_range(&block.bytes)? && !visit_block(block.stored().into())? {
+                    if is_in_range(&block.bytes)? && !visit_block(block.stored())? {
                         break;
                     }
                 }
@@ -276,7 +262,7 @@ impl StoreReader {
                     window_index: *window_index,
                     window_spans,
                     predicate,
-                    caching,
+                    caches_indexes,
                     is_in_range: &is_in_range,
                 };
                 scan.run(&self.generation_reader(*generation, source.handle.id), &mut visit_block)?;

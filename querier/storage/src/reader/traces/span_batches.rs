@@ -11,7 +11,6 @@ use super::range_to_ms;
 use super::source::{SourcesByWindow, SpanSource};
 use crate::Error;
 use crate::reader::StoreReader;
-use crate::traces::block_scan::BlockCaching;
 use crate::traces::{BlockPredicate, SpanBatch, SpanBlock};
 
 /// Determines whether a trace in a [`SpanBatch`] also has spans outside that batch.
@@ -183,19 +182,20 @@ impl<'a> TraceLocator<'a> {
         let unsampled = self.is_rolled_up.then(|| self.source.without_sampling());
         let source = unsampled.as_ref().unwrap_or(self.source);
 
-        reader.visit_partial_blocks(source, range, predicate, BlockCaching::Prefixes, &mut |block| {
-            if block.prefix.is_legacy() {
-                let mut spans = block.load()?.decode()?;
+        reader.visit_span_blocks(source, range, predicate, true, &mut |block| {
+            if block.is_legacy() {
+                let mut spans = block.decode()?;
                 self.boundary_traces = [spans.first(), spans.last()].map(|span| Some(span?.trace_id));
                 spans.retain(|span| span.start_ns >= horizon_ns);
                 return Ok(visit(SpanBatch::Records(&spans), self)?.is_continue());
             }
 
-            let index = block.prefix.load_index()?;
-            let Some(rows) = SpanBlock::open_matching(block, &index, predicate, range.0, horizon_ns)? else {
+            let index = block.load_index()?;
+            let Some(rows) = SpanBlock::open_matching(block.bytes, &index, predicate, range.0, horizon_ns)?
+            else {
                 return Ok(true);
             };
-            self.boundary_traces = index.boundary_traces(block.prefix.bytes);
+            self.boundary_traces = index.boundary_traces(block.bytes);
             Ok(visit(SpanBatch::Block(Box::new(rows)), self)?.is_continue())
         })
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use tricord_model::codec::Reader;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::super::partial_block::PartialBlock;
 use super::BlockIndex;
 use super::column_cache::MAX_CACHED_COLUMNS;
 use super::layout::malformed_block;
@@ -50,7 +49,7 @@ fn hash_name(name: &str) -> u16 {
 /// One query's reader of a block's columns, which is created on first use.
 pub(super) struct LazyColumnReader<'a> {
     pub(super) directory: Arc<ColumnDirectory>,
-    block: PartialBlock<'a>,
+    block: &'a [u8],
     reader: Option<MetadataReader<'a>>,
     /// The number of columns that were loaded into the index's cache. It is limited, because a query that reads
     /// all columns would only evict its own entries.
@@ -58,7 +57,7 @@ pub(super) struct LazyColumnReader<'a> {
 }
 
 impl<'a> LazyColumnReader<'a> {
-    pub(super) fn new(block: PartialBlock<'a>, directory: Arc<ColumnDirectory>) -> Self {
+    pub(super) fn new(block: &'a [u8], directory: Arc<ColumnDirectory>) -> Self {
         Self { directory, block, reader: None, cache_loads: 0 }
     }
 
@@ -74,17 +73,17 @@ impl<'a> LazyColumnReader<'a> {
             let is_selective = rows.len() < index.span_count();
             if is_selective && self.cache_loads < MAX_CACHED_COLUMNS && !cache.contains(name_index) {
                 self.cache_loads += 1;
-                cache.load(self.open()?, name_index, index.span_count())?;
+                cache.load(self.open(), name_index)?;
             }
             if let Some(column) = cache.select(name_index, rows) {
                 return Ok(column);
             }
         }
-        self.open()?.column_at(name_index, rows.iter().map(|row| *row as usize))
+        self.open().column_at(name_index, rows.iter().map(|row| *row as usize))
     }
 
-    pub(super) fn open(&mut self) -> Result<&mut MetadataReader<'a>, Error> {
-        let encoded = &self.block.load()?.bytes[self.directory.offset..];
-        Ok(self.reader.get_or_insert_with(|| self.directory.layout.clone().into_reader(encoded)))
+    pub(super) fn open(&mut self) -> &mut MetadataReader<'a> {
+        let encoded = &self.block[self.directory.offset..];
+        self.reader.get_or_insert_with(|| self.directory.layout.clone().into_reader(encoded))
     }
 }

@@ -122,11 +122,6 @@ impl BlockPredicate {
         self.service.filter(|_| self.is_span_local)
     }
 
-    /// Returns whether the query needs only the spans of one service.
-    pub(crate) fn is_single_service(&self) -> bool {
-        self.only_service().is_some()
-    }
-
     /// Returns whether the query may need spans with this context.
     pub(crate) fn may_need(&self, context: &SpanContext) -> bool {
         self.only_service().is_none_or(|service| context.service_tag.may_be(service))

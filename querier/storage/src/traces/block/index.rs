@@ -10,13 +10,12 @@ use tricord_model::TraceId;
 use tricord_model::codec::Reader;
 use tricord_model::logs::frame::{self, EncodedFrame};
 
-use super::super::partial_block::PartialBlock;
 use super::column_cache::ColumnCache;
 use super::column_directory::ColumnDirectory;
 use super::context::{ServiceTag, SpanContext};
 use super::layout::{HeaderLayout, malformed_block, read_preamble};
 use super::write::{BlockSummary, PARENT_NONE, PARENT_NOT_IN_BLOCK};
-use super::{BlockPredicate, BoundaryFlags, SpanHeader};
+use super::{BoundaryFlags, SpanHeader};
 use crate::Error;
 use crate::block::integers::zigzag_decode;
 
@@ -68,7 +67,7 @@ struct TraceEntry {
     weight: u32,
 }
 
-/// The index of a columnar block. Its methods must receive the block that it was built from, or its prefix.
+/// The index of a columnar block. Its methods must receive the block that it was built from.
 pub(crate) struct BlockIndex {
     pub(super) boundary: BoundaryFlags,
     pub(super) has_weights: bool,
@@ -83,8 +82,6 @@ pub(crate) struct BlockIndex {
     service_traces: Vec<u32>,
     /// The sorted services, each with the end of its list in `service_traces`.
     service_ends: Vec<(ServiceTag, u32)>,
-    /// The length of the block up to the end of its IDs.
-    pub(crate) prefix_len: usize,
     pub(super) remainders_offset: usize,
     columns_offset: usize,
     columns: OnceLock<Arc<ColumnDirectory>>,
@@ -102,7 +99,6 @@ impl BlockIndex {
         let (preamble, mut input) = read_preamble(block)?;
         let headers = FrameContent::read(block, &mut input)?;
         let ids = FrameContent::read(block, &mut input)?;
-        let prefix_len = block.len() - input.rest().len();
         let stored_contexts = SpanContext::intern_all(&frame::read(&mut input)?)?;
 
         let column_cache = summary.is_none().then(ColumnCache::default);
@@ -126,7 +122,6 @@ impl BlockIndex {
             traces: Vec::new(),
             service_traces: Vec::new(),
             service_ends: Vec::new(),
-            prefix_len,
             remainders_offset,
             columns_offset: block.len() - input.rest().len(),
             columns: OnceLock::new(),
@@ -273,11 +268,6 @@ impl BlockIndex {
         &[]
     }
 
-    /// Returns whether `predicate` selects a service that is in at most half of the traces.
-    pub(crate) fn is_selective(&self, predicate: &BlockPredicate) -> bool {
-        predicate.service.is_some_and(|service| 2 * self.traces_with_tag(service).len() <= self.traces.len())
-    }
-
     /// Appends the headers of the traces at consecutive positions.
     pub(super) fn decode_headers(&self, block: &[u8], traces: &[u32], out: &mut Vec<SpanHeader>) {
         let (Some(first), Some(last)) = (traces.first(), traces.last()) else { return };
@@ -322,12 +312,12 @@ impl BlockIndex {
     }
 
     /// Returns the directory of the string columns, and reads it if necessary.
-    pub(super) fn column_directory(&self, block: PartialBlock<'_>) -> Result<Arc<ColumnDirectory>, Error> {
+    pub(super) fn column_directory(&self, block: &[u8]) -> Result<Arc<ColumnDirectory>, Error> {
         if let Some(directory) = self.columns.get() {
             return Ok(Arc::clone(directory));
         }
 
-        let directory = ColumnDirectory::read(block.load()?.bytes, self.columns_offset, self.layout.rows)?;
+        let directory = ColumnDirectory::read(block, self.columns_offset, self.layout.rows)?;
         Ok(Arc::clone(self.columns.get_or_init(|| Arc::new(directory))))
     }
 }

@@ -32,7 +32,7 @@ impl<'a> LazySpanBlock<'a> {
     /// Opens a block that [`encode`](super::encode) wrote.
     pub(crate) fn read(stored: StoredBlock<'a>) -> Result<Self, Error> {
         let index = stored.load_index()?;
-        let columns = LazyColumnReader::new(stored.into(), index.column_directory(stored.into())?);
+        let columns = LazyColumnReader::new(stored.bytes, index.column_directory(stored.bytes)?);
         Ok(Self { bytes: stored.bytes, index, columns, decoded: None })
     }
 

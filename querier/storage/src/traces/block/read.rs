@@ -8,8 +8,7 @@ use tricord_model::codec::Reader;
 use tricord_model::logs::frame;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::partial_block::PartialBlock;
-use super::super::spans::{StartTimeBounds, StoredBlock, bounds};
+use super::super::spans::{StartTimeBounds, bounds};
 use super::column_directory::LazyColumnReader;
 use super::context::{ServiceTag, SpanContext};
 use super::layout::malformed_block;
@@ -43,9 +42,8 @@ pub struct SpanBlock<'a> {
 
 /// The span fields that are not in columns. Decompressed on first use, because most queries do not need them.
 struct LazyRemainders<'a> {
-    block: PartialBlock<'a>,
-    /// The position of the frame in the block.
-    offset: usize,
+    /// The block from the start of the frame.
+    encoded: &'a [u8],
     rows: usize,
     decoded: OnceCell<Remainders>,
 }
@@ -70,8 +68,7 @@ impl LazyRemainders<'_> {
     }
 
     fn decode(&self) -> Result<Remainders, Error> {
-        let encoded = &self.block.load()?.bytes[self.offset..];
-        let content = frame::read(&mut Reader::new(encoded))?;
+        let content = frame::read(&mut Reader::new(self.encoded))?;
         let input = &mut Reader::new(&content);
         let mut lens = Reader::new(input.bytes()?);
         let bytes = input.rest().to_vec();
@@ -121,13 +118,13 @@ impl<'a> SpanBlock<'a> {
         index: &Arc<BlockIndex>,
         traces: &[u32],
     ) -> Result<Self, Error> {
-        Self::open_rows(StoredBlock::from(block).into(), index, traces, None, 0)
+        Self::open_rows(block, index, traces, None, 0)
     }
 
     /// Opens the rows that a scan from `start_ns` needs, except those that start before `horizon_ns`. Returns
     /// `None` if there are none.
     pub(crate) fn open_matching(
-        block: PartialBlock<'a>,
+        block: &'a [u8],
         index: &Arc<BlockIndex>,
         predicate: &BlockPredicate,
         start_ns: u64,
@@ -136,7 +133,7 @@ impl<'a> SpanBlock<'a> {
         let min_start_ns = start_ns.max(horizon_ns).max(predicate.min_start_ns());
         let mut traces = index.find_traces(predicate.service, min_start_ns);
         if let Some(wanted) = predicate.trace_ids() {
-            let ids = index.trace_ids(block.prefix.bytes);
+            let ids = index.trace_ids(block);
             traces.retain(|trace| wanted.contains(&TraceId(ids[*trace as usize])));
         }
         if let Some(error_traces) = index.error_traces.as_ref().filter(|_| predicate.is_errors_only()) {
@@ -154,7 +151,7 @@ impl<'a> SpanBlock<'a> {
     /// Opens the traces at ascending positions, without the spans that cannot belong to `only_service` or that
     /// start before `horizon_ns`.
     fn open_rows(
-        block: PartialBlock<'a>,
+        block: &'a [u8],
         index: &Arc<BlockIndex>,
         positions: &[u32],
         only_service: Option<ServiceTag>,
@@ -163,17 +160,17 @@ impl<'a> SpanBlock<'a> {
         let row_count = positions.iter().map(|trace| index.layout.trace_rows(*trace).len()).sum();
         let mut headers = Vec::with_capacity(row_count);
         for run in positions.chunk_by(|trace, next| trace + 1 == *next) {
-            index.decode_headers(block.prefix.bytes, run, &mut headers);
+            index.decode_headers(block, run, &mut headers);
         }
 
-        let StartTimeBounds { min_ns, max_ns } = bounds(block.prefix.bytes)?;
+        let StartTimeBounds { min_ns, max_ns } = bounds(block)?;
         let selects_all = only_service.is_none() && min_ns >= horizon_ns;
         let is_selected = |header: &SpanHeader| {
             let service = index.context_services[header.context as usize];
             header.start_ns >= horizon_ns && only_service.is_none_or(|wanted| service.may_be(wanted))
         };
 
-        let ids = index.trace_ids(block.prefix.bytes);
+        let ids = index.trace_ids(block);
         let mut traces = Vec::with_capacity(positions.len());
         let mut weights = Vec::new();
         let mut stored_rows = Vec::with_capacity(headers.len());
@@ -210,8 +207,7 @@ impl<'a> SpanBlock<'a> {
             contexts,
             start_range: (min_ns, max_ns),
             remainders: LazyRemainders {
-                block,
-                offset: index.remainders_offset,
+                encoded: &block[index.remainders_offset..],
                 rows: index.span_count(),
                 decoded: OnceCell::new(),
             },
@@ -241,7 +237,7 @@ impl<'a> SpanBlock<'a> {
         out: &mut Vec<SpanRecord>,
     ) -> Result<(), Error> {
         let contexts = self.contexts.as_deref().unwrap_or(&self.index.contexts);
-        let columns = self.columns.open()?;
+        let columns = self.columns.open();
         let names = columns.select_names(is_wanted);
         let mut values = MetadataBuffer::default();
         let mut trace = self.traces.partition_point(|(_, trace_rows)| trace_rows.end <= rows.start);
@@ -283,7 +279,7 @@ impl<'a> SpanBlock<'a> {
         values: &mut Vec<ColumnValue>,
         text: &mut String,
     ) -> Result<Vec<usize>, Error> {
-        self.columns.open()?.append_rows(&self.stored_rows, name_ids, values, text)
+        self.columns.open().append_rows(&self.stored_rows, name_ids, values, text)
     }
 
     /// Returns the names of all columns of the stored block.
