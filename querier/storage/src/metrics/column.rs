@@ -10,7 +10,7 @@ use tricord_model::{
 
 use super::chunks::RowBytes;
 use super::merge::SampleMerger;
-use super::sample_encoding::EncodedSamples;
+use super::sample_encoding::{ConstantRun, EncodedSamples};
 use super::scratch_file::{ScratchFileReader, SpilledRow};
 use crate::Error;
 
@@ -55,13 +55,22 @@ impl<'a> SeriesColumn<'a> {
     pub(super) fn read(
         &self,
         file_reader: &mut ScratchFileReader<'a>,
-        visit: impl FnMut(u32, f64) -> bool,
+        mut visit: impl FnMut(u32, f64) -> bool,
+    ) -> Result<(), Error> {
+        self.read_runs(file_reader, |run| run.offsets().all(|offset| visit(offset, run.value())))
+    }
+
+    #[inline]
+    fn read_runs(
+        &self,
+        file_reader: &mut ScratchFileReader<'a>,
+        visit: impl FnMut(ConstantRun) -> bool,
     ) -> Result<(), Error> {
         let mut bytes = RowBytes::new();
         if let Some(spilled_row) = self.spilled {
             bytes.extend_from_slice(file_reader.read(spilled_row)?);
         }
-        self.floats.read(&mut bytes, visit);
+        self.floats.read_runs(&mut bytes, visit);
         Ok(())
     }
 
@@ -146,18 +155,26 @@ impl<'a> SeriesColumn<'a> {
         let points = merger.buffer_for(window_ms);
         let base = points.len();
         let mut from = 0;
-        self.read(file_reader, |offset, value| {
-            let t_ms = window_ms + i64::from(offset);
-            if t_ms > until_ms {
-                return false;
-            }
-            if t_ms < from_ms {
-                from += 1;
+        let to_ms = |offset: u32| window_ms + i64::from(offset);
+        self.read_runs(file_reader, |run| {
+            let last_ms = to_ms(run.last_offset);
+            if last_ms < from_ms {
+                from += run.len as usize;
+            } else if run.len == 1 && last_ms <= until_ms {
+                points.t_ms.push(last_ms);
+                points.floats.push(run.value());
+            } else if to_ms(run.first_offset) >= from_ms && last_ms <= until_ms {
+                points.t_ms.extend(run.offsets().map(to_ms));
+                points.floats.resize(points.t_ms.len(), run.value());
             } else {
-                points.t_ms.push(t_ms);
-                points.floats.push(value);
+                let earlier = run.offsets().take_while(|offset| to_ms(*offset) < from_ms).count();
+                from += earlier;
+                points
+                    .t_ms
+                    .extend(run.offsets().skip(earlier).map(to_ms).take_while(|t_ms| *t_ms <= until_ms));
+                points.floats.resize(points.t_ms.len(), run.value());
             }
-            true
+            last_ms < until_ms
         })?;
 
         if let Some(non_float) = self.non_float {
@@ -361,6 +378,24 @@ mod tests {
             first_column(&empty_columns()).offset_range(&mut ScratchFileReader::default()).unwrap(),
             None
         );
+    }
+
+    #[test]
+    fn reads_every_time_range_of_constant_runs() {
+        let sample = |n: i64| Sample { start_ms: n / 50, ..Sample::float(n * 2, (n / 70) as f64) };
+        let mut columns = empty_columns();
+        for n in 0..150 {
+            columns.push(0, 0, &sample(n));
+        }
+
+        for from_ms in -1..301 {
+            for until_ms in from_ms..301 {
+                let expected =
+                    (0..150).map(sample).filter(|sample| (from_ms..=until_ms).contains(&sample.t_ms));
+                let points = first_column(&columns).points_between(0, from_ms, until_ms);
+                assert!(points.iter().eq(expected), "{from_ms}..={until_ms}");
+            }
+        }
     }
 
     #[test]

@@ -45,6 +45,23 @@ impl SampleMerger {
         if buffer.is_empty() { *buffer = points } else { append(buffer, &points) }
     }
 
+    /// Like [`SampleMerger::finish`], but returns an exactly sized copy, and keeps the buffers for another series.
+    pub(crate) fn drain(&mut self) -> SeriesPoints {
+        if !self.out_of_order.is_empty() {
+            return std::mem::take(self).finish();
+        }
+
+        let mut points = std::mem::take(&mut self.sorted);
+        let t_ms = points.t_ms.clone();
+        let floats = points.floats.clone();
+        self.sorted.t_ms = std::mem::replace(&mut points.t_ms, t_ms);
+        self.sorted.floats = std::mem::replace(&mut points.floats, floats);
+
+        self.sorted.t_ms.clear();
+        self.sorted.floats.clear();
+        points
+    }
+
     /// Returns all samples, sorted and deduplicated.
     pub(crate) fn finish(self) -> SeriesPoints {
         if self.out_of_order.is_empty() {

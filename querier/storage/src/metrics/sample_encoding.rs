@@ -273,6 +273,31 @@ impl SampleEncoder {
     }
 }
 
+/// Consecutive samples with the same value and time step. Most series are constant, and a query skips or copies such
+/// samples together.
+#[derive(Clone, Copy)]
+pub(crate) struct ConstantRun {
+    pub(crate) first_offset: u32,
+    pub(crate) last_offset: u32,
+    step: u32,
+    pub(crate) len: u32,
+    number: u64,
+    layout: ValueLayout,
+}
+
+impl ConstantRun {
+    #[inline]
+    pub(crate) fn offsets(self) -> impl Iterator<Item = u32> {
+        (0..self.len).map(move |index| self.first_offset.wrapping_add(self.step.wrapping_mul(index)))
+    }
+
+    /// Returns the value. Converting it takes a division, which skipped runs avoid.
+    #[inline]
+    pub(crate) fn value(self) -> f64 {
+        self.layout.to_value(self.number)
+    }
+}
+
 /// A read-only view of the encoded samples of a growing or packed column.
 #[derive(Clone, Copy)]
 pub(crate) struct EncodedSamples<'a> {
@@ -343,10 +368,10 @@ impl<'a> EncodedSamples<'a> {
         self.is_unsorted
     }
 
-    /// Calls `visit` with each offset and value in arrival order, until it returns `false`. `buffer` must
-    /// contain the spilled bytes, if there are any.
+    /// Calls `visit` with each run in arrival order, until it returns `false`. `buffer` must contain the spilled
+    /// bytes, if there are any.
     #[inline]
-    pub(crate) fn read(&self, buffer: &mut RowBytes, mut visit: impl FnMut(u32, f64) -> bool) {
+    pub(crate) fn read_runs(&self, buffer: &mut RowBytes, mut visit: impl FnMut(ConstantRun) -> bool) {
         let bytes = match self.bits {
             // The bytes after the column are harmless, and let the bit reader use its fast path up to the
             // last sample.
@@ -368,10 +393,16 @@ impl<'a> EncodedSamples<'a> {
         let mut last = 0u64;
         let mut layout = ValueLayout::default();
 
-        for _ in 0..self.len {
+        let mut remaining = self.len;
+        while remaining > 0 {
             let next = input.peek();
             let width = u32::from(layout.width);
-            let difference = if next & 1 == 0 && width < PEEK_BITS {
+            let mut len = 1;
+            let difference = if next & 1 == 0 && width == 0 {
+                len = next.trailing_zeros().min(PEEK_BITS).min(remaining);
+                input.skip(len);
+                0
+            } else if next & 1 == 0 && width < PEEK_BITS {
                 input.skip(width + 1);
                 next >> 1 & mask(width)
             } else {
@@ -390,8 +421,11 @@ impl<'a> EncodedSamples<'a> {
                 input.read(layout.width.into())
             };
 
-            (offset, last) = (offset.wrapping_add(step), layout.apply_difference(last, difference));
-            if !visit(offset, layout.to_value(last)) {
+            let first_offset = offset.wrapping_add(step);
+            offset = offset.wrapping_add(step.wrapping_mul(len));
+            last = layout.apply_difference(last, difference);
+            remaining -= len;
+            if !visit(ConstantRun { first_offset, last_offset: offset, step, len, number: last, layout }) {
                 return;
             }
         }
@@ -407,8 +441,8 @@ mod tests {
 
     fn decode_all(floats: EncodedSamples<'_>) -> Vec<(u32, u64)> {
         let mut decoded = Vec::new();
-        floats.read(&mut RowBytes::new(), |offset, value| {
-            decoded.push((offset, value.to_bits()));
+        floats.read_runs(&mut RowBytes::new(), |run| {
+            decoded.extend(run.offsets().map(|offset| (offset, run.value().to_bits())));
             true
         });
         decoded
@@ -502,8 +536,8 @@ mod tests {
     #[test]
     fn read_stops_when_visitor_returns_false() {
         let (mut encoder, mut chunks, mut seen) = (SampleEncoder::default(), ChunkPool::default(), 0);
-        (0..1000).for_each(|n| encoder.push(&mut chunks, n, 42.5));
-        encoder.floats(&chunks).read(&mut RowBytes::new(), |_, _| {
+        (0..1000).for_each(|n| encoder.push(&mut chunks, n, f64::from(n)));
+        encoder.floats(&chunks).read_runs(&mut RowBytes::new(), |_| {
             seen += 1;
             seen < 700
         });

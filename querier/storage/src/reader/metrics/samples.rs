@@ -1,29 +1,22 @@
 //! Selects samples by label matchers and time range.
 
-use std::collections::hash_map::Entry;
+mod collector;
+mod head;
 
 use roaring::RoaringBitmap;
-use smallvec::SmallVec;
 use tricord_model::downsampling::READ_MARGIN_MS;
-use tricord_model::{Labels, Matcher, Seq, SeriesPoints, ShardId, allocation};
+use tricord_model::{Labels, Matcher, SeriesPoints, ShardId};
 use tricord_promql::storage::set_reset_hints;
 
-use super::partition::{PartitionFilter, SeriesPartition};
+use super::partition::SeriesPartition;
 use crate::Error;
-use crate::fast_map::FastMap;
 use crate::generation::CacheKeyKind;
 use crate::manifest::ManifestEntry;
-use crate::metrics::cache::CachedSeries;
-use crate::metrics::column::SeriesColumn;
 use crate::metrics::disk::SelectedSeries;
 use crate::metrics::merge::{SampleMerger, drop_before};
-use crate::metrics::registry::{HeadSeries, SeriesRegistry};
-use crate::metrics::sample_runs::{LoadedBlocks, SampleRun};
-use crate::metrics::scratch_file::ScratchFileReader;
 use crate::reader::{StoreReader, TimeRange};
-use crate::shard::handle::ShardHandle;
-use crate::signal::Signal;
 use crate::tombstone::TombstoneMatcher;
+use collector::{CollectedSeries, SampleCollector};
 
 /// If a query covers at least this many generations of a shard, the set of generations with matching series
 /// is cached.
@@ -32,8 +25,6 @@ const CACHE_MIN_GENERATIONS: usize = 4;
 /// that runs in batches reads fewer shards per batch. Those batches vary over time, so they are not worth
 /// caching.
 const CACHE_MIN_SHARDS: usize = if cfg!(test) { 2 } else { 20 };
-/// The columns of this many head series are looked up before any is decoded, so that their cache misses overlap.
-const SERIES_PER_LOOKUP: usize = 64;
 
 /// The series that a query reads, and its limit.
 #[derive(Clone, Copy)]
@@ -56,146 +47,6 @@ struct ShardScan {
     /// The shard's range in the list of generations of all shards.
     generations: std::ops::Range<usize>,
     deletes: TombstoneMatcher,
-}
-
-/// The samples collected for one series. Samples on disk precede samples in the head in WAL order.
-struct CollectedSeries {
-    labels: Labels,
-    /// Runs that are not decoded yet. They follow the samples in `decoded`.
-    pending_runs: SmallVec<[SampleRun; 4]>,
-    /// It is set only if the loaded blocks have exceeded their limit.
-    decoded: Option<Box<SampleMerger>>,
-    head: SmallVec<[SeriesPoints; 1]>,
-}
-
-/// Collects the series of one query and enforces its sample limit.
-struct SampleCollector<'a> {
-    by_fingerprint: FastMap<u128, u32>,
-    series: Vec<CollectedSeries>,
-    blocks: LoadedBlocks,
-    samples: u64,
-    max_samples: u64,
-    /// Series whose labels sort after this label set are skipped.
-    max_labels: Option<&'a Labels>,
-    partition: PartitionFilter<'a>,
-}
-
-impl<'a> SampleCollector<'a> {
-    fn new(SampleSelection { max_samples, max_labels, partition, .. }: SampleSelection<'a>) -> Self {
-        let by_fingerprint = FastMap::default();
-        let series = Vec::new();
-        let blocks = LoadedBlocks::default();
-        let partition = PartitionFilter::new(partition);
-        Self { by_fingerprint, series, blocks, samples: 0, max_samples, max_labels, partition }
-    }
-
-    /// Returns the series of a shard's head that have samples and should be collected.
-    fn filter_head_series<'r>(
-        &mut self,
-        registry: &'r SeriesRegistry,
-        tenant: u32,
-        matchers: &[Matcher],
-    ) -> Result<Vec<&'r HeadSeries>, Error> {
-        let mut selected = Vec::new();
-        for id in registry.select(tenant, matchers) {
-            let Some(series) = registry.get(id).filter(|series| series.memtable_count() > 0) else {
-                continue;
-            };
-            let is_wanted = self.max_labels.is_none_or(|max_labels| registry.labels(series) <= *max_labels)
-                && (!self.partition.has_bounds()
-                    || self.partition.contains(series.fingerprint, || Ok(registry.labels(series)))?);
-            if is_wanted {
-                selected.push(series);
-            }
-        }
-        Ok(selected)
-    }
-
-    fn should_collect(&self, labels: &Labels) -> bool {
-        self.max_labels.is_none_or(|max_labels| labels <= max_labels)
-    }
-
-    fn labels(&self, fingerprint: u128) -> Option<Labels> {
-        let index = self.by_fingerprint.get(&fingerprint)?;
-        self.series.get(*index as usize).map(|series| series.labels.clone())
-    }
-
-    /// Counts `samples` against the query limit and returns the series, creating it if necessary.
-    fn charge_series(
-        &mut self,
-        fingerprint: u128,
-        samples: usize,
-        has_histograms: bool,
-        labels: &Labels,
-    ) -> Result<&mut CollectedSeries, Error> {
-        self.samples += samples as u64;
-        if self.samples > self.max_samples {
-            return Err(Error::QueryLimit { resource: "samples", limit: self.max_samples });
-        }
-
-        let index = match self.by_fingerprint.entry(fingerprint) {
-            Entry::Occupied(existing) => *existing.get(),
-            Entry::Vacant(vacant) => {
-                let index = self.series.len() as u32;
-                let labels = labels.clone();
-                self.series.push(CollectedSeries {
-                    labels,
-                    pending_runs: SmallVec::new(),
-                    decoded: None,
-                    head: SmallVec::new(),
-                });
-                *vacant.insert(index)
-            }
-        };
-        self.partition.charge(samples, has_histograms, self.series.len())?;
-
-        self.series
-            .get_mut(index as usize)
-            .ok_or_else(|| Error::corrupt("collected series index is out of range"))
-    }
-
-    fn add_run(&mut self, row: &CachedSeries, run: SampleRun, range: TimeRange) -> Result<(), Error> {
-        let samples = range.count(self.blocks.timestamps(run)?);
-        let has_histograms = self.blocks.has_histograms(run)?;
-        self.charge_series(row.fingerprint, samples, has_histograms, &row.labels)?.pending_runs.push(run);
-        Ok(())
-    }
-
-    /// Adds the parts of a run that are not deleted. `deletes` is `None` if no tombstone affects the
-    /// generation, which already has the deletes up to `applied_through` applied.
-    fn add_surviving_runs(
-        &mut self,
-        row: &CachedSeries,
-        run: SampleRun,
-        deletes: Option<&mut TombstoneMatcher>,
-        applied_through: Seq,
-        range: TimeRange,
-    ) -> Result<(), Error> {
-        let Some(deletes) = deletes else { return self.add_run(row, run, range) };
-        let deleted_ranges = deletes.deleted_ranges(row.fingerprint, &row.labels, applied_through);
-        for run in self.blocks.without_ranges(run, &deleted_ranges)? {
-            self.add_run(row, run, range)?;
-        }
-        Ok(())
-    }
-
-    /// Decodes the pending runs if the loaded blocks use too much memory.
-    fn enforce_memory_limit(&mut self) -> Result<(), Error> {
-        if self.blocks.is_over_limit() { self.decode_pending() } else { Ok(()) }
-    }
-
-    /// Decodes the pending runs and releases their blocks.
-    fn decode_pending(&mut self) -> Result<(), Error> {
-        for CollectedSeries { pending_runs, decoded, .. } in
-            self.series.iter_mut().filter(|series| !series.pending_runs.is_empty())
-        {
-            self.blocks.read(pending_runs, decoded.get_or_insert_default())?;
-            pending_runs.clear();
-            allocation::checkpoint();
-        }
-        self.blocks.clear();
-        Ok(())
-    }
 }
 
 impl StoreReader {
@@ -386,83 +237,6 @@ impl StoreReader {
             }
         }
         Ok(result)
-    }
-
-    /// Collects the samples in a shard's head, and appends the shard's generations to `generations` under the
-    /// same lock.
-    fn select_head(
-        &self,
-        handle: &ShardHandle,
-        matchers: &[Matcher],
-        range: TimeRange,
-        generations: &mut Vec<(i64, ManifestEntry)>,
-        collector: &mut SampleCollector<'_>,
-    ) -> Result<TombstoneMatcher, Error> {
-        let shard = self.lock_shard(handle)?;
-        self.add_generations(&shard, range, |entry| entry.records[Signal::Metrics] > 0, generations)?;
-        let deletes = self.tombstone_matcher(&shard, range);
-
-        let windows = self.overlapping_windows(&shard.windows, range);
-        let memtables: SmallVec<[_; 4]> = windows
-            .flat_map(|(window_ms, window)| window.memtables().map(move |memtable| (window_ms, memtable)))
-            .collect();
-        if memtables.is_empty() {
-            return Ok(deletes);
-        }
-        let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(deletes) };
-
-        let selected = collector.filter_head_series(&shard.registry, tenant, matchers)?;
-        collector.series.reserve(selected.len());
-        collector.by_fingerprint.reserve(selected.len());
-
-        let mut file_reader = ScratchFileReader::default();
-        let mut columns = Vec::new();
-        // Series IDs and the memtables of a window are both in WAL order.
-        for chunk in selected.chunks(SERIES_PER_LOOKUP) {
-            columns.clear();
-            for series in chunk {
-                columns.extend(memtables.iter().map(|(window_ms, memtable)| {
-                    Some((*window_ms, memtable.tables.metrics.columns.get(&series.id)?))
-                }));
-            }
-
-            for (series, columns) in chunk.iter().zip(columns.chunks(memtables.len())) {
-                let points = self.read_columns(columns, &mut file_reader, range)?;
-                if points.is_empty() {
-                    continue;
-                }
-
-                let labels = shard.registry.labels(series);
-                let counted = range.count(&points.t_ms);
-                let has_histograms = !points.histograms.is_empty();
-                collector
-                    .charge_series(series.fingerprint, counted, has_histograms, &labels)?
-                    .head
-                    .push(points);
-            }
-        }
-        Ok(deletes)
-    }
-
-    /// Decodes the head columns of one series, each with the start of its window, into one buffer.
-    fn read_columns<'c>(
-        &self,
-        columns: &[Option<(i64, SeriesColumn<'c>)>],
-        file_reader: &mut ScratchFileReader<'c>,
-        range: TimeRange,
-    ) -> Result<SeriesPoints, Error> {
-        let mut merger = SampleMerger::default();
-        merger.reserve(columns.iter().flatten().map(|(_, column)| column.len()).sum());
-
-        for (window_ms, column) in columns.iter().flatten() {
-            if column.is_spilled() {
-                self.io_policy.begin_file_read()?;
-            }
-            // Counter reset hints also need the histograms before the range.
-            let from_ms = if column.has_histograms() { *window_ms } else { range.from_ms };
-            column.add_to(&mut merger, file_reader, *window_ms, (from_ms, range.until_ms))?;
-        }
-        Ok(merger.finish())
     }
 
     /// Collects the sample runs of a generation. Returns whether it has any matching series, regardless of
