@@ -198,6 +198,11 @@ async fn slices_and_join_pushdown_change_no_response() -> Result<()> {
         let choices = |query| explain_choices(client, query);
         ensure!(choices(FIXED_QUERIES[0]).await? == ["operand", "slices"].map(String::from).into(), "{name}");
         ensure!(choices(FIXED_QUERIES[5]).await? == ["keys"].map(String::from).into(), "{name}");
+
+        let tree = &request(client, "/api/v1/explain", FIXED_QUERIES[0], "").await?["data"]["tree"];
+        let join = &tree["steps"][0];
+        ensure!(tree["part"] == 0 && join["at"] == "data_nodes", "{name}: {tree}");
+        ensure!(join["steps"][1]["does"] == "send operand", "{name}: {tree}");
     }
 
     let rng = &mut StdRng::seed_from_u64(SEED);

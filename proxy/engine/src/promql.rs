@@ -248,17 +248,33 @@ async fn evaluate_slice(
     Ok(Some(value_bytes as u64))
 }
 
-/// Returns the plan of a query as a tree, with the estimated cost of each read.
+/// Returns the plan of a query as a tree, with the estimated cost of each read. If `result` is set, the tree shows the
+/// joins as that run has pushed them down.
 ///
 /// # Errors
 /// Same as [`execute`].
 #[tricord_runtime::boxed_future]
-pub async fn explain(engine: &Engine, request: &QueryRequest) -> Result<PlanStep, Error> {
+pub async fn explain(
+    engine: &Engine,
+    request: &QueryRequest,
+    result: Option<&QueryResult>,
+) -> Result<PlanStep, Error> {
     let _permit = engine.admit(&request.context).await?;
     let canceled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
     let mut options = eval_options(engine.settings(), request, &canceled.0);
-    let plan = plan_query(request, request.grid, &options)?;
+    let mut plan = plan_query(request, request.grid, &options)?;
     let _tags = resolve_tags(engine, request, &plan, &mut options).await?;
+
+    let executed = result.into_iter().flat_map(|result| result.plan.subplans.iter().zip(&result.subplans));
+    for (planned, (executed, _)) in
+        plan.subplans.iter_mut().zip(executed).filter(|(_, (_, report))| report.join.is_some())
+    {
+        // The executed subplan has the grid of the last time slice.
+        let grid = planned.fragment.grid;
+        *planned = executed.clone();
+        planned.fragment.grid = grid;
+    }
+
     let mut root = build_tree(&plan, request.grid, &options);
     let mut reads: Vec<&mut SampleRead> = Vec::new();
     root.reads_mut(&mut |read| reads.push(read));

@@ -213,7 +213,7 @@ pub(crate) struct PreparedFragment {
     /// The memory for the samples that each worker of an aggregation holds at a time.
     max_partition_bytes: u64,
     /// See [`PromqlFragment::max_slice_bytes`].
-    max_slice_bytes: u64,
+    pub(crate) max_slice_bytes: u64,
     operand: EncodedOperand,
 }
 

@@ -323,13 +323,9 @@ impl FragmentTask {
 
     /// Ends a PromQL fragment if a batch has stopped, or if the values of all workers exceed the limit of its time slice.
     fn stop_if_too_large(&self, merger: &mut PartialMerger) {
-        let (PreparedBody::Promql(prepared), FragmentBody::Promql(fragment)) =
-            (&self.prepared, &self.fragment.body)
-        else {
-            return;
-        };
+        let PreparedBody::Promql(prepared) = &self.prepared else { return };
 
-        if fragment.max_slice_bytes > 0 {
+        if prepared.max_slice_bytes > 0 {
             let added = merger.take_added_value_bytes();
             merger.truncated |=
                 prepared.exceeds_slice(self.value_bytes.fetch_add(added, Ordering::Relaxed) + added);

@@ -6,7 +6,7 @@ use serde::Serialize;
 use tricord_fragment::{CostEstimate, LabelQuery};
 use tricord_model::{Labels, SeriesPoints};
 use tricord_promql::ast::{BinaryOp, Expr, ExprKind, UnaryOp};
-use tricord_promql::eval::{EvalOptions, RemotePartResults, evaluate, evaluate_part};
+use tricord_promql::eval::{BroadcastOperand, EvalOptions, RemotePartResults, evaluate, evaluate_part};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError};
 use tricord_promql::value::{EvalGrid, SeriesColumn};
@@ -107,6 +107,10 @@ impl TreeBuilder<'_> {
                 )
             }
             ExprKind::Aggregate(aggregate) => {
+                if let Some(step) = self.pushed_join_step(&aggregate.expr) {
+                    return Some(step);
+                }
+
                 let keyword = if aggregate.grouping.without { "without" } else { "by" };
                 let labels = aggregate.grouping.labels.join(", ");
                 let inputs = aggregate.param.iter().chain([&aggregate.expr]).collect();
@@ -130,6 +134,23 @@ impl TreeBuilder<'_> {
         Some(new_step(ExecutionSite::Proxy, description, None, steps))
     }
 
+    /// Returns the step of the aggregation around `join`, if the data nodes compute both.
+    fn pushed_join_step(&self, join: &Expr) -> Option<PlanStep> {
+        let ExprKind::Binary(binary) = &join.without_parens().kind else { return None };
+
+        [(&binary.lhs, &binary.rhs), (&binary.rhs, &binary.lhs)].into_iter().find_map(|(many, operand)| {
+            let ExprKind::Remote(remote) = &many.without_parens().kind else { return None };
+            let subplan =
+                self.plan.subplans.get(remote.id).filter(|subplan| !subplan.fragment.operand.is_empty())?;
+
+            let mut step = self.subplan_step(remote.id, subplan);
+            let inputs = self.expr_step(operand).into_iter().collect();
+            let send = new_step(ExecutionSite::Proxy, "send operand".to_owned(), None, inputs);
+            step.steps.first_mut()?.steps.push(send);
+            Some(step)
+        })
+    }
+
     /// Returns the merge step of a subplan, with the data nodes' work and reads below it.
     fn subplan_step(&self, id: usize, subplan: &Subplan) -> PlanStep {
         let pushed =
@@ -146,8 +167,12 @@ impl TreeBuilder<'_> {
     fn subplan_reads(&self, subplan: &Subplan) -> Vec<PlanStep> {
         let Ok(expr) = parse(&subplan.fragment.expr, &ParserOptions::default()) else { return vec![] };
         let recorder = SelectionRecorder::default();
+        let operand = BroadcastOperand::default();
+        let sources: &dyn RemotePartResults =
+            if subplan.fragment.operand.is_empty() { &EmptySources } else { &operand };
+
         // Only the recorded selections matter, not the result or an error.
-        let _ = evaluate_part(&expr, subplan.fragment.grid, &recorder, &EmptySources, self.options);
+        let _ = evaluate_part(&expr, subplan.fragment.grid, &recorder, sources, self.options);
         recorder.into_steps()
     }
 

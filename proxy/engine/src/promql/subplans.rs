@@ -97,8 +97,11 @@ pub(super) async fn fetch_slice(
     }
 
     let deferred: Vec<usize> = joins.iter().map(|join| join.subplan).collect();
-    let originals = output.plan.subplans.clone();
-    let mut prepared = prepare_joins(query, joins, grid, &mut slice.results, output).await;
+    let originals: Arc<[Subplan]> = output.plan.subplans.as_slice().into();
+    let started = Instant::now();
+    let mut prepared = prepare_joins(query, joins, grid, &mut slice.results, Arc::clone(&originals)).await;
+    output.timings.evaluation += started.elapsed();
+
     deferred.iter().for_each(|id| output.subplans[*id].join = Some(JoinStrategy::Proxy));
     prepared.iter().for_each(|join| join.choose_subplan(&originals, output));
 
@@ -208,14 +211,12 @@ async fn prepare_joins(
     joins: Vec<DeferredJoin>,
     grid: EvalGrid,
     results: &mut SubplanResults,
-    output: &mut QueryResult,
+    subplans: Arc<[Subplan]>,
 ) -> Vec<PreparedJoin> {
-    let started = Instant::now();
     let may_send = query.engine.scatter().cluster().map().format_level >= JOIN_OPERANDS_FORMAT_LEVEL;
     let is_heavy = joins.iter().any(|join| is_heavy(&join.operand, results.series_count(), grid));
 
     let options = Arc::clone(&query.options);
-    let subplans = output.plan.subplans.clone();
     let available = std::mem::take(results);
     let preparing = tricord_runtime::blocking_when(is_heavy, move || {
         let prepare = |mut join: DeferredJoin| {
@@ -228,7 +229,6 @@ async fn prepare_joins(
 
     let (prepared, available) = preparing.await;
     *results = available;
-    output.timings.evaluation += started.elapsed();
     prepared
 }
 

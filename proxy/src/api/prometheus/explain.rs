@@ -58,7 +58,7 @@ async fn build_explain_reply(
     if let Some(result) = &mut result {
         result.resources.release_permit();
     }
-    let tree = promql::explain(proxy.engine(), request).await?;
+    let tree = promql::explain(proxy.engine(), request, result.as_ref()).await?;
     let (query, steps) = (request.expr.to_string(), request.grid.steps());
     *text = render_promql_plan(&PromqlExplainOutput {
         query: &query,

@@ -95,7 +95,7 @@ impl Evaluator<'_> {
             self.check_cells(groups.len(), steps)?;
         }
         let mut groups: Vec<GroupState> = groups.into_values().collect();
-        groups.sort_by(|a, b| a.labels.cmp(&b.labels));
+        groups.sort_unstable_by(|a, b| a.labels.cmp(&b.labels));
         retain_selected_series(spec, &mut groups, steps);
         Ok(groups)
     }

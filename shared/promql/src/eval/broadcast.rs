@@ -4,6 +4,7 @@
 //! errors would be missed: a duplicate on the "one" side, which the proxy therefore rules out first, and two results with
 //! the same labels, which [`BroadcastOperand`] rules out.
 
+use std::borrow::Borrow;
 use std::collections::{HashMap, HashSet};
 
 use smallvec::SmallVec;
@@ -16,15 +17,21 @@ use crate::value::{EvalGrid, SeriesColumn};
 
 type ColumnsBySignature<T> = HashMap<Labels, SmallVec<[T; 1]>, foldhash::fast::RandomState>;
 
+fn group_by_signature<T: Borrow<SeriesColumn>>(
+    columns: impl IntoIterator<Item = T>,
+    matching: &VectorMatching,
+) -> ColumnsBySignature<T> {
+    let mut by_signature = ColumnsBySignature::default();
+    for column in columns {
+        by_signature.entry(signature(&column.borrow().labels, matching)).or_default().push(column);
+    }
+    by_signature
+}
+
 /// Returns whether two of `columns` have the same matching labels and a value at the same step.
 #[must_use]
 pub fn has_duplicate_matches(columns: &[SeriesColumn], matching: &VectorMatching) -> bool {
-    let mut by_signature = ColumnsBySignature::default();
-    for column in columns {
-        by_signature.entry(signature(&column.labels, matching)).or_default().push(column);
-    }
-
-    by_signature.values().filter(|group| group.len() > 1).any(|group| {
+    group_by_signature(columns, matching).values().filter(|group| group.len() > 1).any(|group| {
         let count_at = |step: usize| group.iter().filter(|column| has_value(column, step)).count();
         (0..group[0].floats.len()).any(|step| count_at(step) > 1)
     })
@@ -44,7 +51,7 @@ pub fn reduce_operand(columns: &[SeriesColumn], matching: &VectorMatching) -> Re
 }
 
 /// The "one" side of the join at the root of an expression. It replaces that operand during the evaluation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct BroadcastOperand {
     by_signature: ColumnsBySignature<SeriesColumn>,
 }
@@ -53,11 +60,7 @@ impl BroadcastOperand {
     /// Indexes `columns` by their matching labels.
     #[must_use]
     pub fn new(columns: Vec<SeriesColumn>, matching: &VectorMatching) -> Self {
-        let mut by_signature = ColumnsBySignature::default();
-        for column in columns {
-            by_signature.entry(signature(&column.labels, matching)).or_default().push(column);
-        }
-        Self { by_signature }
+        Self { by_signature: group_by_signature(columns, matching) }
     }
 
     /// Returns the series that match any of `many`. Fails if one of those [may collide](may_collide) with another series.
