@@ -18,15 +18,36 @@ import {
 } from "../state/timeRange";
 import { setParams, useParam } from "../state/url";
 
-const PRESETS = ["5m", "15m", "30m", "1h", "3h", "6h", "12h", "24h", "2d", "7d", "30d"].map(
-  (length) => `now-${length}`,
-);
-const UNIT_NAMES: Record<string, string> = { s: "second", m: "minute", h: "hour", d: "day", w: "week" };
+const UNIT_NAMES: Record<string, string> = {
+  s: "second",
+  m: "minute",
+  h: "hour",
+  d: "day",
+  w: "week",
+  M: "month",
+  y: "year",
+};
+const CALENDAR_PRESETS = [
+  { from: "now/d", to: "now", label: "Today" },
+  { from: "now-1d/d", to: "now-1d/d", label: "Yesterday" },
+  { from: "now/w", to: "now", label: "This week" },
+  { from: "now-1w/w", to: "now-1w/w", label: "Previous week" },
+];
+const PRESETS = [
+  ...["5m", "15m", "30m", "1h", "3h", "6h", "12h", "24h", "2d", "7d", "30d"].map((length) => ({
+    from: `now-${length}`,
+    to: "now",
+  })),
+  ...CALENDAR_PRESETS,
+];
 
-/** Returns `Last 5 minutes` for `now-5m`. */
-function describeRelativeStart(from: string): string | undefined {
-  const [, count, unit = ""] = /^now-(\d+)([smhdw])$/.exec(from) ?? [];
-  return count && (count === "1" ? `Last ${UNIT_NAMES[unit]}` : `Last ${count} ${UNIT_NAMES[unit]}s`);
+/** Returns a name such as `Last 5 minutes` or `Yesterday`, if the range has one. */
+function describeRelative(from: string, to: string): string | undefined {
+  const [, count, unit = ""] = /^now-(\d+)([smhdwMy])$/.exec(from) ?? [];
+  if (!count || to !== "now")
+    return CALENDAR_PRESETS.find((preset) => preset.from === from && preset.to === to)?.label;
+
+  return count === "1" ? `Last ${UNIT_NAMES[unit]}` : `Last ${count} ${UNIT_NAMES[unit]}s`;
 }
 
 function describeAbsolute({ startMs, endMs }: TimeRange, timeZone: string): string {
@@ -39,10 +60,10 @@ export function TimePicker(): ReactElement {
   const [range, timeZone] = [useTimeRange(), useTimeZone()];
   const description = range.isInvalid
     ? "Invalid range, showing the last hour"
-    : (to === "now" && describeRelativeStart(from)) || describeAbsolute(range, timeZone);
+    : (describeRelative(from, to) ?? describeAbsolute(range, timeZone));
   const trigger = (
     <Button icon={range.isInvalid ? TriangleAlert : Clock} aria-label={`Time range: ${description}`}>
-      <span className="truncate numeric">{description}</span>
+      <span className={`truncate numeric ${range.isInvalid ? "text-error" : ""}`}>{description}</span>
       {timeZone !== LOCAL_TIME_ZONE && <span className="secondary">{timeZone}</span>}
       <ChevronDown />
     </Button>
@@ -83,12 +104,13 @@ function TimeRangeForm(props: {
   const timeZone = useTimeZone();
   const [from, setFrom] = useState(props.from);
   const [to, setTo] = useState(props.to);
-  const parse = (text: string): number | undefined => parseTime(text, Date.now(), timeZone);
+  const parse = (text: string, isEnd = false): number | undefined =>
+    parseTime(text, Date.now(), timeZone, isEnd);
   const validate = (text: string): string | undefined =>
     parse(text) === undefined ? "Enter now-90m, a date and time, or a Unix timestamp." : undefined;
   const validateEnd = (text: string): string | undefined =>
     validate(text) ??
-    ((parse(text) ?? 0) <= (parse(from) ?? 0) ? "The end must be after the start." : undefined);
+    ((parse(text, true) ?? 0) <= (parse(from) ?? 0) ? "The end must be after the start." : undefined);
 
   const toParam = (text: string): string =>
     text.trim().startsWith("now") ? text.trim() : toTimeParam(parse(text) ?? 0);
@@ -104,7 +126,9 @@ function TimeRangeForm(props: {
       >
         <TextField label="From" value={from} onChange={setFrom} validate={validate} />
         <TextField label="To" value={to} onChange={setTo} validate={validateEnd} />
-        <p className="secondary">Accepts now-90m, 2026-05-01 10:00, RFC 3339 and Unix timestamps.</p>
+        <p className="secondary">
+          Accepts now-90m, now-1d/d, 2026-05-01 10:00, RFC 3339 and Unix timestamps.
+        </p>
         <Button type="submit" variant="primary">
           Apply
         </Button>
@@ -124,12 +148,12 @@ function TimeRangeForm(props: {
       <div className="choice-list">
         {PRESETS.map((preset) => (
           <Button
-            key={preset}
+            key={preset.from}
             variant="quiet"
-            aria-current={preset === props.from && props.to === "now"}
-            onPress={() => props.onApply(preset, "now")}
+            aria-current={preset.from === props.from && preset.to === props.to}
+            onPress={() => props.onApply(preset.from, preset.to)}
           >
-            {describeRelativeStart(preset)}
+            {describeRelative(preset.from, preset.to)}
           </Button>
         ))}
       </div>

@@ -41,6 +41,24 @@ test("relative times and timestamps of every precision are parsed", () => {
   check("2026-05-01t12:00:00.123456789+02:00", "2026-05-01T10:00:00.123Z");
 });
 
+test("a start rounds down and an end rounds up, on the calendar of the time zone", () => {
+  function checkPeriod(text: string, expected: string, timeZone = "UTC", nowMs = NOW_MS): void {
+    const bounds = [false, true].map((isEnd) => parseTime(text, nowMs, timeZone, isEnd) ?? 0);
+    assert.equal(bounds.map((timeMs) => formatDateTime(timeMs, timeZone)).join(" to "), expected, text);
+  }
+
+  checkPeriod("now-1d/d", "2026-04-30 00:00:00 to 2026-05-01 00:00:00", "Asia/Kolkata");
+  checkPeriod("now/h", "2026-05-01 15:00:00 to 2026-05-01 16:00:00", "Asia/Kolkata");
+  checkPeriod("now/w", "2026-04-27 00:00:00 to 2026-05-04 00:00:00");
+  checkPeriod("now-1y/Q", "2025-04-01 00:00:00 to 2025-07-01 00:00:00");
+  checkPeriod("now/d+9h", "2026-05-01 09:00:00 to 2026-05-02 09:00:00");
+  checkPeriod("now-1M/M", "2026-02-01 00:00:00 to 2026-03-01 00:00:00", "UTC", Date.parse("2026-03-31"));
+
+  // The previous day had 23 hours.
+  const afterTransitionMs = Date.parse("2026-03-30T00:30+02:00");
+  checkPeriod("now-1d/d", "2026-03-29 00:00:00 to 2026-03-30 00:00:00", "Europe/Berlin", afterTransitionMs);
+});
+
 test("a date without an offset is in the selected time zone", () => {
   check("2026-05-01", "2026-04-30T18:30:00Z", "Asia/Kolkata");
   check("2026-03-29 01:30", "2026-03-29T00:30:00Z", "Europe/Berlin");
@@ -52,6 +70,10 @@ test("invalid and unrepresentable times are rejected", () => {
     "",
     "now-",
     "now-1",
+    "now/",
+    "now/2d",
+    "now-1..5h",
+    "now-999999y",
     "yesterday",
     "2026-13-01",
     "2026-02-30",

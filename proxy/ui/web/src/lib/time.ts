@@ -6,6 +6,11 @@ export const DAY_MS = 24 * HOUR_MS;
 const UNIT_MS = { w: 7 * DAY_MS, d: DAY_MS, h: HOUR_MS, m: MINUTE_MS, s: 1000, ms: 1 } as const;
 const DURATION_PART = /(\d+(?:\.\d+)?)(ms|[smhdw])/g;
 const DATE_TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?\s*(Z|[+-]\d\d:\d\d)?$/i;
+/** One step of a relative time: an offset such as `-1h30m` or `-2M`, or a rounding such as `/d`. */
+const RELATIVE_STEP = /([+-])(\d+[yQM]|(?:[\d.]+(?:ms|[smhdw]))+)|\/([yQMwdhms])/g;
+const UNIT_MONTHS: Record<string, number> = { y: 12, Q: 3, M: 1 };
+/** Weeks start on Monday, and 1970 began on a Thursday. */
+const FIRST_MONDAY_MS = 4 * DAY_MS;
 /** The start of the year 2262, shortly before nanosecond timestamps overflow. */
 const MAX_TIME_MS = 9_214_646_400_000;
 const STEPS_MS = [
@@ -49,19 +54,55 @@ export function toDurationLiteral(ms: number): string {
 
 /**
  * Parses `now-90m`, RFC 3339, or a Unix timestamp in seconds, milliseconds, microseconds or nanoseconds. A date
- * without an offset is in `timeZone`.
+ * without an offset is in `timeZone`. As in Grafana, `now-1d/d` is the start of yesterday, or its end with `isEnd`.
  */
-export function parseTime(input: string, nowMs: number, timeZone: string): number | undefined {
-  const timeMs = parseUncheckedTime(input.trim(), nowMs, timeZone);
+export function parseTime(input: string, nowMs: number, timeZone: string, isEnd = false): number | undefined {
+  const text = input.trim();
+  const timeMs = text.startsWith("now")
+    ? parseRelativeTime(text.slice("now".length).replaceAll(" ", ""), nowMs, timeZone, isEnd)
+    : parseAbsoluteTime(text, timeZone);
   return timeMs >= 0 && timeMs < MAX_TIME_MS ? Math.round(timeMs) : undefined;
 }
 
-function parseUncheckedTime(text: string, nowMs: number, timeZone: string): number {
-  const relative = /^now(?:\s*([+-])\s*(.+))?$/.exec(text);
-  if (relative) {
-    const [, sign, duration = "0s"] = relative;
-    return nowMs + (sign === "-" ? -1 : 1) * (parseDuration(duration) ?? Number.NaN);
+function parseRelativeTime(steps: string, nowMs: number, timeZone: string, isEnd: boolean): number {
+  if (steps.replace(RELATIVE_STEP, "") !== "") return Number.NaN;
+
+  // Calendar arithmetic uses the wall clock, because a day can have 23 or 25 hours.
+  const isCalendar = /[yQM]|\/[wd]/.test(steps);
+  const offsetMs = steps.includes("/") || isCalendar ? zoneOffsetMs(nowMs, timeZone) : 0;
+  let clockMs = nowMs + offsetMs;
+  for (const [, sign, amount = "", unit] of steps.matchAll(RELATIVE_STEP)) {
+    clockMs = unit ? roundClock(clockMs, unit, isEnd) : shiftClock(clockMs, sign === "-" ? -1 : 1, amount);
   }
+
+  // The server can use its roll-ups only if the range ends at a whole second.
+  clockMs += Number(isEnd && steps.includes("/"));
+  return isCalendar ? fromWallClock(clockMs, timeZone) : clockMs - offsetMs;
+}
+
+function shiftClock(clockMs: number, sign: number, amount: string): number {
+  const months = UNIT_MONTHS[amount.slice(-1)];
+  if (!months) return clockMs + sign * (parseDuration(amount) ?? Number.NaN);
+
+  // A month before March 31 is the last day of February.
+  const date = new Date(clockMs);
+  const month = date.getUTCMonth() + sign * months * Number.parseInt(amount, 10);
+  const lastDay = new Date(Date.UTC(date.getUTCFullYear(), month + 1, 0)).getUTCDate();
+  return date.setUTCMonth(month, Math.min(date.getUTCDate(), lastDay));
+}
+
+/** Returns the first or, with `isEnd`, the last millisecond of the period that contains a time. */
+function roundClock(clockMs: number, unit: string, isEnd: boolean): number {
+  const round = (value: number, size: number): number => (Math.floor(value / size) + Number(isEnd)) * size;
+  const months = UNIT_MONTHS[unit];
+  const date = new Date(clockMs);
+  const boundaryMs = months
+    ? Date.UTC(date.getUTCFullYear(), round(date.getUTCMonth(), months))
+    : FIRST_MONDAY_MS + round(clockMs - FIRST_MONDAY_MS, UNIT_MS[unit as keyof typeof UNIT_MS]);
+  return boundaryMs - Number(isEnd);
+}
+
+function parseAbsoluteTime(text: string, timeZone: string): number {
   if (/^\d+(\.\d+)?$/.test(text)) {
     const value = Number(text);
     if (value < 1e11) return value * 1000;
@@ -71,9 +112,15 @@ function parseUncheckedTime(text: string, nowMs: number, timeZone: string): numb
   const parsedMs = Date.parse(`${date}T${clock}${offset?.toUpperCase() ?? "Z"}`);
   // `Date.parse` accepts a day such as February 30 and moves it to the next month.
   if (Number.isNaN(parsedMs) || !new Date(`${date}`).toISOString().startsWith(`${date}`)) return Number.NaN;
-  if (offset || parsedMs < 0) return parsedMs;
+  return offset ? parsedMs : fromWallClock(parsedMs, timeZone);
+}
+
+/** Converts a time on the clock of `timeZone`, which is given as if that zone were UTC. */
+function fromWallClock(clockMs: number, timeZone: string): number {
+  if (!(clockMs >= 0 && clockMs < MAX_TIME_MS)) return Number.NaN;
+
   // The second lookup corrects the offset near a daylight saving transition.
-  return parsedMs - zoneOffsetMs(parsedMs - zoneOffsetMs(parsedMs, timeZone), timeZone);
+  return clockMs - zoneOffsetMs(clockMs - zoneOffsetMs(clockMs, timeZone), timeZone);
 }
 
 const formatters = new Map<string, Intl.DateTimeFormat>();

@@ -71,10 +71,12 @@ export function useTimeRange(): SelectedTimeRange {
   const timeZone = useTimeZone();
   // The server can use its roll-ups only for ranges of whole seconds.
   const nowMs = Math.ceil(useRefreshTimeMs() / 1000) * 1000;
-  const [parsedStartMs, parsedEndMs] = [parseTime(from, nowMs, timeZone), parseTime(to, nowMs, timeZone)];
+  const parsedStartMs = parseTime(from, nowMs, timeZone);
+  const parsedEndMs = parseTime(to, nowMs, timeZone, true);
   const isInvalid = parsedStartMs === undefined || parsedEndMs === undefined || parsedStartMs >= parsedEndMs;
   const [startMs, endMs] = isInvalid ? [nowMs - HOUR_MS, nowMs] : [parsedStartMs, parsedEndMs];
-  const isRelative = isInvalid || to.startsWith("now");
+  const isPastPeriod = to.includes("/") && endMs < nowMs;
+  const isRelative = isInvalid || (to.startsWith("now") && !isPastPeriod);
   return useMemo(() => ({ startMs, endMs, isRelative, isInvalid }), [startMs, endMs, isRelative, isInvalid]);
 }
 

@@ -9,7 +9,6 @@ import { Screen } from "../../components/Screen";
 import { Badge, EmptyState, Notice } from "../../components/status";
 import { downloadFile } from "../../lib/browser";
 import { lazyComponent } from "../../lib/lazyComponent";
-import { parseTime } from "../../lib/time";
 import { setParams, useParam, useParamList } from "../../state/url";
 import { dashboardRequest, type StoredDashboard, useCanEditDashboards } from "./api";
 import { DashboardPanel } from "./DashboardPanel";
@@ -59,8 +58,8 @@ function useSavedRange(dashboard: DashboardJson | undefined): boolean {
   useEffect(() => {
     if (!dashboard || isApplied) return;
     const { from = "", to = "now" } = dashboard.time ?? {};
-    const isValid = [from, to].every((time) => parseTime(String(time), Date.now(), "UTC") !== undefined);
-    if (!hasOwnRange && isValid) setParams({ from, to: to === "now" ? undefined : to }, { replace: true });
+    // The time picker reports a range that is invalid.
+    if (!hasOwnRange && from) setParams({ from, to: to === "now" ? undefined : to }, { replace: true });
     setIsApplied(true);
   }, [dashboard, isApplied, hasOwnRange]);
   return isApplied;
