@@ -7,12 +7,14 @@ import { QueryClientProvider } from "@tanstack/react-query";
 import { createRoot } from "react-dom/client";
 import { queryClient } from "./api/useApi";
 import { App } from "./app/App";
+import { DiscardDialog } from "./app/DiscardDialog";
 import { ErrorBoundary } from "./app/ErrorBoundary";
 
 createRoot(document.getElementById("root") as HTMLElement).render(
   <QueryClientProvider client={queryClient}>
     <ErrorBoundary>
       <App />
+      <DiscardDialog />
     </ErrorBoundary>
   </QueryClientProvider>,
 );

@@ -3,6 +3,7 @@
 import { type UseMutationResult, useMutation } from "@tanstack/react-query";
 import type { ReactElement, ReactNode } from "react";
 import { Form } from "react-aria-components";
+import { flushSync } from "react-dom";
 import { type ApiRequest, fetchApi } from "../api/client";
 import { capitalize } from "../lib/format";
 import { useTenant } from "../state/session";
@@ -51,7 +52,8 @@ export function ChangeDialog<T>(props: ChangeDialogProps<T>): ReactElement {
   const { title, submitLabel, request, isWide, isDisabled, onSuccess, onClose, children } = props;
   const tenant = useTenant();
   const change = useChange<T>((data) => {
-    onClose();
+    // The saved form must be gone before `onSuccess` navigates, or it would count as unsaved.
+    flushSync(onClose);
     onSuccess?.(data);
   });
   return (

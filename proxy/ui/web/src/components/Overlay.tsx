@@ -16,6 +16,8 @@ import {
   Tooltip,
   TooltipTrigger,
 } from "react-aria-components";
+import { useUnsavedEdits } from "../state/unsavedEdits";
+import { useFormChanges } from "./useFormChanges";
 import "./overlays.css";
 
 interface TooltipProps {
@@ -98,15 +100,26 @@ interface ModalDialogProps {
   title: string;
   onClose(): void;
   isWide?: boolean;
-  /** Keeps the dialog open on a click outside, which would discard the input. */
+  /** Fills the window. The content is a column that has the remaining height. */
+  isFullScreen?: boolean;
+  /** Ignores a click outside, and asks before Escape, the close button or a navigation discards changed fields. */
   isForm?: boolean;
   children: ReactNode;
 }
 
 /** A modal dialog that is open while it is rendered. */
-export function ModalDialog({ title, onClose, isWide, isForm, children }: ModalDialogProps): ReactElement {
+export function ModalDialog(props: ModalDialogProps): ReactElement {
+  const { title, onClose, isWide, isFullScreen, isForm = false, children } = props;
+  const [bodyProps, isChanged] = useFormChanges();
+  const edits = useUnsavedEdits(() => isForm && isChanged());
+
   return (
-    <ModalOverlay className="modal-overlay" isOpen isDismissable={!isForm} onOpenChange={onClose}>
+    <ModalOverlay
+      className={`modal-overlay ${isFullScreen ? "full-screen" : ""}`}
+      isOpen
+      isDismissable={!isForm}
+      onOpenChange={() => edits.confirm(onClose)}
+    >
       <Modal className={`modal ${isWide ? "wide" : ""}`}>
         <Dialog>
           <div className="modal-header row">
@@ -117,7 +130,9 @@ export function ModalDialog({ title, onClose, isWide, isForm, children }: ModalD
               <X />
             </Button>
           </div>
-          <div className="modal-body">{children}</div>
+          <div className="modal-body" {...(isForm && bodyProps)}>
+            {children}
+          </div>
         </Dialog>
       </Modal>
     </ModalOverlay>

@@ -139,6 +139,9 @@ function editing(language: EditorLanguage, onRun: (query: string) => void): Exte
     return true;
   }
   function leave(view: EditorView): boolean {
+    // In a dialog, Escape closes the dialog.
+    if (view.dom.closest("[role=dialog]")) return false;
+
     view.contentDOM.blur();
     return true;
   }

@@ -3,6 +3,7 @@
 
 import { useMemo } from "react";
 import { navigate, useLocationProperty, usePathname, useSearch } from "wouter/use-browser-location";
+import { blockNavigation } from "./unsavedEdits";
 
 export type ScreenName =
   | "overview"
@@ -66,13 +67,41 @@ export function currentHref(params: Params): string {
   return toHref(lastSegment(location.pathname), toSearchParams(params, new URLSearchParams(location.search)));
 }
 
-/** Opens a link. With `replace`, Back skips the current view, which suits typing in a filter. */
-export function openHref(href: string, { replace = false } = {}): void {
-  if (new URL(href, location.href).href !== location.href) navigate(href, { replace });
+/** The URL that the components show. During a `popstate` event, the location is already the next one. */
+let shownUrl = new URL(location.href);
+
+// These listeners run before those of the components. Back and Forward cannot be canceled, so a blocked step is undone
+// by a new entry for the shown URL, from which Back leads to the target.
+addEventListener("popstate", (event) => {
+  const target = new URL(location.href);
+  if (blockNavigation(shownUrl, target, false, () => history.back())) {
+    event.stopImmediatePropagation();
+    navigate(shownUrl);
+  } else {
+    shownUrl = target;
+  }
+});
+for (const type of ["pushState", "replaceState"]) {
+  addEventListener(type, () => {
+    shownUrl = new URL(location.href);
+  });
 }
 
-export function setParams(params: Params, options?: { replace?: boolean }): void {
-  openHref(currentHref(params), options);
+function open(href: string, replace: boolean, isInPlace: boolean): void {
+  const target = new URL(href, location.href);
+  if (target.href === location.href) return;
+
+  const proceed = (): void => navigate(href, { replace });
+  if (!blockNavigation(shownUrl, target, isInPlace, proceed)) proceed();
+}
+
+/** Opens a link. With `replace`, Back skips the current view, which suits typing in a filter. */
+export function openHref(href: string, { replace = false } = {}): void {
+  open(href, replace, replace);
+}
+
+export function setParams(params: Params, { replace = false } = {}): void {
+  open(currentHref(params), replace, true);
 }
 
 export function useScreenName(): string {

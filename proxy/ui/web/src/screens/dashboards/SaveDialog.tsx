@@ -3,6 +3,7 @@
 import { useMutation } from "@tanstack/react-query";
 import type { ReactElement, ReactNode } from "react";
 import { Form } from "react-aria-components";
+import { flushSync } from "react-dom";
 import { ApiError, type ApiRequest, fetchApi } from "../../api/client";
 import { Button } from "../../components/Button";
 import { ModalDialog } from "../../components/Overlay";
@@ -41,7 +42,8 @@ export function SaveDialog(props: SaveDialogProps): ReactElement {
     },
     onSuccess({ uid }) {
       reloadDashboards();
-      onClose();
+      // The saved form must be gone before `onSaved` navigates, or it would count as unsaved.
+      flushSync(onClose);
       onSaved?.(uid);
     },
   });

@@ -1,12 +1,13 @@
 // Edits a copy of a dashboard. Each change replaces single fields, so everything else in the JSON is preserved.
 
 import { Copy, Pencil, Plus, Settings, Trash2 } from "lucide-react";
-import { type ReactElement, useEffect, useMemo, useState } from "react";
+import { type ReactElement, useMemo, useState } from "react";
 import GridLayout, { type Layout } from "react-grid-layout";
 import { Button, IconButton } from "../../../components/Button";
 import { TextField } from "../../../components/inputs";
 import { Screen } from "../../../components/Screen";
 import { useElementSize } from "../../../lib/useElementSize";
+import { useUnsavedEdits } from "../../../state/unsavedEdits";
 import { setParams } from "../../../state/url";
 import type { StoredDashboard } from "../api";
 import { DashboardPanel } from "../DashboardPanel";
@@ -52,11 +53,12 @@ export default function DashboardEditor({ stored }: { stored: StoredDashboard })
   const leave = (): void => setParams({ edit: undefined });
 
   const isChanged = settings !== stored.dashboard || panels !== savedPanels;
-  useEffect(() => {
-    const confirmUnload = (event: Event): void => event.preventDefault();
-    if (isChanged) addEventListener("beforeunload", confirmUnload);
-    return () => removeEventListener("beforeunload", confirmUnload);
-  }, [isChanged]);
+  const edits = useUnsavedEdits(() => isChanged, ["uid", "version", "edit"]);
+
+  function leaveSaved(): void {
+    edits.release();
+    leave();
+  }
 
   function applyPanel(panel: PanelJson): void {
     const index = edited ? panels.indexOf(edited) : -1;
@@ -75,7 +77,7 @@ export default function DashboardEditor({ stored }: { stored: StoredDashboard })
       <Button icon={Settings} onPress={() => setDialog("settings")}>
         Settings and variables
       </Button>
-      <Button onPress={leave}>{isChanged ? "Discard changes" : "Close editor"}</Button>
+      <Button onPress={leave}>Close editor</Button>
       <Button variant="primary" isDisabled={!isChanged} onPress={() => setDialog("save")}>
         Save
       </Button>
@@ -101,7 +103,7 @@ export default function DashboardEditor({ stored }: { stored: StoredDashboard })
           title="Save dashboard"
           submitLabel="Save"
           prepare={async () => ({ dashboard, message, folderUid: stored.meta.folderUid })}
-          onSaved={leave}
+          onSaved={leaveSaved}
           onClose={closeDialog}
         >
           <TextField
