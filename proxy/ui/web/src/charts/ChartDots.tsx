@@ -4,7 +4,7 @@ import { type KeyboardEvent, type ReactElement, useState } from "react";
 import { Link } from "../components/Link";
 import { formatDateTime } from "../lib/time";
 import { useTimeZone } from "../state/timeRange";
-import { timeFraction, valueFraction } from "./axes";
+import { axisPosition, timeFraction, valueFraction } from "./axes";
 import { ChartTooltip, positionStyle } from "./ChartTooltip";
 import type { ChartDot } from "./chartTypes";
 import type { PlotDrawing } from "./PlotCanvas";
@@ -20,7 +20,11 @@ export function ChartDots(props: { dots: readonly ChartDot[]; drawing: PlotDrawi
   const timeZone = useTimeZone();
   const [activeIndex, setActiveIndex] = useState(-1);
   const dots = props.dots
-    .map((dot) => ({ ...dot, x: timeFraction(grid, dot.timeMs), y: valueFraction(axis, dot.value) }))
+    .map((dot) => ({
+      ...dot,
+      x: timeFraction(grid, dot.timeMs),
+      y: valueFraction(axis, axisPosition(axis, dot.value)),
+    }))
     .filter(({ x, y }) => x >= 0 && x <= 1 && !Number.isNaN(y))
     .sort((a, b) => a.x - b.x);
   const active = dots[activeIndex];

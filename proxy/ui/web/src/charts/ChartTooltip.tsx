@@ -39,7 +39,14 @@ export function ChartTooltip({
   return (
     <span ref={anchor} className="chart-anchor" style={positionStyle(x, y)}>
       {createPortal(
-        <div ref={tooltip} className="chart-tooltip" role="tooltip" aria-live="polite">
+        // The attribute keeps a modal dialog from hiding the tooltip from screen readers.
+        <div
+          ref={tooltip}
+          className="chart-tooltip"
+          role="tooltip"
+          aria-live="polite"
+          data-react-aria-top-layer
+        >
           {children}
         </div>,
         document.body,

@@ -7,8 +7,9 @@ import { formatNumber, type ValueFormatter } from "../lib/format";
 import { clamp } from "../lib/numbers";
 import { type TimeRange, toDurationLiteral } from "../lib/time";
 import { setTimeRange } from "../state/timeRange";
+import { ChartFrame, type ChartView } from "./ChartFrame";
 import { TooltipRow } from "./ChartTooltip";
-import type { ChartMarker } from "./chartTypes";
+import type { ChartFrameOptions, ChartMarker } from "./chartTypes";
 import { alignPoints, columnRange, createGrid, type GridCell, type GridValues, valueExtent } from "./grid";
 import { boxStyle, Plot } from "./Plot";
 import type { PlotDrawing } from "./PlotCanvas";
@@ -33,14 +34,11 @@ export interface HeatmapSelection extends TimeRange {
   upper: number;
 }
 
-export interface HeatmapProps {
-  label: string;
+export interface HeatmapProps extends Omit<ChartFrameOptions, "canCompare"> {
   /** The rows in ascending order. All have the same height. Memoize them. */
   rows: readonly HeatmapRow[];
   range: TimeRange;
   stepMs: number;
-  /** The height, including the color scale. */
-  height?: number;
   /** Formats the bounds of the rows. */
   formatValue?: ValueFormatter;
   /** Names the values if they are not counts per step. */
@@ -107,7 +105,17 @@ function rowEdges(from: GridCell, to: GridCell): [low: number, high: number] {
 }
 
 export function Heatmap(props: HeatmapProps): ReactElement {
-  const { label, rows, stepMs, height = 160, formatValue = formatNumber, selection, onSelect } = props;
+  const getSeries = () =>
+    props.rows.map(({ lower, upper, points }) => ({ name: `(${lower}, ${upper}]`, points }));
+  return (
+    <ChartFrame {...props} getSeries={getSeries}>
+      {(view) => <HeatmapPlot {...props} {...view} />}
+    </ChartFrame>
+  );
+}
+
+function HeatmapPlot(props: HeatmapProps & ChartView): ReactElement {
+  const { label, rows, stepMs, height, formatValue = formatNumber, selection, onSelect } = props;
   const { startMs, endMs } = props.range;
   const drawing = useMemo(
     () => drawHeatmap(rows, { startMs, endMs }, stepMs, height, formatValue),

@@ -8,7 +8,7 @@ import { useStore } from "../lib/store";
 import { formatClock, formatDateTime, type TimeRange } from "../lib/time";
 import { useElementSize } from "../lib/useElementSize";
 import { useTimeZone } from "../state/timeRange";
-import { CHARACTER_WIDTH, placeLabels, timeFraction, valueFraction } from "./axes";
+import { type AxisTick, CHARACTER_WIDTH, placeLabels, timeFraction, valueFraction } from "./axes";
 import { ChartTooltip, positionStyle, TooltipRow } from "./ChartTooltip";
 import type { ChartMarker } from "./chartTypes";
 import { columnRange, type GridCell } from "./grid";
@@ -50,6 +50,10 @@ export function boxStyle(
   return { inset: [top, right, bottom, left].map((fraction) => `${clamp(fraction, 0, 1) * 100}%`).join(" ") };
 }
 
+function axisWidth(ticks: readonly AxisTick[]): number {
+  return Math.max(MIN_AXIS_WIDTH, ...ticks.map(({ label }) => Math.ceil(label.length * CHARACTER_WIDTH) + 4));
+}
+
 export function Plot(props: PlotProps): ReactElement {
   const { drawing, children } = props;
   const { grid, axis } = drawing;
@@ -58,11 +62,9 @@ export function Plot(props: PlotProps): ReactElement {
     ({ timeMs }) => timeMs >= grid.startMs && timeMs <= grid.endMs,
   );
   const top = markers.length > 0 ? 20 : 8;
-  const left = Math.max(
-    MIN_AXIS_WIDTH,
-    ...axis.ticks.map(({ label }) => Math.ceil(label.length * CHARACTER_WIDTH) + 4),
-  );
-  const insets = useMemo(() => ({ top, right: 16, bottom: 20, left }), [top, left]);
+  const left = axisWidth(axis.ticks);
+  const right = drawing.rightTicks ? axisWidth(drawing.rightTicks) : 16;
+  const insets = useMemo(() => ({ top, right, bottom: 20, left }), [top, right, left]);
   return (
     <div ref={ref} className="chart-plot">
       {size.width > 0 && <PlotCanvas drawing={drawing} size={size} insets={insets} />}

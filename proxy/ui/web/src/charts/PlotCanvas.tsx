@@ -22,12 +22,14 @@ export type CellPainter = (column: number, low: number, high: number, hasGap?: b
 export interface PlotDrawing {
   grid: TimeGrid;
   axis: ValueAxis;
+  /** The labels of the right axis, at their positions on `axis`. */
+  rightTicks?: readonly AxisTick[];
   lines?: readonly { values: GridValues; style: uPlot.Series }[];
   bands?: uPlot.Band[];
   drawCells?(context: CanvasRenderingContext2D, fillCell: CellPainter): void;
 }
 
-function axisOptions(getTicks: (plot: uPlot) => AxisTick[]): uPlot.Axis {
+function axisOptions(getTicks: (plot: uPlot) => readonly AxisTick[]): uPlot.Axis {
   return {
     font: `11px ${resolveColor("--font-sans")}`,
     stroke: resolveColor("--secondary"),
@@ -58,7 +60,7 @@ function drawCells(plot: uPlot, { grid, drawCells }: PlotDrawing): void {
 }
 
 function plotOptions(drawing: PlotDrawing, insets: PlotInsets, timeZone: string): Partial<uPlot.Options> {
-  const { grid, axis, lines = [], bands = [] } = drawing;
+  const { grid, axis, rightTicks, lines = [], bands = [] } = drawing;
   function getTimeTicks(plot: uPlot): AxisTick[] {
     const width = plot.width - insets.left - insets.right;
     const fitsCanvas = ({ value, label }: AxisTick): boolean =>
@@ -66,7 +68,7 @@ function plotOptions(drawing: PlotDrawing, insets: PlotInsets, timeZone: string)
     return timeTicks(grid, width / TIME_TICK_SPACING, timeZone).filter(fitsCanvas);
   }
   return {
-    padding: [insets.top, insets.right, 0, 0],
+    padding: [insets.top, rightTicks ? 0 : insets.right, 0, 0],
     // React renders the cursor, the selection and the legend.
     cursor: { show: false },
     legend: { show: false },
@@ -81,11 +83,20 @@ function plotOptions(drawing: PlotDrawing, insets: PlotInsets, timeZone: string)
         size: insets.left,
         grid: { stroke: `${resolveColor("--divider")}b0`, width: 1 },
       },
+      {
+        ...axisOptions(() => rightTicks ?? []),
+        show: rightTicks !== undefined,
+        scale: "y",
+        side: 1,
+        size: insets.right,
+        grid: { show: false },
+      },
     ],
     // The value axis needs at least one series.
     series: [{}, ...lines.map(({ style }) => ({ ...style })), { show: false }],
     bands: bands.map((band) => ({ ...band })),
-    hooks: { draw: [(plot) => drawCells(plot, drawing)] },
+    // Cells are drawn after the grid and before the lines.
+    hooks: { drawAxes: [(plot) => drawCells(plot, drawing)] },
   };
 }
 

@@ -1,66 +1,99 @@
 // A chart of time series.
 
-import { type ReactElement, type ReactNode, useMemo } from "react";
-import { Swatch } from "../components/status";
-import { cssColor } from "../lib/colors";
-import { formatCount, formatNumber, type ValueFormatter } from "../lib/format";
+import { type ReactElement, useMemo } from "react";
+import { formatNumber } from "../lib/format";
 import { clamp } from "../lib/numbers";
 import { setTimeRange } from "../state/timeRange";
 import { setParams, useParamList } from "../state/url";
-import { timeFraction, valueFraction } from "./axes";
+import { axisPosition, valueFraction } from "./axes";
 import { ChartDots } from "./ChartDots";
-import { positionStyle, TooltipRow } from "./ChartTooltip";
+import { ChartFrame, type ChartView } from "./ChartFrame";
+import { ChartLegend } from "./ChartLegend";
+import { positionStyle } from "./ChartTooltip";
 import type { ChartSeries, TimeChartProps } from "./chartTypes";
 import { columnRange, columnTime, type GridCell, rankColumn } from "./grid";
 import { Plot } from "./Plot";
-import { drawSeries, type SeriesDrawing } from "./seriesDrawing";
+import { LineHighlight, SeriesValues } from "./SeriesCursor";
+import { drawSeries, isBar, type SeriesDrawing } from "./seriesDrawing";
 
-const MAX_TOOLTIP_SERIES = 8;
+/** The share of the height that is left for the plot above a full legend. */
+const MIN_PLOT_SHARE = 0.65;
 
 /** All charts share a crosshair, and dragging selects a time range. */
 export function TimeChart(props: TimeChartProps): ReactElement {
-  const {
-    label,
+  return (
+    <ChartFrame {...props} getSeries={() => props.series}>
+      {(view) => <SeriesPlot {...props} {...view} />}
+    </ChartFrame>
+  );
+}
+
+function useDrawing(props: TimeChartProps & ChartView, series: readonly ChartSeries[]): SeriesDrawing {
+  const { stepMs, kind, formatValue, threshold, bounds, logBase, rightAxis, band, dots, legend } = props;
+  const { startMs, endMs } = props.range;
+  const hasTableBelow = props.hasLegend && !!legend?.columns?.length && !legend.isBeside;
+  const height = props.height * (hasTableBelow ? MIN_PLOT_SHARE : 1);
+
+  return useMemo(() => {
+    const axes = { formatValue, bounds, logBase, rightAxis };
+    return drawSeries({
+      ...axes,
+      series,
+      range: { startMs, endMs },
+      stepMs,
+      kind,
+      height,
+      threshold,
+      band,
+      dots,
+    });
+  }, [
+    series,
+    startMs,
+    endMs,
     stepMs,
     kind,
-    height = 160,
-    formatValue = formatNumber,
+    height,
+    formatValue,
     threshold,
     bounds,
+    logBase,
+    rightAxis,
     band,
     dots,
-    onPointAction,
-    onRangeSelect = setTimeRange,
-  } = props;
-  const { startMs, endMs } = props.range;
-  const [isolated, toggleIsolated] = useIsolatedSeries(label, props.series);
-  const series = useMemo(() => (isolated ? [isolated] : props.series), [isolated, props.series]);
-  const drawing = useMemo(
-    () =>
-      drawSeries({
-        series,
-        range: { startMs, endMs },
-        stepMs,
-        kind,
-        height,
-        formatValue,
-        threshold,
-        bounds,
-        band,
-        dots,
-      }),
-    [series, startMs, endMs, stepMs, kind, height, formatValue, threshold, bounds, band, dots],
-  );
+  ]);
+}
+
+function SeriesPlot(props: TimeChartProps & ChartView): ReactElement {
+  const { label, kind, height, formatValue = formatNumber, rightAxis, threshold, dots, legend } = props;
+  const { onPointAction, onRangeSelect = setTimeRange, closeFullScreen } = props;
+  const [isolatedName, toggleIsolated] = useIsolatedName(props);
+  const series = useMemo(() => {
+    const visible = props.series.filter(({ hiddenFrom }) => !hiddenFrom?.plot);
+    if (isolatedName === undefined) return visible;
+    return visible.filter(({ name, currentName = name }) => currentName === isolatedName);
+  }, [isolatedName, props.series]);
+  const drawing = useDrawing(props, series);
+  const { axis, grid } = drawing;
+  const hasComparison = series.some(({ currentName }) => currentName !== undefined);
+  const hasLegend = props.hasLegend ?? (props.canCompare && hasComparison);
+
   function act({ column, row }: GridCell): void {
     const target = series[row];
-    if (target) onPointAction?.(props.series.indexOf(target), columnTime(drawing.grid, column));
+    if (!target) return;
+
+    // The result of the action appears behind the full screen view.
+    closeFullScreen?.();
+    onPointAction?.(props.series.indexOf(target), columnTime(grid, column));
   }
+
   function zoom(from: GridCell, to: GridCell): void {
-    const range = columnRange(drawing.grid, from.column, to.column);
+    const range = columnRange(grid, from.column, to.column);
     if (range.endMs > range.startMs) onRangeSelect(range);
   }
+
   return (
-    <div className="chart" style={{ height }}>
+    <div className={`chart ${legend?.isBeside ? "beside" : ""}`} style={{ height }}>
       <Plot
         label={label}
         drawing={drawing}
@@ -70,47 +103,53 @@ export function TimeChart(props: TimeChartProps): ReactElement {
         rowAbove={(cell, offset) => seriesAbove(drawing, cell, offset)}
         onAction={onPointAction && act}
         onSelect={zoom}
-        renderHighlight={(cell) => kind !== "bars" && <LineHighlight {...{ drawing, series, cell }} />}
-        renderTooltip={(cell) => !cell.anchor && <SeriesValues {...{ drawing, series, cell, formatValue }} />}
+        renderHighlight={(cell) =>
+          !isBar(kind, series[cell.row]) && <LineHighlight {...{ drawing, series, cell }} />
+        }
+        renderTooltip={(cell) =>
+          !cell.anchor && <SeriesValues {...{ drawing, series, cell, formatValue, rightAxis }} />
+        }
       >
         {threshold !== undefined && Number.isFinite(threshold) && (
-          <div className="chart-threshold" style={positionStyle(0, valueFraction(drawing.axis, threshold))}>
+          <div
+            className="chart-threshold"
+            style={positionStyle(0, valueFraction(axis, axisPosition(axis, threshold)))}
+          >
             <span>Threshold {formatValue(threshold)}</span>
           </div>
         )}
         {dots && <ChartDots dots={dots} drawing={drawing} />}
       </Plot>
-      {props.hasLegend && (
-        <div className="chart-legend">
-          {props.series.map((item) => (
-            <button
-              key={item.name}
-              type="button"
-              aria-pressed={item === isolated}
-              onClick={() => toggleIsolated(item)}
-            >
-              <Swatch color={item.color} />
-              <span className="truncate">{item.name}</span>
-            </button>
-          ))}
-        </div>
+      {hasLegend && (
+        <ChartLegend
+          {...legend}
+          series={props.series}
+          isolatedName={isolatedName}
+          onToggle={toggleIsolated}
+        />
       )}
     </div>
   );
 }
 
-/** Returns the series that a click in the legend has isolated. The URL has one entry per chart. */
-function useIsolatedSeries(
-  chart: string,
-  series: readonly ChartSeries[],
-): [ChartSeries | undefined, (item: ChartSeries) => void] {
-  const entries = useParamList("legend");
-  const isolated = series.find(({ name }) => entries.includes(`${chart}: ${name}`));
-  function toggle(item: ChartSeries): void {
-    const others = entries.filter((entry) => !entry.startsWith(`${chart}: `));
-    setParams({ legend: item === isolated ? others : [...others, `${chart}: ${item.name}`] });
+/** Returns the name of the series that a click in the legend has isolated. The URL has one entry per chart. */
+function useIsolatedName({
+  label,
+  series,
+  legend,
+}: TimeChartProps): [string | undefined, (name: string) => void] {
+  const param = legend?.isolationParam ?? "legend";
+  const prefix = legend?.isolationParam ? "" : `${label}: `;
+  const entries = useParamList(param);
+  const names = series.map(({ name, currentName = name }) => currentName);
+  const isolatedName = names.find((name) => entries.includes(prefix + name));
+
+  function toggle(name: string): void {
+    const others = entries.filter((entry) => !entry.startsWith(prefix));
+    setParams({ [param]: name === isolatedName ? others : [...others, prefix + name] });
   }
-  return [isolated, toggle];
+
+  return [isolatedName, toggle];
 }
 
 /** Returns the bar that contains a value or the nearest line, or -1 if the column is empty. */
@@ -124,71 +163,4 @@ function seriesAbove({ tops }: SeriesDrawing, { column, row }: GridCell, offset:
   const ranked = rankColumn(tops, column);
   const rank = ranked.findIndex((entry) => entry.row === row);
   return ranked[clamp(rank - offset, 0, ranked.length - 1)]?.row ?? -1;
-}
-
-interface CursorProps {
-  drawing: SeriesDrawing;
-  series: readonly ChartSeries[];
-  cell: GridCell;
-}
-
-/** Marks the point at the cursor, and traces its line so that it stands out among lines of the same color. */
-function LineHighlight({ drawing, series, cell }: CursorProps): ReactNode {
-  const { grid, axis } = drawing;
-  const [values = [], color] = [drawing.tops[cell.row], series[cell.row]?.color];
-  const point = values[cell.column];
-  if (typeof point !== "number" || !color) return null;
-  const locate = (column: number, value: number): [x: number, y: number] => [
-    timeFraction(grid, columnTime(grid, column)),
-    valueFraction(axis, value),
-  ];
-  const path = values.map((value, column) =>
-    value === null ? "" : `${typeof values[column - 1] === "number" ? "L" : "M"}${locate(column, value)}`,
-  );
-  return (
-    <div className="chart-highlight" style={{ color: cssColor(color) }}>
-      {series.length > 1 && (
-        <svg viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden>
-          <path d={path.join("")} />
-        </svg>
-      )}
-      <span style={positionStyle(...locate(cell.column, point))} />
-    </div>
-  );
-}
-
-/** Lists the series around the one at the cursor. */
-function SeriesValues({
-  drawing,
-  series,
-  cell,
-  formatValue,
-}: CursorProps & { formatValue: ValueFormatter }): ReactElement {
-  const ranked = rankColumn(drawing.tops, cell.column);
-  const rank = ranked.findIndex(({ row }) => row === cell.row);
-  const first = clamp(rank - MAX_TOOLTIP_SERIES / 2, 0, ranked.length - MAX_TOOLTIP_SERIES);
-  const shown = ranked.slice(first, first + MAX_TOOLTIP_SERIES);
-  const [upper, lower] = drawing.bandEdges.map((edge) => edge[cell.column]);
-  return (
-    <>
-      {shown.map(({ row }) => (
-        <TooltipRow
-          key={row}
-          name={series[row]?.name ?? ""}
-          color={series[row]?.color}
-          value={formatValue(drawing.values[row]?.[cell.column] ?? 0)}
-          isActive={row === cell.row}
-        />
-      ))}
-      {ranked.length === 0 && "No data"}
-      {ranked.length > shown.length && `${formatCount(ranked.length - shown.length)} more series`}
-      {typeof lower === "number" && typeof upper === "number" && (
-        <TooltipRow
-          name="Usual range"
-          color="--neutral-fill"
-          value={`${formatValue(lower)} – ${formatValue(upper)}`}
-        />
-      )}
-    </>
-  );
 }

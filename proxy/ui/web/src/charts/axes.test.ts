@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { formatBytes, formatCount, formatNumber, formatSeconds, type ValueFormatter } from "../lib/format";
-import { placeLabels, timeTicks, valueAxis } from "./axes";
+import { logAxis, placeLabels, timeTicks, valueAxis } from "./axes";
 
 function checkValues(low: number, high: number, format: ValueFormatter, expected: string): void {
   assert.equal(
@@ -24,6 +24,24 @@ test("value ticks are round in the displayed unit", () => {
   checkValues(-7, 4, formatNumber, "-10, -5, 0, 5");
   checkValues(1e8, 3e8, formatBytes, "0 B, 100 MiB, 200 MiB, 300 MiB");
   checkValues(10, 170, formatSeconds, "0 s, 1 min, 2 min, 3 min");
+});
+
+test("byte ticks are round near the limits of a unit, and without decimals", () => {
+  const wholeGibibytes = (bytes: number): string => formatBytes(bytes).replace(/\.\d+/, "");
+  checkValues(0, 13.7 * 2 ** 30, wholeGibibytes, "0 B, 5 GiB, 10 GiB, 15 GiB");
+  checkValues(0, 950 * 2 ** 20, formatBytes, "0 B, 256 MiB, 512 MiB, 768 MiB, 1 GiB");
+  assert.equal(valueAxis(0, 1.1 * 2 ** 30, 8, formatBytes).ticks[1]?.label, "256 MiB");
+});
+
+test("a logarithmic axis has ticks at powers of its base", () => {
+  const labels = (low: number, high: number, format = formatNumber): string =>
+    logAxis(low, high, 4, format, 10)
+      .ticks.map(({ label }) => label)
+      .join(", ");
+  assert.equal(labels(2, 900), "1, 10, 100, 1k");
+  assert.equal(labels(1, 100_000), "0.1, 10, 1k, 100k");
+  assert.equal(labels(1500, 8000, formatBytes), "1 KiB, 2 KiB, 4 KiB, 8 KiB");
+  assert.equal(labels(Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY), "0.1, 1");
 });
 
 test("value ticks never repeat a label", () => {

@@ -13,10 +13,8 @@ import {
 } from "../lib/time";
 
 const MONTHS = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(" ");
-/** The units of time and size that are not powers of ten. */
-const IRREGULAR_UNITS = [60, 3600, 86_400, 2 ** 10, 2 ** 20, 2 ** 30, 2 ** 40, 2 ** 50];
-/** Profiles measure time in nanoseconds. */
-const NANOSECOND_UNITS = [60e9, 3600e9, 86_400e9];
+/** The units of time that are not powers of ten, in seconds, milliseconds and nanoseconds. */
+const TIME_UNITS = [1, 1e3, 1e9].flatMap((second) => [60, 3600, 86_400].map((size) => size * second));
 const MAX_MAGNITUDE = 1e300;
 /** The average width of a character in a label, in pixels. */
 export const CHARACTER_WIDTH = 6.4;
@@ -26,10 +24,12 @@ export interface AxisTick {
   label: string;
 }
 
+/** All values are positions on the axis, which are exponents if it is logarithmic. */
 export interface ValueAxis {
   min: number;
   max: number;
   ticks: AxisTick[];
+  logBase?: number;
 }
 
 /** Returns the position of a time, from 0 at the left edge to 1 at the right edge. */
@@ -40,6 +40,12 @@ export function timeFraction({ startMs, endMs }: TimeRange, timeMs: number): num
 /** Returns the position of a value, from 0 at the top edge to 1 at the bottom edge. */
 export function valueFraction({ min, max }: ValueAxis, value: number): number {
   return (max - value) / (max - min);
+}
+
+/** Returns the position of a value on an axis. */
+export function axisPosition({ min, logBase }: ValueAxis, value: number): number {
+  if (!logBase) return value;
+  return value > 0 ? Math.log(value) / Math.log(logBase) : min;
 }
 
 /** Returns ticks that are round in `timeZone`. Midnight is labeled with the date. */
@@ -59,6 +65,22 @@ export function timeTicks(range: TimeRange, maxTicks: number, timeZone: string):
   return ticks;
 }
 
+/** Returns whether `format` prints multiples of 1,024, such as MiB. */
+function isBinary(format: ValueFormatter): boolean {
+  return Number.parseFloat(format(500 * 1024)) === 500;
+}
+
+/** Returns the size of the unit in which `format` prints `peak`, or 1 if that is a power of ten. */
+function printedUnit(peak: number, format: ValueFormatter): number {
+  if (isBinary(format)) return 1024 ** Math.max(0, Math.floor(Math.log2(peak) / 10));
+
+  // The estimate is rough if the format has no decimals.
+  const estimate = peak / Number.parseFloat(format(peak));
+  const isUnit = (size: number): boolean =>
+    Math.abs(estimate / size - 1) < 0.5 && Number.parseFloat(format(5 * size)) === 5;
+  return TIME_UNITS.find(isUnit) ?? 1;
+}
+
 /** Returns an axis that covers `low` to `high`, with ticks that are round in the unit that `format` prints. */
 export function valueAxis(low: number, high: number, intervals: number, format: ValueFormatter): ValueAxis {
   // The axis includes zero, unless that would flatten the data to a line.
@@ -67,9 +89,7 @@ export function valueAxis(low: number, high: number, intervals: number, format: 
   const top = isNarrow ? high : clamp(high, 0, MAX_MAGNITUDE);
   const to = top - from > 1 / MAX_MAGNITUDE ? top : 1;
   const peak = Math.max(-from, to);
-  const printedUnit = peak / Number.parseFloat(format(peak));
-  const unit =
-    [...IRREGULAR_UNITS, ...NANOSECOND_UNITS].find((size) => Math.abs(printedUnit / size - 1) < 0.006) ?? 1;
+  const unit = printedUnit(peak, format);
   const build = (step: number): ValueAxis => {
     // The rounding error of a sum, such as shares that add up to 100%, must not add a tick.
     const [first, last] = [Math.floor(from / step), Math.ceil(to / step - 1e-9)];
@@ -79,11 +99,44 @@ export function valueAxis(low: number, high: number, intervals: number, format: 
   };
   // Labels have three significant digits, so smaller steps would repeat them.
   const minStep = 10 ** (Math.floor(Math.log10(peak / unit)) - 2);
-  const step = unit * roundUp(Math.max(minStep, (to - from) / unit / intervals));
+  const wantedStep = Math.max(minStep, (to - from) / unit / intervals);
+  const decimalStep = roundUp(wantedStep);
+
+  // Decimal steps are not round in the neighboring binary units: 0.2 GiB is 205 MiB, and 1,000 MiB is 0.977 GiB.
+  const crossesUnit =
+    (unit > 1 && decimalStep < 1) || Math.ceil(peak / unit / decimalStep) * decimalStep >= 1000;
+  const needsBinaryStep = crossesUnit && !isNarrow && isBinary(format);
+  const step = unit * (needsBinaryStep ? 2 ** Math.ceil(Math.log2(wantedStep)) : decimalStep);
   const axis = build(step);
+
   // A formatter of whole numbers repeats its labels for fractional steps.
   const hasRepeats = new Set(axis.ticks.map(({ label }) => label)).size < axis.ticks.length;
-  return hasRepeats ? build(Math.max(1, step)) : axis;
+  return hasRepeats ? build(Math.max(unit, step)) : axis;
+}
+
+/** Returns an axis with ticks at powers of `base` that covers the positive values from `low` to `high`. */
+export function logAxis(
+  low: number,
+  high: number,
+  intervals: number,
+  format: ValueFormatter,
+  base: number,
+): ValueAxis {
+  // Powers of ten are not round in binary units. The base affects only the ticks.
+  const logBase = isBinary(format) ? 2 : base;
+  const exponent = (value: number): number =>
+    low > high ? 0 : Math.log(clamp(value, 1 / MAX_MAGNITUDE, MAX_MAGNITUDE)) / Math.log(logBase);
+
+  // The margin keeps a line at a power of the base off the lower edge.
+  const min = Math.floor(exponent(low) - 0.01);
+  const stride = Math.max(1, Math.ceil((exponent(high) - min) / (intervals + 1)));
+  const count = Math.max(1, Math.ceil((exponent(high) - min) / stride - 1e-9));
+
+  const ticks = Array.from({ length: count + 1 }, (_, index) => min + index * stride).map((value) => ({
+    value,
+    label: format(logBase ** value),
+  }));
+  return { min, max: min + count * stride, ticks, logBase };
 }
 
 export type LabelSide = "left" | "right" | undefined;

@@ -16,6 +16,43 @@ export interface ChartSeries {
   isDashed?: boolean;
   /** Draws a line below the axis, such as sent bytes opposite received bytes. */
   isMirrored?: boolean;
+  isOnRightAxis?: boolean;
+  /** Formats the values in the tooltip. The default is the format of the series' axis. */
+  formatValue?: ValueFormatter;
+  /** For a series of an earlier period, the name of the series that it is compared with. */
+  currentName?: string;
+  /** One value for each column of the legend. */
+  legendValues?: readonly { value: number | undefined; text: string }[];
+  hiddenFrom?: { plot?: boolean; legend?: boolean };
+}
+
+export interface AxisOptions {
+  formatValue?: ValueFormatter;
+  /** Values that the axis covers in addition to the data. */
+  bounds?: readonly number[];
+  /** Makes the axis logarithmic. Values that are not positive are drawn at its lower end. */
+  logBase?: number;
+}
+
+export interface LegendOptions {
+  /** The headers of the series' `legendValues`. */
+  columns?: readonly string[];
+  /** The header to sort by, or `Name`. The prefix `-` means descending order. */
+  sort?: string;
+  isBeside?: boolean;
+  /** The URL parameter for the name of the isolated series, if the chart's label is not unique. */
+  isolationParam?: string;
+}
+
+export interface ChartFrameOptions {
+  /** The accessible name, and the title in full screen. */
+  label: string;
+  /** The height, including the legend. */
+  height?: number;
+  /** Pass false if the surrounding panel offers full screen and CSV export itself. */
+  hasMenu?: boolean;
+  /** Offers the earlier periods in the menu. The caller adds their series; see `comparison.tsx`. */
+  canCompare?: boolean;
 }
 
 /** A labeled vertical line, such as a change or the onset of an incident. */
@@ -36,28 +73,24 @@ export interface ChartDot {
   href: string;
 }
 
-export interface TimeChartProps {
-  /** The accessible name. */
-  label: string;
+/** The axis options apply to the left axis. */
+export interface TimeChartProps extends ChartFrameOptions, AxisOptions {
   /** Memoize the series and the other arrays: the chart redraws when their identity changes. */
   series: readonly ChartSeries[];
   range: TimeRange;
   /** Points that are further apart are not connected. For bars, a point covers the step that ends at its time. */
   stepMs: number;
-  /** Lines by default. Bars are stacked. */
+  /** Lines by default. Bars are stacked. Series of the right axis and of earlier periods are always lines. */
   kind?: "lines" | "bars";
-  /** The height, including the legend. */
-  height?: number;
-  formatValue?: ValueFormatter;
+  rightAxis?: AxisOptions;
   markers?: readonly ChartMarker[];
   threshold?: number;
-  /** Values that the axis covers in addition to the data. */
-  bounds?: readonly number[];
   /** A shaded area between two series, such as the usual range. */
   band?: { lower: readonly SeriesPoint[]; upper: readonly SeriesPoint[] };
   dots?: readonly ChartDot[];
-  /** Shows a one-line legend in which a click isolates a series. */
+  /** Shows a legend in which a click isolates a series. */
   hasLegend?: boolean;
+  legend?: LegendOptions;
   /** Called for a click on a series, or for Enter at the keyboard cursor. */
   onPointAction?(seriesIndex: number, timeMs: number): void;
   /** Called after a drag across the chart. The default selects the time range. */

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { SeriesPoint } from "../api/series";
-import { alignPoints, columnAt, columnRange, createGrid, isolatedColumns, stackValues } from "./grid";
+import { alignPoints, columnAt, columnRange, createGrid, isolatedColumns } from "./grid";
 
 const RANGE = { startMs: 1000, endMs: 7000 };
 
@@ -27,19 +27,4 @@ test("a bin covers the step that ends at its time", () => {
     endMs: 4500,
   });
   assert.equal(columnRange(grid, 0, grid.columns - 1).endMs, 7500);
-});
-
-test("bars stack across gaps", () => {
-  assert.deepEqual(
-    stackValues([
-      [1, 1],
-      [null, 2],
-      [4, 0],
-    ]),
-    [
-      [1, 1],
-      [null, 3],
-      [5, null],
-    ],
-  );
 });

@@ -65,17 +65,6 @@ export function alignPoints(grid: TimeGrid, points: readonly SeriesPoint[]): Gri
   return values;
 }
 
-/** Returns the running totals of the series, which are the top edges of stacked bars. */
-export function stackValues(series: readonly GridValues[]): GridValues[] {
-  const totals: number[] = [];
-  return series.map((values) =>
-    values.map((value, column) => {
-      totals[column] = (totals[column] ?? 0) + (value ?? 0);
-      return value ? totals[column] : null;
-    }),
-  );
-}
-
 /** Returns the least and the greatest value, or infinities if there is none. */
 export function valueExtent(series: readonly GridValues[]): [low: number, high: number] {
   let [low, high] = [Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY];

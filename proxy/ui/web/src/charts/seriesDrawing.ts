@@ -4,9 +4,9 @@ import type uPlot from "uplot";
 import { resolveColor } from "../lib/colors";
 import { formatNumber } from "../lib/format";
 import { clamp } from "../lib/numbers";
-import { valueAxis } from "./axes";
-import type { ChartSeries, TimeChartProps } from "./chartTypes";
-import { alignPoints, createGrid, type GridValues, isolatedColumns, stackValues, valueExtent } from "./grid";
+import { axisPosition, logAxis, type ValueAxis, valueAxis } from "./axes";
+import type { AxisOptions, ChartSeries, TimeChartProps } from "./chartTypes";
+import { alignPoints, createGrid, type GridValues, isolatedColumns, valueExtent } from "./grid";
 import type { PlotDrawing } from "./PlotCanvas";
 
 const VALUE_TICK_SPACING = 36;
@@ -18,13 +18,13 @@ const MAX_THICK_LINES = 30;
 export interface SeriesDrawing extends PlotDrawing {
   /** The values of each series. */
   values: GridValues[];
-  /** The positions of each series on the value axis, which differ from the values if it is stacked or mirrored. */
+  /** The positions of each series on the value axis, after stacking, mirroring and scaling. */
   tops: GridValues[];
   /** The upper and the lower edge of the band, if there is one. */
   bandEdges: GridValues[];
 }
 
-function lineStyle(line: ChartSeries, values: GridValues, width: number): uPlot.Series {
+function lineStyle(line: ChartSeries, values: GridValues, width: number, baseline: number): uPlot.Series {
   const { color, fillOpacity, isDashed } = line;
   const alpha = Math.round(clamp(fillOpacity ?? 0, 0, 1) * 255)
     .toString(16)
@@ -35,103 +35,141 @@ function lineStyle(line: ChartSeries, values: GridValues, width: number): uPlot.
     stroke,
     width,
     fill: fillOpacity ? () => `${stroke()}${alpha}` : undefined,
+    fillTo: baseline,
     dash: isDashed ? [6, 6] : undefined,
     pxAlign: 0,
     points: { show: false, size: 4, width: 0, fill: stroke, filter: isolated.length > 0 ? isolated : null },
   };
 }
 
-/** Returns the row of the line on which a line is stacked, or -1. */
-function rowBelow(series: readonly ChartSeries[], row: number): number {
-  const { stack, isMirrored } = series[row] ?? {};
-  if (stack === undefined) return -1;
-  return series.slice(0, row).findLastIndex((line) => line.stack === stack && line.isMirrored === isMirrored);
+export function isBar(kind: TimeChartProps["kind"], series: ChartSeries | undefined): boolean {
+  return kind === "bars" && !series?.isOnRightAxis && series?.currentName === undefined;
 }
 
-/** Returns the positions of lines that may be stacked or mirrored. */
-function lineTops(series: readonly ChartSeries[], values: GridValues[]): GridValues[] {
-  const totals: number[][] = [];
-  return series.map(({ stack, isMirrored }, row) => {
-    const own = values[row] ?? [];
-    if (stack === undefined && !isMirrored) return own;
+/** Returns for each series the row of the series on which it is stacked, or -1. */
+function findRowsBelow(series: readonly ChartSeries[], kind: TimeChartProps["kind"]): number[] {
+  const topRows = new Map<string, number>();
+  return series.map(({ stack, isMirrored, isOnRightAxis, currentName }, row) => {
+    const group = kind === "bars" && !isOnRightAxis ? "bars" : stack;
+    if (group === undefined) return -1;
 
-    const base = totals[rowBelow(series, row)];
-    const total = own.map((value, column) => (base?.[column] ?? 0) + (value ?? 0) * (isMirrored ? -1 : 1));
-    totals[row] = total;
-    return total.map((top, column) => (own[column] === null ? null : top));
+    const key = [group, !isMirrored, !isOnRightAxis, currentName === undefined].join();
+    const below = topRows.get(key) ?? -1;
+    topRows.set(key, row);
+    return below;
   });
+}
+
+/** Returns the running totals of each stack. They continue through the gaps of a series. */
+function stackTotals(
+  series: readonly ChartSeries[],
+  values: GridValues[],
+  rowsBelow: number[],
+): GridValues[] {
+  const totals: GridValues[] = [];
+  values.forEach((own, row) => {
+    const base = totals[rowsBelow[row] ?? -1];
+    const sign = series[row]?.isMirrored ? -1 : 1;
+    totals[row] =
+      base || sign < 0 ? own.map((value, column) => (base?.[column] ?? 0) + sign * (value ?? 0)) : own;
+  });
+  return totals;
+}
+
+function createAxis(lines: readonly GridValues[], options: AxisOptions, height: number): ValueAxis {
+  const { formatValue = formatNumber, bounds = [], logBase } = options;
+  const intervals = clamp(Math.floor((height - 20) / VALUE_TICK_SPACING), 3, 8);
+  const covered = [...lines, [...bounds]];
+  if (!logBase) return valueAxis(...valueExtent(covered), intervals, formatValue);
+
+  const positive = covered.map((values) => values.filter((value) => value !== null && value > 0));
+  return logAxis(...valueExtent(positive), intervals, formatValue, logBase);
+}
+
+/** Returns the values other than the series that the left axis must cover. */
+function leftExtras({ kind, threshold, dots = [] }: DrawingProps, lines: readonly GridValues[]): GridValues {
+  const extras = [
+    ...(kind === "bars" ? [0] : []),
+    ...(Number.isFinite(threshold) ? [Number(threshold)] : []),
+  ];
+  if (dots.length === 0) return extras;
+
+  // Outlying dots stay at the top edge instead of flattening the series.
+  const ceiling = DOT_HEADROOM * Math.max(0, valueExtent(lines)[1]);
+  return [...extras, ...dots.map(({ value }) => clamp(value, 0, ceiling))];
+}
+
+export type DrawingProps = Omit<TimeChartProps, "label"> & { height: number };
+
+export function drawSeries(props: DrawingProps): SeriesDrawing {
+  const { series, range, stepMs, kind, height, band } = props;
+  const grid = createGrid(series, range, stepMs, kind === "bars");
+  const values = series.map(({ points }) => alignPoints(grid, points));
+  const bandEdges = band ? [alignPoints(grid, band.upper), alignPoints(grid, band.lower)] : [];
+
+  const rowsBelow = findRowsBelow(series, kind);
+  const totals = stackTotals(series, values, rowsBelow);
+  const edges = totals.map((total, row) => {
+    const own = values[row] ?? [];
+    // An empty bar cannot be pointed at.
+    if (isBar(kind, series[row])) return total.map((top, column) => (own[column] ? top : null));
+    return total === own ? own : total.map((top, column) => (own[column] === null ? null : top));
+  });
+
+  const leftLines = [...edges.filter((_, row) => !series[row]?.isOnRightAxis), ...bandEdges];
+  const rightLines = edges.filter((_, row) => series[row]?.isOnRightAxis);
+  const left = createAxis([...leftLines, leftExtras(props, leftLines)], props, height);
+  const right = rightLines.length > 0 ? createAxis(rightLines, props.rightAxis ?? {}, height) : undefined;
+
+  // The canvas has one scale, onto which the right axis is stretched.
+  const stretch = ({ min, max }: ValueAxis, position: number): number =>
+    left.min + ((position - min) / (max - min)) * (left.max - left.min);
+  const locate = (value: number, row = -1): number =>
+    right && series[row]?.isOnRightAxis
+      ? stretch(right, axisPosition(right, value))
+      : axisPosition(left, value);
+  const locateAll = (line: GridValues, row = -1): GridValues =>
+    left.logBase || right ? line.map((value) => (value === null ? null : locate(value, row))) : line;
+  const tops = edges.map(locateAll);
+
+  const width = series.length > MAX_THICK_LINES ? 1 : 1.5;
+  const lines = series.map((line, row) => ({
+    values: tops[row] ?? [],
+    style: isBar(kind, line) ? { show: false } : lineStyle(line, values[row] ?? [], width, locate(0, row)),
+  }));
+  const bandStyle = { stroke: "transparent", points: { show: false } };
+
+  return {
+    grid,
+    axis: leftLines.length === 0 && right ? { ...left, ticks: [] } : left,
+    rightTicks: right?.ticks.map(({ value, label }) => ({ value: stretch(right, value), label })),
+    values,
+    tops,
+    bandEdges,
+    lines: [...bandEdges.map((edge) => ({ values: locateAll(edge), style: bandStyle })), ...lines],
+    bands: band
+      ? [{ series: [1, 2], fill: () => `${resolveColor("--neutral-fill")}48` }]
+      : stackBands(series, rowsBelow),
+    drawCells(context, fillCell) {
+      series.forEach((bar, row) => {
+        if (!isBar(kind, bar)) return;
+
+        const base = totals[rowsBelow[row] ?? -1];
+        context.fillStyle = resolveColor(bar.color);
+        tops[row]?.forEach((top, column) => {
+          if (top !== null) fillCell(column, locate(base?.[column] ?? 0), top, true);
+        });
+      });
+    },
+  };
 }
 
 /** Returns the bands that keep the area of a stacked line from covering the lines below it. */
-function stackBands(series: readonly ChartSeries[], firstIndex: number): uPlot.Band[] {
-  return series.flatMap(({ isMirrored }, row): uPlot.Band[] => {
-    const below = rowBelow(series, row);
-    return below < 0 ? [] : [{ series: [firstIndex + row, firstIndex + below], dir: isMirrored ? 1 : -1 }];
-  });
-}
-
-export function drawSeries(props: Omit<TimeChartProps, "label"> & { height: number }): SeriesDrawing {
-  const {
-    series,
-    range,
-    stepMs,
-    kind,
-    height,
-    formatValue = formatNumber,
-    threshold,
-    bounds = [],
-    band,
-    dots = [],
-  } = props;
-  const grid = createGrid(series, range, stepMs, kind === "bars");
-  const values = series.map(({ points }) => alignPoints(grid, points));
-  const tops = grid.isBinned ? stackValues(values) : lineTops(series, values);
-  const bandEdges = band ? [alignPoints(grid, band.upper), alignPoints(grid, band.lower)] : [];
-  const [low, high] = valueExtent([
-    ...tops,
-    ...bandEdges,
-    [...bounds],
-    Number.isFinite(threshold) ? [Number(threshold)] : [],
-  ]);
-  // Outlying dots stay at the top edge instead of flattening the series.
-  const [lowestDot, highestDot] = valueExtent([dots.map(({ value }) => value)]);
-  const axis = valueAxis(
-    grid.isBinned ? Math.min(0, low) : Math.min(low, Math.max(0, lowestDot)),
-    Math.max(high, Math.min(highestDot, DOT_HEADROOM * high)),
-    clamp(Math.floor((height - 20) / VALUE_TICK_SPACING), 3, 8),
-    formatValue,
+function stackBands(series: readonly ChartSeries[], rowsBelow: readonly number[]): uPlot.Band[] {
+  // The first series of the canvas is the time.
+  return rowsBelow.flatMap((below, row): uPlot.Band[] =>
+    below < 0 || !series[row]?.fillOpacity
+      ? []
+      : [{ series: [row + 1, below + 1], dir: series[row]?.isMirrored ? 1 : -1 }],
   );
-  const drawing = { grid, axis, values, tops, bandEdges };
-  if (grid.isBinned) return { ...drawing, drawCells: barPainter(series, values, tops) };
-  return {
-    ...drawing,
-    lines: [
-      ...bandEdges.map((edge) => ({
-        values: edge,
-        style: { stroke: "transparent", points: { show: false } },
-      })),
-      ...series.map((line, row) => ({
-        values: tops[row] ?? [],
-        style: lineStyle(line, values[row] ?? [], series.length > MAX_THICK_LINES ? 1 : 1.5),
-      })),
-    ],
-    bands: band
-      ? [{ series: [1, 2], fill: () => `${resolveColor("--neutral-fill")}48` }]
-      : stackBands(series, 1),
-  };
-}
-
-function barPainter(
-  series: readonly ChartSeries[],
-  values: GridValues[],
-  tops: GridValues[],
-): PlotDrawing["drawCells"] {
-  return (context, fillCell) => {
-    series.forEach(({ color }, row) => {
-      context.fillStyle = resolveColor(color);
-      tops[row]?.forEach((top, column) => {
-        if (top !== null) fillCell(column, top - (values[row]?.[column] ?? 0), top, true);
-      });
-    });
-  };
 }

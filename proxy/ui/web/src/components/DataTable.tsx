@@ -61,7 +61,7 @@ interface DataTableProps<Row> {
 /** Sorts by the column whose header is `sort`, in descending order if the header has the prefix `-`. */
 export function sortRows<Row>(
   rows: readonly Row[],
-  columns: readonly TableColumn<Row>[],
+  columns: readonly Pick<TableColumn<Row>, "header" | "sortValue">[],
   sort: string,
 ): readonly Row[] {
   const sortValue = columns.find(({ header }) => sort === header || sort === `-${header}`)?.sortValue;

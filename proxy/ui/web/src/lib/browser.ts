@@ -1,6 +1,7 @@
 // The clipboard, downloads and keyboard shortcuts.
 
 import { useEffect, useEffectEvent } from "react";
+import { type CsvCell, toCsv } from "./csv";
 
 export const MODIFIER_KEY = /Mac|iPhone|iPad/.test(navigator.userAgent) ? "⌘" : "Ctrl";
 
@@ -21,6 +22,12 @@ export function downloadFile(name: string, contents: Blob): void {
   link.download = name;
   link.click();
   URL.revokeObjectURL(link.href);
+}
+
+/** Downloads a table as a file that is named after `title`. */
+export function downloadCsv(title: string, rows: readonly (readonly CsvCell[])[]): void {
+  const words = title.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? ["data"];
+  downloadFile(`${words.slice(0, 12).join("-")}.csv`, new Blob([toCsv(rows)], { type: "text/csv" }));
 }
 
 /** Calls `action` when `key` is pressed without Ctrl, Alt or Cmd outside a text field or a dialog. */

@@ -1,17 +1,13 @@
 // The file formats of a download.
 
 import { type LogRecord, toLogLevel } from "../../api/logs";
+import { toCsvCell } from "../../lib/csv";
 
 export interface ExportFormat {
   label: string;
   extension: string;
   header?: string;
   formatRecord(record: LogRecord): string;
-}
-
-/** Quotes a CSV cell. An apostrophe keeps a spreadsheet from running the text as a formula. */
-function toCsvCell(text: string): string {
-  return `"${/^(\s*[=+\-@]|[\t\r])/.test(text) ? "'" : ""}${text.replaceAll('"', '""')}"`;
 }
 
 export function toCsvRow({ timestamp, labels, metadata, parsed, line }: LogRecord): string {

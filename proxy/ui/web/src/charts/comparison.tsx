@@ -1,0 +1,69 @@
+// Compares charts with the same period a day or a week earlier. One URL parameter applies to all charts of a screen.
+
+import { History } from "lucide-react";
+import type { ReactElement } from "react";
+import { Select } from "../components/inputs";
+import type { MenuAction } from "../components/Overlay";
+import { DAY_MS, type TimeRange } from "../lib/time";
+import { setParams, useParam } from "../state/url";
+import type { ChartSeries } from "./chartTypes";
+
+export interface Comparison {
+  /** The value of the URL parameter. */
+  value: string;
+  name: string;
+  offsetMs: number;
+}
+
+const COMPARISONS: readonly Comparison[] = [
+  { value: "1d", name: "yesterday", offsetMs: DAY_MS },
+  { value: "1w", name: "last week", offsetMs: 7 * DAY_MS },
+];
+const OPTIONS = [
+  { value: "", label: "No comparison" },
+  ...COMPARISONS.map(({ value, name }) => ({ value, label: `Compare with ${name}` })),
+];
+
+export function useComparison(): Comparison | undefined {
+  const offset = useParam("offset");
+  return COMPARISONS.find(({ value }) => value === offset);
+}
+
+export function earlierRange({ startMs, endMs }: TimeRange, { offsetMs }: Comparison): TimeRange {
+  return { startMs: startMs - offsetMs, endMs: endMs - offsetMs };
+}
+
+/** Moves a series of the earlier period into the current one, as a dashed line. */
+export function toEarlierSeries<T extends ChartSeries>(series: T, { name, offsetMs }: Comparison): T {
+  return {
+    ...series,
+    name: `${series.name} (${name})`,
+    points: series.points.map(([timeMs, value]) => [timeMs + offsetMs, value]),
+    currentName: series.name,
+    isDashed: true,
+    fillOpacity: 0,
+  };
+}
+
+export function ComparisonSelect(): ReactElement {
+  const value = useComparison()?.value ?? "";
+  return (
+    <Select
+      label="Compare with an earlier period"
+      icon={History}
+      options={OPTIONS}
+      value={value}
+      onChange={(offset) => setParams({ offset })}
+    />
+  );
+}
+
+/** Returns the menu items that select another comparison than the current one. */
+export function useComparisonActions(): MenuAction[] {
+  const current = useComparison()?.value ?? "";
+  return OPTIONS.filter(({ value }) => value !== current).map(({ value, label }) => ({
+    label,
+    icon: History,
+    run: () => setParams({ offset: value }),
+  }));
+}
