@@ -97,7 +97,8 @@ async function complete(page: Page, text: string, label: string): Promise<void> 
 }
 
 for (const { screen, steps, completed, invalid, valid } of LANGUAGES) {
-  test(`the editor of the ${screen} screen completes names and locates errors`, () =>
+  const job = screen === "metrics" ? "job: write PromQL: " : "";
+  test(`${job}the editor of the ${screen} screen completes names and locates errors`, () =>
     walk(`${server.url}/ui/${screen}?tenant=shop`, async (page) => {
       const editor = await focusEditor(page);
       for (const [text, label] of steps) await complete(page, text, label);

@@ -1,8 +1,10 @@
-// Walks through the metrics screen: exploring without typing, isolating, zooming, and sharing a link.
+// Walks through the metrics screen: exploring without typing, comparing, zooming, sharing and exporting.
 
 import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
 import { after, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
+import { DAY_MS } from "../src/lib/time";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
 import { poll, startServer } from "./support/server";
 import { sendSamples } from "./support/telemetry";
@@ -15,6 +17,12 @@ after(async () => {
 
 const nowMs = Date.now();
 const minutes = Array.from({ length: 50 }, (_, minute) => minute);
+await sendSamples(
+  server,
+  minutes.map(
+    (minute) => `queue_bytes{job="mail",queue="outbound"} 256 ${nowMs - 7 * DAY_MS - (50 - minute) * 60_000}`,
+  ),
+);
 await sendSamples(server, [
   ...minutes.flatMap((minute) => {
     const timeMs = nowMs - (50 - minute) * 60_000;
@@ -46,7 +54,7 @@ async function readTooltip(page: Page, ...keys: string[]): Promise<string> {
   return page.getByRole("tooltip").innerText();
 }
 
-test("the browser charts a histogram without typing, and queries are added and removed", () =>
+test("job: explore metrics without PromQL", () =>
   walk(`${server.url}/ui/metrics`, async (page) => {
     await page.getByRole("row", { name: "send_seconds_bucket histogram" }).click();
     await page.getByRole("row", { name: /histogram_quantile.* 500 ms/ }).waitFor();
@@ -59,14 +67,91 @@ test("the browser charts a histogram without typing, and queries are added and r
 
     await page.getByRole("button", { name: "Add query" }).click();
     await page.getByRole("row", { name: "worker_up" }).click();
-    await page.getByText("100 of 130 series").waitFor();
+    await page.getByText("1 series + 100 of 130 series").waitFor();
+    assert.equal(await graph(page).count(), 1);
+    await page.getByRole("row", { name: 'Query 2: worker="0" (right axis) 1' }).waitFor();
+    await page.getByRole("button", { name: "Same chart as query 1" }).click();
+    await page.getByRole("application", { name: "Heatmap" }).waitFor();
     await page.getByRole("button", { name: "Show up to 500 series" }).click();
     await page.getByRole("button", { name: "Remove query 1" }).click();
     await page.getByRole("region", { name: "Result" }).getByText("130 series", { exact: true }).waitFor();
     await graph(page).waitFor();
+
+    await page.getByRole("button", { name: "Filter by label" }).click();
+    const filter = page.getByRole("dialog", { name: "Filter by label" });
+    for (const name of ["worker", "7", "12", "Done"])
+      await filter.getByRole("button", { name, exact: true }).click();
+    await page.getByText("2 series", { exact: true }).waitFor();
+    assert.equal(new URL(page.url()).searchParams.get("q"), 'worker_up{worker=~"7|12"}');
+    await page.getByRole("button", { name: "Remove filter" }).click();
+    await page.getByText("130 series", { exact: true }).waitFor();
   }));
 
-test("Back undoes a drag zoom and the isolation of a series", () =>
+test("job: compare with last week", () =>
+  walk(`${server.url}/ui/metrics?q=queue_bytes`, async (page) => {
+    async function compareWith(period: string): Promise<void> {
+      await page.getByRole("button", { name: "Compare with an earlier period" }).click();
+      await page.getByRole("option", { name: period }).click();
+    }
+
+    await compareWith("yesterday");
+    await page.getByText("No data for the same period yesterday.").waitFor();
+
+    await compareWith("last week");
+    await page.getByRole("row", { name: 'queue="outbound" (last week) 256 B' }).click();
+    assert.match(
+      await readTooltip(page),
+      /\d\s+queue="outbound"\s+512 B\s+queue="outbound" \(last week\)\s+256 B$/,
+    );
+  }));
+
+test("job: export CSV, use the keyboard", () =>
+  walk(`${server.url}/ui/metrics`, async (page) => {
+    async function tabTo(name: string): Promise<void> {
+      const target = page.getByRole("button", { name }).and(page.locator(":focus"));
+      await poll(`the focus on ${name}`, () => page.keyboard.press("Tab").then(() => target.count()));
+    }
+
+    await settle(page);
+    await page.keyboard.press("/");
+    await page.keyboard.type("queue_bytes");
+    await page.keyboard.press("Enter");
+    await graph(page).waitFor();
+
+    await tabTo("Download CSV");
+    const [download] = await Promise.all([page.waitForEvent("download"), page.keyboard.press("Enter")]);
+    const lines = (await readFile(await download.path(), "utf8")).trim().split("\n");
+    assert.equal(lines[0], '"Time (UTC)","queue=""inbound""","queue=""outbound"""');
+    assert.match(lines.at(-1) ?? "", /^"\d{4}-\d\d-\d\d [\d:]{8}",51200,512$/);
+
+    await tabTo("Full screen");
+    await page.keyboard.press("Enter");
+    const enlarged = page.getByRole("dialog").getByRole("application");
+    await enlarged.focus();
+    await page.getByRole("tooltip").getByText("50 KiB").waitFor();
+    assert.ok(Number((await enlarged.boundingBox())?.height) > 600);
+    await page.keyboard.press("Escape");
+    await enlarged.waitFor({ state: "detached" });
+  }));
+
+test("Today and Yesterday follow the calendar, and an invalid range is reported", () =>
+  walk(`${server.url}/ui/metrics?q=queue_bytes&from=now/x`, async (page) => {
+    await page.getByRole("button", { name: "Time range: Invalid range" }).click();
+    await page.getByRole("button", { name: "Yesterday" }).click();
+    await page.getByRole("button", { name: "Copy link" }).click();
+    const link = new URL(await poll("the link", () => page.evaluate(() => navigator.clipboard.readText())));
+    const [startMs = 0, endMs = 0] = ["from", "to"].map((name) =>
+      Date.parse(link.searchParams.get(name) ?? ""),
+    );
+    assert.deepEqual([startMs % DAY_MS, endMs - startMs], [0, DAY_MS]);
+    assert.ok(endMs <= Date.now() && endMs > nowMs - DAY_MS);
+
+    await page.getByRole("button", { name: "Time range: Yesterday" }).click();
+    await page.getByRole("button", { name: "Today" }).click();
+    await page.getByRole("button", { name: "Time range: Today" }).waitFor();
+  }));
+
+test("job: zoom, go back, share: Back undoes a drag zoom and the isolation of a series", () =>
   walk(`${server.url}/ui/metrics?q=queue_bytes`, async (page) => {
     await page.getByText('All series: queue_bytes{job="mail"}').waitFor();
     await page.getByRole("row", { name: 'queue="inbound" 50 KiB 1 KiB' }).click();
@@ -90,7 +175,7 @@ test("Back undoes a drag zoom and the isolation of a series", () =>
     assert.match(new URL(page.url()).searchParams.get("related") ?? "", /outbound/);
   }));
 
-test("a copied link shows identical data in another time zone", async () => {
+test("job: zoom, go back, share: a copied link shows identical data in another time zone", async () => {
   const readData = async (page: Page): Promise<string[]> => [
     await readTooltip(page, "PageUp", "PageUp"),
     await page.getByRole("table", { name: "Series" }).innerText(),

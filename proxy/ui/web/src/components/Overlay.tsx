@@ -79,15 +79,17 @@ export function ActionMenu({ trigger, actions }: ActionMenuProps): ReactElement 
 interface PopoverDialogProps {
   trigger: ReactElement;
   label: string;
+  placement?: "bottom start" | "bottom end";
   children(close: () => void): ReactNode;
 }
 
 /** A dialog that opens below its button. */
-export function PopoverDialog({ trigger, label, children }: PopoverDialogProps): ReactElement {
+export function PopoverDialog(props: PopoverDialogProps): ReactElement {
+  const { trigger, label, placement = "bottom end", children } = props;
   return (
     <DialogTrigger>
       {trigger}
-      <Popover className="popover" placement="bottom end" offset={4}>
+      <Popover className="popover" placement={placement} offset={4}>
         <Dialog className="popover-dialog" aria-label={label}>
           {({ close }) => children(close)}
         </Dialog>

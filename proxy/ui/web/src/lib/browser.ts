@@ -48,3 +48,8 @@ export function useShortcut(key: string, action: () => void, isEnabled = (): boo
     return () => window.removeEventListener("keydown", onKeyDown);
   }, []);
 }
+
+/** A ref that focuses its element. It does not scroll, because a popover is not yet in its place. */
+export function focusOnMount(element: HTMLElement | null): void {
+  element?.focus({ preventScroll: true });
+}

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { listMetrics, searchMetrics } from "../screens/metrics/metricList";
 import { findHistogram, findSelectors, groupBy, seasonalQuery, suggestQuery } from "./promql";
+import { findFilterValues, findMatchers, setLabelFilter } from "./promqlFilters";
 
 test("selectors are told apart from functions, keywords, label lists and strings", () => {
   const query =
@@ -13,6 +14,26 @@ test("selectors are told apart from functions, keywords, label lists and strings
     { name: "c.d", text: '{"c.d", "e.f"="g"}', labels: { "e.f": "g" }, windowMs: undefined },
     { name: "h", text: "h", labels: {}, windowMs: undefined },
   ]);
+});
+
+test("a label filter applies to every selector, and replaces the previous one", () => {
+  const filter = (query: string, values: string[], isExcluded = false): string =>
+    setLabelFilter(query, { label: "job", isExcluded, values });
+
+  assert.equal(
+    filter('sum by (x) (a) / {"b.c", job="old"}', ["n"]),
+    'sum by (x) (a{job="n"}) / {"b.c", job="n"}',
+  );
+  assert.equal(filter('rate(a{job=~".+"}[5m])', ["n"], true), 'rate(a{job=~".+", job!="n"}[5m])');
+  assert.equal(filter('a{job="n"} + b{ x="1" }', []), 'a + b{ x="1" }');
+  assert.deepEqual(
+    findMatchers('a{x="1"} / {"b", x="1"}').map(({ text }) => text),
+    ['x="1"'],
+  );
+
+  const values = ['"} or up{', "a|b.c\\", "d"];
+  assert.deepEqual(findFilterValues(filter("a", values), { label: "job", isExcluded: false }), values);
+  assert.deepEqual(findFilterValues('a{job=~"5.."}', { label: "job", isExcluded: false }), []);
 });
 
 test("only raw histograms get a heatmap", () => {

@@ -7,6 +7,7 @@ import {
   applyEdits,
   insertAfter,
   replaceTokens,
+  sourceText,
   splitTokens,
   type Token,
   tokenize,
@@ -30,6 +31,21 @@ export interface MetricSelector {
   windowMs?: number;
 }
 
+export interface LabelMatcher {
+  label: string;
+  operator: string;
+  value: string;
+  /** The matcher as the query writes it. */
+  text: string;
+}
+
+interface SelectorSyntax extends Pick<MetricSelector, "windowMs"> {
+  tokens: Token[];
+  /** The name before the braces, or an empty string. */
+  name: string;
+  matchers: LabelMatcher[];
+}
+
 /** Returns whether the token at `index` opens a list of labels or a range, which contain no selectors. */
 function opensArguments(tokens: readonly Token[], index: number): boolean {
   const text = tokens[index]?.text;
@@ -41,36 +57,47 @@ function isMetricName({ kind, text }: Token, next = ""): boolean {
   return kind === "name" && !isKeyword && !/^(\(|by|without)$/i.test(next);
 }
 
-function readMatchers(tokens: readonly Token[]): Labels {
-  const entries = splitTokens(tokens, ",").flatMap(([name, operator, value]) => {
-    const label = name?.kind === "string" ? unquote(name.text) : (name?.text ?? "");
-    if (!operator) return [["__name__", label]];
-    return operator.text === "=" && value ? [[label, unquote(value.text)]] : [];
-  });
-  return Object.fromEntries(entries);
+function readMatcher(query: string, tokens: readonly Token[]): LabelMatcher {
+  const [name, operator, value] = tokens;
+  const label = name?.kind === "string" ? unquote(name.text) : (name?.text ?? "");
+  const text = sourceText(query, tokens);
+
+  // A string without an operator is a quoted metric name.
+  if (!operator) return { label: "__name__", operator: "=", value: label, text };
+  return { label, operator: value ? operator.text : "", value: unquote(value?.text ?? ""), text };
 }
 
-export function findSelectors(query: string): MetricSelector[] {
+export function locateSelectors(query: string): SelectorSyntax[] {
   const tokens = tokenize("promql", query);
-  const selectors: MetricSelector[] = [];
+  const selectors: SelectorSyntax[] = [];
   let end = -1;
   tokens.forEach((token, index) => {
     if (index <= end) return;
     if (opensArguments(tokens, index)) end = index + tokensInside(tokens, index).length;
     const hasName = isMetricName(token, tokens[index + 1]?.text);
     if (!hasName && token.text !== "{") return;
+
     const brace = index + Number(hasName);
-    const matchers = tokens[brace]?.text === "{" ? tokensInside(tokens, brace) : undefined;
-    end = matchers ? brace + matchers.length + 1 : index;
-    const { __name__: quotedName = "", ...labels } = readMatchers(matchers ?? []);
+    const inside = tokens[brace]?.text === "{" ? tokensInside(tokens, brace) : undefined;
+    end = inside ? brace + inside.length + 1 : index;
     selectors.push({
-      name: hasName ? token.text : quotedName,
-      text: query.slice(token.from, tokens[end]?.to),
-      labels,
+      tokens: tokens.slice(index, end + 1),
+      name: hasName ? token.text : "",
+      matchers: splitTokens(inside ?? [], ",").map((matcher) => readMatcher(query, matcher)),
       windowMs: tokens[end + 1]?.text === "[" ? parseDuration(tokens[end + 2]?.text ?? "") : undefined,
     });
   });
   return selectors;
+}
+
+export function findSelectors(query: string): MetricSelector[] {
+  return locateSelectors(query).map(({ tokens, name, matchers, windowMs }) => {
+    const exact = matchers
+      .filter(({ operator }) => operator === "=")
+      .map(({ label, value }) => [label, value]);
+    const { __name__: quotedName = "", ...labels } = Object.fromEntries(exact);
+    return { name: name || quotedName, text: sourceText(query, tokens), labels, windowMs };
+  });
 }
 
 /** Returns the selector of a histogram that the query reads, as far as the query itself shows that. */

@@ -1,43 +1,46 @@
 // The series of a result with their last, least, mean and greatest values.
 
 import { type ReactElement, useMemo } from "react";
+import { SeriesSwatch } from "../../charts/ChartLegend";
 import { DataTable, type TableColumn } from "../../components/DataTable";
-import { Swatch } from "../../components/status";
-import { clip, formatOptional, NO_VALUE, type ValueFormatter } from "../../lib/format";
-import { type Legend, type LegendRow, labelValue } from "./legend";
+import { clip, formatNumber, formatOptional, NO_VALUE } from "../../lib/format";
+import type { ChartRow } from "./chartRows";
+import { labelValue } from "./legend";
 
 const STATISTICS = { Last: "last", Min: "min", Mean: "mean", Max: "max" } as const;
 const MAX_NAME_LENGTH = 2000;
 
 interface LegendTableProps {
-  legend: Legend;
-  formatValue: ValueFormatter;
+  rows: readonly ChartRow[];
   sortParam: string;
-  /** Gives each label a column of its own, instead of showing the series' names and colors. */
-  hasLabelColumns: boolean;
+  /** Gives each of these labels a column, instead of showing the series' names and colors. */
+  labelNames?: readonly string[];
   maxHeight?: number;
-  isolated: LegendRow | undefined;
-  onRowAction(row: LegendRow): void;
+  isolatedKey: string | undefined;
+  onRowAction(row: ChartRow): void;
 }
 
-function nameColumn(isolated: LegendRow | undefined): TableColumn<LegendRow> {
+function nameColumn(isolatedKey: string | undefined): TableColumn<ChartRow> {
   return {
     header: "Series",
     width: "minmax(120px, 1fr)",
     sortValue: ({ name }) => name,
     render: (row) => (
-      <span className={`row ${isolated && row !== isolated ? "metrics-hidden-series" : ""}`}>
-        <Swatch color={row.color} />
+      <span
+        className={`row ${isolatedKey && row.isolationKey !== isolatedKey ? "metrics-hidden-series" : ""}`}
+      >
+        <SeriesSwatch series={row} />
         <span className="mono truncate" title={clip(row.name, MAX_NAME_LENGTH)}>
           {clip(row.name, MAX_NAME_LENGTH)}
         </span>
+        {row.isOnRightAxis && <span className="secondary">(right axis)</span>}
       </span>
     ),
   };
 }
 
-function labelColumn(name: string, rows: readonly LegendRow[]): TableColumn<LegendRow> {
-  const value = ({ labels }: LegendRow): string | undefined => labelValue(labels, name);
+function labelColumn(name: string, rows: readonly ChartRow[]): TableColumn<ChartRow> {
+  const value = ({ labels }: ChartRow): string | undefined => labelValue(labels, name);
   const length = Math.min(48, Math.max(name.length + 2, ...rows.map((row) => value(row)?.length ?? 0)));
   return {
     header: name,
@@ -51,35 +54,29 @@ function labelColumn(name: string, rows: readonly LegendRow[]): TableColumn<Lege
   };
 }
 
-export function LegendTable({
-  legend,
-  formatValue,
-  hasLabelColumns,
-  isolated,
-  ...props
-}: LegendTableProps): ReactElement {
+export function LegendTable({ rows, labelNames, isolatedKey, ...props }: LegendTableProps): ReactElement {
   const columns = useMemo(() => {
-    const labels = hasLabelColumns ? legend.distinctNames.map((name) => labelColumn(name, legend.rows)) : [];
+    const labels = labelNames?.map((name) => labelColumn(name, rows)) ?? [];
     const statistics = Object.entries(STATISTICS).map(
-      ([header, field]): TableColumn<LegendRow> => ({
+      ([header, field]): TableColumn<ChartRow> => ({
         header,
         width: "84px",
         isNumeric: true,
         isOptional: field !== "last",
         sortValue: (row) => row[field],
-        render: (row) => formatOptional(row[field], formatValue),
+        render: (row) => formatOptional(row[field], row.formatValue ?? formatNumber),
       }),
     );
-    return [...(labels.length > 0 ? labels : [nameColumn(isolated)]), ...statistics];
-  }, [legend, formatValue, hasLabelColumns, isolated]);
+    return [...(labels.length > 0 ? labels : [nameColumn(isolatedKey)]), ...statistics];
+  }, [rows, labelNames, isolatedKey]);
   return (
     <DataTable
       {...props}
       label="Series"
       columns={columns}
-      rows={legend.rows}
+      rows={rows}
       rowKey={({ key }) => key}
-      isRowSelected={(row) => row === isolated}
+      isRowSelected={(row) => row.isolationKey === isolatedKey}
     />
   );
 }

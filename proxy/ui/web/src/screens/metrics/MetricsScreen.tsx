@@ -1,57 +1,104 @@
-// The metrics screen: one editor and one panel per PromQL query.
+// The metrics screen: PromQL queries, each of which starts a chart or joins the chart of the previous query.
 
-import { List, Plus, X } from "lucide-react";
+import { Layers2, List, Plus, X } from "lucide-react";
 import type { ReactElement } from "react";
-import { IconButton, Toggle } from "../../components/Button";
+import { Button, IconButton, Toggle } from "../../components/Button";
 import { Screen } from "../../components/Screen";
 import { Notice } from "../../components/status";
 import { QueryEditor } from "../../editor/QueryEditor";
-import { setParams, useParam, useParamList } from "../../state/url";
+import { setParams, useParam, useParamList, useUrlUpdates } from "../../state/url";
 import { CreateAlertButton } from "../alerts/CreateAlertButton";
-import { GroupByMenu } from "./GroupByMenu";
 import { MetricBrowser } from "./MetricBrowser";
-import { panelParam, removeQueryParams } from "./panelParams";
+import { groupQueries, panelParam, removeQueryParams, setOption } from "./panelParams";
+import { QueryBuilder } from "./QueryBuilder";
 import { SeriesPanel } from "./SeriesPanel";
 
 const MAX_QUERIES = 10;
 
 export default function MetricsScreen(): ReactElement {
+  useUrlUpdates();
   const listed = useParamList("q");
   const queries = listed.length > 0 ? listed : [""];
+  const charts = groupQueries(new URLSearchParams(location.search), Math.min(queries.length, MAX_QUERIES));
+
   return (
     <Screen title="Metrics">
-      {queries.slice(0, MAX_QUERIES).map((_, index) => (
-        <QuerySection key={panelParam("chart", index)} queries={queries} index={index} />
+      {charts.map((members) => (
+        <ChartSection key={members[0]} {...{ queries, members }} isCompact={charts.length > 1} />
       ))}
       {queries.length > MAX_QUERIES && <Notice>Only the first {MAX_QUERIES} queries are shown.</Notice>}
     </Screen>
   );
 }
 
-function QuerySection({ queries, index }: { queries: readonly string[]; index: number }): ReactElement {
+interface ChartSectionProps {
+  queries: readonly string[];
+  /** The indexes of the chart's queries. */
+  members: readonly [number, ...number[]];
+  isCompact: boolean;
+}
+
+function ChartSection({ queries, members, isCompact }: ChartSectionProps): ReactElement {
+  const [first] = members;
+  const requested = Number(useParam("browse")) - 1;
+  const browsed = members.includes(requested) ? requested : members.find((index) => !queries[index]?.trim());
+  const [query = "", ...otherQueries] = members.map((index) => queries[index] ?? "");
+
+  function setQuery(index: number, text: string): void {
+    if (text === queries[index] && index !== browsed) return;
+    setParams({ q: queries.with(index, text), [panelParam("series", first)]: undefined, browse: undefined });
+  }
+
+  return (
+    <>
+      {members.map((index) => (
+        <QuerySection
+          key={index}
+          {...{ queries, index }}
+          isJoined={index !== first}
+          isBrowsing={index === browsed}
+          onChange={(text) => setQuery(index, text)}
+        />
+      ))}
+      {browsed === undefined ? (
+        <SeriesPanel language="promql" index={first} {...{ query, otherQueries, isCompact }} />
+      ) : (
+        <MetricBrowser onSelect={(text) => setQuery(browsed, text)} />
+      )}
+    </>
+  );
+}
+
+interface QuerySectionProps {
+  queries: readonly string[];
+  index: number;
+  isJoined: boolean;
+  isBrowsing: boolean;
+  onChange(query: string): void;
+}
+
+function QuerySection({ queries, index, isJoined, isBrowsing, onChange }: QuerySectionProps): ReactElement {
   const query = queries[index] ?? "";
-  const [number, hasOthers, isEmpty] = [String(index + 1), queries.length > 1, query.trim() === ""];
-  const isBrowsing = useParam("browse") === number || isEmpty;
-  function setQuery(text: string): void {
-    if (text === query && !isBrowsing) return;
-    setParams({ q: queries.with(index, text), [panelParam("series", index)]: undefined, browse: undefined });
-  }
+  const number = index + 1;
+  const hasOthers = queries.length > 1;
+  const isEmpty = query.trim() === "";
+
   function add(): void {
-    setParams({ q: [...queries, ""] });
-    // The new editor can be below the visible panels.
-    requestAnimationFrame(() => document.querySelector(".screen")?.scrollIntoView({ block: "end" }));
+    setParams({ q: [...queries, ""], [panelParam("overlay", queries.length)]: "on" });
   }
+
   function remove(): void {
     setParams({ ...removeQueryParams(new URLSearchParams(location.search), index), browse: undefined });
   }
+
   return (
-    <>
+    <div className="metrics-query">
       <QueryEditor
         language="promql"
         label={hasOthers ? `PromQL query ${number}` : "PromQL query"}
         value={query}
         placeholder="Enter a PromQL query, or select a metric below"
-        onRun={setQuery}
+        onRun={onChange}
       >
         {!isEmpty && (
           <Toggle
@@ -63,30 +110,31 @@ function QuerySection({ queries, index }: { queries: readonly string[]; index: n
           </Toggle>
         )}
         {!isEmpty && <CreateAlertButton language="promql" query={query} duration="5m" />}
-        {(hasOthers || !isEmpty) && (
-          <IconButton
-            icon={Plus}
-            variant="default"
-            label="Add query"
-            isDisabled={queries.length >= MAX_QUERIES || queries.includes("")}
-            onPress={add}
-          />
-        )}
         {hasOthers && (
           <IconButton icon={X} variant="default" label={`Remove query ${number}`} onPress={remove} />
         )}
       </QueryEditor>
-      {isBrowsing ? (
-        <MetricBrowser onSelect={setQuery} />
-      ) : (
-        <SeriesPanel
-          language="promql"
-          query={query}
-          index={index}
-          isCompact={hasOthers}
-          actions={<GroupByMenu query={query} onChange={setQuery} />}
-        />
+      {(hasOthers || !isEmpty) && (
+        <div className="row wrap">
+          {hasOthers && <strong className="secondary">Query {number}</strong>}
+          <QueryBuilder query={query} onChange={onChange} />
+          <span className="fill" />
+          {index > 0 && (
+            <Toggle
+              icon={Layers2}
+              isSelected={isJoined}
+              onChange={(isOn) => setOption("overlay", index, isOn ? "on" : undefined)}
+            >
+              Same chart as query {index}
+            </Toggle>
+          )}
+          {number === queries.length && (
+            <Button icon={Plus} isDisabled={number >= MAX_QUERIES || queries.includes("")} onPress={add}>
+              Add query
+            </Button>
+          )}
+        </div>
       )}
-    </>
+    </div>
   );
 }

@@ -1,26 +1,25 @@
-// The result of a metric query in any language, as a graph with its legend, a table or a heatmap.
+// The result of metric queries in any language, as a graph with its legend, a table or a heatmap.
 
-import { ChartColumn } from "lucide-react";
-import { type ReactElement, type ReactNode, useMemo } from "react";
+import { ChartColumn, Download, Maximize2 } from "lucide-react";
+import { type ReactElement, type ReactNode, useMemo, useState } from "react";
 import type { RangeQueryData, RangeQueryLanguage } from "../../api/series";
-import { useChangeMarkers } from "../../charts/changeMarkers";
-import { TimeChart } from "../../charts/TimeChart";
-import { Button, Toggle } from "../../components/Button";
+import { ComparisonSelect } from "../../charts/comparison";
+import { toSeriesTable } from "../../charts/seriesTable";
+import { Button, IconButton, Toggle } from "../../components/Button";
 import { SegmentedControl } from "../../components/inputs";
-import { QueryPanel } from "../../components/Panel";
+import { ModalDialog } from "../../components/Overlay";
+import { QueryPanel, QueryResult } from "../../components/Panel";
 import { EmptyState, NoResults } from "../../components/status";
-import { useElementSize } from "../../lib/useElementSize";
+import { downloadCsv } from "../../lib/browser";
 import { findHistogram, findSelectors } from "../../query/promql";
-import { inferUnit, unitFormatter } from "../../query/units";
-import { openRelated } from "../../related/relatedLink";
-import { useChoiceParam, useParam } from "../../state/url";
+import { useTimeZone } from "../../state/timeRange";
+import { useParam } from "../../state/url";
+import { OtherRequests } from "../dashboards/edit/otherRequests";
 import { HeatmapPanel } from "./HeatmapPanel";
-import { LegendCaption } from "./LegendCaption";
-import { LegendTable } from "./LegendTable";
-import { findService, type LegendRow } from "./legend";
-import { panelParam, setOption } from "./panelParams";
-import { type GraphOverlays, isObservationQuery, useOverlays } from "./useOverlays";
-import { type LoadedSeries, SERIES_LIMITS, SERIES_RANKS, type SeriesSource, useSeries } from "./useSeries";
+import { type PanelOption, panelParam, setOption } from "./panelParams";
+import { type ChartData, SeriesLoader } from "./SeriesLoader";
+import { SeriesValues, SIZES } from "./SeriesValues";
+import { isObservationQuery, useOverlays } from "./useOverlays";
 import "./metrics.css";
 
 const VIEWS = [
@@ -28,39 +27,50 @@ const VIEWS = [
   { value: "table", label: "Table" },
   { value: "heatmap", label: "Heatmap" },
 ] as const;
-const SIZES = {
-  full: { chart: 360, legend: undefined, table: undefined },
-  compact: { chart: 200, legend: 154, table: 322 },
-};
 
 interface SeriesPanelProps {
   language: RangeQueryLanguage;
   query: string;
-  /** The position among several panels, each of which has its own URL parameters. */
+  /** Further queries in the same chart. Exemplars and the usual range apply only to the first query. */
+  otherQueries?: readonly string[];
+  /** The position of `query` among those of the screen. Each panel has its own URL parameters. */
   index?: number;
   /** Leaves room for other panels, instead of taking the remaining height of the screen. */
   isCompact?: boolean;
-  /** Further controls in the header. */
-  actions?: ReactNode;
+}
+
+interface ResultProps {
+  data: ChartData;
+  index: number;
+  isCompact: boolean;
 }
 
 function hasOnlyHistograms(data: RangeQueryData | undefined): boolean {
   return !!data && "result" in data && data.result.length > 0 && data.result.every(({ values }) => !values);
 }
 
-export function SeriesPanel({
-  language,
-  query,
-  index = 0,
-  isCompact = false,
-  actions,
-}: SeriesPanelProps): ReactElement {
-  const limit = Number(useChoiceParam(panelParam("series_limit", index), SERIES_LIMITS));
-  const rank = useChoiceParam(panelParam("series_rank", index), SERIES_RANKS);
-  const series = useSeries(language, query, limit, rank);
-  const isNative = hasOnlyHistograms(series.result.response?.data);
-  const histogram =
-    language === "promql" ? (isNative ? findSelectors(query)[0] : findHistogram(query)) : undefined;
+export function SeriesPanel(props: SeriesPanelProps): ReactElement {
+  const { language, query, otherQueries = [], index = 0, isCompact = false } = props;
+  // The list has a new identity on every render, which would draw the chart again.
+  const json = JSON.stringify([query, ...otherQueries]);
+  const chart = useMemo(
+    () => ({ language, queries: JSON.parse(json), firstNumber: index + 1 }),
+    [language, json, index],
+  );
+
+  return (
+    <SeriesLoader chart={chart}>{(data) => <ResultPanel {...{ data, index, isCompact }} />}</SeriesLoader>
+  );
+}
+
+function ResultPanel(props: ResultProps): ReactElement {
+  const { data, index, isCompact } = props;
+  const [{ source, result }, ...others] = data.results;
+  const { language, query } = source;
+  const isNative = hasOnlyHistograms(result.response?.data);
+  const canBeHeatmap = language === "promql" && others.length === 0;
+  const histogram = canBeHeatmap && (isNative ? findSelectors(query)[0] : findHistogram(query));
+
   const views = VIEWS.filter(({ value }) => value !== "heatmap" || histogram);
   const chosen = useParam(panelParam("chart", index));
   const view = views.find(({ value }) => value === chosen)?.value ?? "graph";
@@ -72,145 +82,145 @@ export function SeriesPanel({
       onChange={(value) => setOption("chart", index, value)}
     />
   );
-  const title = isCompact ? `Query ${index + 1}` : "Result";
+
+  const numbers = data.results.map((_, position) => index + position + 1).join(", ");
+  const title = isCompact ? `${others.length > 0 ? "Queries" : "Query"} ${numbers}` : "Result";
   if (view === "heatmap" && histogram) {
     return <HeatmapPanel title={title} selector={histogram} isCompact={isCompact} actions={viewControl} />;
   }
+
   return (
-    <ValuesPanel {...{ title, series, index, isCompact, actions, viewControl }} isGraph={view === "graph"} />
+    <OtherRequests value={others.flatMap((other) => other.result.request ?? [])}>
+      <ValuesPanel {...props} {...{ title, viewControl }} isGraph={view === "graph"} />
+    </OtherRequests>
   );
 }
 
-interface ValuesPanelProps {
-  title: string;
-  series: LoadedSeries;
-  index: number;
-  isCompact: boolean;
-  isGraph: boolean;
-  actions: ReactNode;
-  viewControl: ReactNode;
-}
+/** The graph and the table, which show the same responses. */
+function ValuesPanel(
+  props: ResultProps & { title: string; isGraph: boolean; viewControl: ReactNode },
+): ReactElement {
+  const { data, index, isCompact, isGraph, title, viewControl } = props;
+  const { rows, results, earlierResults } = data;
+  const [{ source, result }, ...others] = results;
+  const [isFullScreen, setIsFullScreen] = useState(false);
+  const timeZone = useTimeZone();
 
-/** The graph and the table, which show the same response. */
-function ValuesPanel({ title, actions, viewControl, ...props }: ValuesPanelProps): ReactElement {
-  const { series, index, isCompact, isGraph } = props;
-  const { source, result, legend } = series;
   const isolatedKey = useParam(panelParam("series", index));
-  const isolated = isGraph ? legend.rows.find(({ key }) => key === isolatedKey) : undefined;
-  const shown = useMemo(() => (isolated ? [isolated] : legend.rows), [isolated, legend]);
-  const [options, toggles] = useOverlayToggles(source.query, index, isGraph && source.language === "promql");
-  const overlays = useOverlays(source, shown, options);
-  const hasValues = legend.rows.some(({ points }) => points.length > 0);
-  return (
-    <QueryPanel
-      title={title}
-      note={hasValues && series.summary}
-      className={isCompact || result.error ? "" : "fill metrics-panel"}
-      isFlush
-      query={result}
-      supportingQueries={overlays.queries}
-      skeletonHeight={SIZES[isCompact ? "compact" : "full"].chart}
-      actions={
-        <>
-          {hasValues && actions}
-          {hasValues && toggles}
-          {viewControl}
-        </>
-      }
-    >
-      {(data) =>
-        hasValues ? (
-          <Values {...props} {...{ isolated, shown, overlays }} />
-        ) : (
-          <NoValues data={data} index={index} />
-        )
-      }
-    </QueryPanel>
+  const isolated = isGraph ? rows.find((row) => row.isolationKey === isolatedKey) : undefined;
+  const shown = useMemo(
+    () => (isolated ? rows.filter((row) => row.isolationKey === isolated.isolationKey) : rows),
+    [isolated, rows],
   );
-}
 
-interface ValuesProps extends Omit<ValuesPanelProps, "title" | "actions" | "viewControl"> {
-  isolated: LegendRow | undefined;
-  shown: readonly LegendRow[];
-  overlays: GraphOverlays;
-}
-
-function Values({ series, index, isCompact, isGraph, isolated, shown, overlays }: ValuesProps): ReactElement {
-  const { source, legend } = series;
-  const { language, query, range, stepMs } = source;
-  const sizes = SIZES[isCompact ? "compact" : "full"];
-  const formatValue = unitFormatter(inferUnit(language, query));
-  const [graphRef, graphSize] = useElementSize();
-  const markers = useChangeMarkers(range);
-  const toggleIsolated = (row: LegendRow): void =>
-    setOption("series", index, row === isolated ? undefined : row.key);
-  return (
-    <>
-      {isGraph && (
-        <div ref={graphRef} className="metrics-graph" style={{ flexBasis: sizes.chart }}>
-          {graphSize.height > 0 && (
-            <TimeChart
-              label="Graph"
-              series={shown}
-              height={graphSize.height}
-              onPointAction={(row, timeMs) => openRelatedData(source, shown[row], timeMs)}
-              {...{ range, stepMs, formatValue, markers, dots: overlays.dots, band: overlays.band }}
-            />
-          )}
-        </div>
-      )}
-      <LegendCaption {...{ series, index, overlays, isGraph, isolated }} />
-      <LegendTable
-        {...{ legend, formatValue, isolated }}
-        sortParam={panelParam("series_sort", index)}
-        hasLabelColumns={!isGraph}
-        maxHeight={isGraph ? sizes.legend : sizes.table}
-        onRowAction={isGraph ? toggleIsolated : (row) => openRelatedData(source, row, row.points.at(-1)?.[0])}
-      />
-    </>
-  );
-}
-
-function useOverlayToggles(
-  query: string,
-  index: number,
-  isAvailable: boolean,
-): [{ hasExemplars: boolean; hasUsualRange: boolean }, ReactNode] {
+  const canOverlay = isGraph && source.language === "promql";
   const exemplars = useParam(panelParam("exemplars", index));
   const usual = useParam(panelParam("usual", index));
-  const hasExemplars = isAvailable && (exemplars ? exemplars === "on" : isObservationQuery(query));
-  const hasUsualRange = isAvailable && usual === "on";
-  const toggles = isAvailable && (
+  const hasExemplars = canOverlay && (exemplars ? exemplars === "on" : isObservationQuery(source.query));
+  const ownRows = useMemo(
+    () => shown.filter((row) => row.query === source.query && !row.offsetMs),
+    [shown, source.query],
+  );
+  const overlays = useOverlays(source, ownRows, {
+    hasExemplars,
+    hasUsualRange: canOverlay && usual === "on",
+  });
+
+  const hasValues = rows.some(({ points }) => points.length > 0);
+  const supportingQueries = [
+    ...[...others, ...earlierResults].map((other) => other.result),
+    ...overlays.queries,
+  ];
+  const values = {
+    data,
+    index,
+    isGraph,
+    isolated,
+    shown,
+    overlays: { ...overlays, queries: supportingQueries },
+  };
+  const closeFullScreen = (): void => setIsFullScreen(false);
+
+  const actions = (
     <>
-      <Toggle
-        isSelected={hasExemplars}
-        onChange={(isOn) => setOption("exemplars", index, isOn ? "on" : "off")}
-      >
-        Exemplars
-      </Toggle>
-      <Toggle
-        isSelected={hasUsualRange}
-        onChange={(isOn) => setOption("usual", index, isOn ? "on" : undefined)}
-      >
-        Show usual range
-      </Toggle>
+      <ComparisonSelect />
+      {hasValues && isGraph && (
+        <>
+          <OptionToggle option="stack" index={index} label="Stack" />
+          <OptionToggle option="log_scale" index={index} label="Log scale" />
+        </>
+      )}
+      {hasValues && canOverlay && (
+        <>
+          <Toggle
+            isSelected={hasExemplars}
+            onChange={(isOn) => setOption("exemplars", index, isOn ? "on" : "off")}
+          >
+            Exemplars
+          </Toggle>
+          <OptionToggle option="usual" index={index} label="Show usual range" />
+        </>
+      )}
+      {viewControl}
+      <span className="metrics-icons">
+        <IconButton
+          icon={Download}
+          label="Download CSV"
+          isDisabled={!hasValues}
+          onPress={() => downloadCsv("metrics", toSeriesTable(shown, timeZone))}
+        />
+        <IconButton
+          icon={Maximize2}
+          label="Full screen"
+          isDisabled={!hasValues}
+          onPress={() => setIsFullScreen(true)}
+        />
+      </span>
     </>
   );
-  return [{ hasExemplars, hasUsualRange }, toggles];
+  return (
+    <>
+      <QueryPanel
+        {...{ title, actions, supportingQueries }}
+        note={hasValues && results.map(({ summary }) => summary).join(" + ")}
+        className={`metrics-result ${isCompact || result.error ? "" : "fill metrics-panel"}`}
+        isFlush
+        query={result}
+        skeletonHeight={SIZES[isCompact ? "compact" : "full"].chart}
+      >
+        {(response) =>
+          hasValues ? (
+            <SeriesValues {...values} isCompact={isCompact} />
+          ) : (
+            <NoValues data={response} index={index} />
+          )
+        }
+      </QueryPanel>
+      {isFullScreen && (
+        <ModalDialog title={title} isFullScreen onClose={closeFullScreen}>
+          <QueryResult query={result} supportingQueries={supportingQueries}>
+            {() => <SeriesValues {...values} isCompact={false} onOpenRelated={closeFullScreen} />}
+          </QueryResult>
+        </ModalDialog>
+      )}
+    </>
+  );
 }
 
-function openRelatedData(
-  { language, query }: SeriesSource,
-  row: LegendRow | undefined,
-  timeMs?: number,
-): void {
-  // An aggregation drops the labels that the query matches, although they still describe its result.
-  const matched =
-    language === "traceql" ? {} : findSelectors(query).find(({ labels }) => Object.keys(labels)[0])?.labels;
-  const labels = { ...matched, ...row?.labels };
-  const service = language === "traceql" && findService(labels);
-  openRelated(
-    language === "logql" ? { log: labels, timeMs } : { series: service ? { service } : labels, timeMs },
+function OptionToggle({
+  option,
+  index,
+  label,
+}: {
+  option: PanelOption;
+  index: number;
+  label: string;
+}): ReactElement {
+  const isSelected = useParam(panelParam(option, index)) === "on";
+  return (
+    <Toggle isSelected={isSelected} onChange={(isOn) => setOption(option, index, isOn ? "on" : undefined)}>
+      {label}
+    </Toggle>
   );
 }
 

@@ -10,6 +10,9 @@ const PANEL_OPTIONS = [
   "series_sort",
   "usual",
   "exemplars",
+  "stack",
+  "log_scale",
+  "overlay",
 ] as const;
 
 export type PanelOption = (typeof PANEL_OPTIONS)[number];
@@ -22,15 +25,32 @@ export function setOption(option: PanelOption, index: number, value: string | un
   setParams({ [panelParam(option, index)]: value });
 }
 
+function isOverlaid(search: URLSearchParams, index: number): boolean {
+  return search.get(panelParam("overlay", index)) === "on";
+}
+
+/** Returns the indexes of the queries of each chart. A chart has the options of its first query. */
+export function groupQueries(search: URLSearchParams, count: number): [number, ...number[]][] {
+  const charts: [number, ...number[]][] = [];
+  for (let index = 0; index < count; index++) {
+    const previous = charts.at(-1);
+    if (previous && isOverlaid(search, index)) previous.push(index);
+    else charts.push([index]);
+  }
+  return charts;
+}
+
 /** Returns the parameters that remove a query, and that keep the options of later queries with them. */
 export function removeQueryParams(search: URLSearchParams, removed: number): Params {
   const queries = search.getAll("q");
+  // If the next query is in the same chart, it inherits the options of the removed one.
+  const first = removed + Number(isOverlaid(search, removed + 1));
   const moves = queries
-    .slice(removed)
+    .slice(first)
     .flatMap((_, offset) =>
       PANEL_OPTIONS.map((option) => [
-        panelParam(option, removed + offset),
-        search.get(panelParam(option, removed + offset + 1)) ?? undefined,
+        panelParam(option, first + offset),
+        search.get(panelParam(option, first + offset + 1)) ?? undefined,
       ]),
     );
   return { ...Object.fromEntries(moves), q: queries.toSpliced(removed, 1) };

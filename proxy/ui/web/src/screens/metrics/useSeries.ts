@@ -15,7 +15,6 @@ import { type ApiQuery, filterWarnings, useApi } from "../../api/useApi";
 import { formatCount } from "../../lib/format";
 import { chooseStepMs, type TimeRange } from "../../lib/time";
 import { extremeSeriesQuery, parenthesize, seriesCountQuery } from "../../query/promql";
-import { useTimeRange } from "../../state/timeRange";
 import { buildLegend, type Legend, selectExtremes } from "./legend";
 
 /** The numbers of series that the user can choose to load. */
@@ -83,9 +82,9 @@ interface RankedResult extends Pick<LoadedSeries, "source" | "result"> {
 }
 
 /** Loads the first series in label order and, only if that omits some, repeats the query with a ranking. */
-function useRankedResult(unranked: SeriesSource, rank: SeriesRank): RankedResult {
+function useRankedResult(unranked: SeriesSource, rank: SeriesRank, isEnabled: boolean): RankedResult {
   const { query, range, stepMs, limit } = unranked;
-  const first = useLimitedApi<RangeQueryData>(seriesRequest(unranked));
+  const first = useLimitedApi<RangeQueryData>(isEnabled ? seriesRequest(unranked) : undefined);
   const needsRanking = first.isTruncated && !first.isLoading;
   const selection = extremeSeriesQuery(query, range.endMs - range.startMs, stepMs, rank, limit);
   const source = { ...unranked, selection };
@@ -100,17 +99,13 @@ function useRankedResult(unranked: SeriesSource, rank: SeriesRank): RankedResult
 }
 
 export function useSeries(
-  language: RangeQueryLanguage,
-  query: string,
-  limit: number,
+  wanted: Omit<SeriesSource, "stepMs" | "selection">,
   rank: SeriesRank,
+  isEnabled = true,
 ): LoadedSeries {
-  const range = useTimeRange();
+  const { language, query, range, limit } = wanted;
   const stepMs = chooseStepMs(range, MAX_POINTS[language]);
-  const { source, result, isLimited, needsRanking } = useRankedResult(
-    { language, query, range, stepMs, limit },
-    rank,
-  );
+  const { source, result, isLimited, needsRanking } = useRankedResult({ ...wanted, stepMs }, rank, isEnabled);
   const data = result.response?.data;
   const series = useMemo(() => (data ? toTimeSeries(data) : []), [data]);
   // LogQL and TraceQL have no limit parameter, so their series are ranked here.

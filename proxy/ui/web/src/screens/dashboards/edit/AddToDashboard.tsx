@@ -1,6 +1,6 @@
 // Adds the query of a chart or a result to a dashboard.
 
-import { type ReactElement, useState } from "react";
+import { type ReactElement, useContext, useState } from "react";
 import type { ApiRequest } from "../../../api/client";
 import { useApi } from "../../../api/useApi";
 import { Select, TextField } from "../../../components/inputs";
@@ -16,7 +16,8 @@ import {
 import { appendPanel, flattenPanels, withPanels } from "../model/layout";
 import { type ApiReader, SaveDialog } from "../SaveDialog";
 import { toOptions } from "./EditDialog";
-import { suitableTypes, toPanel } from "./fromRequest";
+import { queryText, suitableTypes, toPanel } from "./fromRequest";
+import { OtherRequests } from "./otherRequests";
 
 interface AddToDashboardProps {
   request: ApiRequest;
@@ -26,6 +27,7 @@ interface AddToDashboardProps {
 
 export default function AddToDashboard({ request, onClose, ...props }: AddToDashboardProps): ReactElement {
   const dashboards = useApi<DashboardSummary[]>(searchRequest()).response?.data ?? [];
+  const others = useContext(OtherRequests);
   const types = suitableTypes(request);
   const [title, setTitle] = useState(props.title ?? "");
   const [type, setType] = useState(types[0]);
@@ -39,7 +41,7 @@ export default function AddToDashboard({ request, onClose, ...props }: AddToDash
   async function prepare(read: ApiReader) {
     const stored = uid ? await read<StoredDashboard>(dashboardRequest(uid)) : undefined;
     const base = stored?.dashboard ?? newDashboard(newTitle);
-    const panels = appendPanel(flattenPanels(base), toPanel(request, type, title));
+    const panels = appendPanel(flattenPanels(base), toPanel([request, ...others], type, title));
     // The new panel belongs to the last row, which must not hide it.
     const lastRow = panels.findLast((panel) => panel.type === "row");
     const visible = panels.map((panel) => (panel === lastRow ? { ...panel, collapsed: false } : panel));
@@ -58,7 +60,7 @@ export default function AddToDashboard({ request, onClose, ...props }: AddToDash
       onSaved={(uid) => openHref(dashboardHref(uid))}
       onClose={onClose}
     >
-      <pre className="code-block">{String(request.params?.query ?? request.params?.q)}</pre>
+      <pre className="code-block">{[request, ...others].map(queryText).join("\n")}</pre>
       <TextField label="Panel title" autoFocus value={title} onChange={setTitle} />
       <div className="row wrap">
         <Select label="Panel type" options={toOptions(types)} value={type} onChange={setType} />

@@ -2,8 +2,10 @@
 
 import type { ApiRequest } from "../../../api/client";
 import { inferUnit, type Unit } from "../../../query/units";
-import type { PanelJson } from "../model/schema";
+import type { PanelJson, Target } from "../model/schema";
 import { DATA_SOURCES, type TargetLanguage } from "../model/targets";
+
+export const REF_IDS = [..."ABCDEFGHIJKLMNOPQRSTUVWXYZ"];
 
 const UNITS: Record<Unit, string> = {
   number: "short",
@@ -22,29 +24,59 @@ function languageOf(path: string): TargetLanguage {
 }
 
 /** Returns the panel types that suit a request, the most likely one first. */
-export function suitableTypes({ path, params }: ApiRequest): [string, ...string[]] {
+export function suitableTypes(request: ApiRequest): [string, ...string[]] {
+  const { path } = request;
   if (path.endsWith("/logs/export")) return ["logs"];
   if (path.endsWith("/sql")) return ["table", "timeseries", "stat"];
   if (path.endsWith("/query")) return ["table", "stat", "gauge", "bargauge"];
-  const isHistogram = /^sum by \(le\)|\|\s*histogram_over_time/.test(String(params?.query ?? params?.q));
+  const isHistogram = /^sum by \(le\)|\|\s*histogram_over_time/.test(queryText(request));
   return isHistogram ? ["heatmap"] : ["timeseries", "stat", "gauge", "bargauge"];
 }
 
-export function toPanel({ path, params = {} }: ApiRequest, type: string, title: string): PanelJson {
+export function queryText({ params }: ApiRequest): string {
+  return String(params?.query ?? params?.q);
+}
+
+function toTarget(request: ApiRequest, type: string, refId: string): Target {
+  const { path, params = {} } = request;
   const language = languageOf(path);
-  const source = DATA_SOURCES[language];
-  const text = String(params.query ?? params.q);
   const format = type === "table" || type === "heatmap" ? type : "time_series";
+
   // These queries count per step and have the step in their text, so the panel must not use a shorter one.
   const isPerStep = params.step !== undefined && (language === "logql" || type === "heatmap");
   const interval = isPerStep ? String(params.step) : undefined;
-  const target = { refId: "A", [source.field]: text, format, interval, instant: path.endsWith("/query") };
-  const unit = language === "sql" ? undefined : UNITS[inferUnit(language, text)];
+  return {
+    refId,
+    [DATA_SOURCES[language].field]: queryText(request),
+    format,
+    interval,
+    instant: path.endsWith("/query"),
+  };
+}
+
+/** All requests must have the same language. */
+export function toPanel(
+  requests: readonly [ApiRequest, ...ApiRequest[]],
+  type: string,
+  title: string,
+): PanelJson {
+  const language = languageOf(requests[0].path);
+  const targets = requests.map((request, index) => toTarget(request, type, REF_IDS[index] ?? ""));
+  const units = requests.map((request) =>
+    language === "sql" ? undefined : UNITS[inferUnit(language, queryText(request))],
+  );
+
+  const overrides = targets
+    .map(({ refId }, index) => ({
+      matcher: { id: "byFrameRefID", options: refId },
+      properties: [{ id: "unit", value: units[index] }],
+    }))
+    .filter((_, index) => units[index] !== units[0]);
   return {
     type,
     title,
-    datasource: { type: source.type },
-    targets: [target],
-    fieldConfig: { defaults: { unit } },
+    datasource: { type: DATA_SOURCES[language].type },
+    targets,
+    fieldConfig: { defaults: { unit: units[0] }, overrides },
   };
 }
