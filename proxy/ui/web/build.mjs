@@ -6,6 +6,7 @@ import { basename, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
+import { mergeChunks } from "./src/mergeChunks.mjs";
 
 const SCRIPT = fileURLToPath(import.meta.url);
 const ROOT = dirname(SCRIPT);
@@ -40,7 +41,7 @@ export async function bundle({ isDevelopment = false, external = [] } = {}) {
     loader: { ".woff2": "file", ".svg": "file" },
     define: { "process.env.NODE_ENV": isDevelopment ? '"development"' : '"production"' },
     target: ["chrome117", "firefox124", "safari17.4"],
-    plugins: [englishOnly],
+    plugins: [englishOnly, mergeChunks],
     external,
     format: "esm",
     bundle: true,

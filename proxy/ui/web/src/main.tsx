@@ -9,6 +9,7 @@ import { queryClient } from "./api/useApi";
 import { App } from "./app/App";
 import { DiscardDialog } from "./app/DiscardDialog";
 import { ErrorBoundary } from "./app/ErrorBoundary";
+import "./app/sharedModules";
 
 createRoot(document.getElementById("root") as HTMLElement).render(
   <QueryClientProvider client={queryClient}>
