@@ -17,6 +17,14 @@ import "./Shell.css";
 
 const RelatedPanel = lazyComponent(() => import("../related/RelatedPanel"));
 
+const SCREEN_PLACEHOLDER = (
+  <div className="screen stack" role="status" aria-label="Loading" aria-busy>
+    <div className="skeleton" style={{ height: 32 }} />
+    <div className="skeleton" style={{ height: 240 }} />
+    <div className="skeleton fill" />
+  </div>
+);
+
 export function Shell(): ReactElement {
   const name = toScreenName(useScreenName());
   const screen = SCREENS[name];
@@ -41,7 +49,7 @@ export function Shell(): ReactElement {
           <ErrorBoundary>
             <ClusterGuard>
               {screen.localData && <LocalDataNotice subject={screen.localData} />}
-              <screen.component />
+              <screen.component fallback={SCREEN_PLACEHOLDER} />
               {related && <RelatedPanel />}
             </ClusterGuard>
           </ErrorBoundary>

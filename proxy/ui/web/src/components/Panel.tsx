@@ -93,7 +93,7 @@ export function QueryResult<T>(props: QueryResultProps<T>): ReactElement {
   );
 }
 
-/** A panel for the response to a request, with its duration, Explain and "Copy as curl". */
+/** A panel for the response to a request, with Explain and "Copy as curl". */
 export function QueryPanel<T>(props: Omit<PanelProps, "children"> & QueryResultProps<T>): ReactElement {
   const actions = (
     <>
@@ -108,7 +108,7 @@ export function QueryPanel<T>(props: Omit<PanelProps, "children"> & QueryResultP
   );
 }
 
-/** The duration of a request, and a menu with Explain and "Copy as curl". */
+/** A menu with Explain, which also shows the duration of the request, and "Copy as curl". */
 export function RequestMenu({
   query: { request, response },
   title,
@@ -124,11 +124,6 @@ export function RequestMenu({
   const explainPath = EXPLAIN_PATHS.find(([pattern]) => pattern.test(request.path))?.[1];
   return (
     <span className="request-menu">
-      {response && (
-        <span className="secondary numeric" title="Duration of the request">
-          took {formatSeconds(Math.ceil(response.durationMs) / 1000)}
-        </span>
-      )}
       <ActionMenu
         trigger={<IconButton icon={Ellipsis} label="Request options" />}
         actions={[
@@ -144,6 +139,7 @@ export function RequestMenu({
       {isAdding && <AddToDashboard request={request} title={title} onClose={() => setIsAdding(false)} />}
       {isExplaining && explainPath && (
         <ModalDialog title="Query plan" isWide onClose={() => setIsExplaining(false)}>
+          {response && <p>The request took {formatSeconds(Math.ceil(response.durationMs) / 1000)}.</p>}
           <QueryPlan
             request={{ ...request, path: explainPath, params: { ...request.params, format: "text" } }}
           />
