@@ -88,8 +88,9 @@ export function findAlert(alerts: readonly Alert[], labels: Labels): Alert | und
     .sort((a, b) => count(b) - count(a))[0];
 }
 
-function severityRank({ labels }: Alert): number {
-  const index = SEVERITIES.indexOf(labels.severity ?? "");
+/** Returns a lower number for a more severe value of the label `severity`. */
+export function severityRank(severity = ""): number {
+  const index = SEVERITIES.indexOf(severity);
   return index < 0 ? SEVERITIES.length : index;
 }
 
@@ -97,7 +98,7 @@ function severityRank({ labels }: Alert): number {
 export function compareAlerts(a: Alert, b: Alert): number {
   return (
     Number(b.state === "firing") - Number(a.state === "firing") ||
-    severityRank(a) - severityRank(b) ||
+    severityRank(a.labels.severity) - severityRank(b.labels.severity) ||
     Date.parse(b.activeAt) - Date.parse(a.activeAt)
   );
 }

@@ -19,9 +19,14 @@ export function AlertBadge({ state }: { state: keyof typeof BADGES }): ReactElem
   return <Badge {...BADGES[state]} />;
 }
 
-/** Marks an alert if a silence suppresses its notifications, and otherwise renders `children`. */
-export function SilencedBadge({ labels, children }: { labels: Labels; children?: ReactNode }): ReactNode {
+/** Returns a function that checks whether a silence suppresses the notifications of an alert. */
+export function useIsSilenced(): (labels: Labels) => boolean {
   const request = useHasNotifications() ? { path: `${ALERTMANAGER_PATH}/alerts` } : undefined;
   const routed = useApi<RoutedAlert[]>(request).response?.data ?? [];
-  return isSilenced(routed, labels) ? <AlertBadge state="silenced" /> : children;
+  return (labels) => isSilenced(routed, labels);
+}
+
+/** Marks an alert if a silence suppresses its notifications, and otherwise renders `children`. */
+export function SilencedBadge({ labels, children }: { labels: Labels; children?: ReactNode }): ReactNode {
+  return useIsSilenced()(labels) ? <AlertBadge state="silenced" /> : children;
 }

@@ -103,7 +103,7 @@ function AcknowledgeButton({ page }: { page: OnCallPage }): ReactElement {
 }
 
 /** Uses a dialog, because a responder who misses the error would expect the escalation to stop. */
-function showFailure(error: Error): void {
+export function showFailure(error: Error): void {
   showDialog(
     <ModalDialog title="Acknowledging failed" onClose={closeDialog}>
       <Notice tone="error">{capitalize(error.message)}</Notice>

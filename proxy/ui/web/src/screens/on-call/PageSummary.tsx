@@ -3,16 +3,26 @@
 import { BellOff, BellRing, CircleCheck, UserRoundCheck } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import type { OnCallPage } from "../../api/generated";
+import { Link } from "../../components/Link";
 import { Badge } from "../../components/status";
-import { pluralize } from "../../lib/format";
+import { clip, pluralize } from "../../lib/format";
+import { currentHref } from "../../state/url";
 import { AbsoluteTime, RelativeTime, SeverityBadge } from "./display";
 import { listNotified } from "./pages";
 
+const MAX_TITLE_LENGTH = 300;
 const BADGES = {
   open: { tone: "error", icon: BellRing, children: "Open" },
   acknowledged: { tone: "accent", icon: UserRoundCheck, children: "Acknowledged" },
   resolved: { tone: "ok", icon: CircleCheck, children: "Resolved" },
 } as const;
+
+/** Opens the side panel of a page. */
+export function PageLink({ page }: { page: OnCallPage }): ReactElement {
+  return (
+    <Link href={() => currentHref({ page: page.id })}>{clip(page.title, MAX_TITLE_LENGTH) || "Page"}</Link>
+  );
+}
 
 export function PageSummary({ page, title }: { page: OnCallPage; title: ReactNode }): ReactElement {
   const notified = listNotified(page);

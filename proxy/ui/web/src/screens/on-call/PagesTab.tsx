@@ -8,17 +8,15 @@ import { type ApiQuery, useLiveApi } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { EmptyState, Notice } from "../../components/status";
-import { clip, formatCount } from "../../lib/format";
-import { currentHref } from "../../state/url";
+import { formatCount } from "../../lib/format";
 import { Item, ItemList } from "./display";
 import { PageActions } from "./PageActions";
-import { PageSummary } from "./PageSummary";
+import { PageLink, PageSummary } from "./PageSummary";
 import { findFailingReceivers, sortActivePages } from "./pages";
 import { CurrentShift, SCHEDULES_REQUEST } from "./SchedulesTab";
 import { tabHref } from "./tabs";
 
 const RESOLVED_REQUEST = { path: `${ON_CALL_PATH}/pages`, params: { state: "resolved", limit: 50 } };
-const MAX_TITLE_LENGTH = 300;
 
 function describeCount(list: PageList | undefined): string {
   if (!list?.total) return "";
@@ -75,14 +73,7 @@ function PageItems({
     <ItemList items={pages} itemKey={({ id }) => id} initialCount={initialCount}>
       {(page) => (
         <Item actions={<PageActions page={page} />}>
-          <PageSummary
-            page={page}
-            title={
-              <Link href={() => currentHref({ page: page.id })}>
-                {clip(page.title, MAX_TITLE_LENGTH) || "Page"}
-              </Link>
-            }
-          />
+          <PageSummary page={page} title={<PageLink page={page} />} />
         </Item>
       )}
     </ItemList>

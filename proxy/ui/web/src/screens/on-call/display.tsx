@@ -2,6 +2,7 @@
 
 import { type ReactElement, type ReactNode, useEffect, useState } from "react";
 import type { Matcher } from "../../api/alertmanager";
+import { severityRank } from "../../api/alerts";
 import { Button } from "../../components/Button";
 import { Badge } from "../../components/status";
 import { clip, formatCount, type Labels } from "../../lib/format";
@@ -60,7 +61,9 @@ export function LabelChips({ labels }: { labels: Labels }): ReactNode {
 }
 
 export function SeverityBadge({ severity }: { severity: string | undefined }): ReactNode {
-  return severity && <Badge>{clip(severity, MAX_CHIP_LENGTH)}</Badge>;
+  const urgency = severityRank("warning") - severityRank(severity);
+  const tone = urgency > 0 ? "error" : urgency === 0 ? "warning" : "neutral";
+  return severity && <Badge tone={tone}>{clip(severity, MAX_CHIP_LENGTH)}</Badge>;
 }
 
 interface ItemListProps<T> {

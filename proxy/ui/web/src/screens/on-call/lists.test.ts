@@ -28,10 +28,11 @@ test("pages that need a response come first", () => {
     page("acknowledged", "acknowledged", 3),
     page("old", "open", 1),
     page("new", "open", 2),
+    { ...page("critical", "open", 0), severity: "critical" },
   ];
   assert.deepEqual(
     sortActivePages(pages).map(({ id }) => id),
-    ["new", "old", "acknowledged", "muted"],
+    ["critical", "new", "old", "acknowledged", "muted"],
   );
 });
 

@@ -1,14 +1,19 @@
 // Orders and describes pages.
 
-import type { OnCallPage, OnCallStatus } from "../../api/generated";
+import { severityRank } from "../../api/alerts";
+import type { Incident, OnCallPage, OnCallStatus } from "../../api/generated";
 import type { Labels } from "../../lib/format";
 
-/** Lists open pages before acknowledged ones, and the newest first. Muted pages do not escalate, so they come last. */
+/**
+ * Lists open pages before acknowledged ones, then the most severe and the newest first. Muted pages do not escalate, so
+ * they come last.
+ */
 export function sortActivePages(pages: readonly OnCallPage[]): OnCallPage[] {
   return pages.toSorted(
     (a, b) =>
       Number(a.is_muted) - Number(b.is_muted) ||
       Number(b.state === "open") - Number(a.state === "open") ||
+      severityRank(a.severity) - severityRank(b.severity) ||
       Date.parse(b.opened_at) - Date.parse(a.opened_at),
   );
 }
@@ -36,4 +41,26 @@ export function findFailingReceivers({ receivers }: Pick<OnCallStatus, "receiver
   return receivers
     .filter(({ integrations }) => integrations.some(({ last_error }) => last_error))
     .map(({ name }) => name);
+}
+
+/** A listed page has only the labels that its alerts share, including external labels that `alert` lacks. */
+function mayContain(page: OnCallPage, alert: Labels): boolean {
+  const shared = Object.entries(sharedLabels(page));
+  return (
+    page.alertnames.includes(alert.alertname ?? "") &&
+    shared.every(([name, value]) => (alert[name] ?? value) === value)
+  );
+}
+
+/** Returns the pages for the incident's alerts and for its own notification, the most urgent first. */
+export function selectIncidentPages(incident: Incident, pages: readonly OnCallPage[]): OnCallPage[] {
+  const { id, severity, onset, resolved = Number.POSITIVE_INFINITY } = incident;
+  const notification = { alertname: "TricordIncident", incident_id: id, severity };
+  const alerts = [notification, ...incident.alerts.map(({ labels }) => labels)];
+
+  const isConcurrent = ({ opened_at, resolved_at }: OnCallPage): boolean =>
+    Date.parse(opened_at) <= resolved * 1000 && (!resolved_at || Date.parse(resolved_at) >= onset * 1000);
+  return sortActivePages(
+    pages.filter((page) => isConcurrent(page) && alerts.some((alert) => mayContain(page, alert))),
+  );
 }

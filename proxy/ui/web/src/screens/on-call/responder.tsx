@@ -3,7 +3,6 @@
 import { Lock, UserRound } from "lucide-react";
 import { type ComponentProps, type ReactElement, type ReactNode, useState } from "react";
 import { Form } from "react-aria-components";
-import type { ApiRequest } from "../../api/client";
 import { Button } from "../../components/Button";
 import { ChangeDialog, type ChangeDialogProps } from "../../components/ChangeDialog";
 import { TextField } from "../../components/inputs";
@@ -93,7 +92,7 @@ function NameForm({ onSaved }: { onSaved(): void }): ReactElement {
 interface ActionDialogProps<T>
   extends Pick<ChangeDialogProps<T>, "title" | "submitLabel" | "onSuccess" | "children"> {
   /** Returns the request for the responder's name. */
-  request(by: string): ApiRequest;
+  request(by: string): ChangeDialogProps<T>["request"];
   /** The confirmation after success. */
   successMessage?: string;
   onClose?(): void;

@@ -1,8 +1,8 @@
 // The table of services, worst first, with the rate, error ratio and latency of their requests.
 
-import { BellRing, Crosshair } from "lucide-react";
+import { Crosshair } from "lucide-react";
 import { type ReactElement, type ReactNode, useMemo } from "react";
-import { groupByIncident } from "../../api/alerts";
+import { type Alert, groupByIncident } from "../../api/alerts";
 import { useServices, WITH_HEALTH } from "../../api/catalog";
 import type { ServiceId, ServiceSymptom } from "../../api/generated";
 import { formatScope, serviceKey } from "../../api/serviceId";
@@ -19,6 +19,7 @@ import { serviceHref } from "../../state/links";
 import { useEnvironment } from "../../state/session";
 import { useTimeRange } from "../../state/timeRange";
 import { openHref } from "../../state/url";
+import { AlertBadge, useIsSilenced } from "../alerts/AlertBadge";
 import { MetricSummary } from "../entities/MetricSummary";
 import { useEntities } from "../entities/useEntities";
 import { addEntities, type ListedService, type RankedService, rankServices } from "./health";
@@ -127,6 +128,11 @@ const SYMPTOM_LABELS: [ServiceSymptom, string][] = [
   ["latency", "Slow"],
 ];
 
+function FiringBadge({ alerts }: { alerts: readonly Alert[] }): ReactElement {
+  const isSilenced = useIsSilenced();
+  return <AlertBadge state={alerts.every(({ labels }) => isSilenced(labels)) ? "silenced" : "firing"} />;
+}
+
 function NameCell({
   service,
   toHref,
@@ -144,11 +150,7 @@ function NameCell({
           Likely cause
         </Badge>
       )}
-      {service.status === "firing" && (
-        <Badge tone="error" icon={BellRing}>
-          Firing
-        </Badge>
-      )}
+      {service.status === "firing" && <FiringBadge alerts={service.alerts} />}
     </span>
   );
 }

@@ -1,6 +1,6 @@
 // Orders services by the server's rating of their health.
 
-import type { Incident } from "../../api/alerts";
+import type { Alert, Incident } from "../../api/alerts";
 import type { Entity, EntityMetric, LatencyQuantiles, ServiceId, ServiceSummary } from "../../api/generated";
 import { findService, serviceKey } from "../../api/serviceId";
 import { toServiceId } from "../entities/entities";
@@ -45,6 +45,8 @@ export function addEntities(
 export interface RankedService extends ListedService {
   /** Whether the service is the likely cause of an incident, or else has a firing alert. */
   status?: "cause" | "firing";
+  /** The firing alerts of the service. */
+  alerts: Alert[];
 }
 
 /** Puts the services of incidents first, so that a service that always fails does not hide them. */
@@ -52,18 +54,22 @@ export function rankServices(
   services: readonly ListedService[],
   incidents: readonly Incident[],
 ): RankedService[] {
-  const byName = new Map<string, ListedService[]>();
-  for (const item of services) byName.set(item.service, [...(byName.get(item.service) ?? []), item]);
-  const statuses = new Map<ListedService, RankedService["status"]>();
+  const ranked = services.map((service): RankedService => ({ ...service, alerts: [] }));
+  const byName = new Map<string, RankedService[]>();
+  for (const item of ranked) byName.set(item.service, [...(byName.get(item.service) ?? []), item]);
   // An alert omits the namespace and the environment unless they are needed to identify its service.
-  function mark(id: ServiceId | undefined, status: RankedService["status"]): void {
-    for (const match of id ? findService(byName.get(id.service) ?? [], id) : []) statuses.set(match, status);
+  const find = (id: ServiceId | undefined): RankedService[] =>
+    id ? findService(byName.get(id.service) ?? [], id) : [];
+
+  for (const alert of incidents.flatMap(({ alerts }) => alerts)) {
+    for (const service of find(alert.service)) {
+      service.status = "firing";
+      service.alerts.push(alert);
+    }
   }
-  for (const { service } of incidents.flatMap(({ alerts }) => alerts)) mark(service, "firing");
-  for (const { cause } of incidents) mark(cause, "cause");
+  for (const service of incidents.flatMap(({ cause }) => find(cause))) service.status = "cause";
+
   const urgency = ({ status, symptoms }: RankedService): number =>
     status === "cause" ? 3 : status ? 2 : symptoms ? 1 : 0;
-  return services
-    .map((service) => ({ ...service, status: statuses.get(service) }))
-    .sort((a, b) => urgency(b) - urgency(a) || compareWorstFirst(a, b));
+  return ranked.sort((a, b) => urgency(b) - urgency(a) || compareWorstFirst(a, b));
 }
