@@ -36,6 +36,11 @@ test("a host with only node_exporter has charts with units, and a disk check tha
     `node_filesystem_avail_bytes{${target},mountpoint="/"} 600`,
     `node_filesystem_size_bytes{${target},mountpoint="/data"} 1000`,
     `node_filesystem_avail_bytes{${target},mountpoint="/data"} 5`,
+    `node_load1{${target}} 1.5`,
+    `node_disk_read_bytes_total{${target},device="sda"} ${seconds * 2048}`,
+    `node_network_receive_bytes_total{${target},device="eth0"} ${seconds * 4096}`,
+    `node_network_receive_bytes_total{${target},device="lo"} ${seconds * 8192}`,
+    `node_uname_info{${target},nodename="orders-primary",sysname="Linux"} 1`,
     `pg_up{job="postgres",instance="orders-db:9187"} 1`,
   ]);
 
@@ -51,13 +56,22 @@ test("a host with only node_exporter has charts with units, and a disk check tha
     await page.getByText("1 entity").waitFor();
 
     await table.getByRole("link", { name: "db-1" }).click();
-    await page
-      .getByRole("region", { name: "CPU utilization" })
-      .getByTitle(/current/)
-      .getByText("25%")
-      .waitFor();
+    await page.getByRole("heading", { name: "orders-primary (db-1)" }).waitFor();
+    for (const [name, value] of [
+      ["CPU utilization", "25%"],
+      ["Load average", "1.5"],
+      ["Disk I/O", "2 KiB/s"],
+      ["Network throughput", "4 KiB/s"],
+    ] as const) {
+      await page
+        .getByRole("region", { name })
+        .getByTitle(/current/)
+        .getByText(value)
+        .waitFor();
+    }
     const disk = page.getByRole("region", { name: "Disk utilization" });
     await disk.getByRole("button", { name: "/data" }).waitFor();
+    await disk.getByRole("img", { name: "High" }).waitFor();
     await page
       .getByRole("list", { name: "Findings" })
       .getByText(/disk utilization/)

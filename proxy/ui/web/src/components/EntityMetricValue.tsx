@@ -1,7 +1,8 @@
 // The value of an entity's health metric.
 
+import { TriangleAlert } from "lucide-react";
 import type { ReactElement } from "react";
-import type { EntityMetric } from "../api/generated";
+import type { EntityMetric, MetricRole } from "../api/generated";
 import {
   formatBytes,
   formatNumber,
@@ -17,7 +18,15 @@ const UNIT_FORMATTERS = new Map<string | undefined, ValueFormatter>([
   ["seconds", formatSeconds],
   ["cores", (value) => `${formatNumber(value)} ${value === 1 ? "core" : "cores"}`],
   ["per_second", formatRate],
+  ["bytes_per_second", (value) => `${formatBytes(value)}/s`],
 ]);
+
+/** The ratios from which a value is highlighted, even if it has always been that high and so has no finding. */
+const HIGH_RATIOS: Partial<Record<MetricRole, number>> = { usage: 0.9, waiting: 0.5 };
+
+export function isHigh({ role, unit, value }: EntityMetric): boolean {
+  return unit === "ratio" && value >= (HIGH_RATIOS[role] ?? Number.POSITIVE_INFINITY);
+}
 
 export function metricFormatter({ unit }: Pick<EntityMetric, "unit">): ValueFormatter {
   return UNIT_FORMATTERS.get(unit) ?? formatNumber;
@@ -29,5 +38,13 @@ export function EntityMetricValue({ metric }: { metric: EntityMetric }): ReactEl
   if (role === "expiry" && value <= 0) return <span className="text-error">Expired</span>;
   if (role === "up" && value === 0) return <span className="text-error">Down</span>;
   if (role === "up" && value === 1 && !unit) return <span>Up</span>;
-  return <span className="numeric">{metricFormatter(metric)(value)}</span>;
+
+  const text = metricFormatter(metric)(value);
+  if (!isHigh(metric)) return <span className="numeric">{text}</span>;
+  return (
+    <span className="row numeric text-warning">
+      <TriangleAlert role="img" aria-label="High" />
+      {text}
+    </span>
+  );
 }

@@ -17,9 +17,7 @@ export function FactList({ facts }: { facts: readonly Fact[] }): ReactElement {
       {facts.map(({ label, value, detail, runbook }) => (
         <div key={label}>
           <dt className="secondary truncate">{label}</dt>
-          <dd className="fact-value truncate" title={value}>
-            {value}
-          </dd>
+          <dd className="fact-value">{value}</dd>
           <dd className="secondary">
             {runbook ? <ExternalLink url={runbook}>Runbook</ExternalLink> : detail}
           </dd>

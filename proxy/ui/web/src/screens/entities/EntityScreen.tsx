@@ -1,15 +1,19 @@
-// One entity other than a service. The screen knows no technologies: it shows what the API returns.
+// One entity other than a service. Except for the figures of a host, it shows what the API returns.
 
 import { Layers } from "lucide-react";
 import type { ReactElement } from "react";
 import type { Entity, EntityKind } from "../../api/generated";
+import type { VectorData } from "../../api/series";
 import { formatScope } from "../../api/serviceId";
+import { useApi } from "../../api/useApi";
+import { FactList } from "../../components/FactList";
 import { Link } from "../../components/Link";
 import { Panel, QueryResult } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
 import { Badge, EmptyState, NoResults } from "../../components/status";
 import { entityHref } from "../../state/links";
 import { useEnvironment } from "../../state/session";
+import { useTimeRange } from "../../state/timeRange";
 import { useParam } from "../../state/url";
 import { MeasureSummary } from "../services/measures";
 import { ChecksPanel } from "./ChecksPanel";
@@ -17,6 +21,7 @@ import { EntityLogs } from "./EntityLogs";
 import { EntitiesPanel, formatKind } from "./EntityTable";
 import { entityKey, filterKind, findEntity, findSources, findTargets, mergeMetrics } from "./entities";
 import { FindingsPanel } from "./FindingsPanel";
+import { addHostMetrics, describeHost, findHostMatchers, hostInfoQuery } from "./host";
 import { MetricCharts } from "./MetricCharts";
 import { StatementsPanel } from "./StatementsPanel";
 import { useEntities } from "./useEntities";
@@ -35,14 +40,25 @@ export default function EntityScreen(): ReactElement {
   const matches = findEntity(entities, wanted);
   const entity = matches.length === 1 ? matches[0] : undefined;
 
+  const hostMatchers = entity && findHostMatchers(entity);
+  const time = useTimeRange().endMs / 1000;
+  const hostInfo = useApi<VectorData>(
+    hostMatchers
+      ? { path: "/api/v1/query", params: { query: hostInfoQuery(hostMatchers), time } }
+      : undefined,
+  );
+  const { nodeName = wanted.name, facts } = describeHost(hostInfo.response?.data);
+  const title = nodeName === wanted.name ? nodeName : `${nodeName} (${wanted.name})`;
+
   const choices = matches.map((id) => (
     <Link key={entityKey(id)} className="button default" href={() => entityHref(id)}>
       {[id.parent, formatScope(id)].filter(Boolean).join(" · ")}
     </Link>
   ));
   return (
-    <Screen title={wanted.name || "Entity"} hasHeading toolbar={entity && <EntityBadges entity={entity} />}>
-      <QueryResult query={query} skeletonHeight={212}>
+    <Screen title={title || "Entity"} hasHeading toolbar={entity && <EntityBadges entity={entity} />}>
+      {hostMatchers && <FactList facts={facts} />}
+      <QueryResult query={query} supportingQueries={[hostInfo]} skeletonHeight={212}>
         {() => {
           if (entity) return <EntityDetails key={entityKey(entity)} entity={entity} entities={entities} />;
           if (matches.length > 0)
@@ -82,9 +98,13 @@ function EntityDetails({ entity, entities }: { entity: Entity; entities: readonl
   const logSources = entity.kind === "host" ? [entity] : [...services, ...namesakes];
   const logSource = logSources.find(({ signals }) => signals.includes("logs"));
 
+  const metrics = mergeMetrics([entity, ...owners, ...instances]);
+  const hostMatchers = findHostMatchers(entity);
+
   return (
     <div className="stack">
       <FindingsPanel entities={[entity, ...parts, ...owners]} />
+      {hostMatchers && <MetricCharts metrics={addHostMetrics(metrics, hostMatchers)} />}
       {checked && !checked.parent && (
         <ChecksPanel entity={checked} note={checked === entity ? "" : `Service ${checked.name}`} />
       )}
@@ -93,7 +113,7 @@ function EntityDetails({ entity, entities }: { entity: Entity; entities: readonl
           <MeasureSummary stats={entity} />
         </Panel>
       )}
-      <MetricCharts metrics={mergeMetrics([entity, ...owners, ...instances])} />
+      {!hostMatchers && <MetricCharts metrics={metrics} />}
       <StatementsPanel statements={statements} />
       <EntitiesPanel title="Instances" entities={[...instances, ...processes]} />
       <EntitiesPanel title="Callers" entities={callers} />

@@ -3,25 +3,27 @@
 import { ChartLine } from "lucide-react";
 import { type ReactElement, type ReactNode, useMemo } from "react";
 import type { EntityMetric } from "../../api/generated";
-import { type MatrixData, rangeQueryRequest, toTimeSeries } from "../../api/series";
+import { type MatrixData, rangeQueryRequest } from "../../api/series";
 import { useApi } from "../../api/useApi";
-import type { ChartSeries } from "../../charts/chartTypes";
 import { TimeChart } from "../../charts/TimeChart";
 import { EntityMetricValue, metricFormatter } from "../../components/EntityMetricValue";
 import { Link } from "../../components/Link";
 import { Panel, QueryResult, RequestMenu } from "../../components/Panel";
-import { seriesColor } from "../../lib/colors";
 import { capitalize } from "../../lib/format";
 import { chooseStepMs } from "../../lib/time";
 import { useTimeRange } from "../../state/timeRange";
 import { screenHref } from "../../state/url";
-import { buildLegend } from "../metrics/legend";
+import { toChartSeries } from "./chartSeries";
 import "./entities.css";
 
 const CHART_POINTS = 120;
 const CHART_HEIGHT = 140;
+const FULL_RANGE = [0, 1];
 
-export function MetricCharts({ metrics }: { metrics: readonly EntityMetric[] }): ReactNode {
+/** Without a value, the chart shows the highest of its latest points. */
+export type ChartedMetric = Omit<EntityMetric, "value"> & { value?: number };
+
+export function MetricCharts({ metrics }: { metrics: readonly ChartedMetric[] }): ReactNode {
   if (metrics.length === 0) return null;
   return (
     <div className="metric-charts">
@@ -32,30 +34,22 @@ export function MetricCharts({ metrics }: { metrics: readonly EntityMetric[] }):
   );
 }
 
-/** Names each series by the values of the labels in which the series differ. */
-function toChartSeries(data: MatrixData | undefined, title: string): ChartSeries[] {
-  const { rows, distinctNames } = buildLegend(toTimeSeries(data ?? {}), title);
-  return rows.map(({ labels, points }, index) => ({
-    name: rows.length === 1 ? title : distinctNames.flatMap((name) => labels[name] ?? []).join(" "),
-    color: seriesColor(index),
-    points,
-  }));
-}
-
-function MetricChart({ metric }: { metric: EntityMetric }): ReactElement {
+function MetricChart({ metric }: { metric: ChartedMetric }): ReactElement {
   const title = capitalize(metric.title);
   const range = useTimeRange();
   const stepMs = chooseStepMs(range, CHART_POINTS);
   const query = useApi<MatrixData>(rangeQueryRequest("promql", metric.query, range, stepMs));
   const data = query.response?.data;
   const series = useMemo(() => toChartSeries(data, title), [data, title]);
+  const latest = series.flatMap(({ points }) => points.at(-1)?.[1] ?? []);
+  const value = metric.value ?? Math.max(...latest);
 
   // PromQL's notes concern the author of a query, and this one comes from the definitions.
   const response = query.response && { ...query.response, infos: [] };
   const actions = (
     <>
       <strong title="The worst current value">
-        <EntityMetricValue metric={metric} />
+        {value > Number.NEGATIVE_INFINITY && <EntityMetricValue metric={{ ...metric, value }} />}
       </strong>
       <Link
         className="button quiet small"
@@ -65,7 +59,7 @@ function MetricChart({ metric }: { metric: EntityMetric }): ReactElement {
       >
         <ChartLine />
       </Link>
-      <RequestMenu query={{ request: query.request, response: undefined }} title={title} />
+      <RequestMenu query={query} title={title} />
     </>
   );
   return (
@@ -79,6 +73,7 @@ function MetricChart({ metric }: { metric: EntityMetric }): ReactElement {
             stepMs={stepMs}
             height={CHART_HEIGHT}
             formatValue={metricFormatter(metric)}
+            bounds={metric.unit === "ratio" && metric.role === "usage" ? FULL_RANGE : undefined}
             hasLegend={series.length > 1}
           />
         )}

@@ -2,15 +2,16 @@
 
 import type { ReactElement } from "react";
 import type { EntityMetric } from "../../api/generated";
-import { EntityMetricValue } from "../../components/EntityMetricValue";
+import { EntityMetricValue, isHigh } from "../../components/EntityMetricValue";
 import { capitalize } from "../../lib/format";
 import "./entities.css";
 
-/** An outage and restarts come first, followed by the use of resources. Values of zero come last. */
-function rank({ role, value }: EntityMetric): number {
+/** An outage, restarts and high values come first, followed by the use of resources. Values of zero come last. */
+function rank(metric: EntityMetric): number {
+  const { role, value } = metric;
   if (role === "up") return value < 1 ? 0 : 4;
   if (value === 0) return 5;
-  if (role === "restarts") return 1;
+  if (role === "restarts" || isHigh(metric)) return 1;
   return role === "usage" ? 2 : 3;
 }
 
