@@ -16,7 +16,7 @@ after(async () => {
   await server.stop();
 });
 
-test("an empty tenant runs the displayed curl command and charts its sample", () =>
+test("job: first run", () =>
   walk(`${server.url}/ui/overview?tenant=new`, async (page) => {
     await page.getByRole("region", { name: "Metrics" }).getByText("Waiting for data").waitFor();
     await assertAccessible(page);

@@ -3,8 +3,15 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Locator } from "playwright-core";
+import { HOUR_MS, MINUTE_MS } from "../../src/lib/time";
 import { assertAccessible, settle, walk } from "../support/browser";
 import { poll, type TestServer } from "../support/server";
+
+/** Returns a fixed time range that the demo has finished writing. */
+function lastHour(): Record<string, string> {
+  const endMs = (Math.floor(Date.now() / MINUTE_MS) - 1) * MINUTE_MS;
+  return { from: String(endMs - HOUR_MS), to: String(endMs) };
+}
 
 export function serviceWalks(server: TestServer): void {
   test("the overview lists the faulty service first and leads to its bad deployment", () =>
@@ -17,6 +24,7 @@ export function serviceWalks(server: TestServer): void {
       await endpoints.getByRole("row").nth(1).getByText("Affected").waitFor();
       const firstRow = page.getByRole("table", { name: "Services" }).getByRole("row").nth(1);
       await firstRow.filter({ hasText: "payment" }).getByText("Cause").waitFor();
+      await page.getByRole("region", { name: "Error ratio" }).getByRole("application").waitFor();
       await assertAccessible(page);
 
       await page.setViewportSize({ width: 390, height: 844 });
@@ -50,9 +58,23 @@ export function serviceWalks(server: TestServer): void {
       assert.match(new URL(page.url()).searchParams.get("q") ?? "", /service\.name = "payment".*Charge/);
     }));
 
-  test("a service shows where its time goes, and its exceptions and statements lead to traces", () =>
-    walk(`${server.url}/ui/service?name=payment`, async (page) => {
+  test("job: check a service", () =>
+    walk(`${server.url}/ui/overview?${new URLSearchParams(lastHour())}`, async (page) => {
       const table = (name: string): Locator => page.getByRole("table", { name });
+      const row = table("Services").getByRole("row", { name: /payment/ });
+      const readFigures = async (): Promise<string[]> => {
+        await settle(page);
+        return (await row.innerText()).match(/[\d.]+(\/s|%| ms)/g)?.slice(0, 3) ?? [];
+      };
+
+      const figures = await readFigures();
+      assert.equal(figures.length, 3);
+      await page.getByRole("region", { name: "Services" }).getByRole("link", { name: "Show all" }).click();
+      await page.getByRole("searchbox", { name: "Filter services" }).waitFor();
+      assert.deepEqual(await readFigures(), figures);
+      await row.getByRole("link", { name: "payment" }).click();
+      for (const figure of figures) await page.getByText(`${figure} overall`).waitFor();
+
       await table("Endpoints")
         .getByRole("img", { name: /Own code/ })
         .waitFor();

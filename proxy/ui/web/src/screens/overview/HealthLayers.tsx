@@ -1,7 +1,7 @@
 // The health of the system in layers, from business endpoints and SLOs down to hosts.
 
 import type { ReactElement, ReactNode } from "react";
-import type { EntityList, InspectionReport, SloList } from "../../api/generated";
+import type { EntityList, InspectionReport, ServiceSummary, SloList } from "../../api/generated";
 import { secondsParams } from "../../api/series";
 import { formatScope } from "../../api/serviceId";
 import { type ApiQuery, useApiOnce } from "../../api/useApi";
@@ -13,36 +13,40 @@ import { Link } from "../../components/Link";
 import { Panel, QueryPanel, QueryResult } from "../../components/Panel";
 import { Badge } from "../../components/status";
 import { formatCount } from "../../lib/format";
-import type { TimeRange } from "../../lib/time";
+import { formatElapsed, type TimeRange } from "../../lib/time";
 import { entityHref } from "../../state/links";
 import { useEnvironment } from "../../state/session";
+import { useTimeRange } from "../../state/timeRange";
 import { openHref, type ScreenName, screenHref } from "../../state/url";
 import { entityKey } from "../entities/entities";
 import { MetricSummary } from "../entities/MetricSummary";
 import { ERRORS, measureColumns } from "../services/measures";
 import { SloTable } from "../slos/SloTable";
 import { SLOS_PATH } from "../slos/slos";
-import { isConclusive, type LayerRow, toLayers } from "./layers";
+import { isConclusive, type LayerRow, toLayers, toServiceEntity } from "./layers";
 
 interface HealthLayersProps {
   range: TimeRange;
   inspection: ApiQuery<InspectionReport>;
+  /** The catalog responds much sooner than the entities, so its services fill their layer until then. */
+  services: readonly ServiceSummary[];
 }
 
-export function HealthLayers({ range, inspection }: HealthLayersProps): ReactElement {
+export function HealthLayers({ range, inspection, services }: HealthLayersProps): ReactElement {
   const environment = useEnvironment();
   const query = useApiOnce<EntityList>({
     path: "/api/v1/entities",
     params: { ...secondsParams(range), environment },
   });
-  const layers = toLayers(query.response?.data.entities ?? [], inspection.response?.data.findings ?? []);
+  const entities = query.response?.data.entities ?? services.map(toServiceEntity);
+  const layers = toLayers(entities, inspection.response?.data.findings ?? []);
   const isChecked = isConclusive(inspection.response);
 
   return (
     <>
       <Layer title="Business endpoints" rows={layers.endpoints} isChecked={isChecked} />
-      <SloLayer timeMs={range.endMs} />
       <QueryResult query={query}>{() => null}</QueryResult>
+      <SloLayer timeMs={range.endMs} />
       <Layer title="Services" rows={layers.services} isChecked={isChecked} screen="services" />
       <Layer
         title="Databases, caches and queues"
@@ -91,10 +95,13 @@ interface LayerProps {
 }
 
 function Layer({ title, rows, isChecked, screen }: LayerProps): ReactNode {
+  const { startMs, endMs } = useTimeRange();
   if (rows.length === 0) return null;
 
   const unhealthy = rows.filter(({ problem }) => problem && problem.finding.severity !== "info").length;
-  const note = `${unhealthy > 0 ? `${formatCount(unhealthy)} unhealthy of ` : ""}${formatCount(rows.length)}`;
+  const count = `${unhealthy > 0 ? `${formatCount(unhealthy)} unhealthy of ` : ""}${formatCount(rows.length)}`;
+  const hasTraffic = rows.some(({ requests }) => requests !== undefined);
+  const note = hasTraffic ? `${count} · requests averaged over ${formatElapsed(endMs - startMs)}` : count;
   const link = screen && <Link href={() => screenHref(screen)}>Show all</Link>;
   return (
     <Panel title={title} note={note} actions={link} className="overview-layer" isFlush>

@@ -1,9 +1,10 @@
-// The first screen: the open incidents, the health of each layer and the recent changes, or else how to send data.
+// The first screen: the open incidents, the traffic, the health of each layer and the changes, or else how to send data.
 
 import { Plug } from "lucide-react";
 import { type ReactElement, useState } from "react";
-import { useServices, WITH_HEALTH } from "../../api/catalog";
+import { useServices } from "../../api/catalog";
 import { useIsDemo } from "../../api/demo";
+import type { ServiceSummary } from "../../api/generated";
 import { useInspection } from "../../api/incidents";
 import { Link } from "../../components/Link";
 import { Screen } from "../../components/Screen";
@@ -19,6 +20,7 @@ import { IncidentsPanel } from "./IncidentsPanel";
 import { Setup } from "./Setup";
 import { Sources } from "./Sources";
 import { isTenantEmpty, useStoredSignals } from "./storedSignals";
+import { TrafficPanels } from "./TrafficPanels";
 import "./overview.css";
 
 /** The entities, the SLOs and the inspection are expensive, so they reload less often than the screen refreshes. */
@@ -26,7 +28,7 @@ const HEALTH_RELOAD_INTERVAL_MS = MINUTE_MS;
 
 export default function OverviewScreen(): ReactElement {
   const isSetupRequested = useParam("setup") !== "";
-  const services = useServices(useTimeRange(), WITH_HEALTH).response?.data.services;
+  const services = useServices(useTimeRange()).response?.data.services;
   // The setup stays open when the first data arrives, so that the user sees the indicator change.
   const [wasEmpty, setWasEmpty] = useState(false);
   const isSetup = isSetupRequested || wasEmpty;
@@ -41,7 +43,7 @@ export default function OverviewScreen(): ReactElement {
   return (
     <Screen title="Overview">
       {isDemo && <DemoChecklist />}
-      <Health />
+      <Health services={services ?? []} />
       <ChangesPanel />
       {services && !services.some(hasSpans) && <Sources hasServices={services.length > 0} />}
       <div className="row">
@@ -65,7 +67,7 @@ function useThrottledRange(): TimeRange {
   return held;
 }
 
-function Health(): ReactElement {
+function Health({ services }: { services: readonly ServiceSummary[] }): ReactElement {
   const range = useThrottledRange();
   const inspection = useInspection(range.endMs);
   return (
@@ -74,7 +76,8 @@ function Health(): ReactElement {
         <IncidentsPanel inspection={inspection} />
         <AlertsPanel />
       </div>
-      <HealthLayers range={range} inspection={inspection} />
+      {services.some(hasSpans) && <TrafficPanels services={services} />}
+      <HealthLayers range={range} inspection={inspection} services={services} />
     </>
   );
 }

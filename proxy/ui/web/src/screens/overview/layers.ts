@@ -8,10 +8,11 @@ import type {
   Finding,
   FindingKind,
   InspectionReport,
+  ServiceSummary,
   Severity,
 } from "../../api/generated";
 import { isIncompleteWarning } from "../../api/warnings";
-import { entityKey } from "../entities/entities";
+import { entityKey, toServiceEntityId } from "../entities/entities";
 
 const FINDING_LABELS: Record<FindingKind, string> = {
   ingestion_outage: "No data",
@@ -119,6 +120,11 @@ function findCallees(entities: readonly Entity[]): Set<string> {
       .filter((key) => key !== entityKey(caller)),
   );
   return new Set(callees);
+}
+
+/** Returns the entity of a service in the catalog, which has the same traffic but no metrics or relations. */
+export function toServiceEntity(service: ServiceSummary): Entity {
+  return { ...service, ...toServiceEntityId(service), metrics: [], relations: [] };
 }
 
 /** Each layer has the unhealthy entities first, and then the busiest. */

@@ -40,15 +40,25 @@ export function namesCondition(names: readonly string[]): string | undefined {
   return names.length > 0 ? `${SERVICE_NAME} =~ ${quote(pattern)}` : undefined;
 }
 
+function equals(attribute: string, value?: string): string {
+  return `${attribute} = ${value ? quote(value) : "nil"}`;
+}
+
+function environmentCondition(environment: string | undefined): string {
+  const legacy = `${equals(ENVIRONMENT)} && ${equals(LEGACY_ENVIRONMENT, environment)}`;
+  return environment ? `(${equals(ENVIRONMENT, environment)} || (${legacy}))` : legacy;
+}
+
 /** Returns the condition for the spans of one service. */
 export function serviceCondition(id: ServiceId, isNameShared: boolean): string {
-  const equals = (attribute: string, value?: string): string =>
-    `${attribute} = ${value ? quote(value) : "nil"}`;
   const name = equals(SERVICE_NAME, id.service);
   if (!isNameShared) return name;
-  const legacy = `${equals(ENVIRONMENT)} && ${equals(LEGACY_ENVIRONMENT, id.environment)}`;
-  const environment = id.environment ? `(${equals(ENVIRONMENT, id.environment)} || (${legacy}))` : legacy;
-  return `${name} && ${equals(NAMESPACE, id.namespace)} && ${environment}`;
+  return `${name} && ${equals(NAMESPACE, id.namespace)} && ${environmentCondition(id.environment)}`;
+}
+
+/** Returns the condition for the spans of all services, or of those in `environment` unless it is empty. */
+export function allServicesCondition(environment: string): string {
+  return environment ? environmentCondition(environment) : `${SERVICE_NAME} =~ ".+"`;
 }
 
 /** Excludes DeepFlow's captures if any of `services` has them. Roll-ups cannot serve the longer condition. */

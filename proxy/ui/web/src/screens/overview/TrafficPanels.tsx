@@ -1,0 +1,58 @@
+// Charts of the requests of all services together, with the changes.
+
+import { type ReactElement, useMemo } from "react";
+import type { ServiceSummary } from "../../api/generated";
+import { useChangeMarkers } from "../../charts/changeMarkers";
+import { QueryPanel } from "../../components/Panel";
+import { lazyComponent } from "../../lib/lazyComponent";
+import { chooseStepMs } from "../../lib/time";
+import { useEnvironment } from "../../state/session";
+import { useTimeRange } from "../../state/timeRange";
+import { ERRORS, RATE } from "../services/measures";
+import { allServicesCondition, excludeCaptures } from "../services/traffic";
+import { useTraffic } from "../services/useTraffic";
+
+const CHART_POINTS = 60;
+const CHART_HEIGHT = 120;
+const CHARTED_MEASURES = [RATE, ERRORS];
+
+// The incidents and the tables do not wait for the code of the charts.
+const TimeChart = lazyComponent(async () => ({
+  default: (await import("../../charts/TimeChart")).TimeChart,
+}));
+
+export function TrafficPanels({ services }: { services: readonly ServiceSummary[] }): ReactElement {
+  const range = useTimeRange();
+  const stepMs = chooseStepMs(range, CHART_POINTS);
+  const markers = useChangeMarkers(range);
+  const condition = excludeCaptures(allServicesCondition(useEnvironment()), services);
+  const { rate, byService } = useTraffic(condition, [], stepMs, { hasLatency: false });
+  const series = useMemo(
+    () =>
+      CHARTED_MEASURES.map(({ title, color, series }) =>
+        [...byService.values()].map((traffic) => ({ name: title, color, points: traffic[series] })),
+      ),
+    [byService],
+  );
+
+  return (
+    <div className="columns">
+      {CHARTED_MEASURES.map(({ title, format }, index) => (
+        <QueryPanel key={title} title={title} note="All services" query={rate} skeletonHeight={CHART_HEIGHT}>
+          {() => (
+            <TimeChart
+              label={title}
+              series={series[index] ?? []}
+              range={range}
+              stepMs={stepMs}
+              height={CHART_HEIGHT}
+              formatValue={format}
+              markers={markers}
+              fallback={<div className="skeleton" aria-busy style={{ height: CHART_HEIGHT }} />}
+            />
+          )}
+        </QueryPanel>
+      ))}
+    </div>
+  );
+}
