@@ -13,6 +13,7 @@ import { closeBrowser, settle, walk } from "../walks/support/browser";
 import { sendMegabyteLine, sendOrderLines, sendSpanChain } from "../walks/support/largeData";
 import { startDemo, startServer, type TestServer, tricordBinary } from "../walks/support/server";
 import { post, sendSamples } from "../walks/support/telemetry";
+import { loadServices, SERVICE_COUNT } from "./benchServices";
 import { type Measurement, measure, type Timing } from "./measure";
 
 const DEMO_WARMUP_MS = 10_000;
@@ -21,6 +22,7 @@ const LOG_TABLE = 'table[aria-label="Log lines"]';
 
 const PARTS = new Map([
   ["demo", benchDemo],
+  ["services", withServer(benchServices, "--rules-inspection-interval", "10s")],
   ["rules", withServer(benchRules)],
   ["chart", withServer(benchChart)],
   ["trace", withServer(benchTrace)],
@@ -53,9 +55,9 @@ async function reportMedian(
   report(item, budgetMs, "ms", median("elapsedMs"), median("cpuMs"));
 }
 
-function withServer(bench: (server: TestServer) => Promise<void>): () => Promise<void> {
+function withServer(bench: (server: TestServer) => Promise<void>, ...flags: string[]): () => Promise<void> {
   return async () => {
-    const server = await startServer();
+    const server = await startServer(...flags);
     await bench(server).finally(server.stop);
   };
 }
@@ -111,6 +113,20 @@ async function benchDemo(): Promise<void> {
   const target = { selector: 'table[aria-label="Services"] tbody tr', since: "navigation" } as const;
   await reportMedian("First usable screen, including server time", 1000, () => measure(url, target));
   await demo.stop();
+}
+
+/** Each time runs from the navigation, with an empty cache, and includes the server's time. */
+async function benchServices(server: TestServer): Promise<void> {
+  const incidentId = await loadServices(server);
+  for (const [screen, path, selector] of [
+    ["Overview", "overview", 'table[aria-label="Services"] tbody tr'],
+    ["Incident with its chart", `incident?id=${incidentId}`, ".chart-canvas canvas"],
+    ["Log search", "logs?q=timeout", `${LOG_TABLE} tbody tr`],
+  ] as const) {
+    await reportMedian(`${screen}, ${SERVICE_COUNT} services`, 1000, () =>
+      measure(`${server.url}/ui/${path}`, { selector, since: "navigation" }),
+    );
+  }
 }
 
 async function benchRules(server: TestServer): Promise<void> {
