@@ -71,7 +71,9 @@ export async function bundle({ isDevelopment = false, external = [] } = {}) {
     // The entry point's style sheet already contains the styles of the lazily loaded screens.
     if (!name.endsWith(".css") || name === entry.cssBundle) files.set(name, contents);
   }
-  files.set("assets/third-party-notices.txt", collectNotices(Object.keys(metafile.inputs)));
+  // `metafile.inputs` also has the files that tree shaking has removed.
+  const inputs = outputs.flatMap(([, output]) => Object.keys(output.inputs));
+  files.set("assets/third-party-notices.txt", collectNotices(inputs));
   return files;
 }
 

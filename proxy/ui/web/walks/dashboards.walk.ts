@@ -162,6 +162,75 @@ test("an uploaded dashboard shows its values, queries only visible panels, and l
     );
   }));
 
+test("job: import a dashboard with bars, states, links and unknown options", async () => {
+  const all = { expr: "queue_bytes", legendFormat: "{{service_name}}" };
+  const table = { ...all, format: "table", instant: true };
+  const links = [{ title: "Details", url: `/d/details/shop?var-service=$\{__data.fields.service_name}` }];
+  const mappings = [{ type: "range", options: { from: 4096, result: { text: "Backlog", color: "red" } } }];
+  const panels = [
+    {
+      type: "barchart",
+      title: "Bars",
+      targets: [table],
+      fieldConfig: { defaults: { unit: "bytes", links } },
+    },
+    { type: "state-timeline", title: "States", targets: [all], fieldConfig: { defaults: { mappings } } },
+    { type: "status-history", title: "History", targets: [all], options: { sparkle: "on" } },
+    {
+      type: "histogram",
+      title: "Spread",
+      targets: [{ ...all, instant: true }],
+      options: { bucketSize: 2e6, combine: true },
+    },
+    { libraryPanel: { uid: "shared" } },
+  ].map((json, index) => ({ ...json, gridPos: { x: (index % 3) * 8, y: index, w: 8, h: 7 } }));
+  const model = { type: "table", title: "Shared", targets: [table], fieldConfig: { defaults: { links } } };
+  const spec = {
+    title: "Variety",
+    time: { from: "now-15m", to: "now" },
+    links: [
+      { title: "Unsafe", url: "javascript:alert(1)" },
+      { title: "Related", type: "dashboards", tags: ["shop"] },
+    ],
+    __elements: { shared: { uid: "shared", model } },
+    panels,
+  };
+  await store({ ...createDashboard("details"), tags: ["shop"] });
+
+  await walk(`${server.url}/ui/dashboards?tenant=shop`, async (page) => {
+    await press(page, "Import");
+    await page.getByLabel("Or paste").fill(JSON.stringify({ metadata: { name: "variety" }, spec }));
+    await press(page.getByRole("dialog"), "Import");
+
+    await panel(page, "States").locator("text", { hasText: "Backlog" }).waitFor();
+    await panel(page, "Spread")
+      .locator("title", { hasText: "2000000 to 4000000, Count: 1" })
+      .waitFor({ state: "attached" });
+    assert.match(page.url(), /uid=variety/);
+    await assertAccessible(page);
+
+    assert.equal(await page.getByRole("button", { name: "1 ignored option" }).count(), 2);
+    await press(panel(page, "History"), "1 ignored option");
+    await page.getByRole("dialog").getByText('options.sparkle: "on"').waitFor();
+    await page.keyboard.press("Escape");
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+
+    assert.equal(await page.getByRole("link", { name: "Unsafe" }).count(), 0);
+    await press(page, "Related");
+    await page.getByRole("link", { name: "Shop details" }).waitFor();
+    await page.keyboard.press("Escape");
+
+    await panel(page, "Bars").locator("text", { hasText: "3 MiB" }).last().click();
+    assert.match(
+      String(await page.getByRole("link", { name: "Details", exact: true }).getAttribute("href")),
+      /var-service=mail/,
+    );
+    await panel(page, "Shared").getByRole("link", { name: "cart" }).click();
+    await page.getByRole("button", { name: "service: cart" }).waitFor();
+    await panel(page, "Queue").getByText("2 KiB").waitFor();
+  });
+});
+
 test("editing preserves unknown fields, detects a conflict, and can be undone", async () => {
   await store(createDashboard("edit"));
   const steps = async (page: Page): Promise<void> => {

@@ -19,11 +19,15 @@ import { capitalize, clip } from "../../lib/format";
 import { useElementSize } from "../../lib/useElementSize";
 import { useTimeZone } from "../../state/timeRange";
 import { openHref, screenHref } from "../../state/url";
-import { prepareFrames } from "./data/display";
+import { PanelLinks } from "./DashboardLinks";
 import { type PanelData, usePanelData } from "./data/load";
 import { selectMarkers } from "./data/markers";
+import { prepareFrames } from "./data/overrides";
+import { IgnoredOptions } from "./IgnoredOptions";
+import { ignoredPanelOptions } from "./model/ignoredOptions";
 import { interpolate, type Variables } from "./model/interpolate";
 import { upgradePanel } from "./model/legacy";
+import { resolveLinks } from "./model/links";
 import { type PanelJson, requireFeature, UnsupportedError, withoutNulls } from "./model/schema";
 import type { PanelQuery } from "./model/targets";
 import { planPanel, VIEWS } from "./panels/registry";
@@ -74,10 +78,19 @@ export function DashboardPanel({ id, json, variables, context, actions }: Dashbo
 
   const title = interpolate(json.title, variables);
   const note = [
-    json.timeFrom && `Last ${String(json.timeFrom).replace(/^now-/, "")}`,
+    json.timeFrom &&
+      context.now &&
+      `Last ${String(json.timeFrom).replace(/^now-/, "")}`.replace("Last now", "Since now"),
     json.timeShift && `${json.timeShift} earlier`,
   ];
   const description = clip(interpolate(json.description, variables), MAX_DESCRIPTION_LENGTH);
+  const ignored = useMemo(() => attempt(() => ignoredPanelOptions(json, variables)), [json, variables]);
+  const flags = (
+    <span className="dashboard-panel-flags">
+      <PanelLinks links={resolveLinks(json.links, variables)} />
+      {Array.isArray(ignored) && <IgnoredOptions isCompact names={ignored} />}
+    </span>
+  );
   const menu = (
     <span className="dashboard-panel-menu">
       {description && <IconButton isSmall icon={Info} label={description} />}
@@ -101,8 +114,15 @@ export function DashboardPanel({ id, json, variables, context, actions }: Dashbo
       <div ref={sizeRef} className={title || actions ? "" : "untitled"}>
         <Panel
           title={title}
-          note={interpolate(note.filter(Boolean).join(", "), variables)}
-          actions={actions ?? menu}
+          note={json.hideTimeOverride ? undefined : interpolate(note.filter(Boolean).join(", "), variables)}
+          actions={
+            actions ?? (
+              <>
+                {flags}
+                {menu}
+              </>
+            )
+          }
         >
           <PanelBoundary resetKeys={[json, query.response]}>{renderContent()}</PanelBoundary>
         </Panel>

@@ -12,6 +12,7 @@ import { lazyComponent } from "../../lib/lazyComponent";
 import { setParams, useParam, useParamList } from "../../state/url";
 import { dashboardRequest, type StoredDashboard, useCanEditDashboards } from "./api";
 import { DashboardPanel } from "./DashboardPanel";
+import { toClassic } from "./model/classic";
 import { interpolate } from "./model/interpolate";
 import { placePanels, type Repetition, repeat, type Section, toSections } from "./model/layout";
 import type { DashboardJson } from "./model/schema";
@@ -19,6 +20,7 @@ import { type DashboardContext, useDashboardContext } from "./useDashboardContex
 import { VariableBar } from "./VariableBar";
 import { RestoreDialog, VersionsDialog } from "./Versions";
 import "./dashboards.css";
+import "./panels/panels.css";
 
 const DashboardEditor = lazyComponent(() => import("./edit/DashboardEditor"));
 
@@ -34,11 +36,12 @@ function LoadedDashboard({ uid, version }: { uid: string; version: string }): Re
     version ? dashboardRequest(uid, `/versions/${Number(version)}`) : undefined,
   );
   const stored = current.response?.data;
-  const dashboard = version ? previous.response?.data.data : stored?.dashboard;
+  const original = version ? previous.response?.data.data : stored?.dashboard;
+  const dashboard = useMemo(() => original && toClassic(original), [original]);
   const hasRange = useSavedRange(dashboard);
   const isEditing = useParam("edit") !== "" && !version;
 
-  if (!stored || !dashboard || !hasRange) {
+  if (!stored || !original || !dashboard || !hasRange) {
     return (
       <Screen title="Dashboard">
         <QueryResult query={current} supportingQueries={[previous]}>
@@ -47,8 +50,8 @@ function LoadedDashboard({ uid, version }: { uid: string; version: string }): Re
       </Screen>
     );
   }
-  if (isEditing && !stored.meta.provisioned) return <DashboardEditor stored={stored} />;
-  return <DashboardView {...{ uid, version, dashboard }} meta={stored.meta} />;
+  if (isEditing && !stored.meta.provisioned) return <DashboardEditor stored={{ ...stored, dashboard }} />;
+  return <DashboardView {...{ uid, version, dashboard, original }} meta={stored.meta} />;
 }
 
 /** Selects the dashboard's time range once, unless the URL has one. Returns whether that has happened. */
@@ -65,14 +68,21 @@ function useSavedRange(dashboard: DashboardJson | undefined): boolean {
   return isApplied;
 }
 
-function DashboardView(props: StoredDashboard & { uid: string; version: string }): ReactElement {
-  const { uid, version, dashboard, meta } = props;
+interface DashboardViewProps extends StoredDashboard {
+  uid: string;
+  version: string;
+  /** The stored JSON, before its conversion to the classic model. */
+  original: object;
+}
+
+function DashboardView(props: DashboardViewProps): ReactElement {
+  const { uid, version, dashboard, original, meta } = props;
   const context = useDashboardContext(dashboard);
   const sections = useMemo(() => toSections(dashboard), [dashboard]);
   const canEdit = useCanEditDashboards() && !meta.provisioned;
   const [dialog, setDialog] = useState<"versions" | "restore">();
   const close = (): void => setDialog(undefined);
-  const exportJson = (): void => downloadFile(`${uid}.json`, new Blob([JSON.stringify(dashboard, null, 2)]));
+  const exportJson = (): void => downloadFile(`${uid}.json`, new Blob([JSON.stringify(original, null, 2)]));
 
   const toolbar = (
     <>
@@ -144,7 +154,7 @@ function SectionGrid(props: {
 
   return (
     <div className="dashboard-section">
-      {row && (
+      {row && !row.hideHeader && (
         <Button
           variant="quiet"
           icon={isCollapsed ? ChevronRight : ChevronDown}

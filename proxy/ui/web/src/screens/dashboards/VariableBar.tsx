@@ -1,19 +1,20 @@
 // The controls for a dashboard's variables and scrape interval, and its links.
 
 import { Check, ChevronDown } from "lucide-react";
-import { type ReactElement, useState } from "react";
+import { type ReactElement, useMemo, useState } from "react";
 import { ListBox, ListBoxItem } from "react-aria-components";
 import { Button } from "../../components/Button";
 import { SearchInput, Select } from "../../components/inputs";
-import { ExternalLink } from "../../components/Link";
 import { PopoverDialog } from "../../components/Overlay";
 import { Notice } from "../../components/status";
-import { toHttpUrl } from "../../lib/escape";
 import { capitalize, formatCount } from "../../lib/format";
 import { toDurationLiteral } from "../../lib/time";
 import { setParams, useParam } from "../../state/url";
-import { interpolateValues, type Variable } from "./model/interpolate";
-import { ALL_VALUE } from "./model/variables";
+import { DashboardLinks } from "./DashboardLinks";
+import { IgnoredOptions } from "./IgnoredOptions";
+import { ignoredDashboardOptions } from "./model/ignoredOptions";
+import { ALL_VALUE, type Variable } from "./model/interpolate";
+import { CHANGED_PARAM } from "./model/variables";
 import type { DashboardContext } from "./useDashboardContext";
 
 const HIDDEN_TYPES = ["datasource", "constant", "adhoc"];
@@ -29,7 +30,7 @@ export function VariableBar({ context }: { context: DashboardContext }): ReactEl
     ...new Set(warnings),
     ...all.flatMap(({ json, error }) => (error ? `Variable ${json.name}: ${error}` : [])),
   ];
-  const links = (dashboard.links ?? []).filter(({ url }) => toHttpUrl(url ?? ""));
+  const ignored = useMemo(() => ignoredDashboardOptions(dashboard, variables), [dashboard, variables]);
   const scrapeOptions = [
     { value: "", label: scrape ? "Default" : `Default (${toDurationLiteral(scrapeMs)})` },
     ...SCRAPE_INTERVALS.map((value) => ({ value, label: value })),
@@ -49,11 +50,8 @@ export function VariableBar({ context }: { context: DashboardContext }): ReactEl
           </div>
         ))}
         <span className="fill" />
-        {links.map(({ url, title }) => (
-          <ExternalLink key={`${title} ${url}`} url={interpolateValues(url, variables)}>
-            {String(title || url)}
-          </ExternalLink>
-        ))}
+        <DashboardLinks context={context} />
+        <IgnoredOptions names={ignored} />
         <div className="row">
           <span className="secondary">Scrape interval</span>
           <Select
@@ -74,7 +72,8 @@ function labelOf({ json }: Variable): string {
 }
 
 function selectValues({ json }: Variable, values: string[]): void {
-  setParams({ [`var-${json.name}`]: values });
+  const changed = new Set(new URLSearchParams(location.search).getAll(CHANGED_PARAM)).add(json.name);
+  setParams({ [`var-${json.name}`]: values, [CHANGED_PARAM]: [...changed] });
 }
 
 function TextControl({ variable }: { variable: Variable }): ReactElement {

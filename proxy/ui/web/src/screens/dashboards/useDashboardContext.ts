@@ -9,13 +9,13 @@ import { useApi } from "../../api/useApi";
 import { useChangeMarkers } from "../../charts/changeMarkers";
 import type { ChartMarker } from "../../charts/chartTypes";
 import { parseDuration, type TimeRange } from "../../lib/time";
-import { useTimeRange } from "../../state/timeRange";
+import { useRefreshTimeMs, useTimeRange, useTimeZone } from "../../state/timeRange";
 import { useParam } from "../../state/url";
 import type { Variables } from "./model/interpolate";
 import { toSections } from "./model/layout";
 import type { DashboardJson } from "./model/schema";
 import type { QueryContext } from "./model/targets";
-import { resolveVariables } from "./model/variables";
+import { CHANGED_PARAM, resolveVariables } from "./model/variables";
 
 const RATE_METRIC = /([a-zA-Z_:][\w:]*)\s*(?:\{(?:[^}"]|"(?:[^"\\]|\\.)*")*\})?\s*\[\$\{?__rate_interval/g;
 const MAX_PROBED_METRICS = 20;
@@ -88,11 +88,16 @@ export function useDashboardContext(dashboard: DashboardJson): DashboardContext 
   const range = useTimeRange();
   const scrapeMs = useScrapeMs(dashboard, range);
   const markers = useMarkers(range);
+  const timeZone = useTimeZone();
+  const nowMs = Math.ceil(useRefreshTimeMs() / 1000) * 1000;
   const search = new URLSearchParams(useSearch());
 
   // The variables take many requests, so this one is only the cache key.
-  const selection = [...search].filter(([name]) => name.startsWith("var-"));
-  const key = { path: "variables", json: [dashboard.templating, dashboard.__inputs, selection, range] };
+  const selection = [...search].filter(([name]) => name.startsWith("var-") || name === CHANGED_PARAM);
+  const key = {
+    path: "variables",
+    json: [dashboard.uid, dashboard.title, dashboard.templating, dashboard.__inputs, selection, range],
+  };
   const { response, isLoading } = useApi<Variables>(key, async (_, options) => {
     const warnings: string[] = [];
     async function fetch<T>(request: ApiRequest): Promise<T> {
@@ -108,11 +113,12 @@ export function useDashboardContext(dashboard: DashboardJson): DashboardContext 
     return {
       dashboard,
       range,
+      now: range.isRelative ? { timeMs: nowMs, timeZone } : undefined,
       scrapeMs,
       markers,
       isLoading,
       variables: response.data,
       warnings: response.warnings,
     };
-  }, [dashboard, range, scrapeMs, markers, isLoading, response]);
+  }, [dashboard, range, nowMs, timeZone, scrapeMs, markers, isLoading, response]);
 }

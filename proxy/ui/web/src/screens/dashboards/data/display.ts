@@ -1,23 +1,17 @@
-// Applies a panel's defaults and overrides to its fields, and turns values into text and colors.
+// Turns values into text and colors.
 
+import {
+  createTheme,
+  type Field as DataField,
+  formattedValueToString,
+  getDisplayProcessor,
+} from "@grafana/data";
 import type { ColorToken } from "../../../lib/colors";
 import { NO_VALUE } from "../../../lib/format";
 import { clamp } from "../../../lib/numbers";
-import { interpolate, interpolateValues, type Variables, withConstants } from "../model/interpolate";
-import {
-  type FieldConfig,
-  lookup,
-  type MappingResult,
-  type PanelJson,
-  requireFeature,
-  toRegExp,
-  type ValueMapping,
-} from "../model/schema";
-import { CONDITIONS } from "./calculations";
-import { type Cell, type Field, type Frame, hasName } from "./frames";
-import { getReducer } from "./reducers";
-import { transformFrames } from "./transformations";
-import { dashboardFormatter } from "./units";
+import { type FieldConfig, lookup } from "../model/schema";
+import type { Cell, Field } from "./frames";
+import { toLibraryUnit } from "./units";
 
 /** The theme's colors are readable in both themes, so they replace the named colors and their shades. */
 const NAMED_COLORS: Record<string, ColorToken> = {
@@ -31,27 +25,13 @@ const NAMED_COLORS: Record<string, ColorToken> = {
 };
 const MIN_BRIGHTNESS = 80;
 const MAX_BRIGHTNESS = 180;
-const COMPARISONS = {
-  eq: "equal",
-  neq: "notEqual",
-  gt: "greater",
-  gte: "greaterOrEqual",
-  lt: "lower",
-  lte: "lowerOrEqual",
-};
 
-const MATCHERS: Record<string, (field: Field, options: never, frame: Frame) => boolean> = {
-  byName: hasName,
-  byRegexp: (field, pattern: string) => toRegExp(pattern).test(field.name),
-  byType: (field, type: string) => field.type === type,
-  byFrameRefID: (_, refId: string, frame) => frame.refId === refId,
-  byNames: (field, { names = [], mode }: { names?: string[]; mode?: string }) =>
-    names.some((name) => hasName(field, name)) !== (mode === "exclude"),
-  byValue(field, { reducer, op = "eq", value }: { reducer: string; op?: string; value?: number }) {
-    const result = getReducer(reducer).reduce(field.values);
-    if (reducer.startsWith("allIs")) return result === 1;
-    return !!CONDITIONS[requireFeature(COMPARISONS, "comparison", op)]?.(result, { value });
-  },
+/** Continuous color schemes need real colors to interpolate. */
+const LITERAL_THEME = createTheme();
+/** Leaves the names of colors for `toColor`. */
+const NAMING_THEME = {
+  ...LITERAL_THEME,
+  visualization: { ...LITERAL_THEME.visualization, getColorByName: (name: string) => name },
 };
 
 /** Limits the brightness of a literal color, so that it is visible in both themes. */
@@ -72,74 +52,6 @@ export function toColor(name: unknown): ColorToken | undefined {
   return channels ? toVisibleColor(channels.map(Number)) : lookup(NAMED_COLORS, text.replace(/.*-/, ""));
 }
 
-function configureField(field: Field, frame: Frame, panel: PanelJson, variables: Variables): Field {
-  const { defaults = {}, overrides = [] } = panel.fieldConfig ?? {};
-  const config: FieldConfig = { ...defaults, custom: { ...defaults.custom } };
-  // The panel's unit and name describe its numbers.
-  if (field.type !== "number") Object.assign(config, { unit: undefined, displayName: undefined });
-
-  for (const { matcher, properties = [] } of overrides) {
-    const options =
-      typeof matcher.options === "string" ? interpolateValues(matcher.options, variables) : matcher.options;
-    const matches = requireFeature(MATCHERS, "matcher", matcher.id);
-    // A name that an earlier override has set also matches.
-    const renamed = { ...field, name: config.displayName || field.name };
-    if (!matches(field, options as never, frame) && !matches(renamed, options as never, frame)) continue;
-    for (const { id, value } of properties) {
-      if (id.startsWith("custom.")) config.custom = { ...config.custom, [id.slice("custom.".length)]: value };
-      else Object.assign(config, { [id]: value });
-    }
-  }
-  if (!config.displayName) return { ...field, config };
-
-  const labels = Object.entries(field.labels ?? {}).map(([name, value]) => [`__field.labels.${name}`, value]);
-  const names = {
-    "__field.name": field.sourceName,
-    "__field.displayName": field.name,
-    "__series.name": field.name,
-  };
-  const macros = withConstants(variables, { ...names, ...Object.fromEntries(labels) });
-  return { ...field, config, name: interpolate(config.displayName, macros) };
-}
-
-/** Applies the transformations, and then the field options. Throws if one of them is not supported. */
-export function prepareFrames(frames: Frame[], panel: PanelJson, variables: Variables): Frame[] {
-  for (const { matcher } of panel.fieldConfig?.overrides ?? [])
-    requireFeature(MATCHERS, "matcher", matcher.id);
-  const transformations = JSON.parse(JSON.stringify(panel.transformations ?? []), (_, value) =>
-    typeof value === "string" ? interpolateValues(value, variables) : value,
-  );
-  return transformFrames(frames, transformations).map((frame) => ({
-    ...frame,
-    fields: frame.fields.map((field) => configureField(field, frame, panel, variables)),
-  }));
-}
-
-function applyMapping(mapping: ValueMapping, cell: Cell): MappingResult | undefined {
-  if (mapping.type === "value") return cell === null ? undefined : lookup(mapping.options, String(cell));
-  const { result } = mapping.options ?? {};
-  if (mapping.type === "range") {
-    const { from, to } = mapping.options;
-    const value = cell === null || cell === "" ? Number.NaN : Number(cell);
-    return value >= (from ?? -Infinity) && value <= (to ?? Infinity) ? result : undefined;
-  }
-  if (mapping.type === "regex") {
-    const pattern = toRegExp(mapping.options.pattern);
-    if (typeof cell !== "string" || !pattern.test(cell)) return undefined;
-    return { ...result, text: result.text && cell.replace(pattern, result.text) };
-  }
-  const isInvalid = Number.isNaN(cell);
-  const specials = {
-    null: cell === null,
-    nan: isInvalid,
-    "null+nan": cell === null || isInvalid,
-    empty: cell === "",
-    true: cell === "true",
-    false: cell === "false",
-  };
-  return lookup(specials, mapping.options?.match) ? result : undefined;
-}
-
 export interface DisplayValue {
   text: string;
   color?: ColorToken;
@@ -147,35 +59,54 @@ export interface DisplayValue {
   fraction: number;
 }
 
-/** Returns a function that displays the values of a field. `peak` is the default maximum. */
-export function createDisplay(field: Field, timeZone: string, peak = 100): (cell: Cell) => DisplayValue {
-  const { unit, decimals, mappings, thresholds, color, noValue, ...bounds } = field.config ?? {};
-  const isDate = field.type === "time" && !unit?.startsWith("dateTime");
-  const format = dashboardFormatter(isDate ? "dateTimeAsIso" : unit, decimals, timeZone);
-  const min = bounds.min ?? 0;
-  const max = bounds.max ?? lookup({ percent: 100, percentunit: 1 }, unit ?? "") ?? peak;
+/** Returns the color options for the library. Palettes color series and not values, so they give no color here. */
+function toColorConfig({ color, thresholds }: FieldConfig): FieldConfig {
+  const mode = color?.mode ?? "thresholds";
+  if (mode.startsWith("continuous-")) return { color };
+  if (mode === "fixed" || mode === "shades")
+    return { color: { mode: "fixed", fixedColor: color?.fixedColor ?? "" } };
+  if (mode !== "thresholds" || !thresholds?.steps?.length)
+    return { color: { mode: "fixed", fixedColor: "none" } };
 
-  function colorOf(value: number, fraction: number): ColorToken | undefined {
-    if (color?.mode === "fixed" || color?.mode === "shades") return toColor(color.fixedColor);
-    if (color?.mode && color.mode !== "thresholds") return undefined;
-    const level = thresholds?.mode === "percentage" ? fraction * 100 : value;
-    const step = thresholds?.steps?.findLast(
-      (step, index) => index === 0 || level >= (step.value ?? -Infinity),
-    );
-    return toColor(step?.color);
-  }
+  const steps = thresholds.steps.map((step, index) => ({
+    ...step,
+    value: (index > 0 ? step.value : null) ?? -Infinity,
+  }));
+  return { color: { mode }, thresholds: { ...thresholds, steps } };
+}
+
+/** Returns a function that displays the values of a field. */
+export function createDisplay(field: Field, timeZone: string): (cell: Cell) => DisplayValue {
+  const {
+    unit = "",
+    decimals,
+    mappings,
+    noValue,
+    prefix = "",
+    postfix = "",
+    ...options
+  } = field.config ?? {};
+  const unitMax = lookup({ percent: 100, percentunit: 1 }, unit);
+  const min = options.min ?? (unitMax ? 0 : (field.range?.min ?? 0));
+  const max = options.max ?? unitMax ?? field.range?.max ?? 100;
+  // A bar starts at zero unless the panel has a minimum, because the smallest value would otherwise have no bar.
+  const origin = options.min ?? Math.min(0, min);
+
+  const config = { ...toColorConfig(options), unit: toLibraryUnit(unit), decimals, mappings, noValue };
+  const state = { range: { min, max, delta: max - min } };
+  const display = getDisplayProcessor({
+    field: { name: field.name, type: field.type, values: [], config, state } as DataField,
+    theme: config.color?.mode?.startsWith("continuous-") ? LITERAL_THEME : NAMING_THEME,
+    timeZone,
+  });
 
   return (cell) => {
-    // Labels are text, but a unit marks them as numbers.
-    const isNumericText = !!unit && unit !== "string" && !!cell && !Number.isNaN(Number(cell));
-    const value = typeof cell === "number" || isNumericText ? Number(cell) : undefined;
-    const fraction = clamp(((value ?? min) - min) / (max - min) || 0, 0, 1);
-    const mapped = mappings?.map((mapping) => applyMapping(mapping, cell)).find(Boolean);
-    const plain = value === undefined ? (cell ?? noValue ?? NO_VALUE) : format(value);
+    const value = display(cell);
+    const text = formattedValueToString(value);
     return {
-      text: String(mapped?.text || plain),
-      color: toColor(mapped?.color) ?? (cell === null ? undefined : colorOf(value ?? Number.NaN, fraction)),
-      fraction,
+      text: cell === null ? text || NO_VALUE : `${prefix}${text}${postfix}`,
+      color: toColor(value.color),
+      fraction: clamp((value.numeric - origin) / (max - origin) || 0, 0, 1),
     };
   };
 }

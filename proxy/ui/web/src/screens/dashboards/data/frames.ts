@@ -2,10 +2,16 @@
 
 import type { SeriesPoint, TimeSeries } from "../../../api/series";
 import { formatLabels, type Labels } from "../../../lib/format";
+import type { ResolvedLink } from "../model/links";
 import { type FieldConfig, lookup } from "../model/schema";
 import type { PanelQuery } from "../model/targets";
 
 export type Cell = number | string | null;
+
+export interface ValueRange {
+  min: number;
+  max: number;
+}
 
 export interface Field {
   /** The display name. */
@@ -17,6 +23,10 @@ export interface Field {
   values: Cell[];
   labels?: Labels;
   config?: FieldConfig;
+  /** The extremes of the panel's numbers, which are the default bounds. */
+  range?: ValueRange;
+  /** Returns the data links of a value with the display text `text`. A reduced value has no row. */
+  getLinks?(cell: Cell, text: string, row?: number): ResolvedLink[];
 }
 
 export interface Frame {
@@ -30,8 +40,10 @@ export function createField(name: string, type: Field["type"], values: Cell[]): 
   return { name, sourceName: name, type, values };
 }
 
-export function hasName(field: Field, name: unknown): boolean {
-  return field.name === name || field.sourceName === name;
+export function toCell(value: unknown): Cell {
+  if (typeof value === "number" || typeof value === "string") return value;
+  if (value === undefined || value === null) return null;
+  return Array.isArray(value) ? value.join(", ") : JSON.stringify(value);
 }
 
 export function findField({ fields }: Frame, name: unknown): Field | undefined {
@@ -46,16 +58,13 @@ export function numberFields({ fields }: Frame): Field[] {
   return fields.filter(({ type }) => type === "number");
 }
 
-export function rowIndexes({ fields }: Frame): number[] {
-  return fields[0]?.values.map((_, index) => index) ?? [];
+/** Returns false for a field that an override hides from the chart. */
+export function isDrawn({ config }: Field): boolean {
+  return !config?.custom?.hideFrom?.viz;
 }
 
-export function selectRows(frame: Frame, rows: readonly number[]): Frame {
-  const fields = frame.fields.map((field) => ({
-    ...field,
-    values: rows.map((row) => field.values[row] ?? null),
-  }));
-  return { ...frame, fields };
+export function rowIndexes({ fields }: Frame): number[] {
+  return fields[0]?.values.map((_, index) => index) ?? [];
 }
 
 export function toPoints(frame: Frame, field: Field): SeriesPoint[] {
@@ -96,7 +105,7 @@ export function toSeriesFrame({ labels, points }: TimeSeries, query: PanelQuery,
     points.map((point) => point[0]),
   );
   const values = createField(
-    "Value",
+    labels.__name__ ?? "Value",
     "number",
     points.map((point) => point[1]),
   );
@@ -106,9 +115,11 @@ export function toSeriesFrame({ labels, points }: TimeSeries, query: PanelQuery,
   };
 }
 
-/** Returns one row per sample, with the time, the labels and the value. */
+/** Returns one row per sample in the order of time, with the time, the labels and the value. */
 export function toTableFrame(series: readonly TimeSeries[], refId: string, valueName: string): Frame {
   const rows = series.flatMap(({ labels, points }) => points.map((point) => ({ labels, point })));
+  rows.sort((a, b) => a.point[0] - b.point[0]);
+
   const times = createField(
     "Time",
     "time",

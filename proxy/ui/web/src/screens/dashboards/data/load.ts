@@ -14,13 +14,11 @@ import { type HistogramSeries, toHeatmapRows } from "../../metrics/buckets";
 import { toResultChart } from "../../sql/chart";
 import { valueText } from "../../sql/results";
 import { UnsupportedError } from "../model/schema";
-import type { PanelQuery } from "../model/targets";
+import { MAX_URL_QUERY_LENGTH, type PanelQuery } from "../model/targets";
 import { createField, type Frame, toSeriesFrame, toTableFrame } from "./frames";
 
 const DEFAULT_MAX_LINES = 1000;
 const MAX_SQL_ROWS = 10_000;
-/** Longer queries are sent as a form, because proxies limit the length of a URL. */
-const MAX_URL_QUERY_LENGTH = 2000;
 
 interface TargetData {
   frames: Frame[];

@@ -1,74 +1,50 @@
-// Reduces the values of a field to one value.
+// Reduces the values of a field to one value, with the reducers of `@grafana/data`.
 
-import { requireFeature } from "../model/schema";
-import type { Cell } from "./frames";
+import { type Field, FieldType, fieldReducers, reduceField } from "@grafana/data";
+import { UnsupportedError } from "../model/schema";
+import { type Cell, toCell } from "./frames";
+
+/** Replaces the library's `delta`, which loses the increase around a counter reset and cannot be redefined. */
+export const DELTA_ID = "resetAwareDelta";
+/** The library does not skip NaN in these reducers. */
+const ORDER_STATISTICS = /^(p\d+|median|variance|stdDev)$/;
 
 export interface Reducer {
+  /** The ID in the library. */
+  id: string;
   /** The column heading, to which transformations and overrides also refer. */
   label: string;
   reduce(values: readonly Cell[]): Cell;
 }
 
-function isPresent(value: Cell): boolean {
-  return value !== null && !Number.isNaN(value);
-}
-
-/** Creates a reducer that ignores missing values and NaN, and returns null if nothing remains. */
-function numeric(label: string, reduce: (numbers: number[]) => number): Reducer {
-  return {
-    label,
-    reduce(values) {
-      const numbers = values.filter(
-        (value): value is number => typeof value === "number" && isPresent(value),
-      );
-      return numbers.length > 0 ? reduce(numbers) : null;
-    },
-  };
-}
-
-const sum = (numbers: number[]): number => numbers.reduce((a, b) => a + b);
-const min = (numbers: number[]): number => numbers.reduce((a, b) => Math.min(a, b));
-const max = (numbers: number[]): number => numbers.reduce((a, b) => Math.max(a, b));
-const difference = (numbers: number[]): number => Number(numbers.at(-1)) - Number(numbers[0]);
-
-function median(numbers: number[]): number {
-  const sorted = numbers.toSorted((a, b) => a - b);
-  const middle = (sorted.length - 1) / 2;
-  return (Number(sorted[Math.floor(middle)]) + Number(sorted[Math.ceil(middle)])) / 2;
-}
-
 /** Returns the increase of a counter that may reset. */
-function increase(numbers: number[]): number {
+function increase({ values }: Field): number | null {
+  const numbers: number[] = values.filter(Number.isFinite);
   const steps = numbers.map((value, index) => {
     const previous = numbers[index - 1] ?? value;
     return value >= previous ? value - previous : value;
   });
-  return sum(steps);
+  return steps.length > 0 ? steps.reduce((a, b) => a + b) : null;
 }
 
-const REDUCERS: Record<string, Reducer> = {
-  last: { label: "Last", reduce: (values) => values.at(-1) ?? null },
-  lastNotNull: { label: "Last *", reduce: (values) => values.findLast(isPresent) ?? null },
-  first: { label: "First", reduce: (values) => values[0] ?? null },
-  firstNotNull: { label: "First *", reduce: (values) => values.find(isPresent) ?? null },
-  count: { label: "Count", reduce: (values) => values.length },
-  distinctCount: { label: "Distinct count", reduce: (values) => new Set(values).size },
-  allIsZero: { label: "All zeros", reduce: (values) => Number(values.includes(0) && !values.some(Boolean)) },
-  allIsNull: { label: "All nulls", reduce: (values) => Number(!values.some(isPresent)) },
-  sum: numeric("Total", sum),
-  mean: numeric("Mean", (numbers) => sum(numbers) / numbers.length),
-  median: numeric("Median", median),
-  min: numeric("Min", min),
-  max: numeric("Max", max),
-  logmin: {
-    label: "Min (above zero)",
-    reduce: (values) => numeric("", min).reduce(values.filter((value) => Number(value) > 0)),
-  },
-  range: numeric("Range", (numbers) => max(numbers) - min(numbers)),
-  diff: numeric("Difference", difference),
-  delta: numeric("Delta", increase),
-};
+fieldReducers.register({
+  id: DELTA_ID,
+  name: "Delta",
+  standard: false,
+  preservesUnits: true,
+  reduce: (field) => ({ [DELTA_ID]: increase(field) }),
+});
 
 export function getReducer(name: string): Reducer {
-  return requireFeature(REDUCERS, "reducer", name);
+  const info =
+    name in Object.prototype ? undefined : fieldReducers.getIfExists(name === "delta" ? DELTA_ID : name);
+  if (!info) throw new UnsupportedError(`reducer "${name}"`);
+
+  const { id } = info;
+  function reduce(cells: readonly Cell[]): Cell {
+    const values = ORDER_STATISTICS.test(id) ? cells.filter((cell) => !Number.isNaN(cell)) : [...cells];
+    const type = values.some((cell) => typeof cell === "string") ? FieldType.string : FieldType.number;
+    return toCell(reduceField({ field: { name: "", type, config: {}, values }, reducers: [id] })[id]);
+  }
+  return { id, label: info.name, reduce };
 }

@@ -12,6 +12,8 @@ interface ReducedField {
   name: string;
   field: Field;
   cell: Cell;
+  /** Absent if the value is reduced from several rows. */
+  row?: number;
   points: SeriesPoint[];
 }
 
@@ -35,6 +37,7 @@ function reduceFrame(frame: Frame, { type: panelType, options }: PanelJson): Red
       name: field.name,
       field: isCount ? { ...field, type: "number" } : field,
       cell: reduce(field.values),
+      row: field.values.length === 1 ? 0 : undefined,
       points: toPoints(frame, field),
     }));
   }
@@ -47,6 +50,7 @@ function reduceFrame(frame: Frame, { type: panelType, options }: PanelJson): Red
         name: parts.filter(Boolean).join(" ") || field.name,
         field,
         cell: field.values[row] ?? null,
+        row,
         points: [],
       };
     }),
@@ -57,12 +61,12 @@ export function toPanelValues(frames: Frame[], panel: PanelJson, timeZone: strin
   const { values: showsAllRows, limit } = panel.options?.reduceOptions ?? {};
   const all = frames.flatMap((frame) => reduceFrame(frame, panel));
   const reduced = showsAllRows && panel.type !== "piechart" ? all.slice(0, limit || DEFAULT_ROW_LIMIT) : all;
-  const peak = reduced.reduce((max, { cell }) => Math.max(max, Number(cell) || 0), 0);
-  return reduced.map((item) => ({ ...item, ...createDisplay(item.field, timeZone, peak)(item.cell) }));
+  return reduced.map((item) => ({ ...item, ...createDisplay(item.field, timeZone)(item.cell) }));
 }
 
-/** Returns the text for an empty result, which a mapping of null or the option `noValue` can replace. */
-export function noDataText({ fieldConfig }: PanelJson): string {
-  const config = { ...fieldConfig?.defaults, noValue: fieldConfig?.defaults?.noValue || "No data" };
-  return createDisplay({ ...createField("", "number", []), config }, "UTC")(null).text;
+/** Displays an empty result. A mapping of null or the option `noValue` can replace its text. */
+export function displayNoData({ fieldConfig }: PanelJson): DisplayValue {
+  const { mappings, noValue } = fieldConfig?.defaults ?? {};
+  const config = { mappings, noValue: noValue || "No data" };
+  return createDisplay({ ...createField("", "number", []), config }, "UTC")(null);
 }

@@ -13,6 +13,7 @@ import {
   type StoredDashboard,
   searchRequest,
 } from "../api";
+import { toClassic } from "../model/classic";
 import { appendPanel, flattenPanels, withPanels } from "../model/layout";
 import { type ApiReader, SaveDialog } from "../SaveDialog";
 import { toOptions } from "./EditDialog";
@@ -40,7 +41,7 @@ export default function AddToDashboard({ request, onClose, ...props }: AddToDash
 
   async function prepare(read: ApiReader) {
     const stored = uid ? await read<StoredDashboard>(dashboardRequest(uid)) : undefined;
-    const base = stored?.dashboard ?? newDashboard(newTitle);
+    const base = stored ? toClassic(stored.dashboard) : newDashboard(newTitle);
     const panels = appendPanel(flattenPanels(base), toPanel([request, ...others], type, title));
     // The new panel belongs to the last row, which must not hide it.
     const lastRow = panels.findLast((panel) => panel.type === "row");

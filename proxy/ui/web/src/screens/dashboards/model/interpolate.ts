@@ -5,7 +5,9 @@ import { escapeRegex } from "../../../lib/escape";
 import { type TimeRange, toDurationLiteral } from "../../../lib/time";
 import { requireFeature, type VariableJson } from "./schema";
 
-const REFERENCE = /\$(\w+)|\[\[(\w+)(?::(\w+))?\]\]|\$\{([\w.-]+)(?::([^}]+))?\}/g;
+const REFERENCE = /\$(\w+)|\[\[(\w+)(?::(\w+))?\]\]|\$\{([^:{}]+)(?::([^}]+))?\}/g;
+export const LEADING_REFERENCE = new RegExp(`^(?:${REFERENCE.source})`);
+export const ALL_VALUE = "$__all";
 
 export interface VariableOption {
   text: string;
@@ -47,8 +49,14 @@ const FORMATS: Record<string, (values: string[], variable: Variable) => string> 
   doublequote: (values) => values.map((value) => `"${escapeString(value)}"`).join(),
   sqlstring: (values) => values.map(quoteSql).join(),
   percentencode: (values) => encodeURIComponent(values.join()),
-  queryparam: (values, { json }) =>
-    String(new URLSearchParams(values.map((value) => [`var-${json.name}`, value]))),
+  uriencode: (values) => encodeURI(values.join()),
+  // The default in links. A colon stays, so that a value can be a host with a port.
+  link: (values) => encodeURIComponent(values.join()).replaceAll("%3A", ":"),
+  queryparam: (values, { json, isAll }) =>
+    String(new URLSearchParams((isAll ? [ALL_VALUE] : values).map((value) => [`var-${json.name}`, value]))),
+  date: ([ms]) => new Date(Number(ms)).toISOString(),
+  "date:iso": ([ms]) => new Date(Number(ms)).toISOString(),
+  "date:seconds": ([ms]) => String(Math.floor(Number(ms) / 1000)),
   text: (_, { selected, isAll }) => (isAll ? "All" : selected.map(({ text }) => text).join(" + ")),
 };
 
@@ -58,6 +66,7 @@ function formatVariable(variable: Variable, format: string | undefined, language
 
   const values = variable.selected.map(({ value }) => value);
   const name = format ?? (language ? undefined : "text");
+  if (isAll && name === "link") return encodeURIComponent(ALL_VALUE);
   if (isAll && json.allValue && name !== "text" && name !== "queryparam") return json.allValue;
   if (name) return requireFeature(FORMATS, "variable format", name)(values, variable);
 
@@ -112,13 +121,7 @@ export function withConstants(variables: Variables, constants: Record<string, st
   return result;
 }
 
-/** Adds the macros that describe the time range and the step of a query. */
-export function withMacros(
-  variables: Variables,
-  range: TimeRange,
-  stepMs: number,
-  rateMs: number,
-): Variables {
+export function withRangeMacros(variables: Variables, range: TimeRange): Variables {
   const seconds = Math.round((range.endMs - range.startMs) / 1000);
   return withConstants(variables, {
     __from: range.startMs,
@@ -126,6 +129,17 @@ export function withMacros(
     __range: `${seconds}s`,
     __range_s: seconds,
     __range_ms: seconds * 1000,
+  });
+}
+
+/** Adds the macros that describe the time range and the step of a query. */
+export function withMacros(
+  variables: Variables,
+  range: TimeRange,
+  stepMs: number,
+  rateMs: number,
+): Variables {
+  return withConstants(withRangeMacros(variables, range), {
     __interval: toDurationLiteral(stepMs),
     __interval_ms: stepMs,
     __auto: toDurationLiteral(stepMs),

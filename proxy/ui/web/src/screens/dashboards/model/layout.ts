@@ -116,11 +116,15 @@ export function placePanels(panels: readonly PanelJson[], section: Repetition): 
 
 /** Returns all rows and panels as one list without overlaps, which is the form that the editor changes. */
 export function flattenPanels(dashboard: DashboardJson): PanelJson[] {
+  return stackSections(toSections(dashboard));
+}
+
+export function stackSections(sections: readonly Section[]): PanelJson[] {
   const flat: PanelJson[] = [];
-  for (const { row, panels } of toSections(dashboard)) {
+  for (const { row, panels } of sections) {
     if (row) flat.push({ ...row, panels: [], gridPos: { x: 0, y: bottomOf(flat), w: GRID_COLUMNS, h: 1 } });
     const top = bottomOf(flat);
-    for (const { panel, position } of placePanels(panels, { key: "", variables: new Map() }))
+    for (const { panel, position } of placePanels(sortPanels(panels), { key: "", variables: new Map() }))
       flat.push({ ...panel, gridPos: { ...panel.gridPos, ...position, y: top + position.y } });
   }
   return flat;

@@ -163,8 +163,7 @@ function upgradeGraph(panel: LegacyPanel): PanelJson {
 
 function upgradeSinglestat(panel: LegacyPanel): PanelJson {
   const { gauge, valueName = "avg", tableColumn } = panel;
-  const isPlain = !panel.format || panel.format === "none";
-  const unit = isPlain && panel.postfix ? `suffix:${panel.postfix}` : panel.format;
+  const text = { unit: panel.format, prefix: panel.prefix, postfix: panel.postfix };
   const bounds = gauge?.show && { min: gauge.minValue, max: gauge.maxValue };
   const isTable = panel.targets?.some(({ format }) => format === "table");
   const isName = valueName === "name";
@@ -173,7 +172,9 @@ function upgradeSinglestat(panel: LegacyPanel): PanelJson {
   return {
     ...panel,
     type: gauge?.show ? "gauge" : "stat",
-    fieldConfig: { defaults: { ...panel.fieldConfig?.defaults, ...toStyleConfig(panel), ...bounds, unit } },
+    fieldConfig: {
+      defaults: { ...panel.fieldConfig?.defaults, ...toStyleConfig(panel), ...bounds, ...text },
+    },
     options: {
       reduceOptions: { calcs, fields: isTable ? tableColumn : timeField },
       textMode: isName ? "name" : "auto",

@@ -8,7 +8,7 @@ import { interpolate, type Variables } from "./interpolate";
 import { appendPanel, flattenPanels, placePanels, repeat, toSections, withPanels } from "./layout";
 import { upgradePanel } from "./legacy";
 import { type DashboardJson, type PanelJson, parseDashboard, type VariableJson } from "./schema";
-import { dataSourceType, type PanelQuery, planQueries } from "./targets";
+import { dataSourceType, type PanelQuery, panelRange, planQueries } from "./targets";
 import { extractOptions, resolveVariables } from "./variables";
 
 const range = { startMs: 0, endMs: HOUR_MS };
@@ -48,7 +48,7 @@ test("a chained variable follows its parent, and drops a selection that no longe
     { name: "pod", type: "query", query: 'label_values(up{job="$job",a=~"x,y"}, pod)' },
     { name: "job", type: "query", query: { query: "label_values(job)" } },
   ];
-  const variables = await resolve(list, "var-job=web&var-pod=db-1", ({ path, params }) =>
+  const variables = await resolve(list, "var-job=web&var-pod=db-1&changed=job", ({ path, params }) =>
     path.includes("/job/") ? ["db", "web"] : params?.["match[]"] === 'up{job="web",a=~"x,y"}' && ["web-1"],
   );
   assert.equal(interpolate("$job $pod", variables), "web web-1");
@@ -128,9 +128,12 @@ test("legacy rows and panels are converted", () => {
   );
 });
 
-test("envelopes are removed, and schema v2 is rejected", () => {
+test("envelopes are removed, and the name of a resource is its UID", () => {
   assert.deepEqual(parseDashboard('{"dashboard":{"title":"A"}}'), { title: "A" });
-  assert.throws(() => parseDashboard('{"spec":{"title":"A","elements":{}}}'), /Classic/);
+  assert.deepEqual(parseDashboard('{"metadata":{"name":"a"},"spec":{"title":"A"}}'), {
+    title: "A",
+    uid: "a",
+  });
 });
 
 test("other variables get the values of a variable, and not its display text", async () => {
@@ -172,4 +175,62 @@ test("null stands for an absent list or identifier", () => {
 
 test("an imported file does not claim to be based on a stored version", () => {
   assert.equal(parseDashboard('{"title":"A","version":1}').version, 0);
+});
+
+test("a value in a link stays even if it is not an option, except for a constant", async () => {
+  const list = [
+    { name: "zone", type: "custom", query: "east,west", includeAll: true },
+    { name: "fixed", type: "constant", query: "x" },
+  ];
+  assert.equal(interpolate("$zone $fixed", await resolve(list, "var-zone=north&var-fixed=y")), "north x");
+  assert.equal(interpolate("$zone", await resolve(list, "var-zone=All"), "promql"), "(east|west)");
+});
+
+test("query_result formats series and scalars as Grafana does", async () => {
+  async function check(result: unknown, expected: string): Promise<void> {
+    const variables = await resolve([{ name: "v", type: "query", query: "query_result(x)" }], "", () => ({
+      result,
+    }));
+    assert.equal(interpolate("$v", variables), expected);
+  }
+  await check([{ metric: { job: "a", zone: "b" }, value: [1, "5"] }], '{job="a",zone="b"} 5 1000');
+  await check([{ metric: { __name__: "up" }, value: [1, "5"] }], "up{} 5 1000");
+  await check([1, "5"], "5");
+});
+
+test("a global pattern takes the text and the value from different matches", () => {
+  const options = extractOptions(["port:80 app:web"], "/app:(?<text>\\w+)|port:(?<value>\\d+)/g");
+  assert.deepEqual(options, [{ text: "web", value: "80" }]);
+});
+
+test("a chained variable with a long selector is sent as a form", async () => {
+  const query = Array.from({ length: 3000 }, (_, index) => `pod-${index}`).join();
+  const list = [
+    { name: "pod", type: "custom", query, includeAll: true },
+    { name: "node", type: "query", query: 'label_values(up{pod=~"$pod"}, node)' },
+  ];
+  const variables = await resolve(
+    list,
+    "",
+    ({ isForm }) => isForm && [{ node: "b" }, {}, { node: "a" }, { node: "b" }],
+  );
+  assert.deepEqual(
+    variables.get("node")?.options.map(({ value }) => value),
+    ["a", "b"],
+  );
+});
+
+test("a target's step may be the rate interval, or Loki's fixed step", () => {
+  assert.equal(plan({ targets: [{ expr: "up", interval: "$__rate_interval", step: 2 }] })[0]?.stepMs, 60_000);
+  assert.equal(plan({ datasource: "loki", targets: [{ expr: "vector(1)", step: "5s" }] })[0]?.stepMs, 5000);
+});
+
+test("a panel's relative time applies only to a relative range", () => {
+  const context = { dashboard: { title: "" }, variables: new Map(), range, scrapeMs: 15_000 };
+  const now = { timeMs: 26 * HOUR_MS, timeZone: "UTC" };
+  assert.deepEqual(panelRange({ timeFrom: "10m" }, context), range);
+  assert.deepEqual(panelRange({ timeFrom: "now/d" }, { ...context, now }), {
+    startMs: 24 * HOUR_MS,
+    endMs: now.timeMs,
+  });
 });

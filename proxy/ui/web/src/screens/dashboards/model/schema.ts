@@ -26,6 +26,22 @@ export interface Target {
   interval?: string;
   intervalFactor?: number;
   maxLines?: number;
+  /** Loki's step. Prometheus targets have an obsolete number here. */
+  step?: string | number;
+  /** Loki's form of `intervalFactor`. */
+  resolution?: number;
+}
+
+export interface LinkJson {
+  title?: string;
+  /** `dashboards` lists the dashboards that have all `tags`. */
+  type?: string;
+  tags?: string[];
+  url?: string;
+  /** The title of a dashboard, in old panel links. */
+  dashboard?: string;
+  keepTime?: boolean;
+  includeVars?: boolean;
 }
 
 export interface MappingResult {
@@ -51,7 +67,13 @@ export interface FieldConfig {
   decimals?: number | null;
   min?: number | null;
   max?: number | null;
+  /** Takes the default bounds from the field instead of the whole panel. */
+  fieldMinMax?: boolean;
   noValue?: string;
+  /** Our own fields, for the text around the value of a `singlestat` panel. */
+  prefix?: string;
+  postfix?: string;
+  links?: LinkJson[];
   color?: { mode?: string; fixedColor?: string };
   thresholds?: { mode?: string; steps?: ThresholdStep[] };
   mappings?: ValueMapping[];
@@ -61,6 +83,9 @@ export interface FieldConfig {
     lineStyle?: { fill?: string };
     stacking?: { mode?: string; group?: string | boolean };
     transform?: string;
+    spanNulls?: boolean | number;
+    axisSoftMin?: number;
+    axisSoftMax?: number;
     thresholdsStyle?: { mode?: string };
     hideFrom?: { viz?: boolean; legend?: boolean };
     hidden?: boolean;
@@ -79,6 +104,8 @@ export interface Transformation {
   id: string;
   disabled?: boolean;
   filter?: { id: string; options?: string };
+  /** The kind of frames to transform, such as `annotations`. */
+  topic?: string;
   options?: object;
 }
 
@@ -92,6 +119,17 @@ export interface PanelOptions {
   calculate?: boolean;
   yAxis?: { unit?: string };
   content?: string;
+  sortOrder?: string;
+  frameIndex?: number;
+  orientation?: string;
+  xField?: string;
+  stacking?: string;
+  showValue?: string;
+  mergeValues?: boolean;
+  bucketCount?: number;
+  bucketSize?: number;
+  bucketOffset?: number;
+  combine?: boolean;
   mode?: string;
 }
 
@@ -107,6 +145,8 @@ export interface PanelJson {
   maxDataPoints?: number | string;
   timeFrom?: string | null;
   timeShift?: string | null;
+  hideTimeOverride?: boolean;
+  links?: LinkJson[];
   fieldConfig?: { defaults?: FieldConfig; overrides?: FieldOverride[] };
   options?: PanelOptions;
   transformations?: Transformation[];
@@ -114,10 +154,11 @@ export interface PanelJson {
   repeatDirection?: string;
   repeatPanelId?: number;
   maxPerRow?: number;
-  libraryPanel?: object;
+  libraryPanel?: { uid?: string; name?: string };
   nullPointMode?: string;
   /** Rows only. */
   collapsed?: boolean;
+  hideHeader?: boolean;
   panels?: PanelJson[];
 }
 
@@ -135,10 +176,25 @@ export interface VariableJson {
   includeAll?: boolean;
   allValue?: string | null;
   current?: { value?: string | string[] };
+  /** The values of a switch for on and off. */
+  options?: { value?: string }[];
   auto?: boolean;
   auto_count?: number;
   auto_min?: string;
   filters?: unknown[];
+}
+
+export interface AnnotationJson {
+  name?: string;
+  enable?: boolean;
+  builtIn?: number | boolean;
+  datasource?: DataSourceRef;
+  expr?: string;
+}
+
+export interface LibraryElement {
+  uid?: string;
+  model?: PanelJson;
 }
 
 export interface DashboardJson {
@@ -150,7 +206,13 @@ export interface DashboardJson {
   panels?: PanelJson[];
   rows?: LegacyRow[];
   templating?: { list?: VariableJson[] };
-  links?: { title?: string; type?: string; url?: string }[];
+  timezone?: string;
+  refresh?: string;
+  timepicker?: object;
+  links?: LinkJson[];
+  annotations?: { list?: AnnotationJson[] };
+  /** The library panels of an exported file. */
+  __elements?: Record<string, LibraryElement> | LibraryElement[];
   __inputs?: { name: string; type?: string; pluginId?: string; value?: string }[];
   /** Our own field: the interval between samples, for `$__rate_interval`. */
   scrapeInterval?: string;
@@ -198,11 +260,12 @@ export function withoutNulls<T extends object>(json: T): T {
   });
 }
 
-/** Parses an exported file, and removes the envelope of Grafana's APIs. */
+/** Parses an exported file, and removes the envelope of Grafana's APIs. A resource's name is its UID. */
 export function parseDashboard(text: string): DashboardJson {
   const json = JSON.parse(text);
-  const dashboard = json?.dashboard ?? json?.spec ?? json;
-  if (dashboard?.elements) throw new Error("Schema v2 is not supported. Export the dashboard as Classic.");
+  const resource = json?.dashboard ?? json;
+  const uid = resource?.metadata?.name;
+  const dashboard = resource?.spec ? { ...resource.spec, ...(uid && { uid }) } : resource;
   if (typeof dashboard?.title !== "string") throw new Error("The JSON is not a dashboard: it has no title.");
   // A file's version may equal that of an unrelated stored dashboard, which would be replaced without a conflict.
   return dashboard.version ? { ...dashboard, version: 0 } : dashboard;

@@ -1,7 +1,7 @@
 // Turns the targets of a panel into queries: resolves their data sources, time range, steps and variables.
 
 import type { EditorLanguage } from "../../../api/series";
-import { parseDuration, type TimeRange } from "../../../lib/time";
+import { parseDuration, parseTime, type TimeRange } from "../../../lib/time";
 import { interpolate, interpolateValues, referencedNames, type Variables, withMacros } from "./interpolate";
 import {
   type DashboardJson,
@@ -37,6 +37,8 @@ const ROUND_INTERVALS_MS = "1s 2s 5s 10s 15s 20s 30s 1m 2m 5m 10m 15m 20m 30m 1h
   .map((text) => parseDuration(text) ?? 0);
 /** Prometheus's limit for the points of a series. */
 const MAX_POINTS = 11_000;
+/** Longer queries are sent as a form, because proxies limit the length of a URL. */
+export const MAX_URL_QUERY_LENGTH = 2000;
 const TRACE_METRICS = /\|\s*(rate|\w+_over_time)\s*\(/;
 
 /** The settings that all panels of a dashboard share. */
@@ -45,6 +47,8 @@ export interface QueryContext {
   variables: Variables;
   range: TimeRange;
   scrapeMs: number;
+  /** The current time, if the range is relative to it. Only then does a panel's own relative time apply. */
+  now?: { timeMs: number; timeZone: string };
 }
 
 export interface PanelQuery {
@@ -102,15 +106,17 @@ function parseInterval(text: string | undefined, variables: Variables): number |
 }
 
 /** Applies the panel's relative time and time shift. */
-export function panelRange(panel: PanelJson, { range, variables }: QueryContext): TimeRange {
-  const [lengthMs, shiftMs = 0] = [panel.timeFrom, panel.timeShift].map((setting) => {
-    const text = interpolateValues(setting, variables);
-    const ms = parseDuration(text.replace(/^now-/, ""));
-    if (text && ms === undefined) throw new UnsupportedError(`panel time "${text}"`);
-    return ms;
-  });
-  const startMs = lengthMs ? range.endMs - lengthMs : range.startMs;
-  return { startMs: startMs - shiftMs, endMs: range.endMs - shiftMs };
+export function panelRange(panel: PanelJson, { range, variables, now }: QueryContext): TimeRange {
+  const shift = interpolateValues(panel.timeShift, variables);
+  const shiftMs = shift ? parseDuration(shift) : 0;
+  if (shiftMs === undefined) throw new UnsupportedError(`time shift "${shift}"`);
+
+  const from = interpolateValues(panel.timeFrom, variables);
+  if (!from || !now) return { startMs: range.startMs - shiftMs, endMs: range.endMs - shiftMs };
+
+  const startMs = parseTime(from.startsWith("now") ? from : `now-${from}`, now.timeMs, now.timeZone);
+  if (startMs === undefined) throw new UnsupportedError(`panel time "${from}"`);
+  return { startMs: startMs - shiftMs, endMs: now.timeMs - shiftMs };
 }
 
 function queryKind(target: Target, language: TargetLanguage, text: string): PanelQuery["kind"] {
@@ -144,13 +150,18 @@ export function planQueries(panel: PanelJson, context: QueryContext, width: numb
     const intervalMs = Math.max(naturalMs, panelMinMs ?? scrapeMs);
     const sampleMs = targetMinMs ?? scrapeMs;
     const rateMs = Math.max(intervalMs + sampleMs, 4 * sampleMs);
-    const wantedMs =
-      Math.max(naturalMs, targetMinMs ?? panelMinMs ?? scrapeMs) * (target.intervalFactor || 1);
+    const isRateStep = referencedNames(String(target.interval)).includes("__rate_interval");
+    const minStepMs = isRateStep ? rateMs : (targetMinMs ?? panelMinMs ?? scrapeMs);
+    const isLoki = language === "logql";
+    const fixedMs =
+      isLoki && typeof target.step === "string" ? parseInterval(target.step, variables) : undefined;
+    const factor = (isLoki && target.resolution) || target.intervalFactor || 1;
+    const wantedMs = (fixedMs ?? Math.max(naturalMs, minStepMs)) * factor;
     const stepMs = Math.max(wantedMs, Math.ceil(lengthMs / MAX_POINTS / 1000) * 1000);
 
     const macros = withMacros(variables, range, stepMs, rateMs);
     const kind = queryKind(target, language, interpolate(source, macros, language));
-    const isWholeRange = language === "logql" && kind === "instant";
+    const isWholeRange = isLoki && kind === "instant";
     const text = interpolate(
       isWholeRange ? source.replaceAll("$__auto]", "$__range]") : source,
       macros,

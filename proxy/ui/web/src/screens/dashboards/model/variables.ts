@@ -1,11 +1,8 @@
 // Loads the options of a dashboard's variables in the order of their dependencies, and selects their values.
 
-import type { ApiRequest } from "../../../api/client";
-import { secondsParams, type VectorData } from "../../../api/series";
-import { formatLabels, type Labels } from "../../../lib/format";
-import { msToNanos, parseDuration, type TimeRange, toDurationLiteral } from "../../../lib/time";
+import { parseDuration, toDurationLiteral } from "../../../lib/time";
 import {
-  interpolate,
+  ALL_VALUE,
   interpolateValues,
   referencedNames,
   type Variable,
@@ -13,84 +10,50 @@ import {
   type Variables,
   withConstants,
   withMacros,
+  withRangeMacros,
 } from "./interpolate";
-import { type DashboardJson, toRegExp, UnsupportedError, type VariableJson } from "./schema";
-import { dataSourceType, roundInterval, toLanguage } from "./targets";
+import { toRegExp, UnsupportedError, type VariableJson } from "./schema";
+import { roundInterval } from "./targets";
+import { queryValues, type ValueSource, variableQuery } from "./variableQueries";
 
-export const ALL_VALUE = "$__all";
+export { variableQuery };
+
+/** The URL parameter that lists the variables that the user has changed. */
+export const CHANGED_PARAM = "changed";
 const AUTO_VALUE = "$__auto";
+/** The types whose values a link can choose freely. */
+const OPEN_TYPES = ["query", "custom", "interval"];
 const collator = new Intl.Collator("en", { numeric: true });
 
-export interface VariableSource {
-  dashboard: DashboardJson;
-  range: TimeRange;
+export interface VariableSource extends ValueSource {
   /** The URL's parameters. `var-NAME` replaces the saved selection. */
   search: URLSearchParams;
-  fetch<T>(request: ApiRequest): Promise<T>;
-}
-
-/** Returns the query of a variable as text, which is also the older form of Loki's query objects. */
-export function variableQuery({ query }: VariableJson): string {
-  if (typeof query !== "object" || !query) return String(query ?? "");
-  if (query.query !== undefined) return query.query;
-  if (!query.label) return "label_names()";
-  return `label_values(${query.stream ? `${query.stream}, ` : ""}${query.label})`;
-}
-
-async function queryValues(
-  json: VariableJson,
-  variables: Variables,
-  source: VariableSource,
-): Promise<string[]> {
-  const { range, fetch } = source;
-  const language = toLanguage(dataSourceType(json.datasource, source.dashboard));
-  if (language !== "promql" && language !== "logql") throw new UnsupportedError(`${language} variables`);
-
-  const query = interpolate(variableQuery(json), variables, language).trim();
-  const isLoki = language === "logql";
-  const prefix = isLoki ? "/loki/api/v1" : "/api/v1";
-  const times = isLoki
-    ? { start: msToNanos(range.startMs), end: msToNanos(range.endMs) }
-    : secondsParams(range);
-  const list = async <T = string>(path: string, selector?: string): Promise<T[]> => {
-    const params = { ...times, [isLoki ? "query" : "match[]"]: selector?.trim() };
-    const values = await fetch<T[]>({ path: `${prefix}/${path}`, params });
-    // Loki omits `data` if there are no values.
-    return Array.isArray(values) ? values : [];
-  };
-
-  const [, name, argument = ""] =
-    /^(label_names|label_values|metrics|query_result)\s*\((.*)\)$/s.exec(query) ?? [];
-  if (name === "label_names") return list("labels", argument);
-  if (name === "metrics") return (await list("label/__name__/values")).filter((item) => item.match(argument));
-  if (name === "label_values") {
-    const [, selector, label = ""] = /^(?:(.*),)?\s*"?([^,"]*?)"?\s*$/s.exec(argument) ?? [];
-    return list(`label/${encodeURIComponent(label)}/values`, selector);
-  }
-  if (name === "query_result") {
-    const params = { query: argument, time: range.endMs / 1000 };
-    const { result } = await fetch<VectorData>({ path: "/api/v1/query", params });
-    return result.map(({ metric, value }) => `${formatLabels(metric)} ${value[1]} ${value[0] * 1000}`);
-  }
-  return query
-    ? (await list<Labels>("series", query)).map((labels) => formatLabels(labels).replaceAll('", ', '",'))
-    : [];
 }
 
 function toOption(value: string): VariableOption {
   return { text: value, value };
 }
 
+/** Returns the options in one value. With the flag `g`, the text and the value may come from different matches. */
+function matchOptions(item: string, pattern: RegExp, isGlobal: boolean): VariableOption[] {
+  const matches = [...item.matchAll(pattern)].slice(0, isGlobal ? undefined : 1);
+  const findGroup = (name: string): string | undefined =>
+    matches.map(({ groups }) => groups?.[name]).find((group) => group !== undefined);
+
+  const text = findGroup("text");
+  const value = findGroup("value") ?? text;
+  return value === undefined
+    ? matches.map((match) => toOption(match[1] ?? item))
+    : [{ text: text ?? value, value }];
+}
+
 /** Filters values by the variable's regular expression, extracts its groups, and sorts the options. */
 export function extractOptions(values: string[], regex: string, sort = 0): VariableOption[] {
-  const pattern = regex ? toRegExp(regex) : /^/;
-  const options = new Map<string, VariableOption>();
-  for (const item of values) {
-    const match = pattern.exec(item);
-    if (!match) continue;
-    const value = match.groups?.value ?? match.groups?.text ?? match[1] ?? item;
-    options.set(value, { text: match.groups?.text ?? value, value });
-  }
+  const { source, flags } = regex ? toRegExp(regex) : /^/;
+  const pattern = new RegExp(source, `${flags}g`);
+  const isGlobal = /^\/.*\/\w*g\w*$/s.test(regex);
+  const matched = values.flatMap((item) => matchOptions(item, pattern, isGlobal));
+  const options = new Map(matched.map((option) => [option.value, option]));
 
   const result = [...options.values()];
   // Odd modes ascend and even modes descend.
@@ -121,6 +84,13 @@ async function loadOptions(
     case "constant":
     case "textbox":
       return [toOption(interpolateValues(query, variables))];
+    case "switch": {
+      const [on, off] = json.options ?? [];
+      return [
+        { text: "Off", value: off?.value ?? "false" },
+        { text: "On", value: on?.value ?? "true" },
+      ];
+    }
     case "datasource":
     case "adhoc":
       return [toOption("Tricord")];
@@ -129,15 +99,32 @@ async function loadOptions(
   }
 }
 
-function select(json: VariableJson, options: VariableOption[], { search, range }: VariableSource): Variable {
+/**
+ * A value in the URL stays even if it is not an option, because the data of another value would mislead. Only a
+ * change of a variable that this one depends on, `hasChangedParent`, drops such a value.
+ */
+function select(
+  json: VariableJson,
+  options: VariableOption[],
+  { search, range }: VariableSource,
+  hasChangedParent: boolean,
+): Variable {
   const fromUrl = search.getAll(`var-${json.name}`);
   const saved = [json.current?.value ?? []].flat().map(String);
   const wanted = fromUrl.length > 0 ? fromUrl : saved;
   if (json.type === "textbox" && wanted.length > 0)
     return { json, options, selected: wanted.slice(0, 1).map(toOption), isAll: false };
 
-  const found = options.filter(({ value }) => wanted.includes(value));
-  if (json.includeAll && (wanted.includes(ALL_VALUE) || found.length === 0))
+  const wantedValues = new Set(wanted);
+  const byValue = options.filter(({ value }) => wantedValues.has(value));
+  const listed = byValue.length > 0 ? byValue : options.filter(({ text }) => wantedValues.has(text));
+
+  // Older links select All by its text.
+  const known = new Set(["", ALL_VALUE, "All", ...options.flatMap(({ text, value }) => [text, value])]);
+  const keepsUnknown = !hasChangedParent && OPEN_TYPES.includes(json.type);
+  const unknown = keepsUnknown ? fromUrl.filter((value) => !known.has(value)) : [];
+  const found = [...listed, ...unknown.map(toOption)];
+  if (json.includeAll && (wantedValues.has(ALL_VALUE) || found.length === 0))
     return { json, options, selected: options, isAll: true };
 
   const fallback = options.length > 0 ? options : fromUrl.map(toOption);
@@ -154,22 +141,27 @@ export async function resolveVariables(source: VariableSource): Promise<Variable
   const { dashboard, range } = source;
   const list = dashboard.templating?.list ?? [];
   const inputs = (dashboard.__inputs ?? []).filter(({ type }) => type === "constant");
-  const constants = withConstants(
-    new Map(),
-    Object.fromEntries(inputs.map(({ name, value }) => [name, value ?? ""])),
-  );
+  const constants = withConstants(withRangeMacros(new Map(), range), {
+    ...Object.fromEntries(inputs.map(({ name, value }) => [name, value ?? ""])),
+    __dashboard: dashboard.title,
+    "__dashboard.uid": dashboard.uid ?? "",
+  });
   const intervalMs = roundInterval(Math.max(60_000, (range.endMs - range.startMs) / 100));
   const macros = withMacros(constants, range, intervalMs, 4 * intervalMs);
   const pending = new Map<VariableJson, Promise<[string, Variable]>>();
+  const changed = new Set(source.search.getAll(CHANGED_PARAM));
 
   async function load(json: VariableJson, path: VariableJson[]): Promise<[string, Variable]> {
     const names = referencedNames(`${variableQuery(json)} ${json.regex}`);
     // Ignoring the variables on the path breaks cycles.
     const parents = list.filter((other) => names.includes(other.name) && !path.includes(other));
     const resolved = await Promise.all(parents.map((parent) => resolve(parent, path)));
+    const hasChangedParent = parents.some(({ name }) => changed.has(name));
+    if (hasChangedParent) changed.add(json.name);
+
     try {
       const options = await loadOptions(json, new Map([...macros, ...resolved]), source);
-      return [json.name, select(json, options, source)];
+      return [json.name, select(json, options, source, hasChangedParent)];
     } catch (error) {
       return [json.name, { json, options: [], selected: [], isAll: false, error: (error as Error).message }];
     }

@@ -7,16 +7,18 @@ import { Select } from "../../../components/inputs";
 import { cssColor } from "../../../lib/colors";
 import { openRelated } from "../../../related/relatedLink";
 import { LogTable } from "../../logs/LogTable";
+import { ValueLink } from "../DashboardLinks";
 import { createDisplay } from "../data/display";
-import { type Field, numberFields, rowIndexes } from "../data/frames";
-import { getReducer } from "../data/reducers";
-import { sortBy } from "../data/transformations";
+import { type Field, type Frame, findField, numberFields, rowIndexes } from "../data/frames";
+import type { PanelOptions } from "../model/schema";
 import { NoData } from "./ValueViews";
 import type { ViewProps } from "./viewProps";
 
+const collator = new Intl.Collator("en", { numeric: true });
+
 function toColumn(field: Field, timeZone: string): TableColumn<number> {
   const { width, cellOptions, displayMode = "" } = field.config?.custom ?? {};
-  const display = createDisplay(field, timeZone, Number(getReducer("max").reduce(field.values)));
+  const display = createDisplay(field, timeZone);
   const isColored = /color|gauge|basic/.test(cellOptions?.type ?? displayMode);
   const minWidth = { time: 160, string: 120, number: 96 }[field.type];
   return {
@@ -25,35 +27,51 @@ function toColumn(field: Field, timeZone: string): TableColumn<number> {
     isNumeric: field.type === "number",
     sortValue: (row) => field.values[row] ?? undefined,
     render(row) {
-      const { text, color } = display(field.values[row] ?? null);
+      const cell = field.values[row] ?? null;
+      const { text, color } = display(cell);
       return (
         <span
           className="truncate"
           title={text}
           style={{ color: isColored && color ? cssColor(color) : undefined }}
         >
-          {text}
+          <ValueLink links={field.getLinks?.(cell, text, row)}>{text}</ValueLink>
         </span>
       );
     },
   };
 }
 
+/** Returns the row indexes in the saved order. Missing values are the smallest. */
+function sortRows(frame: Frame, { sortBy = [] }: PanelOptions = {}): number[] {
+  const rows = rowIndexes(frame);
+  for (const { displayName, desc } of sortBy.toReversed()) {
+    const { type, values = [] } = findField(frame, displayName) ?? {};
+    const toNumber = (row: number): number =>
+      Number.isNaN(values[row]) ? -Infinity : Number(values[row] ?? -Infinity);
+    const compare = (a: number, b: number): number =>
+      type === "string"
+        ? collator.compare(String(values[a] ?? ""), String(values[b] ?? ""))
+        : toNumber(a) - toNumber(b) || 0;
+    rows.sort((a, b) => (desc ? compare(b, a) : compare(a, b)));
+  }
+  return rows;
+}
+
 /** Shows one frame. Like Grafana, it offers a choice if there are several. */
 export function TableView({ id, title, panel, frames, timeZone }: ViewProps): ReactElement {
-  const [choice, setChoice] = useState("0");
+  const [choice, setChoice] = useState(String(panel.options?.frameIndex ?? 0));
   const table = useMemo(() => {
-    const [order] = panel.options?.sortBy ?? [];
-    const chosen = frames[Number(choice)] ?? frames[0];
-    const [frame] = sortBy(chosen ? [chosen] : [], {
-      sort: [{ field: order?.displayName, desc: order?.desc }],
-    });
+    const frame = frames[Number(choice)] ?? frames[0];
     const fields = frame?.fields.filter(
       ({ config }) => !config?.custom?.hidden && !config?.custom?.hideFrom?.viz,
     );
     return (
       frame &&
-      fields && { rows: rowIndexes(frame), columns: fields.map((field) => toColumn(field, timeZone)) }
+      fields && {
+        rows: sortRows(frame, panel.options),
+        columns: fields.map((field) => toColumn(field, timeZone)),
+      }
     );
   }, [frames, choice, panel, timeZone]);
   if (!table?.rows.length && frames.length < 2) return <NoData panel={panel} />;
@@ -71,7 +89,11 @@ export function TableView({ id, title, panel, frames, timeZone }: ViewProps): Re
 }
 
 export function LogsView({ panel, records }: ViewProps): ReactElement {
-  const sorted = useMemo(() => records.toSorted((a, b) => b.timestamp.localeCompare(a.timestamp)), [records]);
+  const direction = panel.options?.sortOrder === "Ascending" ? 1 : -1;
+  const sorted = useMemo(
+    () => records.toSorted((a, b) => direction * a.timestamp.localeCompare(b.timestamp)),
+    [records, direction],
+  );
   if (records.length === 0) return <NoData panel={panel} />;
   const open = ({ labels, metadata, line, timestamp }: LogRecord): void =>
     openRelated({

@@ -1,12 +1,14 @@
 // The panels that show one value per series: stat, gauge, bar gauge and pie chart.
 
-import type { ReactElement, ReactNode } from "react";
+import { Fragment, type ReactElement, type ReactNode } from "react";
+import { CHARACTER_WIDTH } from "../../../charts/axes";
 import { Sparkline } from "../../../charts/Sparkline";
 import { ShareBar, Swatch } from "../../../components/status";
 import { cssColor, seriesColor } from "../../../lib/colors";
 import { formatCount, formatPercent } from "../../../lib/format";
 import { clamp } from "../../../lib/numbers";
-import { noDataText, type PanelValue, toPanelValues } from "../data/values";
+import { ValueLink } from "../DashboardLinks";
+import { displayNoData, type PanelValue, toPanelValues } from "../data/values";
 import type { PanelJson } from "../model/schema";
 import type { ViewProps } from "./viewProps";
 
@@ -15,10 +17,22 @@ const NAME_HEIGHT = 16;
 const MIN_TILE_HEIGHT = 18;
 /** The width of a character as a fraction of the font size. */
 const CHARACTER_RATIO = 0.62;
+const PIE_ROW_HEIGHT = 18;
+/** The width of a legend row's swatch, share and gaps. */
+const PIE_LEGEND_PADDING = 90;
 const GAUGE_ARC = "M15.4,70A40,40 0 1 1 84.6,70";
 
 export function NoData({ panel }: { panel: PanelJson }): ReactElement {
-  return <p className="dashboard-empty">{noDataText(panel)}</p>;
+  const { text, color } = displayNoData(panel);
+  return (
+    <p className="dashboard-empty" style={{ color: color && cssColor(color) }}>
+      {text}
+    </p>
+  );
+}
+
+function Linked({ value, children }: { value: PanelValue; children: ReactNode }): ReactElement {
+  return <ValueLink links={value.field.getLinks?.(value.cell, value.text, value.row)}>{children}</ValueLink>;
 }
 
 /** Reduces the frames, and limits the number of values that `children` renders. */
@@ -64,7 +78,7 @@ function Tiles({ view, aspect, children }: TilesProps): ReactElement {
         {values.map((value, index) => (
           <div key={index} title={value.name}>
             {hasNames && <div className="secondary truncate">{value.name}</div>}
-            {children(value, size.width / columns, height)}
+            <Linked value={value}>{children(value, size.width / columns, height)}</Linked>
           </div>
         ))}
       </div>
@@ -128,16 +142,13 @@ export function GaugeView(view: ViewProps): ReactElement {
 }
 
 export function BarGaugeView(view: ViewProps): ReactElement {
-  const renderBar = (
-    { name, text, color = "--series-0", fraction }: PanelValue,
-    index: number,
-  ): ReactElement => (
+  const renderBar = (value: PanelValue, index: number): ReactElement => (
     <div key={index}>
-      <span className="secondary truncate" title={name}>
-        {name}
+      <span className="secondary truncate" title={value.name}>
+        <Linked value={value}>{value.name}</Linked>
       </span>
-      <ShareBar share={fraction} color={color} />
-      <strong>{text}</strong>
+      <ShareBar share={value.fraction} color={value.color ?? "--series-0"} />
+      <strong>{value.text}</strong>
     </div>
   );
   return (
@@ -157,17 +168,26 @@ export function PieView(view: ViewProps): ReactElement {
       return { ...value, index, share, color, stop: `${cssColor(color)} 0 ${end}turn` };
     });
     const background = `conic-gradient(${slices.map(({ stop }) => stop).join()}, var(--hover) 0)`;
+
+    const { width, height } = view.size;
+    const rowLength = Math.max(...slices.map(({ name, text }) => name.length + text.length));
+    const widthBeside = width - rowLength * CHARACTER_WIDTH - PIE_LEGEND_PADDING;
+    const heightAbove = height - Math.min(0.6 * height, slices.length * PIE_ROW_HEIGHT + 4);
+    const isStacked = widthBeside < heightAbove;
+    const diameter = Math.min(width, height, Math.max(widthBeside, heightAbove));
     return (
-      <div className="row dashboard-pie">
-        <div style={{ background, width: Math.min(view.size.height, view.size.width / 2.5) }} />
-        <div className="fill">
-          {slices.map(({ index, name, text, share, color }) => (
-            <div key={index} className="row">
-              <Swatch color={color} />
-              <span className="fill truncate">{name}</span>
-              {text}
-              <span className="secondary">{formatPercent(share)}</span>
-            </div>
+      <div className={`dashboard-pie ${isStacked ? "stacked" : ""}`}>
+        <div style={{ background, width: diameter }} />
+        <div style={{ lineHeight: `${PIE_ROW_HEIGHT}px` }}>
+          {slices.map((slice) => (
+            <Fragment key={slice.index}>
+              <Swatch color={slice.color} />
+              <span className="truncate" title={slice.name}>
+                <Linked value={slice}>{slice.name}</Linked>
+              </span>
+              <span>{slice.text}</span>
+              <span className="secondary">{formatPercent(slice.share)}</span>
+            </Fragment>
           ))}
         </div>
       </div>

@@ -1,0 +1,105 @@
+// The allow lists of options. An option is listed if the UI implements it, or if it only changes the styling or
+// Grafana's editor. Every other option is reported as ignored.
+//
+// An entry is a path, which covers everything below it, and in which lists have no index. `a.{b,c}` stands for `a.b`
+// and `a.c`. `a=x|y` allows only these values.
+
+const REDUCED = "options.reduceOptions.{calcs,fields,values,limit} options.{orientation,text}";
+const SIZING = "options.{sizing,minVizHeight,minVizWidth,maxVizHeight}";
+const LEGEND = "options.legend.{showLegend,displayMode,placement,width,asTable,isVisible} options.tooltip";
+const AXIS = `custom.{axisBorderShow,axisColorMode,axisGridShow,axisLabel,axisWidth,axisPlacement,axisSoftMin,axisSoftMax}
+  custom.{fillOpacity,gradientMode,lineWidth,hideFrom}`;
+const LINEAR = "custom.scaleDistribution.{type=linear,log} custom.thresholdsStyle.mode=off";
+const TIMELINE = `${LEGEND} options.{showValue,rowHeight,colWidth,alignValue,mergeValues,perPage}
+  custom.{fillOpacity,lineWidth,hideFrom,spanNulls,axisPlacement,axisWidth}`;
+
+/** The options of old panels that Grafana keeps when it changes their type, and does not use afterwards. */
+const LEFTOVERS = `{aliasColors,bars,dashLength,dashes,fill,fillGradient,legend,lines,linewidth,nullPointMode,percentage}
+  {pointradius,points,renderer,seriesOverrides,spaceLength,stack,steppedLine,thresholds,tooltip,xaxis,yaxes,yaxis}
+  {styles,transform,columns,content,mode}`;
+
+const PANEL = `{id,type,title,description,gridPos,datasource,pluginVersion,transparent,links,libraryPanel,scopedVars,key}
+  {interval,maxDataPoints,timeFrom,timeShift,hideTimeOverride,cacheTimeout,queryCachingTTL,transformations}
+  {repeat,repeatDirection,repeatIteration,maxPerRow,span,minSpan,height,editable,error,isNew}
+  targets.{refId,datasource,hide,expr,query,rawSql,legendFormat,instant,range,interval,intervalFactor,step,resolution}
+  targets.{format=time_series|table|heatmap,queryType=range|instant|traceql|randomWalk,direction=backward,maxLines}
+  targets.{metricsQueryType=range,editorMode,exemplar,key,metric,includeNullMetadata,fullMetaSearch,useBackend}
+  targets.{disableTextWrap,legendLink,calculatedInterval,datasourceErrors,errors,prometheusLink,limit,tableType}
+  targets.{alias,dsType,groupBy,measurement,policy,resultFormat,select,tags,target,orderByTime}
+  field.{displayName,unit,decimals,min,max,fieldMinMax,noValue,mappings,links,color,unitScale=true,nullValueMode=null}
+  field.thresholds.{mode,steps.value,steps.color}`;
+
+/** The options by panel type. `field` stands for the field defaults and overrides, and `custom` for `field.custom`. */
+const PANEL_TYPES: Record<string, string> = {
+  timeseries: `${LEFTOVERS} ${LEGEND} ${AXIS} options.legend.{calcs,sortBy,sortDesc}
+    custom.{drawStyle,barAlignment,barWidthFactor,lineInterpolation,lineStyle,pointSize,showPoints,spanNulls,stacking}
+    custom.{scaleDistribution.type=linear|log,scaleDistribution.log,thresholdsStyle,transform=negative-Y}`,
+  stat: `${LEFTOVERS} ${REDUCED} options.{colorMode,graphMode,justifyMode,textMode,wideLayout,percentChangeColorMode}`,
+  gauge: `${LEFTOVERS} ${REDUCED} ${SIZING} options.{showThresholdLabels,showThresholdMarkers}`,
+  bargauge: `${LEFTOVERS} ${REDUCED} ${SIZING} ${LEGEND} options.{displayMode,namePlacement,showUnfilled,valueMode}`,
+  piechart: `${LEFTOVERS} ${REDUCED} ${LEGEND} options.{pieType,displayLabels,sort,legend.values} custom.hideFrom`,
+  barchart: `${LEGEND} ${AXIS} ${LINEAR} options.{orientation,xField,stacking,showValue,text,barRadius,barWidth}
+    options.{groupWidth,fullHighlight,xTickLabelRotation,xTickLabelSpacing,xTickLabelMaxLength}`,
+  histogram: `${LEGEND} ${AXIS} ${LINEAR} options.{bucketCount,bucketSize,bucketOffset,combine}
+    custom.stacking.{mode=none|normal,group}`,
+  "state-timeline": TIMELINE,
+  "status-history": TIMELINE,
+  table: `${LEFTOVERS} {fontSize,pageSize,scroll,showHeader} options.{sortBy,frameIndex,cellHeight,showHeader}
+    options.{enablePagination,footer.reducer,footer.fields,footer.countRows,footer.enablePagination}
+    custom.{align,width,minWidth,hidden,hideFrom,filterable,inspect,wrapText,wrapHeaderText,displayMode}
+    custom.cellOptions.{type=auto|color-text|color-background|gauge|json-view,mode,wrapText,valueDisplayMode,applyToRow}`,
+  heatmap: `{cards,color,dataFormat,heatmap,hideZeroBuckets,highlightCards,legend,tooltip,tooltipDecimals,xAxis}
+    {yBucketBound=auto|upper,yAxis.format,yAxis.show,yAxis.decimals,yAxis.logBase=1} custom.hideFrom ${LINEAR}
+    options.{calculate,cellGap,cellRadius,color,exemplars,legend,tooltip,showValue,filterValues.le=1e-9}
+    options.{rowsFrame.layout=auto|le,yAxis.unit,yAxis.decimals,yAxis.axisPlacement}`,
+  logs: `options.{sortOrder,dedupStrategy=none,enableLogDetails,enableInfiniteScrolling,prettifyLogMessage,showTime}
+    options.{wrapLogMessage,fontSize,showControls,syntaxHighlighting}`,
+  text: `${LEFTOVERS} options.{content,mode,code}`,
+  graph: `{aliasColors,bars,lines=true,linewidth,dashes,dashLength,spaceLength,fill,fillGradient,pointradius,points}
+    {decimals,nullPointMode,percentage,stack,steppedLine,renderer,paceLength,tooltip,x-axis,y-axis,y_formats,xaxis}
+    legend.{show,values,min,max,avg,current,total,alignAsTable,rightSide,sideWidth,sort,sortDesc,hideEmpty,hideZero}
+    yaxes.{format,min,max,logBase,decimals,label,show} thresholds.{value,op,colorMode,fill,line,fillColor,lineColor,yaxis}
+    seriesOverrides.{alias,color,yaxis,transform=negative-Y,stack=false,legend,fill,fillGradient,linewidth,dashes,zindex}
+    grid.{leftLogBase=1,rightLogBase=1,threshold1Color,threshold2Color} options.{alertThreshold,dataLinks}`,
+  singlestat: `{format,decimals,prefix,postfix,valueName,tableColumn,thresholds,colors,colorValue,colorBackground}
+    {mappingType,mappingTypes,valueMaps,rangeMaps,gauge,sparkline,nullPointMode,colorPrefix,colorPostfix}
+    {valueFontSize,prefixFontSize,postfixFontSize}`,
+  "grafana-piechart-panel":
+    "{format,valueName,pieType,legend,legendType,fontSize,strokeWidth,breakPoint,nullPointMode}",
+};
+
+const DASHBOARD = `{id,uid,title,description,tags,version,revision,iteration,schemaVersion,gnetId,editable,style,preload}
+  {__inputs,__requires,__elements,panels,rows,links,annotations,time,timezone,refresh,liveNow,scrapeInterval}
+  {graphTooltip,sharedCrosshair,cursorSync,hideControls,preferences,fiscalYearStartMonth=0,weekStart=monday}
+  timepicker.{refresh_intervals,time_options,autoRefreshIntervals,quick_ranges,quickRanges,hidden,hideTimepicker}
+  timepicker.{collapse,enable,notice,now,status,type,fiscalYearStartMonth=0,weekStart=monday} templating.{list,enable}`;
+
+const VARIABLE = `{name,type,label,description,hide,datasource,query,definition,regex,sort,multi,includeAll,allValue}
+  {current,options,auto,auto_count,auto_min,filters,refresh,skipUrlSync,allowCustomValue,queryValue,placeholder}
+  {allFormat,multiFormat,tags,tagsQuery,tagValuesQuery,useTags,regexApplyTo=value,valuesFormat=csv}`;
+
+const ROW = `{id,type,title,gridPos,datasource,targets,panels,collapsed,collapse,hideHeader,fillScreen,showTitle,titleSize}
+  {repeat,repeatIteration,repeatRowId,scopedVars,span,height,editable}`;
+
+/** The allowed values by path. An empty list allows every value. */
+export type AllowList = ReadonlyMap<string, readonly string[]>;
+
+function parseAllowList(text: string): AllowList {
+  const entries = text.split(/\s+/).flatMap((entry) => {
+    const [prefix = "", names = ""] = entry.split(/[{}]/);
+    return names.split(",").map((name) => `${prefix}${name}`.replace(/^custom\./, "field.custom."));
+  });
+  return new Map(
+    entries.map((entry) => {
+      const [path = "", values] = entry.split("=");
+      return [path, values?.split("|") ?? []];
+    }),
+  );
+}
+
+export const PANEL_OPTIONS: ReadonlyMap<string | undefined, AllowList> = new Map(
+  Object.entries(PANEL_TYPES).map(([type, options]) => [type, parseAllowList(`${PANEL} ${options}`)]),
+);
+export const DASHBOARD_OPTIONS = parseAllowList(DASHBOARD);
+export const VARIABLE_OPTIONS = parseAllowList(VARIABLE);
+export const ROW_OPTIONS = parseAllowList(ROW);
