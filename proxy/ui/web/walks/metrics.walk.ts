@@ -1,11 +1,10 @@
 // Walks through the metrics screen: exploring without typing, comparing, zooming, sharing and exporting.
 
 import assert from "node:assert/strict";
-import { readFile } from "node:fs/promises";
 import { after, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import { DAY_MS } from "../src/lib/time";
-import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
+import { assertAccessible, closeBrowser, readDownload, settle, walk } from "./support/browser";
 import { poll, startServer } from "./support/server";
 import { sendSamples } from "./support/telemetry";
 
@@ -119,8 +118,8 @@ test("job: export CSV, use the keyboard", () =>
     await graph(page).waitFor();
 
     await tabTo("Download CSV");
-    const [download] = await Promise.all([page.waitForEvent("download"), page.keyboard.press("Enter")]);
-    const lines = (await readFile(await download.path(), "utf8")).trim().split("\n");
+    const csv = await readDownload(page, () => page.keyboard.press("Enter"));
+    const lines = csv.trim().split("\n");
     assert.equal(lines[0], '"Time (UTC)","queue=""inbound""","queue=""outbound"""');
     assert.match(lines.at(-1) ?? "", /^"\d{4}-\d\d-\d\d [\d:]{8}",51200,512$/);
 

@@ -127,7 +127,7 @@ function TimeRangeForm(props: {
         <TextField label="From" value={from} onChange={setFrom} validate={validate} />
         <TextField label="To" value={to} onChange={setTo} validate={validateEnd} />
         <p className="secondary">
-          Accepts now-90m, now-1d/d, 2026-05-01 10:00, RFC 3339 and Unix timestamps.
+          Accepts 2026-05-01 10:00, now-90m, now-1d/d, RFC 3339 and Unix timestamps.
         </p>
         <Button type="submit" variant="primary">
           Apply

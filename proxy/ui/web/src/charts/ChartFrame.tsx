@@ -24,7 +24,7 @@ interface ChartFrameProps extends ChartFrameOptions {
 }
 
 export function ChartFrame(props: ChartFrameProps): ReactElement {
-  const { label, height = 160, hasMenu = true, canCompare, getSeries, children } = props;
+  const { label, height = 160, hasMenu = true, earlierQuery, getSeries, children } = props;
   const [isFullScreen, setIsFullScreen] = useState(false);
   const [fullScreenRef, fullScreenSize] = useElementSize();
   const timeZone = useTimeZone();
@@ -38,7 +38,7 @@ export function ChartFrame(props: ChartFrameProps): ReactElement {
       icon: Download,
       run: () => downloadCsv(label, toSeriesTable(getSeries(), timeZone)),
     },
-    ...(canCompare ? comparisons : []),
+    ...(earlierQuery ? comparisons : []),
   ];
   return (
     <div className="chart-frame" style={{ height }}>

@@ -34,7 +34,7 @@ export interface HeatmapSelection extends TimeRange {
   upper: number;
 }
 
-export interface HeatmapProps extends Omit<ChartFrameOptions, "canCompare"> {
+export interface HeatmapProps extends Omit<ChartFrameOptions, "earlierQuery"> {
   /** The rows in ascending order. All have the same height. Memoize them. */
   rows: readonly HeatmapRow[];
   range: TimeRange;

@@ -11,6 +11,7 @@ import { ChartFrame, type ChartView } from "./ChartFrame";
 import { ChartLegend } from "./ChartLegend";
 import { positionStyle } from "./ChartTooltip";
 import type { ChartSeries, TimeChartProps } from "./chartTypes";
+import { ComparisonStatus } from "./comparison";
 import { columnRange, columnTime, type GridCell, rankColumn } from "./grid";
 import { Plot } from "./Plot";
 import { LineHighlight, SeriesValues } from "./SeriesCursor";
@@ -66,7 +67,7 @@ function useDrawing(props: TimeChartProps & ChartView, series: readonly ChartSer
 
 function SeriesPlot(props: TimeChartProps & ChartView): ReactElement {
   const { label, kind, height, formatValue = formatNumber, rightAxis, threshold, dots, legend } = props;
-  const { onPointAction, onRangeSelect = setTimeRange, closeFullScreen } = props;
+  const { onPointAction, onRangeSelect = setTimeRange, earlierQuery, closeFullScreen } = props;
   const [isolatedName, toggleIsolated] = useIsolatedName(props);
   const series = useMemo(() => {
     const visible = props.series.filter(({ hiddenFrom }) => !hiddenFrom?.plot);
@@ -75,8 +76,8 @@ function SeriesPlot(props: TimeChartProps & ChartView): ReactElement {
   }, [isolatedName, props.series]);
   const drawing = useDrawing(props, series);
   const { axis, grid } = drawing;
-  const hasComparison = series.some(({ currentName }) => currentName !== undefined);
-  const hasLegend = props.hasLegend ?? (props.canCompare && hasComparison);
+  const hasComparison = props.series.some(({ currentName }) => currentName !== undefined);
+  const hasLegend = props.hasLegend ?? (earlierQuery && hasComparison);
 
   function act({ column, row }: GridCell): void {
     const target = series[row];
@@ -119,6 +120,7 @@ function SeriesPlot(props: TimeChartProps & ChartView): ReactElement {
           </div>
         )}
         {dots && <ChartDots dots={dots} drawing={drawing} />}
+        {earlierQuery && <ComparisonStatus query={earlierQuery} hasData={hasComparison} />}
       </Plot>
       {hasLegend && (
         <ChartLegend

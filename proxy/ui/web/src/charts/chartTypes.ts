@@ -1,6 +1,7 @@
 // The data and options that charts accept.
 
 import type { SeriesPoint } from "../api/series";
+import type { ApiQuery } from "../api/useApi";
 import type { ColorToken } from "../lib/colors";
 import type { ValueFormatter } from "../lib/format";
 import type { TimeRange } from "../lib/time";
@@ -51,8 +52,11 @@ export interface ChartFrameOptions {
   height?: number;
   /** Pass false if the surrounding panel offers full screen and CSV export itself. */
   hasMenu?: boolean;
-  /** Offers the earlier periods in the menu. The caller adds their series; see `comparison.tsx`. */
-  canCompare?: boolean;
+  /**
+   * The request for the earlier period, if the caller supports comparisons and adds that period's series with
+   * `withEarlierSeries`. The chart then offers the periods in its menu, and explains a missing one.
+   */
+  earlierQuery?: ApiQuery<unknown>;
 }
 
 /** A labeled vertical line, such as a change or the onset of an incident. */

@@ -1,9 +1,11 @@
 // Compares charts with the same period a day or a week earlier. One URL parameter applies to all charts of a screen.
 
 import { History } from "lucide-react";
-import type { ReactElement } from "react";
+import type { ReactElement, ReactNode } from "react";
+import type { ApiQuery } from "../api/useApi";
 import { Select } from "../components/inputs";
 import type { MenuAction } from "../components/Overlay";
+import { seriesColor } from "../lib/colors";
 import { DAY_MS, type TimeRange } from "../lib/time";
 import { setParams, useParam } from "../state/url";
 import type { ChartSeries } from "./chartTypes";
@@ -43,6 +45,49 @@ export function toEarlierSeries<T extends ChartSeries>(series: T, { name, offset
     isDashed: true,
     fillOpacity: 0,
   };
+}
+
+/** Appends the series of an earlier period, in the colors of the current series with the same names. */
+export function withEarlierSeries<T extends ChartSeries>(
+  current: T[],
+  earlier: T[],
+  comparison: Comparison | undefined,
+): T[] {
+  if (!comparison) return current;
+
+  const colors = new Map(current.map(({ name, color }) => [name, color]));
+  const shifted = earlier
+    .filter(({ points }) => points.length > 0)
+    .map((line, index) => {
+      const color = colors.get(line.name) ?? seriesColor(current.length + index);
+      return toEarlierSeries({ ...line, color }, comparison);
+    });
+  return [...current, ...shifted];
+}
+
+export function describeMissingPeriod({ name }: Comparison): string {
+  return `No data for the same period ${name}.`;
+}
+
+/** A note in the plot area if the earlier period is loading, missing or incomplete. */
+export function ComparisonStatus({
+  query,
+  hasData,
+}: {
+  query: ApiQuery<unknown>;
+  hasData: boolean;
+}): ReactNode {
+  const comparison = useComparison();
+  const problem = query.error?.message ?? query.response?.warnings[0];
+  if (!comparison || (hasData && !problem)) return null;
+
+  const absence = query.isLoading ? "Loading…" : describeMissingPeriod(comparison);
+  const text = problem ? `Comparison with ${comparison.name}: ${problem}` : absence;
+  return (
+    <span className="chart-note truncate" title={text} aria-busy={query.isLoading}>
+      {text}
+    </span>
+  );
 }
 
 export function ComparisonSelect(): ReactElement {

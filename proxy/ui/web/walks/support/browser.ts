@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
+import { readFile } from "node:fs/promises";
 import { delimiter, join } from "node:path";
 import axe from "axe-core";
 import { type Browser, type BrowserContextOptions, chromium, type Page } from "playwright-core";
@@ -94,6 +95,12 @@ export async function settle(page: Page): Promise<void> {
     return true;
   };
   await poll("the page to finish loading", () => page.evaluate(isIdle));
+}
+
+/** Returns the text of the file that `start` downloads. */
+export async function readDownload(page: Page, start: () => Promise<void>): Promise<string> {
+  const [download] = await Promise.all([page.waitForEvent("download"), start()]);
+  return readFile(await download.path(), "utf8");
 }
 
 /** Fails if axe finds a serious or critical accessibility violation on the page. */

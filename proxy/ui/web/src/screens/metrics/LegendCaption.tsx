@@ -1,7 +1,7 @@
 // The line above a legend. It states the labels that the legend omits, and offers the series that are not shown.
 
 import type { ReactElement, ReactNode } from "react";
-import { useComparison } from "../../charts/comparison";
+import { describeMissingPeriod, useComparison } from "../../charts/comparison";
 import { Button } from "../../components/Button";
 import { Select } from "../../components/inputs";
 import { formatCount } from "../../lib/format";
@@ -47,7 +47,7 @@ export function LegendCaption(props: LegendCaptionProps): ReactElement {
   const series = data.results.find(({ isTruncated }) => isTruncated) ?? data.results[0];
   const comparison = useComparison();
   const lacksEarlierData = comparison && !data.rows.some(({ offsetMs }) => offsetMs);
-  const hint = lacksEarlierData ? `No data for the same period ${comparison.name}.` : overlays.hint;
+  const hint = lacksEarlierData ? describeMissingPeriod(comparison) : overlays.hint;
   const isLoading = overlays.queries.some((query) => query.isLoading);
   const nextLimit = SERIES_LIMITS.find((limit) => Number(limit) > series.source.limit);
   return (
