@@ -236,7 +236,8 @@ test("editing preserves unknown fields, detects a conflict, and can be undone", 
   const steps = async (page: Page): Promise<void> => {
     await press(page, "Edit");
     await press(page, "Edit Queue");
-    await page.getByRole("dialog").getByLabel("Unit").fill("decbytes");
+    await page.getByRole("button", { name: "Unit:" }).click();
+    await press(page, "Bytes (kB, MB) Common");
     await press(page, "Apply");
     await page.getByRole("dialog").waitFor({ state: "detached" });
     await drag(page, page.locator(".react-resizable-handle").first(), 0, 76);
@@ -301,7 +302,8 @@ test("a new dashboard gets a variable and a panel with a threshold", () =>
     await press(page, "Add panel");
     await dialog.getByRole("textbox", { name: "Title" }).fill("Backlog");
     await dialog.getByRole("textbox", { name: "Query A" }).fill(QUEUE.expr);
-    await dialog.getByLabel("Unit").fill("bytes");
+    await press(page, "Unit: Number");
+    await press(page, "Bytes (KiB, MiB) Common");
     await press(page, "Add threshold");
     await dialog.getByRole("textbox", { name: "Threshold 1" }).fill("4096");
     await press(page, "Apply");

@@ -1,6 +1,6 @@
 // One panel of a dashboard. It sends its queries only while it is visible.
 
-import { Ellipsis, Info, Search } from "lucide-react";
+import { Info } from "lucide-react";
 import {
   Component,
   type ReactElement,
@@ -10,15 +10,12 @@ import {
   useMemo,
   useState,
 } from "react";
-import { LANGUAGE_SCREENS } from "../../api/series";
 import { IconButton } from "../../components/Button";
-import { ActionMenu } from "../../components/Overlay";
 import { Panel, QueryResult } from "../../components/Panel";
 import { Notice } from "../../components/status";
 import { capitalize, clip } from "../../lib/format";
 import { useElementSize } from "../../lib/useElementSize";
 import { useTimeZone } from "../../state/timeRange";
-import { openHref, screenHref } from "../../state/url";
 import { PanelLinks } from "./DashboardLinks";
 import { type PanelData, usePanelData } from "./data/load";
 import { selectMarkers } from "./data/markers";
@@ -29,7 +26,7 @@ import { interpolate, type Variables } from "./model/interpolate";
 import { upgradePanel } from "./model/legacy";
 import { resolveLinks } from "./model/links";
 import { type PanelJson, requireFeature, UnsupportedError, withoutNulls } from "./model/schema";
-import type { PanelQuery } from "./model/targets";
+import { PanelMenu } from "./panels/PanelMenu";
 import { planPanel, VIEWS } from "./panels/registry";
 import { TextView } from "./panels/TextView";
 import type { DashboardContext } from "./useDashboardContext";
@@ -94,7 +91,11 @@ export function DashboardPanel({ id, json, variables, context, actions }: Dashbo
   const menu = (
     <span className="dashboard-panel-menu">
       {description && <IconButton isSmall icon={Info} label={description} />}
-      {queries.length > 0 && <QueryMenu queries={queries} />}
+      {queries.length > 0 && !(panel instanceof Error) && (
+        <PanelMenu {...{ title, panel, variables, queries }} data={query.response?.data}>
+          <DashboardPanel {...{ id, json, variables, context }} actions={false} />
+        </PanelMenu>
+      )}
     </span>
   );
 
@@ -128,17 +129,6 @@ export function DashboardPanel({ id, json, variables, context, actions }: Dashbo
         </Panel>
       </div>
     </div>
-  );
-}
-
-function QueryMenu({ queries }: { queries: PanelQuery[] }): ReactElement {
-  const actions = queries.map(({ refId, language, text }) => ({
-    label: `Explore query ${refId}`,
-    icon: Search,
-    run: () => openHref(screenHref(LANGUAGE_SCREENS[language], { q: text })),
-  }));
-  return (
-    <ActionMenu trigger={<IconButton isSmall icon={Ellipsis} label="Panel options" />} actions={actions} />
   );
 }
 
@@ -179,7 +169,10 @@ function PanelContent(
   return (
     <div ref={ref} className="dashboard-view">
       {size.width > 0 && (
-        <View {...{ id, title, panel, frames, records, queries, range, stepMs, size, timeZone, markers }} />
+        <View
+          {...{ id, title, panel, frames, records, queries, range, stepMs, size, timeZone, markers }}
+          variables={variables}
+        />
       )}
     </div>
   );

@@ -3,6 +3,7 @@
 import { ChevronDown, ChevronRight, Download, History, LayoutGrid, Pencil } from "lucide-react";
 import { type ReactElement, type ReactNode, useEffect, useMemo, useState } from "react";
 import { useApiOnce } from "../../api/useApi";
+import { ComparisonSelect } from "../../charts/comparison";
 import { Button } from "../../components/Button";
 import { QueryResult } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
@@ -88,6 +89,7 @@ function DashboardView(props: DashboardViewProps): ReactElement {
     <>
       {meta.provisioned && <Badge>Provisioned, read-only</Badge>}
       <span className="fill" />
+      <ComparisonSelect />
       <Button icon={Download} onPress={exportJson}>
         Export
       </Button>

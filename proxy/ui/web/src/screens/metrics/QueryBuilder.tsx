@@ -13,6 +13,7 @@ import { findSelectors, groupBy } from "../../query/promql";
 import { findFilterValues, findMatchers, replaceMatchers, setLabelFilter } from "../../query/promqlFilters";
 import { useTimeRange } from "../../state/timeRange";
 import { useLimitedApi } from "./useSeries";
+import "./metrics.css";
 
 const MAX_LOADED_CHOICES = 10_000;
 const MAX_LISTED_CHOICES = 100;
@@ -125,7 +126,9 @@ interface ChoiceListProps extends Pick<ApiRequest, "path"> {
 
 function ChoiceList({ noun, path, query, omitted = [], selected, onSelect }: ChoiceListProps): ReactNode {
   const [search, setSearch] = useState("");
-  const selector = findSelectors(query).find(({ text }) => text !== "{}")?.text;
+  // A matcher with a dashboard variable would select no series.
+  const literal = replaceMatchers(query, ({ value }) => value.includes("$"));
+  const selector = findSelectors(literal).find(({ text }) => text !== "{}")?.text;
   const params = { "match[]": selector, ...secondsParams(useTimeRange()), limit: MAX_LOADED_CHOICES };
   const loaded = useLimitedApi<string[]>({ path, params });
 

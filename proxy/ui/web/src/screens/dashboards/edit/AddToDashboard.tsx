@@ -16,7 +16,7 @@ import {
 import { toClassic } from "../model/classic";
 import { appendPanel, flattenPanels, withPanels } from "../model/layout";
 import { type ApiReader, SaveDialog } from "../SaveDialog";
-import { toOptions } from "./EditDialog";
+import { panelTypeName } from "./EditDialog";
 import { queryText, suitableTypes, toPanel } from "./fromRequest";
 import { OtherRequests } from "./otherRequests";
 
@@ -64,7 +64,12 @@ export default function AddToDashboard({ request, onClose, ...props }: AddToDash
       <pre className="code-block">{[request, ...others].map(queryText).join("\n")}</pre>
       <TextField label="Panel title" autoFocus value={title} onChange={setTitle} />
       <div className="row wrap">
-        <Select label="Panel type" options={toOptions(types)} value={type} onChange={setType} />
+        <Select
+          label="Panel type"
+          options={types.map((value) => ({ value, label: panelTypeName(value) }))}
+          value={type}
+          onChange={setType}
+        />
         <Select label="Dashboard" options={options} value={uid} onChange={setUid} />
       </div>
       {!uid && <TextField label="Dashboard title" isRequired value={newTitle} onChange={setNewTitle} />}

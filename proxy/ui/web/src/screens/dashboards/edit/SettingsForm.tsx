@@ -4,7 +4,7 @@ import { Plus, Trash2 } from "lucide-react";
 import { type ReactElement, useState } from "react";
 import { Button, IconButton, Toggle } from "../../../components/Button";
 import { Select, TextField } from "../../../components/inputs";
-import { parseDuration } from "../../../lib/time";
+import { parseDuration, parseTime } from "../../../lib/time";
 import type { DashboardJson, VariableJson } from "../model/schema";
 import { variableQuery } from "../model/variables";
 import { EditDialog, toOptions } from "./EditDialog";
@@ -15,6 +15,11 @@ interface SettingsFormProps {
   dashboard: DashboardJson;
   onApply(dashboard: DashboardJson): void;
   onClose(): void;
+}
+
+function validateTime(text: string): string | null {
+  const isValid = text === "" || parseTime(text, Date.now(), "UTC") !== undefined;
+  return isValid ? null : "Enter a time such as now-6h or now-1d/d.";
 }
 
 export function SettingsForm({ dashboard, onApply, onClose }: SettingsFormProps): ReactElement {
@@ -31,7 +36,15 @@ export function SettingsForm({ dashboard, onApply, onClose }: SettingsFormProps)
           label="Start of the time range"
           placeholder="now-1h"
           value={draft.time?.from ?? ""}
+          validate={validateTime}
           onChange={(from) => update({ time: { to: "now", ...draft.time, from } })}
+        />
+        <TextField
+          label="End of the time range"
+          placeholder="now"
+          value={draft.time?.to ?? ""}
+          validate={validateTime}
+          onChange={(to) => update({ time: { ...draft.time, to } })}
         />
         <TextField
           label="Scrape interval"

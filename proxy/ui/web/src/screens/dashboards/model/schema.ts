@@ -82,6 +82,8 @@ export interface FieldConfig {
     fillOpacity?: number;
     lineStyle?: { fill?: string };
     stacking?: { mode?: string; group?: string | boolean };
+    axisPlacement?: string;
+    scaleDistribution?: { type?: string; log?: number };
     transform?: string;
     spanNulls?: boolean | number;
     axisSoftMin?: number;
@@ -111,7 +113,14 @@ export interface Transformation {
 
 export interface PanelOptions {
   reduceOptions?: { calcs?: string[]; fields?: string; values?: boolean; limit?: number };
-  legend?: { showLegend?: boolean; displayMode?: string; placement?: string; calcs?: string[] };
+  legend?: {
+    showLegend?: boolean;
+    displayMode?: string;
+    placement?: string;
+    calcs?: string[];
+    sortBy?: string;
+    sortDesc?: boolean;
+  };
   textMode?: string;
   colorMode?: string;
   graphMode?: string;

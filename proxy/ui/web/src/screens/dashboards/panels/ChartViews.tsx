@@ -1,135 +1,78 @@
-// The time series panel with its legend, and the heatmap panel.
+// The time series panel and the heatmap panel.
 
 import { type ReactElement, useMemo, useState } from "react";
 import { parseSampleValue } from "../../../api/series";
+import type { ApiQuery } from "../../../api/useApi";
+import { type Comparison, earlierRange, useComparison, withEarlierSeries } from "../../../charts/comparison";
 import { Heatmap, type HeatmapRow } from "../../../charts/Heatmap";
 import { TimeChart } from "../../../charts/TimeChart";
-import { Notice, Swatch } from "../../../components/status";
-import { formatCount, NO_VALUE } from "../../../lib/format";
+import { Notice } from "../../../components/status";
 import { setTimeRange } from "../../../state/timeRange";
-import { setParams, useParam } from "../../../state/url";
+import type { Frame } from "../data/frames";
+import { type PanelData, usePanelData } from "../data/load";
+import { prepareFrames } from "../data/overrides";
 import { getReducer } from "../data/reducers";
 import { dashboardFormatter } from "../data/units";
-import { fillGaps, type PanelSeries, toCharts, toPanelSeries } from "./chartSeries";
+import { type PanelSeries, toChart, toDrawnSeries, toLegendOptions, toPanelSeries } from "./chartSeries";
 import { type Spike, SpikeLinks } from "./SpikeLinks";
 import { NoData } from "./ValueViews";
 import type { ViewProps } from "./viewProps";
 
-const LEGEND_ROW_HEIGHT = 18;
-const MAX_LEGEND_ROWS = 200;
 /** A narrower panel has its legend below the chart, even if the dashboard places it on the right. */
 const MIN_SIDE_LEGEND_WIDTH = 700;
 const CALCULATED_BUCKETS = 12;
 
+/** Loads the panel's queries for the earlier period, if the user has selected one. */
+function useEarlierFrames(
+  { panel, queries, variables }: ViewProps,
+  comparison: Comparison | undefined,
+): [Frame[], ApiQuery<PanelData>] {
+  const shifted = comparison
+    ? queries.map((query) => ({ ...query, range: earlierRange(query.range, comparison) }))
+    : [];
+  const query = usePanelData(shifted);
+  const loaded = query.response?.data.frames;
+  const frames = useMemo(
+    () => (loaded?.length ? prepareFrames(loaded, panel, variables) : []),
+    [loaded, panel, variables],
+  );
+  return [frames, query];
+}
+
 export function SeriesView(props: ViewProps): ReactElement {
   const { id, title, panel, frames, queries, range, stepMs, size, timeZone, markers } = props;
   const [spike, setSpike] = useState<Spike>();
-  const isolatedName = useParam(`series-${id}`);
-  const all = useMemo(() => toPanelSeries(frames, timeZone), [frames, timeZone]);
-  const charts = useMemo(() => {
-    const isolated = all.filter(({ name }) => name === isolatedName);
-    const shown = isolated.length > 0 ? isolated : all;
-    const isFilled = panel.nullPointMode === "null as zero";
-    return toCharts(isFilled ? shown.map((line) => fillGaps(line, stepMs)) : shown, timeZone);
-  }, [all, isolatedName, panel, stepMs, timeZone]);
-  if (all.length === 0) return <NoData panel={panel} />;
+  const comparison = useComparison();
+  const [earlierFrames, earlierQuery] = useEarlierFrames(props, comparison);
 
-  const { showLegend = true, displayMode, placement, calcs = [] } = panel.options?.legend ?? {};
-  const listed = all.filter(({ field }) => !field.config?.custom?.hideFrom?.legend);
-  const hasLegend = showLegend && displayMode !== "hidden";
+  const chart = useMemo(() => {
+    const current = toDrawnSeries(frames, panel, stepMs, timeZone);
+    const earlier = toDrawnSeries(earlierFrames, panel, stepMs, timeZone);
+    return toChart(withEarlierSeries(current, earlier, comparison), timeZone);
+  }, [frames, earlierFrames, comparison, panel, stepMs, timeZone]);
+  const legend = useMemo(() => toLegendOptions(panel), [panel]);
+  if (chart.series.length === 0) return <NoData panel={panel} />;
+
+  const { showLegend = true, displayMode, placement } = panel.options?.legend ?? {};
   const isBeside = placement === "right" && size.width >= MIN_SIDE_LEGEND_WIDTH;
-  const textWidth = listed.reduce((sum, { name }) => sum + 7 * name.length + 32, 0);
-  const lines = calcs.length > 0 ? listed.length + 1 : Math.ceil(textWidth / size.width);
-  const legendHeight = hasLegend && !isBeside ? Math.min(lines * LEGEND_ROW_HEIGHT, 0.35 * size.height) : 0;
-  const height = Math.floor((size.height - legendHeight) / charts.length);
-  const isolate = (name: string): void =>
-    setParams({ [`series-${id}`]: name === isolatedName ? undefined : name });
-
-  return (
-    <div className={`dashboard-series ${isBeside ? "beside" : ""}`}>
-      <div className="fill">
-        {charts.map((chart) => (
-          <TimeChart
-            key={chart.series[0]?.key}
-            label={title || "Chart"}
-            {...{ ...chart, range, stepMs, height, markers }}
-            onPointAction={(index, timeMs) =>
-              setSpike({ startMs: timeMs, endMs: timeMs, labels: chart.series[index]?.field.labels })
-            }
-            onRangeSelect={(selected) => {
-              setSpike(selected);
-              setTimeRange(selected);
-            }}
-          />
-        ))}
-      </div>
-      {hasLegend && (
-        <div className="dashboard-legend" style={isBeside ? undefined : { height: legendHeight }}>
-          <Legend series={listed} {...{ calcs, isolatedName, isolate }} />
-        </div>
-      )}
-      {spike && <SpikeLinks spike={spike} queries={queries} onClose={() => setSpike(undefined)} />}
-    </div>
-  );
-}
-
-function Legend(props: {
-  series: PanelSeries[];
-  calcs: string[];
-  isolatedName: string;
-  isolate(name: string): void;
-}): ReactElement {
-  const { series, calcs, isolatedName, isolate } = props;
-  const shown = series.slice(0, MAX_LEGEND_ROWS);
-  const omitted = series.length > shown.length && (
-    <span>{formatCount(series.length - shown.length)} more series</span>
-  );
-  const renderName = ({ key, name, color }: PanelSeries): ReactElement => (
-    <button
-      key={key}
-      type="button"
-      title={name}
-      aria-pressed={name === isolatedName}
-      onClick={() => isolate(name)}
-    >
-      <Swatch color={color} />
-      <span className="truncate">{name}</span>
-    </button>
-  );
-  if (calcs.length === 0)
-    return (
-      <>
-        {shown.map(renderName)}
-        {omitted}
-      </>
-    );
-
-  const reducers = [...new Set(calcs)].map(getReducer);
   return (
     <>
-      <table>
-        <thead>
-          <tr>
-            <th>Name</th>
-            {reducers.map(({ label }) => (
-              <th key={label}>{label.replace(" *", "")}</th>
-            ))}
-          </tr>
-        </thead>
-        <tbody>
-          {shown.map((line) => (
-            <tr key={line.key}>
-              <td>{renderName(line)}</td>
-              {reducers.map(({ label, reduce }) => {
-                const value = reduce(line.field.values);
-                const format = /count/i.test(label) ? formatCount : line.format;
-                return <td key={label}>{value === null ? NO_VALUE : format(Number(value))}</td>;
-              })}
-            </tr>
-          ))}
-        </tbody>
-      </table>
-      {omitted}
+      <TimeChart
+        label={title || "Chart"}
+        {...{ ...chart, range, stepMs, markers, earlierQuery }}
+        height={size.height}
+        hasMenu={false}
+        hasLegend={showLegend && displayMode !== "hidden"}
+        legend={{ ...legend, isBeside, isolationParam: `series-${id}` }}
+        onPointAction={(index, timeMs) =>
+          setSpike({ startMs: timeMs, endMs: timeMs, labels: chart.series[index]?.field.labels })
+        }
+        onRangeSelect={(selected) => {
+          setSpike(selected);
+          setTimeRange(selected);
+        }}
+      />
+      {spike && <SpikeLinks spike={spike} queries={queries} onClose={() => setSpike(undefined)} />}
     </>
   );
 }
@@ -215,6 +158,7 @@ export function HeatmapView({
         label={title || "Heatmap"}
         {...{ rows, range, stepMs, formatValue, markers }}
         height={size.height}
+        hasMenu={false}
         scaleLabel={calculate ? undefined : "Value"}
         onSelect={select}
       />

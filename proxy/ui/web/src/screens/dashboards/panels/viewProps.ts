@@ -5,6 +5,7 @@ import type { ChartMarker } from "../../../charts/chartTypes";
 import type { TimeRange } from "../../../lib/time";
 import type { ElementSize } from "../../../lib/useElementSize";
 import type { Frame } from "../data/frames";
+import type { Variables } from "../model/interpolate";
 import type { PanelJson } from "../model/schema";
 import type { PanelQuery } from "../model/targets";
 
@@ -13,6 +14,7 @@ export interface ViewProps {
   id: string;
   title: string;
   panel: PanelJson;
+  variables: Variables;
   /** The result after transformations and overrides. */
   frames: Frame[];
   records: LogRecord[];
