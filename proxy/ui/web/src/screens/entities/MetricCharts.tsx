@@ -5,6 +5,7 @@ import { type ReactElement, type ReactNode, useMemo } from "react";
 import type { EntityMetric } from "../../api/generated";
 import { type MatrixData, rangeQueryRequest } from "../../api/series";
 import { useApi } from "../../api/useApi";
+import { earlierRange, useComparison, withEarlierSeries } from "../../charts/comparison";
 import { TimeChart } from "../../charts/TimeChart";
 import { EntityMetricValue, metricFormatter } from "../../components/EntityMetricValue";
 import { Link } from "../../components/Link";
@@ -40,9 +41,19 @@ function MetricChart({ metric }: { metric: ChartedMetric }): ReactElement {
   const stepMs = chooseStepMs(range, CHART_POINTS);
   const query = useApi<MatrixData>(rangeQueryRequest("promql", metric.query, range, stepMs));
   const data = query.response?.data;
-  const series = useMemo(() => toChartSeries(data, title), [data, title]);
-  const latest = series.flatMap(({ points }) => points.at(-1)?.[1] ?? []);
+  const current = useMemo(() => toChartSeries(data, title), [data, title]);
+  const latest = current.flatMap(({ points }) => points.at(-1)?.[1] ?? []);
   const value = metric.value ?? Math.max(...latest);
+
+  const comparison = useComparison();
+  const earlierQuery = useApi<MatrixData>(
+    comparison && rangeQueryRequest("promql", metric.query, earlierRange(range, comparison), stepMs),
+  );
+  const earlierData = earlierQuery.response?.data;
+  const series = useMemo(
+    () => withEarlierSeries(current, toChartSeries(earlierData, title), comparison),
+    [current, earlierData, title, comparison],
+  );
 
   // PromQL's notes concern the author of a query, and this one comes from the definitions.
   const response = query.response && { ...query.response, infos: [] };
@@ -71,6 +82,7 @@ function MetricChart({ metric }: { metric: ChartedMetric }): ReactElement {
             series={series}
             range={range}
             stepMs={stepMs}
+            earlierQuery={earlierQuery}
             height={CHART_HEIGHT}
             formatValue={metricFormatter(metric)}
             bounds={metric.unit === "ratio" && metric.role === "usage" ? FULL_RANGE : undefined}

@@ -4,7 +4,8 @@ import { type ReactElement, useMemo } from "react";
 import type { MapNode, ServiceId } from "../../api/generated";
 import { serviceLabels } from "../../api/serviceId";
 import { useChangeMarkers } from "../../charts/changeMarkers";
-import type { ChartMarker } from "../../charts/chartTypes";
+import type { ChartMarker, ChartSeries } from "../../charts/chartTypes";
+import { earlierRange, useComparison, withEarlierSeries } from "../../charts/comparison";
 import { TimeChart } from "../../charts/TimeChart";
 import { QueryPanel } from "../../components/Panel";
 import { formatOptional } from "../../lib/format";
@@ -23,6 +24,12 @@ export function TrafficCharts({ service, condition }: { service: MapNode; condit
   const stepMs = chooseStepMs(range, CHART_POINTS);
   const traffic = useTraffic(condition, [SERVICE_NAME], stepMs);
   const markers = useChangeMarkers(range, service);
+
+  const comparison = useComparison();
+  const earlier = useTraffic(comparison && condition, [SERVICE_NAME], stepMs, {
+    range: comparison && earlierRange(range, comparison),
+  });
+
   return (
     <div className="columns">
       {MEASURES.map((measure) => (
@@ -33,7 +40,7 @@ export function TrafficCharts({ service, condition }: { service: MapNode; condit
           query={measure === LATENCY ? traffic.p95 : traffic.rate}
           skeletonHeight={160}
         >
-          {() => <MeasureChart {...{ service, measure, traffic, stepMs, markers }} />}
+          {() => <MeasureChart {...{ service, measure, traffic, earlier, stepMs, markers }} />}
         </QueryPanel>
       ))}
     </div>
@@ -44,20 +51,34 @@ interface MeasureChartProps {
   service: ServiceId;
   measure: Measure;
   traffic: TrafficResult;
+  earlier: TrafficResult;
   stepMs: number;
   markers: readonly ChartMarker[];
 }
 
-function MeasureChart({ service, measure, traffic, stepMs, markers }: MeasureChartProps): ReactElement {
+function toSeries(byService: TrafficResult["byService"], { title, color, series }: Measure): ChartSeries[] {
+  return [...byService.values()].map((all) => ({ name: title, color, points: all[series] }));
+}
+
+function MeasureChart({
+  service,
+  measure,
+  traffic,
+  earlier,
+  stepMs,
+  markers,
+}: MeasureChartProps): ReactElement {
+  const comparison = useComparison();
   const series = useMemo(
     () =>
-      [...traffic.byService.values()].map((all) => ({
-        name: measure.title,
-        color: measure.color,
-        points: all[measure.series],
-      })),
-    [traffic.byService, measure],
+      withEarlierSeries(
+        toSeries(traffic.byService, measure),
+        toSeries(earlier.byService, measure),
+        comparison,
+      ),
+    [traffic.byService, earlier.byService, measure, comparison],
   );
+
   return (
     <TimeChart
       label={measure.title}
@@ -66,6 +87,7 @@ function MeasureChart({ service, measure, traffic, stepMs, markers }: MeasureCha
       stepMs={stepMs}
       formatValue={measure.format}
       markers={markers}
+      earlierQuery={measure === LATENCY ? earlier.p95 : earlier.rate}
       onPointAction={(_, timeMs) => openRelated({ series: serviceLabels(service), timeMs })}
     />
   );
