@@ -183,6 +183,7 @@ test("job: import a dashboard with bars, states, links and unknown options", asy
       options: { bucketSize: 2e6, combine: true },
     },
     { libraryPanel: { uid: "shared" } },
+    { type: "timeseries", title: "Lines", targets: [all] },
   ].map((json, index) => ({ ...json, gridPos: { x: (index % 3) * 8, y: index, w: 8, h: 7 } }));
   const model = { type: "table", title: "Shared", targets: [table], fieldConfig: { defaults: { links } } };
   const spec = {
@@ -192,6 +193,11 @@ test("job: import a dashboard with bars, states, links and unknown options", asy
       { title: "Unsafe", url: "javascript:alert(1)" },
       { title: "Related", type: "dashboards", tags: ["shop"] },
     ],
+    annotations: {
+      list: [
+        { name: "Mail", enable: true, expr: "queue_bytes > 4096", titleFormat: "Full: {{service_name}}" },
+      ],
+    },
     __elements: { shared: { uid: "shared", model } },
     panels,
   };
@@ -206,6 +212,7 @@ test("job: import a dashboard with bars, states, links and unknown options", asy
     await panel(page, "Spread")
       .locator("title", { hasText: "2000000 to 4000000, Count: 1" })
       .waitFor({ state: "attached" });
+    await panel(page, "Lines").getByText("Full: mail").waitFor();
     assert.match(page.url(), /uid=variety/);
     await assertAccessible(page);
 

@@ -85,7 +85,7 @@ export function DashboardPanel({ id, json, variables, context, actions }: Dashbo
   const flags = (
     <span className="dashboard-panel-flags">
       <PanelLinks links={resolveLinks(json.links, variables)} />
-      {Array.isArray(ignored) && <IgnoredOptions isCompact names={ignored} />}
+      {Array.isArray(ignored) && !(plan instanceof Error) && <IgnoredOptions isCompact names={ignored} />}
     </span>
   );
   const menu = (

@@ -10,6 +10,8 @@ import { Screen } from "../../components/Screen";
 import { Badge, EmptyState, Notice } from "../../components/status";
 import { downloadFile } from "../../lib/browser";
 import { lazyComponent } from "../../lib/lazyComponent";
+import { isTimeZone } from "../../lib/time";
+import { LOCAL_TIME_ZONE } from "../../state/timeRange";
 import { setParams, useParam, useParamList } from "../../state/url";
 import { dashboardRequest, type StoredDashboard, useCanEditDashboards } from "./api";
 import { DashboardPanel } from "./DashboardPanel";
@@ -55,17 +57,20 @@ function LoadedDashboard({ uid, version }: { uid: string; version: string }): Re
   return <DashboardView {...{ uid, version, dashboard, original }} meta={stored.meta} />;
 }
 
-/** Selects the dashboard's time range once, unless the URL has one. Returns whether that has happened. */
+/** Selects the dashboard's time range and zone once, unless the URL has a range. Returns whether that has happened. */
 function useSavedRange(dashboard: DashboardJson | undefined): boolean {
   const [isApplied, setIsApplied] = useState(false);
   const hasOwnRange = useParam("from") !== "";
+  const ownZone = useParam("tz");
   useEffect(() => {
     if (!dashboard || isApplied) return;
     const { from = "", to = "now" } = dashboard.time ?? {};
+    const savedZone = String(dashboard.timezone).replace(/^utc$/, "UTC");
+    const tz = ownZone || (isTimeZone(savedZone) && savedZone !== LOCAL_TIME_ZONE ? savedZone : undefined);
     // The time picker reports a range that is invalid.
-    if (!hasOwnRange && from) setParams({ from, to: to === "now" ? undefined : to }, { replace: true });
+    if (!hasOwnRange && from) setParams({ from, to: to === "now" ? undefined : to, tz }, { replace: true });
     setIsApplied(true);
-  }, [dashboard, isApplied, hasOwnRange]);
+  }, [dashboard, isApplied, hasOwnRange, ownZone]);
   return isApplied;
 }
 

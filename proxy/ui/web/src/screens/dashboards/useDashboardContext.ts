@@ -2,7 +2,7 @@
 
 import { useMemo } from "react";
 import { useSearch } from "wouter/use-browser-location";
-import { type ApiRequest, fetchApi } from "../../api/client";
+import { type ApiRequest, type ApiResponse, fetchApi } from "../../api/client";
 import { useIncidents } from "../../api/incidents";
 import { secondsParams, type VectorData } from "../../api/series";
 import { useApi } from "../../api/useApi";
@@ -11,6 +11,7 @@ import type { ChartMarker } from "../../charts/chartTypes";
 import { parseDuration, type TimeRange } from "../../lib/time";
 import { useRefreshTimeMs, useTimeRange, useTimeZone } from "../../state/timeRange";
 import { useParam } from "../../state/url";
+import { loadAnnotations } from "./data/annotations";
 import type { Variables } from "./model/interpolate";
 import { toSections } from "./model/layout";
 import type { DashboardJson } from "./model/schema";
@@ -83,6 +84,13 @@ function useMarkers(range: TimeRange): ChartMarker[] {
   return useMemo(() => [...changes, ...JSON.parse(json)], [changes, json]);
 }
 
+function useAnnotations(context: QueryContext | undefined): ApiResponse<ChartMarker[]> | undefined {
+  const list = (context?.dashboard.annotations?.list ?? []).filter(({ enable, expr }) => enable && expr);
+  const selections = [...(context?.variables.values() ?? [])].map(({ selected }) => selected);
+  const key = list.length > 0 ? { path: "annotations", json: [list, selections, context?.range] } : undefined;
+  return useApi(key, (_, options) => loadAnnotations(list, context as QueryContext, options)).response;
+}
+
 /** Returns undefined until the first values are known. */
 export function useDashboardContext(dashboard: DashboardJson): DashboardContext | undefined {
   const range = useTimeRange();
@@ -108,6 +116,10 @@ export function useDashboardContext(dashboard: DashboardJson): DashboardContext 
     return { data: await resolveVariables({ dashboard, range, search, fetch }), warnings, durationMs: 0 };
   });
 
+  const annotations = useAnnotations(
+    response && scrapeMs ? { dashboard, range, scrapeMs, variables: response.data } : undefined,
+  );
+
   return useMemo(() => {
     if (!response || !scrapeMs) return undefined;
     return {
@@ -115,10 +127,10 @@ export function useDashboardContext(dashboard: DashboardJson): DashboardContext 
       range,
       now: range.isRelative ? { timeMs: nowMs, timeZone } : undefined,
       scrapeMs,
-      markers,
+      markers: [...markers, ...(annotations?.data ?? [])],
       isLoading,
       variables: response.data,
-      warnings: response.warnings,
+      warnings: [...response.warnings, ...(annotations?.warnings ?? [])],
     };
-  }, [dashboard, range, nowMs, timeZone, scrapeMs, markers, isLoading, response]);
+  }, [dashboard, range, nowMs, timeZone, scrapeMs, markers, isLoading, response, annotations]);
 }

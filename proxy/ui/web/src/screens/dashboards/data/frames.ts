@@ -87,11 +87,14 @@ export function labelFields(rows: readonly Labels[]): Field[] {
   );
 }
 
+/** Replaces each `{{name}}` with the value of that label. */
+export function formatTemplate(template: string, labels: Labels): string {
+  return template.replace(/\{\{\s*(.+?)\s*\}\}/g, (_, label) => lookup(labels, label) ?? "");
+}
+
 function seriesName(labels: Labels, { legend, text }: PanelQuery): string {
   const isAuto = legend === "__auto";
-  const name = isAuto
-    ? ""
-    : legend.replace(/\{\{\s*(.+?)\s*\}\}/g, (_, label) => lookup(labels, label) ?? "");
+  const name = isAuto ? "" : formatTemplate(legend, labels);
   const values = Object.values(labels);
   if (name) return name;
   if (values.length === 0) return text;

@@ -98,7 +98,7 @@ test("the variables, annotations and time settings of schema v2 are converted", 
       kind("AnnotationQuery", {
         name: "Restarts",
         enable: true,
-        query: kind("DataQuery", { expr: "up" }, "graphite"),
+        query: kind("DataQuery", { target: "up" }, "graphite"),
       }),
     ],
     timeSettings: { from: "now-2d", to: "now", timezone: "utc", nowDelay: "1m" },
@@ -111,7 +111,7 @@ test("the variables, annotations and time settings of schema v2 are converted", 
   assert.deepEqual([dashboard.time?.from, dashboard.timezone], ["now-2d", "utc"]);
   assert.deepEqual(ignoredDashboardOptions(dashboard, NO_VARIABLES), [
     'timepicker.nowDelay: "1m"',
-    'annotation query "Restarts"',
+    'annotation "Restarts", which is not a PromQL or LogQL query',
   ]);
 });
 

@@ -4,6 +4,7 @@ import { clip } from "../../../lib/format";
 import type { Variables } from "./interpolate";
 import {
   type AllowList,
+  ANNOTATION_OPTIONS,
   DASHBOARD_OPTIONS,
   PANEL_OPTIONS,
   ROW_OPTIONS,
@@ -88,7 +89,11 @@ export function ignoredDashboardOptions(dashboard: DashboardJson, variables: Var
     ...toSections(dashboard).flatMap(({ row }) =>
       row ? findIn(`row "${row.title}"`, row, ROW_OPTIONS) : [],
     ),
-    ...annotations.map(({ name }) => `annotation query "${name}"`),
+    ...annotations.flatMap((json) =>
+      json.expr
+        ? findIn(`annotation "${json.name}"`, json, ANNOTATION_OPTIONS)
+        : `annotation "${json.name}", which is not a PromQL or LogQL query`,
+    ),
     ...findBrokenLinks(dashboard.links, variables),
   ];
   return [...new Set(names)];

@@ -25,7 +25,7 @@ const PANEL = `{id,type,title,description,gridPos,datasource,pluginVersion,trans
   targets.{format=time_series|table|heatmap,queryType=range|instant|traceql|randomWalk,direction=backward,maxLines}
   targets.{metricsQueryType=range,editorMode,exemplar,key,metric,includeNullMetadata,fullMetaSearch,useBackend}
   targets.{disableTextWrap,legendLink,calculatedInterval,datasourceErrors,errors,prometheusLink,limit,tableType}
-  targets.{alias,dsType,groupBy,measurement,policy,resultFormat,select,tags,target,orderByTime}
+  targets.{alias,dsType,groupBy,measurement,policy,resultFormat,select,tags,target,orderByTime,filters,logBase}
   field.{displayName,unit,decimals,min,max,fieldMinMax,noValue,mappings,links,color,unitScale=true,nullValueMode=null}
   field.thresholds.{mode,steps.value,steps.color}`;
 
@@ -35,7 +35,7 @@ const PANEL_TYPES: Record<string, string> = {
     custom.{drawStyle,barAlignment,barWidthFactor,lineInterpolation,lineStyle,pointSize,showPoints,spanNulls,stacking}
     custom.{scaleDistribution.type=linear|log,scaleDistribution.log,thresholdsStyle,transform=negative-Y}`,
   stat: `${LEFTOVERS} ${REDUCED} options.{colorMode,graphMode,justifyMode,textMode,wideLayout,percentChangeColorMode}`,
-  gauge: `${LEFTOVERS} ${REDUCED} ${SIZING} options.{showThresholdLabels,showThresholdMarkers}`,
+  gauge: `${LEFTOVERS} ${REDUCED} ${SIZING} options.{showThresholdLabels,showThresholdMarkers,graphMode}`,
   bargauge: `${LEFTOVERS} ${REDUCED} ${SIZING} ${LEGEND} options.{displayMode,namePlacement,showUnfilled,valueMode}`,
   piechart: `${LEFTOVERS} ${REDUCED} ${LEGEND} options.{pieType,displayLabels,sort,legend.values} custom.hideFrom`,
   barchart: `${LEGEND} ${AXIS} ${LINEAR} options.{orientation,xField,stacking,showValue,text,barRadius,barWidth}
@@ -78,6 +78,9 @@ const VARIABLE = `{name,type,label,description,hide,datasource,query,definition,
   {current,options,auto,auto_count,auto_min,filters,refresh,skipUrlSync,allowCustomValue,queryValue,placeholder}
   {allFormat,multiFormat,tags,tagsQuery,tagValuesQuery,useTags,regexApplyTo=value,valuesFormat=csv}`;
 
+const ANNOTATION = `{name,enable,hide,datasource,expr,step,titleFormat,textFormat,useValueForTime,iconColor,tagKeys}
+  {type,limit,showIn,tags,target,refId,placement}`;
+
 const ROW = `{id,type,title,gridPos,datasource,targets,panels,collapsed,collapse,hideHeader,fillScreen,showTitle,titleSize}
   {repeat,repeatIteration,repeatRowId,scopedVars,span,height,editable}`;
 
@@ -102,4 +105,5 @@ export const PANEL_OPTIONS: ReadonlyMap<string | undefined, AllowList> = new Map
 );
 export const DASHBOARD_OPTIONS = parseAllowList(DASHBOARD);
 export const VARIABLE_OPTIONS = parseAllowList(VARIABLE);
+export const ANNOTATION_OPTIONS = parseAllowList(ANNOTATION);
 export const ROW_OPTIONS = parseAllowList(ROW);

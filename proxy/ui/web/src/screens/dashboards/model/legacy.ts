@@ -1,5 +1,6 @@
 // Converts the `graph`, `singlestat` and old `table` panels to their successors. Unknown fields stay.
 
+import { toNumber, toOverride, toReducer, upgradeGraph } from "./legacyGraph";
 import {
   type FieldConfig,
   type FieldOverride,
@@ -10,8 +11,6 @@ import {
   type ValueMapping,
 } from "./schema";
 
-const REDUCER_NAMES = { avg: "mean", current: "lastNotNull", total: "sum", first: "firstNotNull" };
-const LEGEND_VALUES = ["min", "max", "avg", "current", "total"];
 const TABLE_TRANSFORMS = { timeseries_to_columns: "joinByField", table: "merge" };
 
 interface LegacyMapping {
@@ -32,12 +31,6 @@ interface LegacyStyle {
   rangeMaps?: LegacyMapping[];
 }
 
-interface LegacyAxis {
-  format?: string;
-  min?: string | number | null;
-  max?: string | number | null;
-}
-
 interface LegacyFieldOptions {
   calcs?: string[];
   defaults?: FieldConfig;
@@ -48,16 +41,6 @@ interface LegacyFieldOptions {
 
 interface LegacyPanel extends PanelJson, LegacyStyle {
   options?: PanelOptions & { fieldOptions?: LegacyFieldOptions };
-  yaxes?: LegacyAxis[];
-  y_formats?: string[];
-  aliasColors?: Record<string, string>;
-  seriesOverrides?: { alias?: string; color?: string; yaxis?: number; transform?: string; stack?: boolean }[];
-  legend?: Record<string, boolean>;
-  xaxis?: { mode?: string };
-  stack?: boolean;
-  percentage?: boolean;
-  bars?: boolean;
-  fill?: number;
   format?: string;
   prefix?: string;
   postfix?: string;
@@ -74,23 +57,6 @@ interface LegacyPanel extends PanelJson, LegacyStyle {
   mode?: string;
   dataFormat?: string;
   yAxis?: { format?: string };
-}
-
-function toReducer(name: string): string {
-  return lookup(REDUCER_NAMES, name) ?? name;
-}
-
-function toNumber(value: string | number | null | undefined): number | undefined {
-  const number = Number.parseFloat(String(value));
-  return Number.isNaN(number) ? undefined : number;
-}
-
-function toOverride(pattern = "", properties: Record<string, unknown>): FieldOverride {
-  const defined = Object.entries(properties).filter(([, value]) => value !== undefined);
-  return {
-    matcher: { id: /^\/.*\/\w*$/.test(pattern) ? "byRegexp" : "byName", options: pattern },
-    properties: defined.map(([id, value]) => ({ id, value })),
-  };
 }
 
 function toMapping({ type, value, from, to, text }: LegacyMapping): ValueMapping {
@@ -114,51 +80,6 @@ function toStyleConfig(style: LegacyStyle): FieldConfig {
   );
   const mappings = style.mappingType === 2 ? style.rangeMaps : style.valueMaps;
   return { decimals: style.decimals, thresholds: { steps }, mappings: mappings?.map(toMapping) };
-}
-
-function upgradeGraph(panel: LegacyPanel): PanelJson {
-  const { legend = {}, xaxis } = panel;
-  if (xaxis?.mode && xaxis.mode !== "time") return { ...panel, type: `graph in ${xaxis.mode} mode` };
-
-  const axes: LegacyAxis[] = panel.yaxes ?? panel.y_formats?.map((format) => ({ format })) ?? [];
-  const [left, right] = axes.map(({ format, min, max }) => ({
-    unit: format,
-    min: toNumber(min),
-    max: toNumber(max),
-  }));
-  const stackMode = panel.percentage ? "percent" : "normal";
-  const custom = {
-    drawStyle: panel.bars ? "bars" : "line",
-    fillOpacity: (panel.fill ?? 1) * 10,
-    stacking: { mode: panel.stack ? stackMode : "none" },
-  };
-
-  const fixed = (color?: string): unknown => color && { mode: "fixed", fixedColor: color };
-  const colors = Object.entries(panel.aliasColors ?? {});
-  const overrides = [
-    ...colors.map(([name, color]) => toOverride(name, { color: fixed(color) })),
-    ...(panel.seriesOverrides ?? []).map((series) =>
-      toOverride(series.alias, {
-        ...(series.yaxis === 2 && right),
-        color: fixed(series.color),
-        "custom.transform": series.transform,
-        "custom.stacking": series.stack === false ? { mode: "none" } : undefined,
-      }),
-    ),
-    ...(panel.fieldConfig?.overrides ?? []),
-  ];
-
-  const calcs = LEGEND_VALUES.filter((name) => legend.values && legend[name]).map(toReducer);
-  const placement = legend.rightSide ? "right" : "bottom";
-  return {
-    ...panel,
-    type: "timeseries",
-    fieldConfig: {
-      defaults: { ...panel.fieldConfig?.defaults, ...left, decimals: panel.decimals, custom },
-      overrides,
-    },
-    options: { ...panel.options, legend: { showLegend: legend.show, placement, calcs } },
-  };
 }
 
 function upgradeSinglestat(panel: LegacyPanel): PanelJson {
@@ -233,7 +154,7 @@ export function upgradePanel(json: PanelJson): PanelJson {
   const panel: LegacyPanel = json;
   const { type, options } = panel;
   if (options?.fieldOptions) return upgradeFieldOptions(json, options.fieldOptions);
-  if (type === "graph") return upgradeGraph(panel);
+  if (type === "graph") return upgradeGraph(json);
   if (type === "singlestat") return upgradeSinglestat(panel);
   // Grafana 6 saved empty options with every panel.
   const hasOptions = Object.keys(options ?? {}).length > 0;

@@ -234,3 +234,12 @@ test("a panel's relative time applies only to a relative range", () => {
     endMs: now.timeMs,
   });
 });
+
+test("a graph keeps its axes and the order of its legend", () => {
+  const yaxes = [{ format: "s", logBase: 2 }, { format: "bytes" }];
+  const seriesOverrides = [{ alias: "size", yaxis: 2 }];
+  const graph = { type: "graph", yaxes, seriesOverrides, legend: { sort: "avg", sortDesc: true } };
+  const json = JSON.stringify(upgradePanel(graph));
+  for (const part of ['{"type":"log","log":2}', '"custom.axisPlacement","value":"right"', '"sortBy":"Mean"'])
+    assert(json.includes(part), part);
+});

@@ -199,6 +199,11 @@ export interface AnnotationJson {
   builtIn?: number | boolean;
   datasource?: DataSourceRef;
   expr?: string;
+  step?: string | number;
+  titleFormat?: string;
+  textFormat?: string;
+  useValueForTime?: boolean;
+  iconColor?: string;
 }
 
 export interface LibraryElement {
