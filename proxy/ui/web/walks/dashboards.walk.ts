@@ -183,7 +183,7 @@ test("job: import a dashboard with bars, states, links and unknown options", asy
       options: { bucketSize: 2e6, combine: true },
     },
     { libraryPanel: { uid: "shared" } },
-    { type: "timeseries", title: "Lines", targets: [all] },
+    { type: "timeseries", title: "Lines", targets: [all], fieldConfig: { defaults: { links } } },
   ].map((json, index) => ({ ...json, gridPos: { x: (index % 3) * 8, y: index, w: 8, h: 7 } }));
   const model = { type: "table", title: "Shared", targets: [table], fieldConfig: { defaults: { links } } };
   const spec = {
@@ -226,6 +226,10 @@ test("job: import a dashboard with bars, states, links and unknown options", asy
     await press(page, "Related");
     await page.getByRole("link", { name: "Shop details" }).waitFor();
     await page.keyboard.press("Escape");
+
+    await panel(page, "Lines").getByRole("application").click();
+    await panel(page, "Lines").getByRole("link", { name: "Details" }).waitFor();
+    await press(page, "Clear the selection");
 
     await panel(page, "Bars").locator("text", { hasText: "3 MiB" }).last().click();
     assert.match(

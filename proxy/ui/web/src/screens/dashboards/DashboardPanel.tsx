@@ -63,6 +63,14 @@ function attempt<T>(compute: () => T): T | Error {
   }
 }
 
+function describeTimeOverride(json: PanelJson, { variables, now }: DashboardContext): string {
+  if (json.hideTimeOverride) return "";
+  const from = now ? interpolate(json.timeFrom, variables) : "";
+  const shift = interpolate(json.timeShift, variables);
+  const period = from.includes("/") ? `Since ${from}` : `Last ${from.replace(/^now-/, "")}`;
+  return [from && period, shift && `${shift} earlier`].filter(Boolean).join(", ");
+}
+
 export function DashboardPanel({ id, json, variables, context, actions }: DashboardPanelProps): ReactElement {
   const [visibilityRef, isVisible] = useIsVisible();
   const [sizeRef, size] = useElementSize();
@@ -74,29 +82,23 @@ export function DashboardPanel({ id, json, variables, context, actions }: Dashbo
   const query = usePanelData(isVisible && width > 0 ? queries : []);
 
   const title = interpolate(json.title, variables);
-  const note = [
-    json.timeFrom &&
-      context.now &&
-      `Last ${String(json.timeFrom).replace(/^now-/, "")}`.replace("Last now", "Since now"),
-    json.timeShift && `${json.timeShift} earlier`,
-  ];
   const description = clip(interpolate(json.description, variables), MAX_DESCRIPTION_LENGTH);
   const ignored = useMemo(() => attempt(() => ignoredPanelOptions(json, variables)), [json, variables]);
-  const flags = (
-    <span className="dashboard-panel-flags">
-      <PanelLinks links={resolveLinks(json.links, variables)} />
-      {Array.isArray(ignored) && !(plan instanceof Error) && <IgnoredOptions isCompact names={ignored} />}
-    </span>
-  );
   const menu = (
-    <span className="dashboard-panel-menu">
-      {description && <IconButton isSmall icon={Info} label={description} />}
-      {queries.length > 0 && !(panel instanceof Error) && (
-        <PanelMenu {...{ title, panel, variables, queries }} data={query.response?.data}>
-          <DashboardPanel {...{ id, json, variables, context }} actions={false} />
-        </PanelMenu>
-      )}
-    </span>
+    <>
+      <span className="dashboard-panel-flags">
+        <PanelLinks links={resolveLinks(json.links, variables)} />
+        {Array.isArray(ignored) && !(plan instanceof Error) && <IgnoredOptions isCompact names={ignored} />}
+      </span>
+      <span className="dashboard-panel-menu">
+        {description && <IconButton isSmall icon={Info} label={description} />}
+        {queries.length > 0 && !(panel instanceof Error) && (
+          <PanelMenu {...{ title, panel, variables, queries }} data={query.response?.data}>
+            <DashboardPanel {...{ id, json, variables, context }} actions={false} />
+          </PanelMenu>
+        )}
+      </span>
+    </>
   );
 
   function renderContent(): ReactNode {
@@ -115,15 +117,8 @@ export function DashboardPanel({ id, json, variables, context, actions }: Dashbo
       <div ref={sizeRef} className={title || actions ? "" : "untitled"}>
         <Panel
           title={title}
-          note={json.hideTimeOverride ? undefined : interpolate(note.filter(Boolean).join(", "), variables)}
-          actions={
-            actions ?? (
-              <>
-                {flags}
-                {menu}
-              </>
-            )
-          }
+          note={describeTimeOverride(json, { ...context, variables })}
+          actions={actions ?? menu}
         >
           <PanelBoundary resetKeys={[json, query.response]}>{renderContent()}</PanelBoundary>
         </Panel>

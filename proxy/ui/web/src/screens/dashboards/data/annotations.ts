@@ -43,7 +43,7 @@ async function loadAnnotation(
       );
       const times = useValueForTime
         ? new Set(active.map(([, value]) => value))
-        : starts.map(([timeMs]) => timeMs);
+        : starts.map(([timeMs]) => Math.max(timeMs, context.range.startMs));
       return [...times].map((timeMs) => toMarker(timeMs, field.labels));
     }),
   );

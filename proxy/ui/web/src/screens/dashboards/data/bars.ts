@@ -3,6 +3,7 @@
 import { buildHistogram, getHistogramFields, type HistogramFields } from "@grafana/data";
 import { type ColorToken, seriesColor } from "../../../lib/colors";
 import { formatNumber, formatPercent, type ValueFormatter } from "../../../lib/format";
+import { formatDateTime } from "../../../lib/time";
 import type { ResolvedLink } from "../model/links";
 import { type PanelJson, UnsupportedError } from "../model/schema";
 import { toDataFrame } from "./dataFrames";
@@ -25,7 +26,7 @@ export interface Bar {
 
 export interface BarGroup {
   name: string;
-  /** The text on the axis, if it is shorter than the name. */
+  /** The short form of a time or a bucket, for the axis. */
   label?: string;
   bars: Bar[];
 }
@@ -67,7 +68,9 @@ export function toCategoryBars(frames: Frame[], { options = {} }: PanelJson, tim
     const rowGroups = category.values.map((cell) => {
       occurrences.set(cell, (occurrences.get(cell) ?? 0) + 1);
       const key = `${occurrences.get(cell)} ${cell}`;
-      const group = groups.get(key) ?? { cell, name: displayCategory(cell).text, bars: [] };
+      const label =
+        category.type === "time" ? formatDateTime(Number(cell), timeZone).slice(5, 16) : undefined;
+      const group = groups.get(key) ?? { cell, name: displayCategory(cell).text, label, bars: [] };
       groups.set(key, group);
       return group;
     });

@@ -119,7 +119,13 @@ test("equal states merge, except across a gap", () => {
     series({ disk: "a" }, 1, 1, 0, null, 0),
   );
   const range = { startMs: 0, endMs: 9000 };
-  const rows = toStateRows(frames, { range, maxDurationMs: 1000, mergeBy: "text", timeZone: "UTC" });
+  const rows = toStateRows(frames, {
+    range,
+    maxDurationMs: 1000,
+    minDurationMs: 0,
+    mergesEqual: true,
+    timeZone: "UTC",
+  });
 
   assert.deepEqual(
     rows[0]?.states.map(({ text, startMs, endMs }) => `${text} ${startMs}-${endMs}`),

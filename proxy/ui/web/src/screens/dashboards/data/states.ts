@@ -14,6 +14,8 @@ export interface State extends TimeRange {
   cell: Cell;
   text: string;
   color: ColorToken;
+  /** Whether the state has absorbed samples with another text. */
+  isMixed?: boolean;
 }
 
 export interface StateRow {
@@ -25,14 +27,15 @@ export interface StateOptions {
   range: TimeRange;
   /** The longest time for which a sample is valid. */
   maxDurationMs: number;
-  /** Adjacent states that are equal in this property become one. */
-  mergeBy?: "text" | "color";
+  /** A shorter state absorbs the next one of the same color, because it would be too narrow to see. */
+  minDurationMs: number;
+  mergesEqual: boolean;
   timeZone: string;
 }
 
 export function toStateRows(
   frames: Frame[],
-  { range, maxDurationMs, mergeBy, timeZone }: StateOptions,
+  { range, minDurationMs, maxDurationMs, mergesEqual, timeZone }: StateOptions,
 ): StateRow[] {
   const palette = new Map<string, ColorToken>();
 
@@ -51,12 +54,16 @@ export function toStateRows(
 
       const { text, color = palette.get(text) ?? seriesColor(palette.size) } = display(cell);
       palette.set(text, color);
-      const state = { startMs, endMs, row, cell, text, color };
+
       const last = states.at(-1);
-      if (mergeBy && last?.endMs === startMs && last.color === color && last[mergeBy] === state[mergeBy]) {
-        last.endMs = endMs;
-        if (last.text !== text) last.text = `${last.text.replace(/, …$/, "")}, …`;
-      } else states.push(state);
+      const isMergeable =
+        last && ((mergesEqual && last.text === text) || last.endMs - last.startMs < minDurationMs);
+      if (!isMergeable || last.endMs !== startMs || last.color !== color) {
+        states.push({ startMs, endMs, row, cell, text, color });
+        continue;
+      }
+      last.endMs = endMs;
+      last.isMixed ||= last.text !== text;
     }
     return states;
   }

@@ -43,7 +43,7 @@ export function PanelForm({ json, context, onApply, onClose }: PanelFormProps): 
   const repeatField = (
     <TextField
       label="Repeat for variable"
-      suggestions={[...context.variables.keys()]}
+      suggestions={context.dashboard.templating?.list?.map(({ name }) => name) ?? []}
       value={panel.repeat ?? ""}
       onChange={(repeat) => update({ repeat })}
     />

@@ -138,7 +138,7 @@ test("every option outside the allow list of the panel type is named, unless it 
   const fieldConfig = {
     overrides: [{ matcher: {}, properties: [{ id: "custom.transform", value: "negative-Y" }] }],
   };
-  check({ fieldConfig }, ['custom.transform: "negative-Y"']);
+  check({ fieldConfig, type: "barchart" }, ['custom.transform: "negative-Y"']);
   check({ fieldConfig, type: "timeseries" }, []);
 });
 

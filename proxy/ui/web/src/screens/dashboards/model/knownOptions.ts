@@ -11,12 +11,19 @@ const AXIS = `custom.{axisBorderShow,axisColorMode,axisGridShow,axisLabel,axisWi
   custom.{fillOpacity,gradientMode,lineWidth,hideFrom}`;
 const LINEAR = "custom.scaleDistribution.{type=linear,log} custom.thresholdsStyle.mode=off";
 const TIMELINE = `${LEGEND} options.{showValue,rowHeight,colWidth,alignValue,mergeValues,perPage}
-  custom.{fillOpacity,lineWidth,hideFrom,spanNulls,axisPlacement,axisWidth}`;
+  custom.{fillOpacity,lineWidth,hideFrom,spanNulls,axisPlacement,axisWidth,thresholdsStyle}`;
 
-/** The options of old panels that Grafana keeps when it changes their type, and does not use afterwards. */
+const SINGLESTAT = `{format,decimals,prefix,postfix,valueName,tableColumn,thresholds,colors,colorValue,colorBackground}
+  {mappingType,mappingTypes,valueMaps,rangeMaps,gauge,sparkline,nullPointMode,colorPrefix,colorPostfix}
+  {valueFontSize,prefixFontSize,postfixFontSize}`;
+
+/** The options that remain when the type of a panel changes, and that Grafana does not use afterwards either. */
 const LEFTOVERS = `{aliasColors,bars,dashLength,dashes,fill,fillGradient,legend,lines,linewidth,nullPointMode,percentage}
   {pointradius,points,renderer,seriesOverrides,spaceLength,stack,steppedLine,thresholds,tooltip,xaxis,yaxes,yaxis}
-  {styles,transform,columns,content,mode}`;
+  {grid,paceLength,x-axis,y-axis,y_formats,styles,transform,columns,content,mode} ${SINGLESTAT}
+  options.{alertThreshold,dataLinks,reduceOptions.calcs}`;
+/** Stats and gauges have no custom field options. */
+const SINGLE_VALUE = `${LEFTOVERS} ${REDUCED} ${LEGEND} field.custom`;
 
 const PANEL = `{id,type,title,description,gridPos,datasource,pluginVersion,transparent,links,libraryPanel,scopedVars,key}
   {interval,maxDataPoints,timeFrom,timeShift,hideTimeOverride,cacheTimeout,queryCachingTTL,transformations}
@@ -27,17 +34,17 @@ const PANEL = `{id,type,title,description,gridPos,datasource,pluginVersion,trans
   targets.{disableTextWrap,legendLink,calculatedInterval,datasourceErrors,errors,prometheusLink,limit,tableType}
   targets.{alias,dsType,groupBy,measurement,policy,resultFormat,select,tags,target,orderByTime,filters,logBase}
   field.{displayName,unit,decimals,min,max,fieldMinMax,noValue,mappings,links,color,unitScale=true,nullValueMode=null}
-  field.thresholds.{mode,steps.value,steps.color}`;
+  field.{prefix,postfix,thresholds.mode,thresholds.steps.value,thresholds.steps.color}`;
 
 /** The options by panel type. `field` stands for the field defaults and overrides, and `custom` for `field.custom`. */
 const PANEL_TYPES: Record<string, string> = {
   timeseries: `${LEFTOVERS} ${LEGEND} ${AXIS} options.legend.{calcs,sortBy,sortDesc}
     custom.{drawStyle,barAlignment,barWidthFactor,lineInterpolation,lineStyle,pointSize,showPoints,spanNulls,stacking}
     custom.{scaleDistribution.type=linear|log,scaleDistribution.log,thresholdsStyle,transform=negative-Y}`,
-  stat: `${LEFTOVERS} ${REDUCED} options.{colorMode,graphMode,justifyMode,textMode,wideLayout,percentChangeColorMode}`,
-  gauge: `${LEFTOVERS} ${REDUCED} ${SIZING} options.{showThresholdLabels,showThresholdMarkers,graphMode}`,
-  bargauge: `${LEFTOVERS} ${REDUCED} ${SIZING} ${LEGEND} options.{displayMode,namePlacement,showUnfilled,valueMode}`,
-  piechart: `${LEFTOVERS} ${REDUCED} ${LEGEND} options.{pieType,displayLabels,sort,legend.values} custom.hideFrom`,
+  stat: `${SINGLE_VALUE} options.{colorMode,graphMode,justifyMode,textMode,wideLayout,percentChangeColorMode}`,
+  gauge: `${SINGLE_VALUE} ${SIZING} options.{showThresholdLabels,showThresholdMarkers,graphMode}`,
+  bargauge: `${SINGLE_VALUE} ${SIZING} options.{displayMode,namePlacement,showUnfilled,valueMode}`,
+  piechart: `${SINGLE_VALUE} options.{pieType,displayLabels,sort,legend.values}`,
   barchart: `${LEGEND} ${AXIS} ${LINEAR} options.{orientation,xField,stacking,showValue,text,barRadius,barWidth}
     options.{groupWidth,fullHighlight,xTickLabelRotation,xTickLabelSpacing,xTickLabelMaxLength}`,
   histogram: `${LEGEND} ${AXIS} ${LINEAR} options.{bucketCount,bucketSize,bucketOffset,combine}
@@ -46,7 +53,7 @@ const PANEL_TYPES: Record<string, string> = {
   "status-history": TIMELINE,
   table: `${LEFTOVERS} {fontSize,pageSize,scroll,showHeader} options.{sortBy,frameIndex,cellHeight,showHeader}
     options.{enablePagination,footer.reducer,footer.fields,footer.countRows,footer.enablePagination}
-    custom.{align,width,minWidth,hidden,hideFrom,filterable,inspect,wrapText,wrapHeaderText,displayMode}
+    custom.{align,width,minWidth,hidden,hideFrom,filterable,inspect,wrapText,wrapHeaderText,displayMode,thresholdsStyle}
     custom.cellOptions.{type=auto|color-text|color-background|gauge|json-view,mode,wrapText,valueDisplayMode,applyToRow}`,
   heatmap: `{cards,color,dataFormat,heatmap,hideZeroBuckets,highlightCards,legend,tooltip,tooltipDecimals,xAxis}
     {yBucketBound=auto|upper,yAxis.format,yAxis.show,yAxis.decimals,yAxis.logBase=1} custom.hideFrom ${LINEAR}
@@ -61,9 +68,7 @@ const PANEL_TYPES: Record<string, string> = {
     yaxes.{format,min,max,logBase,decimals,label,show} thresholds.{value,op,colorMode,fill,line,fillColor,lineColor,yaxis}
     seriesOverrides.{alias,color,yaxis,transform=negative-Y,stack=false,legend,fill,fillGradient,linewidth,dashes,zindex}
     grid.{leftLogBase=1,rightLogBase=1,threshold1Color,threshold2Color} options.{alertThreshold,dataLinks}`,
-  singlestat: `{format,decimals,prefix,postfix,valueName,tableColumn,thresholds,colors,colorValue,colorBackground}
-    {mappingType,mappingTypes,valueMaps,rangeMaps,gauge,sparkline,nullPointMode,colorPrefix,colorPostfix}
-    {valueFontSize,prefixFontSize,postfixFontSize}`,
+  singlestat: SINGLESTAT,
   "grafana-piechart-panel":
     "{format,valueName,pieType,legend,legendType,fontSize,strokeWidth,breakPoint,nullPointMode}",
 };

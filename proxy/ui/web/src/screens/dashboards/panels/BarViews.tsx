@@ -5,13 +5,15 @@ import { CHARACTER_WIDTH, valueAxis } from "../../../charts/axes";
 import { cssColor } from "../../../lib/colors";
 import { clip, formatCount } from "../../../lib/format";
 import { type Bar, type BarGroup, type Bars, toCategoryBars, toHistogramBars } from "../data/bars";
-import { ColorKey, hasColorKey, KEY_HEIGHT } from "./ColorKey";
+import { ColorKey, colorKeyHeight } from "./ColorKey";
 import { type SelectedValue, Selection } from "./Selection";
 import { NoData } from "./ValueViews";
 import type { ViewProps } from "./viewProps";
 
 const MAX_BARS = 5000;
 const LINE_HEIGHT = 16;
+const MIN_NAME_WIDTH = 36;
+const TICK_SPACING = { horizontal: 110, vertical: 45 };
 const LABEL_GAP = 6;
 /** The part of a group's width that its bars cover. */
 const GROUP_FILL = 0.8;
@@ -55,11 +57,14 @@ function BarPlot({
   const omitted = bars.groups.length - groups.length;
   const placed = groups.map((group) => placeBars(group, isStacked));
   const labels = groups.map(({ name, label = name }) => label);
-  const hasKey = hasColorKey(panel);
-  const height = size.height - (hasKey ? KEY_HEIGHT : 0) - (omitted > 0 ? LINE_HEIGHT : 0);
+  const keyHeight = colorKeyHeight(panel, series, size.width);
+  const height = size.height - keyHeight - (omitted > 0 ? LINE_HEIGHT : 0);
 
   const ends = [0, ...bounds, ...placed.flat().map(({ to }) => to)];
-  const intervals = Math.max(1, Math.floor(isHorizontal ? size.width / 130 : height / 45));
+  const intervals = Math.max(
+    1,
+    Math.floor(isHorizontal ? size.width / TICK_SPACING.horizontal : height / TICK_SPACING.vertical),
+  );
   const axis = valueAxis(Math.min(...ends), Math.max(...ends), intervals, format);
   const tickWidth = textWidth(axis.ticks.map(({ label }) => label));
 
@@ -75,12 +80,13 @@ function BarPlot({
   const groupAt = (index: number): number => (isHorizontal ? top : left) + index * groupSize;
   const thickness = (GROUP_FILL * groupSize) / (isStacked ? 1 : series.length);
 
-  // Labels that would overlap are skipped.
-  const labelSize = isHorizontal ? LINE_HEIGHT - 4 : Math.min(textWidth(labels), 130);
+  // Names are shortened to fit. Times and numbers cannot be, so those that would overlap are skipped.
+  const maxLabelWidth = groups[0]?.label === undefined ? MIN_NAME_WIDTH : Infinity;
+  const labelSize = isHorizontal ? LINE_HEIGHT - 4 : Math.min(textWidth(labels), maxLabelWidth);
   const labelStride = Math.ceil(labelSize / groupSize);
   const maxLabelLength = Math.floor((isHorizontal ? left : labelStride * groupSize) / CHARACTER_WIDTH);
   const valueSize = isHorizontal ? LINE_HEIGHT - 4 : textWidth(placed.flat().map(({ text }) => text));
-  const hasValues = !isStacked && panel.options?.showValue !== "never" && thickness >= valueSize;
+  const hasValues = !isStacked && panel.options?.showValue !== "never" && thickness / GROUP_FILL >= valueSize;
 
   function renderBar(bar: PlacedBar, index: number): ReactElement {
     const offset =
@@ -132,7 +138,7 @@ function BarPlot({
         {placed.map((group, index) => group.map((bar) => renderBar(bar, index)))}
       </svg>
       {omitted > 0 && <p className="secondary">{formatCount(omitted)} more groups</p>}
-      {hasKey && <ColorKey entries={series} />}
+      <ColorKey entries={series} height={keyHeight} />
       {selection && <Selection {...selection} onClose={() => setSelection(undefined)} />}
     </>
   );

@@ -8,7 +8,7 @@ import { Heatmap, type HeatmapRow } from "../../../charts/Heatmap";
 import { TimeChart } from "../../../charts/TimeChart";
 import { Notice } from "../../../components/status";
 import { setTimeRange } from "../../../state/timeRange";
-import type { Frame } from "../data/frames";
+import { type Frame, timeField } from "../data/frames";
 import { type PanelData, usePanelData } from "../data/load";
 import { prepareFrames } from "../data/overrides";
 import { getReducer } from "../data/reducers";
@@ -53,6 +53,18 @@ export function SeriesView(props: ViewProps): ReactElement {
   const legend = useMemo(() => toLegendOptions(panel), [panel]);
   if (chart.series.length === 0) return <NoData panel={panel} />;
 
+  function selectPoint(index: number, timeMs: number): void {
+    const { field, points = [], formatValue = String } = chart.series[index] ?? {};
+    const value = points.find(([time]) => time === timeMs)?.[1] ?? Number.NaN;
+    const frame = frames.find(({ fields }) => field && fields.includes(field));
+    const links = field?.getLinks?.(
+      value,
+      formatValue(value),
+      frame && timeField(frame)?.values.indexOf(timeMs),
+    );
+    setSpike({ startMs: timeMs, endMs: timeMs, labels: field?.labels, links });
+  }
+
   const { showLegend = true, displayMode, placement } = panel.options?.legend ?? {};
   const isBeside = placement === "right" && size.width >= MIN_SIDE_LEGEND_WIDTH;
   return (
@@ -64,9 +76,7 @@ export function SeriesView(props: ViewProps): ReactElement {
         hasMenu={false}
         hasLegend={showLegend && displayMode !== "hidden"}
         legend={{ ...legend, isBeside, isolationParam: `series-${id}` }}
-        onPointAction={(index, timeMs) =>
-          setSpike({ startMs: timeMs, endMs: timeMs, labels: chart.series[index]?.field.labels })
-        }
+        onPointAction={selectPoint}
         onRangeSelect={(selected) => {
           setSpike(selected);
           setTimeRange(selected);

@@ -10,6 +10,8 @@ import { formatClock, MINUTE_MS, type TimeRange } from "../../../lib/time";
 import { relatedHref } from "../../../related/relatedLink";
 import { rangeParams, useTimeZone } from "../../../state/timeRange";
 import { screenHref } from "../../../state/url";
+import { Anchors } from "../DashboardLinks";
+import type { ResolvedLink } from "../model/links";
 import type { PanelQuery } from "../model/targets";
 
 /** The period before and after a selected point that the links cover. */
@@ -19,6 +21,8 @@ const EXACT_MATCHER = /([a-zA-Z_]\w*)\s*(?:=\s*"([^"\\]+)"|=~\s*"((?:[\w:/-]|\\\
 
 export interface Spike extends TimeRange {
   labels?: Labels;
+  /** The data links of the selected point. */
+  links?: ResolvedLink[];
 }
 
 export function SpikeLinks({
@@ -52,7 +56,7 @@ export function SpikeLinks({
   const service = series.service_name ?? series.service;
 
   return (
-    <nav className="row dashboard-spike" aria-label="Selection">
+    <nav className="row wrap dashboard-spike" aria-label="Selection">
       <span className="secondary">{formatClock(timeMs, timeZone)}</span>
       {Object.keys(series).length > 0 && <Link href={() => relatedHref({ series, timeMs })}>Related</Link>}
       <Link href={screenHref("logs", { ...period, q: service && `{service_name=${quote(service)}}` })}>
@@ -64,6 +68,7 @@ export function SpikeLinks({
         Traces
       </Link>
       <Link href={screenHref("investigate", { ...period, service })}>Causes</Link>
+      <Anchors links={spike.links ?? []} />
       <IconButton isSmall icon={X} label="Clear the selection" onPress={onClose} />
     </nav>
   );

@@ -7,7 +7,7 @@ import { clip, formatCount } from "../../../lib/format";
 import { clamp } from "../../../lib/numbers";
 import { formatDateTime } from "../../../lib/time";
 import { describeColors, type State, type StateRow, toStateRows } from "../data/states";
-import { ColorKey, hasColorKey, KEY_HEIGHT } from "./ColorKey";
+import { ColorKey, colorKeyHeight } from "./ColorKey";
 import { type SelectedValue, Selection } from "./Selection";
 import { NoData } from "./ValueViews";
 import type { ViewProps } from "./viewProps";
@@ -18,8 +18,7 @@ const MAX_KEY_ENTRIES = 12;
 const AXIS_HEIGHT = 16;
 const MIN_ROW_HEIGHT = 16;
 const TICK_SPACING = 90;
-/** Narrower samples of the same color are drawn as one state. */
-const MIN_SAMPLE_WIDTH = 4;
+const MIN_STATE_WIDTH = 5;
 
 export function StateView({
   title,
@@ -35,18 +34,20 @@ export function StateView({
   const { mergeValues = true, showValue } = panel.options ?? {};
   const isHistory = panel.type === "status-history";
   const hasSteps = queries.every(({ language, kind }) => language !== "sql" && kind === "range");
-  const isDense = hasSteps && (size.width * stepMs) / (range.endMs - range.startMs) < MIN_SAMPLE_WIDTH;
+  const minDurationMs = (MIN_STATE_WIDTH * (range.endMs - range.startMs)) / size.width;
+  const maxDurationMs = hasSteps ? stepMs : Infinity;
+  const mergesEqual = mergeValues && !isHistory;
 
-  const all = useMemo(() => {
-    const mergeBy = isDense ? "color" : mergeValues && !isHistory ? "text" : undefined;
-    return toStateRows(frames, { range, maxDurationMs: hasSteps ? stepMs : Infinity, mergeBy, timeZone });
-  }, [frames, range, stepMs, hasSteps, isDense, isHistory, mergeValues, timeZone]);
+  const all = useMemo(
+    () => toStateRows(frames, { range, minDurationMs, maxDurationMs, mergesEqual, timeZone }),
+    [frames, range, minDurationMs, maxDurationMs, mergesEqual, timeZone],
+  );
   const colors = useMemo(() => describeColors(all), [all]);
   if (colors.length === 0) return <NoData panel={panel} />;
 
   const rows = all.slice(0, MAX_ROWS);
-  const hasKey = hasColorKey(panel) && colors.length <= MAX_KEY_ENTRIES;
-  const available = size.height - AXIS_HEIGHT - (hasKey ? KEY_HEIGHT : 0);
+  const keyHeight = colors.length <= MAX_KEY_ENTRIES ? colorKeyHeight(panel, colors, size.width) : 0;
+  const available = size.height - AXIS_HEIGHT - keyHeight;
   const rowHeight = Math.max(MIN_ROW_HEIGHT, Math.floor(available / rows.length));
   const longestName = Math.max(...rows.map(({ field }) => field.name.length));
   const nameLength = clamp(longestName, 1, Math.floor((0.35 * size.width) / CHARACTER_WIDTH));
@@ -57,11 +58,11 @@ export function StateView({
   function renderState({ field }: StateRow, state: State): ReactElement {
     const x = timeAt(state.startMs);
     const fullWidth = timeAt(state.endMs) - x;
-    const width = Math.max(1, isHistory && !isDense ? fullWidth - 2 : fullWidth);
+    const width = Math.max(1, isHistory ? fullWidth - 2 : fullWidth);
     const period = [state.startMs, state.endMs]
       .map((timeMs) => formatDateTime(timeMs, timeZone))
       .join(" to ");
-    const text = `${field.name}: ${state.text}, ${period}`;
+    const text = `${field.name}: ${state.text}${state.isMixed ? " and other values" : ""}, ${period}`;
     const hasText = showValue !== "never" && width > state.text.length * CHARACTER_WIDTH + 8;
     return (
       <g
@@ -120,7 +121,7 @@ export function StateView({
           </text>
         ))}
       </svg>
-      {hasKey && <ColorKey entries={colors} />}
+      <ColorKey entries={colors} height={keyHeight} />
       {selection && <Selection {...selection} onClose={() => setSelection(undefined)} />}
     </>
   );
