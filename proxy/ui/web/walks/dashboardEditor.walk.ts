@@ -53,7 +53,7 @@ test("job: build a dashboard", () =>
     await page.getByRole("textbox", { name: "Title" }).fill("Queues");
     await page.getByRole("textbox", { name: "Query A" }).pressSequentially("queue_b");
     await page.getByRole("option", { name: "queue_bytes" }).click();
-    await page.getByLabel("Series name").fill("{{queue}}");
+    await page.getByLabel("Name in the legend").fill("{{queue}}");
     await press(page, "Unit: Number");
     await press(page, "Bytes (KiB, MiB) Common");
     await choose(page, "Stacking", "Stacked");
@@ -65,7 +65,7 @@ test("job: build a dashboard", () =>
     await page.getByRole("option", { name: "wait_seconds" }).waitFor();
     await page.keyboard.press("Escape");
     await page.keyboard.type("econds");
-    await page.getByLabel("Series name").last().fill("{{queue}}");
+    await page.getByLabel("Name in the legend").last().fill("{{queue}}");
     await page.getByRole("button", { name: "Right axis", exact: true }).last().click();
     await page.getByRole("button", { name: "Right axis unit" }).click();
     await press(page, "Seconds Common");
@@ -173,3 +173,23 @@ test("unsaved edits survive Escape, links, the palette, a tenant change, Back an
     assert.equal(await isUnloadBlocked(), false);
   });
 });
+
+test("all queries of a chart are added to a dashboard, and a discarded form closes", () =>
+  walk(`${server.url}/ui/metrics?q=queue_bytes&q=wait_seconds&overlay2=on`, async (page) => {
+    async function startAdding(): Promise<void> {
+      await press(page, "Request options");
+      await page.getByRole("menuitem", { name: "Add to dashboard" }).click();
+      await page.getByLabel("Dashboard title").fill("Both");
+    }
+
+    await press(page, "Log scale");
+    await startAdding();
+    await page.evaluate(() => history.back());
+    await press(page, "Discard changes");
+    await page.getByLabel("Dashboard title").waitFor({ state: "detached" });
+    assert.doesNotMatch(page.url(), /log_scale/);
+
+    await startAdding();
+    await press(page, "Add");
+    await page.getByRole("button", { name: /^wait_seconds.*\(right axis\)/ }).waitFor();
+  }));

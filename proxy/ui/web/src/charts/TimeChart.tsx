@@ -94,7 +94,7 @@ function SeriesPlot(props: TimeChartProps & ChartView): ReactElement {
   }
 
   return (
-    <div className={`chart ${legend?.isBeside ? "beside" : ""}`} style={{ height }}>
+    <div className={`chart ${hasLegend && legend?.isBeside ? "beside" : ""}`} style={{ height }}>
       <Plot
         label={label}
         drawing={drawing}
@@ -120,7 +120,6 @@ function SeriesPlot(props: TimeChartProps & ChartView): ReactElement {
           </div>
         )}
         {dots && <ChartDots dots={dots} drawing={drawing} />}
-        {earlierQuery && <ComparisonStatus query={earlierQuery} hasData={hasComparison} />}
       </Plot>
       {hasLegend && (
         <ChartLegend
@@ -130,6 +129,7 @@ function SeriesPlot(props: TimeChartProps & ChartView): ReactElement {
           onToggle={toggleIsolated}
         />
       )}
+      {earlierQuery && <ComparisonStatus query={earlierQuery} hasData={hasComparison} />}
     </div>
   );
 }

@@ -1,6 +1,6 @@
 // Compares charts with the same period a day or a week earlier. One URL parameter applies to all charts of a screen.
 
-import { History } from "lucide-react";
+import { CalendarClock } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import type { ApiQuery } from "../api/useApi";
 import { Select } from "../components/inputs";
@@ -69,7 +69,7 @@ export function describeMissingPeriod({ name }: Comparison): string {
   return `No data for the same period ${name}.`;
 }
 
-/** A note in the plot area if the earlier period is loading, missing or incomplete. */
+/** A note below a chart if the earlier period is loading, missing or incomplete. */
 export function ComparisonStatus({
   query,
   hasData,
@@ -95,7 +95,7 @@ export function ComparisonSelect(): ReactElement {
   return (
     <Select
       label="Compare with an earlier period"
-      icon={History}
+      icon={CalendarClock}
       options={OPTIONS}
       value={value}
       onChange={(offset) => setParams({ offset })}
@@ -108,7 +108,7 @@ export function useComparisonActions(): MenuAction[] {
   const current = useComparison()?.value ?? "";
   return OPTIONS.filter(({ value }) => value !== current).map(({ value, label }) => ({
     label,
-    icon: History,
+    icon: CalendarClock,
     run: () => setParams({ offset: value }),
   }));
 }

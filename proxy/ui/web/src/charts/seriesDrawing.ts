@@ -14,6 +14,7 @@ const VALUE_TICK_SPACING = 36;
 const DOT_HEADROOM = 1.25;
 /** More series get lines of 1 px, which a canvas draws much faster. */
 const MAX_THICK_LINES = 30;
+const COMPARED_BAR_OPACITY = 0.5;
 
 export interface SeriesDrawing extends PlotDrawing {
   /** The values of each series. */
@@ -151,6 +152,10 @@ export function drawSeries(props: DrawingProps): SeriesDrawing {
       ? [{ series: [1, 2], fill: () => `${resolveColor("--neutral-fill")}48` }]
       : stackBands(series, rowsBelow),
     drawCells(context, fillCell) {
+      // The line of an earlier period would vanish in front of opaque bars of its own color.
+      if (series.some(({ currentName }) => currentName !== undefined))
+        context.globalAlpha = COMPARED_BAR_OPACITY;
+
       series.forEach((bar, row) => {
         if (!isBar(kind, bar)) return;
 

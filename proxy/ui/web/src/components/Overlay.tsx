@@ -113,14 +113,14 @@ interface ModalDialogProps {
 export function ModalDialog(props: ModalDialogProps): ReactElement {
   const { title, onClose, isWide, isFullScreen, isForm = false, children } = props;
   const [bodyProps, isChanged] = useFormChanges();
-  const edits = useUnsavedEdits(() => isForm && isChanged());
+  const edits = useUnsavedEdits({ hasEdits: () => isForm && isChanged(), close: onClose });
 
   return (
     <ModalOverlay
       className={`modal-overlay ${isFullScreen ? "full-screen" : ""}`}
       isOpen
       isDismissable={!isForm}
-      onOpenChange={() => edits.confirm(onClose)}
+      onOpenChange={edits.confirmClose}
     >
       <Modal className={`modal ${isWide ? "wide" : ""}`}>
         <Dialog>

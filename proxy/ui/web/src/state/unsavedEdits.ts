@@ -3,17 +3,26 @@
 import { useLayoutEffect, useRef, useState } from "react";
 import { createStore } from "../lib/store";
 
-interface EditGuard {
+interface Editor {
   hasEdits(): boolean;
+  close(): void;
+  /**
+   * The URL parameters that select the editor. Without them, as for a dialog, every link and every step through the
+   * history counts as leaving.
+   */
+  identityParams?: readonly string[];
+}
+
+interface EditGuard extends Editor {
   /** Returns whether a navigation would close the editor. */
   isClosedBy(from: URL, to: URL, isInPlace: boolean): boolean;
 }
 
 export interface UnsavedEdits {
-  /** Runs `close`, after a confirmation if there are edits. */
-  confirm(close: () => void): void;
-  /** Ends the protection, because the edits have been saved. */
-  release(): void;
+  /** Closes the editor, after a confirmation if there are edits. */
+  confirmClose(): void;
+  /** Closes the editor without a confirmation, such as after saving. */
+  close(): void;
 }
 
 const guards = new Set<EditGuard>();
@@ -25,37 +34,46 @@ addEventListener("beforeunload", (event) => {
   if ([...guards].some((guard) => guard.hasEdits())) event.preventDefault();
 });
 
-function askToDiscard(affected: readonly EditGuard[], action: () => void): void {
-  pendingDiscard.set(() => {
-    for (const guard of affected) guards.delete(guard);
-    action();
-  });
-}
+/** The target of the navigation that the user has just confirmed. */
+let confirmedHref: string | undefined;
 
 /**
- * Returns false if a navigation loses no edits. Otherwise, asks the user, and calls `resume` after a confirmation.
+ * Returns false if a navigation loses no edits. Otherwise, asks the user, and calls `retry` after a confirmation.
  * `isInPlace` means that the current view changes its own parameters.
  */
-export function blockNavigation(from: URL, to: URL, isInPlace: boolean, resume: () => void): boolean {
+export function blockNavigation(from: URL, to: URL, isInPlace: boolean, retry: () => void): boolean {
   const affected = [...guards].filter((guard) => guard.isClosedBy(from, to, isInPlace) && guard.hasEdits());
-  if (affected.length > 0) askToDiscard(affected, resume);
-  return affected.length > 0;
+  const isConfirmed = to.href === confirmedHref;
+  confirmedHref = undefined;
+  if (affected.length === 0) return false;
+
+  if (isConfirmed) {
+    // A dialog that does not depend on the URL is still open after the next view has rendered.
+    setTimeout(() => {
+      for (const guard of affected) if (guards.has(guard)) guard.close();
+    });
+    return false;
+  }
+
+  pendingDiscard.set(() => {
+    confirmedHref = to.href;
+    retry();
+  });
+  return true;
 }
 
-/**
- * Protects the caller's edits from navigation and from closing the tab. `identityParams` are the URL parameters that
- * select the editor. Without them, as for a dialog, every link and every step through the history counts as leaving.
- */
-export function useUnsavedEdits(hasEdits: () => boolean, identityParams?: readonly string[]): UnsavedEdits {
-  const current = useRef({ hasEdits, identityParams });
+/** Protects the caller's edits from navigation and from closing the tab. */
+export function useUnsavedEdits(editor: Editor): UnsavedEdits {
+  const latest = useRef(editor);
   useLayoutEffect(() => {
-    current.current = { hasEdits, identityParams };
+    latest.current = editor;
   });
 
   const [guard] = useState<EditGuard>({
-    hasEdits: () => current.current.hasEdits(),
+    hasEdits: () => latest.current.hasEdits(),
+    close: () => latest.current.close(),
     isClosedBy(from, to, isInPlace) {
-      const names = current.current.identityParams;
+      const names = latest.current.identityParams;
       const isChanged = (name: string): boolean => from.searchParams.get(name) !== to.searchParams.get(name);
       if (from.pathname !== to.pathname || isChanged("tenant")) return true;
       return names ? names.some(isChanged) : !isInPlace;
@@ -66,8 +84,10 @@ export function useUnsavedEdits(hasEdits: () => boolean, identityParams?: readon
     return () => void guards.delete(guard);
   }, [guard]);
 
-  return {
-    confirm: (close) => (guard.hasEdits() ? askToDiscard([guard], close) : close()),
-    release: () => void guards.delete(guard),
-  };
+  function close(): void {
+    guards.delete(guard);
+    guard.close();
+  }
+
+  return { close, confirmClose: () => (guard.hasEdits() ? pendingDiscard.set(close) : guard.close()) };
 }

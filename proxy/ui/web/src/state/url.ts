@@ -91,8 +91,8 @@ function open(href: string, replace: boolean, isInPlace: boolean): void {
   const target = new URL(href, location.href);
   if (target.href === location.href) return;
 
-  const proceed = (): void => navigate(href, { replace });
-  if (!blockNavigation(shownUrl, target, isInPlace, proceed)) proceed();
+  const retry = (): void => open(href, replace, isInPlace);
+  if (!blockNavigation(shownUrl, target, isInPlace, retry)) navigate(href, { replace });
 }
 
 /** Opens a link. With `replace`, Back skips the current view, which suits typing in a filter. */

@@ -1,6 +1,6 @@
 // Charts of the requests of all services together, with the changes.
 
-import { type ReactElement, useMemo } from "react";
+import type { ReactElement } from "react";
 import type { ServiceSummary } from "../../api/generated";
 import { useChangeMarkers } from "../../charts/changeMarkers";
 import { QueryPanel } from "../../components/Panel";
@@ -8,6 +8,7 @@ import { lazyComponent } from "../../lib/lazyComponent";
 import { chooseStepMs } from "../../lib/time";
 import { useEnvironment } from "../../state/session";
 import { useTimeRange } from "../../state/timeRange";
+import { useEarlierTraffic, useMeasureSeries } from "../services/measureSeries";
 import { ERRORS, RATE } from "../services/measures";
 import { allServicesCondition, excludeCaptures } from "../services/traffic";
 import { useTraffic } from "../services/useTraffic";
@@ -26,19 +27,20 @@ export function TrafficPanels({ services }: { services: readonly ServiceSummary[
   const stepMs = chooseStepMs(range, CHART_POINTS);
   const markers = useChangeMarkers(range);
   const condition = excludeCaptures(allServicesCondition(useEnvironment()), services);
-  const { rate, byService } = useTraffic(condition, [], stepMs, { hasLatency: false });
-  const series = useMemo(
-    () =>
-      CHARTED_MEASURES.map(({ title, color, series }) =>
-        [...byService.values()].map((traffic) => ({ name: title, color, points: traffic[series] })),
-      ),
-    [byService],
-  );
+  const traffic = useTraffic(condition, [], stepMs, { hasLatency: false });
+  const earlier = useEarlierTraffic(condition, [], stepMs, { hasLatency: false });
+  const series = [useMeasureSeries(RATE, traffic, earlier), useMeasureSeries(ERRORS, traffic, earlier)];
 
   return (
     <div className="columns">
       {CHARTED_MEASURES.map(({ title, format }, index) => (
-        <QueryPanel key={title} title={title} note="All services" query={rate} skeletonHeight={CHART_HEIGHT}>
+        <QueryPanel
+          key={title}
+          title={title}
+          note="All services"
+          query={traffic.rate}
+          skeletonHeight={CHART_HEIGHT}
+        >
           {() => (
             <TimeChart
               label={title}
@@ -48,6 +50,7 @@ export function TrafficPanels({ services }: { services: readonly ServiceSummary[
               height={CHART_HEIGHT}
               formatValue={format}
               markers={markers}
+              earlierQuery={earlier.rate}
               fallback={<div className="skeleton" aria-busy style={{ height: CHART_HEIGHT }} />}
             />
           )}

@@ -26,7 +26,7 @@ export function useBaseline(query: string): { baseline?: Baseline; isInvalid?: b
   const [range, nowMs, timeZone] = [useTimeRange(), useRefreshTimeMs(), useTimeZone()];
   if (!text && !from && !to) return {};
   const startMs = from ? parseTime(from, nowMs, timeZone) : range.startMs;
-  const endMs = to ? parseTime(to, nowMs, timeZone) : range.endMs;
+  const endMs = to ? parseTime(to, nowMs, timeZone, true) : range.endMs;
   if (startMs === undefined || endMs === undefined || startMs >= endMs) return { isInvalid: true };
   const baselineQuery = setProfileType(text || query, readProfileType(text) || readProfileType(query));
   return { baseline: { query: baselineQuery, startMs, endMs } };
@@ -106,7 +106,10 @@ function RangeForm({
 }): ReactElement {
   const [draft, setDraft] = useState(initial);
   const [nowMs, timeZone] = [useRefreshTimeMs(), useTimeZone()];
-  const [startMs, endMs] = [parseTime(draft.from, nowMs, timeZone), parseTime(draft.to, nowMs, timeZone)];
+  const [startMs, endMs] = [
+    parseTime(draft.from, nowMs, timeZone),
+    parseTime(draft.to, nowMs, timeZone, true),
+  ];
   const range: TimeRange | undefined =
     startMs !== undefined && endMs !== undefined && startMs < endMs ? { startMs, endMs } : undefined;
   function apply(event: FormEvent): void {

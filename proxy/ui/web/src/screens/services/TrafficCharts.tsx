@@ -1,17 +1,17 @@
 // Charts of the rate, error ratio and latency of one service, with its changes.
 
-import { type ReactElement, useMemo } from "react";
+import type { ReactElement } from "react";
 import type { MapNode, ServiceId } from "../../api/generated";
 import { serviceLabels } from "../../api/serviceId";
 import { useChangeMarkers } from "../../charts/changeMarkers";
-import type { ChartMarker, ChartSeries } from "../../charts/chartTypes";
-import { earlierRange, useComparison, withEarlierSeries } from "../../charts/comparison";
+import type { ChartMarker } from "../../charts/chartTypes";
 import { TimeChart } from "../../charts/TimeChart";
 import { QueryPanel } from "../../components/Panel";
 import { formatOptional } from "../../lib/format";
 import { chooseStepMs } from "../../lib/time";
 import { openRelated } from "../../related/relatedLink";
 import { useTimeRange } from "../../state/timeRange";
+import { useEarlierTraffic, useMeasureSeries } from "./measureSeries";
 import { LATENCY, MEASURES, type Measure } from "./measures";
 import { SERVICE_NAME } from "./traffic";
 import { type TrafficResult, useTraffic } from "./useTraffic";
@@ -23,13 +23,8 @@ export function TrafficCharts({ service, condition }: { service: MapNode; condit
   const range = useTimeRange();
   const stepMs = chooseStepMs(range, CHART_POINTS);
   const traffic = useTraffic(condition, [SERVICE_NAME], stepMs);
+  const earlier = useEarlierTraffic(condition, [SERVICE_NAME], stepMs);
   const markers = useChangeMarkers(range, service);
-
-  const comparison = useComparison();
-  const earlier = useTraffic(comparison && condition, [SERVICE_NAME], stepMs, {
-    range: comparison && earlierRange(range, comparison),
-  });
-
   return (
     <div className="columns">
       {MEASURES.map((measure) => (
@@ -56,10 +51,6 @@ interface MeasureChartProps {
   markers: readonly ChartMarker[];
 }
 
-function toSeries(byService: TrafficResult["byService"], { title, color, series }: Measure): ChartSeries[] {
-  return [...byService.values()].map((all) => ({ name: title, color, points: all[series] }));
-}
-
 function MeasureChart({
   service,
   measure,
@@ -68,17 +59,7 @@ function MeasureChart({
   stepMs,
   markers,
 }: MeasureChartProps): ReactElement {
-  const comparison = useComparison();
-  const series = useMemo(
-    () =>
-      withEarlierSeries(
-        toSeries(traffic.byService, measure),
-        toSeries(earlier.byService, measure),
-        comparison,
-      ),
-    [traffic.byService, earlier.byService, measure, comparison],
-  );
-
+  const series = useMeasureSeries(measure, traffic, earlier);
   return (
     <TimeChart
       label={measure.title}

@@ -6,18 +6,20 @@ import { rangeQueryRequest, type TraceMetricsData, toTimeSeries } from "../../ap
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { useChangeMarkers } from "../../charts/changeMarkers";
 import type { ChartSeries } from "../../charts/chartTypes";
+import { earlierRange, useComparison, withEarlierSeries } from "../../charts/comparison";
 import { Heatmap, type HeatmapSelection } from "../../charts/Heatmap";
 import { TimeChart } from "../../charts/TimeChart";
 import { QueryPanel } from "../../components/Panel";
 import { EmptyState, Notice } from "../../components/status";
 import { formatRate, formatSeconds } from "../../lib/format";
-import { chooseStepMs } from "../../lib/time";
+import { chooseStepMs, type TimeRange } from "../../lib/time";
 import { useTimeRange } from "../../state/timeRange";
 import { appendStage } from "./spanQuery";
 import { sumSeries, toDurationRows } from "./spanSeries";
 
 const CHART_HEIGHT = 188;
 const MAX_COLUMNS = 72;
+const RATE_STAGE = "rate() by(status)";
 
 interface SpanChartsProps {
   query: string;
@@ -25,9 +27,15 @@ interface SpanChartsProps {
   onSelect(box: HeatmapSelection): void;
 }
 
-function useSpanMetrics(query: string, stage: string, stepMs: number): ApiQuery<TraceMetricsData> {
+/** Sends no query without a range. */
+function useSpanMetrics(
+  query: string,
+  stage: string,
+  range: TimeRange | undefined,
+  stepMs: number,
+): ApiQuery<TraceMetricsData> {
   return useApi(
-    rangeQueryRequest("traceql", appendStage(query, stage, "exemplars=false"), useTimeRange(), stepMs),
+    range && rangeQueryRequest("traceql", appendStage(query, stage, "exemplars=false"), range, stepMs),
   );
 }
 
@@ -51,13 +59,26 @@ function toRateCharts(data: TraceMetricsData = {}): { title: string; note: strin
 export function SpanCharts({ query, box, onSelect }: SpanChartsProps): ReactElement {
   const range = useTimeRange();
   const stepMs = chooseStepMs(range, MAX_COLUMNS);
-  const durations = useSpanMetrics(query, "histogram_over_time(duration)", stepMs);
-  const rates = useSpanMetrics(query, "rate() by(status)", stepMs);
+  const durations = useSpanMetrics(query, "histogram_over_time(duration)", range, stepMs);
+  const rates = useSpanMetrics(query, RATE_STAGE, range, stepMs);
+  const comparison = useComparison();
+  const earlierRates = useSpanMetrics(
+    query,
+    RATE_STAGE,
+    comparison && earlierRange(range, comparison),
+    stepMs,
+  );
   const rows = useMemo(
     () => toDurationRows(toTimeSeries(durations.response?.data ?? {})),
     [durations.response],
   );
-  const rateCharts = useMemo(() => toRateCharts(rates.response?.data), [rates.response]);
+  const rateCharts = useMemo(() => {
+    const earlier = toRateCharts(earlierRates.response?.data);
+    return toRateCharts(rates.response?.data).map((chart, index) => ({
+      ...chart,
+      series: withEarlierSeries(chart.series, earlier[index]?.series ?? [], comparison),
+    }));
+  }, [rates.response, earlierRates.response, comparison]);
   const shared = { range, stepMs, height: CHART_HEIGHT, markers: useChangeMarkers(range) };
   if ([durations, rates].every(({ error }) => error instanceof ApiError && error.status === 400)) {
     return (
@@ -104,6 +125,7 @@ export function SpanCharts({ query, box, onSelect }: SpanChartsProps): ReactElem
               kind="bars"
               series={series}
               formatValue={formatRate}
+              earlierQuery={earlierRates}
             />
           )}
         </QueryPanel>

@@ -50,15 +50,13 @@ export default function DashboardEditor({ stored }: { stored: StoredDashboard })
   const dashboard = useMemo(() => withPanels(settings, panels), [settings, panels]);
   const context = useDashboardContext(dashboard);
   const closeDialog = (): void => setDialog(undefined);
-  const leave = (): void => setParams({ edit: undefined });
 
   const isChanged = settings !== stored.dashboard || panels !== savedPanels;
-  const edits = useUnsavedEdits(() => isChanged, ["uid", "version", "edit"]);
-
-  function leaveSaved(): void {
-    edits.release();
-    leave();
-  }
+  const edits = useUnsavedEdits({
+    hasEdits: () => isChanged,
+    close: () => setParams({ edit: undefined }),
+    identityParams: ["uid", "version", "edit"],
+  });
 
   function applyPanel(panel: PanelJson): void {
     const index = edited ? panels.indexOf(edited) : -1;
@@ -77,7 +75,7 @@ export default function DashboardEditor({ stored }: { stored: StoredDashboard })
       <Button icon={Settings} onPress={() => setDialog("settings")}>
         Settings and variables
       </Button>
-      <Button onPress={leave}>Close editor</Button>
+      <Button onPress={edits.confirmClose}>Close editor</Button>
       <Button variant="primary" isDisabled={!isChanged} onPress={() => setDialog("save")}>
         Save
       </Button>
@@ -103,7 +101,7 @@ export default function DashboardEditor({ stored }: { stored: StoredDashboard })
           title="Save dashboard"
           submitLabel="Save"
           prepare={async () => ({ dashboard, message, folderUid: stored.meta.folderUid })}
-          onSaved={leaveSaved}
+          onSaved={edits.close}
           onClose={closeDialog}
         >
           <TextField

@@ -104,7 +104,7 @@ function TargetFields(props: QueryFieldsProps & { target: Target; index: number 
       </div>
       <div className="row wrap dashboard-fields">
         <TextField
-          label="Series name"
+          label="Name in the legend"
           placeholder="{{instance}}"
           value={target.legendFormat ?? ""}
           onChange={(legendFormat) => update({ legendFormat })}
