@@ -1,8 +1,8 @@
 //! A dashboard in Grafana's JSON format. Only the top level is parsed, so everything else is returned as it was submitted.
 
 use indexmap::IndexMap;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use tricord_model::Labels;
 use tricord_proxy_engine::Error;
@@ -13,16 +13,23 @@ const MAX_TAGS: usize = 50;
 /// The fields in which Grafana's APIs wrap a dashboard.
 const ENVELOPE_FIELDS: [&str; 2] = ["dashboard", "spec"];
 
+/// The `metadata` of a resource export.
+#[derive(Default, Deserialize)]
+struct ResourceMetadata {
+    /// The UID of the dashboard.
+    name: String,
+}
+
 /// The top-level fields of a dashboard, in their original order.
 #[derive(Clone, Debug, Serialize)]
 #[serde(transparent)]
 pub struct DashboardDocument(IndexMap<String, Box<RawValue>>);
 
 impl DashboardDocument {
-    /// Parses a dashboard, which may be in an envelope. `default_uid` applies if it has no UID.
+    /// Parses a dashboard of the classic schema or of schema v2, which may be in envelopes. `default_uid` applies if it has no UID.
     ///
     /// # Errors
-    /// [`Error::BadData`] if the text is not a dashboard of the classic schema, or has an invalid title or UID.
+    /// [`Error::BadData`] if the text is not a dashboard, or has an invalid title or UID.
     pub fn parse(json: &str, default_uid: &str) -> Result<Self, Error> {
         let parse_object = |json: &str| {
             let invalid = |error| Error::BadData(format!("the dashboard is not a JSON object: {error}"));
@@ -30,25 +37,22 @@ impl DashboardDocument {
         };
 
         let mut document = parse_object(json)?;
-        let wrapped = ENVELOPE_FIELDS.iter().find_map(|name| document.0.get(*name));
-        if let Some(wrapped) = wrapped.filter(|_| document.title().is_empty()) {
-            document = parse_object(wrapped.get())?;
+        let mut resource_name = String::new();
+        for name in ENVELOPE_FIELDS {
+            if let Some(wrapped) = document.0.get(name).filter(|_| document.title().is_empty()) {
+                resource_name = document.get::<ResourceMetadata>("metadata").name;
+                document = parse_object(wrapped.get())?;
+            }
         }
 
         if document.uid().is_empty() {
-            document.set("uid", &default_uid)?;
+            document.set("uid", &if resource_name.is_empty() { default_uid } else { &resource_name })?;
         }
         document.set("id", &numeric_id(&document.uid()))?;
         document.check().map(|()| document).map_err(Error::BadData)
     }
 
     fn check(&self) -> Result<(), String> {
-        if self.0.contains_key("elements") && self.0.contains_key("layout") {
-            return Err(
-                "the dashboard has schema v2; export it from Grafana with the model Classic".to_owned()
-            );
-        }
-
         let title = self.title();
         if title.trim().is_empty() || title.len() > MAX_TITLE_BYTES {
             return Err(format!("the dashboard needs a title of up to {MAX_TITLE_BYTES} bytes"));
@@ -121,12 +125,21 @@ mod tests {
     }
 
     #[test]
+    fn resource_keeps_its_name_as_the_uid() {
+        let resource =
+            r#"{"metadata": {"name": "kitchen"}, "spec": {"title": "T", "elements": {}, "layout": {}}}"#;
+        for json in [resource.to_owned(), format!(r#"{{"dashboard": {resource}}}"#)] {
+            let document = DashboardDocument::parse(&json, "generated").unwrap();
+            assert_eq!((document.uid(), document.title()), ("kitchen".to_owned(), "T".to_owned()));
+        }
+    }
+
+    #[test]
     fn invalid_dashboards_are_rejected_with_the_reason() {
         for (json, expected) in [
             ("[]", "not a JSON object"),
             (r#"{"title": 1}"#, "needs a title"),
             (r#"{"title": "T", "uid": "../a"}"#, "the uid may have"),
-            (r#"{"spec": {"title": "T", "elements": {}, "layout": {}}}"#, "Classic"),
         ] {
             let error = DashboardDocument::parse(json, "u").unwrap_err().to_string();
             assert!(error.contains(expected), "{json}: {error}");
