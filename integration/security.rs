@@ -9,6 +9,7 @@ mod revocation;
 mod route_table;
 mod rpc_tls;
 mod sessions;
+mod stored_users;
 mod tokens;
 pub(crate) mod web_config;
 mod whoami;

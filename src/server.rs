@@ -28,6 +28,7 @@ mod rpc_authorization;
 mod ruler;
 mod scrape;
 mod self_monitoring;
+mod setup;
 mod shared_settings;
 mod stored_retention;
 mod targets;
@@ -57,6 +58,7 @@ use self::cluster_connection::ClusterConnection;
 use self::process::ProcessContext;
 pub(crate) use self::role::ProcessRole;
 use self::role_files::RoleFiles;
+use self::setup::StoredSetup;
 use crate::config::{AccessFile, LogRulesFile, Settings, WebConfigFile, web_config};
 
 /// The listeners of a process. They are bound first, so that a port conflict is reported before the WAL
@@ -198,6 +200,11 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
         exposure::restrict_default_rpc_address(role, &mut process.settings);
     }
 
+    // Only a process that creates its own cluster can require sign-in without a file.
+    if role == ProcessRole::All && process.settings.metadata.is_empty() {
+        process.client_auth.begin_startup();
+    }
+
     let listeners = BoundListeners::bind(role, &process.settings, &process.client_auth).await?;
     listeners.warn_if_unauthenticated(requires_auth, rpc_tls.is_some())?;
 
@@ -226,7 +233,9 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
     // The OTLP listeners already have their authenticator, so this applies only to the HTTP port.
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
         let policy = Arc::new(WebUiPolicy::new(&process.settings));
-        process.client_auth = process.client_auth.with_browser_policy(policy);
+        let is_loopback = http.local_addr()?.ip().is_loopback();
+        process.client_auth =
+            process.client_auth.with_browser_policy(policy).with_loopback_listener(is_loopback);
     }
     process.serve_http(http);
 
@@ -303,7 +312,11 @@ async fn start_roles(
     if role.has_ingester() {
         kafka::start(files.kafka, process, &ingester);
     }
-    let scrape_targets = scrape::start(role, files.scrape_config, process, &ingester, address);
+
+    let setup = StoredSetup::new(&process.settings, &cluster, is_single_process);
+    let scrape_targets = role.has_ingester().then(|| {
+        scrape::start(files.scrape_config, Arc::clone(&setup.scrape_jobs), process, &ingester, address)
+    });
     routes = routes.merge(targets::routes(role, process, &cluster, address, scrape_targets));
 
     // A proxy forwards the user's session when it lists the scrape targets of an ingester.
@@ -313,7 +326,7 @@ async fn start_roles(
 
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
         let sessions = credentials::watch_sessions(process, &cluster);
-        routes = routes.merge(sign_in::routes(process.client_auth.clone(), sessions));
+        routes = routes.merge(sign_in::routes(process.client_auth.clone(), sessions, is_single_process));
         routes = routes.merge(token_api::routes(cluster.clone(), process.client_auth.clone()));
 
         let proxy = start_proxy(role, process, &cluster)?;
@@ -350,7 +363,7 @@ async fn start_roles(
         postgres::start(postgres_listener, process, &proxy);
 
         let query_routes = match files.ruler {
-            Some(rules) => ruler::start(rules, process, &cluster, address, proxy)?,
+            Some(rules) => ruler::start(rules, process, &cluster, address, proxy, &setup)?,
             None => proxy.router(tricord_proxy::RuleRoutes::default()),
         };
         routes = routes.merge(mcp::routes(process, query_routes.clone()));
@@ -358,8 +371,9 @@ async fn start_roles(
         routes = routes.merge(tricord_ui::routes(tricord_proxy::not_found));
     }
 
-    heartbeat::start(role, process, cluster.clone(), address.clone(), ingester.clone());
+    heartbeat::start(role, process, cluster.clone(), address.clone(), ingester.clone(), setup.key_file);
     self_monitoring::start(process, role.as_str(), address.http.clone(), ingester);
+    credentials::finish_startup(&process.client_auth, &cluster);
     process.set_routes(role, routes);
     if role == ProcessRole::All {
         print_banner(process, &cluster, address).await;

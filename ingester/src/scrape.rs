@@ -83,8 +83,9 @@ impl Scraper {
         self.registry.clone()
     }
 
-    /// Scrapes until shutdown, and then hands the targets over to the other scrapers.
-    pub async fn run(self, shutdown: Shutdown) {
+    /// Scrapes until shutdown, and then hands the targets over to the other scrapers. `only_stored_jobs` must be set if
+    /// this process has neither a file nor monitors.
+    pub async fn run(self, only_stored_jobs: bool, shutdown: Shutdown) {
         let discovery = DiscoveryManager::default();
         let started = Instant::now();
         let mut configs = self.config.subscribe();
@@ -101,7 +102,12 @@ impl Scraper {
         }
 
         let cluster = self.writer.ingester.forwarder.cluster.clone();
-        let membership = ScraperMembership::join(cluster, self.writer.tenant.clone(), self.address.clone());
+        let membership = ScraperMembership::join(
+            cluster,
+            self.writer.tenant.clone(),
+            self.address.clone(),
+            only_stored_jobs,
+        );
         let mut ownership = membership.ownership();
         let mut owned = ownership.borrow_and_update().clone();
         let mut is_forced = true;

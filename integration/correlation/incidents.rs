@@ -96,6 +96,28 @@ async fn notes_and_marks_survive_a_kill_and_a_restore() -> Result<()> {
         404
     );
     run(&["incidents", "note", id, "Rolling back <now>", "--by", "on-call"]).await?;
+    let post = async |action: &str| {
+        let path = format!("/api/v1/incidents/{id}/{action}");
+        client.post_json(&path, &json!({"by": "on-call"})).await?.success()
+    };
+    post("acknowledge").await?;
+    client
+        .put_json(&format!("/api/v1/incidents/{id}/assignee"), &json!({"assignee": "lead"}))
+        .await?
+        .success()?;
+    let handled = only_incident(&client).await?;
+    ensure!(handled["acknowledged_by"] == "on-call" && handled["assignee"] == "lead", "{handled}");
+
+    // A problem that persists reopens its incident, which someone must acknowledge again.
+    post("resolve").await?;
+    assert_eq!(only_incident(&client).await?["status"], "resolved");
+    client
+        .post_form("/api/v1/incidents", &[("time", &(app.start_s + WINDOW_S + 1).to_string())])
+        .await?
+        .success()?;
+    let reopened = only_incident(&client).await?;
+    ensure!(reopened["status"] == "open" && reopened["acknowledged_by"].is_null(), "{reopened}");
+
     run(&["incidents", "expect", id, "A planned test"]).await?;
 
     server.kill().await?;

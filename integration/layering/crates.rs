@@ -237,6 +237,20 @@ const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
     ),
     ("sessions", &["api", "auth", "metadata-client", "model", "proxy", "runtime", "wire"]),
     (
+        "setup",
+        &[
+            "api",
+            "auth",
+            "file-io",
+            "http-client",
+            "metadata-client",
+            "model",
+            "notifications",
+            "runtime",
+            "scrape-targets",
+        ],
+    ),
+    (
         "ruler-backend",
         &[
             "api",

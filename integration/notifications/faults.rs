@@ -1,6 +1,6 @@
 //! Kills and pauses the process that sends notifications, and the metadata group that stores their state.
 
-mod failover;
+pub(super) mod failover;
 mod workload;
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use super::fixture::{NotificationFixture, SINGLE_STEP_CHAIN, api_clients, paging
 use crate::correlation::incidents::write_outage;
 use crate::webhook_receiver::ReceivedRequest;
 
-const SHORT_LEASE_FLAG: &str = "--metadata-service-rule-lease=1s";
+pub(super) const SHORT_LEASE_FLAG: &str = "--metadata-service-rule-lease=1s";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn single_process_keeps_its_state_and_repeats_only_the_interrupted_request() -> Result<()> {

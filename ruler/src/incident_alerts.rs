@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use tricord_alertmanager::Notification;
 use tricord_api::types::incidents::{Incident, IncidentStatus};
+use tricord_api::types::inspection::Severity;
 use tricord_model::Tenant;
 
 use crate::Ruler;
@@ -50,10 +51,15 @@ fn to_notification(incident: &Incident, tenant: &Tenant, external_url: &str) -> 
 }
 
 impl Ruler {
-    /// Returns the alerts of the open incidents that `rules.incident_notifications` selects, without sending them.
+    /// Returns the alerts of the open incidents that `rules.incident_notifications` or a stored receiver selects, without sending them.
     #[must_use]
     pub fn build_incident_alerts(&self, tenant: &Tenant, incidents: &[Incident]) -> IncidentAlerts {
-        let min_severity = self.context.incident_notifications.min_severity();
+        let is_routed = self.notifier.as_ref().is_some_and(|notifier| notifier.routes_incidents(tenant));
+        let min_severity = if is_routed {
+            Some(Severity::Warning)
+        } else {
+            self.context.incident_notifications.min_severity()
+        };
         let external_url = &self.context.settings().external_url;
 
         let open = incidents.iter().filter(|incident| incident.status == IncidentStatus::Open);
@@ -61,7 +67,7 @@ impl Ruler {
         IncidentAlerts(selected.map(|incident| to_notification(incident, tenant, external_url)).collect())
     }
 
-    /// Sends an alert for each open incident that `rules.incident_notifications` selects, and resolves the other alerts in
+    /// Sends an alert for each selected open incident, and resolves the other alerts in
     /// `sent`. If the incidents are unknown, `open` is `None`, and the alerts in `sent` keep firing.
     pub fn send_incident_alerts(
         &self,
@@ -90,6 +96,14 @@ impl Ruler {
             notifier
                 .enqueue_alerts(tenant, self.enricher.to_incoming_alerts(due.clone(), sender, external_url));
         }
+
+        // Stored receivers do not change what external Alertmanagers get.
+        let min_severity = self.context.incident_notifications.min_severity();
+        due.retain(|alert| {
+            let is_critical =
+                alert.labels.get("severity").is_some_and(|name| name == Severity::Critical.as_str());
+            min_severity.is_some_and(|min| is_critical || min < Severity::Critical)
+        });
         sender.send(due);
     }
 

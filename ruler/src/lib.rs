@@ -141,16 +141,17 @@ impl Ruler {
         has_alertmanagers: bool,
         shutdown: &Shutdown,
     ) {
-        let notifier = self.notifier.as_ref().filter(|notifier| notifier.has_tenants());
+        let notifier = self.notifier.as_ref();
         // The sender and the notifier stop last, so that they drain the alerts of the final evaluations.
         let stop_sending = Shutdown::new();
 
         let evaluate = async {
             store.wait_for_first_group(shutdown).await;
-            if !has_alertmanagers && notifier.is_none() && !shutdown.is_triggered() {
+            if !has_alertmanagers && !notifier.is_some_and(Notifier::has_tenants) && !shutdown.is_triggered()
+            {
                 tracing::info!(
-                    "no Alertmanager is configured, so alerts are not sent; set --alertmanager-config FILE or \
-                     --alertmanager URL"
+                    "no Alertmanager is configured, so alerts are not sent; add a receiver in the web UI, or set \
+                     --alertmanager-config FILE or --alertmanager URL"
                 );
             }
 
@@ -167,6 +168,10 @@ impl Ruler {
         let notify = async {
             if let Some(notifier) = notifier {
                 let acquire_leases = async {
+                    tokio::select! {
+                        () = notifier.wait_for_tenant() => {}
+                        () = shutdown.cancelled() => {}
+                    }
                     store.wait_for_objects(shutdown).await;
                     if !shutdown.is_triggered() {
                         store.acquire_leases();

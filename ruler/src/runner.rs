@@ -84,7 +84,6 @@ impl GroupRunner {
         shutdown: Shutdown,
     ) -> Self {
         let status_cell = context.register_group(&key);
-        let notifier = notifier.filter(|notifier| notifier.has_tenant(&key.tenant));
         let evaluator = GroupEvaluator { context, key, metrics: GroupMetrics::default() };
         Self {
             evaluator,
@@ -353,7 +352,9 @@ impl GroupRunner {
         let state = Arc::make_mut(state);
         let sender = &self.evaluator.context.sender;
         let tenants = std::slice::from_ref(&self.evaluator.key.tenant);
-        if self.notifier.is_none() && sender.alertmanagers(tenants).active_alertmanagers.is_empty() {
+        let notifier =
+            self.notifier.as_ref().filter(|notifier| notifier.has_tenant(&self.evaluator.key.tenant));
+        if notifier.is_none() && sender.alertmanagers(tenants).active_alertmanagers.is_empty() {
             // There is no destination, so mark the alerts as sent and skip the enrichment lookups.
             // The effect is the same as if they had been lost in transit.
             state.take_due_notifications(now_ms);
@@ -366,7 +367,7 @@ impl GroupRunner {
             return;
         }
 
-        if let Some(notifier) = &self.notifier {
+        if let Some(notifier) = notifier {
             let alerts =
                 self.enricher.to_incoming_alerts(notifications.clone(), sender, &settings.external_url);
             notifier.enqueue_alerts(&self.evaluator.key.tenant, alerts);

@@ -132,6 +132,11 @@ pub struct Settings {
     /// on change.
     #[schemars(extend("x-value" = "FILE,…"))]
     pub(crate) on_call_config: Vec<String>,
+    /// File with the key that encrypts the secrets of the receivers and scrape jobs which are added in the web UI. All
+    /// proxies and ingesters need the same key, and backups omit it. Defaults to secret.key in data_dir, which a single
+    /// process creates.
+    #[schemars(extend("x-value" = "FILE"))]
+    pub(crate) secret_key_file: PathBuf,
     /// URL at which users reach Tricord, used for links in alerts, notifications and MCP results. Defaults to
     /// the HTTP address of the process.
     #[schemars(extend("x-value" = "URL"))]
@@ -260,6 +265,7 @@ impl Default for Settings {
             alerting_config: PathBuf::new(),
             alertmanager_config: Vec::new(),
             on_call_config: Vec::new(),
+            secret_key_file: PathBuf::new(),
             external_url: String::new(),
             rpc_listen: "127.0.0.1:7301".into(),
             rpc_tls: PathBuf::new(),

@@ -28,6 +28,18 @@ pub(crate) fn watch_tokens(process: &mut ProcessContext, cluster: &ClusterHandle
         Arc::new(|source| Box::pin(fetch_keys(source).map_err(|error| error.to_string()))),
     );
 
+    // The WAL replay may take long, and clients should be able to read the metrics meanwhile.
+    if process.settings.metadata.is_empty() {
+        let refresh = refresh_tokens(cluster.clone(), client_auth.clone());
+        let client_auth = client_auth.clone();
+        process.spawn_frontend(async move {
+            if refresh.await {
+                client_auth.finish_startup();
+            }
+            Ok(())
+        });
+    }
+
     let mut maps = cluster.subscribe();
     let shutdown = process.frontend_shutdown.clone();
     process.spawn_frontend(async move {
@@ -44,6 +56,13 @@ pub(crate) fn watch_tokens(process: &mut ProcessContext, cluster: &ClusterHandle
             }
         }
     });
+}
+
+/// Applies the tokens of the current shard map, and ends the delay of requests.
+pub(crate) fn finish_startup(client_auth: &Authenticator, cluster: &ClusterHandle) {
+    let map = cluster.map();
+    client_auth.set_tokens(map.version, &map.credentials);
+    client_auth.finish_startup();
 }
 
 /// Keeps the sessions of the client ports up to date until shutdown.

@@ -13,6 +13,8 @@ const OPEN_RPC_WARNING: &str = "internal RPC is unauthenticated, so anyone who c
     authentication; set rpc_tls, or allow only Tricord processes to reach rpc_listen";
 const ANY_ORIGIN_WARNING: &str = "any website that a user visits can query this server; set proxy.cors_origins \
     or require authentication";
+const STORED_SIGN_IN_WARNING: &str = "sign-in is turned on in the metadata group, which this process cannot know while it \
+    starts; start it with --access";
 
 /// Moves the RPC port of a single process to loopback, unless the user has chosen its address or protects it with TLS.
 pub(super) fn restrict_default_rpc_address(role: ProcessRole, settings: &mut Settings) {
@@ -46,6 +48,7 @@ pub(super) struct ExposureMonitor {
     client_auth: Authenticator,
     has_open_rpc: bool,
     allows_any_origin: bool,
+    has_joined_cluster: bool,
     rpc_bypass: Gauge,
 }
 
@@ -58,11 +61,19 @@ impl ExposureMonitor {
             client_auth: process.client_auth.clone(),
             has_open_rpc: has_open_rpc(role, settings),
             allows_any_origin: has_proxy && settings.proxy.cors_origins.iter().any(|origin| origin == "*"),
+            has_joined_cluster: !settings.metadata.is_empty(),
             rpc_bypass: process.metrics.gauge(
                 "tricord_rpc_bypasses_authentication",
                 "1 if clients must authenticate, but internal RPC accepts other machines without a certificate",
             ),
         }
+    }
+
+    /// Returns a warning if only the shard map tells this process to require credentials, and it does not wait for the map.
+    pub(super) fn check_sign_in(&self) -> Option<&'static str> {
+        let is_stored =
+            self.client_auth.sign_in_requirement().is_some() && !self.client_auth.files_require_credentials();
+        (is_stored && self.has_joined_cluster).then_some(STORED_SIGN_IN_WARNING)
     }
 
     /// Updates the metric, and returns the warning for the cluster status.

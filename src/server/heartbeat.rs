@@ -9,6 +9,7 @@ use tricord_auth::CredentialLastUse;
 use tricord_ingester::Ingester;
 use tricord_metadata_client::{ClusterHandle, CredentialUse, DiskProbe, HeartbeatReport, NodeAddress};
 use tricord_model::NodeId;
+use tricord_setup::SecretKeyFile;
 
 use crate::server::ProcessRole;
 use crate::server::exposure::ExposureMonitor;
@@ -27,6 +28,7 @@ pub(crate) fn start(
     cluster: ClusterHandle,
     address: NodeAddress,
     ingester: Arc<Ingester>,
+    key_file: Arc<SecretKeyFile>,
 ) {
     let last_used: Family<CredentialLabels, Gauge> = process.metrics.family(
         "tricord_credential_last_used_timestamp_seconds",
@@ -61,6 +63,8 @@ pub(crate) fn start(
             warnings: exposure
                 .check()
                 .into_iter()
+                .chain(exposure.check_sign_in())
+                .chain(key_file.warning())
                 .chain(ingester.collision_warning())
                 .map(str::to_owned)
                 .collect(),

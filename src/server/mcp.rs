@@ -15,7 +15,7 @@ pub(crate) fn routes(process: &ProcessContext, query_routes: Router) -> Router {
         || listen.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback());
     // DNS rebinding gives a website neither credentials nor a valid certificate. A listener on another address
     // has names that this process does not know, such as those of a Kubernetes Service.
-    let is_protected = auth.has_tls() || auth.has_basic_auth() || auth.has_access_policy();
+    let is_protected = auth.has_tls() || auth.has_basic_auth() || auth.accepts_tokens();
     let config = EndpointConfig {
         external_url: process.settings.external_url.parse().ok(),
         has_tls: auth.has_tls(),

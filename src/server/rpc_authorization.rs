@@ -23,14 +23,14 @@ const ALLOWED_ROLES: [(&str, &[&str]); 43] = [
     ("/tricord.metadata.v1.Metadata/SetRuleGroup", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/LeaseRules", &["proxy"]),
     ("/tricord.metadata.v1.Metadata/LeaseScraper", &["ingester", "proxy"]),
-    // Ingesters read the sessions of the web UI.
+    // Ingesters read the sessions and users of the web UI, and stored scrape jobs.
     ("/tricord.metadata.v1.Metadata/ReadRecords", &["ingester", "querier", "proxy", "admin"]),
     // Data nodes store the cutoff of `retention_size`.
     ("/tricord.metadata.v1.Metadata/CommitRecords", &["querier", "proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/CommitSpreadStreams", &["ingester"]),
     ("/tricord.metadata.v1.Metadata/ReportHealth", &["ingester", "querier", "proxy"]),
     ("/tricord.metadata.v1.Metadata/Demote", &["admin"]),
-    ("/tricord.metadata.v1.Metadata/ListRecordTenants", &["querier", "admin"]),
+    ("/tricord.metadata.v1.Metadata/ListRecordTenants", &["querier", "proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/ImportRecords", &["admin"]),
     ("/tricord.datanode.v1.DataNode/ReadMirror", &["admin"]),
     // All roles write self-monitoring data, and a restore with another shard count writes the backup's records.

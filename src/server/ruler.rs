@@ -26,6 +26,7 @@ use crate::config::Settings;
 use crate::config::notifications::{self, NotificationFiles};
 use crate::server::process::ProcessContext;
 use crate::server::self_monitoring::internal_ingester;
+use crate::server::setup::StoredSetup;
 
 use alerting::AlertingSources;
 use files::RuleSources;
@@ -52,12 +53,13 @@ pub(crate) fn load_files(settings: &Settings) -> Result<RulerFiles> {
 }
 
 /// Starts the ruler and returns the proxy's routes combined with the ruler's.
-pub(crate) fn start(
+pub(super) fn start(
     ruler_files: RulerFiles,
     process: &mut ProcessContext,
     cluster: &ClusterHandle,
     address: &NodeAddress,
     proxy: Proxy,
+    setup: &StoredSetup,
 ) -> Result<Router> {
     let RulerFiles { files, alerting, notifications } = ruler_files;
     let scheme = if process.client_auth.has_tls() { "https" } else { "http" };
@@ -100,6 +102,7 @@ pub(crate) fn start(
     start_inspection(process, &proxy, &ruler, &notifier, address);
 
     let routes = proxy.router(RuleRoutes { router: ruler.routes(), is_editable: groups.is_writable() });
+    let routes = routes.merge(setup.start_api(process, cluster, notifier.clone()));
     let routes = routes.merge(tricord_notifications::routes(notifier, &process.memory, &process.metrics));
 
     let shutdown = process.frontend_shutdown.clone();
@@ -170,7 +173,7 @@ fn start_inspection(
     });
 }
 
-/// Creates the notifier, and applies its files now and after each change. Without files, it has no tenants.
+/// Creates the notifier, and applies its files now and after each change.
 fn create_notifier(
     files: Option<NotificationFiles>,
     process: &mut ProcessContext,

@@ -11,8 +11,8 @@ use tricord_proxy::{LocalScraper, TargetCollector};
 use crate::server::process::ProcessContext;
 use crate::server::role::ProcessRole;
 
-/// Returns the routes of the targets API. A proxy serves the targets of all scrapers, and an ingester that
-/// scrapes serves its own. Other processes have no such routes.
+/// Returns the routes of the targets API. A proxy serves the targets of all scrapers, and an ingester
+/// serves its own. Other processes have no such routes.
 pub(super) fn routes(
     role: ProcessRole,
     process: &ProcessContext,

@@ -61,6 +61,13 @@ pub struct TargetOwnership {
 impl TargetOwnership {
     fn new(local: &pb::ScraperLease, live: &[pb::ScraperLease]) -> Self {
         let peers = live.iter().filter(|scraper| is_peer(local, scraper) && !scraper.joining);
+
+        // A scraper must not own targets that it does not know.
+        if local.only_stored_jobs && peers.clone().any(|peer| !peer.only_stored_jobs) {
+            return Self::default();
+        }
+
+        let peers = peers.filter(|peer| peer.only_stored_jobs == local.only_stored_jobs);
         let mut peers: Vec<ScraperSeeds> = peers.map(ScraperSeeds::new).collect();
         peers.sort_unstable();
         Self { local: Some(ScraperSeeds::new(local)), peers }
@@ -89,7 +96,7 @@ pub struct ScraperMembership {
 impl ScraperMembership {
     /// Spawns the task that renews the lease. Call it when the process is ready to start targets. The other
     /// scrapers keep all of theirs until [`ScraperMembership::take_over`].
-    pub fn join(cluster: ClusterHandle, tenant: Tenant, address: String) -> Self {
+    pub fn join(cluster: ClusterHandle, tenant: Tenant, address: String, only_stored_jobs: bool) -> Self {
         let (publisher, ownership) = watch::channel(TargetOwnership::default());
         let (leave, leave_receiver) = oneshot::channel();
         let lease = pb::ScraperLease {
@@ -97,6 +104,7 @@ impl ScraperMembership {
             tenant: tenant.as_str().to_owned(),
             address,
             joining: true,
+            only_stored_jobs,
         };
         let renewer = ScraperLeaseRenewer { cluster, lease, publisher, started_at: None };
         let has_all_targets = Arc::new(AtomicBool::new(false));
@@ -220,12 +228,25 @@ mod tests {
     const TARGETS: u64 = 3_000;
 
     fn scraper(id: u64, address: &str) -> pb::ScraperLease {
-        pb::ScraperLease { id, tenant: "a".to_owned(), address: address.to_owned(), joining: false }
+        pb::ScraperLease { id, tenant: "a".to_owned(), address: address.to_owned(), ..Default::default() }
     }
 
     fn share(local: &pb::ScraperLease, live: &[pb::ScraperLease]) -> BTreeSet<u64> {
         let ownership = TargetOwnership::new(local, live);
         (0..TARGETS).filter(|target| ownership.owns(*target)).collect()
+    }
+
+    #[test]
+    fn scrapers_without_files_own_targets_only_if_no_other_is_live() {
+        let with_file = scraper(1, "a:1");
+        let [first, second] = [(2, "b:1"), (3, "c:1")]
+            .map(|(id, address)| pb::ScraperLease { only_stored_jobs: true, ..scraper(id, address) });
+        let all_targets = share(&with_file, &[]);
+
+        let live = [with_file.clone(), first.clone(), second.clone()];
+        assert_eq!(share(&with_file, &live), all_targets);
+        assert!(share(&first, &live).is_empty());
+        assert_eq!(&share(&first, &live[1..]) ^ &share(&second, &live[1..]), all_targets);
     }
 
     #[test]

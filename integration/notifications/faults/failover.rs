@@ -17,7 +17,7 @@ use crate::webhook_receiver::{WebhookReceiver, success_response};
 const DEFAULT_ROUNDS: usize = 4;
 
 /// Waits until a proxy reports that it sends the default tenant's notifications, and returns its name.
-async fn find_lease_holder(proxies: &[(&'static str, TestClient)]) -> Result<&'static str> {
+pub(crate) async fn find_lease_holder(proxies: &[(&'static str, TestClient)]) -> Result<&'static str> {
     eventually(TIMEOUT, || async {
         for (name, client) in proxies {
             let held = metric_value(client, "tricord_notifications_lease_held{tenant=\"default\"}").await;

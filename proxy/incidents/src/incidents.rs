@@ -55,6 +55,12 @@ pub struct IncidentFilter {
 pub enum IncidentEdit {
     /// Adds a note to the timeline.
     AddNote,
+    /// Records that a user handles the open incident.
+    Acknowledge,
+    /// Makes the text of the note the assignee.
+    Assign,
+    /// Resolves the incident. If the problem persists, the next inspection reopens it.
+    Resolve,
     /// Resolves the incident, and prevents its repetition.
     MarkExpected,
     /// Removes that mark. If the problem persists, the next inspection opens an incident.
@@ -245,6 +251,30 @@ fn apply_edit(
 
     let (kind, text) = match edit {
         IncidentEdit::AddNote => (IncidentEventKind::Note, note.text.clone()),
+        IncidentEdit::Acknowledge if !is_open(incident) => {
+            return Err(Error::BadData("the incident is resolved, so it cannot be acknowledged".to_owned()));
+        }
+        IncidentEdit::Acknowledge if incident.acknowledged_by.is_some() => return Ok(()),
+        IncidentEdit::Acknowledge => {
+            incident.acknowledged_by = Some(note.by.clone());
+            (IncidentEventKind::Note, format!("Acknowledged. {}", note.text))
+        }
+        IncidentEdit::Assign => {
+            let assignee = Some(note.text.trim().to_owned()).filter(|name| !name.is_empty());
+            if assignee == std::mem::replace(&mut incident.assignee, assignee.clone()) {
+                return Ok(());
+            }
+            (
+                IncidentEventKind::Note,
+                assignee.map_or("Unassigned.".to_owned(), |name| format!("Assigned to {name}.")),
+            )
+        }
+        IncidentEdit::Resolve if !is_open(incident) => return Ok(()),
+        IncidentEdit::Resolve => {
+            incident.status = IncidentStatus::Resolved;
+            incident.resolved_s = Some(now_s);
+            (IncidentEventKind::Resolved, format!("Resolved manually. {}", note.text))
+        }
         IncidentEdit::MarkExpected => {
             incident.expected_until_s = Some(now_s + EXPECTED_DURATION_S);
             incident.status = IncidentStatus::Resolved;
@@ -257,7 +287,11 @@ fn apply_edit(
             (IncidentEventKind::Expected, "No longer marked as expected.".to_owned())
         }
     };
-    add_event(incident, now_s, kind, text.trim(), &note.by);
+
+    // The limit of notes must not prevent a response to the incident.
+    if kind != IncidentEventKind::Note || notes < MAX_NOTES {
+        add_event(incident, now_s, kind, text.trim(), &note.by);
+    }
     Ok(())
 }
 
@@ -275,6 +309,9 @@ pub async fn edit(
 ) -> Result<Incident, Error> {
     if edit == IncidentEdit::AddNote && note.text.trim().is_empty() {
         return Err(Error::BadData("the text of a note must not be empty".to_owned()));
+    }
+    if edit == IncidentEdit::Assign && note.text.len() > MAX_AUTHOR_BYTES {
+        return Err(Error::BadData(format!("the assignee may have up to {MAX_AUTHOR_BYTES} bytes")));
     }
     if note.text.len() > MAX_NOTE_BYTES || note.by.len() > MAX_AUTHOR_BYTES {
         return Err(Error::BadData(format!(

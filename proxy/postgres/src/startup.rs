@@ -86,7 +86,7 @@ pub(crate) async fn authenticate(
     let user = parameter(request, "user");
     let requested = requested_tenant(parameter(request, "database"), user)?;
     let mut login = Login::default();
-    if authenticator.has_basic_auth() || authenticator.has_access_policy() {
+    if authenticator.has_basic_auth() || authenticator.accepts_tokens() {
         transport.send(Authentication::CleartextPassword)?;
         transport.flush().await?;
         let PgWireFrontendMessage::PasswordMessageFamily(response) = transport.read().await? else {

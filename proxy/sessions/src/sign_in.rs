@@ -5,6 +5,8 @@
 
 mod oidc_flow;
 mod session_store;
+mod user_api;
+mod user_store;
 
 use std::sync::Arc;
 
@@ -30,10 +32,12 @@ const PENDING_LIFETIME_S: i64 = 15 * 60;
 struct SignInApi {
     authenticator: Authenticator,
     sessions: Arc<SessionStore>,
+    /// Whether this process was the whole cluster at startup.
+    is_single_process: bool,
 }
 
 /// Returns the routes for a process with a proxy.
-pub fn routes(authenticator: Authenticator, sessions: Arc<SessionStore>) -> Router {
+pub fn routes(authenticator: Authenticator, sessions: Arc<SessionStore>, is_single_process: bool) -> Router {
     Router::new()
         .bind(&routes::SIGN_IN_METHODS, list_methods)
         .bind(&routes::START_SESSION, start_session)
@@ -41,7 +45,8 @@ pub fn routes(authenticator: Authenticator, sessions: Arc<SessionStore>) -> Rout
         .bind(&routes::END_USER_SESSIONS, end_user_sessions)
         .bind(&routes::START_OIDC, start_oidc)
         .bind(&routes::FINISH_OIDC, finish_oidc)
-        .with_state(SignInApi { authenticator, sessions })
+        .merge(user_api::routes())
+        .with_state(SignInApi { authenticator, sessions, is_single_process })
 }
 
 impl SignInApi {
@@ -67,7 +72,7 @@ async fn list_methods(State(api): State<SignInApi>) -> Envelope<SignInMethods> {
     let configured = [
         api.authenticator.oidc_sign_in().map(|_| SignInMethod::Oidc),
         api.authenticator.has_basic_auth().then_some(SignInMethod::Password),
-        api.authenticator.has_access_policy().then_some(SignInMethod::Token),
+        api.authenticator.accepts_tokens().then_some(SignInMethod::Token),
     ];
     Envelope::new(SignInMethods { methods: configured.into_iter().flatten().collect() }, Vec::new())
 }
@@ -130,7 +135,7 @@ async fn finish_oidc(
     headers: HeaderMap,
     body: Result<Json<OidcCallback>, JsonRejection>,
 ) -> Result<Response, ApiError> {
-    let Json(callback) = body.map_err(|error| ApiError::bad_request(error.body_text()))?;
+    let Json(callback) = body?;
     let name = format!("{PENDING_COOKIE_PREFIX}{}", callback.state);
     let Some(pending) = find_cookie(&headers, &name).and_then(PendingSignIn::from_cookie) else {
         return Err(ApiError::bad_request(

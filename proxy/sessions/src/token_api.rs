@@ -11,13 +11,14 @@ use tricord_api::types::access::{CreatedToken, TokenDefinition, TokenList};
 use tricord_api::{ApiError, BindEndpoint, Envelope};
 use tricord_auth::{Authenticator, audit_detail, hash_secret};
 use tricord_metadata_client::ClusterHandle;
+use tricord_model::SignInRequirement;
 use tricord_wire::ErrorKind;
 use tricord_wire::proto::metadata as pb;
 
 use crate::tokens::{generate_token, list_tokens};
 
 /// Timeout for a call to the metadata group.
-const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 struct TokenApi {
@@ -35,11 +36,12 @@ pub fn routes(cluster: ClusterHandle, authenticator: Authenticator) -> Router {
 }
 
 impl TokenApi {
-    /// Returns the cluster if an access file is configured. Without one, every client counts as an administrator,
-    /// and could create a token that becomes valid when the file is added.
+    /// Returns the cluster if tokens are accepted. Otherwise, every client counts as an administrator, and could
+    /// create a token that becomes valid later.
     fn cluster(&self) -> Result<&ClusterHandle, ApiError> {
-        let message = "tokens require an access file; start Tricord with --access";
-        let is_enabled = self.authenticator.has_access_policy();
+        let message =
+            "tokens require an access file; start Tricord with --access, or turn sign-in on in the web UI";
+        let is_enabled = self.authenticator.accepts_tokens();
         is_enabled.then_some(&self.cluster).ok_or_else(|| ApiError::new(StatusCode::CONFLICT, message))
     }
 
@@ -49,6 +51,11 @@ impl TokenApi {
     }
 
     async fn change(&self, request: pb::SetCredentialRequest) -> Result<(), ApiError> {
+        if request.name == SignInRequirement::TOKEN_NAME && self.authenticator.sign_in_requirement().is_some()
+        {
+            return Err(ApiError::bad_request("this token name is reserved while sign-in is on"));
+        }
+
         self.cluster()?.set_credential(request, METADATA_TIMEOUT).await.map_err(to_api_error)?;
         Ok(())
     }
@@ -62,8 +69,7 @@ async fn create(
     State(api): State<TokenApi>,
     body: Result<Json<TokenDefinition>, JsonRejection>,
 ) -> Result<Envelope<CreatedToken>, ApiError> {
-    let Json(TokenDefinition { name, tenants, rights }) =
-        body.map_err(|error| ApiError::bad_request(error.body_text()))?;
+    let Json(TokenDefinition { name, tenants, rights }) = body?;
     let tenants = Vec::from_iter(tenants);
     let rights: Vec<String> = rights.iter().map(|right| right.as_str().to_owned()).collect();
     audit_detail("token", &name);
@@ -89,7 +95,7 @@ async fn revoke(State(api): State<TokenApi>, Path(name): Path<String>) -> Result
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn to_api_error(error: tricord_wire::Error) -> ApiError {
+pub(crate) fn to_api_error(error: tricord_wire::Error) -> ApiError {
     let status = match error.kind {
         ErrorKind::Invalid => StatusCode::BAD_REQUEST,
         ErrorKind::NotFound => StatusCode::NOT_FOUND,

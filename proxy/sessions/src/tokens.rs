@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tricord_api::types::access::{SecretSummary, TokenList, TokenSummary};
 use tricord_metadata_client::convert;
-use tricord_model::TokenCredential;
+use tricord_model::{SignInRequirement, TokenCredential};
 use tricord_wire::proto::metadata as pb;
 
 /// Returns a new secret. Its prefix lets secret scanners recognize it.
@@ -29,7 +29,9 @@ pub fn list_tokens(status: pb::MetadataStatusResponse) -> TokenList {
     };
 
     let credentials = status.map.unwrap_or_default().credentials;
-    TokenList { tokens: credentials.into_iter().map(convert::credential_from_proto).map(summarize).collect() }
+    let credentials = credentials.into_iter().map(convert::credential_from_proto);
+    let tokens = credentials.filter(|(_, token)| SignInRequirement::from_token(token).is_none());
+    TokenList { tokens: tokens.map(summarize).collect() }
 }
 
 fn format_time(seconds: i64) -> String {

@@ -34,12 +34,22 @@ impl fmt::Debug for ConfigSource {
     }
 }
 
+/// Where an Alertmanager configuration comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ConfigOrigin {
+    File,
+    /// API clients have chosen its addresses.
+    Store,
+}
+
 /// The validated configuration of a tenant.
 pub struct TenantConfig {
     /// Routes, inhibit rules, time intervals and receivers.
     pub alertmanager: AlertmanagerConfig,
     /// Escalation and schedules. Empty if the tenant has no on-call file.
     pub on_call: OnCallConfig,
+    /// Whether the routes get all incidents, regardless of `rules.incident_notifications`.
+    pub routes_incidents: bool,
     pub(crate) fingerprints: IntegrationFingerprints,
 }
 
@@ -60,10 +70,34 @@ impl TenantConfig {
         on_call: Option<&ConfigSource>,
     ) -> Result<Self, Error> {
         let fingerprints = IntegrationFingerprints::new(&alertmanager.text);
-        let alertmanager = AlertmanagerConfig::parse(alertmanager, templates).map_err(Error::Invalid)?;
+        let alertmanager =
+            AlertmanagerConfig::parse(alertmanager, templates, ConfigOrigin::File).map_err(Error::Invalid)?;
         let on_call = on_call.map(|source| OnCallConfig::parse(source, &alertmanager.receivers));
         let on_call =
             on_call.transpose().map_err(|error| Error::Invalid(format!("invalid on-call file: {error}")))?;
-        Ok(Self { alertmanager, on_call: on_call.unwrap_or_default(), fingerprints })
+        Ok(Self { alertmanager, on_call: on_call.unwrap_or_default(), routes_incidents: false, fingerprints })
+    }
+
+    /// Parses an Alertmanager file that was generated from the configuration store. Its integrations refuse link-local
+    /// addresses.
+    ///
+    /// # Errors
+    /// The errors of the file.
+    pub fn parse_stored(text: &str) -> Result<Self, Error> {
+        let source = ConfigSource { text: text.to_owned(), dir: PathBuf::new() };
+        Ok(Self {
+            alertmanager: AlertmanagerConfig::parse(&source, &[], ConfigOrigin::Store)
+                .map_err(Error::Invalid)?,
+            on_call: OnCallConfig::default(),
+            routes_incidents: false,
+            fingerprints: IntegrationFingerprints::new(text),
+        })
+    }
+
+    /// Gives a receiver one integration that always fails with `reason`, so that its notifications are kept and retried.
+    pub fn mark_unavailable(&mut self, receiver: &str, kind: &'static str, reason: String) {
+        if let Some(receiver) = self.alertmanager.receivers.get_mut(receiver) {
+            receiver.integrations = vec![Arc::new(Integration::unavailable(kind, reason))];
+        }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tricord_model::Tenant;
 use tricord_runtime::Shutdown;
@@ -25,6 +26,7 @@ struct NotifierShared {
     deps: Arc<NotifierDeps>,
     tenants: RwLock<BTreeMap<Tenant, Arc<TenantHandle>>>,
     unstarted: Mutex<Vec<(Arc<TenantHandle>, Replicator)>>,
+    tenant_count: watch::Sender<usize>,
 }
 
 impl Notifier {
@@ -35,10 +37,11 @@ impl Notifier {
             deps: Arc::new(deps),
             tenants: RwLock::default(),
             unstarted: Mutex::default(),
+            tenant_count: watch::Sender::default(),
         }))
     }
 
-    /// Sets or replaces the configuration of a tenant. Every tenant must have one before [`Self::run`] starts.
+    /// Sets or replaces the configuration of a tenant.
     pub fn set_config(&self, tenant: &Tenant, config: TenantConfig) {
         let mut tenants = self.0.tenants.write();
         if let Some(handle) = tenants.get(tenant) {
@@ -47,6 +50,19 @@ impl Notifier {
         let (handle, replicator) = TenantHandle::new(tenant.clone(), config, Arc::clone(&self.0.deps));
         tenants.insert(tenant.clone(), Arc::clone(&handle));
         self.0.unstarted.lock().push((handle, replicator));
+        self.0.tenant_count.send_replace(tenants.len());
+    }
+
+    /// Waits until any tenant has a configuration.
+    pub async fn wait_for_tenant(&self) {
+        // The sender lives as long as the notifier.
+        let _ = self.0.tenant_count.subscribe().wait_for(|count| *count > 0).await;
+    }
+
+    /// Returns whether a tenant's routes need all incidents.
+    #[must_use]
+    pub fn routes_incidents(&self, tenant: &Tenant) -> bool {
+        self.tenant(tenant).is_some_and(|handle| handle.config().routes_incidents)
     }
 
     /// Returns whether any tenant has a configuration.
@@ -82,21 +98,33 @@ impl Notifier {
     /// Serves all tenants until shutdown, and then finishes the queued alerts and the requests in flight.
     /// Trigger `shutdown` after the last call to [`Self::enqueue_alerts`], and release the leases afterwards.
     pub async fn run(&self, shutdown: Shutdown) {
-        let (mut replicators, mut tasks) = (JoinSet::new(), JoinSet::new());
-        for (handle, replicator) in std::mem::take(&mut *self.0.unstarted.lock()) {
-            replicators.spawn(replicator.run());
-            let shutdown = shutdown.clone();
-            tasks.spawn(async move {
-                let dispatcher = Dispatcher::new(Arc::clone(&handle));
-                tokio::select! {
-                    _ = futures::future::join(dispatcher.run(&shutdown), handle.alert_queue.run(&handle, &shutdown)) => {}
-                    () = write_history(&handle) => {}
-                }
-            });
+        let mut replicators = JoinSet::new();
+        let mut tasks = JoinSet::new();
+        let mut tenant_count = self.0.tenant_count.subscribe();
+
+        loop {
+            let unstarted = std::mem::take(&mut *self.0.unstarted.lock());
+            for (handle, replicator) in unstarted {
+                replicators.spawn(replicator.run());
+                tasks.spawn(serve_tenant(handle, shutdown.clone()));
+            }
+
+            tokio::select! {
+                _ = tenant_count.changed() => {}
+                () = shutdown.cancelled() => break,
+            }
         }
-        shutdown.cancelled().await;
+
         let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, async { while tasks.join_next().await.is_some() {} })
             .await;
+    }
+}
+
+async fn serve_tenant(handle: Arc<TenantHandle>, shutdown: Shutdown) {
+    let dispatcher = Dispatcher::new(Arc::clone(&handle));
+    tokio::select! {
+        _ = futures::future::join(dispatcher.run(&shutdown), handle.alert_queue.run(&handle, &shutdown)) => {}
+        () = write_history(&handle) => {}
     }
 }
 

@@ -105,6 +105,8 @@ pub(crate) struct GlobalSettings {
     pub(crate) slack_app_token_file: Option<PathBuf>,
     pub(crate) slack_app_url: Option<Secret>,
     pub(crate) pagerduty_url: Option<Secret>,
+    #[serde(skip)]
+    pub(crate) denies_link_local: bool,
 }
 
 impl<'de> Deserialize<'de> for GlobalConfig {
@@ -115,6 +117,11 @@ impl<'de> Deserialize<'de> for GlobalConfig {
 }
 
 impl GlobalConfig {
+    /// Makes all integrations refuse connections to [link-local addresses](tricord_http_client::link_local).
+    pub fn deny_link_local(&mut self) {
+        self.0.denies_link_local = true;
+    }
+
     /// Returns the time after which an alert without an end time is resolved, unless it is sent again.
     #[must_use]
     pub fn resolve_timeout_ms(&self) -> i64 {
@@ -149,7 +156,8 @@ impl<'a> ConfigScope<'a> {
 
     /// Returns the integration's own `http_config`, or else the global one. The two are not merged.
     pub(crate) fn http_config(&self, own: Option<HttpClientConfig>) -> HttpClientConfig {
-        own.or_else(|| self.global.http_config.clone()).unwrap_or_default()
+        let config = own.or_else(|| self.global.http_config.clone()).unwrap_or_default();
+        HttpClientConfig { denies_link_local: self.global.denies_link_local, ..config }
     }
 
     /// Creates the endpoint for the settings `url`, `url_file`, `http_config` and `timeout`.

@@ -24,6 +24,8 @@ pub(crate) enum IntegrationSender {
     PagerDuty(Box<PagerDutySender>),
     Chat(Box<ChatSender>),
     Service(Box<ServiceSender>),
+    /// Every attempt fails with this message.
+    Unavailable(String),
 }
 
 /// One element of a receiver's `*_configs`.
@@ -49,13 +51,21 @@ impl Integration {
         sender: IntegrationSender,
     ) -> Self {
         let limiter = match &sender {
-            IntegrationSender::Webhook(_) | IntegrationSender::Email(_) => None,
+            IntegrationSender::Webhook(_)
+            | IntegrationSender::Email(_)
+            | IntegrationSender::Unavailable(_) => None,
             IntegrationSender::Slack(sender) => Some(sender.rate_limiter()),
             IntegrationSender::PagerDuty(sender) => Some(sender.rate_limiter()),
             IntegrationSender::Chat(sender) => Some(sender.rate_limiter()),
             IntegrationSender::Service(sender) => Some(sender.rate_limiter()),
         };
         Self { name: format!("{kind}[{index}]"), kind, send_resolved, sender, limiter }
+    }
+
+    /// Creates the first integration of a kind whose settings cannot be loaded. Its notifications wait in the outbox.
+    #[must_use]
+    pub fn unavailable(kind: &'static str, reason: String) -> Self {
+        Self::new(kind, 0, true, IntegrationSender::Unavailable(reason))
     }
 
     /// Returns a name that is unique within the receiver, such as `webhook[0]`.
@@ -136,6 +146,7 @@ impl Integration {
             IntegrationSender::Service(sender) => sender.send(first).await,
             IntegrationSender::Slack(sender) => sender.send(notifications).await,
             IntegrationSender::Chat(sender) => sender.send(notifications).await,
+            IntegrationSender::Unavailable(reason) => Err(DeliveryError::transient(reason.clone())),
         };
         if let (Some(limiter), Err(DeliveryError { retry_after: Some(delay), .. })) = (&self.limiter, &result)
         {

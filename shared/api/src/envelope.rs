@@ -1,6 +1,7 @@
 //! The Prometheus JSON envelope, in which Tricord's own APIs return data and errors.
 
 use axum::Json;
+use axum::extract::rejection::JsonRejection;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
@@ -76,6 +77,12 @@ impl ApiError {
 impl From<InvalidParameter> for ApiError {
     fn from(error: InvalidParameter) -> Self {
         Self::bad_request(error.to_string())
+    }
+}
+
+impl From<JsonRejection> for ApiError {
+    fn from(error: JsonRejection) -> Self {
+        Self::bad_request(error.body_text())
     }
 }
 

@@ -25,6 +25,7 @@ pub mod profiles;
 pub mod prometheus;
 pub mod rules;
 pub mod server;
+pub mod setup;
 pub mod signals;
 pub mod sql;
 pub mod tempo;
@@ -58,6 +59,7 @@ pub static GROUPS: &[&RouteGroup] = &[
     &rules::GROUP,
     &alertmanager::GROUP,
     &on_call::GROUP,
+    &setup::GROUP,
 ];
 
 /// The routes of each path. axum uses the same matcher.

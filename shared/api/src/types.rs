@@ -22,6 +22,7 @@ pub mod logs;
 pub mod on_call;
 pub mod profiles;
 pub mod relabeling;
+pub mod setup;
 pub mod slos;
 pub mod snapshots;
 pub mod source_links;

@@ -1,41 +1,48 @@
 //! Authenticates and authorizes each request against a listener's current configuration.
 
+mod active_config;
 mod credential_check;
 mod revocation;
 mod sessions;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{OriginalUri, Request};
-use axum::http::{HeaderValue, Method, Uri, header};
+use axum::http::{Method, Uri, header};
 use axum::response::Response;
 use parking_lot::RwLock;
-use tricord_model::{Tenant, TokenCredentials};
+use tokio::sync::SetOnce;
+use tricord_model::{SignInRequirement, Tenant, TokenCredentials};
 use tricord_runtime::Metrics;
 
+use self::active_config::ActiveConfig;
 pub use self::revocation::RevocationWatcher;
 use crate::access::AccessPolicy;
 use crate::agent_listener::AgentListener;
 use crate::audit::{self, AuditRecord};
 use crate::browser::{self, BrowserPolicy, UI_HEADER};
 use crate::browser_token;
-use crate::credentials::{CredentialLastUse, Principal, TokenTable};
-use crate::identity::{ClientIdentity, ClientName, needs_identity};
+use crate::credentials::{CredentialLastUse, TokenTable};
 use crate::login::{Login, LoginError, request_tenant};
 use crate::oidc::FetchKeysFn;
 use crate::refresh::{RefreshCoalescer, RefreshFuture};
 use crate::rejection::{AuthRejection, RejectionMetrics};
-use crate::route::{Route, RouteAccess, RouteLookup, required_access};
+use crate::route::{Route, RouteAccess, RouteLookup, RouteOption, required_access};
 use crate::rules::WebRules;
-use crate::session::{SessionSource, SessionTable};
+use crate::session::SessionSource;
+use crate::setup_guard::SetupRestriction;
 use crate::tls::{PeerRoles, ServerTls};
+use crate::user_table::StoredUser;
 
 /// The user name under which protocols other than HTTP send a token as the password.
 const TOKEN_USER: &str = "token";
 const KEY_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// The longest time for which a request waits for [`Authenticator::finish_startup`].
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Fetches the latest tokens and passes them to [`Authenticator::set_tokens`]. Returns whether it succeeded.
 pub type RefreshTokensFn = Box<dyn Fn() -> RefreshFuture<bool> + Send + Sync>;
@@ -48,6 +55,7 @@ struct CredentialSources {
     token_refresher: RefreshCoalescer,
     sessions: OnceLock<Arc<dyn SessionSource>>,
     session_refresher: RefreshCoalescer,
+    started: SetOnce<()>,
 }
 
 impl fmt::Debug for CredentialSources {
@@ -67,6 +75,7 @@ pub struct Authenticator {
     /// Set on a listener that serves the web UI.
     browser_policy: Option<Arc<dyn BrowserPolicy>>,
     agent_listener: Option<AgentListener>,
+    is_loopback_listener: bool,
     /// On the internal RPC port, authorizes calls by the roles in the peer's certificate.
     authorize_peer: Option<AuthorizeFn>,
     rejections: RejectionMetrics,
@@ -74,64 +83,6 @@ pub struct Authenticator {
 
 /// Returns whether a peer with the given roles may call a method.
 type AuthorizeFn = fn(&[String], &str) -> bool;
-
-#[derive(Clone, Debug, Default)]
-struct ActiveConfig {
-    rules: Arc<WebRules>,
-    /// Whether `rules` come from a file, whose next version may add the first user.
-    has_rules_file: bool,
-    /// Without an access file, every authenticated client has all permissions.
-    access: Option<Arc<AccessPolicy>>,
-    /// The tokens from the metadata group.
-    tokens: Arc<TokenTable>,
-    /// The version of the shard map that contained `tokens`.
-    map_version: u64,
-    sessions: Arc<SessionTable>,
-    /// The revision of the stored sessions.
-    session_revision: u64,
-}
-
-impl ActiveConfig {
-    /// Returns the origin of an OTLP/HTTP request if any browser token lists it.
-    fn browser_token_origin(&self, request: &Request) -> Option<HeaderValue> {
-        let (access, origin) = (self.access.as_ref()?, request.headers().get(header::ORIGIN)?);
-        let is_allowed = browser_token::accepts_browser_token(request)
-            && (access.browser_origins().allows(origin) || self.tokens.browser_origins().allows(origin));
-        is_allowed.then(|| origin.clone())
-    }
-
-    fn requires_credentials(&self) -> bool {
-        self.access.is_some() || !self.rules.users.is_empty()
-    }
-
-    /// Authorizes the request of a user whose password was correct. `name` is `None` if no users are configured.
-    fn authorize_user(&self, name: Option<String>, request: &mut Request) -> Result<(), AuthRejection> {
-        ClientName::attach(request, name.as_deref());
-        let Some(access) = &self.access else {
-            if needs_identity(request) {
-                request.extensions_mut().insert(ClientIdentity::unrestricted(name));
-            }
-            return Ok(());
-        };
-
-        let name = name.ok_or(AuthRejection::Unauthenticated)?;
-        match access.user(&name) {
-            Some(principal) => principal.authorize(request),
-            None if needs_identity(request) => {
-                request.extensions_mut().insert(ClientIdentity::from_grants(Some(name.as_str()), []));
-                Ok(())
-            }
-            None => Err(AuthRejection::Forbidden(
-                "the user has no tenants or permissions in the access file".to_owned(),
-            )),
-        }
-    }
-
-    /// Returns the principal of the token with the given SHA-256 hash. Tokens require an access file.
-    fn token(&self, digest: &[u8; 32]) -> Option<&Arc<Principal>> {
-        self.access.as_ref()?.token(digest).or_else(|| self.tokens.get(digest))
-    }
-}
 
 impl Authenticator {
     /// Creates an authenticator that applies `normalize_path` to each request before authorizing it. No later
@@ -169,6 +120,12 @@ impl Authenticator {
         Self { browser_policy: Some(policy), ..self.clone() }
     }
 
+    /// Returns a clone for a listener that only this machine can reach, or for another one.
+    #[must_use]
+    pub fn with_loopback_listener(&self, is_loopback_listener: bool) -> Self {
+        Self { is_loopback_listener, ..self.clone() }
+    }
+
     /// Returns a clone that authorizes each request by the route that `find_route` returns. The server must not
     /// pass a request without a route to a handler (see [`Route::from_request`]).
     #[must_use]
@@ -202,9 +159,9 @@ impl Authenticator {
     }
 
     /// Replaces the rules. Open connections stay open, and the new rules apply to their requests.
-    pub fn set_rules(&self, mut rules: WebRules) {
+    pub fn set_rules(&self, rules: WebRules) {
         let mut active = self.active.write();
-        rules.users.inherit_state(&active.rules.users);
+        active.users = Arc::new(active.users.with_users(&rules.users, active.users.stored.clone()));
         active.rules = Arc::new(rules);
         active.has_rules_file = true;
     }
@@ -216,20 +173,58 @@ impl Authenticator {
         active.access = Some(Arc::new(access));
     }
 
-    /// Returns whether an access file is configured.
+    /// Replaces the users from the configuration store. They take effect only if clients need credentials.
+    pub fn set_stored_users(&self, users: BTreeMap<String, StoredUser>) {
+        let mut active = self.active.write();
+        active.users = Arc::new(active.users.with_users(&active.rules.users, users));
+    }
+
+    /// Returns the names of the users in the web configuration.
     #[must_use]
-    pub fn has_access_policy(&self) -> bool {
-        self.active.read().access.is_some()
+    pub fn file_user_names(&self) -> BTreeSet<String> {
+        self.active.read().rules.user_names()
+    }
+
+    /// Returns whether the web configuration has users, or there is an access file.
+    #[must_use]
+    pub fn files_require_credentials(&self) -> bool {
+        self.active.read().files_require_credentials()
+    }
+
+    /// Returns the requirement to sign in that the metadata group stores.
+    #[must_use]
+    pub fn sign_in_requirement(&self) -> Option<SignInRequirement> {
+        self.active.read().sign_in
+    }
+
+    /// Returns whether there is an access file or a stored requirement to sign in.
+    #[must_use]
+    pub fn accepts_tokens(&self) -> bool {
+        self.active.read().accepts_tokens()
+    }
+
+    /// Delays requests until [`Self::finish_startup`], unless files require credentials. The tokens decide whether
+    /// clients must sign in.
+    pub fn begin_startup(&self) {
+        self.active.write().is_starting = true;
+    }
+
+    /// Declares that the tokens are up to date.
+    pub fn finish_startup(&self) {
+        self.active.write().is_starting = false;
+        let _ = self.sources.started.set(());
     }
 
     /// Replaces the tokens from the metadata group, if they come from a newer shard map than the current
-    /// tokens. They take effect only if an access file is configured.
+    /// tokens. They take effect only if the listener [accepts tokens](Self::accepts_tokens).
     pub fn set_tokens(&self, map_version: u64, credentials: &TokenCredentials) {
         let mut active = self.active.write();
         if map_version > active.map_version {
             let tokens = TokenTable::from_credentials(credentials);
             tokens.inherit_state(&active.tokens);
             (active.tokens, active.map_version) = (Arc::new(tokens), map_version);
+            active.sign_in =
+                credentials.get(SignInRequirement::TOKEN_NAME).and_then(SignInRequirement::from_token);
         }
     }
 
@@ -273,14 +268,14 @@ impl Authenticator {
     /// Returns whether clients need a password, a token or a certificate.
     #[must_use]
     pub fn requires_authentication(&self) -> bool {
-        let active = self.active.read();
-        active.access.is_some() || active.rules.requires_authentication()
+        self.active.read().requires_authentication()
     }
 
     /// Returns whether basic authentication is configured.
     #[must_use]
     pub fn has_basic_auth(&self) -> bool {
-        !self.active.read().rules.users.is_empty()
+        let active = self.active.read();
+        active.sign_in.is_some() || (active.files_require_credentials() && !active.users.passwords.is_empty())
     }
 
     /// Returns the TLS configuration for new connections, or `None` if TLS is off.
@@ -315,7 +310,12 @@ impl Authenticator {
         is_grpc: bool,
         next: impl FnOnce(Request) -> F,
     ) -> Response {
-        let config = self.snapshot();
+        let mut config = self.snapshot();
+        if config.is_undecided() && required_access(&request) != RouteAccess::Probe {
+            let _ = Box::pin(tokio::time::timeout(STARTUP_TIMEOUT, self.sources.started.wait())).await;
+            config = self.snapshot();
+        }
+
         let is_head = request.method() == Method::HEAD;
         let is_from_ui = request.headers().contains_key(UI_HEADER);
         let reject = |rejection: AuthRejection| {
@@ -358,10 +358,10 @@ impl Authenticator {
     }
 
     /// Returns the credentials of a client that is not an HTTP client. The password of the user `token` is a
-    /// bearer token, unless the web configuration has a user of that name.
+    /// bearer token, unless a user has that name.
     #[must_use]
     pub fn login(&self, user: &str, password: &str) -> Login {
-        if user == TOKEN_USER && !self.active.read().rules.users.names().any(|name| name == TOKEN_USER) {
+        if user == TOKEN_USER && !self.active.read().users.passwords.names().any(|name| name == TOKEN_USER) {
             return Login::from_token(password);
         }
         Login::from_password(user, password)
@@ -391,6 +391,22 @@ impl Authenticator {
         }
     }
 
+    /// Rejects a restricted change of the setup, or passes the restriction to the handler of a GET request.
+    fn check_setup(&self, config: &ActiveConfig, request: &mut Request) -> Result<(), AuthRejection> {
+        let is_setup =
+            Route::from_request(request).is_some_and(|route| route.options.contains(&RouteOption::Setup));
+        if is_setup
+            && !config.requires_authentication()
+            && let Some(restriction) = SetupRestriction::from_request(request, self.is_loopback_listener)
+        {
+            if !request.method().is_safe() {
+                return Err(AuthRejection::Forbidden(restriction.0));
+            }
+            request.extensions_mut().insert(restriction);
+        }
+        Ok(())
+    }
+
     /// Authenticates and authorizes a request, and returns it if it may proceed.
     async fn authorize(&self, config: &ActiveConfig, mut request: Request) -> Result<Request, AuthRejection> {
         let required = required_access(&request);
@@ -418,6 +434,11 @@ impl Authenticator {
         if required == RouteAccess::Public {
             return Ok(request);
         }
+
+        if config.is_undecided() {
+            return Err(AuthRejection::Starting);
+        }
+        self.check_setup(config, &mut request)?;
 
         if config.requires_credentials() {
             // This future is boxed, because otherwise every request would copy its state.

@@ -24,7 +24,9 @@ mod rejection;
 mod route;
 mod rules;
 mod session;
+mod setup_guard;
 mod tls;
+mod user_table;
 mod users;
 
 pub use access::AccessPolicy;
@@ -43,4 +45,6 @@ pub use rules::WebRules;
 pub use session::{
     OidcUser, Session, SessionCredential, SessionSource, SessionTable, generate_secret, hash_secret,
 };
+pub use setup_guard::SetupRestriction;
 pub use tls::{PeerRoles, PeerStream, PeerTls, ServerTls, crypto_provider};
+pub use user_table::{StoredUser, hash_password};

@@ -77,9 +77,10 @@ impl From<AuthRejection> for LoginError {
         match rejection {
             AuthRejection::Unauthenticated => Self::Unauthenticated(message),
             AuthRejection::Forbidden(_) => Self::Forbidden(message),
-            AuthRejection::Busy | AuthRejection::Unverifiable | AuthRejection::RateLimited(_) => {
-                Self::Unavailable(message)
-            }
+            AuthRejection::Busy
+            | AuthRejection::Unverifiable
+            | AuthRejection::Starting
+            | AuthRejection::RateLimited(_) => Self::Unavailable(message),
         }
     }
 }

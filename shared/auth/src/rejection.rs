@@ -41,6 +41,8 @@ pub(crate) enum AuthRejection {
     Busy,
     /// The source of tokens or keys is unreachable. Clients retry.
     Unverifiable,
+    /// The process does not know yet whether clients must authenticate. Clients retry.
+    Starting,
     /// The listener's rate limit is exceeded. Clients retry after the given delay.
     RateLimited(Duration),
 }
@@ -51,7 +53,7 @@ impl AuthRejection {
         match self {
             Self::Unauthenticated => "unknown",
             Self::Forbidden(_) => "forbidden",
-            Self::Busy | Self::Unverifiable => "unjudged",
+            Self::Busy | Self::Unverifiable | Self::Starting => "unjudged",
             Self::RateLimited(_) => "rate",
         }
     }
@@ -65,6 +67,7 @@ impl AuthRejection {
                 "cannot verify the token because the metadata service or OIDC provider is unavailable; \
                  retry later"
             }
+            Self::Starting => "tricord is starting: see /health/ready",
             Self::RateLimited(_) => "rate limit exceeded (rate_limit in the web configuration); retry later",
         }
     }
@@ -75,7 +78,7 @@ impl AuthRejection {
                 (StatusCode::UNAUTHORIZED, header::WWW_AUTHENTICATE, r#"Basic realm="tricord""#.to_owned())
             }
             Self::Forbidden(reason) => return (StatusCode::FORBIDDEN, format!("{reason}\n")).into_response(),
-            Self::Busy | Self::Unverifiable => {
+            Self::Busy | Self::Unverifiable | Self::Starting => {
                 (StatusCode::SERVICE_UNAVAILABLE, header::RETRY_AFTER, "1".to_owned())
             }
             Self::RateLimited(retry_after) => {
@@ -92,7 +95,9 @@ impl AuthRejection {
             Self::Unauthenticated => tonic::Status::unauthenticated(message),
             Self::Forbidden(_) => tonic::Status::permission_denied(message),
             // Collectors retry after `UNAVAILABLE`, but not after the other codes that would fit.
-            Self::Busy | Self::Unverifiable | Self::RateLimited(_) => tonic::Status::unavailable(message),
+            Self::Busy | Self::Unverifiable | Self::Starting | Self::RateLimited(_) => {
+                tonic::Status::unavailable(message)
+            }
         };
         status.into_http::<Body>()
     }

@@ -39,6 +39,8 @@ pub enum RouteOption {
     PersonalSearch,
     /// Pages from untrusted origins cannot send requests.
     SameOrigin,
+    /// Without authentication, only a client on the server's machine may make changes. See [`crate::SetupRestriction`].
+    Setup,
     /// Browser tokens are accepted.
     BrowserToken,
     /// The route is a gRPC service.

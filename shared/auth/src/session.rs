@@ -42,7 +42,7 @@ pub struct Session {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionCredential {
-    /// The password of a user in the web configuration.
+    /// The password of a user.
     Password {
         /// The user's name.
         user: String,
@@ -84,6 +84,14 @@ pub trait SessionSource: Send + Sync {
 impl Session {
     pub(crate) fn new(credential: SessionCredential, lifetime: HumanDuration) -> Self {
         Self { credential, expires_s: now_ms().saturating_add_unsigned(lifetime.as_millis()) / 1000 }
+    }
+
+    /// Starts the session of a user who has just chosen a password.
+    #[must_use]
+    pub fn for_password(user: &str, password_hash: &str) -> Self {
+        let credential =
+            SessionCredential::Password { user: user.to_owned(), fingerprint: hash_secret(password_hash) };
+        Self::new(credential, SESSION_LIFETIME)
     }
 
     /// Returns the name of the user, unless an API token started the session.

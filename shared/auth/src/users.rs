@@ -26,7 +26,7 @@ const MAX_CACHED_PASSWORDS: usize = 1000;
 /// The basic authentication users. If there are none, every request is accepted.
 #[derive(Default)]
 pub(crate) struct BasicAuthUsers {
-    hashes: BTreeMap<String, String>,
+    pub(crate) hashes: BTreeMap<String, String>,
     cache: Arc<PasswordCache>,
 }
 
@@ -122,9 +122,9 @@ impl BasicAuthUsers {
         if is_match && is_known { AuthResult::Authenticated(Some(name)) } else { AuthResult::Unauthenticated }
     }
 
-    /// Carries over the password cache from the previous configuration.
-    pub(crate) fn inherit_state(&mut self, previous: &Self) {
-        self.cache = Arc::clone(&previous.cache);
+    /// Returns other users, which share the password cache.
+    pub(crate) fn with_hashes(&self, hashes: BTreeMap<String, String>) -> Self {
+        Self { hashes, cache: Arc::clone(&self.cache) }
     }
 }
 

@@ -71,6 +71,7 @@ macro_rules! with_http_client_fields {
                     follow_redirects: self.follow_redirects.take(),
                     enable_http2: self.enable_http2.take(),
                     http_headers: ::std::mem::take(&mut self.http_headers),
+                    denies_link_local: false,
                 }
             }
         }
@@ -107,6 +108,9 @@ pub struct HttpClientConfig {
     pub enable_http2: Option<bool>,
     /// Additional request headers by name.
     pub http_headers: BTreeMap<String, HeaderConfig>,
+    /// See [`HttpSettings::without_link_local`]. Files cannot set it.
+    #[serde(skip)]
+    pub denies_link_local: bool,
 }
 
 /// The `basic_auth` section.
@@ -188,6 +192,7 @@ impl HttpClientConfig {
         let tls = self.tls_config.into_settings(dir)?;
         let mut transport = TransportSettings::new(tls, proxy, self.proxy_connect_header)?;
         transport.enable_http2 = self.enable_http2.unwrap_or(true);
+        transport.denies_link_local = self.denies_link_local;
         Ok(HttpSettings {
             auth,
             headers: validate_headers(self.http_headers, dir)?,

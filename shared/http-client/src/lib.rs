@@ -11,6 +11,7 @@
 mod client;
 mod config;
 mod error;
+pub mod link_local;
 mod oauth2;
 mod response;
 mod secret;

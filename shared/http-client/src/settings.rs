@@ -58,6 +58,14 @@ impl HttpSettings {
         self
     }
 
+    /// Refuses connections to [link-local addresses](crate::link_local). The settings must have no proxy and no
+    /// `server_name`, whose connections are not checked.
+    #[must_use]
+    pub fn without_link_local(mut self) -> Self {
+        self.transport.denies_link_local = true;
+        self
+    }
+
     /// Returns whether any value comes from a file.
     pub(crate) fn has_files(&self) -> bool {
         let has_auth_files = match &self.auth {

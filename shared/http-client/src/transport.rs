@@ -15,6 +15,7 @@ use tokio::sync::OnceCell;
 use tricord_runtime::blocking;
 
 use self::https::HttpsClient;
+use crate::link_local::{self, CheckedResolver};
 use crate::response::error_message;
 use crate::secret::{Secret, sensitive_header};
 use crate::tls::{TlsMaterial, TlsSettings};
@@ -88,6 +89,7 @@ pub(crate) struct TransportSettings {
     pub(crate) enable_http2: bool,
     pub(crate) idle_timeout: Duration,
     pub(crate) unix_socket: Option<PathBuf>,
+    pub(crate) denies_link_local: bool,
 }
 
 impl TransportSettings {
@@ -115,6 +117,7 @@ impl TransportSettings {
             enable_http2: false,
             idle_timeout: DEFAULT_IDLE_TIMEOUT,
             unix_socket: None,
+            denies_link_local: false,
         })
     }
 
@@ -138,6 +141,9 @@ impl TransportSettings {
             .redirect(Policy::none());
         if !self.enable_http2 {
             builder = builder.http1_only();
+        }
+        if self.denies_link_local {
+            builder = builder.dns_resolver(Arc::new(CheckedResolver));
         }
         if let Some(path) = &self.unix_socket {
             builder = builder.unix_socket(path.as_path());
@@ -209,8 +215,11 @@ impl Transport {
     /// Sends a request with the client that its URL needs.
     pub(crate) async fn send(self: &Arc<Self>, request: RequestBuilder) -> Result<Response, String> {
         let request = request.build().map_err(error_message)?;
-        let is_https = request.url().scheme() == "https";
+        if self.settings.denies_link_local {
+            link_local::check_url(request.url()).map_err(|error| error.0)?;
+        }
 
+        let is_https = request.url().scheme() == "https";
         let uses_tls = is_https || self.has_tls_proxy;
         let clients = if uses_tls && self.settings.tls.needs_system_roots() {
             let transport = Arc::clone(self);

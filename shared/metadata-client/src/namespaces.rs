@@ -37,7 +37,15 @@ pub const ALL: &[&Namespace] = &[
     &SESSIONS,
     &PROFILE_REQUESTS,
     &SPREAD_STREAMS,
+    &RECEIVERS,
+    &SCRAPE_JOBS,
+    &USERS,
 ];
+
+/// The namespaces that metadata members know from [`SETUP_FORMAT_LEVEL`].
+pub(crate) const SETUP: [&Namespace; 3] = [&RECEIVERS, &SCRAPE_JOBS, &USERS];
+/// The format level from which receivers, scrape jobs and users can be stored.
+pub const SETUP_FORMAT_LEVEL: u32 = 7;
 
 /// Alerts, silences, pages, on-call overrides and the outbox.
 pub const NOTIFICATIONS: Namespace = Namespace {
@@ -151,6 +159,39 @@ pub const SPREAD_STREAMS: Namespace = Namespace {
     max_total_bytes: 4 << 20,
     quota_advice: "raise ingester.spread_streams_above",
     backup_prefixes: Some(&[]),
+};
+
+/// The receivers that were added through the API, with their routes and encrypted secrets.
+pub const RECEIVERS: Namespace = Namespace {
+    prefix: "receivers/",
+    is_cluster_wide: false,
+    description: "receivers",
+    max_tenant_bytes: 1 << 20,
+    max_total_bytes: 16 << 20,
+    quota_advice: "delete some receivers first",
+    backup_prefixes: None,
+};
+
+/// The scrape jobs that were added through the API, in the collection of the default tenant.
+pub const SCRAPE_JOBS: Namespace = Namespace {
+    prefix: "scrape-jobs/",
+    is_cluster_wide: true,
+    description: "scrape jobs",
+    max_tenant_bytes: 4 << 20,
+    max_total_bytes: 4 << 20,
+    quota_advice: "delete some scrape jobs first",
+    backup_prefixes: None,
+};
+
+/// The users that were invited through the API, in the collection of the default tenant.
+pub const USERS: Namespace = Namespace {
+    prefix: "users/",
+    is_cluster_wide: true,
+    description: "users",
+    max_tenant_bytes: 1 << 20,
+    max_total_bytes: 1 << 20,
+    quota_advice: "delete some users first",
+    backup_prefixes: None,
 };
 
 impl Namespace {

@@ -111,6 +111,30 @@ fn is_valid_origin(origin: &str) -> bool {
 /// All tokens, by name.
 pub type TokenCredentials = BTreeMap<String, TokenCredential>;
 
+/// The decision of an administrator that clients must authenticate, even if no configuration file requires that.
+///
+/// It is stored as a token whose hash has no known secret. It therefore reaches each process with the shard map, without
+/// which the process has no access to data, and is backed up and recovered with the other tokens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SignInRequirement {
+    /// Whether clients without valid credentials may still send data. The token then has the write permission.
+    pub allows_anonymous_writes: bool,
+}
+
+impl SignInRequirement {
+    /// The name of the token. Revoking it turns sign-in off.
+    pub const TOKEN_NAME: &str = "sign-in";
+    /// The hash of the token.
+    pub const TOKEN_SHA256: &str = "0000000000000000000000000000000000000000000000000000000000000000";
+
+    /// Returns the requirement that a token represents, if it is not an ordinary token.
+    #[must_use]
+    pub fn from_token(token: &TokenCredential) -> Option<Self> {
+        let allows_anonymous_writes = token.rights.contains(&Permission::Write);
+        token.secrets.contains_key(Self::TOKEN_SHA256).then_some(Self { allows_anonymous_writes })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

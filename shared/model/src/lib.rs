@@ -56,7 +56,7 @@ pub use batch::{
     Batch, BatchView, BatchWriter, IdempotencyKeys, LabelsView, PlainSamples, SamplesView, SeriesBatch,
     SeriesData, SeriesView, decode_spans_batch, write_spans_batch,
 };
-pub use credentials::{Permission, TokenCredential, TokenCredentials};
+pub use credentials::{Permission, SignInRequirement, TokenCredential, TokenCredentials};
 pub use deletion::DeletionSpec;
 pub use error::ConfigError;
 pub use histogram::{BucketSpan, CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, HistogramError};

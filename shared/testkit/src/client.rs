@@ -197,6 +197,14 @@ impl TestClient {
         self.send(self.http.post(self.url(path)).json(body)).await
     }
 
+    /// Sends a PUT request with a JSON body.
+    ///
+    /// # Errors
+    /// Fails on a transport error.
+    pub async fn put_json(&self, path: &str, body: &Value) -> Result<HttpResponse> {
+        self.send(self.http.put(self.url(path)).json(body)).await
+    }
+
     /// Sends a request with any method, such as PUT or DELETE.
     ///
     /// # Errors

@@ -45,6 +45,7 @@ pub fn format_markdown(incident: &Incident) -> String {
     let facts = [
         ("Status", Some(if is_open(incident) { "open" } else { "resolved" }.to_owned())),
         ("Severity", Some(incident.severity.as_str().to_owned())),
+        ("Assignee", incident.assignee.clone()),
         ("Cause", Some(describe_entity(&incident.cause.entity))),
         ("Path", Some(path).filter(|path| !path.is_empty())),
         (onset_label, Some(format_time(incident.onset_s))),

@@ -84,6 +84,8 @@ fn open_incident(finding: &Finding, report: &InspectionReport) -> Incident {
         recovered_s: None,
         resolved_s: None,
         expected_until_s: None,
+        acknowledged_by: None,
+        assignee: None,
         cause: Finding::default(),
         related: Vec::new(),
         affected: Vec::new(),
@@ -143,6 +145,7 @@ fn reopen(incident: &mut Incident, finding: &Finding, time_s: i64) {
     // An open incident keeps its severity, because a change would resolve its alert and send another.
     if !is_open(incident) {
         incident.severity = finding.severity;
+        incident.acknowledged_by = None;
     }
     incident.status = IncidentStatus::Open;
     incident.recovered_s = None;

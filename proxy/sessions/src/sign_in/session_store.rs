@@ -7,16 +7,17 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tricord_auth::{Authenticator, Session, SessionSource, SessionTable, generate_secret, hash_secret};
 use tricord_metadata_client::namespaces::{Namespace, SESSIONS};
 use tricord_metadata_client::{ClusterHandle, ObjectCollection, Precondition, StoredObject};
 use tricord_model::Tenant;
 use tricord_wire::{Error, ErrorKind};
 
+use super::user_store::UserStore;
+
 /// Timeout for an operation, including the wait for the operations before it.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(3);
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// A further sign-in with the same credential ends its oldest session.
 const MAX_SESSIONS_PER_CREDENTIAL: usize = 100;
 /// Each sign-in deletes up to this number of ended sessions.
@@ -32,8 +33,10 @@ impl StoredObject for SessionRecord {
 
 /// The sessions of all users, by the hashes of their secrets.
 pub struct SessionStore {
-    cluster: ClusterHandle,
+    pub(super) cluster: ClusterHandle,
     authenticator: Authenticator,
+    /// A session depends on its user, so both are refreshed together.
+    pub(super) users: UserStore,
     records: Mutex<ObjectCollection<SessionRecord>>,
 }
 
@@ -55,6 +58,7 @@ impl SessionStore {
         let store = Arc::new(Self {
             cluster: cluster.clone(),
             authenticator: authenticator.clone(),
+            users: UserStore::new(cluster, authenticator),
             records: Mutex::new(ObjectCollection::new(cluster.clone(), &Tenant::default())),
         });
 
@@ -113,22 +117,14 @@ impl SessionStore {
         .await
     }
 
-    /// Refreshes the sessions after each change to the store. The last copy stays valid while the metadata group is
+    /// Refreshes the sessions and users after each change to the store. The last copy stays valid while the metadata group is
     /// unavailable.
     pub async fn watch(&self) {
-        let mut changes = self.cluster.subscribe_store();
-        loop {
-            let is_enabled = self.authenticator.has_basic_auth() || self.authenticator.has_access_policy();
-            if is_enabled && let Err(error) = self.fetch_changes().await {
-                tracing::debug!(%error, "cannot read the sessions; will retry");
-                sleep(RETRY_INTERVAL).await;
-            } else if changes.changed().await.is_err() {
-                return;
-            }
-        }
+        self.cluster.watch_store(|| self.fetch_changes()).await;
     }
 
     async fn fetch_changes(&self) -> Result<(), Error> {
+        self.users.load().await?;
         self.refresh_locked(&mut *self.records.lock().await).await
     }
 
@@ -156,7 +152,7 @@ fn ended_sessions(sessions: &SessionTable, new: &Session) -> Vec<String> {
     evicted.chain(expired).take(MAX_DELETES_PER_SIGN_IN).map(|(hash, _)| hash.clone()).collect()
 }
 
-async fn with_timeout(operation: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+pub(super) async fn with_timeout<T>(operation: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let timed_out = |_| Error::new(ErrorKind::Unavailable, "timeout waiting for the metadata group");
     timeout(OPERATION_TIMEOUT, Box::pin(operation)).await.map_err(timed_out)?
 }

@@ -5,7 +5,7 @@ use axum::response::IntoResponse;
 use tricord_api::time::TimeParam;
 use tricord_api::types::entities::EntityId;
 use tricord_api::types::incidents::{
-    Incident, IncidentList, IncidentNote, IncidentParams, IncidentStatus, IncidentsParams,
+    Incident, IncidentAssignment, IncidentList, IncidentNote, IncidentParams, IncidentStatus, IncidentsParams,
 };
 use tricord_api::types::inspection::{
     CheckList, CheckParams, DisabledCheck, DisabledCheckList, InspectParams, InspectionReport,
@@ -145,15 +145,27 @@ async fn export_markdown(call: &ApiCall) -> ApiResult<Incident> {
     Ok(TypedReply::from_response(response.into_response()))
 }
 
+fn parse_note(edit: IncidentEdit, body: &[u8]) -> Result<IncidentNote, Error> {
+    match body.trim_ascii() {
+        json if edit == IncidentEdit::Assign => {
+            let IncidentAssignment { assignee, by } = serde_json::from_slice(json).map_err(|error| {
+                Error::BadData(format!(
+                    r#"invalid assignment: {error}; expected JSON such as {{"assignee": "..."}}"#
+                ))
+            })?;
+            Ok(IncidentNote { text: assignee, by })
+        }
+        [] => Ok(IncidentNote::default()),
+        json => serde_json::from_slice(json).map_err(|error| {
+            Error::BadData(format!(r#"invalid note: {error}; expected JSON such as {{"text": "..."}}"#))
+        }),
+    }
+}
+
 async fn edit(call: ApiCall, edit: IncidentEdit, body: Body) -> ApiResult<Incident> {
     let change = async {
         let body = read_small_body(&call.headers, body).await?;
-        let mut note = match body.trim_ascii() {
-            [] => IncidentNote::default(),
-            json => serde_json::from_slice(json).map_err(|error| {
-                Error::BadData(format!(r#"invalid note: {error}; expected JSON such as {{"text": "..."}}"#))
-            })?,
-        };
+        let mut note = parse_note(edit, &body)?;
         note.by = call.client_name.clone().unwrap_or(note.by);
 
         let session = start_session(&call.proxy, &call.context)?;
@@ -165,6 +177,18 @@ async fn edit(call: ApiCall, edit: IncidentEdit, body: Body) -> ApiResult<Incide
 
 pub(super) async fn add_note(call: ApiCall, (): (), body: Body) -> ApiResult<Incident> {
     edit(call, IncidentEdit::AddNote, body).await
+}
+
+pub(super) async fn acknowledge(call: ApiCall, (): (), body: Body) -> ApiResult<Incident> {
+    edit(call, IncidentEdit::Acknowledge, body).await
+}
+
+pub(super) async fn assign(call: ApiCall, (): (), body: Body) -> ApiResult<Incident> {
+    edit(call, IncidentEdit::Assign, body).await
+}
+
+pub(super) async fn resolve(call: ApiCall, (): (), body: Body) -> ApiResult<Incident> {
+    edit(call, IncidentEdit::Resolve, body).await
 }
 
 pub(super) async fn mark_expected(call: ApiCall, (): (), body: Body) -> ApiResult<Incident> {

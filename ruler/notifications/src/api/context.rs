@@ -86,8 +86,8 @@ impl RequestContext {
         self.state.notifier.tenant(&tenant).ok_or_else(|| {
             let prefix = if tenant == Tenant::default() { String::new() } else { format!("{tenant}@") };
             let message = format!(
-                "tenant {tenant:?} has no notification configuration; start Tricord with \
-                 --alertmanager-config {prefix}FILE"
+                "tenant {tenant:?} has no notification configuration; add a receiver in the web UI, or start \
+                 Tricord with --alertmanager-config {prefix}FILE"
             );
             ApiError::new(StatusCode::NOT_FOUND, message)
         })

@@ -19,6 +19,7 @@ use typed_handler::route;
 pub(super) fn routes() -> Router<Arc<ApiState>> {
     Router::new()
         .merge(route(&routes::on_call::STATUS, status::get))
+        .merge(route(&routes::on_call::RECIPIENTS, status::find_recipients))
         .merge(route(&routes::on_call::LIST_PAGES, pages::list))
         .merge(route(&routes::on_call::GET_PAGE, pages::get))
         .merge(route(&routes::on_call::ACKNOWLEDGE, pages::acknowledge))

@@ -18,8 +18,8 @@ use tricord_model::HumanDuration;
 use tricord_receivers::{GlobalConfig, Receiver, ReceiverConfig, Templates};
 use tricord_yaml::InvalidSection;
 
-use super::ConfigSource;
 use super::validation::{FieldPath, redact_error, redact_urls};
+use super::{ConfigOrigin, ConfigSource};
 use crate::error::Error;
 
 const REDACTED_TEXT_HEADER: &str =
@@ -87,20 +87,31 @@ struct CheckedSections {
 
 impl AlertmanagerConfig {
     /// Parses and validates a file. The error has a line for each problem.
-    pub(super) fn parse(source: &ConfigSource, templates: &[(String, String)]) -> Result<Self, String> {
+    pub(super) fn parse(
+        source: &ConfigSource,
+        templates: &[(String, String)],
+        origin: ConfigOrigin,
+    ) -> Result<Self, String> {
         let templates = Templates::new(templates).map_err(|error| format!("invalid template: {error}"))?;
 
-        Self::from_source(source, &Arc::new(templates)).map_err(|errors| match errors.as_slice() {
+        Self::from_source(source, &Arc::new(templates), origin).map_err(|errors| match errors.as_slice() {
             [error] => describe_error(error),
             errors => describe_error(&format!("{} problems:\n  {}", errors.len(), errors.join("\n  "))),
         })
     }
 
-    fn from_source(source: &ConfigSource, templates: &Arc<Templates>) -> Result<Self, Vec<String>> {
+    fn from_source(
+        source: &ConfigSource,
+        templates: &Arc<Templates>,
+        origin: ConfigOrigin,
+    ) -> Result<Self, Vec<String>> {
         // After an error, the file is read again without the invalid value. The routes are checked against
         // what remains.
         let mut sections = None;
-        let result = tricord_yaml::from_prometheus_str(&source.text, |file: AlertmanagerFile| {
+        let result = tricord_yaml::from_prometheus_str(&source.text, |mut file: AlertmanagerFile| {
+            if origin == ConfigOrigin::Store {
+                file.global.deny_link_local();
+            }
             sections = Some(CheckedSections::new(file, templates, &source.dir)?);
             Ok(())
         });

@@ -14,7 +14,7 @@ use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
 use lettre::transport::smtp::extension::{ClientId, MailParameter};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use tricord_http_client::{InlineOrFile, TlsSettings};
+use tricord_http_client::{InlineOrFile, TlsSettings, link_local};
 use tricord_runtime::blocking;
 
 use super::config::{EmailConfig, own_or_global};
@@ -52,6 +52,7 @@ pub(super) struct SmtpClient {
     /// The user name and password.
     login: Option<(String, InlineOrFile)>,
     timeout: Duration,
+    denies_link_local: bool,
 }
 
 impl SmtpClient {
@@ -80,6 +81,7 @@ impl SmtpClient {
             tls: SmtpTls::new(config, scope, host)?,
             login: validate_login(config, scope, tls_mode)?,
             timeout: validate_timeout(config.timeout, SLOW_SERVER_TIMEOUT)?,
+            denies_link_local: global.denies_link_local,
         })
     }
 
@@ -111,9 +113,14 @@ impl SmtpClient {
             parameters = Some(blocking(move || tls.load()).await.map_err(DeliveryError::transient)?);
         }
         let implicit = parameters.take_if(|_| self.tls_mode == TlsMode::Implicit);
-        let address = (self.host.as_str(), self.port);
-        let connection =
-            AsyncSmtpConnection::connect_tokio1(address, None, &self.hello, implicit, None).await;
+        let connection = if self.denies_link_local {
+            let addresses =
+                link_local::resolve(&self.host, self.port).await.map_err(DeliveryError::transient)?;
+            AsyncSmtpConnection::connect_tokio1(addresses.as_slice(), None, &self.hello, implicit, None).await
+        } else {
+            let address = (self.host.as_str(), self.port);
+            AsyncSmtpConnection::connect_tokio1(address, None, &self.hello, implicit, None).await
+        };
         let mut connection = connection.map_err(|error| classify("connection", &error, scrubber))?;
         if let Some(parameters) = parameters {
             if !connection.can_starttls() {

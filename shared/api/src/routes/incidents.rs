@@ -1,6 +1,8 @@
 //! The routes of inspection, incidents and SLOs.
 
-use crate::types::incidents::{Incident, IncidentList, IncidentNote, IncidentParams, IncidentsParams};
+use crate::types::incidents::{
+    Incident, IncidentAssignment, IncidentList, IncidentNote, IncidentParams, IncidentsParams,
+};
 use crate::types::inspection::{CheckList, CheckParams, DisabledCheckList, InspectParams, InspectionReport};
 use crate::types::slos::{Slo, SloDefinition, SloList, SloParams};
 
@@ -28,6 +30,12 @@ crate::endpoint::endpoints! {
         DELETE_INCIDENT(()) -> Incident = DELETE ["/incidents/{id}"], Admin;
         /// Add a note to the timeline
         ADD_NOTE((), IncidentNote) -> Incident = POST ["/incidents/{id}/notes"], Responder;
+        /// Acknowledge an open incident
+        ACKNOWLEDGE((), IncidentNote) -> Incident = POST ["/incidents/{id}/acknowledge"], Responder;
+        /// Set or remove the `assignee`
+        ASSIGN((), IncidentAssignment) -> Incident = PUT ["/incidents/{id}/assignee"], Responder;
+        /// Resolve an incident. It reopens if the next inspection still finds the problem.
+        RESOLVE((), IncidentNote) -> Incident = POST ["/incidents/{id}/resolve"], Responder;
         /// Mark an incident as expected, which resolves it and prevents its repetition for 30 days
         MARK_EXPECTED((), IncidentNote) -> Incident = PUT ["/incidents/{id}/expected"], Responder;
         /// Remove that mark

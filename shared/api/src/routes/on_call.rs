@@ -2,10 +2,11 @@
 
 use crate::Opaque;
 use crate::types::on_call::{
-    AcknowledgeRequest, AcknowledgementLinkParams, AlertFeedbackRequest, NoiseRanking, OnCallActorParams,
-    OnCallConfirmation, OnCallHistory, OnCallHistoryParams, OnCallOverride, OnCallPage, OnCallRangeParams,
-    OnCallStatus, PageChangeRequest, PageList, PageListParams, PageWebhookResult, ReceiverTestReport,
-    ReceiverTestRequest, ScheduleList, ScheduleOverrideRequest,
+    AcknowledgeRequest, AcknowledgementLinkParams, AlertFeedbackRequest, AlertRecipientList,
+    AlertRecipientParams, NoiseRanking, OnCallActorParams, OnCallConfirmation, OnCallHistory,
+    OnCallHistoryParams, OnCallOverride, OnCallPage, OnCallRangeParams, OnCallStatus, PageChangeRequest,
+    PageList, PageListParams, PageWebhookResult, ReceiverTestReport, ReceiverTestRequest, ScheduleList,
+    ScheduleOverrideRequest,
 };
 
 crate::endpoint::endpoints! {
@@ -13,8 +14,10 @@ crate::endpoint::endpoints! {
 
     under ["/api/v1/on-call"] {
         /// Receivers with their backlog and last error, people, hooks and chains. `enabled` is false for a
-        /// tenant without a file.
+        /// tenant without a configuration.
         STATUS(()) -> OnCallStatus = GET ["/status"], Read;
+        /// List the receivers that an alert with these `labels` would notify
+        RECIPIENTS(AlertRecipientParams) -> AlertRecipientList = GET ["/recipients"], Read;
         /// List pages
         LIST_PAGES(PageListParams) -> PageList = GET ["/pages"], Read;
         /// Get a page with its alerts

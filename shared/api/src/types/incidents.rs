@@ -39,7 +39,7 @@ parameters! {
 #[serde(rename_all = "snake_case")]
 pub enum IncidentStatus {
     Open,
-    /// The problem has been absent for 10 minutes, or was marked as expected.
+    /// The problem has been absent for 10 minutes, or a user has resolved the incident or marked it as expected.
     Resolved,
 }
 
@@ -68,6 +68,12 @@ pub struct Incident {
     /// Until this time, the same problem opens no incident unless its harm doubles.
     #[serde(rename = "expected_until", skip_serializing_if = "Option::is_none")]
     pub expected_until_s: Option<i64>,
+    /// The user who has acknowledged the incident, which may be an empty name. Reopening a resolved incident removes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub acknowledged_by: Option<String>,
+    /// The person who is responsible.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub assignee: Option<String>,
     /// The finding that explains the incident, at its worst.
     pub cause: Finding,
     /// The other findings about the same problem.
@@ -115,6 +121,7 @@ pub enum IncidentEventKind {
     Resolved,
     /// The incident was marked as expected, or the mark was removed.
     Expected,
+    /// A user's note, acknowledgement or assignment.
     Note,
 }
 
@@ -144,5 +151,16 @@ pub struct IncidentList {
 pub struct IncidentNote {
     pub text: String,
     /// The name to record if the client is not authenticated.
+    pub by: String,
+}
+
+/// The new assignee of an incident.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct IncidentAssignment {
+    /// An empty name removes the assignee.
+    pub assignee: String,
+    /// The name to record if the client is not authenticated.
+    #[serde(default)]
     pub by: String,
 }

@@ -46,6 +46,30 @@ parameters! {
     }
 }
 
+parameters! {
+    /// An alert whose routing is tested.
+    pub struct AlertRecipientParams {
+        /// The alert's labels, as a JSON object.
+        pub labels: String,
+    }
+}
+
+/// The receivers that would be notified of an alert, sorted by name.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AlertRecipientList {
+    pub recipients: Vec<AlertRecipient>,
+}
+
+/// A receiver that has an integration or an escalation chain.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AlertRecipient {
+    pub receiver: String,
+    /// The kind of each integration, such as `slack`.
+    pub integrations: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub chain: Option<String>,
+}
+
 /// The empty object that confirms a change.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OnCallConfirmation {}

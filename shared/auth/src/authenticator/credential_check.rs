@@ -12,6 +12,7 @@ use crate::credentials::Principal;
 use crate::identity::needs_identity;
 use crate::oidc::is_jwt;
 use crate::rejection::AuthRejection;
+use crate::route::{RouteAccess, required_access};
 use crate::session::{self, SESSION_LIFETIME, SESSION_SCHEME, Session, SessionCredential};
 use crate::users::AuthResult;
 
@@ -63,33 +64,53 @@ impl Authenticator {
         config: &ActiveConfig,
         request: &mut Request,
     ) -> Result<(), AuthRejection> {
+        match self.check_credential(config, request).await {
+            // A sender may still have the credentials of another backend, which were ignored until sign-in was turned on.
+            Err(AuthRejection::Unauthenticated | AuthRejection::Unverifiable | AuthRejection::Busy)
+                if config.allows_anonymous_writes() && required_access(request) == RouteAccess::Write =>
+            {
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    async fn check_credential(
+        &self,
+        config: &ActiveConfig,
+        request: &mut Request,
+    ) -> Result<(), AuthRejection> {
         let authorization = request.headers().get(header::AUTHORIZATION).cloned();
         if let Some(secret) = authorization.as_ref().and_then(session_secret) {
             return self.authorize_session(config, secret, request).await;
         }
 
-        let access = config.access.as_deref();
-        if let Some((access, token)) = access.zip(authorization.as_ref().and_then(bearer_token)) {
+        if let Some(token) = authorization.as_ref().and_then(bearer_token).filter(|_| config.accepts_tokens())
+        {
             let digest = Sha256::digest(token).into();
-            let principal = match (config.token(&digest), access.oidc()) {
-                (Some(principal), _) => Arc::clone(principal),
-                (None, Some(oidc)) if is_jwt(token) => {
-                    return oidc.authorize(token, self.sources.fetch_keys.get(), request).await;
-                }
-                (None, _) => self.find_token(&digest).await?,
-            };
+            let principal =
+                match (config.token(&digest), config.access.as_ref().and_then(|access| access.oidc())) {
+                    (Some(principal), _) => Arc::clone(principal),
+                    (None, Some(oidc)) if is_jwt(token) => {
+                        return oidc.authorize(token, self.sources.fetch_keys.get(), request).await;
+                    }
+                    (None, _) => self.find_token(&digest).await?,
+                };
             offer_session(request, || Some(SessionCredential::Token { sha256: hex::encode(digest) }));
             return principal.authorize(request);
         }
 
-        let name = match config.rules.users.authenticate(authorization.as_ref()).await {
+        let name = match config.users.passwords.authenticate(authorization.as_ref()).await {
             AuthResult::Authenticated(name) => name,
             AuthResult::Unauthenticated => return Err(AuthRejection::Unauthenticated),
             AuthResult::Busy => return Err(AuthRejection::Busy),
         };
         offer_session(request, || {
             let user = name.clone()?;
-            Some(SessionCredential::Password { fingerprint: config.rules.users.fingerprint(&user)?, user })
+            Some(SessionCredential::Password {
+                fingerprint: config.users.passwords.fingerprint(&user)?,
+                user,
+            })
         });
         config.authorize_user(name, request)
     }

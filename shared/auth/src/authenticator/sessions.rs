@@ -86,7 +86,7 @@ impl Authenticator {
 
         match session.credential {
             SessionCredential::Password { user, fingerprint } => {
-                if config.rules.users.fingerprint(&user) != Some(fingerprint) {
+                if config.users.passwords.fingerprint(&user) != Some(fingerprint) {
                     return Err(AuthRejection::Unauthenticated);
                 }
                 config.authorize_user(Some(user), request)

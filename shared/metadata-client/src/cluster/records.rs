@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tricord_wire::proto::metadata as pb;
-use tricord_wire::{Error, Metadata};
+use tricord_wire::{Error, ErrorKind, Metadata};
 
 use super::ClusterHandle;
-use crate::namespaces::RULE_GROUPS;
+use crate::namespaces::{RULE_GROUPS, SETUP, SETUP_FORMAT_LEVEL};
 
 /// The format level from which all metadata members can store records.
 pub const RECORDS_FORMAT_LEVEL: u32 = 5;
@@ -20,6 +20,8 @@ pub const RECORDS_FORMAT_LEVEL: u32 = 5;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout for a call to one member. It leaves time to find the successor of a paused leader.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// The delay before a failed refresh of a watched copy is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Size at which a batch of imported records ends. Members must replicate it between two Raft heartbeats.
 const IMPORT_BATCH_BYTES: usize = 256 << 10;
 /// Maximum number of records in a batch. Each rule group takes its own Raft log entry.
@@ -51,6 +53,10 @@ impl ClusterHandle {
             since_revision,
             is_linearizable,
         };
+        if !self.supports_collection(collection) {
+            return Ok(pb::RecordChanges::default());
+        }
+
         let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
             async move { member.read_records(request).await }
@@ -84,6 +90,12 @@ impl ClusterHandle {
             commit_id,
             changes,
         };
+        if !self.supports_collection(collection) {
+            let message =
+                "the cluster runs mixed versions; upgrade all metadata members and data nodes first";
+            return Err(Error::new(ErrorKind::Conflict, message));
+        }
+
         let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
             async move {
@@ -98,6 +110,27 @@ impl ClusterHandle {
             self.members()?.call_with_attempt_timeout(REQUEST_TIMEOUT, ATTEMPT_TIMEOUT, rpc).await?;
         let changes = response.changes.ok_or_else(|| Error::internal("commit response has no revision"))?;
         Ok((response.is_committed, changes))
+    }
+
+    fn supports_collection(&self, collection: &str) -> bool {
+        self.map().format_level >= SETUP_FORMAT_LEVEL
+            || !SETUP.iter().any(|namespace| namespace.contains(collection))
+    }
+
+    /// Calls `refresh` now, after each change to the store, and every second while it fails. Never returns.
+    pub async fn watch_store<F: Future<Output = Result<(), Error>>>(&self, mut refresh: impl FnMut() -> F) {
+        let mut changes = self.subscribe_store();
+        loop {
+            changes.mark_unchanged();
+            match refresh().await {
+                // The sender lives as long as this handle.
+                Ok(()) => _ = changes.changed().await,
+                Err(error) => {
+                    tracing::debug!(%error, "cannot refresh a copy of the configuration store; will retry");
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+            }
+        }
     }
 
     /// Returns a receiver that is notified within about a second of any change to the store.

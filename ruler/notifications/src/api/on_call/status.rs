@@ -1,12 +1,14 @@
 //! Describes a tenant's receivers, people, hooks and chains, and sends test notifications.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use tricord_alert_routing::LabelSet;
 use tricord_api::types::on_call::{
-    EscalationChainStatus, EscalationChainStep, HookStatus, IntegrationStatus, OnCallPerson, OnCallStatus,
-    ReceiverStatus, ReceiverTestReport, ReceiverTestRequest,
+    AlertRecipient, AlertRecipientList, AlertRecipientParams, EscalationChainStatus, EscalationChainStep,
+    HookStatus, IntegrationStatus, OnCallPerson, OnCallStatus, ReceiverStatus, ReceiverTestReport,
+    ReceiverTestRequest,
 };
 use tricord_api::{ApiError, Envelope};
 use tricord_auth::audit_detail;
@@ -62,6 +64,28 @@ pub(super) async fn get(call: ApiCall) -> ApiResult<OnCallStatus> {
         })
     })
     .await
+}
+
+/// Returns the receivers that the routes select for an alert, except those that notify nobody.
+pub(super) async fn find_recipients(call: ApiCall<AlertRecipientParams>) -> ApiResult<AlertRecipientList> {
+    let labels: LabelSet = serde_json::from_str(&call.params.labels).map_err(|error| {
+        ApiError::bad_request(format!("labels: expected a JSON object of strings: {error}"))
+    })?;
+    let Some(handle) = call.context.state.notifier.tenant(&call.context.tenant()?) else {
+        return success(AlertRecipientList { recipients: Vec::new() });
+    };
+
+    let config = handle.config();
+    let routes = config.alertmanager.routes.matching(&labels);
+    let receivers: BTreeSet<&str> = routes.iter().map(|route| route.receiver.as_str()).collect();
+
+    let recipients = receivers.into_iter().map(|receiver| AlertRecipient {
+        receiver: receiver.to_owned(),
+        integrations: config.integrations(receiver).iter().map(|one| one.kind().to_owned()).collect(),
+        chain: config.on_call.chain_for_receiver(receiver).map(str::to_owned),
+    });
+    let recipients = recipients.filter(|one| !one.integrations.is_empty() || one.chain.is_some());
+    success(AlertRecipientList { recipients: recipients.collect() })
 }
 
 /// Sends a test notification to a receiver or to the receivers of a person, and responds with the results.

@@ -63,7 +63,7 @@ fn source(text: &str) -> ConfigSource {
 }
 
 fn parse(text: &str) -> Result<AlertmanagerConfig, String> {
-    AlertmanagerConfig::parse(&source(text), &[])
+    AlertmanagerConfig::parse(&source(text), &[], ConfigOrigin::File)
 }
 
 fn labels(pairs: &[(&str, &str)]) -> LabelSet {

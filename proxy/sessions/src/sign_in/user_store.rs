@@ -1,0 +1,92 @@
+//! Keeps the invited users in the configuration store, and a copy of them in the authenticator.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+use tricord_api::types::access::UserGrant;
+use tricord_auth::{Authenticator, StoredUser};
+use tricord_metadata_client::namespaces::{Namespace, USERS};
+use tricord_metadata_client::{ClusterHandle, ETag, ObjectCollection, Precondition, StoredObject};
+use tricord_model::Tenant;
+use tricord_wire::{Error, ErrorKind};
+
+use super::session_store::with_timeout;
+
+/// A user. Its JSON form is a storage format.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct UserRecord {
+    pub(super) grant: UserGrant,
+    /// `None` until the user has accepted an invitation.
+    pub(super) password_hash: Option<String>,
+    pub(super) invitation: Option<InvitationRecord>,
+}
+
+/// An unused invitation.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct InvitationRecord {
+    pub(super) sha256: String,
+    pub(super) expires_s: i64,
+}
+
+impl StoredObject for UserRecord {
+    const NAMESPACE: &'static Namespace = &USERS;
+}
+
+/// The users and their tags by name.
+pub(super) type UserRecords = BTreeMap<String, (UserRecord, ETag)>;
+
+pub(super) struct UserStore {
+    authenticator: Authenticator,
+    records: Mutex<ObjectCollection<UserRecord>>,
+}
+
+impl UserStore {
+    pub(super) fn new(cluster: &ClusterHandle, authenticator: &Authenticator) -> Self {
+        let records = Mutex::new(ObjectCollection::new(cluster.clone(), &Tenant::default()));
+        Self { authenticator: authenticator.clone(), records }
+    }
+
+    /// Returns the current users, and passes them to the authenticator. The user of a corrupt record cannot sign in.
+    pub(super) async fn load(&self) -> Result<UserRecords, Error> {
+        with_timeout(async {
+            let mut records = self.records.lock().await;
+            records.refresh().await?;
+
+            let parse = |name: &str| Some((name.to_owned(), records.get(name).ok()??));
+            let users: UserRecords = records.names().filter_map(parse).collect();
+            let active =
+                users.iter().filter_map(|(name, (record, _))| Some((name.clone(), record.to_stored_user()?)));
+            self.authenticator.set_stored_users(active.collect());
+            Ok(users)
+        })
+        .await
+    }
+
+    /// Durably stores or deletes a user. `current` is the tag that [`Self::load`] has returned for it.
+    pub(super) async fn write(
+        &self,
+        name: &str,
+        record: Option<&UserRecord>,
+        current: Option<ETag>,
+    ) -> Result<(), Error> {
+        let precondition = current.map_or(Precondition::Absent, |etag| Precondition::Matches(vec![etag]));
+        let write = async { self.records.lock().await.write(name, record, &precondition).await };
+        if !with_timeout(write).await? {
+            return Err(Error::new(ErrorKind::Conflict, "another request has changed the user; retry"));
+        }
+
+        self.load().await.map(drop)
+    }
+}
+
+impl UserRecord {
+    fn to_stored_user(&self) -> Option<StoredUser> {
+        let password_hash = self.password_hash.clone()?;
+        Some(StoredUser {
+            password_hash,
+            tenants: self.grant.tenants.clone(),
+            rights: self.grant.role.rights(),
+        })
+    }
+}
