@@ -1,5 +1,6 @@
 // Starts and ends sessions.
 
+import { useLocationProperty } from "wouter/use-browser-location";
 import { createPersistentStore, createStore } from "../lib/store";
 import { openHref } from "../state/url";
 import { ApiError, fetchApi, sendRequest } from "./client";
@@ -7,6 +8,7 @@ import { authorization, isSignInRequired, requireSignIn } from "./credentials";
 import type { OidcRedirect } from "./generated";
 
 const SESSION_PATH = "/api/v1/session";
+const INVITATION_PREFIX = "#invitation=";
 const WHOAMI = { path: "/api/v1/whoami" };
 /** The page to which the OIDC provider returns the browser. */
 export const CALLBACK_SCREEN = "sign-in";
@@ -78,4 +80,15 @@ export async function finishOidcSignIn(): Promise<void> {
   } finally {
     openHref(href, { replace: true });
   }
+}
+
+/** Returns the link of an invitation. The secret is in the fragment, which browsers do not send to servers. */
+export function invitationUrl(secret: string): string {
+  return new URL(`./${INVITATION_PREFIX}${secret}`, location.href).href;
+}
+
+export function useInvitationSecret(): string {
+  return useLocationProperty(() =>
+    location.hash.startsWith(INVITATION_PREFIX) ? location.hash.slice(INVITATION_PREFIX.length) : "",
+  );
 }

@@ -6,10 +6,11 @@ import { type ReactElement, type ReactNode, useEffect } from "react";
 import { type ApiResponse, fetchApi } from "../api/client";
 import { isSignInRequired, sessionMethod } from "../api/credentials";
 import type { Whoami } from "../api/generated";
-import { CALLBACK_SCREEN, finishOidcSignIn, signOut } from "../api/signIn";
+import { CALLBACK_SCREEN, finishOidcSignIn, signOut, useInvitationSecret } from "../api/signIn";
 import { queryClient } from "../api/useApi";
 import { Button } from "../components/Button";
 import { EmptyState } from "../components/status";
+import { lazyComponent } from "../lib/lazyComponent";
 import { useStore } from "../lib/store";
 import { IdentityContext } from "../state/session";
 import { useScreenName } from "../state/url";
@@ -17,12 +18,16 @@ import { Shell } from "./Shell";
 import { SignIn } from "./SignIn";
 import { SCREENS, toScreenName } from "./screens";
 
+const AcceptInvitation = lazyComponent(() => import("./AcceptInvitation"));
+
 export function App(): ReactNode {
+  const invitation = useInvitationSecret();
   const isSignedOut = useStore(isSignInRequired);
   const screen = useScreenName();
   const isCallback = screen === CALLBACK_SCREEN;
   useEffect(() => void (isCallback && finishOidcSignIn()), [isCallback]);
   if (isCallback) return undefined;
+  if (invitation) return <AcceptInvitation secret={invitation} />;
 
   // The screen's code loads while the server identifies the user.
   SCREENS[toScreenName(screen)].component.preload();

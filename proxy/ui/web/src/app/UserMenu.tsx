@@ -1,16 +1,18 @@
 // The menu with the theme, the user's name and sign-out.
 
-import { Keyboard, LogOut, Settings } from "lucide-react";
+import { Keyboard, LogOut, Settings, UserPlus } from "lucide-react";
 import type { ReactElement } from "react";
 import { credentialScheme } from "../api/credentials";
 import { signOut } from "../api/signIn";
 import { Button, IconButton } from "../components/Button";
 import { SegmentedControl } from "../components/inputs";
+import { Link } from "../components/Link";
 import { PopoverDialog } from "../components/Overlay";
 import { useStore } from "../lib/store";
 import { openDialog } from "../palette/dialogs";
-import { useIdentity } from "../state/session";
+import { useIdentity, useIsClusterAdmin } from "../state/session";
 import { themeOverride } from "../state/theme";
+import { screenHref } from "../state/url";
 
 const THEMES = [
   { value: "system", label: "System" },
@@ -20,6 +22,7 @@ const THEMES = [
 
 export function UserMenu(): ReactElement {
   const { name, rights, version } = useIdentity();
+  const isClusterAdmin = useIsClusterAdmin();
   const theme = useStore(themeOverride) || "system";
   return (
     <PopoverDialog label="Settings" trigger={<IconButton icon={Settings} label="Settings" />}>
@@ -46,6 +49,12 @@ export function UserMenu(): ReactElement {
           >
             Keyboard shortcuts
           </Button>
+          {isClusterAdmin && (
+            <Link className="button default" href={screenHref("status", { tab: "team" })} onClick={close}>
+              <UserPlus />
+              Manage the team
+            </Link>
+          )}
           {credentialScheme() && (
             <Button icon={LogOut} onPress={signOut}>
               Sign out

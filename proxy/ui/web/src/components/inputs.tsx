@@ -142,3 +142,19 @@ export function TextField({
     </AriaTextField>
   );
 }
+
+export function NewPasswordField(
+  props: Pick<TextFieldProps, "value" | "onChange" | "autoFocus">,
+): ReactElement {
+  const label = "Password, at least 8 characters";
+  return (
+    <TextField
+      {...props}
+      label={label}
+      type="password"
+      autoComplete="new-password"
+      minLength={8}
+      isRequired
+    />
+  );
+}

@@ -8,7 +8,10 @@ import { Notice } from "../../components/status";
 import { MINUTE_MS, parseDuration } from "../../lib/time";
 import { useIsAdmin, useTenant } from "../../state/session";
 import { openHref, screenHref } from "../../state/url";
+import { EntryForm } from "../setup/EntryForm";
+import { RECEIVERS, useSetupList } from "../setup/sections";
 import { AlertPreview } from "./AlertPreview";
+import { AlertRecipients } from "./AlertRecipients";
 import {
   applyRuleFields,
   COMPARISONS,
@@ -62,6 +65,8 @@ export default function AlertForm(props: AlertFormProps): ReactElement {
   const [fields, setFields] = useState(() => initialFields(props));
   const tenant = useTenant();
   const isAdmin = useIsAdmin();
+  const receivers = useSetupList(RECEIVERS).response?.data;
+  const [isAddingReceiver, setIsAddingReceiver] = useState(false);
   const isNew = !rule.alert;
   const errors = validate(fields);
   const change = { before: isNew ? undefined : rule, after: applyRuleFields(rule, fields, language) };
@@ -80,7 +85,7 @@ export default function AlertForm(props: AlertFormProps): ReactElement {
     />
   );
 
-  return (
+  const dialog = (
     <ChangeDialog
       title={isNew ? "New alert" : `Edit ${rule.alert}`}
       submitLabel={isNew ? "Create" : "Save"}
@@ -111,6 +116,10 @@ export default function AlertForm(props: AlertFormProps): ReactElement {
         {field("severity", "Severity", { suggestions: ["critical", "warning", "info"] })}
         {field("summary", "Summary", { placeholder: "Such as: The value is {{ $value }}" })}
       </div>
+      <AlertRecipients
+        labels={{ ...change.after.labels, alertname: fields.name.trim() }}
+        onAddReceiver={receivers && !receivers.read_only_reason ? () => setIsAddingReceiver(true) : undefined}
+      />
       <AlertPreview
         language={language}
         expression={errors.query || errors.threshold ? "" : toExpression(fields, language)}
@@ -120,5 +129,15 @@ export default function AlertForm(props: AlertFormProps): ReactElement {
         keepFiringMs={parseDuration(rule.keep_firing_for ?? "") ?? 0}
       />
     </ChangeDialog>
+  );
+
+  // The receiver's form is outside the dialog, because its submit event would otherwise reach the alert's form.
+  return (
+    <>
+      {dialog}
+      {receivers && isAddingReceiver && (
+        <EntryForm section={RECEIVERS} list={receivers} onClose={() => setIsAddingReceiver(false)} />
+      )}
+    </>
   );
 }

@@ -2,7 +2,14 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { applyRuleFields, findFiringPeriods, replaceRule, toExpression, toRuleFields } from "./ruleFields";
+import {
+  applyRuleFields,
+  findFiringPeriods,
+  type RuleDefinition,
+  replaceRule,
+  toExpression,
+  toRuleFields,
+} from "./ruleFields";
 
 test("a threshold is separated only if it applies to the whole expression", () => {
   function check(expr: string, query: string): void {
@@ -23,6 +30,17 @@ test("an edit keeps the fields that the form does not show", () => {
   const edited = applyRuleFields(rule, { ...toRuleFields(rule, "promql"), severity: "" }, "promql");
   assert.equal(edited.keep_firing_for, "5m");
   assert.deepEqual(edited.labels, { team: "x" });
+});
+
+test("a generated description follows the threshold, and a written one stays", () => {
+  function setThreshold(rule: RuleDefinition, threshold: string): RuleDefinition {
+    return applyRuleFields(rule, { ...toRuleFields(rule, "promql"), name: "A", threshold }, "promql");
+  }
+  const created = setThreshold({ expr: "a > 0" }, "1");
+  assert.match(setThreshold(created, "2").annotations?.description ?? "", /\$value.*threshold: > 2/);
+
+  const annotations = { description: "The queue is full." };
+  assert.deepEqual(setThreshold({ ...created, annotations }, "2").annotations, annotations);
 });
 
 test("a change affects one rule, and detects conflicts", () => {

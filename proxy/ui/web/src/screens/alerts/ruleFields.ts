@@ -66,11 +66,21 @@ function withEntry(map: Labels | undefined, name: string, value: string): Labels
   return value ? { ...others, [name]: value } : others;
 }
 
+/** Returns the description that puts the value and the threshold into notifications. */
+function generateDescription({ comparison, threshold }: RuleFields): string {
+  const condition = comparison && ` (threshold: ${comparison} ${threshold.trim()})`;
+  return `The value is {{ $value | printf "%.6g" }}${condition}.`;
+}
+
 export function applyRuleFields(
   rule: RuleDefinition,
   fields: RuleFields,
   language: RangeQueryLanguage,
 ): RuleDefinition {
+  const written = rule.annotations?.description ?? "";
+  const isGenerated = !rule.alert || written === generateDescription(toRuleFields(rule, language));
+  const description = isGenerated ? generateDescription(fields) : written;
+
   return {
     ...rule,
     alert: fields.name.trim(),
@@ -79,7 +89,11 @@ export function applyRuleFields(
     language,
     for: fields.duration.trim() || undefined,
     labels: withEntry(rule.labels, "severity", fields.severity.trim()),
-    annotations: withEntry(rule.annotations, "summary", fields.summary),
+    annotations: withEntry(
+      withEntry(rule.annotations, "summary", fields.summary),
+      "description",
+      description,
+    ),
   };
 }
 

@@ -13,6 +13,8 @@ import { EmptyState } from "../../components/status";
 import { formatCount } from "../../lib/format";
 import { useTenant } from "../../state/session";
 import { currentHref, openHref, setParams, useChoiceParam, useParam } from "../../state/url";
+import { AddEntryButton } from "../setup/buttons";
+import { RECEIVERS, useSetupList } from "../setup/sections";
 import { ActionHost } from "./ActionHost";
 import { parseFragment } from "./alertmanagerLinks";
 import { GroupsTab } from "./GroupsTab";
@@ -117,14 +119,28 @@ function NotConfigured(): ReactElement {
   const tenant = useTenant();
   const prefix = tenant === "default" ? "" : `${tenant}@`;
   const flags = `--alertmanager-config ${prefix}alertmanager.yaml\n--on-call-config ${prefix}on-call.yaml`;
+  const stored = useSetupList(RECEIVERS).response?.data;
+  if (stored && !stored.read_only_reason) {
+    const showReceivers = (): void => openHref(tabHref("receivers"));
+    const button = (
+      <AddEntryButton section={RECEIVERS} list={stored} variant="primary" onSuccess={showReceivers} />
+    );
+    return (
+      <EmptyState icon={Siren} title="Nobody is notified yet" action={button}>
+        Send alerts and incidents to Slack, email, PagerDuty or another service. For escalation chains and
+        schedules, start Tricord with <code>{flags}</code>.
+      </EmptyState>
+    );
+  }
+
   return (
     <EmptyState
       icon={Siren}
       title="Notifications are not enabled for this tenant"
       action={<pre className="code-block">{flags}</pre>}
     >
-      Start Tricord with an Alertmanager configuration file to route and silence alerts. Add an on-call file
-      for acknowledgements, escalation chains and schedules.
+      To route and silence alerts, ask an administrator to add a receiver, or start Tricord with an
+      Alertmanager configuration file. An on-call file adds escalation chains and schedules.
     </EmptyState>
   );
 }

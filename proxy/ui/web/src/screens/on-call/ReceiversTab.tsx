@@ -9,13 +9,17 @@ import type {
   OnCallHistory,
   OnCallStatus,
   ReceiverStatus,
+  SetupEntry,
+  SetupList,
 } from "../../api/generated";
 import { HISTORY_PATH } from "../../api/onCall";
 import { useApi } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { Panel } from "../../components/Panel";
 import { Badge, Notice } from "../../components/status";
-import { formatCount, pluralize } from "../../lib/format";
+import { capitalize, formatCount, pluralize } from "../../lib/format";
+import { EntryButtons, SectionButtons } from "../setup/buttons";
+import { RECEIVERS, useSetupList } from "../setup/sections";
 import { showDialog } from "./dialogs";
 import { AbsoluteTime, ItemList, RelativeTime } from "./display";
 import { findFailingReceivers } from "./pages";
@@ -25,24 +29,38 @@ import { tabHref } from "./tabs";
 
 /** The status reports only the errors of pending deliveries. The history has those of the last day that were dropped. */
 const DROPPED_REQUEST = { path: HISTORY_PATH, params: { event: "notification_failed" } };
+/** The receiver of the alerts that match no stored receiver. */
+const UNROUTED_RECEIVER = "nobody";
 
 export function ReceiversTab({ status }: { status: OnCallStatus }): ReactElement {
   const { people, chains, hooks } = status;
   const droppedQuery = useApi<OnCallHistory>(DROPPED_REQUEST);
   const dropped = droppedQuery.response?.data.events ?? [];
   const failing = new Set(findFailingReceivers(status));
-  const receivers = status.receivers.toSorted(
-    (a, b) => Number(failing.has(b.name)) - Number(failing.has(a.name)),
-  );
+  const receivers = status.receivers
+    .filter(({ name, integrations }) => name !== UNROUTED_RECEIVER || integrations.length > 0)
+    .sort((a, b) => Number(failing.has(b.name)) - Number(failing.has(a.name)));
+  const stored = useSetupList(RECEIVERS).response?.data;
   return (
     <div className="columns">
       <div className="stack">
         {droppedQuery.error && (
           <Notice tone="warning">Cannot list the dropped notifications: {droppedQuery.error.message}</Notice>
         )}
-        <ListPanel title="Receivers" items={receivers}>
-          {(receiver) => <ReceiverItem receiver={receiver} dropped={dropped} />}
-        </ListPanel>
+        <Panel
+          title="Receivers"
+          note={formatCount(receivers.length)}
+          actions={stored && <SectionButtons section={RECEIVERS} list={stored} />}
+          isFlush
+        >
+          {stored?.read_only_reason && <Notice>{capitalize(stored.read_only_reason)}.</Notice>}
+          {receivers.length === 0 && (
+            <Notice tone="warning">There is no receiver, so nobody is notified.</Notice>
+          )}
+          <ItemList items={receivers} itemKey={({ name }) => name}>
+            {(receiver) => <ReceiverItem receiver={receiver} dropped={dropped} stored={stored} />}
+          </ItemList>
+        </Panel>
       </div>
       {people.length + chains.length + hooks.length > 0 && (
         <div className="stack">
@@ -117,8 +135,21 @@ function LastDropped({ event }: { event: HistoryEvent | undefined }): ReactNode 
   );
 }
 
-function ReceiverItem(props: { receiver: ReceiverStatus; dropped: readonly HistoryEvent[] }): ReactElement {
+function describeRoutes({ settings }: SetupEntry): string {
+  const sources = ["alerts", "incidents"].filter((source) => settings[source] !== "none");
+  const selection = sources.map((source) => `${settings[source]} ${source}`).join(" and ");
+  return `Gets ${selection || "nothing"}${settings.matchers ? ` with ${settings.matchers}` : ""}`;
+}
+
+interface ReceiverItemProps {
+  receiver: ReceiverStatus;
+  dropped: readonly HistoryEvent[];
+  stored: SetupList | undefined;
+}
+
+function ReceiverItem(props: ReceiverItemProps): ReactElement {
   const { name, integrations } = props.receiver;
+  const entry = props.stored?.entries.find((entry) => entry.name === name);
   const dropped = props.dropped.filter(({ receiver }) => receiver === name);
   return (
     <div className="row">
@@ -128,6 +159,8 @@ function ReceiverItem(props: { receiver: ReceiverStatus; dropped: readonly Histo
             {name}
           </Link>
         </h3>
+        {entry && <p>{describeRoutes(entry)}</p>}
+        {entry?.error && <p className="text-error">{capitalize(entry.error)}</p>}
         {integrations.length === 0 && <p className="secondary">No integrations</p>}
         {integrations.map(({ name: integration, pending, last_error }) => (
           <div key={integration}>
@@ -143,6 +176,7 @@ function ReceiverItem(props: { receiver: ReceiverStatus; dropped: readonly Histo
         ))}
       </div>
       {integrations.length > 0 && <TestButton name={name} target={{ receiver: name }} />}
+      {props.stored && entry && <EntryButtons section={RECEIVERS} list={props.stored} entry={entry} />}
     </div>
   );
 }

@@ -1,7 +1,7 @@
 // Instructions for sending data, with an indicator for each signal.
 
-import { ArrowRight, CircleCheck, CircleDashed } from "lucide-react";
-import type { ReactElement } from "react";
+import { ArrowRight, BellRing, CircleCheck, CircleDashed, Crosshair, UserPlus } from "lucide-react";
+import type { ReactElement, ReactNode } from "react";
 import { requestUrl } from "../../api/client";
 import { credentialScheme } from "../../api/credentials";
 import type { Whoami } from "../../api/generated";
@@ -13,7 +13,7 @@ import { PropertyList } from "../../components/PropertyList";
 import { Screen } from "../../components/Screen";
 import { Notice } from "../../components/status";
 import { quote } from "../../lib/escape";
-import { useIdentity, useTenant } from "../../state/session";
+import { useIdentity, useIsClusterAdmin, useTenant } from "../../state/session";
 import { useAutoRefresh } from "../../state/timeRange";
 import { screenHref, setParams, useChoiceParam } from "../../state/url";
 import { metricHref, streamHref } from "./Sources";
@@ -63,12 +63,33 @@ export function Setup({ signals, onClose }: { signals: StoredSignals; onClose():
         </div>
         <SignalIndicators signals={signals} />
         <SnippetPanel />
+        <NextSteps />
         <Notice>
           To look around first, run <code>tricord demo</code>. It starts a separate server with a simulated
           shop and an incident in progress.
         </Notice>
       </div>
     </Screen>
+  );
+}
+
+function NextSteps(): ReactNode {
+  if (!useIsClusterAdmin()) return null;
+  return (
+    <nav className="row wrap" aria-label="Next steps">
+      <Link className="button default" href={() => screenHref("targets")}>
+        <Crosshair />
+        Scrape a host or exporter
+      </Link>
+      <Link className="button default" href={() => screenHref("on-call", { tab: "receivers" })}>
+        <BellRing />
+        Get notified in Slack or by email
+      </Link>
+      <Link className="button default" href={() => screenHref("status", { tab: "team" })}>
+        <UserPlus />
+        Invite teammates
+      </Link>
+    </nav>
   );
 }
 

@@ -1,4 +1,4 @@
-// The state of the cluster, its tokens, and the usage, storage, cardinality and rejected data of tenants.
+// The state of the cluster, its users and tokens, and the usage, storage, cardinality and rejected data of tenants.
 
 import type { ReactElement } from "react";
 import { SegmentedControl } from "../../components/inputs";
@@ -9,6 +9,7 @@ import { CardinalityTab, GrowthPeriodSelect } from "./CardinalityTab";
 import { ClusterTab } from "./ClusterTab";
 import { RejectedTab } from "./RejectedTab";
 import { StoragePeriodSelect, StorageTab } from "./StorageTab";
+import { TeamTab } from "./TeamTab";
 import { TenantsTab } from "./TenantsTab";
 import { TokensTab } from "./TokensTab";
 import "./status.css";
@@ -19,6 +20,7 @@ const TABS = {
   storage: { label: "Storage", component: StorageTab },
   cardinality: { label: "Cardinality", component: CardinalityTab },
   rejected: { label: "Rejected data", component: RejectedTab },
+  team: { label: "Team", component: TeamTab },
   tokens: { label: "Tokens", component: TokensTab },
 };
 const TAB_NAMES = Object.keys(TABS) as (keyof typeof TABS)[];

@@ -52,7 +52,7 @@ export function TokensTab(): ReactElement {
   return (
     <EmptyState icon={KeyRound} title={isAdmin ? "Authentication is off" : "Tokens are for administrators"}>
       {isAdmin
-        ? "Start Tricord with an access file (--access) to use tokens."
+        ? "To use tokens, turn sign-in on in the Team tab, or start Tricord with an access file (--access)."
         : "Managing tokens requires the admin permission for all tenants."}
     </EmptyState>
   );
