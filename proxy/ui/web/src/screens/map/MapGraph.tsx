@@ -8,7 +8,15 @@ import { cssColor, serviceColor } from "../../lib/colors";
 import { formatPercent, formatSeconds } from "../../lib/format";
 import type { ServiceGraph } from "../services/callGraph";
 import { ERRORS, LATENCY, MeasureValue, RATE } from "../services/measures";
-import { type EdgeRoute, edgeKey, layOut, NODE_SIZE, type Point, routeEdges } from "./graph";
+import {
+  type EdgeLabelPosition,
+  edgeKey,
+  layOut,
+  NODE_SIZE,
+  type Point,
+  placeLabels,
+  routeEdges,
+} from "./graph";
 import { PanZoom } from "./PanZoom";
 
 const NODE_KINDS = {
@@ -39,8 +47,6 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
   function edgeClass(edge: MapEdge): string {
     return `${edge.is_failing ? "failing" : ""} ${hasActiveNode && !isActive(edge) ? "dimmed" : ""}`;
   }
-  // Labels on all edges would cover each other and the edges.
-  const labeled = routes.filter(({ edge }) => (hasActiveNode ? isActive(edge) : edge.is_failing));
   const placed = map.services.flatMap((node) => {
     const center = layout.nodes.get(serviceKey(node));
     return center ? { node, center, key: serviceKey(node) } : [];
@@ -74,9 +80,6 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
           />
         ))}
       </svg>
-      {labeled.map((route) => (
-        <EdgeLabel key={edgeKey(route.edge)} {...route} />
-      ))}
       {placed.map(({ node, center, key }) => (
         <button
           key={key}
@@ -91,6 +94,9 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
         >
           <NodeContent node={node} />
         </button>
+      ))}
+      {placeLabels(map.edges, active, layout).map((label) => (
+        <EdgeLabel key={edgeKey(label.edge)} {...label} />
       ))}
     </PanZoom>
   );
@@ -114,31 +120,30 @@ function NodeContent({ node }: { node: MapNode }): ReactElement {
         {isUnhealthy(node) && <CircleAlert className="text-error" />}
       </span>
       <span className="secondary truncate">
-        {node.request_rate === undefined ? (
-          label
-        ) : (
+        {node.request_rate === undefined ? label : <MeasureValue measure={RATE} stats={node} />}
+        {node.latency_seconds && (
           <>
-            <MeasureValue measure={RATE} stats={node} /> · <MeasureValue measure={ERRORS} stats={node} />{" "}
-            errors
+            {" · p95 "}
+            <MeasureValue measure={LATENCY} stats={node} />
           </>
         )}
       </span>
-      {node.latency_seconds && (
+      {node.request_rate !== undefined && (
         <span className="secondary">
-          p95 <MeasureValue measure={LATENCY} stats={node} />
+          <MeasureValue measure={ERRORS} stats={node} /> errors
         </span>
       )}
     </>
   );
 }
 
-/** The side panel lists the same numbers for assistive technology. */
-function EdgeLabel({ edge, label }: EdgeRoute): ReactNode {
+/** Shows two figures, which fit the width of a node. The side panel lists all of them. */
+function EdgeLabel({ edge, center }: EdgeLabelPosition): ReactNode {
   if (edge.request_rate === undefined && edge.meanSeconds === undefined) return null;
   return (
-    <span className="map-label" style={{ left: label.x, top: label.y }} aria-hidden>
-      {edge.request_rate !== undefined && RATE.format(edge.request_rate)}
-      {edge.meanSeconds !== undefined && <span>{formatSeconds(edge.meanSeconds)}</span>}
+    <span className="map-label" style={{ left: center.x, top: center.y }} aria-hidden>
+      {edge.request_rate !== undefined && <span>{RATE.format(edge.request_rate)}</span>}
+      {!edge.is_failing && edge.meanSeconds !== undefined && <span>{formatSeconds(edge.meanSeconds)}</span>}
       {edge.is_failing && <span className="text-error">{formatPercent(edge.error_ratio)} errors</span>}
     </span>
   );

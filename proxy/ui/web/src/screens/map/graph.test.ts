@@ -3,8 +3,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { MapEdge } from "../../api/generated";
+import { serviceKey } from "../../api/serviceId";
 import type { ServiceGraph } from "../services/callGraph";
-import { layOut, MAX_NODES, routeEdges, selectNeighborhood } from "./graph";
+import { layOut, MAX_NODES, placeLabels, routeEdges, selectNeighborhood } from "./graph";
 
 function call(client: string, server: string, errors = 0): MapEdge {
   const stats = { requests: 10, errors, request_rate: 1, error_ratio: errors / 10 };
@@ -39,8 +40,9 @@ test("loops and calls that are newer than the layout have a path", () => {
   );
 });
 
-test("the labels of crossing edges do not cover each other", () => {
-  const edges = [call("a", "c"), call("a", "d"), call("b", "c"), call("b", "d")];
-  const labels = routeEdges(edges, layOut(toMap(edges))).map(({ label }) => JSON.stringify(label));
-  assert.equal(new Set(labels).size, 4);
+test("each call of a node has a label in its own place", () => {
+  const queued: MapEdge = { ...call("a", "b"), connection_type: "messaging_system" };
+  const edges = [call("a", "b"), queued, call("b", "a"), call("a", "a"), call("a", "c"), call("b", "c")];
+  const labels = placeLabels(edges, serviceKey({ service: "a" }), layOut(toMap(edges)));
+  assert.equal(new Set(labels.map(({ center }) => JSON.stringify(center))).size, 5);
 });

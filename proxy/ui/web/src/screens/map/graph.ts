@@ -8,10 +8,10 @@ import type { CallEdge, ServiceGraph } from "../services/callGraph";
 /** Larger graphs are unreadable, and take too long to lay out. */
 export const MAX_NODES = 50;
 export const MAX_EDGES = 150;
-export const NODE_SIZE = { width: 176, height: 64 };
-const LABEL_SIZE = { width: 56, height: 32 };
-/** The places to try for the label of an edge, as fractions of its curve. */
-const LABEL_FRACTIONS = [0.5, 0.65, 0.35, 0.75, 0.25];
+export const NODE_SIZE = { width: 148, height: 60 };
+const LABEL_HEIGHT = 16;
+/** The distance of a label's center from the border of its node. */
+const LABEL_OFFSET = 5;
 
 export interface Point {
   x: number;
@@ -56,9 +56,9 @@ export function selectNeighborhood(map: ServiceGraph, center: ServiceId): Servic
 /** Returns the positions of a graph. They depend only on its structure, and not on its order or its traffic. */
 export function layOut({ services, edges }: ServiceGraph): MapLayout {
   const graph = new Graph({ multigraph: true });
-  // A large map is scaled down to fit, so tighter spacing keeps its text readable.
-  const spacing = services.length > 20 ? { nodesep: 8, edgesep: 6 } : { nodesep: 36, edgesep: 24 };
-  graph.setGraph({ rankdir: "LR", ranksep: 96, ...spacing });
+  // A map is scaled down to fit, so tighter spacing keeps its text readable.
+  const spacing = services.length > 20 ? { nodesep: 8, edgesep: 6 } : { nodesep: 20, edgesep: 8 };
+  graph.setGraph({ rankdir: "LR", ranksep: 44, ...spacing });
   const keys = services.map(serviceKey).sort();
   for (const key of keys) graph.setNode(key, { ...NODE_SIZE });
   const ends = edges
@@ -85,57 +85,64 @@ export interface EdgeRoute {
   edge: CallEdge;
   /** An SVG path. */
   path: string;
-  label: Point;
 }
 
-/** Returns the paths of the edges, with labels that avoid each other if possible. */
 export function routeEdges(edges: readonly CallEdge[], mapLayout: MapLayout): EdgeRoute[] {
-  const routes: EdgeRoute[] = [];
-  const isFree = ({ x, y }: Point): boolean =>
-    routes.every(
-      ({ label }) => Math.abs(label.x - x) > LABEL_SIZE.width || Math.abs(label.y - y) > LABEL_SIZE.height,
-    );
-  for (const edge of [...edges].sort((a, b) => (edgeKey(a) < edgeKey(b) ? -1 : 1))) {
+  return edges.flatMap((edge) => {
     const [from, to] = [edge.client, edge.server].map((id) => mapLayout.nodes.get(serviceKey(id)));
-    if (!from || !to) continue;
+    if (!from || !to) return [];
+
     // An edge that is newer than the layout has no crossings, and runs directly.
-    const { path, labels } =
-      from === to ? traceLoop(from) : traceEdge(from, to, mapLayout.crossings.get(edgeKey(edge)));
-    routes.push({ edge, path, label: labels.find(isFree) ?? labels[0] ?? from });
+    const path = from === to ? traceLoop(from) : traceEdge(from, to, mapLayout.crossings.get(edgeKey(edge)));
+    return { edge, path };
+  });
+}
+
+export interface EdgeLabelPosition {
+  edge: CallEdge;
+  center: Point;
+}
+
+/**
+ * Places a label for each call of a node on the border of the other node: on top of a callee, and below a caller.
+ * The gaps between the columns are full of lines. Several calls between the same nodes are stacked.
+ */
+export function placeLabels(
+  edges: readonly CallEdge[],
+  key: string,
+  { nodes }: MapLayout,
+): EdgeLabelPosition[] {
+  const labels: EdgeLabelPosition[] = [];
+
+  for (const edge of edges) {
+    const isIncoming = serviceKey(edge.server) === key;
+    const other = nodes.get(serviceKey(isIncoming ? edge.client : edge.server));
+    if (!other || (!isIncoming && serviceKey(edge.client) !== key)) continue;
+
+    const direction = isIncoming ? 1 : -1;
+    const center = { x: other.x, y: other.y + direction * (NODE_SIZE.height / 2 + LABEL_OFFSET) };
+    while (labels.some((label) => label.center.x === center.x && label.center.y === center.y)) {
+      center.y += direction * LABEL_HEIGHT;
+    }
+    labels.push({ edge, center });
   }
-  return routes;
+  return labels;
 }
 
-interface EdgeShape {
-  path: string;
-  /** The possible places of the label, best first. */
-  labels: Point[];
-}
-
-function traceLoop(center: Point): EdgeShape {
-  const [x, y] = [center.x + NODE_SIZE.width / 4, center.y - NODE_SIZE.height / 2];
-  return { path: `M${x},${y}c0,-20 24,-20 24,0`, labels: [{ x: x - 32, y: y - 10 }] };
+function traceLoop(center: Point): string {
+  return `M${center.x + NODE_SIZE.width / 4},${center.y - NODE_SIZE.height / 2}c0,-20 24,-20 24,0`;
 }
 
 /** Runs straight through the columns of nodes, and curves in the gaps between them. */
-function traceEdge(from: Point, to: Point, crossings: readonly Point[] = []): EdgeShape {
+function traceEdge(from: Point, to: Point, crossings: readonly Point[] = []): string {
   const side = (to.x < from.x ? -1 : 1) * (NODE_SIZE.width / 2);
   let start = { x: from.x + side, y: from.y };
   let path = `M${start.x},${start.y}`;
-  const labels = [...crossings];
   for (const point of [...crossings, to]) {
     const end = { x: point.x - side, y: point.y };
     const middleX = (start.x + end.x) / 2;
     path += `C${middleX},${start.y} ${middleX},${end.y} ${end.x},${end.y}${point === to ? "" : `h${2 * side}`}`;
-    for (const t of LABEL_FRACTIONS) {
-      const x = bezier(t, start.x, middleX, middleX, end.x);
-      labels.push({ x, y: bezier(t, start.y, start.y, end.y, end.y) });
-    }
     start = { x: point.x + side, y: point.y };
   }
-  return { path, labels };
-}
-
-function bezier(t: number, a: number, b: number, c: number, d: number): number {
-  return (1 - t) ** 3 * a + 3 * (1 - t) ** 2 * t * b + 3 * (1 - t) * t ** 2 * c + t ** 3 * d;
+  return path;
 }

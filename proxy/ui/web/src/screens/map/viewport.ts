@@ -20,9 +20,9 @@ export function fitViewport(content: ElementSize, frame: ElementSize): Viewport 
   };
 }
 
-/** Pans so that the side panel, at its initial width, does not cover the map point with the coordinate `x`. */
+/** Pans so that the side panel, at its initial width, covers neither the node at `x` nor the next column. */
 export function avoidSidePanel(view: Viewport, x: number, frame: ElementSize): Viewport {
-  return panViewport(view, Math.min(0, frame.width * 0.45 - (view.x + x * view.scale)), 0);
+  return panViewport(view, Math.min(0, frame.width * 0.33 - (view.x + x * view.scale)), 0);
 }
 
 export function panViewport({ x, y, scale }: Viewport, dx: number, dy: number): Viewport {
