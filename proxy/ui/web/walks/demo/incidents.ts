@@ -33,12 +33,13 @@ export function incidentWalks({ url }: TestServer): void {
       await page.waitForURL(/\/ui\/traces\?/);
     }));
 
-  test("an SLO is created from a link, edited and deleted", () =>
+  test("job: create an SLO", () =>
     walk(`${url}/ui/slos?create=1&service=payment`, async (page) => {
       await page.getByPlaceholder("payment-availability").waitFor();
       await assertAccessible(page);
       await submitDialog(page, "Create");
       await page.getByRole("heading", { name: "payment-availability" }).waitFor();
+      await page.getByText(/^From \d+ (min|h) of data, not the full 30d$/).waitFor();
       await page.getByRole("region", { name: "Budget left" }).getByRole("application").waitFor();
       await page.getByRole("table", { name: "Burn rates" }).getByText("Exceeded").first().waitFor();
       await assertAccessible(page);

@@ -25,7 +25,14 @@ import { rangeParams } from "../../state/timeRange";
 import { openHref, screenHref, useParam } from "../../state/url";
 import { SloForm } from "./SloForm";
 import { SloBadge } from "./SloTable";
-import { describeScope, formatBudget, formatCompliance, sloPath, toSloFields } from "./slos";
+import {
+  describeCoverage,
+  describeScope,
+  formatBudget,
+  formatCompliance,
+  sloPath,
+  toSloFields,
+} from "./slos";
 
 const CHART_HEIGHT = 200;
 /** The `$window` of a linked query divides its range into at most this many steps, of at least 5 minutes. */
@@ -129,12 +136,11 @@ function SloActions({ slo }: { slo: Slo }): ReactElement {
 function sloFacts({ objective, period }: SloDefinition, status: SloStatus): Fact[] {
   const allowed = status.total * (1 - objective / 100);
   const budget = status.total > 0 ? status.budget_remaining : undefined;
-  const isPartial = status.covered !== undefined && status.covered.start > status.period.start;
   return [
     {
       label: "Budget left",
       value: formatOptional(budget, formatBudget),
-      detail: isPartial ? `Data for part of ${period}` : `In the last ${period}`,
+      detail: describeCoverage(status, period),
     },
     {
       label: "Good events",

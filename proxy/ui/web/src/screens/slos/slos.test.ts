@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import {
+  describeCoverage,
   formatCompliance,
   NEW_SLO_FIELDS,
   type SloFields,
@@ -56,4 +57,13 @@ test("compliance is never rounded up", () => {
     "99.999%",
     "100%",
   ]);
+});
+
+test("the figures state how much of the period has data", () => {
+  const period = { start: 0, end: 30 * 86_400 };
+  const check = (seconds: number, expected: string): void =>
+    assert.equal(describeCoverage({ period, covered: { start: 0, end: seconds } }, "30d"), expected);
+  check(period.end - 3600, "In the last 30d");
+  check(5400, "From 90 min of data, not the full 30d");
+  assert.equal(describeCoverage({ period }, "30d"), "No data in the last 30d");
 });

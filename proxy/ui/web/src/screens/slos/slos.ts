@@ -1,11 +1,13 @@
 // Describes SLOs, and converts between their definitions and the fields of their form.
 
-import type { Slo, SloDefinition } from "../../api/generated";
+import type { Slo, SloDefinition, SloStatus } from "../../api/generated";
 import type { Tone } from "../../components/status";
-import { parseDuration } from "../../lib/time";
+import { formatElapsed, parseDuration } from "../../lib/time";
 
 export const SLOS_PATH = "/api/v1/slos";
 const MAX_SUGGESTED_NAME_LENGTH = 60;
+/** The share of the period from which the data counts as complete. The first and the last step can lack events. */
+const MIN_COMPLETE_SHARE = 0.98;
 
 export const NEW_SLO_FIELDS = {
   /** An empty name stands for the suggested name. */
@@ -50,6 +52,18 @@ export function formatCompliance(percent: number): string {
 /** Formats the remaining share of a budget, which can be far below zero. */
 export function formatBudget(share: number): string {
   return `${(share * 100).toLocaleString("en-US", { maximumFractionDigits: Math.abs(share) > 1 ? 0 : 1 })}%`;
+}
+
+/** Returns the time that the figures cover, which is less than the period if the data starts later or ends earlier. */
+export function describeCoverage(status: Pick<SloStatus, "covered" | "period">, period: string): string {
+  const { covered } = status;
+  if (!covered) return `No data in the last ${period}`;
+
+  const seconds = covered.end - covered.start;
+  const isComplete = seconds >= MIN_COMPLETE_SHARE * (status.period.end - status.period.start);
+  return isComplete
+    ? `In the last ${period}`
+    : `From ${formatElapsed(seconds * 1000)} of data, not the full ${period}`;
 }
 
 /** Returns a text such as `checkout POST /pay within 300ms`. */
