@@ -49,8 +49,13 @@ function row(page: Page, name: RegExp, state: { selected?: boolean; expanded?: b
   return page.getByRole("treeitem", { name, ...state });
 }
 
-test("a trace opens at its failed span, with log lines, details and filters", () =>
-  walk(`${server.url}/ui/trace?id=${CHECKOUT_ID}`, async (page) => {
+test("job: find and read a trace", () =>
+  walk(`${server.url}/ui/traces`, async (page) => {
+    await page.getByRole("button", { name: "Errors only" }).click();
+    await page.getByRole("table", { name: "Traces" }).locator(`a[href*="${CHECKOUT_ID}"]`).first().click();
+    await row(page, /Charge Failed payment/).waitFor();
+
+    await page.goto(`${server.url}/ui/trace?id=${CHECKOUT_ID}`);
     await row(page, /Charge Failed payment/, { selected: true }).waitFor();
     assert.equal(await row(page, /card rejected/).getAttribute("aria-level"), "3");
     assert.equal(await row(page, /giving up/).getAttribute("aria-level"), "3");

@@ -11,11 +11,9 @@ import { clip, formatCount, formatPercent, pluralize } from "../lib/format";
 import { formatClock, formatDateTime } from "../lib/time";
 import { useTimeZone } from "../state/timeRange";
 import type { Params } from "../state/url";
-import { typedConditions } from "./report";
+import { COMPARE_PATH, MIN_SELECTION_COUNT, typedConditions } from "./report";
 import "./ComparePanel.css";
 
-/** The server reports a value only if the selection contains it this often. */
-const MIN_SELECTION_COUNT = 5;
 const MAX_FINDINGS = 10;
 const MAX_VALUE_LENGTH = 200;
 
@@ -37,7 +35,7 @@ interface FilterHandlers {
 /** Shows the comparison for the parameters of `/api/v1/compare`. It is the content of a `SidePanel`. */
 export function ComparePanel({ params, ...handlers }: FilterHandlers & { params: Params }): ReactElement {
   const query = useApi<CompareReport>({
-    path: "/api/v1/compare",
+    path: COMPARE_PATH,
     params: { limit: MAX_FINDINGS, ...params },
   });
   // `NoFindings` explains an empty side, which the server also reports as a warning.

@@ -4,6 +4,10 @@ import type { QueryLanguage } from "../api/generated";
 import { negateSpanCondition } from "../query/spanFilters";
 import { tokenize } from "../query/tokens";
 
+export const COMPARE_PATH = "/api/v1/compare";
+/** The server reports a value only if the selection contains it this often. */
+export const MIN_SELECTION_COUNT = 5;
+
 const LOGQL_NEGATIONS: Record<string, string> = { ">=": "<", "<": ">=", "=": "!=", " and ": " or " };
 
 /** The conditions that include and exclude the value of a finding. */

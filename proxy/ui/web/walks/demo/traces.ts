@@ -12,15 +12,33 @@ function param(page: Page, name: string): string | null {
   return new URL(page.url()).searchParams.get(name);
 }
 
+async function assertCauseIsFirst(page: Page): Promise<void> {
+  const findings = page.getByRole("list", { name: "Differences" }).getByRole("listitem");
+  await findings.nth(1).waitFor();
+
+  const texts = await findings.allInnerTexts();
+  const firstTwo = texts.slice(0, 2).join("\n");
+  assert.match(firstTwo, /span\.payment\.card_type=amex/);
+  assert.match(firstTwo, /resource\.service\.version=2\.4\.0/);
+  assert.doesNotMatch(texts.join("\n"), /kind=|instrumentation|service\.name=/);
+}
+
 async function findFaultyVersion(page: Page): Promise<void> {
+  // Another service has more failed spans, and the callers of payment have as many.
+  await page.getByRole("button", { name: "Compare errors" }).click();
+  await assertCauseIsFirst(page);
+  await page
+    .getByRole("button", { name: "Compared operation" })
+    .filter({ hasText: /^payment/ })
+    .click();
+  await page.getByRole("option", { name: "All operations" }).click();
+  await page.getByRole("list", { name: "Differences" }).getByText("resource.service.name=").first().waitFor();
+  await page.getByRole("button", { name: "Close" }).click();
+
   await page.getByRole("button", { name: "Service" }).click();
   await page.getByRole("option", { name: "payment" }).click();
   await page.getByRole("button", { name: "Compare errors" }).click();
-  const findings = page.getByRole("list", { name: "Differences" }).getByRole("listitem");
-  await findings.nth(1).waitFor();
-  const firstTwo = (await findings.allInnerTexts()).slice(0, 2).join("\n");
-  assert.match(firstTwo, /span\.payment\.card_type=amex/);
-  assert.match(firstTwo, /resource\.service\.version=2\.4\.0/);
+  await assertCauseIsFirst(page);
   await assertAccessible(page);
 
   await page.getByRole("button", { name: "Include span.payment.card_type=amex" }).click();
@@ -64,8 +82,7 @@ async function dragBoxAndGoBack(page: Page): Promise<void> {
 }
 
 export function traceSearchWalks(server: TestServer): void {
-  test("Compare lists the card type and the version of the failed spans first", () =>
-    walk(`${server.url}/ui/traces`, findFaultyVersion));
+  test("job: find what distinguishes bad requests", () => walk(`${server.url}/ui/traces`, findFaultyVersion));
 
   test("a box on the heatmap selects traces and opens Compare, and Back undoes it", () =>
     walk(`${server.url}/ui/traces?q=${encodeURIComponent(PAYMENT_REQUESTS)}`, dragBoxAndGoBack));

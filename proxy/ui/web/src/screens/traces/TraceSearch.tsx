@@ -6,21 +6,19 @@ import { type ApiRequest, fetchApi } from "../../api/client";
 import { secondsParams } from "../../api/series";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import type { HeatmapSelection } from "../../charts/Heatmap";
-import { ComparePanel } from "../../compare/ComparePanel";
 import { Button } from "../../components/Button";
 import { QueryPanel } from "../../components/Panel";
-import { SidePanel } from "../../components/SidePanel";
 import { NoResults } from "../../components/status";
 import { formatCount, formatSeconds, pluralize } from "../../lib/format";
 import type { TimeRange } from "../../lib/time";
 import { formatClock } from "../../lib/time";
-import { addSpanCondition, addSpanFilter } from "../../query/filters";
 import { useTimeRange, useTimeZone } from "../../state/timeRange";
 import { setParams, useChoiceParam, useParam } from "../../state/url";
 import { QuickFilters } from "./QuickFilters";
 import { SpanCharts } from "./SpanCharts";
+import { SpanComparison } from "./SpanComparison";
 import { findSlowestTraces } from "./slowestTraces";
-import { appendStage, comparisonQueries, ERROR_CONDITION, selectSpans, setQuickFilter } from "./spanQuery";
+import { appendStage, ERROR_CONDITION, selectSpans } from "./spanQuery";
 import { durationCondition, formatBox, parseBox } from "./spanSeries";
 import { SORT_PARAM, TraceTable } from "./TraceTable";
 import { SELECT_STAGE, type SearchData } from "./traceRows";
@@ -88,28 +86,7 @@ export function TraceSearch({ query, onChange }: TraceSearchProps): ReactElement
         />
       )}
       <Results search={search} limit={limit} box={box} isComparing={isComparing} />
-      {isComparing && (
-        <SidePanel
-          label="Compare"
-          title={box ? "Compare the selected spans" : "Compare failed spans"}
-          onClose={() => setParams({ compare: undefined })}
-        >
-          <ComparePanel
-            params={{
-              signal: "traces",
-              // With only errors in the baseline, nothing would be left to compare failed spans with.
-              ...comparisonQueries(box ? query : setQuickFilter(query, "errors"), condition),
-              ...secondsParams(box ?? range),
-              baseline_start: range.startMs / 1000,
-              baseline_end: range.endMs / 1000,
-            }}
-            onFilter={(attribute, value, isExcluded) =>
-              onChange(addSpanFilter(query, { attribute, value, isExcluded }))
-            }
-            onCondition={(added) => onChange(addSpanCondition(query, added))}
-          />
-        </SidePanel>
-      )}
+      {isComparing && <SpanComparison {...{ query, condition, box, onChange }} />}
     </>
   );
 }
