@@ -1,4 +1,4 @@
-// Walks through the logs screen: paging, long lines, filters, permalinks, export and the live tail.
+// Walks through the logs screen: searches, charts, paging, long lines, filters, permalinks, export and the live tail.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -8,7 +8,7 @@ import { msToNanos } from "../src/lib/time";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
 import { ORDER_TRACE_ID, sendMegabyteLine, sendOrderLines } from "./support/largeData";
 import { poll, startServer, type TestServer } from "./support/server";
-import { sendLogs } from "./support/telemetry";
+import { post, sendLogs, type WriteTarget } from "./support/telemetry";
 
 let server: TestServer;
 
@@ -20,10 +20,39 @@ function rows(page: Page): Locator {
   return page.getByRole("table", { name: "Log lines" }).locator("tbody").getByRole("row");
 }
 
+function mixedTenant(): WriteTarget {
+  return { url: server.url, headers: { "X-Scope-OrgID": "mixed" } };
+}
+
+/** Writes numbered lines in three formats. `region` is a label of one stream, and a field in a line of another. */
+async function sendMixedLines(): Promise<void> {
+  const orders = { service_name: "orders", region: "eu" };
+  const web = { service_name: "web", zone: "b" };
+  const lines: [stream: Record<string, string>, line: string, metadata?: Record<string, string>][] = [
+    [
+      orders,
+      '{"msg":"#1 Error: timeout https://shop.example/a?b=1 12:30:01 a-b","status":504,"http":{"method":"PUT"}}',
+    ],
+    [orders, '{"msg":"#2 error: connection refused","level":"ERROR","status":502}'],
+    [orders, '{"msg":"#3 done","status":200}', { user_id: "42" }],
+    [web, 'msg="#4 done" status=ok took=20ms region=eu', { user_id: "42" }],
+    [web, 'msg="#5 error: refused the connection" status=500 took=1.5s'],
+    [web, 'msg="#6 done" took=slow'],
+    [{ service_name: "cron" }, "#7 TIMEOUT at db:5432"],
+    [{ service_name: "cron" }, "#8 done"],
+  ];
+
+  const startMs = Date.now() - 60_000;
+  for (const [index, [stream, line, metadata = {}]] of lines.entries()) {
+    await sendLogs(mixedTenant(), stream, [[msToNanos(startMs + index), line, metadata]]);
+  }
+}
+
 before(async () => {
   server = await startServer();
   await sendOrderLines(server, 2500);
   await sendMegabyteLine(server);
+  await sendMixedLines();
 });
 
 after(async () => {
@@ -115,14 +144,127 @@ test("opens a line by keyboard, and its permalink shows the surrounding lines", 
     );
   }));
 
-test("plain words search all streams, from a link and from the editor", () =>
-  walk(logsUrl("AMEX"), async (page) => {
-    await page.getByText("25 lines", { exact: true }).waitFor();
-    await page.getByLabel("LogQL query", { exact: true }).fill('amex "order 2450"');
-    await page.getByRole("button", { name: "Run" }).click();
+test("the words of a link with `q` stay literal", () =>
+  walk(logsUrl('AMEX "order 2450"'), async (page) => {
     await page.getByText("1 line", { exact: true }).waitFor();
-    assert.match(new URL(page.url()).searchParams.get("q") ?? "", /^\{.*\(\?i\)order 2450"$/);
+    await page.goto(logsUrl("amex -visa"));
+    await page.getByText("No log lines").waitFor();
   }));
+
+async function search(page: Page, text: string): Promise<void> {
+  await page.getByLabel("LogQL query", { exact: true }).fill(text);
+  await page.getByRole("button", { name: "Run" }).click();
+  await settle(page);
+}
+
+/** Returns the numbers of the visible lines of `sendMixedLines`. */
+async function lineNumbers(page: Page): Promise<string> {
+  const texts = await rows(page).allInnerTexts();
+  return texts
+    .map((text) => /#(\d)/.exec(text)?.[1])
+    .sort()
+    .join("");
+}
+
+test("job: search logs", () =>
+  walk(`${server.url}/ui/logs?tenant=mixed`, async (page) => {
+    const cases = [
+      ["service_name:orders", "123"],
+      ["error -timeout", "25"],
+      ["timeout OR refused", "1257"],
+      ["status>=500", "125"],
+      ["service:web -status>=500", "46"],
+      ['"connection refused" level:error', "2"],
+      ["http.method:P* OR took>1s", "15"],
+      ["user.id:42 OR timeout", "1347"],
+      ["region:eu", "1234"],
+      ["-zone:a -user.id:*", "125678"],
+      ["Error: timeout https://shop.example/a?b=1 12:30:01 a-b", "1"],
+      ["db:5432", "7"],
+    ] as const;
+    for (const [text, expected] of cases) {
+      await search(page, text);
+      assert.equal(await lineNumbers(page), expected, text);
+    }
+    await page.getByText("No searched line has a field named db").waitFor();
+
+    await search(page, "status>=high");
+    await page.getByRole("alert").getByText("Cannot compare status with high").waitFor();
+
+    await search(page, "user.id:42 zone:b");
+    const logql = '{zone="b"} | user_id="42"';
+    assert.equal(await page.getByLabel("Resulting LogQL").innerText(), logql);
+    await assertAccessible(page);
+    await page.reload();
+    await page.getByRole("button", { name: "Edit as LogQL" }).click();
+    await page.getByLabel("LogQL query", { exact: true }).filter({ hasText: logql }).waitFor();
+    await settle(page);
+    assert.equal(await lineNumbers(page), "4");
+  }));
+
+test("job: chart logs by a field", () =>
+  walk(`${server.url}/ui/logs?search=service_name:payment`, async (page) => {
+    const volume = page.getByRole("region", { name: "Volume" });
+    async function chartBy(field: string): Promise<string[]> {
+      await volume.getByRole("button", { name: "Chart by" }).click();
+      await page.getByRole("option", { name: `By ${field}`, exact: true }).click();
+      await volume.getByLabel(`Log volume by ${field}`).waitFor();
+      await settle(page);
+      return volume.locator(".logs-legend").getByRole("button").allInnerTexts();
+    }
+
+    assert.deepEqual((await chartBy("msg")).slice(8), ["(other values)"]);
+    assert.deepEqual(await chartBy("card"), ["visa", "amex"]);
+    await assertAccessible(page);
+
+    await volume.getByRole("button", { name: "amex" }).click();
+    await page.getByText("25 lines", { exact: true }).waitFor();
+    assert.equal(new URL(page.url()).searchParams.get("search"), "service_name:payment card:amex");
+  }));
+
+test("job: log context and live tail", () =>
+  walk(
+    `${server.url}/ui/logs?tenant=mixed&search=status:502`,
+    async (page) => {
+      const panel = page.getByRole("complementary", { name: "Log line" });
+      await rows(page).click();
+      await panel.getByRole("radio", { name: "Surrounding lines" }).click();
+      for (const neighbor of ["#1", "#3"]) await panel.getByText(neighbor).waitFor();
+
+      const message = await rows(page).getByRole("cell").last().boundingBox();
+      const details = await panel.boundingBox();
+      const isUncovered = message && details && message.x + message.width <= details.x;
+      assert.ok(isUncovered && message.width > 300, JSON.stringify({ message, details }));
+      await panel.getByRole("button", { name: "Close" }).click();
+
+      await page.getByRole("button", { name: "Live tail" }).click();
+      await page.getByText("Streaming").waitFor();
+      const lines = ["status=200 #0", "status=502 #9"].map((line) => [msToNanos(Date.now()), line] as const);
+      await sendLogs(mixedTenant(), { service_name: "live" }, lines);
+      await rows(page).getByText("#9").waitFor();
+      assert.doesNotMatch(await lineNumbers(page), /0/);
+    },
+    { viewport: { width: 1280, height: 800 } },
+  ));
+
+test("the command palette finds dashboards and searches logs", async () => {
+  const dashboard = { uid: "orders", title: "Order pipeline", tags: ["billing"], panels: [] };
+  await post(server, "/grafana/api/dashboards/db", "application/json", JSON.stringify({ dashboard }));
+
+  await walk(`${server.url}/ui/sql`, async (page) => {
+    for (const [text, command, result] of [
+      ["card:amex", "Search logs", page.getByText("25 lines", { exact: true })],
+      ["pipe billing", "Order pipeline", page.getByRole("heading", { name: "Order pipeline" })],
+    ] as const) {
+      await settle(page);
+      await page.keyboard.press("Control+k");
+      await page.getByRole("dialog").getByRole("textbox").fill(text);
+      await page.getByRole("menuitem", { name: command }).and(page.locator("[data-focused]")).waitFor();
+      await page.keyboard.press("Enter");
+      await result.waitFor();
+    }
+  });
+});
 
 test("the patterns include a line that occurs only once", async () => {
   const texts = ["kernel <panic> at 17", "user ann logged in", "user bob logged in", "user eve logged in"];

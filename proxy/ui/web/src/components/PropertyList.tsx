@@ -9,6 +9,8 @@ import { ExternalLink } from "./Link";
 import "./PropertyList.css";
 
 const MAX_VALUE_LENGTH = 10_000;
+/** A narrow list can give longer values, such as stack traces, its whole width. */
+const LONG_VALUE_LENGTH = 60;
 
 interface PropertyListProps {
   properties: readonly (readonly [name: string, value: string])[];
@@ -20,13 +22,20 @@ interface PropertyListProps {
   renderValue?(name: string, value: string): ReactNode;
 }
 
+/** Lets a long name wrap after its separators instead of within a word. */
+function withBreakPoints(name: string): ReactNode[] {
+  return [...name.matchAll(/[^._/]*[._/]*/g)].flatMap(({ 0: part, index }) =>
+    index > 0 && part ? [<wbr key={index} />, part] : part,
+  );
+}
+
 export function PropertyList(props: PropertyListProps): ReactElement {
   const { properties, onFilter, canFilter, renderValue } = props;
   return (
     <dl className="property-list mono">
       {properties.map(([name, value]) => (
-        <div key={name}>
-          <dt>{name}</dt>
+        <div key={name} className={value.length > LONG_VALUE_LENGTH ? "long" : undefined}>
+          <dt>{withBreakPoints(name)}</dt>
           <dd>
             {renderValue?.(name, value) ??
               (toHttpUrl(value) ? <ExternalLink url={value} /> : clip(value, MAX_VALUE_LENGTH))}

@@ -7,6 +7,7 @@ import {
   type ReactElement,
   type ReactNode,
   useEffect,
+  useLayoutEffect,
   useRef,
 } from "react";
 import { createPortal } from "react-dom";
@@ -43,6 +44,8 @@ interface SidePanelProps {
   actions?: ReactNode;
   /** Leaves the focus where it is, so that the arrow keys keep moving through the list that opened the panel. */
   keepsFocus?: boolean;
+  /** Narrows the screen instead of covering it, if the window is wide enough. */
+  isDocked?: boolean;
   onClose(): void;
   children: ReactNode;
 }
@@ -52,6 +55,7 @@ export function SidePanel({
   title,
   actions,
   keepsFocus,
+  isDocked,
   onClose,
   children,
 }: SidePanelProps): ReactElement {
@@ -65,8 +69,17 @@ export function SidePanel({
     panel.current?.focus();
     return () => (opener instanceof HTMLElement ? opener.focus({ preventScroll: true }) : undefined);
   }, [keepsFocus]);
+  useLayoutEffect(() => {
+    document.getElementById(WORKSPACE_ID)?.style.setProperty("--side-panel-width", `${width}%`);
+  }, [width]);
   return createPortal(
-    <aside ref={panel} className="side-panel" style={{ width: `${width}%` }} aria-label={label} tabIndex={-1}>
+    <aside
+      ref={panel}
+      className={`side-panel ${isDocked ? "docked" : ""}`}
+      style={{ width: `${width}%` }}
+      aria-label={label}
+      tabIndex={-1}
+    >
       <header className="side-panel-header row">
         <h2 className="fill truncate">{title ?? label}</h2>
         {actions}

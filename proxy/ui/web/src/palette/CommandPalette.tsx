@@ -1,4 +1,4 @@
-// The command palette: finds screens, services and metrics, and opens IDs and queries.
+// The command palette: finds screens, services, dashboards and metrics, and opens IDs and queries.
 
 import { Search } from "lucide-react";
 import { type ReactElement, useState } from "react";
@@ -32,7 +32,10 @@ export default function CommandPalette({ onClose }: { onClose(): void }): ReactE
           <Autocomplete inputValue={text} onInputChange={setText}>
             <TextField className="palette-input row" aria-label="Search" autoFocus>
               <Search />
-              <Input className="fill" placeholder="Screen, service, metric, trace ID, name=value or query" />
+              <Input
+                className="fill"
+                placeholder="Screen, service, dashboard, metric, trace ID, name=value or query"
+              />
             </TextField>
             {error && <Notice tone="warning">Some results are missing: {error.message}</Notice>}
             {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must reach a region that scrolls */}

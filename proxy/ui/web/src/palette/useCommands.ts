@@ -18,8 +18,9 @@ import { NAVIGATION, SCREENS, toScreenName } from "../app/screens";
 import { escapeRegex, quote, quoteMetricName } from "../lib/escape";
 import { parseTraceId } from "../lib/traceId";
 import { useDebounced } from "../lib/useDebounced";
-import { ALL_STREAMS } from "../query/logFilters";
+import { isPlainSearch } from "../query/logSearch";
 import { relatedHref } from "../related/relatedLink";
+import { type DashboardSummary, dashboardHref, searchRequest } from "../screens/dashboards/api";
 import { TAB_LABELS, TAB_NAMES, tabHref } from "../screens/on-call/tabs";
 import { serviceHref, traceHref } from "../state/links";
 import { useTenant } from "../state/session";
@@ -59,8 +60,11 @@ function queryCommands(text: string): Command[] {
   const commands = languages.map((language) =>
     queryCommand(`Run as ${LANGUAGE_NAMES[language]}`, language, text, text),
   );
-  if (!text || (commands.length > 0 && /\W/.test(text))) return commands;
-  return [queryCommand("Search logs", "logql", `${ALL_STREAMS} |= ${quote(text)}`, text), ...commands];
+  if (!text || !isPlainSearch(text)) return commands;
+
+  const href = screenHref("logs", { search: text });
+  const search = { label: "Search logs", detail: text, icon: SCREENS.logs.icon, href };
+  return /[^\w:]/.test(text) ? [...commands, search] : [search, ...commands];
 }
 
 /** Loads all metric names, or only those that contain the first word of `text` if there are too many. */
@@ -87,6 +91,19 @@ function useViewCommands(text: string): Command[] {
   }));
 }
 
+function useDashboardCommands(text: string): Command[] {
+  const dashboards = useApi<DashboardSummary[]>(text ? searchRequest() : undefined).response?.data ?? [];
+  const describe = ({ title, folderTitle, tags }: DashboardSummary): string =>
+    [title, folderTitle, ...tags].join(" ");
+
+  return findMatches(dashboards, describe, text, MAX_MATCHES).map(({ uid, title, folderTitle }) => ({
+    label: title,
+    detail: folderTitle,
+    icon: SCREENS.dashboards.icon,
+    href: dashboardHref(uid),
+  }));
+}
+
 export function useCommands(text: string): {
   groups: CommandGroup[];
   error: Error | undefined;
@@ -95,6 +112,7 @@ export function useCommands(text: string): {
   const catalog = useServices(useTimeRange());
   const metrics = useMetricNames(text);
   const views = useViewCommands(text);
+  const dashboards = useDashboardCommands(text);
   const screens = findMatches(NAVIGATION, (name) => SCREENS[name].label, text, NAVIGATION.length);
   const services = findMatches(
     catalog.response?.data.services ?? [],
@@ -116,6 +134,7 @@ export function useCommands(text: string): {
       icon: SCREENS.service.icon,
       href: serviceHref(id),
     })),
+    Dashboards: dashboards,
     Metrics: findMatches((text && metrics.response?.data) || [], String, text, MAX_MATCHES).map((name) =>
       queryCommand(name, "promql", quoteMetricName(name)),
     ),

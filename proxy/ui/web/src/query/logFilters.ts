@@ -15,8 +15,10 @@ import {
 import { LOGQL_STAGES, OPERATOR_KEYWORDS } from "./vocabulary";
 
 /** A matcher for all streams. A selector needs one matcher that rejects the empty value. */
-const ALL_STREAMS_MATCHER = 'service_name=~".+"';
+export const ALL_STREAMS_MATCHER = 'service_name=~".+"';
 export const ALL_STREAMS = `{${ALL_STREAMS_MATCHER}}`;
+/** Removes the labels that a parser sets if a line has another format. */
+export const DROP_ERRORS = "| drop __error__, __error_details__";
 const STAGE_START = /^(\||[|!][=~>])$/;
 
 export interface LogFilter {
@@ -48,7 +50,7 @@ export function addLogFilter(query: string, filter: LogFilter): string {
 }
 
 /** Replaces the same characters as the server does when it derives a label name from a field. */
-function toIdentifier(field: string): string {
+export function toIdentifier(field: string): string {
   return field.replace(/[^\p{L}\p{N}_]/gu, "_").replace(/^(?=\p{N}|$)/u, "_");
 }
 
@@ -59,6 +61,12 @@ function toIdentifier(field: string): string {
 export function filteredLabel(field: string): string {
   const name = toIdentifier(field);
   return isKeyword(name) ? `${name}_` : name;
+}
+
+/** Returns the stage that creates the `filteredLabel` of a field, or an empty string if the field needs no copy. */
+export function copyStage(field: string): string {
+  const name = toIdentifier(field);
+  return isKeyword(name) ? `| label_format ${filteredLabel(name)}="{{.${name}}}"` : "";
 }
 
 function isKeyword(name: string): boolean {
@@ -76,7 +84,7 @@ function isReplacedBy([name, operator, value]: readonly Token[], filter: LogFilt
   return operator?.text === "=" ? isSameValue || !filter.isExcluded : operator?.text === "!=" && isSameValue;
 }
 
-function rejectsEmptyValue(matcher: string): boolean {
+export function rejectsEmptyValue(matcher: string): boolean {
   const [, operator = "", literal = ""] = tokenize("logql", matcher).map(({ text }) => text);
   const value = unquote(literal);
   try {
@@ -127,7 +135,7 @@ function editPipeline(pipeline: Token[], filter: LogFilter): TextEdit[] {
   }
   const target = { ...filter, name: filteredLabel(filter.name) };
   if (target.name !== filter.name && !pipeline.some(({ text }) => text === target.name)) {
-    edits.push(insertAfter(pipeline.at(-1), ` | label_format ${target.name}="{{.${filter.name}}}"`));
+    edits.push(insertAfter(pipeline.at(-1), ` ${copyStage(filter.name)}`));
   }
   const replaced = stages.filter(
     (stage) => isReplacedBy(stage, target) && STAGE_START.test(stage[3]?.text ?? "|"),

@@ -15,6 +15,7 @@ import { DAY_MS, MINUTE_MS } from "../../lib/time";
 import { useTimeRange } from "../../state/timeRange";
 import { openHref, type Params, screenHref, setParams, useParam } from "../../state/url";
 import { LogTable } from "../logs/LogTable";
+import { addFieldFilter } from "../logs/logQueries";
 import { VolumePanel } from "../logs/VolumePanel";
 import { toServiceId } from "./entities";
 import "../logs/LogsScreen.css";
@@ -71,7 +72,13 @@ function Logs({ selectors }: { selectors: readonly string[] }): ReactElement {
   );
   return (
     <div className="stack">
-      <VolumePanel title="Log volume" query={query} onQuery={(q) => openHref(screenHref("logs", { q }))} />
+      <VolumePanel
+        title="Log volume"
+        query={query}
+        onFilter={(field, value) =>
+          openHref(screenHref("logs", { q: addFieldFilter(query, field, value, false) }))
+        }
+      />
       <QueryPanel
         title="Recent logs"
         note={query}

@@ -2,21 +2,17 @@
 
 import { ChevronDown, ChevronRight } from "lucide-react";
 import { type ReactElement, useState } from "react";
-import type { VectorData } from "../../api/series";
-import { filterWarnings, useApi } from "../../api/useApi";
+import { filterWarnings } from "../../api/useApi";
 import { SearchInput } from "../../components/inputs";
 import { Panel, QueryResult } from "../../components/Panel";
 import { FilterButtons } from "../../components/PropertyList";
 import { clip, formatCount, formatNumber } from "../../lib/format";
-import { msToNanos } from "../../lib/time";
-import { useTimeRange } from "../../state/timeRange";
 import { setParams, useParam } from "../../state/url";
-import { addFieldFilter, type QueryField, topValuesQuery } from "./logQueries";
-import { useFields } from "./useFields";
-import { showQuery, useFieldChoice } from "./viewState";
+import type { QueryField } from "./logQueries";
+import { MAX_VALUES, useFields, useTopValues } from "./useFields";
+import { showFilter, useFieldChoice } from "./viewState";
 
 const INITIAL_VALUES = 8;
-const MAX_VALUES = 100;
 const MAX_VALUE_LENGTH = 200;
 
 export function FieldSidebar({ query }: { query: string }): ReactElement {
@@ -80,15 +76,8 @@ interface FieldValuesProps {
 }
 
 function FieldValues({ query, field, shownWarnings }: FieldValuesProps): ReactElement {
-  const { startMs, endMs } = useTimeRange();
   const [limit, setLimit] = useState(INITIAL_VALUES);
-  const counts = useApi<VectorData>({
-    path: "/loki/api/v1/query",
-    params: { query: topValuesQuery(query, field, endMs - startMs, MAX_VALUES + 1), time: msToNanos(endMs) },
-  });
-  const values = (counts.response?.data.result ?? [])
-    .map(({ metric, value }) => ({ value: Object.values(metric)[0] ?? "", count: Number(value[1]) }))
-    .sort((a, b) => b.count - a.count);
+  const { values, counts } = useTopValues(query, field);
   return (
     <QueryResult query={filterWarnings(counts, (text) => !shownWarnings.includes(text))} skeletonHeight={44}>
       {() => (
@@ -105,7 +94,7 @@ function FieldValues({ query, field, shownWarnings }: FieldValuesProps): ReactEl
               <span className="logs-value-actions">
                 <FilterButtons
                   subject={clip(value, MAX_VALUE_LENGTH)}
-                  onFilter={(isExcluded) => showQuery(addFieldFilter(query, field, value, isExcluded))}
+                  onFilter={(isExcluded) => showFilter(query, field, value, isExcluded)}
                 />
               </span>
               <span className="secondary numeric" title={formatCount(count)}>

@@ -16,14 +16,13 @@ import { SidePanel } from "../../components/SidePanel";
 import { EmptyState, ServiceName } from "../../components/status";
 import { clip, formatCount } from "../../lib/format";
 import { formatDateTime } from "../../lib/time";
-import { addLogFilter } from "../../query/filters";
 import { relatedHref } from "../../related/relatedLink";
 import { traceHref } from "../../state/links";
 import { useTenant } from "../../state/session";
 import { rangeParams, useTimeRange, useTimeZone } from "../../state/timeRange";
 import { currentHref, setParams, useChoiceParam } from "../../state/url";
 import { SurroundingLines } from "./SurroundingLines";
-import { showQuery } from "./viewState";
+import { showFilter } from "./viewState";
 
 /** Laying out more text would block the page. */
 const MAX_SHOWN_LENGTH = 50_000;
@@ -68,6 +67,7 @@ export function LinePanel({ query, cursor, opened }: LinePanelProps): ReactEleme
     <SidePanel
       label="Log line"
       keepsFocus
+      isDocked
       actions={record && <LineActions record={record} />}
       onClose={() => setParams({ line: undefined, line_tab: undefined })}
     >
@@ -143,7 +143,8 @@ function LineDetails({ query, record }: { query: string; record: LogRecord }): R
   const { fields } = summarizeLog(record);
   function filter(name: string, _value: string, isExcluded: boolean): void {
     const field = fields.get(name);
-    if (field) showQuery(addLogFilter(query, { ...field, isExcluded }));
+    if (field)
+      showFilter(query, { ...field, parsers: field.parser ? [field.parser] : [] }, field.value, isExcluded);
   }
   const textActions = (
     <>

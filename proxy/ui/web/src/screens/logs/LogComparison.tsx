@@ -7,9 +7,9 @@ import { SegmentedControl } from "../../components/inputs";
 import { SidePanel } from "../../components/SidePanel";
 import { useTimeRange } from "../../state/timeRange";
 import { setParams, useChoiceParam } from "../../state/url";
-import { addFieldFilter, addParsers, appendStage, LEVEL_FIELD, type QueryField } from "./logQueries";
+import { addParsers, appendStage, LEVEL_FIELD, type QueryField } from "./logQueries";
 import { useFields } from "./useFields";
-import { showQuery } from "./viewState";
+import { showFilter, showQuery } from "./viewState";
 
 const ERROR_FILTER = `| ${LEVEL_FIELD}=~"error|critical|fatal|SEVERE"`;
 const SELECTIONS = [
@@ -30,7 +30,7 @@ export function LogComparison({ query }: { query: string }): ReactElement {
   function filter(name: string, value: string, isExcluded: boolean): void {
     const field = fields.find((other) => other.name === name);
     const undetected: QueryField = { name, source: "metadata", parsers: [] };
-    showQuery(addFieldFilter(field ? query : parsed, field ?? undetected, value, isExcluded));
+    showFilter(field ? query : parsed, field ?? undetected, value, isExcluded);
   }
   return (
     <SidePanel

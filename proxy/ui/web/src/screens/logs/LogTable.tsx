@@ -37,7 +37,7 @@ function fieldColumn(name: string): TableColumn<LogRecord> {
   }
   if (name === SERVICE_FIELD) {
     const render = (record: LogRecord): ReactElement => <ServiceName name={value(record)} />;
-    return { header: "Service", width: "160px", isOptional: true, render };
+    return { header: "Service", width: "clamp(112px, 18%, 160px)", isOptional: true, render };
   }
   if (name === CLUSTER_LABEL) return { header: "Cluster", width: "128px", isOptional: true, render: value };
   return { header: name, width: "minmax(80px, 144px)", render: value };

@@ -1,4 +1,4 @@
-// The logs screen: a LogQL query with its volume, fields and lines.
+// The logs screen: a search or a LogQL query with its volume, fields and lines.
 
 import { CircleAlert, Radio, Scale } from "lucide-react";
 import { type ReactElement, useState } from "react";
@@ -7,26 +7,30 @@ import type { LogRecord } from "../../api/logs";
 import { useApi } from "../../api/useApi";
 import { Button, Toggle } from "../../components/Button";
 import { SegmentedControl } from "../../components/inputs";
+import { QueryResult } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
 import { EmptyState } from "../../components/status";
 import { QueryEditor } from "../../editor/QueryEditor";
 import { MINUTE_MS } from "../../lib/time";
 import { isMetricQuery } from "../../query/filters";
 import { toLogQuery } from "../../query/logSearch";
+import { SearchError } from "../../query/logSearchParser";
 import { useQueryScope } from "../../state/session";
 import { refresh, useRefreshTimeMs } from "../../state/timeRange";
 import { setParams, useChoiceParam, useParam } from "../../state/url";
 import { CreateAlertButton } from "../alerts/CreateAlertButton";
 import { SeriesPanel } from "../metrics/SeriesPanel";
 import { FieldSidebar } from "./FieldSidebar";
+import { FieldVolumePanel } from "./FieldVolumePanel";
 import { LinePanel } from "./LinePanel";
 import { LinesPanel } from "./LinesPanel";
 import { LogComparison } from "./LogComparison";
 import { countByQuery, SERVICE_FIELD } from "./logQueries";
 import { PatternsPanel } from "./PatternsPanel";
+import { SearchDetails, SearchHelp } from "./SearchDetails";
 import { TailPanel } from "./TailPanel";
-import { VolumePanel } from "./VolumePanel";
-import { showQuery } from "./viewState";
+import { useLogSearch } from "./useLogSearch";
+import { showText } from "./viewState";
 import "./LogsScreen.css";
 
 const ALERT_WINDOW_MS = 5 * MINUTE_MS;
@@ -41,20 +45,30 @@ function setLive(isLive: boolean): void {
   if (!isLive) refresh();
 }
 
+function toAlertQuery(query: string): string {
+  return isMetricQuery("logql", query) ? query : `${countByQuery(query, SERVICE_FIELD, ALERT_WINDOW_MS)} > 0`;
+}
+
 export default function LogsScreen(): ReactElement {
-  const query = toLogQuery(useParam("q").trim());
+  const q = useParam("q").trim();
+  const searchParam = useParam("search").trim();
+  const search = q ? "" : searchParam;
+  const { result, lookup } = useLogSearch(search);
+  const compiled = result instanceof SearchError ? undefined : result;
+  const query = search ? compiled?.query : toLogQuery(q);
+
   const isLive = useParam("live") !== "";
-  const isMetric = isMetricQuery("logql", query);
-  const alertQuery = isMetric ? query : `${countByQuery(query, SERVICE_FIELD, ALERT_WINDOW_MS)} > 0`;
+  const isMetric = query !== undefined && isMetricQuery("logql", query);
   return (
     <Screen title="Logs">
       <QueryEditor
         language="logql"
         label="LogQL query"
-        value={query}
-        placeholder="Enter words to search for, or a LogQL query"
-        onRun={(text) => showQuery(toLogQuery(text))}
+        value={q ? toLogQuery(q) : search}
+        placeholder="Search, such as service_name:orders error -timeout, or enter LogQL"
+        onRun={showText}
       >
+        <SearchHelp />
         {!isMetric && (
           <>
             <Button icon={Scale} onPress={() => setParams({ compare: "errors", line: undefined })}>
@@ -65,14 +79,24 @@ export default function LogsScreen(): ReactElement {
             </Toggle>
           </>
         )}
-        <CreateAlertButton language="logql" query={alertQuery} />
+        <CreateAlertButton language="logql" query={query ? toAlertQuery(query) : ""} />
       </QueryEditor>
-      {isMetric ? (
-        <SeriesPanel language="logql" query={query} />
-      ) : (
-        <LogResults query={query} isLive={isLive} />
-      )}
+      {compiled && <SearchDetails {...compiled} />}
+      <QueryResult query={{ ...lookup, isLoading: !result && lookup.isLoading }}>{() => null}</QueryResult>
+      {result instanceof SearchError && <InvalidQuery title="Invalid search" error={result} />}
+      {query && isMetric && <SeriesPanel language="logql" query={query} />}
+      {query && !isMetric && <LogResults query={query} isLive={isLive} />}
     </Screen>
+  );
+}
+
+function InvalidQuery({ title, error }: { title: string; error: Error }): ReactElement {
+  return (
+    <div className="panel fill" role="alert">
+      <EmptyState icon={CircleAlert} title={title}>
+        {error.message}
+      </EmptyState>
+    </div>
   );
 }
 
@@ -90,13 +114,7 @@ function LogResults({ query, isLive }: { query: string; isLive: boolean }): Reac
   }
   // Otherwise every panel would report the error, some with positions in a query that the user has not written.
   if (syntax.error instanceof ApiError && syntax.error.status === 400) {
-    return (
-      <div className="panel fill" role="alert">
-        <EmptyState icon={CircleAlert} title="Invalid query">
-          {syntax.error.message}
-        </EmptyState>
-      </div>
-    );
+    return <InvalidQuery title="Invalid query" error={syntax.error} />;
   }
   const viewSwitch = (
     <SegmentedControl
@@ -113,7 +131,7 @@ function LogResults({ query, isLive }: { query: string; isLive: boolean }): Reac
           <TailPanel key={`${refreshTimeMs} ${clusters} ${query}`} query={query} onOpen={open} />
         ) : (
           <>
-            <VolumePanel query={query} />
+            <FieldVolumePanel query={query} />
             {view === "lines" && <LinesPanel query={query} viewSwitch={viewSwitch} onOpen={open} />}
             {view === "patterns" && <PatternsPanel query={query} viewSwitch={viewSwitch} />}
           </>

@@ -1,97 +1,154 @@
-// The number of matching lines over time, stacked by level.
+// The number of matching lines over time, stacked by level or by the values of another field.
 
-import { type ReactElement, useMemo } from "react";
+import { type ReactElement, type ReactNode, useMemo } from "react";
 import { LOG_LEVELS, toLogLevel } from "../../api/logs";
 import { type MatrixData, rangeQueryRequest, toTimeSeries } from "../../api/series";
-import { useApi } from "../../api/useApi";
+import { type ApiQuery, useApi } from "../../api/useApi";
 import { useChangeMarkers } from "../../charts/changeMarkers";
 import type { ChartSeries } from "../../charts/chartTypes";
 import { TimeChart } from "../../charts/TimeChart";
 import { LEVEL_COLORS } from "../../components/LogLevel";
 import { QueryPanel } from "../../components/Panel";
 import { Swatch } from "../../components/status";
-import { formatSeconds } from "../../lib/format";
+import { type ColorToken, seriesColor, serviceColor } from "../../lib/colors";
+import { clip, formatSeconds } from "../../lib/format";
 import { chooseStepMs } from "../../lib/time";
-import { addLogFilter } from "../../query/filters";
 import { useTimeRange } from "../../state/timeRange";
-import { countByQuery, LEVEL_FIELD } from "./logQueries";
-import { showQuery } from "./viewState";
+import {
+  countByQuery,
+  countValuesQuery,
+  LEVEL_FIELD,
+  OTHER_VALUES,
+  type QueryField,
+  SERVICE_FIELD,
+} from "./logQueries";
 
 const MAX_BARS = 120;
 const CHART_HEIGHT = 96;
+/** The number of colors that a theme has for series. */
+const MAX_VALUES = 8;
+const MAX_NAME_LENGTH = 100;
+const LEVEL: QueryField = { name: LEVEL_FIELD, source: "metadata", parsers: [] };
+
+interface VolumeSeries extends ChartSeries {
+  value: string;
+}
 
 /** Returns one series per level. The most severe comes first, so that its bars start at the axis. */
-function toLevelSeries(data: MatrixData): ChartSeries[] {
+function toLevelSeries(data: MatrixData): VolumeSeries[] {
   const rank = ({ name }: ChartSeries): number => LOG_LEVELS.indexOf(toLogLevel(name));
   return toTimeSeries(data)
-    .map(({ labels: { [LEVEL_FIELD]: name = "unknown" }, points }) => ({
-      name,
-      color: LEVEL_COLORS[toLogLevel(name)],
-      points,
-    }))
+    .map(({ labels, points }) => {
+      const name = Object.values(labels)[0] ?? "unknown";
+      return { name, value: name, color: LEVEL_COLORS[toLogLevel(name)], points };
+    })
     .sort((a, b) => rank(a) - rank(b));
+}
+
+/** Returns one series per value, the most frequent first, followed by the other values. */
+function toValueSeries(data: MatrixData): VolumeSeries[] {
+  const counted = toTimeSeries(data).map(({ labels, points }) => {
+    const value = Object.values(labels)[0] ?? "";
+    const weight = value === OTHER_VALUES ? 0 : points.reduce((sum, [, count]) => sum + count, 0);
+    return { value, points, labels, weight };
+  });
+
+  // A service keeps the color that it has in the table, unless a more frequent one has taken it.
+  const unused = new Set(Array.from({ length: MAX_VALUES }, (_, index) => seriesColor(index)));
+  function takeColor(value: string, isService: boolean): ColorToken {
+    const color = isService && unused.has(serviceColor(value)) ? serviceColor(value) : [...unused][0];
+    if (value === OTHER_VALUES || !color) return "--neutral-fill";
+
+    unused.delete(color);
+    return color;
+  }
+
+  return counted
+    .sort((a, b) => b.weight - a.weight)
+    .map(({ value, points, labels }) => ({
+      name: clip(value, MAX_NAME_LENGTH),
+      value,
+      color: takeColor(value, SERVICE_FIELD in labels),
+      points,
+    }));
 }
 
 interface VolumePanelProps {
   title?: string;
   query: string;
-  /** Called with a narrower query if the user selects a level. */
-  onQuery?(query: string): void;
+  /** Replaces the level with a field. `values` are its most frequent values, which `counts` loads. */
+  grouping?: { field: QueryField; values: readonly string[]; counts: ApiQuery<unknown> };
+  actions?: ReactNode;
+  /** Called if the user selects a value in the legend. */
+  onFilter(field: QueryField, value: string): void;
 }
 
-export function VolumePanel({
-  title = "Volume",
-  query,
-  onQuery = showQuery,
-}: VolumePanelProps): ReactElement {
+export function VolumePanel(props: VolumePanelProps): ReactElement {
+  const { title = "Volume", query, grouping, actions, onFilter } = props;
   const range = useTimeRange();
   const stepMs = chooseStepMs(range, MAX_BARS);
   const markers = useChangeMarkers(range);
+
+  const countQuery = grouping
+    ? grouping.counts.response && countValuesQuery(query, grouping.field, grouping.values, MAX_VALUES, stepMs)
+    : countByQuery(query, LEVEL_FIELD, stepMs);
   const volume = useApi<MatrixData>(
-    rangeQueryRequest("logql", countByQuery(query, LEVEL_FIELD, stepMs), range, stepMs),
+    countQuery ? rangeQueryRequest("logql", countQuery, range, stepMs) : undefined,
   );
+  const isLoading = volume.isLoading || (grouping?.counts.isLoading ?? false);
+
   const data = volume.response?.data;
-  const series = useMemo(() => (data ? toLevelSeries(data) : []), [data]);
-  const legend = series.slice(0, LOG_LEVELS.length).map(({ name, color }) => (
+  const toSeries = grouping ? toValueSeries : toLevelSeries;
+  const series = useMemo(() => (data ? toSeries(data) : []), [data, toSeries]);
+
+  const subject = grouping?.field.name ?? "level";
+  const legend = series.slice(0, MAX_VALUES + 1).map(({ name, value, color }) => (
     <button
-      key={name}
+      key={value}
       type="button"
       className="button quiet small"
-      title={`Show only the level ${name}`}
-      onClick={() =>
-        onQuery(
-          addLogFilter(query, { name: LEVEL_FIELD, value: name, source: "metadata", isExcluded: false }),
-        )
-      }
+      disabled={value === OTHER_VALUES}
+      title={value === OTHER_VALUES ? undefined : `Show only the ${subject} ${name}`}
+      onClick={() => onFilter(grouping?.field ?? LEVEL, value)}
     >
       <Swatch color={color} />
-      {name}
+      <span className="truncate">{name}</span>
     </button>
   ));
+
   return (
     <QueryPanel
       title={title}
       className="logs-volume"
-      note={`Lines per ${formatSeconds(stepMs / 1000)}`}
-      actions={<span className="logs-legend">{legend}</span>}
-      query={volume}
+      note={`Lines ${grouping ? `with ${subject} ` : ""}per ${formatSeconds(stepMs / 1000)}`}
+      actions={
+        <>
+          {!grouping && <span className="logs-legend">{legend}</span>}
+          {actions}
+        </>
+      }
+      query={{ ...volume, isLoading }}
+      supportingQueries={grouping && [grouping.counts]}
       skeletonHeight={CHART_HEIGHT}
     >
       {() =>
         series.length === 0 ? (
           <p className="logs-no-volume secondary" style={{ height: CHART_HEIGHT }}>
-            No lines in this time range
+            No lines {grouping && "with this field"} in this time range
           </p>
         ) : (
-          <TimeChart
-            label="Log volume by level"
-            kind="bars"
-            series={series}
-            range={range}
-            stepMs={stepMs}
-            markers={markers}
-            height={CHART_HEIGHT}
-          />
+          <>
+            <TimeChart
+              label={`Log volume by ${subject}`}
+              kind="bars"
+              series={series}
+              range={range}
+              stepMs={stepMs}
+              markers={markers}
+              height={grouping ? 1.5 * CHART_HEIGHT : CHART_HEIGHT}
+            />
+            {grouping && <span className="logs-legend">{legend}</span>}
+          </>
         )
       }
     </QueryPanel>

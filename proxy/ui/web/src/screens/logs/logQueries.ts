@@ -4,13 +4,17 @@ import type { LineParser, LogField, LogRecord } from "../../api/logs";
 import { quote } from "../../lib/escape";
 import { toDurationLiteral } from "../../lib/time";
 import { addLogFilter } from "../../query/filters";
-import { filteredLabel } from "../../query/logFilters";
+import { DROP_ERRORS, filteredLabel } from "../../query/logFilters";
 import { tokenize } from "../../query/tokens";
 
 export const LEVEL_FIELD = "detected_level";
 export const SERVICE_FIELD = "service_name";
 /** A virtual field: the line with its variable tokens, such as numbers, replaced by `<_>`. */
 export const PATTERN_FIELD = "__pattern__";
+/** The value under which a chart counts the less frequent values of a field. */
+export const OTHER_VALUES = "(other values)";
+/** Longer values, such as stack traces, would not fit into the URL of a query. */
+const MAX_CHARTED_LENGTH = 300;
 
 /** A field of the lines that match a query. */
 export interface QueryField {
@@ -63,7 +67,7 @@ export function addFieldFilter(query: string, field: QueryField, value: string, 
 export function countByQuery(query: string, label: string, windowMs: number): string {
   // A metric query fails on a line that a parser rejects, while a log query returns the line.
   const canFail = tokenize("logql", query).some(({ text }) => text === "|");
-  const lines = canFail ? appendStage(query, "| drop __error__, __error_details__") : trimComments(query);
+  const lines = canFail ? appendStage(query, DROP_ERRORS) : trimComments(query);
   return `sum by (${label}) (count_over_time(${lines} [${toDurationLiteral(windowMs)}]))`;
 }
 
@@ -72,6 +76,27 @@ export function topValuesQuery(query: string, field: QueryField, windowMs: numbe
   const lines = addFieldFilter(query, field, "", true);
 
   return `topk(${limit}, ${countByQuery(lines, filteredLabel(field.name), windowMs)})`;
+}
+
+/**
+ * Returns a metric query that counts the lines per value of a field. `values` are the field's values, the most frequent
+ * first. Those after the first `limit` are counted as `OTHER_VALUES`, which bounds the number of series.
+ */
+export function countValuesQuery(
+  query: string,
+  field: QueryField,
+  values: readonly string[],
+  limit: number,
+  windowMs: number,
+): string {
+  const label = filteredLabel(field.name);
+  const lines = addFieldFilter(query, field, "", true);
+  if (values.length <= limit) return countByQuery(lines, label, windowMs);
+
+  const kept = values.slice(0, limit).filter(({ length }) => length <= MAX_CHARTED_LENGTH);
+  const literals = ["", ...kept].map(quote).join(" ");
+  const template = `{{if eq .${label} ${literals}}}{{.${label}}}{{else}}${OTHER_VALUES}{{end}}`;
+  return countByQuery(appendStage(lines, `| label_format ${label}=${quote(template)}`), label, windowMs);
 }
 
 /** Returns a metric query for the `limit` rarest kinds of lines that match none of `patterns`. */

@@ -2,15 +2,30 @@
 
 import { useMemo } from "react";
 import { CLUSTER_LABEL, useIsFederated } from "../../api/federation";
+import { addSearchFilter, isPlainSearch } from "../../query/logSearch";
 import { type Params, setParams, useParamList } from "../../state/url";
-import { LEVEL_FIELD, SERVICE_FIELD } from "./logQueries";
+import { addFieldFilter, LEVEL_FIELD, type QueryField, SERVICE_FIELD } from "./logQueries";
 
 const DEFAULT_FIELDS = [LEVEL_FIELD, SERVICE_FIELD];
 const FEDERATED_DEFAULT_FIELDS = [LEVEL_FIELD, CLUSTER_LABEL, SERVICE_FIELD];
 
 /** Shows another query. The open line is closed, because it may no longer match. */
 export function showQuery(query: string, params?: Params): void {
-  setParams({ q: query, line: undefined, ...params });
+  setParams({ q: query, search: undefined, line: undefined, ...params });
+}
+
+/** Shows the editor's text. A search has its own parameter, because all words in `q` are literal. */
+export function showText(text: string): void {
+  if (isPlainSearch(text)) showQuery("", { search: text.trim() });
+  else showQuery(text);
+}
+
+/** Includes or excludes a value of a field. A search stays a search, and LogQL stays LogQL. */
+export function showFilter(query: string, field: QueryField, value: string, isExcluded: boolean): void {
+  const params = new URLSearchParams(location.search);
+
+  if (params.get("q")?.trim()) showQuery(addFieldFilter(query, field, value, isExcluded));
+  else showText(addSearchFilter(params.get("search") ?? "", { name: field.name, value, isExcluded }));
 }
 
 function toggle(names: readonly string[], name: string): string[] {
