@@ -87,7 +87,9 @@ function screenUrl(screen: string, params: Record<string, string> = {}): string 
 async function assertInert(page: Page, text: string): Promise<void> {
   await page.locator("#workspace").getByText(text).filter({ visible: true }).first().waitFor();
   await settle(page);
-  assert.equal(await page.locator('img, [onerror], [href^="javascript:" i]').count(), 0);
+  // CodeMirror puts an empty image next to the placeholder of an editor.
+  const injected = page.locator('img:not(.cm-widgetBuffer), [onerror], [href^="javascript:" i]');
+  assert.equal(await injected.count(), 0);
   assert.equal(await page.getByRole("button", { name: "Retry" }).count(), 0);
   assert.doesNotMatch(await page.locator("body").innerText(), /\[object Object]|native code|undefined/);
 }

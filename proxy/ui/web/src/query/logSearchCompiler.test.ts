@@ -13,6 +13,7 @@ const FIELDS: FieldLocation[] = [
   { name: "detected_level", source: "metadata" },
   { name: "user.id", source: "metadata" },
   { name: "offset", source: "metadata" },
+  { name: "msg", source: "parsed", example: "card declined" },
   { name: "level", source: "parsed" },
   { name: "status", source: "parsed", example: "200" },
 ];
@@ -101,6 +102,7 @@ test("an invalid search says what is wrong", () => {
 test("notes explain surprising terms", () => {
   const { notes } = compileSearch("stauts:500 -404 status>1s status>1", LOCATIONS);
   assert.match(notes.join("\n"), /^.*named stauts.*\n.*NOT 404\.\n.*not durations.*$/);
+  assert.match(compileSearch("msg:card or x", LOCATIONS).notes.join(), /write msg:\*card\*.*write OR/);
   assert.deepEqual(listFieldNames('a:1 -(b>2 OR a:3) http://c "d:4" 5:6'), ["a", "b"]);
 });
 

@@ -60,25 +60,32 @@ export function compileSearch(search: string, locations: FieldLocations): Compil
 
   for (const node of root.kind === "and" ? root.operands : [root]) builder.add(node);
 
-  const notes = listTerms(root).flatMap((term) => explainTerm(term, locations) ?? []);
+  const notes = listTerms(root).flatMap(
+    ({ field, pattern }) =>
+      (field ? explainField(field, locations.get(field.name)) : explainText(pattern)) ?? [],
+  );
   return { query: builder.build(), notes: [...new Set(notes)] };
 }
 
-function explainTerm({ field, pattern }: SearchTerm, locations: FieldLocations): string | undefined {
-  if (!field) {
-    const isNumber = /^-\d+$/.test(pattern);
-    return isNumber
-      ? `${pattern} is searched as text. To exclude it, write NOT ${pattern.slice(1)}.`
-      : undefined;
-  }
+function explainText(pattern: string): string | undefined {
+  if (pattern === "or") return "A lowercase or is searched as text. For alternatives, write OR.";
+  if (!/^-\d+$/.test(pattern)) return undefined;
 
-  const location = locations.get(field.name);
-  if (!location) return `No searched line has a field named ${field.name}, so that term is searched as text.`;
-  if (!isComparison(field) || !location.example) return undefined;
+  return `${pattern} is searched as text. To exclude the number, write NOT ${pattern.slice(1)}.`;
+}
+
+function explainField(field: FieldCondition, location: FieldLocation | undefined): string | undefined {
+  const { name, operator, value } = field;
+  if (!location) return `No searched line has a field named ${name}, so that term is searched as text.`;
+
+  const { example } = location;
+  const isWordOfSentence = operator === "=" && /^\w+$/.test(value) && example?.includes(" ");
+  if (isWordOfSentence) return `The whole value of ${name} must match. For a part, write ${name}:*${value}*.`;
+  if (!isComparison(field) || !example) return undefined;
 
   const { noun, guard } = comparedType(field);
-  const isComparable = new RegExp(`^(?:${guard.replace("(?i)", "")})$`, "i").test(location.example);
-  return isComparable ? undefined : `Some values of ${field.name} are not ${noun}, and cannot be compared.`;
+  const isComparable = new RegExp(`^(?:${guard.replace("(?i)", "")})$`, "i").test(example);
+  return isComparable ? undefined : `Some values of ${name} are not ${noun}, and cannot be compared.`;
 }
 
 function isComparison({ operator }: FieldCondition): boolean {

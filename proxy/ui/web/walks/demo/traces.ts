@@ -35,7 +35,7 @@ async function findFaultyVersion(page: Page): Promise<void> {
   await page.getByRole("list", { name: "Differences" }).getByText("resource.service.name=").first().waitFor();
   await page.getByRole("button", { name: "Close" }).click();
 
-  await page.getByRole("button", { name: "Service" }).click();
+  await page.getByRole("button", { name: /Service$/ }).click();
   await page.getByRole("option", { name: "payment" }).click();
   await page.getByRole("button", { name: "Compare errors" }).click();
   await assertCauseIsFirst(page);
