@@ -90,7 +90,7 @@ test("alternatives can mix texts and fields", () => {
 
 test("an invalid search says what is wrong", () => {
   const cases = [
-    ["timeout OR", /lacks a term/],
+    ["timeout OR", /term is missing/],
     ["(a OR b", /parenthesis is missing/],
     ["a OR b)", /no opening one/],
     ['"timed out', /quote is missing/],

@@ -159,7 +159,9 @@ class SearchParser {
 
   private parseOperand(): SearchNode {
     if (this.peek("end") || this.peek("close") || this.peek("or") || this.peek("and")) {
-      throw new SearchError("An operator lacks a term. To search for AND, OR or NOT, put it in quotes.");
+      throw new SearchError(
+        "A term is missing next to an operator. To search for AND, OR or NOT, put it in quotes.",
+      );
     }
     if (this.accept("not")) return negate(this.parseOperand());
 
