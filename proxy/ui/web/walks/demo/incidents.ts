@@ -60,6 +60,8 @@ export function incidentWalks({ url }: TestServer): void {
       await page.getByPlaceholder("payment-availability-2").fill("payment-availability");
       await page.getByRole("button", { name: "Create" }).click();
       await page.getByText("An SLO with this name exists.").waitFor();
+      await page.keyboard.press("Escape");
+      await page.getByRole("button", { name: "Discard" }).click();
 
       await page.goto(`${url}/ui/overview`);
       await page
