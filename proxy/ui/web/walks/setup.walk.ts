@@ -77,7 +77,7 @@ test("job: send a new alert to Slack", () =>
       const message = await poll("the notification", () =>
         messages.find((body) => body.includes("HighLoad")),
       );
-      assert.match(JSON.parse(message).attachments[0].text, /The value is 7\.5 \(threshold: > 5\)/);
+      assert.match(JSON.parse(message).attachments[0].text, /The value is 7\.5 \(threshold: &gt; 5\)/);
     },
     { expectsFailedRequests: true },
   ));
