@@ -74,9 +74,11 @@ function Health({ services }: { services: readonly ServiceSummary[] }): ReactEle
     <>
       <div className="columns">
         <IncidentsPanel inspection={inspection} />
-        <AlertsPanel />
+        <div className="stack overview-symptoms">
+          <AlertsPanel />
+          {services.some(hasSpans) && <TrafficPanels services={services} />}
+        </div>
       </div>
-      {services.some(hasSpans) && <TrafficPanels services={services} />}
       <HealthLayers range={range} inspection={inspection} services={services} />
     </>
   );
