@@ -4,8 +4,11 @@ import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 import { test } from "node:test";
 import type { Page } from "playwright-core";
-import { assertAccessible, walk } from "../support/browser";
+import type { Incident, PageList } from "../../src/api/generated";
+import { HOUR_MS } from "../../src/lib/time";
+import { assertAccessible, settle, walk } from "../support/browser";
 import type { TestServer } from "../support/server";
+import { post } from "../support/telemetry";
 
 const NOTE = "<b>Rolling back</b>";
 
@@ -13,6 +16,20 @@ async function submitDialog(page: Page, name: string): Promise<void> {
   const dialog = page.getByRole("dialog");
   await dialog.getByRole("button", { name, exact: true }).click();
   await dialog.waitFor({ state: "detached" });
+}
+
+async function selectAction(page: Page, name: string): Promise<void> {
+  await page.getByRole("button", { name: "More actions" }).click();
+  await page.getByRole("menuitem", { name }).click();
+}
+
+/** Opens the incident from the overview, and waits for the chart of its harm. */
+async function openIncident(page: Page): Promise<void> {
+  await page
+    .getByRole("region", { name: "Open incidents" })
+    .getByRole("link", { name: /payment/ })
+    .click();
+  await page.getByRole("region", { name: "Error ratio" }).getByRole("button", { name: "payment" }).waitFor();
 }
 
 export function incidentWalks({ url }: TestServer): void {
@@ -74,17 +91,42 @@ export function incidentWalks({ url }: TestServer): void {
       await page.getByRole("link", { name: "payment-availability" }).waitFor({ state: "detached" });
     }));
 
-  test("an incident shows its cause, takes a note, is exported, and is marked as expected", () =>
+  test("job: handle an incident on a phone", () =>
+    walk(
+      `${url}/ui/overview`,
+      async (page) => {
+        await openIncident(page);
+        const pages = page.getByRole("region", { name: "Pages" }).getByRole("listitem");
+        await pages.nth(1).waitFor();
+        assert.match(await pages.first().innerText(), /Open\s+critical/);
+        await assertAccessible(page);
+
+        const clipped = await page.$$eval("html, main, h1, .fact-list dd", (elements) =>
+          elements.filter((item) => item.scrollWidth > item.clientWidth).map((item) => item.textContent),
+        );
+        assert.deepEqual(clipped, []);
+
+        await page.getByRole("button", { name: "Acknowledge" }).tap();
+        await page.getByLabel("Your name").fill("first-responder");
+        await submitDialog(page, "Acknowledge");
+        await page.getByRole("definition").getByText("Acknowledged by first-responder").waitFor();
+        await pages.filter({ hasText: "Acknowledged by first-responder" }).nth(1).waitFor();
+        await page.getByRole("button", { name: "Acknowledge" }).waitFor({ state: "detached" });
+      },
+      { viewport: { width: 390, height: 844 }, hasTouch: true },
+    ));
+
+  test("job: handle an incident", () =>
     walk(`${url}/ui/overview`, async (page) => {
-      await page
-        .getByRole("region", { name: "Open incidents" })
-        .getByRole("link", { name: /payment/ })
-        .click();
+      await openIncident(page);
       const cause = page.getByRole("region", { name: "Cause" });
       assert.match(
         await cause.innerText(),
         /Next step\s+Roll back .*\s+Path\s+frontend → .*payment\s+Affected/,
       );
+      await settle(page);
+      assert.equal((await page.getByRole("main").innerText()).match(/IllegalStateException/g)?.length, 1);
+      await cause.getByRole("link", { name: "Show evidence" }).click();
       await cause.getByRole("list", { name: "Evidence" }).getByRole("link").first().waitFor();
       await assertAccessible(page);
 
@@ -95,22 +137,59 @@ export function incidentWalks({ url }: TestServer): void {
       const timeline = page.getByRole("region", { name: "Timeline" });
       await timeline.getByRole("listitem").filter({ hasText: "Ada" }).getByText(NOTE).waitFor();
 
+      // A page that escalates again needs another acknowledgement, which now takes one press.
+      const { pages }: PageList = (await (await fetch(`${url}/api/v1/on-call/pages`)).json()).data;
+      await post({ url }, `/api/v1/on-call/pages/${pages[0]?.id}/unacknowledge`, "application/json", "{}");
+      await page.getByRole("button", { name: "Acknowledge" }).click();
+      await page.getByRole("region", { name: "Pages" }).getByText("Acknowledged by Ada").first().waitFor();
+
+      await page.getByRole("button", { name: "Assign" }).click();
+      await page.getByLabel("Assignee").fill("substitute");
+      await submitDialog(page, "Assign");
+      await page.getByRole("definition").getByText("substitute").waitFor();
+
       const download = page.waitForEvent("download");
-      await page.getByRole("button", { name: "Export Markdown" }).click();
+      await selectAction(page, "Export Markdown");
       assert.match(await readFile(await (await download).path(), "utf8"), /^#.*Rolling back/s);
 
-      await page.getByRole("button", { name: "Mark as expected" }).click();
-      await submitDialog(page, "Mark as expected");
-      await page.getByText("Expected", { exact: true }).waitFor();
-      await page.getByRole("button", { name: "Undo expected" }).click();
-      await submitDialog(page, "Remove mark");
-      await page.getByRole("button", { name: "Mark as expected" }).waitFor();
-
+      const id = new URL(page.url()).searchParams.get("id");
+      const { baseline }: Incident = (await (await fetch(`${url}/api/v1/incidents/${id}`)).json()).data;
+      const analysis = page.waitForRequest(new RegExp(`/causes\\?.*baseline_end=${baseline.end}`));
       await page.getByRole("link", { name: "Investigate" }).click();
+      await analysis;
       await page
         .getByRole("region", { name: "Likely causes" })
-        .getByRole("heading", { name: /payment/ })
-        .first()
+        .getByRole("heading", { name: "Deployment of payment" })
         .waitFor();
+      await page.goBack();
+
+      await page.getByRole("button", { name: "Resolve" }).click();
+      await page.getByText("the next inspection reopens the incident").waitFor();
+      await page.getByLabel("Resolution").fill("Rolled back");
+      await submitDialog(page, "Resolve");
+      await timeline.getByRole("listitem").filter({ hasText: "Resolved" }).getByText("Rolled back").waitFor();
+
+      await selectAction(page, "Mark as expected");
+      await submitDialog(page, "Mark as expected");
+      await page.getByText("Expected", { exact: true }).waitFor();
+      await selectAction(page, "Undo expected");
+      await submitDialog(page, "Remove mark");
+      await page.getByText("Expected", { exact: true }).waitFor({ state: "detached" });
     }));
+
+  test("a service whose alerts are silenced is not shown as firing", async () => {
+    const silence = {
+      matchers: [{ name: "service", value: "frontend", isRegex: false }],
+      startsAt: new Date().toISOString(),
+      endsAt: new Date(Date.now() + HOUR_MS).toISOString(),
+      createdBy: "first-responder",
+      comment: "Rolling back",
+    };
+    await post({ url }, "/alertmanager/api/v2/silences", "application/json", JSON.stringify(silence));
+
+    await walk(`${url}/ui/services`, async (page) => {
+      await page.getByRole("row", { name: /frontend.*Silenced/ }).waitFor();
+      await page.getByRole("row", { name: /checkout.*Firing/ }).waitFor();
+    });
+  });
 }

@@ -11,6 +11,7 @@ import type { ChartMarker } from "../../charts/chartTypes";
 import { parseDuration, type TimeRange } from "../../lib/time";
 import { useRefreshTimeMs, useTimeRange, useTimeZone } from "../../state/timeRange";
 import { useParam } from "../../state/url";
+import { toIncidentMarker } from "../incidents/incidents";
 import { loadAnnotations } from "./data/annotations";
 import type { Variables } from "./model/interpolate";
 import { toSections } from "./model/layout";
@@ -73,14 +74,7 @@ function useMarkers(range: TimeRange): ChartMarker[] {
   const changes = useChangeMarkers(range);
   const incidents = useIncidents(secondsParams(range)).response?.data.incidents ?? [];
   // The list has a new identity on every render, which would render all panels again.
-  const json = JSON.stringify(
-    incidents.map(({ onset, cause }) => ({
-      timeMs: onset * 1000,
-      label: `Incident: ${cause.entity.name}`,
-      subject: cause.entity.name,
-      color: "--error",
-    })),
-  );
+  const json = JSON.stringify(incidents.map(toIncidentMarker));
   return useMemo(() => [...changes, ...JSON.parse(json)], [changes, json]);
 }
 

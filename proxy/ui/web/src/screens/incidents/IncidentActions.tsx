@@ -1,75 +1,63 @@
-// The buttons that investigate, export, mark and annotate an incident.
+// The toolbar of an incident, and the dialogs that mark and annotate it.
 
-import { BellOff, Download, MessageSquarePlus, ScanSearch, Undo2 } from "lucide-react";
+import { BellOff, Download, Ellipsis, MessageSquarePlus, ScanSearch, Undo2 } from "lucide-react";
 import { type ReactElement, useState } from "react";
-import type { Incident } from "../../api/generated";
+import type { Incident, OnCallPage } from "../../api/generated";
 import { incidentPath } from "../../api/incidents";
-import { Button } from "../../components/Button";
+import { IconButton } from "../../components/Button";
 import { ChangeDialog } from "../../components/ChangeDialog";
 import { TextField } from "../../components/inputs";
 import { Link } from "../../components/Link";
+import { ActionMenu } from "../../components/Overlay";
 import { useDownload } from "../../components/useDownload";
-import { rangeParams } from "../../state/timeRange";
-import { screenHref } from "../../state/url";
-import { ActionButton, ActionDialog, useResponderName } from "../on-call/responder";
-import { incidentRange } from "./incidents";
+import { closeDialog, showDialog } from "../on-call/dialogs";
+import { ActionButton, ActionDialog, useCanRespond, useResponderName } from "../on-call/responder";
+import { IncidentResponse } from "./IncidentResponse";
+import { investigateIncidentHref } from "./investigateLink";
 
-interface IncidentDialogProps {
-  /** The API path of the incident. */
-  path: string;
-  onClose(): void;
-}
-
-/** Returns a link to the analysis of the time at which the incident was opened. */
-function investigateHref(incident: Incident): string {
-  const { environment } = incident.cause.entity;
-  const range = rangeParams(incidentRange(incident, Date.now()));
-  return screenHref("investigate", { ...range, at: incident.opened, env: environment });
-}
-
-export function IncidentActions({ incident }: { incident: Incident }): ReactElement {
-  const [dialog, setDialog] = useState<"mark" | "unmark">();
+export function IncidentActions(props: { incident: Incident; pages: readonly OnCallPage[] }): ReactElement {
+  const { incident } = props;
   const [download, downloadDialog] = useDownload();
+  const canRespond = useCanRespond();
   const path = incidentPath(incident.id);
-  const close = (): void => setDialog(undefined);
+  const isExpected = incident.expected_until !== undefined;
+
   const exportMarkdown = (): void =>
     download({ path, params: { format: "markdown" } }, `incident-${incident.id}.md`);
+  const mark = isExpected
+    ? { label: "Undo expected", icon: Undo2, run: () => showDialog(<UnmarkDialog path={path} />) }
+    : { label: "Mark as expected", icon: BellOff, run: () => showDialog(<MarkDialog path={path} />) };
 
   return (
-    <div className="row wrap">
-      <Link className="button default" href={() => investigateHref(incident)}>
+    <div className="incident-actions row wrap">
+      <IncidentResponse {...props} />
+      <Link className="button default" href={() => investigateIncidentHref(incident)}>
         <ScanSearch />
         Investigate
       </Link>
-      <Button icon={Download} onPress={exportMarkdown}>
-        Export Markdown
-      </Button>
-      {incident.expected_until === undefined ? (
-        <ActionButton icon={BellOff} onPress={() => setDialog("mark")}>
-          Mark as expected
-        </ActionButton>
-      ) : (
-        <ActionButton icon={Undo2} onPress={() => setDialog("unmark")}>
-          Undo expected
-        </ActionButton>
-      )}
-      {dialog === "mark" && <MarkDialog path={path} onClose={close} />}
-      {dialog === "unmark" && (
-        <ChangeDialog
-          title="Remove the mark?"
-          submitLabel="Remove mark"
-          request={{ path: `${path}/expected`, method: "DELETE" }}
-          onClose={close}
-        >
-          <p>This problem can then open incidents again.</p>
-        </ChangeDialog>
-      )}
+      <ActionMenu
+        trigger={<IconButton variant="default" icon={Ellipsis} label="More actions" />}
+        actions={[{ label: "Export Markdown", icon: Download, run: exportMarkdown }, canRespond && mark]}
+      />
       {downloadDialog}
     </div>
   );
 }
 
-function MarkDialog({ path, onClose }: IncidentDialogProps): ReactElement {
+function UnmarkDialog({ path }: { path: string }): ReactElement {
+  return (
+    <ChangeDialog
+      title="Remove the mark?"
+      submitLabel="Remove mark"
+      request={{ path: `${path}/expected`, method: "DELETE" }}
+      onClose={closeDialog}
+    >
+      <p>This problem can then open incidents again.</p>
+    </ChangeDialog>
+  );
+}
+
+function MarkDialog({ path }: { path: string }): ReactElement {
   const [text, setText] = useState("");
   return (
     <ActionDialog
@@ -80,7 +68,6 @@ function MarkDialog({ path, onClose }: IncidentDialogProps): ReactElement {
         method: "PUT",
         json: { text, by },
       })}
-      onClose={onClose}
     >
       <p>
         This resolves the incident. For 30 days, the same problem opens no incident unless its harm doubles.
@@ -91,18 +78,15 @@ function MarkDialog({ path, onClose }: IncidentDialogProps): ReactElement {
 }
 
 export function AddNoteButton({ incident }: { incident: Incident }): ReactElement {
-  const [isOpen, setIsOpen] = useState(false);
+  const dialog = <NoteDialog path={incidentPath(incident.id)} />;
   return (
-    <>
-      <ActionButton icon={MessageSquarePlus} onPress={() => setIsOpen(true)}>
-        Add note
-      </ActionButton>
-      {isOpen && <NoteDialog path={incidentPath(incident.id)} onClose={() => setIsOpen(false)} />}
-    </>
+    <ActionButton icon={MessageSquarePlus} onPress={() => showDialog(dialog)}>
+      Add note
+    </ActionButton>
   );
 }
 
-function NoteDialog({ path, onClose }: IncidentDialogProps): ReactElement {
+function NoteDialog({ path }: { path: string }): ReactElement {
   const [text, setText] = useState("");
   const hasName = useResponderName() !== "";
   return (
@@ -110,7 +94,6 @@ function NoteDialog({ path, onClose }: IncidentDialogProps): ReactElement {
       title="Add a note"
       submitLabel="Add note"
       request={(by) => ({ path: `${path}/notes`, method: "POST", json: { text, by } })}
-      onClose={onClose}
     >
       <TextField
         label="Note"

@@ -1,5 +1,6 @@
 // A list of incidents, each with a link to its screen.
 
+import { UserRound } from "lucide-react";
 import type { ReactElement } from "react";
 import type { Incident, IncidentList } from "../../api/generated";
 import { Age } from "../../components/Age";
@@ -8,10 +9,11 @@ import { Link } from "../../components/Link";
 import { Badge, Notice, type Tone } from "../../components/status";
 import { capitalize } from "../../lib/format";
 import { incidentHref } from "../../state/links";
-import { describeFinding, type IncidentState, incidentState } from "./incidents";
+import { describeFinding, describeMeasuredPeriod, type IncidentState, incidentState } from "./incidents";
 
 const STATE_TONES: Record<IncidentState, Tone> = {
-  open: "accent",
+  open: "error",
+  acknowledged: "accent",
   recovering: "ok",
   resolved: "neutral",
   expected: "neutral",
@@ -38,10 +40,13 @@ export function IncidentRows({ incidents, inspection_enabled }: IncidentList): R
                   <Link href={() => incidentHref(incident.id)}>{describeFinding(incident.cause)}</Link>
                 </h3>
                 <StateBadge incident={incident} />
+                {incident.assignee && <Badge icon={UserRound}>{incident.assignee}</Badge>}
                 <span className="fill" />
                 <Age time={incident.onset} />
               </div>
-              <p>{incident.summary}</p>
+              <p>
+                {incident.summary} <span className="secondary">{describeMeasuredPeriod(incident.cause)}</span>
+              </p>
             </div>
           </li>
         ))}

@@ -1,38 +1,67 @@
-// One incident: its cause with the evidence, related findings, alerts and changes, and the timeline.
+// One incident: its harm, its cause, its pages, alerts and changes, and the timeline.
 
 import { BellRing, Flame } from "lucide-react";
 import type { ReactElement } from "react";
-import { alertName, describeAlert } from "../../api/alerts";
+import { alertName, describeAlert, severityRank } from "../../api/alerts";
 import { changeKey } from "../../api/changes";
-import type { CauseEvidence, Incident } from "../../api/generated";
+import type { CauseEvidence, Incident, IncidentEventKind, OnCallPage, PageList } from "../../api/generated";
 import { incidentPath } from "../../api/incidents";
+import { useHasNotifications } from "../../api/onCall";
 import { useLiveApi } from "../../api/useApi";
 import { EntityLink } from "../../components/EntityLink";
 import { FactList } from "../../components/FactList";
-import { FindingList, SeverityBadge } from "../../components/FindingList";
+import { EvidenceLink, FindingList, SeverityBadge } from "../../components/FindingList";
 import { Link } from "../../components/Link";
 import { Panel, QueryResult } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
 import { Notice } from "../../components/status";
-import { capitalize, type Labels, labelsKey } from "../../lib/format";
+import { capitalize, type Labels, labelsKey, pluralize } from "../../lib/format";
+import { lazyComponent } from "../../lib/lazyComponent";
 import { formatDateTime, type TimeRange } from "../../lib/time";
 import { investigateAlertHref, suggestedQueryHref } from "../../state/links";
 import { rangeParams, useRefreshTimeMs, useTimeZone } from "../../state/timeRange";
-import { useParam } from "../../state/url";
+import { currentHref, useParam } from "../../state/url";
 import { SilencedBadge } from "../alerts/AlertBadge";
-import { ENTITY_LABELS } from "../investigate/analysis";
+import { ENTITY_LABELS, observedEvidence } from "../investigate/analysis";
 import { CauseDetails, EvidenceList } from "../investigate/CauseItem";
 import { ChangeItem } from "../investigate/ChangesPanel";
 import { TimeAxis } from "../investigate/EvidenceRow";
+import { ItemList } from "../on-call/display";
+import { PageLink, PageSummary } from "../on-call/PageSummary";
+import { selectIncidentPages } from "../on-call/pages";
 import { PermissionNotice } from "../on-call/responder";
+import { HarmPanels } from "./HarmPanels";
 import { AddNoteButton, IncidentActions } from "./IncidentActions";
 import { StateBadge } from "./IncidentRows";
-import { describeFinding, incidentFacts, incidentRange, toExplanation } from "./incidents";
+import { pagesRequest } from "./incidentPages";
+import {
+  describeFinding,
+  describeMeasuredPeriod,
+  incidentFacts,
+  incidentRange,
+  toExplanation,
+} from "./incidents";
 import "../investigate/investigate.css";
 import "./incidents.css";
 
-const MAX_ENDPOINTS = 10;
+const MAX_ENDPOINTS = 5;
 const MAX_CHANGES = 5;
+const MAX_PAGES = 5;
+/** The text of these events is the summary of a finding, which the timeline collapses. */
+const SUMMARY_EVENTS: readonly IncidentEventKind[] = [
+  "opened",
+  "reopened",
+  "escalated",
+  "cause_revised",
+  "finding",
+];
+
+const ActionHost = lazyComponent(async () => ({
+  default: (await import("../on-call/ActionHost")).ActionHost,
+}));
+const PageDetails = lazyComponent(async () => ({
+  default: (await import("../on-call/PageDetails")).PageDetails,
+}));
 
 export default function IncidentScreen(): ReactElement {
   const id = useParam("id");
@@ -43,24 +72,40 @@ export default function IncidentScreen(): ReactElement {
 function IncidentLoader({ id }: { id: string }): ReactElement {
   const query = useLiveApi<Incident>(id ? { path: incidentPath(id) } : undefined);
   const incident = query.response?.data;
+  const hasNotifications = useHasNotifications();
+  const pagesQuery = useLiveApi<PageList>(incident && hasNotifications ? pagesRequest(incident) : undefined);
+  const pages = incident ? selectIncidentPages(incident, pagesQuery.response?.data.pages ?? []) : [];
+  const pageId = useParam("page");
+
   const toolbar = incident && (
     <>
       <SeverityBadge severity={incident.severity} />
       <StateBadge incident={incident} />
       <span className="fill" />
-      <IncidentActions incident={incident} />
+      <IncidentActions incident={incident} pages={pages} />
     </>
   );
+  const title = incident ? describeFinding(incident.cause) : "Incident";
   return (
-    <Screen title={incident ? describeFinding(incident.cause) : "Incident"} hasHeading toolbar={toolbar}>
+    <Screen title={title} className="incident" hasHeading toolbar={toolbar}>
       {!id && <Notice tone="error">This link has no incident ID.</Notice>}
-      <QueryResult query={query}>{(data) => <IncidentDetails incident={data} />}</QueryResult>
+      <QueryResult query={query} supportingQueries={[pagesQuery]}>
+        {(data) => <IncidentDetails incident={data} pages={pages} />}
+      </QueryResult>
+      {pageId && <PageDetails key={pageId} id={pageId} />}
+      {incident && <ActionHost />}
     </Screen>
   );
 }
 
-function IncidentDetails({ incident }: { incident: Incident }): ReactElement {
-  const { related, alerts, changes, cause, expected_until } = incident;
+function IncidentDetails({
+  incident,
+  pages,
+}: {
+  incident: Incident;
+  pages: readonly OnCallPage[];
+}): ReactElement {
+  const { alerts, changes, cause, expected_until } = incident;
   const nowMs = useRefreshTimeMs();
   const timeZone = useTimeZone();
   const range = incidentRange(incident, nowMs);
@@ -69,7 +114,7 @@ function IncidentDetails({ incident }: { incident: Incident }): ReactElement {
 
   return (
     <div className="stack">
-      <PermissionNotice actions="Notes and marks" />
+      <PermissionNotice actions="Changes to an incident" />
       {expected_until !== undefined && (
         <Notice>
           Marked as expected. Until {formatDateTime(expected_until * 1000, timeZone)}, this problem opens no
@@ -79,15 +124,13 @@ function IncidentDetails({ incident }: { incident: Incident }): ReactElement {
       <FactList facts={incidentFacts(incident, nowMs, timeZone)} />
       <div className="investigate-layout incident-layout">
         <div className="stack">
+          <HarmPanels incident={incident} range={range} />
           <CausePanel incident={incident} range={range} />
-          {related.length > 0 && (
-            <Panel title="Related findings" isFlush>
-              <FindingList findings={related} />
-            </Panel>
-          )}
           <TimelinePanel incident={incident} />
         </div>
         <div className="stack">
+          {pages.length > 0 && <PagesPanel pages={pages} />}
+          {alerts.length > 0 && <AlertsPanel incident={incident} range={range} />}
           {changes.length > 0 && (
             <Panel title="Changes" note={changeNote} isFlush>
               <ul className="investigate-changes">
@@ -101,7 +144,6 @@ function IncidentDetails({ incident }: { incident: Incident }): ReactElement {
               </ul>
             </Panel>
           )}
-          {alerts.length > 0 && <AlertsPanel incident={incident} range={range} />}
           {incident.profiles && <ProfilesPanel profiles={incident.profiles} />}
         </div>
       </div>
@@ -109,10 +151,18 @@ function IncidentDetails({ incident }: { incident: Incident }): ReactElement {
   );
 }
 
+/** The evidence and the related findings mostly repeat the cause, so they appear only on request. */
 function CausePanel({ incident, range }: { incident: Incident; range: TimeRange }): ReactElement {
+  const { related, baseline, snapshot } = incident;
   const { entity } = incident.cause;
   const cause = toExplanation(incident);
-  const note = (
+  const showsEvidence = useParam("evidence") === "all";
+  const evidence = observedEvidence(cause);
+  const linked = evidence.filter(
+    (item) => item === evidence.find(({ language, query }) => query && language === item.language),
+  );
+
+  const note = entity.kind !== "pipeline" && (
     <>
       {ENTITY_LABELS[entity.kind]} <EntityLink entity={entity} />
     </>
@@ -121,9 +171,32 @@ function CausePanel({ incident, range }: { incident: Incident; range: TimeRange 
     <Panel title="Cause" note={note} className="incident-cause" isFlush>
       <div className="investigate-cause">
         <CauseDetails cause={cause} maxEndpoints={MAX_ENDPOINTS} />
-        <EvidenceList cause={cause} range={range} baseline={incident.baseline} />
+        <div className="incident-links row wrap">
+          <Link href={() => currentHref({ evidence: showsEvidence ? undefined : "all" })}>
+            {showsEvidence ? "Hide" : "Show"} evidence
+            {related.length > 0 && ` and ${pluralize(related.length, "related finding")}`}
+          </Link>
+          {!showsEvidence && linked.map((item) => <EvidenceLink key={item.language} evidence={item} />)}
+          <span className="fill" />
+          <span className="secondary">{describeMeasuredPeriod(incident.cause)}</span>
+        </div>
+        {showsEvidence && snapshot && (
+          <p className="secondary">The snapshot {snapshot} preserves this data.</p>
+        )}
+        {showsEvidence && <EvidenceList cause={cause} range={range} baseline={baseline} />}
       </div>
-      {cause.evidence.length > 0 && <TimeAxis range={range} hasMarker />}
+      {showsEvidence && evidence.length > 0 && <TimeAxis range={range} hasMarker />}
+      {showsEvidence && related.length > 0 && <FindingList findings={related} />}
+    </Panel>
+  );
+}
+
+function PagesPanel({ pages }: { pages: readonly OnCallPage[] }): ReactElement {
+  return (
+    <Panel title="Pages" className="on-call" isFlush>
+      <ItemList items={pages} itemKey={({ id }) => id} initialCount={MAX_PAGES}>
+        {(page) => <PageSummary page={page} title={<PageLink page={page} />} />}
+      </ItemList>
     </Panel>
   );
 }
@@ -135,10 +208,13 @@ function describeLabels(labels: Labels): string {
 }
 
 function AlertsPanel({ incident, range }: { incident: Incident; range: TimeRange }): ReactElement {
+  const alerts = incident.alerts.toSorted(
+    (a, b) => severityRank(a.labels.severity) - severityRank(b.labels.severity),
+  );
   return (
     <Panel title="Alerts" isFlush>
       <div className="link-list">
-        {incident.alerts.map(({ labels }) => (
+        {alerts.map(({ labels }) => (
           <Link
             key={labelsKey(labels)}
             className="list-row"
@@ -173,18 +249,36 @@ function ProfilesPanel({ profiles }: { profiles: CauseEvidence[] }): ReactElemen
 function TimelinePanel({ incident }: { incident: Incident }): ReactElement {
   const timeZone = useTimeZone();
   return (
-    <Panel title="Timeline" note="Oldest first" actions={<AddNoteButton incident={incident} />} isFlush>
+    <Panel
+      title="Timeline"
+      note="Oldest first"
+      className="incident-history"
+      actions={<AddNoteButton incident={incident} />}
+      isFlush
+    >
       <ol className="incident-timeline">
-        {incident.timeline.map(({ time, kind, text, author }, index) => (
-          <li key={index}>
-            <p className="secondary">
-              {[formatDateTime(time * 1000, timeZone), capitalize(kind.replaceAll("_", " ")), author]
-                .filter(Boolean)
-                .join(" · ")}
-            </p>
-            <p>{text}</p>
-          </li>
-        ))}
+        {incident.timeline.map(({ time, kind, text, author }, index) => {
+          const parts = [
+            formatDateTime(time * 1000, timeZone),
+            capitalize(kind.replaceAll("_", " ")),
+            author,
+          ];
+          const heading = parts.filter(Boolean).join(" · ");
+          return (
+            <li key={index}>
+              {SUMMARY_EVENTS.includes(kind) ? (
+                <details>
+                  <summary className="secondary">{heading}</summary>
+                  {text}
+                </details>
+              ) : (
+                <>
+                  <span className="secondary">{heading}</span> <span>{text}</span>
+                </>
+              )}
+            </li>
+          );
+        })}
       </ol>
     </Panel>
   );

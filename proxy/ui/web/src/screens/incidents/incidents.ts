@@ -1,6 +1,7 @@
 // Describes incidents, and chooses the time range of their evidence.
 
 import type { Finding, FindingKind, Incident } from "../../api/generated";
+import type { ChartMarker } from "../../charts/chartTypes";
 import type { Fact } from "../../components/FactList";
 import { formatDateTime, formatElapsed, MINUTE_MS, type TimeRange } from "../../lib/time";
 import {
@@ -10,6 +11,7 @@ import {
   ENTITY_LABELS,
   type Explanation,
 } from "../investigate/analysis";
+import { formatPeriod } from "../investigate/facts";
 
 /** The evidence shows this much time before the onset and after the recovery. */
 const EVIDENCE_MARGIN_MS = 30 * MINUTE_MS;
@@ -25,11 +27,12 @@ const PREDICATES: Record<Exclude<FindingKind, "ingestion_outage">, string> = {
   slo_burn: "burns its error budget",
 };
 
-export type IncidentState = "open" | "recovering" | "resolved" | "expected";
+export type IncidentState = "open" | "acknowledged" | "recovering" | "resolved" | "expected";
 
-export function incidentState({ status, recovered, expected_until }: Incident): IncidentState {
-  if (status === "open") return recovered === undefined ? "open" : "recovering";
-  return expected_until === undefined ? "resolved" : "expected";
+export function incidentState(incident: Incident): IncidentState {
+  if (incident.status === "resolved") return incident.expected_until === undefined ? "resolved" : "expected";
+  if (incident.recovered !== undefined) return "recovering";
+  return incident.acknowledged_by === undefined ? "open" : "acknowledged";
 }
 
 /** Returns a title such as `Database orders is at a limit`. */
@@ -39,6 +42,18 @@ export function describeFinding({ kind, entity, change }: Finding): string {
   const isChangeBlamed = change && kind === "harm";
   const subject = isChangeBlamed ? describeChange(change) : `${ENTITY_LABELS[entity.kind]} ${entity.name}`;
   return `${subject} ${PREDICATES[kind]}`;
+}
+
+export function toIncidentMarker({ onset, cause }: Incident): ChartMarker {
+  const { kind, entity } = cause;
+  const label = kind === "ingestion_outage" ? "Ingestion outage" : `Incident: ${entity.name}`;
+  return { timeMs: onset * 1000, label, subject: entity.name, color: "--error" };
+}
+
+/** States the period of the shares in a summary, because tables and charts show those of other periods. */
+export function describeMeasuredPeriod({ kind, evidence: [first] }: Finding): string | undefined {
+  if (kind !== "harm" || !first) return undefined;
+  return `Measured from ${formatPeriod({ startMs: first.start * 1000, endMs: first.end * 1000 }, "UTC")} UTC.`;
 }
 
 export function toExplanation(incident: Incident): Explanation {
@@ -53,12 +68,21 @@ export function incidentRange({ onset, recovered, resolved }: Incident, nowMs: n
   const endS = recovered ?? resolved ?? Number.POSITIVE_INFINITY;
   return {
     startMs: onset * 1000 - EVIDENCE_MARGIN_MS,
-    endMs: Math.min(nowMs, endS * 1000 + EVIDENCE_MARGIN_MS),
+    endMs: Math.min(Math.ceil(nowMs / 1000) * 1000, endS * 1000 + EVIDENCE_MARGIN_MS),
+  };
+}
+
+function responderFact({ assignee, acknowledged_by: by }: Incident): Fact {
+  const acknowledgement = by ? `Acknowledged by ${by}` : "Acknowledged";
+  return {
+    label: "Assignee",
+    value: assignee ?? "Nobody",
+    detail: by === undefined ? "Not acknowledged" : acknowledgement,
   };
 }
 
 export function incidentFacts(incident: Incident, nowMs: number, timeZone: string): Fact[] {
-  const { onset, cause_onset: causeOnset, opened, cause, snapshot } = incident;
+  const { onset, cause_onset: causeOnset, opened, cause } = incident;
   const format = (time: number): string => formatDateTime(time * 1000, timeZone);
   const end = incident.recovered ?? incident.resolved;
   const durationMs = (end === undefined ? nowMs : end * 1000) - onset * 1000;
@@ -89,6 +113,6 @@ export function incidentFacts(incident: Incident, nowMs: number, timeZone: strin
     });
   }
 
-  if (snapshot) facts.push({ label: "Snapshot", value: "Evidence preserved", detail: snapshot });
+  facts.push(responderFact(incident));
   return facts;
 }

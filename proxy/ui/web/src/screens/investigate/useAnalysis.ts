@@ -13,7 +13,7 @@ import { type ApiQuery, useApiOnce } from "../../api/useApi";
 import { parseDuration, type TimeRange } from "../../lib/time";
 import { useEnvironment } from "../../state/session";
 import { useRefreshTimeMs, useTimeRange } from "../../state/timeRange";
-import { useChoiceParam, useParam } from "../../state/url";
+import { type Params, useChoiceParam, useParam } from "../../state/url";
 import { baselineParams, chooseAnalysisEndMs, periodParams } from "./analysis";
 import type { AlertDetails } from "./useAlert";
 
@@ -46,9 +46,19 @@ function usePeriod(alert: AlertDetails | undefined): TimeRange {
   return { startMs: endMs - windowMs, endMs };
 }
 
+/** Returns the baseline that the link of an incident has selected, if it precedes `period`. */
+function useLinkedBaseline(period: TimeRange): Params | undefined {
+  const start = Date.parse(useParam("baseline_start")) / 1000;
+  const end = Date.parse(useParam("baseline_end")) / 1000;
+  return start < end && end * 1000 <= period.startMs
+    ? { baseline_start: start, baseline_end: end }
+    : undefined;
+}
+
 /** Analyzes the service of `alert`, or `selected`, or else the whole system. */
 export function useAnalysis(alert: AlertDetails | undefined, selected: ServiceId | undefined): Analysis {
   const [period, environment] = [usePeriod(alert), useEnvironment()];
+  const baseline = useLinkedBaseline(period) ?? baselineParams(period, alert?.episode);
   const origin = selected ? serviceOriginParams(selected) : { alert: JSON.stringify(alert?.labels) };
   const hasSubject = alert !== undefined || selected !== undefined;
   const isReady = hasSubject && (alert?.queries.every(hasSettled) ?? true);
@@ -69,7 +79,7 @@ export function useAnalysis(alert: AlertDetails | undefined, selected: ServiceId
           params: {
             ...(service ? serviceParams(service) : { environment }),
             ...periodParams(period),
-            ...baselineParams(period, alert?.episode),
+            ...baseline,
           },
         }
       : undefined,
