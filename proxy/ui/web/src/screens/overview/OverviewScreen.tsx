@@ -73,11 +73,11 @@ function Health({ services }: { services: readonly ServiceSummary[] }): ReactEle
   return (
     <>
       <div className="columns">
-        <IncidentsPanel inspection={inspection} />
-        <div className="stack overview-symptoms">
+        <div className="stack overview-problems">
+          <IncidentsPanel inspection={inspection} />
           <AlertsPanel />
-          {services.some(hasSpans) && <TrafficPanels services={services} />}
         </div>
+        {services.some(hasSpans) && <TrafficPanels services={services} />}
       </div>
       <HealthLayers range={range} inspection={inspection} services={services} />
     </>

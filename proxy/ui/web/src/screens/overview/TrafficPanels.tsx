@@ -32,7 +32,7 @@ export function TrafficPanels({ services }: { services: readonly ServiceSummary[
   const series = [useMeasureSeries(RATE, traffic, earlier), useMeasureSeries(ERRORS, traffic, earlier)];
 
   return (
-    <>
+    <div className="stack">
       {CHARTED_MEASURES.map(({ title, format }, index) => (
         <QueryPanel
           key={title}
@@ -56,6 +56,6 @@ export function TrafficPanels({ services }: { services: readonly ServiceSummary[
           )}
         </QueryPanel>
       ))}
-    </>
+    </div>
   );
 }
