@@ -242,6 +242,43 @@ test("job: import a dashboard with bars, states, links and unknown options", asy
   });
 });
 
+test("a resource in schema v2 is shown, and exported as it was imported", () =>
+  walk(`${server.url}/ui/dashboards?tenant=shop`, async (page) => {
+    const kind = (name: string, spec: object, group?: string): object => ({ kind: name, group, spec });
+    const query = kind("PanelQuery", { refId: "A", query: kind("DataQuery", QUEUE, "prometheus") });
+    const queue = kind("Panel", {
+      title: "Queue of $service",
+      data: kind("QueryGroup", { queries: [query] }),
+      vizConfig: kind("VizConfig", { fieldConfig: { defaults: { unit: "bytes" } } }, "stat"),
+    });
+    const item = kind("AutoGridLayoutItem", { element: { name: "queue" }, repeat: { value: "service" } });
+    const tab = kind("TabsLayoutTab", { title: "Queues", layout: kind("AutoGridLayout", { items: [item] }) });
+    const spec = {
+      title: "Tabs",
+      elements: { queue },
+      layout: kind("TabsLayout", { tabs: [tab] }),
+      variables: [
+        kind("QueryVariable", {
+          name: "service",
+          includeAll: true,
+          query: kind("DataQuery", { query: VARIABLE.query }, "prometheus"),
+        }),
+      ],
+      timeSettings: { from: "now-10m", to: "now" },
+    };
+
+    await press(page, "Import");
+    await page
+      .getByLabel("Or paste")
+      .fill(JSON.stringify({ metadata: { name: "tabs" }, ...kind("Dashboard", spec) }));
+    await press(page.getByRole("dialog"), "Import");
+
+    await panel(page, "Queue of cart").getByText("2 KiB").waitFor();
+    await panel(page, "Queue of mail").getByText("3 MiB").waitFor();
+    assert.match(page.url(), /uid=tabs&from=now-10m/);
+    assert.match(JSON.stringify(await exportJson(page)), /"TabsLayout"/);
+  }));
+
 test("editing preserves unknown fields, detects a conflict, and can be undone", async () => {
   await store(createDashboard("edit"));
   const steps = async (page: Page): Promise<void> => {

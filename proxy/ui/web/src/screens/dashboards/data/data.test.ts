@@ -188,3 +188,10 @@ test("a pie chart omits hidden series", () => {
   const overrides = [{ matcher: { id: "byFrameRefID", options: "A" }, properties }];
   assert.deepEqual(show({ type: "piechart", fieldConfig: { overrides } }), ["2"]);
 });
+
+test("a label value cannot make a transformation write to a built-in object", () => {
+  const options = { columnField: "pod", rowField: "app", valueField: "Value #A" };
+  const transformations = [{ id: "groupingToMatrix", options }];
+  assert.deepEqual(show({ transformations }, [table("A", { a: 1 })]), ["1"]);
+  assert.throws(() => show({ transformations }, [table("A", { constructor: 1 })]), /the name "constructor"/);
+});

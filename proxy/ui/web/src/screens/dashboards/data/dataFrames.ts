@@ -4,7 +4,7 @@ import { type Field as DataField, type DataFrame, type FieldType, getFieldDispla
 import type { FieldConfig } from "../model/schema";
 import { type Field, type Frame, toCell } from "./frames";
 
-export function toDataField({ name, sourceName, type, values, labels }: Field): DataField {
+function toDataField({ name, sourceName, type, values, labels }: Field): DataField {
   const config = labels || name !== sourceName ? { displayNameFromDS: name } : {};
   return { name: sourceName, type: type as FieldType, values, labels, config };
 }
@@ -17,11 +17,15 @@ export function toDataFrame({ refId, fields }: Frame): DataFrame {
 export function fromDataField(field: DataField, frame: DataFrame, frames: DataFrame[]): Field {
   const { displayNameFromDS: _legend, type: typeConfig, ...config } = field.config;
   const enumTexts = field.type === "enum" ? typeConfig?.enum?.text : undefined;
+  const isNumeric = field.type === "time" || field.type === "number";
+  const isPlain = isNumeric && field.values.findIndex((value) => typeof value !== "number") < 0;
   return {
     name: getFieldDisplayName(field, frame, frames),
     sourceName: field.name,
-    type: field.type === "time" || field.type === "number" ? field.type : "string",
-    values: Array.from(field.values, (value) => toCell(enumTexts ? enumTexts[value] : value)),
+    type: isNumeric ? (field.type as Field["type"]) : "string",
+    values: isPlain
+      ? field.values
+      : Array.from(field.values, (value) => toCell(enumTexts ? enumTexts[value] : value)),
     labels: field.labels,
     config: config as FieldConfig,
   };

@@ -58,7 +58,19 @@ function checkJoinSize(frames: DataFrame[], { mode, byField }: CheckedOptions): 
     throw new UnsupportedError(`joins with more than ${MAX_JOINED_ROWS} rows`);
 }
 
+/**
+ * `merge` and `groupingToMatrix` use names from telemetry as the keys of plain objects. A name such as `__proto__` would
+ * make them write to the page's built-in objects.
+ */
+function checkKeys(keys: unknown[]): void {
+  const inherited = keys.find((key) => String(key) in Object.prototype);
+  if (inherited) throw new UnsupportedError(`the name "${inherited}" in this transformation`);
+}
+
 function checkOptions(id: string, options: CheckedOptions, frames: DataFrame[]): void {
+  const fields = frames.flatMap((frame) => frame.fields);
+  if (id === "merge") checkKeys(fields.map(({ name }) => name));
+  if (id === "groupingToMatrix") checkKeys(fields.flatMap(({ values }) => values));
   if (id === "joinByField") checkJoinSize(frames, options);
   if (id === "calculateField" && !CALCULATION_MODES.includes(String(options.mode)))
     throw new UnsupportedError(`calculateField mode "${options.mode}"`);
@@ -67,7 +79,7 @@ function checkOptions(id: string, options: CheckedOptions, frames: DataFrame[]):
 }
 
 /** Applies one transformation. The library's operators are synchronous, unlike the lookup in its registry. */
-export function applyTransformation(frames: DataFrame[], id: string, json: object = {}): DataFrame[] {
+function applyTransformation(frames: DataFrame[], id: string, json: object = {}): DataFrame[] {
   const extra = lookup(EXTRA_TRANSFORMATIONS, id);
   if (extra) return extra(fromDataFrames(frames), json as never).map(toDataFrame);
 

@@ -85,6 +85,9 @@ function BarPlot({
   const labelSize = isHorizontal ? LINE_HEIGHT - 4 : Math.min(textWidth(labels), maxLabelWidth);
   const labelStride = Math.ceil(labelSize / groupSize);
   const maxLabelLength = Math.floor((isHorizontal ? left : labelStride * groupSize) / CHARACTER_WIDTH);
+  const hasLabel = (index: number): boolean =>
+    index % labelStride === 0 &&
+    (isHorizontal || groupAt(index + 0.5) + labelSize / 2 <= size.width + LABEL_GAP);
   const valueSize = isHorizontal ? LINE_HEIGHT - 4 : textWidth(placed.flat().map(({ text }) => text));
   const hasValues = !isStacked && panel.options?.showValue !== "never" && thickness / GROUP_FILL >= valueSize;
 
@@ -132,8 +135,7 @@ function BarPlot({
         {axis.ticks.map(({ value, label }) => renderLabel(label, valueAt(value), !isHorizontal))}
         {labels.map(
           (label, index) =>
-            index % labelStride === 0 &&
-            renderLabel(clip(label, maxLabelLength), groupAt(index + 0.5), isHorizontal),
+            hasLabel(index) && renderLabel(clip(label, maxLabelLength), groupAt(index + 0.5), isHorizontal),
         )}
         {placed.map((group, index) => group.map((bar) => renderBar(bar, index)))}
       </svg>
