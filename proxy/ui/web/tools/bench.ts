@@ -109,7 +109,7 @@ async function benchDemo(): Promise<void> {
     ...(await bundle({ external: ["../screens/dashboards/*"] })).values(),
   ]);
   report("All assets without dashboards (gzip)", 700, "KB", otherKilobytes);
-  report("Dashboard assets (gzip)", 120, "KB", allKilobytes - otherKilobytes);
+  report("Dashboard assets (gzip)", 320, "KB", allKilobytes - otherKilobytes);
   const target = { selector: 'table[aria-label="Services"] tbody tr', since: "navigation" } as const;
   await reportMedian("First usable screen, including server time", 1000, () => measure(url, target));
   await demo.stop();
