@@ -69,6 +69,31 @@ async fn each_fault_opens_one_incident_and_a_harmless_deployment_none() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn persisting_problem_reopens_a_resolved_incident_without_its_acknowledgement() -> Result<()> {
+    let server = SingleProcess::builder(BINARY).flags(["--rules-inspection-interval=0s"]).start().await?;
+    let client = server.client();
+    let inspect = || async {
+        client.post_form("/api/v1/incidents", &[]).await?.success()?;
+        let incident = only_incident(&client).await?;
+        ensure!(incident["status"] == "open", "{incident}");
+        Ok(incident)
+    };
+    write_outage(&client, -300..i64::MAX).await?;
+    let incident = eventually(START_TIMEOUT, inspect).await?;
+    let path = format!("/api/v1/incidents/{}", incident["id"].as_str().context("no ID")?);
+
+    client.post_json(&format!("{path}/acknowledge"), &json!({"by": "on-call"})).await?.success()?;
+    client.put_json(&format!("{path}/assignee"), &json!({"assignee": "lead"})).await?.success()?;
+    client.post_json(&format!("{path}/resolve"), &json!({})).await?.success()?;
+    let resolved = only_incident(&client).await?;
+    ensure!(resolved["status"] == "resolved" && resolved["acknowledged_by"] == "on-call", "{resolved}");
+
+    let reopened = eventually(START_TIMEOUT, inspect).await?;
+    ensure!(reopened["acknowledged_by"].is_null() && reopened["assignee"] == "lead", "{reopened}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn notes_and_marks_survive_a_kill_and_a_restore() -> Result<()> {
     let mut server = SingleProcess::builder(BINARY).flags(["--rules-inspection-interval=0s"]).start().await?;
     let client = server.client();
@@ -96,28 +121,6 @@ async fn notes_and_marks_survive_a_kill_and_a_restore() -> Result<()> {
         404
     );
     run(&["incidents", "note", id, "Rolling back <now>", "--by", "on-call"]).await?;
-    let post = async |action: &str| {
-        let path = format!("/api/v1/incidents/{id}/{action}");
-        client.post_json(&path, &json!({"by": "on-call"})).await?.success()
-    };
-    post("acknowledge").await?;
-    client
-        .put_json(&format!("/api/v1/incidents/{id}/assignee"), &json!({"assignee": "lead"}))
-        .await?
-        .success()?;
-    let handled = only_incident(&client).await?;
-    ensure!(handled["acknowledged_by"] == "on-call" && handled["assignee"] == "lead", "{handled}");
-
-    // A problem that persists reopens its incident, which someone must acknowledge again.
-    post("resolve").await?;
-    assert_eq!(only_incident(&client).await?["status"], "resolved");
-    client
-        .post_form("/api/v1/incidents", &[("time", &(app.start_s + WINDOW_S + 1).to_string())])
-        .await?
-        .success()?;
-    let reopened = only_incident(&client).await?;
-    ensure!(reopened["status"] == "open" && reopened["acknowledged_by"].is_null(), "{reopened}");
-
     run(&["incidents", "expect", id, "A planned test"]).await?;
 
     server.kill().await?;

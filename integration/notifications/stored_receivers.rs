@@ -52,8 +52,9 @@ async fn routes_alerts_and_incidents_without_a_restart() -> Result<()> {
     client.put_json(TEAM, &definition).await?.success()?;
     for (severity, count) in [("critical", 1), ("warning", 0)] {
         let labels = json!({"alertname": severity, "severity": severity});
-        let list = client.api("/api/v1/on-call/recipients", &[("labels", &labels.to_string())]).await?;
-        ensure!(list["recipients"].as_array().map(Vec::len) == Some(count), "{list}");
+        let list =
+            client.get("/api/v1/on-call/recipients", &[("labels", &labels.to_string())]).await?.json()?;
+        ensure!(list["data"]["recipients"].as_array().map(Vec::len) == Some(count), "{list}");
     }
 
     alerts.fire(&json!({"alertname": "Minor", "severity": "warning"})).await?;
@@ -102,6 +103,7 @@ async fn notifies_after_a_failover() -> Result<()> {
 async fn notifies_after_a_restore_once_the_key_is_back() -> Result<()> {
     let fixture = NotificationFixture::new().await?;
     let source = fixture.start().await?;
+    source.client().import("orders 1\n").await?;
     source.client().put_json(TEAM, &webhook(&fixture, &json!({}))).await?.success()?;
 
     let location = fixture.dir.path().join("backup");

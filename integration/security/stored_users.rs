@@ -79,6 +79,8 @@ async fn sign_in_survives_a_kill_and_a_restore_until_it_is_revoked() -> Result<(
     let owner = enable_sign_in(&tricord).await?;
     let anonymous = tricord.client();
 
+    owner.clone().with_tenant("shop").import("orders 1\n").await?;
+
     // No request may succeed while the process has not yet loaded the requirement.
     tricord.kill().await?;
     let find_open_access = async {
