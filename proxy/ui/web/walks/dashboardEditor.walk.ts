@@ -134,7 +134,7 @@ test("unsaved edits survive Escape, links, the palette, a tenant change, Back an
       await question.waitFor({ state: "detached" });
     }
 
-    // A form without changes closes at once.
+    // A form without changes closes immediately.
     await press(page, "Edit");
     await press(page, "Add row");
     await page.keyboard.press("Escape");
@@ -160,7 +160,7 @@ test("unsaved edits survive Escape, links, the palette, a tenant change, Back an
     await page.keyboard.press("Enter");
     await keepEditing();
 
-    // Another time range keeps the editor open, so neither it nor its Back needs a question.
+    // Another time range keeps the editor open, so neither it nor its Back needs a confirmation.
     await press(page, "Zoom out");
     await goBack();
     await page.getByRole("button", { name: "Time range: Last hour" }).waitFor();

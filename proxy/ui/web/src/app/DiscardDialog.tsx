@@ -1,4 +1,4 @@
-// Asks whether to discard unsaved edits.
+// The confirmation before unsaved edits are discarded.
 
 import type { ReactNode } from "react";
 import { Button } from "../components/Button";

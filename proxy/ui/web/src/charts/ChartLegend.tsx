@@ -6,6 +6,7 @@ import { sortRows } from "../components/DataTable";
 import { Swatch } from "../components/status";
 import { formatCount } from "../lib/format";
 import type { ChartSeries, LegendOptions } from "./chartTypes";
+import "./ChartLegend.css";
 
 const MAX_ROWS = 200;
 const NAME_HEADER = "Name";

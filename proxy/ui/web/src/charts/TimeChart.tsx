@@ -83,7 +83,7 @@ function SeriesPlot(props: TimeChartProps & ChartView): ReactElement {
     const target = series[row];
     if (!target) return;
 
-    // The result of the action appears behind the full screen view.
+    // The full screen view would cover the result of the action.
     closeFullScreen?.();
     onPointAction?.(props.series.indexOf(target), columnTime(grid, column));
   }

@@ -104,7 +104,7 @@ interface ModalDialogProps {
   isWide?: boolean;
   /** Fills the window. The content is a column that has the remaining height. */
   isFullScreen?: boolean;
-  /** Ignores a click outside, and asks before Escape, the close button or a navigation discards changed fields. */
+  /** Ignores a click outside, and protects changed fields from Escape, the close button and navigation. */
   isForm?: boolean;
   children: ReactNode;
 }

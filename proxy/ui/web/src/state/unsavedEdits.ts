@@ -1,4 +1,4 @@
-// Asks before unsaved edits are discarded. Editors register here, and `url.ts` checks every navigation against them.
+// Protects unsaved edits with a confirmation. Editors register here, and `url.ts` checks every navigation against them.
 
 import { useLayoutEffect, useRef, useState } from "react";
 import { createStore } from "../lib/store";
@@ -38,7 +38,7 @@ addEventListener("beforeunload", (event) => {
 let confirmedHref: string | undefined;
 
 /**
- * Returns false if a navigation loses no edits. Otherwise, asks the user, and calls `retry` after a confirmation.
+ * Returns false if a navigation loses no edits. Otherwise, opens the confirmation, which can call `retry`.
  * `isInPlace` means that the current view changes its own parameters.
  */
 export function blockNavigation(from: URL, to: URL, isInPlace: boolean, retry: () => void): boolean {

@@ -76,7 +76,7 @@ export function SeriesValues(props: SeriesValuesProps): ReactElement {
     if (row) openRelatedData(language, row, timeMs && timeMs - (row.offsetMs ?? 0));
   }
 
-  // Labels alone would not tell queries or periods apart.
+  // Label columns would not distinguish queries or periods.
   const hasLabelColumns = !isGraph && data.results.length === 1 && data.earlierResults.length === 0;
   return (
     <>
