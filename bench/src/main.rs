@@ -1,5 +1,6 @@
 //! Benchmarks Tricord against VictoriaMetrics and Prometheus on one machine, and prints
-//! Markdown tables of medians and ratios. docs/reference/benchmarks.md has the method and the results.
+//! Markdown tables of medians and ratios. bench/README.md has the method, and
+//! docs/reference/benchmarks.md the results.
 //!
 //! A run consists of parts, which `--parts` selects. Each part starts real server processes, writes the same
 //! seeded load to each server in turn, and times requests. CPU time and memory usage are read from `/proc`.
