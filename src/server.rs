@@ -194,15 +194,18 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
     let web_config = WebConfigFile::open(&process.settings.web_config)?;
     let access = AccessFile::open(&process.settings.access)?;
     let rpc_tls = web_config::load_rpc_tls(&process.settings.rpc_tls)?;
-    let requires_auth =
-        access.is_some() || web_config.as_ref().is_some_and(|file| file.parsed.requires_authentication());
-    if requires_auth {
-        exposure::restrict_default_rpc_address(role, &mut process.settings);
-    }
 
     // Only a process that creates its own cluster can require sign-in without a file.
-    if role == ProcessRole::All && process.settings.metadata.is_empty() {
+    let may_enable_sign_in = role == ProcessRole::All && process.settings.metadata.is_empty();
+    if may_enable_sign_in {
         process.client_auth.begin_startup();
+    }
+
+    let requires_auth = access.is_some()
+        || web_config.as_ref().is_some_and(|file| file.parsed.requires_authentication())
+        || (may_enable_sign_in && credentials::had_sign_in(&process.settings.data_dir));
+    if requires_auth {
+        exposure::restrict_default_rpc_address(role, &mut process.settings);
     }
 
     let listeners = BoundListeners::bind(role, &process.settings, &process.client_auth).await?;

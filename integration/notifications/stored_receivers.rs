@@ -16,7 +16,7 @@ use crate::correlation::incidents::write_outage;
 const RECEIVERS: &str = "/api/v1/admin/receivers";
 const TEAM: &str = "/api/v1/admin/receivers/team";
 const STATUS: &str = "/api/v1/status/cluster";
-const KEY_WARNING: &str = "stored secrets cannot be decrypted";
+const KEY_WARNING: &str = "if the secret key is missing";
 /// The secret part of the webhook's URL.
 const SECRET_PATH: &str = "hidden-path";
 /// It includes the default `group_wait` of 30 seconds.

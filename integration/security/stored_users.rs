@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use futures::StreamExt;
 use serde_json::json;
 use tricord_testkit::{SingleProcess, TestClient, eventually};
 
@@ -38,10 +39,17 @@ async fn invited_user_has_exactly_the_assigned_role() -> Result<()> {
     let viewer = json!({"role": "viewer", "tenants": ["default"]});
     assert_eq!(anonymous.post_json(GUEST, &viewer).await?.status, 409);
 
+    let tail_url = format!("ws://{}/loki/api/v1/tail?query=%7Bapp%3D%22shop%22%7D", tricord.http());
+    let (tail, _) = tokio_tungstenite::connect_async(tail_url).await?;
     let owner = enable_sign_in(&tricord).await?;
     check_query_status(&anonymous, 401).await?;
+    tokio::time::timeout(TIMEOUT, tail.count()).await.context("an anonymous tail is still open")?;
     assert_eq!(anonymous.post_json(GUEST, &viewer).await?.status, 401);
     anonymous.import("orders 1\n").await?;
+    for (path, status) in [("/api/v1/import/prometheus", 204), ("/api/v2/alerts", 401), ("/v1/opamp", 401)] {
+        let response = anonymous.post(path, &[("Authorization", "Bearer outdated")], "orders 1\n").await?;
+        assert_eq!(response.status, status, "{path}");
+    }
     owner.put_json(SIGN_IN, &json!({"anonymous_writes": false})).await?.success()?;
     ensure!(anonymous.import("orders 2\n").await.is_err());
 
@@ -80,6 +88,9 @@ async fn sign_in_survives_a_kill_and_a_restore_until_it_is_revoked() -> Result<(
     let anonymous = tricord.client();
 
     owner.clone().with_tenant("shop").import("orders 1\n").await?;
+
+    let marker = tricord.data_dir().join("SIGN_IN");
+    eventually(TIMEOUT, || async { Ok(std::fs::metadata(&marker)?) }).await?;
 
     // No request may succeed while the process has not yet loaded the requirement.
     tricord.kill().await?;

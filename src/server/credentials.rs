@@ -1,6 +1,7 @@
 //! Keeps the client ports up to date with the tokens and sessions in the metadata group, and the keys of
 //! identity providers.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,10 +11,26 @@ use tricord_metadata_client::{ClusterHandle, convert};
 use tricord_sessions::identity_provider::fetch_keys;
 use tricord_sessions::sign_in::SessionStore;
 
+use crate::server::json_file;
 use crate::server::process::ProcessContext;
 
 /// Timeout for refreshing the tokens from the metadata group. A client request is blocked during the refresh.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+const SIGN_IN_FILE: &str = "SIGN_IN";
+
+/// Returns whether sign-in was turned on through the API when the data directory was last used. This selects the default
+/// RPC address, which must be known before the metadata group starts.
+pub(super) fn had_sign_in(data_dir: &Path) -> bool {
+    json_file::read(&data_dir.join(SIGN_IN_FILE)).map_or(true, |stored| stored.unwrap_or(false))
+}
+
+fn record_sign_in(data_dir: &Path, is_required: bool) {
+    if had_sign_in(data_dir) != is_required
+        && let Err(error) = json_file::write_if_changed(&data_dir.join(SIGN_IN_FILE), &is_required)
+    {
+        tracing::warn!(%error, "cannot record in the data directory whether sign-in is on");
+    }
+}
 
 /// Keeps the authenticator of the client ports in sync with the cluster's tokens and the OIDC keys until shutdown.
 pub(crate) fn watch_tokens(process: &mut ProcessContext, cluster: &ClusterHandle) {
@@ -40,6 +57,7 @@ pub(crate) fn watch_tokens(process: &mut ProcessContext, cluster: &ClusterHandle
         });
     }
 
+    let own_data_dir = process.settings.metadata.is_empty().then(|| process.settings.data_dir.clone());
     let mut maps = cluster.subscribe();
     let shutdown = process.frontend_shutdown.clone();
     process.spawn_frontend(async move {
@@ -47,6 +65,10 @@ pub(crate) fn watch_tokens(process: &mut ProcessContext, cluster: &ClusterHandle
         loop {
             let map = maps.borrow_and_update().clone();
             client_auth.set_tokens(map.version, &map.credentials);
+            if let Some(data_dir) = own_data_dir.as_ref().filter(|_| map.version > 0) {
+                record_sign_in(data_dir, client_auth.sign_in_requirement().is_some());
+            }
+
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 () = &mut key_watcher => return Ok(()),

@@ -176,7 +176,7 @@ async fn put<S: SetupSection>(
     let has_secrets = definition.secrets.as_ref().is_some_and(|secrets| !secrets.is_empty());
     let keys = blocking(move || if has_secrets { key_file.read_or_create() } else { key_file.read() }).await;
 
-    let collection = S::NAMESPACE.collection(&S::owner(&change.tenant));
+    let collection = S::NAMESPACE.collection(&change.tenant);
     let key = EntryKey { collection: &collection, name: &name };
     let previous = change.current.as_ref().map(|(entry, _)| entry);
     let entry = StoredEntry::new(key, kind, definition, previous, &keys).map_err(ApiError::bad_request)?;

@@ -16,7 +16,8 @@ const MAX_VALUE_BYTES: usize = 16 << 10;
 type FieldValues = BTreeMap<String, String>;
 
 /// An entry in the configuration store. Its JSON form is a storage format.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct StoredEntry {
     pub(crate) kind: String,
     pub(crate) settings: FieldValues,
@@ -30,7 +31,7 @@ pub(crate) struct DecryptedEntry {
     pub(crate) name: String,
     pub(crate) kind: &'static EntryKind,
     pub(crate) values: FieldValues,
-    /// The reason why the secrets are missing from `values`.
+    /// The reason why the entry cannot be used.
     pub(crate) error: Option<String>,
 }
 
@@ -98,7 +99,23 @@ impl StoredEntry {
         keys: &SecretKeys,
     ) -> DecryptedEntry {
         let mut entry =
-            DecryptedEntry { name: key.name.to_owned(), kind, values: self.settings.clone(), error: None };
+            DecryptedEntry { name: key.name.to_owned(), kind, values: FieldValues::new(), error: None };
+
+        // The record may come from a newer release, or from a client that has written to the store directly.
+        let checked = match self.kind == kind.name {
+            true => check_fields(kind, self.settings.clone(), false),
+            false => Err("its kind is unknown; upgrade this process".to_owned()),
+        };
+        match checked {
+            Ok(settings) => entry.values = settings,
+            Err(error) => {
+                return DecryptedEntry {
+                    error: Some(format!("the stored entry is invalid: {error}")),
+                    ..entry
+                };
+            }
+        }
+
         if !self.secret_names.is_empty() {
             match keys.decrypt(&self.encrypted_secrets, &self.encryption_context(key, kind)) {
                 Ok(json) => {

@@ -24,7 +24,8 @@ const INCIDENT_ALERT_NAME: &str = "TricordIncident";
 
 const ALERTS: Field = Field::choice("alerts", "Alerts of rules and SLOs", &["all", "critical", "none"]);
 const INCIDENTS: Field = Field::choice("incidents", "Incidents", &["critical", "all", "none"]);
-const MATCHERS: Field = Field::new("matchers", "Only with these labels", r#"team="shop", env!="test""#);
+const MATCHERS: Field =
+    Field::new("matchers", "Only with these labels", r#"service="checkout", env!="test""#);
 const ROUTE_FIELDS: [Field; 3] = [ALERTS, INCIDENTS, MATCHERS];
 
 /// Defines a kind whose name is the prefix of its `*_configs` key.
@@ -261,6 +262,21 @@ mod tests {
             _ => "1",
         };
         (field.name.to_owned(), value.to_owned())
+    }
+
+    #[test]
+    fn rejects_stored_records_that_bypass_the_api() {
+        let keys = SecretKeyFile::new("missing".into(), false).read();
+        let key = EntryKey { collection: "receivers/default", name: "team" };
+
+        for record in [
+            json!({"kind": "slack", "settings": {"api_url_file": "secret.key"}}),
+            json!({"kind": "slack", "settings": {"http_config.proxy_url": "http://127.0.0.1:1"}}),
+            json!({"kind": "newer"}),
+        ] {
+            let entry = serde_json::from_value::<StoredEntry>(record).unwrap().decrypt(key, &KINDS[0], &keys);
+            assert!(entry.error.is_some() && entry.values.is_empty(), "{:?}", entry.values);
+        }
     }
 
     #[test]

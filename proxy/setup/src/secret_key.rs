@@ -15,15 +15,15 @@ use tricord_auth::generate_secret;
 const MIN_KEY_CHARS: usize = 32;
 const MAX_FILE_BYTES: u64 = 64 << 10;
 const FILE_MODE: u32 = 0o600;
-const STATUS_WARNING: &str = "stored secrets cannot be decrypted, so some receivers or scrape jobs do not work; restore \
-    the key in secret_key_file, or enter the secrets again";
+const STATUS_WARNING: &str = "some stored receivers or scrape jobs do not work, and their list in the web UI has the reason; \
+    if the secret key is missing, restore secret_key_file or enter the secrets again";
 
 /// A file with one key per line. The first key encrypts, and all of them decrypt. It is read on each use, with blocking I/O.
 pub struct SecretKeyFile {
     path: PathBuf,
     may_create: bool,
     creation_lock: Mutex<()>,
-    /// The collections with secrets that this process cannot decrypt.
+    /// The collections with entries that this process cannot use.
     failing_collections: Mutex<BTreeSet<String>>,
 }
 

@@ -41,11 +41,6 @@ pub(crate) trait SetupSection: Send + Sync + Sized + 'static {
     fn find_kind(name: &str) -> Option<&'static EntryKind> {
         Self::KINDS.iter().find(|kind| kind.name == name)
     }
-
-    /// Returns the tenant that owns the collection with the entries for `tenant`.
-    fn owner(tenant: &Tenant) -> Tenant {
-        if Self::NAMESPACE.is_cluster_wide { Tenant::default() } else { tenant.clone() }
-    }
 }
 
 /// An entry in the namespace of a section.
@@ -72,7 +67,7 @@ pub(crate) struct EntryStore {
 
 impl EntryStore {
     pub(crate) fn open<S: SetupSection>(&self, tenant: &Tenant) -> ObjectCollection<SectionRecord<S>> {
-        ObjectCollection::new(self.cluster.clone(), &S::owner(tenant))
+        ObjectCollection::new(self.cluster.clone(), tenant)
     }
 
     /// Reads the current entries, in the order of their names.
@@ -88,17 +83,14 @@ impl EntryStore {
         tenant: &Tenant,
         records: &ObjectCollection<SectionRecord<S>>,
     ) -> Result<Vec<LoadedEntry>, Error> {
-        let collection = S::NAMESPACE.collection(&S::owner(tenant));
+        let collection = S::NAMESPACE.collection(tenant);
         let key_file = Arc::clone(&self.key_file);
         let keys = blocking(move || key_file.read()).await;
 
         let mut entries = Vec::new();
         for (name, record) in records.names().zip(records.objects()) {
             let (SectionRecord(stored, _), etag) = record?;
-            let unknown_kind =
-                || Error::new(ErrorKind::Conflict, format!("{name} has a newer kind; upgrade this process"));
-            let kind = S::find_kind(&stored.kind).ok_or_else(unknown_kind)?;
-
+            let kind = S::find_kind(&stored.kind).unwrap_or(&S::KINDS[0]);
             let decrypted = stored.decrypt(EntryKey { collection: &collection, name }, kind, &keys);
             entries.push(LoadedEntry { stored, etag, decrypted });
         }

@@ -68,6 +68,12 @@ impl Integration {
         Self::new(kind, 0, true, IntegrationSender::Unavailable(reason))
     }
 
+    /// Returns whether every notification fails, because the settings cannot be loaded.
+    #[must_use]
+    pub fn is_unavailable(&self) -> bool {
+        matches!(self.sender, IntegrationSender::Unavailable(_))
+    }
+
     /// Returns a name that is unique within the receiver, such as `webhook[0]`.
     #[must_use]
     pub fn name(&self) -> &str {

@@ -31,7 +31,7 @@ use crate::login::{Login, LoginError, request_tenant};
 use crate::oidc::FetchKeysFn;
 use crate::refresh::{RefreshCoalescer, RefreshFuture};
 use crate::rejection::{AuthRejection, RejectionMetrics};
-use crate::route::{Route, RouteAccess, RouteLookup, RouteOption, required_access};
+use crate::route::{Route, RouteAccess, RouteLookup, RouteOption, has_option, required_access};
 use crate::rules::WebRules;
 use crate::session::SessionSource;
 use crate::setup_guard::SetupRestriction;
@@ -136,7 +136,7 @@ impl Authenticator {
     /// Returns a clone for a listener on which every request requires the write permission.
     #[must_use]
     pub fn for_writes(&self) -> Self {
-        static WRITE: Route = Route::without_path(RouteAccess::Write, &[]);
+        static WRITE: Route = Route::without_path(RouteAccess::Write, &[RouteOption::Ingestion]);
         self.with_routes(|_, _| Some(&WRITE))
     }
 
@@ -206,7 +206,9 @@ impl Authenticator {
     /// Delays requests until [`Self::finish_startup`], unless files require credentials. The tokens decide whether
     /// clients must sign in.
     pub fn begin_startup(&self) {
-        self.active.write().is_starting = true;
+        let mut active = self.active.write();
+        active.is_starting = true;
+        active.may_enable_sign_in = true;
     }
 
     /// Declares that the tokens are up to date.
@@ -393,9 +395,7 @@ impl Authenticator {
 
     /// Rejects a restricted change of the setup, or passes the restriction to the handler of a GET request.
     fn check_setup(&self, config: &ActiveConfig, request: &mut Request) -> Result<(), AuthRejection> {
-        let is_setup =
-            Route::from_request(request).is_some_and(|route| route.options.contains(&RouteOption::Setup));
-        if is_setup
+        if has_option(request, RouteOption::Setup)
             && !config.requires_authentication()
             && let Some(restriction) = SetupRestriction::from_request(request, self.is_loopback_listener)
         {
@@ -445,7 +445,7 @@ impl Authenticator {
             Box::pin(self.check_credentials(config, &mut request)).await?;
         } else {
             config.authorize_user(None, &mut request)?;
-            if !config.has_rules_file || self.authorize_peer.is_some() {
+            if !(config.has_rules_file || config.may_enable_sign_in) || self.authorize_peer.is_some() {
                 return Ok(request);
             }
         }

@@ -45,8 +45,9 @@ pub enum RouteOption {
     BrowserToken,
     /// The route is a gRPC service.
     Grpc,
-    /// Self-monitoring traces only a sample of the requests.
-    Sampled,
+    /// Senders of telemetry use the route. Self-monitoring traces only a sample of its requests, and it stays open if
+    /// sign-in allows anonymous writes.
+    Ingestion,
 }
 
 /// The methods, paths and access rules of one operation.
@@ -104,6 +105,10 @@ impl Route {
 /// the tenant may see the error.
 pub(crate) fn required_access(request: &Request) -> RouteAccess {
     Route::from_request(request).map_or(RouteAccess::Any, |route| route.access)
+}
+
+pub(crate) fn has_option(request: &Request, option: RouteOption) -> bool {
+    Route::from_request(request).is_some_and(|route| route.options.contains(&option))
 }
 
 /// Returns a request for a route that requires `access`.

@@ -57,7 +57,7 @@ fn method_label(method: &axum::http::Method) -> &'static str {
 /// Returns whether a request gets a span. Only telemetry writes without a `traceparent` are sampled.
 fn should_trace(request: &Request, route: &str) -> bool {
     let is_sampled = tricord_auth::Route::from_request(request)
-        .is_some_and(|declared| declared.options.contains(&RouteOption::Sampled));
+        .is_some_and(|declared| declared.options.contains(&RouteOption::Ingestion));
     !is_sampled || request.headers().contains_key("traceparent") || should_trace_write(route)
 }
 
@@ -136,7 +136,7 @@ mod tests {
     fn samples_only_writes_without_a_trace_context() {
         static READ: tricord_auth::Route = tricord_auth::Route::without_path(RouteAccess::Read, &[]);
         static WRITE: tricord_auth::Route =
-            tricord_auth::Route::without_path(RouteAccess::Write, &[RouteOption::Sampled]);
+            tricord_auth::Route::without_path(RouteAccess::Write, &[RouteOption::Ingestion]);
         static ALERTS: tricord_auth::Route = tricord_auth::Route::without_path(RouteAccess::Write, &[]);
         let is_always_traced = |route: &'static tricord_auth::Route, header: &str| {
             let request =

@@ -172,13 +172,13 @@ pub const RECEIVERS: Namespace = Namespace {
     backup_prefixes: None,
 };
 
-/// The scrape jobs that were added through the API, in the collection of the default tenant.
+/// The scrape jobs that were added through the API, in the collection of the tenant that gets their samples.
 pub const SCRAPE_JOBS: Namespace = Namespace {
     prefix: "scrape-jobs/",
-    is_cluster_wide: true,
+    is_cluster_wide: false,
     description: "scrape jobs",
     max_tenant_bytes: 4 << 20,
-    max_total_bytes: 4 << 20,
+    max_total_bytes: 16 << 20,
     quota_advice: "delete some scrape jobs first",
     backup_prefixes: None,
 };

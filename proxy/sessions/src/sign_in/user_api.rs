@@ -101,7 +101,8 @@ impl SignInApi {
         let has_other = others
             .values()
             .any(|(user, _)| user.password_hash.is_some() && is_cluster_administrator(&user.grant));
-        if has_other || self.sign_in_source() == SignInSource::File {
+        // Unless sign-in was turned on through the API, the first administrator came from a file.
+        if has_other || self.authenticator.sign_in_requirement().is_none() {
             return Ok(());
         }
         Err(conflict(format!("{name} is the only administrator of all tenants; invite another one first")))

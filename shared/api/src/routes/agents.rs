@@ -14,9 +14,9 @@ crate::endpoint::endpoints! {
         /// OpAMP over HTTP
         OPAMP_POLL = POST ["/v1/opamp"], Write;
         /// [Jaeger remote sampling](agent-control.md#change-a-sampling-rate)
-        SAMPLING = GET ["/sampling", "/api/sampling"], Any;
+        SAMPLING = GET ["/sampling", "/api/sampling"], Any + Ingestion;
         /// Jaeger remote sampling
-        SAMPLING_MANAGER = POST ["/jaeger.api_v2.SamplingManager/{*call}"], Any + Grpc;
+        SAMPLING_MANAGER = POST ["/jaeger.api_v2.SamplingManager/{*call}"], Any + Ingestion + Grpc;
     }
 
     under ["/api/v1/agents"] {

@@ -66,6 +66,8 @@ pub struct AlertRecipient {
     pub receiver: String,
     /// The kind of each integration, such as `slack`.
     pub integrations: Vec<String>,
+    /// Whether its notifications fail, because its settings cannot be loaded.
+    pub is_unavailable: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chain: Option<String>,
 }

@@ -29,6 +29,8 @@ pub(super) struct ActiveConfig {
     pub(super) sign_in: Option<SignInRequirement>,
     /// Whether `sign_in` is not known yet.
     pub(super) is_starting: bool,
+    /// Whether an API request can set `sign_in`.
+    pub(super) may_enable_sign_in: bool,
     pub(super) users: Arc<UserTable>,
     pub(super) sessions: Arc<SessionTable>,
     /// The revision of the stored sessions.

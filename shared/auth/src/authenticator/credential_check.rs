@@ -12,7 +12,7 @@ use crate::credentials::Principal;
 use crate::identity::needs_identity;
 use crate::oidc::is_jwt;
 use crate::rejection::AuthRejection;
-use crate::route::{RouteAccess, required_access};
+use crate::route::{RouteOption, has_option};
 use crate::session::{self, SESSION_LIFETIME, SESSION_SCHEME, Session, SessionCredential};
 use crate::users::AuthResult;
 
@@ -64,13 +64,19 @@ impl Authenticator {
         config: &ActiveConfig,
         request: &mut Request,
     ) -> Result<(), AuthRejection> {
+        if !(config.allows_anonymous_writes() && has_option(request, RouteOption::Ingestion)) {
+            return self.check_credential(config, request).await;
+        }
+
+        // A sender may still have the credentials of another backend, which were ignored until sign-in was turned on. Its
+        // requests must not wait for a refresh of the tokens.
+        let token = request.headers().get(header::AUTHORIZATION).and_then(bearer_token);
+        if token.is_some_and(|token| config.token(&Sha256::digest(token).into()).is_none()) {
+            return Ok(());
+        }
+
         match self.check_credential(config, request).await {
-            // A sender may still have the credentials of another backend, which were ignored until sign-in was turned on.
-            Err(AuthRejection::Unauthenticated | AuthRejection::Unverifiable | AuthRejection::Busy)
-                if config.allows_anonymous_writes() && required_access(request) == RouteAccess::Write =>
-            {
-                Ok(())
-            }
+            Err(AuthRejection::Unauthenticated | AuthRejection::Unverifiable | AuthRejection::Busy) => Ok(()),
             result => result,
         }
     }

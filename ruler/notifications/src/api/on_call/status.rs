@@ -82,6 +82,7 @@ pub(super) async fn find_recipients(call: ApiCall<AlertRecipientParams>) -> ApiR
     let recipients = receivers.into_iter().map(|receiver| AlertRecipient {
         receiver: receiver.to_owned(),
         integrations: config.integrations(receiver).iter().map(|one| one.kind().to_owned()).collect(),
+        is_unavailable: config.integrations(receiver).iter().any(|one| one.is_unavailable()),
         chain: config.on_call.chain_for_receiver(receiver).map(str::to_owned),
     });
     let recipients = recipients.filter(|one| !one.integrations.is_empty() || one.chain.is_some());

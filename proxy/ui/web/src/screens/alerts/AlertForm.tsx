@@ -5,6 +5,7 @@ import { LANGUAGE_NAMES, type RangeQueryLanguage } from "../../api/series";
 import { ChangeDialog } from "../../components/ChangeDialog";
 import { Select, TextField } from "../../components/inputs";
 import { Notice } from "../../components/status";
+import { QueryField } from "../../editor/QueryField";
 import { MINUTE_MS, parseDuration } from "../../lib/time";
 import { useIsAdmin, useTenant } from "../../state/session";
 import { openHref, screenHref } from "../../state/url";
@@ -91,12 +92,20 @@ export default function AlertForm(props: AlertFormProps): ReactElement {
       submitLabel={isNew ? "Create" : "Save"}
       request={() => ruleChangeRequest(groupId, tenant, change)}
       isWide
-      isDisabled={!isAdmin}
+      isDisabled={!isAdmin || !!errors.query}
       onSuccess={() => isNew && openHref(screenHref("alerts", { filter: fields.name.trim() }))}
       onClose={onClose}
     >
       {!isAdmin && <Notice>Saving an alert requires the admin permission.</Notice>}
-      {field("query", `Query (${LANGUAGE_NAMES[language]})`, { rows: 2 })}
+      <div className="editor">
+        <QueryField
+          language={language}
+          label={`Query (${LANGUAGE_NAMES[language]})`}
+          placeholder="Enter a query"
+          value={fields.query}
+          onChange={(query) => setFields((current) => ({ ...current, query }))}
+        />
+      </div>
       <div className="alerts-fields">
         <div className="text-field">
           <span className="secondary">Condition</span>

@@ -25,6 +25,15 @@ export function AlertRecipients(props: { labels: Labels; onAddReceiver?(): void 
   if (error) return <Notice tone="warning">Cannot tell who will be notified: {error.message}</Notice>;
   if (!routed.response || !external.response) return null;
 
+  const failing = routed.response.data.recipients.find(({ is_unavailable }) => is_unavailable);
+  if (failing) {
+    return (
+      <Notice tone="error">
+        Notifications to {failing.receiver} will fail. On-call &gt; Receivers has the reason.
+      </Notice>
+    );
+  }
+
   const names = routed.response.data.recipients.map(describe);
   const externalCount = external.response.data.activeAlertmanagers.length;
   if (externalCount > 0) names.push(pluralize(externalCount, "external Alertmanager"));

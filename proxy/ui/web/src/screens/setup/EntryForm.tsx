@@ -25,7 +25,7 @@ export function EntryForm({ section, list, entry, onSuccess, onClose }: EntryFor
   const [name, setName] = useState(entry?.name ?? "");
   const [kind, setKind] = useState(entry?.kind ?? list.kinds[0]?.name ?? "");
   const [values, setValues] = useState(entry?.settings ?? {});
-  const [keepsSecrets, setKeepsSecrets] = useState(!!entry && entry.secrets.length > 0 && !entry.error);
+  const [keepsSecrets, setKeepsSecrets] = useState(!!entry && entry.secrets.length > 0);
   // The list may reload while the form is open, and must not hide another user's change.
   const [etag] = useState(entry?.etag);
 
