@@ -114,3 +114,22 @@ test("job: add a teammate", async () => {
   const expectsFailedRequests = true;
   await walk(link, (page) => page.getByText("was already used").waitFor(), { expectsFailedRequests });
 });
+
+test("the end of a session keeps an unsaved form", () =>
+  walk(
+    `${server.url}/ui/status?tab=team`,
+    async (page) => {
+      await page.getByLabel("User name").fill("owner");
+      await page.getByLabel("Password", { exact: true }).last().fill(PASSWORD);
+      await page.getByRole("button", { name: "Sign in" }).click();
+      await page.getByRole("button", { name: "Invite teammate" }).click();
+
+      await page.context().clearCookies();
+      await page.getByLabel(/^User name/).fill("second-guest");
+      await page.getByRole("button", { name: "Create link" }).click();
+      await page.getByText("Your session has ended").waitFor();
+      await page.getByRole("button", { name: "Keep editing" }).click();
+      assert.equal(await page.getByLabel(/^User name/).inputValue(), "second-guest");
+    },
+    { expectsFailedRequests: true },
+  ));

@@ -2,6 +2,7 @@
 // never does.
 
 import { quoteShell } from "../lib/escape";
+import { confirmDiscard } from "../state/unsavedEdits";
 import { type Params, toSearchParams } from "../state/url";
 import { authorization, credentialScheme, requireSignIn } from "./credentials";
 import { collectWarnings } from "./warnings";
@@ -97,7 +98,12 @@ export async function sendRequest(request: ApiRequest, options: RequestOptions):
     throw options.signal?.aborted ? error : new ApiError("Cannot reach the Tricord server.", 0);
   });
   if (response.ok) return response;
-  if (response.status === 401 && credentials === authorization.get()) requireSignIn();
+  if (response.status === 401 && credentials === authorization.get()) {
+    confirmDiscard(
+      requireSignIn,
+      "Your session has ended. To save your changes, first sign in from another tab.",
+    );
+  }
   throw new ApiError(await readErrorMessage(response), response.status);
 }
 

@@ -13,13 +13,13 @@ export function DiscardDialog(): ReactNode {
   const close = (): void => pendingDiscard.set(undefined);
   function discard(): void {
     close();
-    action?.();
+    action?.run();
   }
 
   return (
     <ModalDialog title="Discard unsaved changes?" onClose={close}>
       <div className="stack">
-        <p>Your changes have not been saved, and will be lost.</p>
+        <p>{action.cause ?? "Your changes have not been saved, and will be lost."}</p>
         <div className="row">
           <span className="fill" />
           <Button onPress={discard}>Discard changes</Button>

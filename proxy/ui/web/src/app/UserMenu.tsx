@@ -12,6 +12,7 @@ import { useStore } from "../lib/store";
 import { openDialog } from "../palette/dialogs";
 import { useIdentity, useIsClusterAdmin } from "../state/session";
 import { themeOverride } from "../state/theme";
+import { confirmDiscard } from "../state/unsavedEdits";
 import { screenHref } from "../state/url";
 
 const THEMES = [
@@ -56,7 +57,7 @@ export function UserMenu(): ReactElement {
             </Link>
           )}
           {credentialScheme() && (
-            <Button icon={LogOut} onPress={signOut}>
+            <Button icon={LogOut} onPress={() => confirmDiscard(signOut)}>
               Sign out
             </Button>
           )}

@@ -27,11 +27,21 @@ export interface UnsavedEdits {
 
 const guards = new Set<EditGuard>();
 
-/** The action that waits for the user's confirmation. */
-export const pendingDiscard = createStore<(() => void) | undefined>(undefined);
+/** The action that waits for the user's confirmation, with its cause unless the user has started it. */
+export const pendingDiscard = createStore<{ run(): void; cause?: string } | undefined>(undefined);
 
-addEventListener("beforeunload", (event) => {
-  if ([...guards].some((guard) => guard.hasEdits())) event.preventDefault();
+function hasAnyEdits(): boolean {
+  return [...guards].some((guard) => guard.hasEdits());
+}
+
+/** Runs an action that closes all editors, after a confirmation if any of them has edits. */
+export function confirmDiscard(run: () => void, cause?: string): void {
+  if (hasAnyEdits()) pendingDiscard.set({ run, cause });
+  else run();
+}
+
+globalThis.addEventListener?.("beforeunload", (event) => {
+  if (hasAnyEdits()) event.preventDefault();
 });
 
 /** The target of the navigation that the user has just confirmed. */
@@ -55,9 +65,11 @@ export function blockNavigation(from: URL, to: URL, isInPlace: boolean, retry: (
     return false;
   }
 
-  pendingDiscard.set(() => {
-    confirmedHref = to.href;
-    retry();
+  pendingDiscard.set({
+    run() {
+      confirmedHref = to.href;
+      retry();
+    },
   });
   return true;
 }
@@ -89,5 +101,8 @@ export function useUnsavedEdits(editor: Editor): UnsavedEdits {
     guard.close();
   }
 
-  return { close, confirmClose: () => (guard.hasEdits() ? pendingDiscard.set(close) : guard.close()) };
+  return {
+    close,
+    confirmClose: () => (guard.hasEdits() ? pendingDiscard.set({ run: close }) : guard.close()),
+  };
 }
