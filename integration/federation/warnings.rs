@@ -18,7 +18,7 @@ const RULES: &str = "groups: [{name: g, interval: 1s, rules: [\
 const TRACE_ID: &str = "000000000000000000000000000000a1";
 
 /// The route groups that query no telemetry.
-const SKIPPED_GROUPS: [&str; 10] = [
+const SKIPPED_GROUPS: [&str; 11] = [
     "server",
     "ingestion",
     "admin",
@@ -29,6 +29,7 @@ const SKIPPED_GROUPS: [&str; 10] = [
     "on_call",
     "dashboards",
     "access",
+    "setup",
 ];
 /// The routes that query no telemetry, and the live tails, whose responses do not end.
 const SKIPPED_ROUTES: &str = "FORMAT_QUERY PARSE_QUERY WAL_REPLAY BUILD_INFO RUNTIME_INFO CONFIG FEATURES TARGETS \
