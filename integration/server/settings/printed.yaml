@@ -31,6 +31,7 @@ alertmanager_config:
 - shop@/etc/tricord/shop-alertmanager.yaml
 on_call_config:
 - shop@/etc/tricord/shop-on-call.yaml
+secret_key_file: /etc/tricord/secret.key
 external_url: https://tricord.example
 rpc_listen: 127.0.0.1:4
 rpc_tls: /etc/tricord/rpc.yaml

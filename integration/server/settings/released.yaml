@@ -24,6 +24,7 @@ alertmanager: [http://a:9093, http://b:9093]
 alerting_config: /etc/tricord/alerting.yaml
 alertmanager_config: [/etc/tricord/alertmanager.yaml, shop@/etc/tricord/shop-alertmanager.yaml]
 on_call_config: [shop@/etc/tricord/shop-on-call.yaml]
+secret_key_file: /etc/tricord/secret.key
 external_url: https://tricord.example
 rpc_listen: 127.0.0.1:4
 rpc_tls: /etc/tricord/rpc.yaml
