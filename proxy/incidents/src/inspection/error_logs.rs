@@ -31,6 +31,8 @@ const MIN_EXPECTED_LINES: f64 = 0.1;
 /// A new message needs this many lines in the last minutes, with a line in each of them.
 const MIN_MESSAGE_LINES: usize = 10;
 const MIN_MESSAGE_MINUTES: usize = 5;
+/// A minute with less than this share of a message's current rate does not start it.
+const MIN_ONSET_SHARE: f64 = 0.25;
 /// A message is known if it has this many lines in this time before the end of the baseline.
 const KNOWN_LINES: u32 = 3;
 const KNOWN_HISTORY_MS: i64 = 25 * HOUR_MS;
@@ -88,6 +90,13 @@ async fn has_more_lines(
     Ok(exceeds(median(usual.into_iter())))
 }
 
+/// Removes the first minutes while they have few lines. Otherwise, a sporadic line shortly before a fault would date the
+/// message before the fault's incident, and so open a second one.
+fn skip_sporadic_lines(minutes: &[(i64, f64)], lines_per_minute: f64) -> &[(i64, f64)] {
+    let start = minutes.iter().position(|(_, lines)| *lines >= MIN_ONSET_SHARE * lines_per_minute);
+    &minutes[start.unwrap_or(0)..]
+}
+
 /// Returns a finding if a message has started in the `recent` period, and lasts until its end.
 async fn check_message(
     reader: &SystemReader<'_>,
@@ -111,6 +120,7 @@ async fn check_message(
         return Ok(None);
     }
 
+    let minutes = skip_sporadic_lines(minutes, last_lines / MIN_MESSAGE_MINUTES as f64);
     let onset_ms = minutes[0].0 - MINUTE_MS;
     let lines: f64 = minutes.iter().map(|(_, lines)| lines).sum();
     let evidence = CauseEvidence {
@@ -193,4 +203,16 @@ pub(super) async fn detect(context: &InspectionContext<'_>) -> Result<ErrorLogCh
         }
     }
     Ok(changes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sporadic_lines_start_only_a_rare_message() {
+        let minutes = [(0, 1.0), (2, 2.0), (3, 9.0), (4, 1.0), (5, 10.0)];
+        assert_eq!(skip_sporadic_lines(&minutes, 9.0), &minutes[2..]);
+        assert_eq!(skip_sporadic_lines(&minutes, 3.0), minutes);
+    }
 }
