@@ -124,7 +124,8 @@ test("an alert is created from a chart with a preview, and edited and deleted wi
     await page.getByText("Would not have fired").waitFor();
     await submitForm(page, "Save");
     const edited = { alert: "Deep: #1", expr: "depth > 10", for: "1m", labels: { severity: "warning" } };
-    assert.deepEqual(await readGroup(), { ...group, rules: [other, edited] });
+    const annotations = { description: 'The value is {{ $value | printf "%.6g" }} (threshold: > 10).' };
+    assert.deepEqual(await readGroup(), { ...group, rules: [other, { ...edited, annotations }] });
 
     await page.getByRole("button", { name: "Delete" }).click();
     await submitForm(page, "Delete");

@@ -135,6 +135,15 @@ test("the editor adds lines, follows the URL and releases the focus", () =>
     assert.equal(await editor.count(), 0);
   }));
 
+test("Tab completes a name with the first suggestion", () =>
+  walk(`${server.url}/ui/metrics?tenant=shop`, async (page) => {
+    const editor = await focusEditor(page);
+    await page.keyboard.type("orders_t");
+    await page.getByRole("option", { name: "orders_total" }).waitFor();
+    await page.keyboard.press("Tab");
+    assert.equal(await editor.innerText(), "orders_total");
+  }));
+
 test("the palette opens screens, services, metrics, IDs and queries", () =>
   walk(`${server.url}/ui/alerts?tenant=shop`, async (page) => {
     const cases = [

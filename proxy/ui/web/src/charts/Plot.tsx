@@ -17,6 +17,8 @@ import { crosshairTime, type PlotBehavior, type PlotCursor, usePlotCursor } from
 import "./charts.css";
 
 /** Most charts get the same width for their value axis, which aligns their time axes. */
+/** In pixels. Digits are wider than the average character. */
+const DIGIT_WIDTH = 7.2;
 const MIN_AXIS_WIDTH = 52;
 const MAX_MARKER_LABEL_LENGTH = 32;
 const MAX_TOOLTIP_MARKERS = 4;
@@ -51,7 +53,7 @@ export function boxStyle(
 }
 
 function axisWidth(ticks: readonly AxisTick[]): number {
-  return Math.max(MIN_AXIS_WIDTH, ...ticks.map(({ label }) => Math.ceil(label.length * CHARACTER_WIDTH) + 4));
+  return Math.max(MIN_AXIS_WIDTH, ...ticks.map(({ label }) => Math.ceil(label.length * DIGIT_WIDTH) + 4));
 }
 
 export function Plot(props: PlotProps): ReactElement {

@@ -5,6 +5,8 @@ import {
   closeBrackets,
   closeBracketsKeymap,
   closeCompletion,
+  currentCompletions,
+  setSelectedCompletion,
 } from "@codemirror/autocomplete";
 import { history, historyKeymap, insertNewlineKeepIndent, standardKeymap } from "@codemirror/commands";
 import { Compartment, type Extension } from "@codemirror/state";
@@ -132,6 +134,16 @@ function replaceSelection(event: InputEvent, view: EditorView): boolean {
   return true;
 }
 
+/** Accepts the first suggestion if it continues the name before the cursor, unless that name is complete. */
+function completeName(view: EditorView): boolean {
+  const name = /(?<![\w.:])[a-z_][\w.:]*$/i.exec(view.state.sliceDoc(0, view.state.selection.main.head))?.[0];
+  const labels = currentCompletions(view.state).map(({ label }) => label);
+  if (!name || !labels[0]?.startsWith(name) || labels.includes(name)) return false;
+
+  view.dispatch({ effects: setSelectedCompletion(0) });
+  return acceptCompletion(view);
+}
+
 function editing(language: EditorLanguage, onRun: (query: string) => void): Extension {
   function run(view: EditorView): boolean {
     closeCompletion(view);
@@ -145,11 +157,11 @@ function editing(language: EditorLanguage, onRun: (query: string) => void): Exte
     view.contentDOM.blur();
     return true;
   }
-  // The keys of the completion list take precedence while it is open. Tab moves the focus unless it accepts a selection.
+  // The keys of the completion list take precedence while it is open. Tab moves the focus unless it accepts a suggestion.
   const keys = [
     { key: "Enter", run: language === "sql" ? insertNewlineKeepIndent : run, shift: insertNewlineKeepIndent },
     { key: "Mod-Enter", run },
-    { key: "Tab", run: acceptCompletion },
+    { key: "Tab", run: (view: EditorView) => acceptCompletion(view) || completeName(view) },
     { key: "Escape", run: leave },
   ];
   return [

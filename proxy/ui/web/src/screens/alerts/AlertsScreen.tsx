@@ -18,6 +18,7 @@ import { useTenant } from "../../state/session";
 import { setParams, useChoiceParam, useParam } from "../../state/url";
 import { ActionHost } from "../on-call/ActionHost";
 import { AlertTable } from "./AlertTable";
+import { CreateAlertButton } from "./CreateAlertButton";
 import { filterRows, STATE_FILTERS, toAlertRows, toRuleRows } from "./filter";
 import { RuleDetails, RuleTable, useSortedRules } from "./RuleTable";
 import "./AlertsScreen.css";
@@ -94,6 +95,7 @@ export default function AlertsScreen(): ReactElement {
         title="Rules"
         note={describeCount(rules.length, allRules.length)}
         query={rulesQuery}
+        actions={<CreateAlertButton language="promql" query="" />}
         className="fill"
         isFlush
       >
@@ -127,8 +129,8 @@ function NoRules(): ReactElement {
         </div>
       }
     >
-      Select <strong>New alert</strong> next to a query in Metrics or Logs, load Prometheus rule files with{" "}
-      <code>--rule-files</code>, or add a rule group through the API, which needs the admin permission.
+      Select <strong>New alert</strong> here or next to a query in Metrics or Logs, load Prometheus rule files
+      with <code>--rule-files</code>, or add a rule group through the API, which needs the admin permission.
     </EmptyState>
   );
 }

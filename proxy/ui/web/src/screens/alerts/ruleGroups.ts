@@ -34,7 +34,7 @@ export async function fetchGroup(id: GroupId, tenant: string): Promise<StoredGro
     return { definition: parse(await response.text()), etag: response.headers.get("etag") ?? undefined };
   } catch (error) {
     if (!(error instanceof ApiError && error.status === 404)) throw error;
-    return { definition: { name: id.group, interval: "1m", rules: [] } };
+    return { definition: { name: id.group, interval: "15s", rules: [] } };
   }
 }
 

@@ -21,7 +21,7 @@ const CHART_POINTS = 120;
 const CHART_HEIGHT = 140;
 const FULL_RANGE = [0, 1];
 
-/** Without a value, the chart shows the highest of its latest points. */
+/** The chart's header shows the value only if the chart cannot supply one. */
 export type ChartedMetric = Omit<EntityMetric, "value"> & { value?: number };
 
 export function MetricCharts({ metrics }: { metrics: readonly ChartedMetric[] }): ReactNode {
@@ -42,8 +42,9 @@ function MetricChart({ metric }: { metric: ChartedMetric }): ReactElement {
   const query = useApi<MatrixData>(rangeQueryRequest("promql", metric.query, range, stepMs));
   const data = query.response?.data;
   const current = useMemo(() => toChartSeries(data, title), [data, title]);
-  const latest = current.flatMap(({ points }) => points.at(-1)?.[1] ?? []);
-  const value = metric.value ?? Math.max(...latest);
+  // Of several series, only the server knows the worst.
+  const shown = current.length === 1 || metric.value === undefined ? current[0] : undefined;
+  const value = shown?.points.at(-1)?.[1] ?? metric.value;
 
   const comparison = useComparison();
   const earlierQuery = useApi<MatrixData>(
@@ -59,8 +60,9 @@ function MetricChart({ metric }: { metric: ChartedMetric }): ReactElement {
   const response = query.response && { ...query.response, infos: [] };
   const actions = (
     <>
-      <strong title="The worst current value">
-        {value > Number.NEGATIVE_INFINITY && <EntityMetricValue metric={{ ...metric, value }} />}
+      {shown && current.length > 1 && <span className="secondary">{shown.name}</span>}
+      <strong title={shown ? "The latest value" : "The worst current value"}>
+        {value !== undefined && <EntityMetricValue metric={{ ...metric, value }} />}
       </strong>
       <Link
         className="button quiet small"

@@ -82,7 +82,9 @@ function responderFact({ assignee, acknowledged_by: by }: Incident): Fact {
 }
 
 export function incidentFacts(incident: Incident, nowMs: number, timeZone: string): Fact[] {
-  const { onset, cause_onset: causeOnset, opened, cause } = incident;
+  const { onset, opened, cause } = incident;
+  // A change before the first symptom is the start of the cause, even if the worst harm was measured later.
+  const causeOnset = cause.change && cause.change.time <= onset ? undefined : incident.cause_onset;
   const format = (time: number): string => formatDateTime(time * 1000, timeZone);
   const end = incident.recovered ?? incident.resolved;
   const durationMs = (end === undefined ? nowMs : end * 1000) - onset * 1000;

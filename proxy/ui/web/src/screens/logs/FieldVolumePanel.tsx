@@ -23,7 +23,10 @@ export function FieldVolumePanel({ query }: { query: string }): ReactElement {
   const select = (
     <Select
       label="Chart by"
-      options={[...names].map((value) => ({ value, label: `By ${value === LEVEL_FIELD ? "level" : value}` }))}
+      options={[...names].map((value) => ({
+        value,
+        label: value === LEVEL_FIELD ? "By level" : `By ${value === "level" ? "the field level" : value}`,
+      }))}
       value={name}
       onChange={(by) => setParams({ by: by === LEVEL_FIELD ? undefined : by })}
     />

@@ -79,7 +79,7 @@ export function SilenceForm({ initialMatchers, initialComment }: SilenceFormProp
         </Button>
       </div>
       <TextField
-        label="Comment"
+        label="Comment (required)"
         placeholder="The reason for the silence"
         value={comment}
         onChange={setComment}

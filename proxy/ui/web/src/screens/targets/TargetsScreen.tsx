@@ -1,11 +1,12 @@
 // The scrape pools and their targets.
 
-import { Crosshair } from "lucide-react";
+import { Crosshair, Server } from "lucide-react";
 import { type ReactElement, useMemo } from "react";
 import type { SetupList } from "../../api/generated";
 import { useApi } from "../../api/useApi";
 import { Button, CopyButton } from "../../components/Button";
 import { SearchInput, SegmentedControl } from "../../components/inputs";
+import { Link } from "../../components/Link";
 import { Panel, QueryPanel } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
 import { EmptyState } from "../../components/status";
@@ -13,7 +14,7 @@ import { quoteShell } from "../../lib/escape";
 import { capitalize, formatCount } from "../../lib/format";
 import { useTenant } from "../../state/session";
 import { useAutoRefresh } from "../../state/timeRange";
-import { setParams, useChoiceParam, useParam } from "../../state/url";
+import { screenHref, setParams, useChoiceParam, useParam } from "../../state/url";
 import { AddEntryButton } from "../setup/buttons";
 import { SCRAPE_JOBS, useSetupList } from "../setup/sections";
 import { PoolTable } from "./PoolTable";
@@ -63,6 +64,10 @@ export default function TargetsScreen(): ReactElement {
           />
           {pool && <Button onPress={() => setParams({ pool: undefined })}>Show all pools</Button>}
           <span className="fill" />
+          <Link className="button default" href={() => screenHref("entities", { kind: "host" })}>
+            <Server />
+            Show hosts
+          </Link>
           {stored && <AddEntryButton section={SCRAPE_JOBS} list={stored} />}
         </div>
       )}

@@ -37,7 +37,12 @@ const GRID_CONFIG = {
 const DRAG_CONFIG = { handle: ".panel-header", cancel: "button", enableUserSelectHack: false };
 const RESIZE_CONFIG = { enableUserSelectHack: false };
 
-const NEW_PANEL: PanelJson = { type: "timeseries", title: "", targets: [{ refId: "A", expr: "" }] };
+const NEW_PANEL: PanelJson = {
+  type: "timeseries",
+  title: "",
+  fieldConfig: { defaults: { unit: "short" } },
+  targets: [{ refId: "A", expr: "" }],
+};
 const NEW_ROW: PanelJson = { type: "row", title: "", gridPos: { x: 0, y: 0, w: GRID_COLUMNS, h: 1 } };
 
 export default function DashboardEditor({ stored }: { stored: StoredDashboard }): ReactElement {
