@@ -124,6 +124,7 @@ test("the editor adds lines, follows the URL and releases the focus", () =>
     await page.keyboard.type("orders");
     await page.getByRole("option", { name: "orders_total" }).waitFor();
     await assertAccessible(page);
+    await page.keyboard.press("Escape");
     await runQuery(page, "1 +\norders");
     await page.goBack();
     await editor.filter({ hasText: /^up$/ }).waitFor();
@@ -135,13 +136,17 @@ test("the editor adds lines, follows the URL and releases the focus", () =>
     assert.equal(await editor.count(), 0);
   }));
 
-test("Tab completes a name with the first suggestion", () =>
+test("Tab and Enter complete a name with the first suggestion, and Enter then runs the query", () =>
   walk(`${server.url}/ui/metrics?tenant=shop`, async (page) => {
     const editor = await focusEditor(page);
-    await page.keyboard.type("orders_t");
-    await page.getByRole("option", { name: "orders_total" }).waitFor();
-    await page.keyboard.press("Tab");
-    assert.equal(await editor.innerText(), "orders_total");
+    for (const key of ["Tab", "Enter"]) {
+      await page.keyboard.press("ControlOrMeta+a");
+      await page.keyboard.type("orders_t");
+      await page.getByRole("option", { name: "orders_total" }).waitFor();
+      await page.keyboard.press(key);
+      assert.equal(await editor.innerText(), "orders_total");
+    }
+    await runQuery(page, "orders_total");
   }));
 
 test("the palette opens screens, services, metrics, IDs and queries", () =>

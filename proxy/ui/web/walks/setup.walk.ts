@@ -59,7 +59,10 @@ test("job: send a new alert to Slack", () =>
       await page.getByRole("button", { name: "Add receiver" }).click();
       await submit(page, "Add", { Name: "team", "Webhook URL": `http://${address}/hidden` });
       await page.getByText("This alert will notify team (slack).").waitFor();
-      await submit(page, "Create", { Name: "HighLoad", Threshold: "5", "For at least": "" });
+      await page.getByLabel("For at least").fill("");
+      await page.getByLabel("Threshold").fill("5");
+      await page.getByText("Would have fired 1 time").waitFor();
+      await submit(page, "Create", { Name: "HighLoad" });
       await page.waitForURL(/alerts/);
 
       await page.goto(`${server.url}/ui/on-call?tab=receivers`);

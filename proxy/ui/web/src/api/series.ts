@@ -67,9 +67,10 @@ export function rangeQueryRequest(
   query: string,
   range: TimeRange,
   stepMs: number,
-): ApiRequest {
   // Aligned steps keep a chart's shape from changing on every refresh.
-  const startMs = Math.floor(range.startMs / stepMs) * stepMs;
+  alignmentMs = stepMs,
+): ApiRequest {
+  const startMs = Math.floor(range.startMs / alignmentMs) * alignmentMs;
   const nanos = { start: msToNanos(startMs), end: msToNanos(range.endMs), step: `${stepMs / 1000}s` };
   if (language === "logql") return { path: "/loki/api/v1/query_range", params: { query, ...nanos } };
   if (language === "traceql")

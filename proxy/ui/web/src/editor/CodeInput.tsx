@@ -159,6 +159,8 @@ function editing(language: EditorLanguage, onRun: (query: string) => void): Exte
   }
   // The keys of the completion list take precedence while it is open. Tab moves the focus unless it accepts a suggestion.
   const keys = [
+    // The other editors accept free text, or use Enter for line breaks.
+    { key: "Enter", run: (view: EditorView) => language === "promql" && completeName(view) },
     { key: "Enter", run: language === "sql" ? insertNewlineKeepIndent : run, shift: insertNewlineKeepIndent },
     { key: "Mod-Enter", run },
     { key: "Tab", run: (view: EditorView) => acceptCompletion(view) || completeName(view) },

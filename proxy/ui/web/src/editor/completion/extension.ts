@@ -42,7 +42,7 @@ export function createLookup(scope: QueryScope, { startMs, endMs }: TimeRange): 
 export function queryCompletion(language: EditorLanguage, getLookup: () => Lookup): Extension {
   return autocompletion({
     override: [(context) => complete(language, context, getLookup())],
-    // Enter accepts a suggestion only if the user has selected it.
+    // Otherwise, Enter could not run a complete query while the list is open.
     selectOnOpen: false,
     interactionDelay: 0,
     icons: false,

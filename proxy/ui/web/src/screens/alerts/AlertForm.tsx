@@ -93,7 +93,7 @@ export default function AlertForm(props: AlertFormProps): ReactElement {
       request={() => ruleChangeRequest(groupId, tenant, change)}
       isWide
       isDisabled={!isAdmin || !!errors.query}
-      onSuccess={() => isNew && openHref(screenHref("alerts", { filter: fields.name.trim() }))}
+      onSuccess={() => isNew && openHref(screenHref("alerts", { filter: fields.name.trim(), created: 1 }))}
       onClose={onClose}
     >
       {!isAdmin && <Notice>Saving an alert requires the admin permission.</Notice>}

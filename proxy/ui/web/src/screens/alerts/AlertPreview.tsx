@@ -46,7 +46,8 @@ export function AlertPreview({
   // The range is fixed, so that a refresh of the screen does not repeat this long query.
   const [range] = useState(() => ({ startMs: Date.now() - 7 * DAY_MS, endMs: Date.now() }));
   const settled = useDebounced(expression, PREVIEW_DELAY_MS);
-  const { path, params } = rangeQueryRequest(language, settled, range, stepMs);
+  // The last step must be the present, because a new series has no earlier samples.
+  const { path, params } = rangeQueryRequest(language, settled, range, stepMs, 1000);
   const limit = language === "promql" ? MAX_SERIES : undefined;
   const query = useApiOnce<RangeQueryData>(settled ? { path, params: { ...params, limit } } : undefined);
   const isTruncated = query.response?.warnings.includes(TRUNCATION_WARNING);

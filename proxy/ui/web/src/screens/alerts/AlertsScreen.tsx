@@ -6,15 +6,16 @@ import type { RulesData } from "../../api/alerts";
 import { curlSessionFlags, requestUrl } from "../../api/client";
 import { useHasNotifications } from "../../api/onCall";
 import { useAlerts } from "../../api/useAlerts";
-import { useApi } from "../../api/useApi";
+import { filterWarnings, useApi } from "../../api/useApi";
 import { CopyButton } from "../../components/Button";
 import { SearchInput, SegmentedControl } from "../../components/inputs";
 import { QueryPanel } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
-import { EmptyState } from "../../components/status";
+import { EmptyState, Notice } from "../../components/status";
 import { quoteShell } from "../../lib/escape";
 import { formatCount } from "../../lib/format";
 import { useTenant } from "../../state/session";
+import { useAutoRefresh } from "../../state/timeRange";
 import { setParams, useChoiceParam, useParam } from "../../state/url";
 import { ActionHost } from "../on-call/ActionHost";
 import { AlertTable } from "./AlertTable";
@@ -24,6 +25,7 @@ import { RuleDetails, RuleTable, useSortedRules } from "./RuleTable";
 import "./AlertsScreen.css";
 
 const RULES_REQUEST = { path: "/api/v1/rules", params: { exclude_alerts: "true", language: "true" } };
+const NEW_RULE_POLL_MS = 2000;
 const STATE_LABELS = { all: "All", firing: "Firing", pending: "Pending", error: "Rule errors" };
 const STATE_OPTIONS = STATE_FILTERS.map((value) => ({ value, label: STATE_LABELS[value] }));
 const EXAMPLE_GROUP = `name: availability
@@ -55,6 +57,15 @@ export default function AlertsScreen(): ReactElement {
   const selectedRule = allRules.find(({ key }) => key === ruleKey);
   const hasNotifications = useHasNotifications();
   const hasNoRules = groups?.length === 0;
+
+  // The server warns about every rule without a result, which is expected of one that was just created.
+  const isCreated = useParam("created") !== "";
+  const newRule = isCreated
+    ? rules.find(({ name, health }) => name === text && health === "unknown")
+    : undefined;
+  const isExpected = (warning: string): boolean => !!newRule && warning.includes(": 1 of the alerting rules");
+  useAutoRefresh(!!newRule, NEW_RULE_POLL_MS);
+
   return (
     <Screen title="Alerts">
       {!hasNoRules && (
@@ -72,11 +83,12 @@ export default function AlertsScreen(): ReactElement {
           />
         </div>
       )}
+      {newRule && <Notice tone="ok">{newRule.name} was created, and waits for its first evaluation.</Notice>}
       {!hasNoRules && state !== "error" && (
         <QueryPanel
           title="Active alerts"
           note={describeCount(alerts.length, allAlerts.length)}
-          query={alertsQuery}
+          query={filterWarnings(alertsQuery, (warning) => !isExpected(warning))}
           skeletonHeight={72}
           isFlush
         >

@@ -268,7 +268,7 @@ function TimelinePanel({ incident }: { incident: Incident }): ReactElement {
             <li key={index}>
               {SUMMARY_EVENTS.includes(kind) ? (
                 <details>
-                  <summary className="secondary">{heading}</summary>
+                  <summary className="secondary">{heading} · Details</summary>
                   {text}
                 </details>
               ) : (

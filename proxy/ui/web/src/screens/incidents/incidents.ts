@@ -109,7 +109,7 @@ export function incidentFacts(incident: Incident, nowMs: number, timeZone: strin
   const [worst] = incident.affected;
   if (worst) {
     facts.push({
-      label: "Most affected requests",
+      label: "Most affected, at the peak",
       value: describeHarm(worst),
       detail: describeEndpoint(worst),
     });

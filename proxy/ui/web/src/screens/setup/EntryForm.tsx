@@ -101,7 +101,7 @@ function EntryField(props: {
 }): ReactElement {
   const { field, value, onChange } = props;
   if (field.choices[0]) {
-    const options = field.choices.map((choice) => ({ value: choice, label: capitalize(choice) }));
+    const options = field.choices.map((choice) => ({ value: choice, label: choice }));
     return (
       <SelectField
         label={field.label}
