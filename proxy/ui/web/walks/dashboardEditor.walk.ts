@@ -54,7 +54,7 @@ test("job: build a dashboard", () =>
     await page.getByRole("textbox", { name: "Query A" }).pressSequentially("queue_b");
     await page.getByRole("option", { name: "queue_bytes" }).click();
     await page.getByLabel("Name in the legend").fill("{{queue}}");
-    await press(page, "Unit: Number");
+    await page.getByRole("button", { name: /^Unit: / }).click();
     await press(page, "Bytes (KiB, MiB) Common");
     await choose(page, "Stacking", "Stacked");
     await press(page, "Max");

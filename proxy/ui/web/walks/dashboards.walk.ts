@@ -350,7 +350,7 @@ test("a new dashboard gets a variable and a panel with a threshold", () =>
     await press(page, "Add panel");
     await dialog.getByRole("textbox", { name: "Title" }).fill("Backlog");
     await dialog.getByRole("textbox", { name: "Query A" }).fill(QUEUE.expr);
-    await press(page, "Unit: Number");
+    await page.getByRole("button", { name: /^Unit: / }).click();
     await press(page, "Bytes (KiB, MiB) Common");
     await press(page, "Add threshold");
     await dialog.getByRole("textbox", { name: "Threshold 1" }).fill("4096");
