@@ -61,7 +61,7 @@ function MetricChart({ metric }: { metric: ChartedMetric }): ReactElement {
   const actions = (
     <>
       {shown && current.length > 1 && <span className="secondary">{shown.name}</span>}
-      <strong title={shown ? "The latest value" : "The worst current value"}>
+      <strong title={shown ? "The current value" : "The worst current value"}>
         {value !== undefined && <EntityMetricValue metric={{ ...metric, value }} />}
       </strong>
       <Link
