@@ -3,12 +3,13 @@
 import { type ComponentProps, type ReactElement, useState } from "react";
 import { LANGUAGE_NAMES, type RangeQueryLanguage } from "../../api/series";
 import { ChangeDialog } from "../../components/ChangeDialog";
-import { Select, TextField } from "../../components/inputs";
+import { TextField } from "../../components/inputs";
 import { Notice } from "../../components/status";
 import { QueryField } from "../../editor/QueryField";
 import { MINUTE_MS, parseDuration } from "../../lib/time";
 import { useIsAdmin, useTenant } from "../../state/session";
 import { openHref, screenHref } from "../../state/url";
+import { SelectField } from "../on-call/fields";
 import { EntryForm } from "../setup/EntryForm";
 import { RECEIVERS, useSetupList } from "../setup/sections";
 import { AlertPreview } from "./AlertPreview";
@@ -107,15 +108,12 @@ export default function AlertForm(props: AlertFormProps): ReactElement {
         />
       </div>
       <div className="alerts-fields">
-        <div className="text-field">
-          <span className="secondary">Condition</span>
-          <Select
-            label="Condition"
-            options={COMPARISON_OPTIONS}
-            value={fields.comparison}
-            onChange={(comparison) => setFields({ ...fields, comparison })}
-          />
-        </div>
+        <SelectField
+          label="Condition"
+          options={COMPARISON_OPTIONS}
+          value={fields.comparison}
+          onChange={(comparison) => setFields({ ...fields, comparison })}
+        />
         {field("threshold", "Threshold", { isDisabled: !fields.comparison })}
         {field("duration", "For at least", {
           placeholder: "Fire at once",

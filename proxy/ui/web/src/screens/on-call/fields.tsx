@@ -57,7 +57,7 @@ export function TimeField({ label, timeZone, value, onChange, error }: TimeField
 }
 
 /** A select with a visible label. */
-export function SelectField(props: ComponentProps<typeof Select<string>>): ReactElement {
+export function SelectField<T extends string>(props: ComponentProps<typeof Select<T>>): ReactElement {
   return (
     <div className="text-field">
       <span className="secondary" aria-hidden>

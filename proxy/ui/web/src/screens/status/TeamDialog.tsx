@@ -6,7 +6,7 @@ import { invitationUrl } from "../../api/signIn";
 import { queryClient } from "../../api/useApi";
 import { CopyButton } from "../../components/Button";
 import { ChangeDialog } from "../../components/ChangeDialog";
-import { NewPasswordField, TextField } from "../../components/inputs";
+import { NewPasswordField, type SelectOption, TextField } from "../../components/inputs";
 import { ModalDialog } from "../../components/Overlay";
 import { Notice } from "../../components/status";
 import { useTenant } from "../../state/session";
@@ -17,7 +17,7 @@ const SIGN_IN_PATH = "/api/v1/admin/sign-in";
 const SCOPE = "Cluster-wide change";
 const LOOPBACK_HOST = /^(localhost|127\.[\d.]+|\[::1\])$/;
 
-const ROLES = [
+const ROLES: readonly SelectOption<UserRole>[] = [
   { value: "viewer", label: "Viewer: reads data" },
   { value: "editor", label: "Editor: also sends data and responds to alerts" },
   { value: "administrator", label: "Administrator: also changes the configuration" },
@@ -140,12 +140,7 @@ function GrantDialog({ user, onChange }: { user?: UserSummary; onChange: TaskSet
       {!user && (
         <TextField label="User name or email address" value={name} onChange={setName} autoFocus isRequired />
       )}
-      <SelectField
-        label="Role"
-        options={ROLES}
-        value={role}
-        onChange={(value) => setRole(value as UserRole)}
-      />
+      <SelectField label="Role" options={ROLES} value={role} onChange={setRole} />
       <TextField
         label="Tenants, separated by commas, or * for all"
         value={tenants}

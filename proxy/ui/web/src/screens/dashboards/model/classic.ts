@@ -3,7 +3,7 @@
 import { type DashboardJson, type PanelJson, withoutNulls } from "./schema";
 import { type DashboardV2, fromSchemaV2 } from "./schemaV2";
 
-export function isSchemaV2(json: DashboardJson | DashboardV2): json is DashboardV2 {
+function isSchemaV2(json: DashboardJson | DashboardV2): json is DashboardV2 {
   return "elements" in json && !!json.elements;
 }
 
