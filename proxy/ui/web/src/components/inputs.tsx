@@ -70,6 +70,18 @@ export function Select<T extends string>(props: ChoiceProps<T> & { icon?: Lucide
   );
 }
 
+/** A select with a visible label. */
+export function SelectField<T extends string>(props: ChoiceProps<T>): ReactElement {
+  return (
+    <div className="text-field">
+      <span className="secondary" aria-hidden>
+        {props.label}
+      </span>
+      <Select {...props} />
+    </div>
+  );
+}
+
 /** Shows a few options side by side, such as the views of a panel. */
 export function SegmentedControl<T extends string>({
   label,

@@ -3,13 +3,12 @@
 import { type ComponentProps, type ReactElement, useState } from "react";
 import { LANGUAGE_NAMES, type RangeQueryLanguage } from "../../api/series";
 import { ChangeDialog } from "../../components/ChangeDialog";
-import { TextField } from "../../components/inputs";
+import { SelectField, TextField } from "../../components/inputs";
 import { Notice } from "../../components/status";
 import { QueryField } from "../../editor/QueryField";
 import { MINUTE_MS, parseDuration } from "../../lib/time";
 import { useIsAdmin, useTenant } from "../../state/session";
 import { openHref, screenHref } from "../../state/url";
-import { SelectField } from "../on-call/fields";
 import { EntryForm } from "../setup/EntryForm";
 import { RECEIVERS, useSetupList } from "../setup/sections";
 import { AlertPreview } from "./AlertPreview";

@@ -3,12 +3,12 @@
 import { type ReactElement, useState } from "react";
 import type { OnCallOverride, OnCallSchedule } from "../../api/generated";
 import { ON_CALL_PATH } from "../../api/onCall";
-import { type SelectOption, TextField } from "../../components/inputs";
+import { SelectField, type SelectOption, TextField } from "../../components/inputs";
 import { formatSeconds } from "../../lib/format";
 import { DAY_MS, isTimeZone, MINUTE_MS, type TimeRange } from "../../lib/time";
 import { LOCAL_TIME_ZONE, toTimeParam, useTimeZone } from "../../state/timeRange";
 import { AbsoluteTime } from "./display";
-import { SelectField, TimeField } from "./fields";
+import { TimeField } from "./fields";
 import { formatWithOffset, type TimeInput } from "./localTime";
 import { ActionDialog, useResponderName } from "./responder";
 import { checkPeriod, type ScheduleEntry } from "./schedules";

@@ -1,8 +1,8 @@
 // Form fields that several on-call dialogs use.
 
-import type { ComponentProps, ReactElement } from "react";
+import type { ReactElement } from "react";
 import { Toggle } from "../../components/Button";
-import { Select, TextField } from "../../components/inputs";
+import { TextField } from "../../components/inputs";
 import { parseDurationInput, type TimeInput, toInputText } from "./localTime";
 
 interface DurationFieldProps {
@@ -53,17 +53,5 @@ export function TimeField({ label, timeZone, value, onChange, error }: TimeField
       onChange={onChange}
       validate={() => error}
     />
-  );
-}
-
-/** A select with a visible label. */
-export function SelectField<T extends string>(props: ComponentProps<typeof Select<T>>): ReactElement {
-  return (
-    <div className="text-field">
-      <span className="secondary" aria-hidden>
-        {props.label}
-      </span>
-      <Select {...props} />
-    </div>
   );
 }

@@ -6,10 +6,9 @@ import { STATUS_REQUEST } from "../../api/onCall";
 import { reloadPaths } from "../../api/useApi";
 import { Button } from "../../components/Button";
 import { ChangeDialog } from "../../components/ChangeDialog";
-import { TextField } from "../../components/inputs";
+import { SelectField, TextField } from "../../components/inputs";
 import { Notice } from "../../components/status";
 import { capitalize } from "../../lib/format";
-import { SelectField } from "../on-call/fields";
 import type { SetupSection } from "./sections";
 
 interface EntryFormProps {

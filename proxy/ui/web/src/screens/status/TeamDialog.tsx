@@ -6,11 +6,10 @@ import { invitationUrl } from "../../api/signIn";
 import { queryClient } from "../../api/useApi";
 import { CopyButton } from "../../components/Button";
 import { ChangeDialog } from "../../components/ChangeDialog";
-import { NewPasswordField, type SelectOption, TextField } from "../../components/inputs";
+import { NewPasswordField, SelectField, type SelectOption, TextField } from "../../components/inputs";
 import { ModalDialog } from "../../components/Overlay";
 import { Notice } from "../../components/status";
 import { useTenant } from "../../state/session";
-import { SelectField } from "../on-call/fields";
 
 export const USERS_PATH = "/api/v1/admin/users";
 const SIGN_IN_PATH = "/api/v1/admin/sign-in";

@@ -2,9 +2,10 @@
 
 import type { ReactElement } from "react";
 import { Toggle } from "../../../components/Button";
+import { SelectField } from "../../../components/inputs";
 import type { FieldConfig, PanelJson, PanelOptions } from "../model/schema";
 import { legendColumns } from "../panels/chartSeries";
-import { ChoiceField } from "./fields";
+import { toNamedOptions } from "./fields";
 
 export const CALCULATIONS = { lastNotNull: "Last", min: "Min", mean: "Mean", max: "Max", sum: "Total" };
 const STACK_OPACITY = 30;
@@ -33,21 +34,21 @@ export function ChartFields({ panel, onChange }: ChartFieldsProps): ReactElement
   return (
     <>
       <div className="panel-form-grid">
-        <ChoiceField
+        <SelectField
           label="Style"
-          choices={{ line: "Lines", bars: "Bars" }}
+          options={toNamedOptions({ line: "Lines", bars: "Bars" })}
           value={custom.drawStyle ?? "line"}
           onChange={(drawStyle) => update({ drawStyle })}
         />
-        <ChoiceField
+        <SelectField
           label="Stacking"
-          choices={{ none: "Off", normal: "Stacked", percent: "100%" }}
+          options={toNamedOptions({ none: "Off", normal: "Stacked", percent: "100%" })}
           value={custom.stacking?.mode ?? "none"}
           onChange={setStacking}
         />
-        <ChoiceField
+        <SelectField
           label="Scale"
-          choices={{ linear: "Linear", log: "Logarithmic" }}
+          options={toNamedOptions({ linear: "Linear", log: "Logarithmic" })}
           value={custom.scaleDistribution?.type ?? "linear"}
           onChange={(type) => update({ scaleDistribution: type === "log" ? { type, log: 10 } : { type } })}
         />
@@ -76,18 +77,18 @@ function LegendFields({ panel, onChange }: ChartFieldsProps): ReactElement {
   return (
     <>
       <div className="panel-form-grid">
-        <ChoiceField
+        <SelectField
           label="Legend"
-          choices={{ bottom: "Below", right: "On the right", hidden: "Hidden" }}
+          options={toNamedOptions({ bottom: "Below", right: "On the right", hidden: "Hidden" })}
           value={isShown ? placement : "hidden"}
           onChange={(value) =>
             update(value === "hidden" ? { showLegend: false } : { showLegend: true, placement: value })
           }
         />
         {isShown && (
-          <ChoiceField
+          <SelectField
             label="Sort by"
-            choices={{ "": "Query order", Name: "Name", ...sortChoices }}
+            options={toNamedOptions({ "": "Query order", Name: "Name", ...sortChoices })}
             value={sortBy}
             onChange={(value) => update({ sortBy: value || undefined, sortDesc: value !== "Name" })}
           />

@@ -2,7 +2,7 @@
 
 import { type ReactElement, useState } from "react";
 import { Toggle } from "../../../components/Button";
-import { TextField } from "../../../components/inputs";
+import { SelectField, TextField } from "../../../components/inputs";
 import { useDebounced } from "../../../lib/useDebounced";
 import { DashboardPanel } from "../DashboardPanel";
 import { upgradePanel } from "../model/legacy";
@@ -12,14 +12,12 @@ import type { DashboardContext } from "../useDashboardContext";
 import { CALCULATIONS, ChartFields } from "./ChartFields";
 import { DisplayFields } from "./DisplayFields";
 import { EditDialog, panelTypeName } from "./EditDialog";
-import { ChoiceField } from "./fields";
+import { toNamedOptions } from "./fields";
 import { QueryFields } from "./QueryFields";
 import "./panelForm.css";
 
 const PREVIEW_DELAY_MS = 700;
-const TYPE_CHOICES = Object.fromEntries(
-  [...Object.keys(VIEWS), "text"].map((type) => [type, panelTypeName(type)]),
-);
+const TYPE_OPTIONS = [...Object.keys(VIEWS), "text"].map((value) => ({ value, label: panelTypeName(value) }));
 /** The panel types that reduce each series to one value. */
 const REDUCING_TYPES = ["stat", "gauge", "bargauge", "piechart"];
 
@@ -88,17 +86,17 @@ export function PanelForm({ json, context, onApply, onClose }: PanelFormProps): 
         </div>
         <div className="stack">
           {titleField}
-          <ChoiceField
+          <SelectField
             label="Panel type"
-            choices={TYPE_CHOICES}
+            options={TYPE_OPTIONS}
             value={type}
             onChange={(type) => update({ type })}
           />
           {type === "timeseries" && <ChartFields panel={panel} onChange={update} />}
           {REDUCING_TYPES.includes(type) && (
-            <ChoiceField
+            <SelectField
               label="Value to show"
-              choices={CALCULATIONS}
+              options={toNamedOptions(CALCULATIONS)}
               value={options?.reduceOptions?.calcs?.[0] ?? "lastNotNull"}
               onChange={(id) =>
                 update({ options: { ...options, reduceOptions: { ...options?.reduceOptions, calcs: [id] } } })

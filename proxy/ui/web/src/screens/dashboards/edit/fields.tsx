@@ -3,7 +3,7 @@
 import { ChevronDown } from "lucide-react";
 import { type ReactElement, useState } from "react";
 import { Button } from "../../../components/Button";
-import { SearchInput, Select, TextField } from "../../../components/inputs";
+import { SearchInput, type SelectOption, TextField } from "../../../components/inputs";
 import { PopoverDialog } from "../../../components/Overlay";
 import { focusOnMount } from "../../../lib/browser";
 import { UNIT_CATEGORIES } from "../data/units";
@@ -56,22 +56,9 @@ export function NumberField(props: {
   );
 }
 
-interface ChoiceFieldProps {
-  label: string;
-  /** The name of each value. */
-  choices: Readonly<Record<string, string>>;
-  value: string;
-  onChange(value: string): void;
-}
-
-/** A selection with a visible label. */
-export function ChoiceField({ choices, ...props }: ChoiceFieldProps): ReactElement {
-  return (
-    <div className="text-field">
-      <span className="secondary">{props.label}</span>
-      <Select {...props} options={Object.entries(choices).map(([value, label]) => ({ value, label }))} />
-    </div>
-  );
+/** Takes the name of each value. */
+export function toNamedOptions(names: Readonly<Record<string, string>>): SelectOption<string>[] {
+  return Object.entries(names).map(([value, label]) => ({ value, label }));
 }
 
 interface UnitFieldProps {
