@@ -29,6 +29,7 @@ export function Shell(): ReactElement {
   const name = toScreenName(useScreenName());
   const screen = SCREENS[name];
   const [tenant, related] = [useTenant(), useParam("related")];
+  const incident = useParam("incident");
   const { isRelative } = useTimeRange();
   useAutoRefresh(screen.isLive && (isRelative || !screen.hasTimeRange));
   return (
@@ -40,7 +41,7 @@ export function Shell(): ReactElement {
       >
         Skip to content
       </button>
-      <NavigationRail active={screen.parent ?? name} />
+      <NavigationRail active={incident ? "incidents" : (screen.parent ?? name)} />
       <TopBar screen={screen} />
       <GlobalDialogs />
       <div id={WORKSPACE_ID}>

@@ -21,9 +21,10 @@ import { PopoverDialog } from "../components/Overlay";
 import { Badge } from "../components/status";
 import { lazyComponent } from "../lib/lazyComponent";
 import { PaletteButton } from "../palette/dialogs";
+import { incidentHref } from "../state/links";
 import { useEnvironment, useIdentity, useTenant } from "../state/session";
 import { rangeParams, refresh, useTimeRange, useTimeZone } from "../state/timeRange";
-import { currentHref, screenHref, setParams } from "../state/url";
+import { currentHref, screenHref, setParams, useParam } from "../state/url";
 import { ClusterSelector } from "./ClusterSelector";
 import { SCREENS, type ScreenDefinition } from "./screens";
 import { TimePicker } from "./TimePicker";
@@ -32,7 +33,8 @@ const SavedViews = lazyComponent(() => import("./SavedViews"));
 
 export function TopBar({ screen }: { screen: ScreenDefinition }): ReactElement {
   const [tenant, range, tz] = [useTenant(), useTimeRange(), useTimeZone()];
-  const { parent } = screen;
+  const incident = useParam("incident");
+  const parent = incident ? "incident" : screen.parent;
   const isDemo = useIsDemo();
   const permalink = (): string =>
     new URL(currentHref({ ...rangeParams(range), tenant, tz }), location.href).href;
@@ -41,7 +43,9 @@ export function TopBar({ screen }: { screen: ScreenDefinition }): ReactElement {
       <div className="breadcrumbs row">
         {parent && (
           <>
-            <Link href={() => screenHref(parent)}>{SCREENS[parent].label}</Link>
+            <Link href={() => (incident ? incidentHref(incident) : screenHref(parent))}>
+              {SCREENS[parent].label}
+            </Link>
             <ChevronRight />
           </>
         )}

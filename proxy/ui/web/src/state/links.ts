@@ -42,8 +42,9 @@ export function investigateAlertHref(labels: Labels, params?: Params): string {
   return screenHref("investigate", { alert: JSON.stringify(labels), ...params });
 }
 
+/** An incident has its own time range, so the link drops the selected one. */
 export function incidentHref(id: string): string {
-  return screenHref("incident", { id });
+  return screenHref("incident", { id, from: undefined, to: undefined });
 }
 
 export function traceHref(traceId: string, spanId?: string): string {

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 import { test } from "node:test";
-import type { Page } from "playwright-core";
+import type { Locator, Page } from "playwright-core";
 import type { Incident, PageList } from "../../src/api/generated";
 import { HOUR_MS } from "../../src/lib/time";
 import { assertAccessible, settle, walk } from "../support/browser";
@@ -11,6 +11,7 @@ import type { TestServer } from "../support/server";
 import { post } from "../support/telemetry";
 
 const NOTE = "<b>Rolling back</b>";
+const PERIOD = String.raw`\d\d:\d\d to \d\d:\d\d`;
 
 async function submitDialog(page: Page, name: string): Promise<void> {
   const dialog = page.getByRole("dialog");
@@ -30,6 +31,17 @@ async function openIncident(page: Page): Promise<void> {
     .getByRole("link", { name: /payment/ })
     .click();
   await page.getByRole("region", { name: "Error ratio" }).getByRole("button", { name: "payment" }).waitFor();
+}
+
+function findFact(page: Page, label: string): Locator {
+  return page.locator(".fact-list > div").filter({ has: page.getByText(label, { exact: true }) });
+}
+
+async function findClippedTexts(page: Page, selector: string): Promise<(string | null)[]> {
+  await settle(page);
+  return page.$$eval(selector, (elements) =>
+    elements.filter((item) => item.scrollWidth > item.clientWidth).map((item) => item.textContent),
+  );
 }
 
 export function incidentWalks({ url }: TestServer): void {
@@ -91,6 +103,41 @@ export function incidentWalks({ url }: TestServer): void {
       await page.getByRole("link", { name: "payment-availability" }).waitFor({ state: "detached" });
     }));
 
+  test("an incident and its investigation have one onset, and each figure states its period", () =>
+    walk(
+      `${url}/ui/overview`,
+      async (page) => {
+        await openIncident(page);
+        const title = await page.getByRole("heading", { level: 1 }).innerText();
+        const onset = await findFact(page, "Onset").getByRole("definition").first().innerText();
+        const cause = page.getByRole("region", { name: "Cause" });
+        await cause.getByText(`Since ${onset.slice(11, 16)} UTC, `).waitFor();
+
+        await cause.getByText(new RegExp(`^Measured from ${PERIOD} UTC$`)).waitFor();
+        await findFact(page, "Most affected requests").getByText(new RegExp(PERIOD)).waitFor();
+        await page
+          .getByRole("region", { name: "Changes" })
+          .getByText(new RegExp(`^Measured from ${PERIOD}$`))
+          .waitFor();
+
+        await page.getByRole("link", { name: "Investigate" }).click();
+        const causes = page.getByRole("region", { name: "Likely causes" });
+        await causes.getByText(`Since ${onset}`).waitFor();
+        await causes.getByText(/^Cause: \d+ failed spans$/).waitFor();
+        await page.getByRole("heading", { level: 1, name: title }).waitFor();
+        await page.getByRole("region", { name: "Error ratio" }).getByRole("application").waitFor();
+        assert.deepEqual(await findClippedTexts(page, "h1, .top-bar > :not(.palette-button) .truncate"), []);
+        await assertAccessible(page);
+
+        await page.getByRole("banner").getByRole("link", { name: "Incident", exact: true }).click();
+        await page.getByRole("region", { name: "Alerts" }).getByRole("link").first().click();
+        await causes.waitFor();
+        await page.getByRole("banner").getByRole("link", { name: "Incident", exact: true }).click();
+        await page.getByRole("heading", { level: 1, name: title }).waitFor();
+      },
+      { viewport: { width: 1280, height: 800 } },
+    ));
+
   test("job: handle an incident on a phone", () =>
     walk(
       `${url}/ui/overview`,
@@ -101,14 +148,14 @@ export function incidentWalks({ url }: TestServer): void {
         assert.match(await pages.first().innerText(), /Open\s+critical/);
         await assertAccessible(page);
 
-        const clipped = await page.$$eval("html, main, h1, .fact-list dd", (elements) =>
-          elements.filter((item) => item.scrollWidth > item.clientWidth).map((item) => item.textContent),
-        );
-        assert.deepEqual(clipped, []);
+        assert.deepEqual(await findClippedTexts(page, "html, main, h1, .fact-list dd"), []);
+        const nextStep = await page.getByText(/^Roll back /).boundingBox();
+        assert.ok(nextStep && nextStep.y < 400, "the next step must be visible without scrolling");
 
         await page.getByRole("button", { name: "Acknowledge" }).tap();
         await page.getByLabel("Your name").fill("first-responder");
         await submitDialog(page, "Acknowledge");
+        await page.getByRole("status").getByText("Incident and 2 pages acknowledged").waitFor();
         await page.getByRole("definition").getByText("Acknowledged by first-responder").waitFor();
         await pages.filter({ hasText: "Acknowledged by first-responder" }).nth(1).waitFor();
         await page.getByRole("button", { name: "Acknowledge" }).waitFor({ state: "detached" });
@@ -116,14 +163,35 @@ export function incidentWalks({ url }: TestServer): void {
       { viewport: { width: 390, height: 844 }, hasTouch: true },
     ));
 
+  test("an acknowledgement from an outdated screen reports who was first", () =>
+    walk(
+      `${url}/ui/overview`,
+      async (page) => {
+        await openIncident(page);
+        await findFact(page, "Assignee").getByText("Not acknowledged, but 2 pages are").waitFor();
+        await page.getByRole("button", { name: "Acknowledge" }).click();
+        await page.getByLabel("Your name").fill("Ada");
+
+        await page.unrouteAll({ behavior: "wait" });
+        await submitDialog(page, "Acknowledge");
+        await page.getByRole("status").getByText("Already acknowledged by first-responder").waitFor();
+      },
+      {
+        // The screen gets the incident as it was before the previous walk acknowledged it.
+        prepare: (page) =>
+          page.route("**/api/v1/incidents/*", async (route) => {
+            const json = await (await route.fetch()).json();
+            await route.fulfill({ json: { ...json, data: { ...json.data, acknowledged_by: undefined } } });
+          }),
+      },
+    ));
+
   test("job: handle an incident", () =>
     walk(`${url}/ui/overview`, async (page) => {
       await openIncident(page);
       const cause = page.getByRole("region", { name: "Cause" });
-      assert.match(
-        await cause.innerText(),
-        /Next step\s+Roll back .*\s+Path\s+frontend → .*payment\s+Affected/,
-      );
+      assert.match(await cause.innerText(), /Path\s+frontend → .*payment\s+Affected/);
+      await page.getByText(/^Next step: Roll back /).waitFor();
       await settle(page);
       assert.equal((await page.getByRole("main").innerText()).match(/IllegalStateException/g)?.length, 1);
       await cause.getByRole("link", { name: "Show evidence" }).click();
@@ -140,13 +208,19 @@ export function incidentWalks({ url }: TestServer): void {
       // A page that escalates again needs another acknowledgement, which now takes one press.
       const { pages }: PageList = (await (await fetch(`${url}/api/v1/on-call/pages`)).json()).data;
       await post({ url }, `/api/v1/on-call/pages/${pages[0]?.id}/unacknowledge`, "application/json", "{}");
-      await page.getByRole("button", { name: "Acknowledge" }).click();
+      await page.getByRole("button", { name: "Acknowledge 1 page" }).click();
+      await page.getByRole("status").getByText("1 page acknowledged", { exact: true }).waitFor();
       await page.getByRole("region", { name: "Pages" }).getByText("Acknowledged by Ada").first().waitFor();
 
       await page.getByRole("button", { name: "Assign" }).click();
       await page.getByLabel("Assignee").fill("substitute");
       await submitDialog(page, "Assign");
       await page.getByRole("definition").getByText("substitute").waitFor();
+
+      const entries = await timeline.innerText();
+      assert.match(entries, /Opened\s+At this time, \d+% of the requests/);
+      assert.match(entries, /\d\s+Acknowledged\s+by first-responder/);
+      assert.match(entries, /\d\s+Assigned\s+to substitute by Ada/);
 
       const download = page.waitForEvent("download");
       await selectAction(page, "Export Markdown");
@@ -169,12 +243,13 @@ export function incidentWalks({ url }: TestServer): void {
       await submitDialog(page, "Resolve");
       await timeline.getByRole("listitem").filter({ hasText: "Resolved" }).getByText("Rolled back").waitFor();
 
+      const badge = page.locator(".badge").getByText("Expected", { exact: true });
       await selectAction(page, "Mark as expected");
       await submitDialog(page, "Mark as expected");
-      await page.getByText("Expected", { exact: true }).waitFor();
+      await badge.waitFor();
       await selectAction(page, "Undo expected");
       await submitDialog(page, "Remove mark");
-      await page.getByText("Expected", { exact: true }).waitFor({ state: "detached" });
+      await badge.waitFor({ state: "detached" });
     }));
 
   test("a service whose alerts are silenced is not shown as firing", async () => {

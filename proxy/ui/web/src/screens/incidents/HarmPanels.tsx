@@ -22,6 +22,7 @@ import { evidenceMetricQuery } from "../investigate/analysis";
 import { ERRORS, LATENCY, type Measure } from "../services/measures";
 import { excludeCaptures, SERVICE_NAME, serviceCondition } from "../services/traffic";
 import { type TrafficResult, useTraffic } from "../services/useTraffic";
+import { incidentOnset } from "./incidents";
 import { investigateIncidentHref } from "./investigateLink";
 
 const CHART_HEIGHT = 180;
@@ -103,7 +104,13 @@ function MeasurePanel({ measure, traffic, names, ...props }: MeasurePanelProps):
 
   const query = measure === LATENCY ? traffic.p95 : traffic.rate;
   return (
-    <HarmPanel {...props} title={measure.title} query={query} series={series} formatValue={measure.format} />
+    <HarmPanel
+      {...props}
+      {...{ query, series }}
+      title={measure.title}
+      note={`Per ${formatElapsed(props.stepMs)}`}
+      formatValue={measure.format}
+    />
   );
 }
 
@@ -128,6 +135,7 @@ function EvidencePanel(
 
 interface HarmPanelProps extends HarmProps {
   title: string;
+  note?: string;
   query: ApiQuery<unknown>;
   series: readonly ChartSeries[];
   stepMs: number;
@@ -135,17 +143,17 @@ interface HarmPanelProps extends HarmProps {
   kind?: "lines" | "bars";
 }
 
-function HarmPanel({ incident, title, query, ...chart }: HarmPanelProps): ReactElement {
-  const { onset, cause } = incident;
+function HarmPanel({ incident, title, note, query, ...chart }: HarmPanelProps): ReactElement {
+  const { cause } = incident;
   const markers = [
     ...(cause.change ? [toChangeMarker(cause.change)] : []),
-    { timeMs: onset * 1000, label: "Onset", color: "--error" } as const,
+    { timeMs: incidentOnset(incident) * 1000, label: "Onset", color: "--error" } as const,
   ];
   const investigate = (range: TimeRange): void =>
     openHref(investigateIncidentHref(incident, { ...rangeParams(range), at: undefined }));
 
   return (
-    <QueryPanel title={title} query={query} skeletonHeight={CHART_HEIGHT}>
+    <QueryPanel title={title} note={note} query={query} skeletonHeight={CHART_HEIGHT}>
       {() => (
         <TimeChart
           {...chart}

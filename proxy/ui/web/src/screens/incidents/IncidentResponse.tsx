@@ -1,8 +1,8 @@
 // The buttons with which a responder acknowledges, assigns and resolves an incident.
 
 import { Check, CircleCheck, UserRound } from "lucide-react";
-import { type ReactElement, useState } from "react";
-import type { ApiRequest } from "../../api/client";
+import { type ReactElement, useRef, useState } from "react";
+import { type ApiRequest, fetchApi } from "../../api/client";
 import type { Incident, OnCallPage, OnCallStatus } from "../../api/generated";
 import { incidentPath } from "../../api/incidents";
 import { STATUS_REQUEST } from "../../api/onCall";
@@ -15,8 +15,6 @@ import { confirmation, showDialog } from "../on-call/dialogs";
 import { showFailure } from "../on-call/PageActions";
 import { ActionButton, ActionDialog, useResponderName } from "../on-call/responder";
 import { acknowledgePages } from "./incidentPages";
-
-const ACKNOWLEDGED_MESSAGE = "Incident acknowledged";
 
 export function IncidentResponse(props: { incident: Incident; pages: readonly OnCallPage[] }): ReactElement {
   const { incident, pages } = props;
@@ -39,22 +37,36 @@ export function IncidentResponse(props: { incident: Incident; pages: readonly On
   );
 }
 
+/** States what an acknowledgement changes, given the incident before it and the number of its open pages. */
+function describeOutcome({ acknowledged_by: by }: Incident, openPages: number): string {
+  const pages = pluralize(openPages, "page");
+  if (by === undefined) return openPages > 0 ? `Incident and ${pages} acknowledged` : "Incident acknowledged";
+  if (openPages > 0) return `${pages} acknowledged`;
+  return by ? `Already acknowledged by ${by}` : "Already acknowledged";
+}
+
 /** Acknowledges with one press if the name of the responder is known. */
 function AcknowledgeButton({ incident, openPages }: { incident: Incident; openPages: number }): ReactElement {
   const name = useResponderName();
   const tenant = useTenant();
-  const change = useChange(() => confirmation.set(ACKNOWLEDGED_MESSAGE));
+  const outcome = useRef("");
+  const change = useChange(() => confirmation.set(outcome.current));
+  const path = incidentPath(incident.id);
 
   // The pages come first, so that an acknowledged incident never has a page that still escalates.
   const acknowledge = (by: string) => async (): Promise<ApiRequest> => {
-    await acknowledgePages(incident, by, tenant);
-    return { path: `${incidentPath(incident.id)}/acknowledge`, method: "POST", json: { by } };
+    const count = await acknowledgePages(incident, by, tenant);
+
+    // Another responder may have been faster, in which case the server changes nothing.
+    const current = await fetchApi<Incident>({ path }, { tenant });
+    outcome.current = describeOutcome(current.data, count);
+    return { path: `${path}/acknowledge`, method: "POST", json: { by } };
   };
   const dialog = (
     <ActionDialog
       title="Acknowledge the incident"
       submitLabel="Acknowledge"
-      successMessage={ACKNOWLEDGED_MESSAGE}
+      successMessage={() => outcome.current}
       request={acknowledge}
     >
       <p>
@@ -71,7 +83,7 @@ function AcknowledgeButton({ incident, openPages }: { incident: Incident; openPa
       isPending={change.isPending}
       onPress={() => (name ? change.mutate(acknowledge(name), { onError: showFailure }) : showDialog(dialog))}
     >
-      Acknowledge
+      {incident.acknowledged_by === undefined ? "Acknowledge" : `Acknowledge ${pluralize(openPages, "page")}`}
     </ActionButton>
   );
 }

@@ -9,10 +9,18 @@ import { Link } from "../../components/Link";
 import { Badge, Notice, type Tone } from "../../components/status";
 import { capitalize } from "../../lib/format";
 import { incidentHref } from "../../state/links";
-import { describeFinding, describeMeasuredPeriod, type IncidentState, incidentState } from "./incidents";
+import { splitSummary } from "../investigate/analysis";
+import {
+  describeFinding,
+  describeMeasuredPeriod,
+  type IncidentState,
+  incidentOnset,
+  incidentState,
+} from "./incidents";
 
 const STATE_TONES: Record<IncidentState, Tone> = {
   open: "error",
+  reopened: "error",
   acknowledged: "accent",
   recovering: "ok",
   resolved: "neutral",
@@ -42,10 +50,11 @@ export function IncidentRows({ incidents, inspection_enabled }: IncidentList): R
                 <StateBadge incident={incident} />
                 {incident.assignee && <Badge icon={UserRound}>{incident.assignee}</Badge>}
                 <span className="fill" />
-                <Age time={incident.onset} />
+                <Age time={incidentOnset(incident)} />
               </div>
               <p>
-                {incident.summary} <span className="secondary">{describeMeasuredPeriod(incident.cause)}</span>
+                {splitSummary(incident.summary).harm}{" "}
+                <span className="secondary">{describeMeasuredPeriod(incident.cause)}</span>
               </p>
             </div>
           </li>

@@ -4,7 +4,7 @@ import { BellRing, Flame } from "lucide-react";
 import type { ReactElement } from "react";
 import { alertName, describeAlert, severityRank } from "../../api/alerts";
 import { changeKey } from "../../api/changes";
-import type { CauseEvidence, Incident, IncidentEventKind, OnCallPage, PageList } from "../../api/generated";
+import type { CauseEvidence, Incident, OnCallPage, PageList } from "../../api/generated";
 import { incidentPath } from "../../api/incidents";
 import { useHasNotifications } from "../../api/onCall";
 import { useLiveApi } from "../../api/useApi";
@@ -31,7 +31,7 @@ import { PageLink, PageSummary } from "../on-call/PageSummary";
 import { selectIncidentPages } from "../on-call/pages";
 import { PermissionNotice } from "../on-call/responder";
 import { HarmPanels } from "./HarmPanels";
-import { AddNoteButton, IncidentActions } from "./IncidentActions";
+import { IncidentActions } from "./IncidentActions";
 import { StateBadge } from "./IncidentRows";
 import { pagesRequest } from "./incidentPages";
 import {
@@ -41,20 +41,13 @@ import {
   incidentRange,
   toExplanation,
 } from "./incidents";
+import { TimelinePanel } from "./TimelinePanel";
 import "../investigate/investigate.css";
 import "./incidents.css";
 
 const MAX_ENDPOINTS = 5;
 const MAX_CHANGES = 5;
 const MAX_PAGES = 5;
-/** The text of these events is the summary of a finding, which the timeline collapses. */
-const SUMMARY_EVENTS: readonly IncidentEventKind[] = [
-  "opened",
-  "reopened",
-  "escalated",
-  "cause_revised",
-  "finding",
-];
 
 const ActionHost = lazyComponent(async () => ({
   default: (await import("../on-call/ActionHost")).ActionHost,
@@ -109,7 +102,9 @@ function IncidentDetails({
   const nowMs = useRefreshTimeMs();
   const timeZone = useTimeZone();
   const range = incidentRange(incident, nowMs);
-  const changeNote = changes.length > MAX_CHANGES && `Newest ${MAX_CHANGES} of ${changes.length}`;
+  const changeNote =
+    changes.length > MAX_CHANGES ? `Newest ${MAX_CHANGES} of ${changes.length}` : "From 1 h before the onset";
+  const nextStep = incident.status === "open" && toExplanation(incident).next_step;
   const suspectKey = cause.change && changeKey(cause.change);
 
   return (
@@ -121,7 +116,12 @@ function IncidentDetails({
           incident unless its harm doubles.
         </Notice>
       )}
-      <FactList facts={incidentFacts(incident, nowMs, timeZone)} />
+      {nextStep && (
+        <p className="incident-next-step">
+          <span className="secondary">Next step:</span> <strong>{capitalize(nextStep)}</strong>
+        </p>
+      )}
+      <FactList facts={incidentFacts(incident, pages, nowMs, timeZone)} />
       <div className="investigate-layout incident-layout">
         <div className="stack">
           <HarmPanels incident={incident} range={range} />
@@ -162,23 +162,27 @@ function CausePanel({ incident, range }: { incident: Incident; range: TimeRange 
     (item) => item === evidence.find(({ language, query }) => query && language === item.language),
   );
 
-  const note = entity.kind !== "pipeline" && (
-    <>
+  const blamed = entity.kind !== "pipeline" && (
+    <span className="incident-entity secondary truncate">
       {ENTITY_LABELS[entity.kind]} <EntityLink entity={entity} />
-    </>
+    </span>
   );
   return (
-    <Panel title="Cause" note={note} className="incident-cause" isFlush>
+    <Panel
+      title="Cause"
+      note={describeMeasuredPeriod(incident.cause)}
+      actions={blamed}
+      className="incident-cause investigate-causes"
+      isFlush
+    >
       <div className="investigate-cause">
-        <CauseDetails cause={cause} maxEndpoints={MAX_ENDPOINTS} />
+        <CauseDetails cause={cause} maxEndpoints={MAX_ENDPOINTS} hasNextStep={incident.status !== "open"} />
         <div className="incident-links row wrap">
           <Link href={() => currentHref({ evidence: showsEvidence ? undefined : "all" })}>
             {showsEvidence ? "Hide" : "Show"} evidence
             {related.length > 0 && ` and ${pluralize(related.length, "related finding")}`}
           </Link>
           {!showsEvidence && linked.map((item) => <EvidenceLink key={item.language} evidence={item} />)}
-          <span className="fill" />
-          <span className="secondary">{describeMeasuredPeriod(incident.cause)}</span>
         </div>
         {showsEvidence && snapshot && (
           <p className="secondary">The snapshot {snapshot} preserves this data.</p>
@@ -218,7 +222,7 @@ function AlertsPanel({ incident, range }: { incident: Incident; range: TimeRange
           <Link
             key={labelsKey(labels)}
             className="list-row"
-            href={() => investigateAlertHref(labels, rangeParams(range))}
+            href={() => investigateAlertHref(labels, { ...rangeParams(range), incident: incident.id })}
           >
             <BellRing />
             <span className="truncate">{alertName(labels)}</span>
@@ -242,44 +246,6 @@ function ProfilesPanel({ profiles }: { profiles: CauseEvidence[] }): ReactElemen
           </Link>
         ))}
       </div>
-    </Panel>
-  );
-}
-
-function TimelinePanel({ incident }: { incident: Incident }): ReactElement {
-  const timeZone = useTimeZone();
-  return (
-    <Panel
-      title="Timeline"
-      note="Oldest first"
-      className="incident-history"
-      actions={<AddNoteButton incident={incident} />}
-      isFlush
-    >
-      <ol className="incident-timeline">
-        {incident.timeline.map(({ time, kind, text, author }, index) => {
-          const parts = [
-            formatDateTime(time * 1000, timeZone),
-            capitalize(kind.replaceAll("_", " ")),
-            author,
-          ];
-          const heading = parts.filter(Boolean).join(" · ");
-          return (
-            <li key={index}>
-              {SUMMARY_EVENTS.includes(kind) ? (
-                <details>
-                  <summary className="secondary">{heading} · Details</summary>
-                  {text}
-                </details>
-              ) : (
-                <>
-                  <span className="secondary">{heading}</span> <span>{text}</span>
-                </>
-              )}
-            </li>
-          );
-        })}
-      </ol>
     </Panel>
   );
 }

@@ -10,10 +10,10 @@ export function pagesRequest({ status }: Incident): ApiRequest {
   return { path: `${ON_CALL_PATH}/pages`, params: { state: status === "open" ? "active" : undefined } };
 }
 
-/** Loads the pages again, so that none is missed that the screen does not show yet. */
-export async function acknowledgePages(incident: Incident, by: string, tenant: string): Promise<void> {
+/** Loads the pages again, so that none is missed that the screen does not show yet. Returns how many were open. */
+export async function acknowledgePages(incident: Incident, by: string, tenant: string): Promise<number> {
   const status = await fetchApi<OnCallStatus>(STATUS_REQUEST, { tenant });
-  if (!status.data.enabled) return;
+  if (!status.data.enabled) return 0;
 
   const list = await fetchApi<PageList>(pagesRequest(incident), { tenant });
   const open = selectIncidentPages(incident, list.data.pages).filter(({ state }) => state === "open");
@@ -22,4 +22,5 @@ export async function acknowledgePages(incident: Incident, by: string, tenant: s
       fetchApi({ path: `${pagePath(id)}/acknowledge`, method: "POST", json: { by } }, { tenant }),
     ),
   );
+  return open.length;
 }

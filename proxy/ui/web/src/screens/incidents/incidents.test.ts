@@ -1,25 +1,71 @@
-// Tests the key figures, the pages and the marker of an incident.
+// Tests the key figures, the timeline, the pages and the marker of an incident.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Incident, OnCallPage } from "../../api/generated";
+import type { Incident, IncidentEventKind, OnCallPage } from "../../api/generated";
 import type { Labels } from "../../lib/format";
 import { selectIncidentPages } from "../on-call/pages";
 import { incidentFacts, toExplanation, toIncidentMarker } from "./incidents";
+import { type TimelineEntry, toTimelineEntry } from "./timeline";
 
-test("a cause that starts after its incident has its own onset", () => {
-  function check(causeOnset: number | undefined, labels: string[], marker: number): void {
-    const cause = { entity: { name: "db" }, summary: "" };
-    const times = { onset: 600, cause_onset: causeOnset, opened: 660 };
-    const incident = { ...times, cause, affected: [] } as unknown as Incident;
+const CAUSE = { entity: { name: "db" }, summary: "", change: { time: 590 }, evidence: [] };
 
-    const shown = incidentFacts(incident, 1_200_000, "UTC").map(({ label }) => label);
-    assert.deepEqual(shown, labels);
-    assert.equal(toExplanation(incident).onset, marker);
+function createIncident(fields: object): Incident {
+  return {
+    status: "open",
+    onset: 600,
+    opened: 660,
+    cause: CAUSE,
+    affected: [],
+    timeline: [],
+    ...fields,
+  } as unknown as Incident;
+}
+
+test("the header, the evidence and the marker have the same onset", () => {
+  function check(causeOnset: number | undefined, clock: string, onset: number): void {
+    const incident = createIncident({ cause: { ...CAUSE, onset: causeOnset } });
+
+    assert.equal(incidentFacts(incident, [], 1_200_000, "UTC")[0]?.value, `1970-01-01 ${clock}`);
+    assert.equal(toExplanation(incident).onset, onset);
+    assert.equal(toIncidentMarker(incident).timeMs, onset * 1000);
   }
 
-  check(undefined, ["Onset", "Duration", "Assignee"], 600);
-  check(960, ["First symptom", "Duration", "Onset of the cause", "Assignee"], 960);
+  check(undefined, "00:10:00", 600);
+  check(630, "00:10:30", 630);
+  check(960, "00:16:00", 960);
+});
+
+test("a reopened incident explains why its pages are acknowledged and it is not", () => {
+  const incident = createIncident({ timeline: [{ kind: "resolved" }, { kind: "reopened" }] });
+  const pages = [{ state: "acknowledged" }, { state: "open" }] as OnCallPage[];
+
+  const responder = incidentFacts(incident, pages, 1_200_000, "UTC").at(-1);
+  assert.equal(responder?.detail, "Not acknowledged since it reopened, but 1 page is");
+});
+
+test("the timeline names responses, and shortens summaries to their harm", () => {
+  function check(kind: IncidentEventKind, text: string, expected: TimelineEntry): void {
+    assert.deepEqual(toTimelineEntry({ kind, text, time: 0 }), expected);
+  }
+
+  check("note", "Acknowledged.", { label: "Acknowledged", text: "" });
+  check("note", "Acknowledged. On it", { label: "Acknowledged", text: "On it" });
+  check("note", "Assigned to A. Lee.", { label: "Assigned", text: "to A. Lee" });
+  check("note", "Unassigned.", { label: "Unassigned", text: "" });
+  check("note", "Acknowledged the ticket.", { label: "Note", text: "Acknowledged the ticket." });
+  check("opened", "Since 10:00 UTC, 9% fail. Cause: db 1.2. Next: wait.", {
+    label: "Opened",
+    text: "At this time, 9% fail.",
+    details: "Cause: db 1.2. Next: wait.",
+  });
+  const logged = 'Since 10:00 UTC, db has logged an error 9 times: "full". Next: read it.';
+  check("finding", logged, {
+    label: "Finding",
+    text: "Since 10:00 UTC, db has logged an error 9 times.",
+    details: logged,
+  });
+  check("finding", "The disk is full.", { label: "Finding", text: "The disk is full.", details: undefined });
 });
 
 test("an incident has the pages of its alerts and of its own notification", () => {

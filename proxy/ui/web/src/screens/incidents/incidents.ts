@@ -1,17 +1,20 @@
 // Describes incidents, and chooses the time range of their evidence.
 
-import type { Finding, FindingKind, Incident } from "../../api/generated";
+import type { AffectedEndpoint, Finding, FindingKind, Incident, OnCallPage } from "../../api/generated";
 import type { ChartMarker } from "../../charts/chartTypes";
 import type { Fact } from "../../components/FactList";
-import { formatDateTime, formatElapsed, MINUTE_MS, type TimeRange } from "../../lib/time";
+import { pluralize } from "../../lib/format";
+import { formatDateTime, formatElapsed, MINUTE_MS, type TimeRange, zoneOffsetMs } from "../../lib/time";
 import {
   describeChange,
   describeEndpoint,
   describeHarm,
   ENTITY_LABELS,
   type Explanation,
+  formatMinute,
+  formatPeriod,
+  toTimeRange,
 } from "../investigate/analysis";
-import { formatPeriod } from "../investigate/facts";
 
 /** The evidence shows this much time before the onset and after the recovery. */
 const EVIDENCE_MARGIN_MS = 30 * MINUTE_MS;
@@ -27,12 +30,18 @@ const PREDICATES: Record<Exclude<FindingKind, "ingestion_outage">, string> = {
   slo_burn: "burns its error budget",
 };
 
-export type IncidentState = "open" | "acknowledged" | "recovering" | "resolved" | "expected";
+export type IncidentState = "open" | "reopened" | "acknowledged" | "recovering" | "resolved" | "expected";
 
 export function incidentState(incident: Incident): IncidentState {
   if (incident.status === "resolved") return incident.expected_until === undefined ? "resolved" : "expected";
   if (incident.recovered !== undefined) return "recovering";
-  return incident.acknowledged_by === undefined ? "open" : "acknowledged";
+  if (incident.acknowledged_by !== undefined) return "acknowledged";
+  return incident.timeline.some(({ kind }) => kind === "reopened") ? "reopened" : "open";
+}
+
+/** Returns the onset that all screens show. It is that of the current cause, which the summary states too. */
+export function incidentOnset({ cause, onset }: Incident): number {
+  return cause.onset ?? onset;
 }
 
 /** Returns a title such as `Database orders is at a limit`. */
@@ -44,22 +53,32 @@ export function describeFinding({ kind, entity, change }: Finding): string {
   return `${subject} ${PREDICATES[kind]}`;
 }
 
-export function toIncidentMarker({ onset, cause }: Incident): ChartMarker {
-  const { kind, entity } = cause;
+export function toIncidentMarker(incident: Incident): ChartMarker {
+  const { kind, entity } = incident.cause;
   const label = kind === "ingestion_outage" ? "Ingestion outage" : `Incident: ${entity.name}`;
-  return { timeMs: onset * 1000, label, subject: entity.name, color: "--error" };
+  return { timeMs: incidentOnset(incident) * 1000, label, subject: entity.name, color: "--error" };
 }
 
-/** States the period of the shares in a summary, because tables and charts show those of other periods. */
-export function describeMeasuredPeriod({ kind, evidence: [first] }: Finding): string | undefined {
-  if (kind !== "harm" || !first) return undefined;
-  return `Measured from ${formatPeriod({ startMs: first.start * 1000, endMs: first.end * 1000 }, "UTC")} UTC.`;
+/** Returns the period of the figures of a finding. It is a sample, not the whole incident. */
+function measuredPeriod({ kind, evidence: [first] }: Finding): TimeRange | undefined {
+  return kind === "harm" && first ? toTimeRange(first) : undefined;
+}
+
+/** Uses UTC, like the summary next to which it appears. */
+export function describeMeasuredPeriod(finding: Finding): string | undefined {
+  const period = measuredPeriod(finding);
+  return period && `Measured from ${formatPeriod(period, "UTC")} UTC`;
+}
+
+/** Prefers the figures that were measured with the summary to the peaks of the whole incident. */
+function affectedEndpoints({ cause, affected }: Incident): AffectedEndpoint[] {
+  return measuredPeriod(cause) ? (cause.affected ?? []) : affected;
 }
 
 export function toExplanation(incident: Incident): Explanation {
-  const { cause, affected } = incident;
-  const { entity, summary, path = [], evidence } = cause;
-  const onset = incident.cause_onset ?? incident.onset;
+  const { entity, summary, path = [], evidence } = incident.cause;
+  const onset = incidentOnset(incident);
+  const affected = affectedEndpoints(incident);
   const nextStep = /^.* Next: (.+)\.$/s.exec(summary)?.[1] ?? "";
   return { service: entity.name, summary, next_step: nextStep, onset, path, affected, evidence };
 }
@@ -72,33 +91,49 @@ export function incidentRange({ onset, recovered, resolved }: Incident, nowMs: n
   };
 }
 
-function responderFact({ assignee, acknowledged_by: by }: Incident): Fact {
-  const acknowledgement = by ? `Acknowledged by ${by}` : "Acknowledged";
-  return {
-    label: "Assignee",
-    value: assignee ?? "Nobody",
-    detail: by === undefined ? "Not acknowledged" : acknowledgement,
-  };
+/** Pages are acknowledged separately, and stay so if their incident is reopened. */
+function describeAcknowledgement(incident: Incident, pages: readonly OnCallPage[]): string {
+  const by = incident.acknowledged_by;
+  if (by !== undefined) return by ? `Acknowledged by ${by}` : "Acknowledged";
+
+  const isReopened = incidentState(incident) === "reopened";
+  const status = isReopened ? "Not acknowledged since it reopened" : "Not acknowledged";
+  const count = pages.filter(({ state }) => state === "acknowledged").length;
+  if (count === 0) return status;
+
+  return `${status}, but ${pluralize(count, "page")} ${count === 1 ? "is" : "are"}`;
 }
 
-export function incidentFacts(incident: Incident, nowMs: number, timeZone: string): Fact[] {
-  const { onset, opened, cause } = incident;
-  // A change before the first symptom is the start of the cause, even if the worst harm was measured later.
-  const causeOnset = cause.change && cause.change.time <= onset ? undefined : incident.cause_onset;
+function onsetFact(incident: Incident, timeZone: string): Fact {
+  const onsetMs = incidentOnset(incident) * 1000;
+  const detected = `Opened ${formatDateTime(incident.opened * 1000, timeZone)}`;
+
+  // The summary states the onset in UTC.
+  const isUtc = zoneOffsetMs(onsetMs, timeZone) === 0;
+  const detail = isUtc ? detected : `${formatMinute(onsetMs, "UTC")} UTC`;
+  return { label: "Onset", value: formatDateTime(onsetMs, timeZone), detail };
+}
+
+export function incidentFacts(
+  incident: Incident,
+  pages: readonly OnCallPage[],
+  nowMs: number,
+  timeZone: string,
+): Fact[] {
+  const { onset, cause } = incident;
   const format = (time: number): string => formatDateTime(time * 1000, timeZone);
   const end = incident.recovered ?? incident.resolved;
   const durationMs = (end === undefined ? nowMs : end * 1000) - onset * 1000;
-  const onsetLabel = causeOnset === undefined ? "Onset" : "First symptom";
+  const status = end === undefined ? "Ongoing" : `Until ${format(end)}`;
+  const hasEarlierSymptoms = incident.cause_onset !== undefined;
   const facts: Fact[] = [
-    { label: onsetLabel, value: format(onset), detail: `Opened ${format(opened)}` },
+    onsetFact(incident, timeZone),
     {
       label: "Duration",
       value: formatElapsed(durationMs),
-      detail: end === undefined ? "Ongoing" : `Until ${format(end)}`,
+      detail: hasEarlierSymptoms ? `${status}, including earlier symptoms` : status,
     },
   ];
-
-  if (causeOnset !== undefined) facts.push({ label: "Onset of the cause", value: format(causeOnset) });
 
   if (cause.predicted_time !== undefined) {
     const remainingMs = cause.predicted_time * 1000 - nowMs;
@@ -106,15 +141,17 @@ export function incidentFacts(incident: Incident, nowMs: number, timeZone: strin
     facts.push({ label: "Predicted time", value: format(cause.predicted_time), detail });
   }
 
-  const [worst] = incident.affected;
+  const [worst] = affectedEndpoints(incident);
+  const period = measuredPeriod(cause);
   if (worst) {
     facts.push({
-      label: "Most affected, at the peak",
+      label: "Most affected requests",
       value: describeHarm(worst),
-      detail: describeEndpoint(worst),
+      detail: `${describeEndpoint(worst)}, ${period ? formatPeriod(period, timeZone) : "at the peak"}`,
     });
   }
 
-  facts.push(responderFact(incident));
+  const assignee = incident.assignee ?? "Nobody";
+  facts.push({ label: "Assignee", value: assignee, detail: describeAcknowledgement(incident, pages) });
   return facts;
 }

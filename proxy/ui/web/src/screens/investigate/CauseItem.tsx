@@ -14,11 +14,12 @@ import { currentHref, useParam } from "../../state/url";
 import {
   describeCause,
   describeEndpoint,
-  describeEvidence,
   describeHarm,
   describeProblem,
   type Explanation,
   observedEvidence,
+  splitSummary,
+  summarizeEvidence,
 } from "./analysis";
 import { EvidenceRow } from "./EvidenceRow";
 import { useOwner } from "./useOwner";
@@ -86,7 +87,7 @@ export function EvidenceList(props: {
         <EvidenceRow
           key={`${evidence.kind} ${evidence.description} ${evidence.query}`}
           evidence={evidence}
-          sentence={describeEvidence(evidence, cause)}
+          sentence={summarizeEvidence(evidence, cause)}
           color={evidence.kind.startsWith("error") ? "--error" : serviceColor(cause.service)}
           markerMs={cause.onset === undefined ? undefined : cause.onset * 1000}
           baseline={baseline}
@@ -97,19 +98,22 @@ export function EvidenceList(props: {
   );
 }
 
-export function CauseDetails({
-  cause,
-  maxEndpoints,
-}: {
+interface CauseDetailsProps {
   cause: Explanation;
   maxEndpoints: number;
-}): ReactElement {
+  /** Pass false if the screen shows the next step elsewhere. */
+  hasNextStep?: boolean;
+}
+
+export function CauseDetails({ cause, maxEndpoints, hasNextStep = true }: CauseDetailsProps): ReactElement {
   const { next_step, path, affected } = cause;
+  const problem = splitSummary(describeProblem(cause));
   return (
     <>
-      <p className="investigate-problem">{describeProblem(cause)}</p>
+      <p className="investigate-problem">{problem.harm}</p>
+      {problem.cause && <p className="investigate-explanation">{problem.cause}</p>}
       <dl className="investigate-details">
-        {next_step && (
+        {hasNextStep && next_step && (
           <>
             <dt className="secondary">Next step</dt>
             <dd>

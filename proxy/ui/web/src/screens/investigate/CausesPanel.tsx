@@ -3,7 +3,7 @@
 import { RefreshCw } from "lucide-react";
 import type { ReactElement } from "react";
 import { parseEnvironmentChoices } from "../../api/correlate";
-import type { SampledPeriod } from "../../api/generated";
+import type { Cause, SampledPeriod } from "../../api/generated";
 import { serviceKey } from "../../api/serviceId";
 import { IconButton } from "../../components/Button";
 import { Select } from "../../components/inputs";
@@ -13,9 +13,9 @@ import { capitalize, pluralize } from "../../lib/format";
 import { EnvironmentChoice } from "../../related/EnvironmentChoice";
 import { refresh, useTimeRange, useTimeZone } from "../../state/timeRange";
 import { setParams, useChoiceParam } from "../../state/url";
+import { formatPeriod, toTimeRange } from "./analysis";
 import { CauseItem } from "./CauseItem";
 import { TimeAxis } from "./EvidenceRow";
-import { formatPeriod } from "./facts";
 import { type Analysis, WINDOWS } from "./useAnalysis";
 
 const TITLE = "Likely causes";
@@ -24,16 +24,22 @@ const WINDOW_OPTIONS = WINDOWS.map((value) => ({ value, label: value.replace("m"
   (a, b) => Number.parseInt(a.value, 10) - Number.parseInt(b.value, 10),
 );
 
-export function CausesPanel({ analysis }: { analysis: Analysis }): ReactElement {
+interface CausesPanelProps {
+  analysis: Analysis;
+  /** Returns the onset of a cause if it is already known, because the analysis of another period estimates it anew. */
+  findOnset?(cause: Cause): number | undefined;
+}
+
+export function CausesPanel({ analysis, findOnset }: CausesPanelProps): ReactElement {
   const { service, causes, scope, period } = analysis;
   const timeZone = useTimeZone();
   const range = useTimeRange();
   if (!causes.request) return <UnresolvedScope scope={scope} />;
 
   const report = causes.response?.data;
-  function describe({ start, end, traces }: SampledPeriod): string {
-    const text = formatPeriod({ startMs: start * 1000, endMs: end * 1000 }, timeZone);
-    return traces > 0 ? `${text} (${pluralize(traces, "trace")})` : text;
+  function describe(sampled: SampledPeriod): string {
+    const text = formatPeriod(toTimeRange(sampled), timeZone);
+    return sampled.traces > 0 ? `${text} (${pluralize(sampled.traces, "trace")})` : text;
   }
   return (
     <QueryPanel
@@ -63,7 +69,7 @@ export function CausesPanel({ analysis }: { analysis: Analysis }): ReactElement 
                 {data.causes.map((cause, index) => (
                   <CauseItem
                     key={JSON.stringify([serviceKey(cause), cause.entity, cause.summary])}
-                    cause={cause}
+                    cause={{ ...cause, onset: findOnset?.(cause) ?? cause.onset }}
                     rank={index + 1}
                     baseline={data.baseline}
                     timeMs={period.endMs}

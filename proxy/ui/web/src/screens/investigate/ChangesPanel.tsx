@@ -11,7 +11,7 @@ import { capitalize, formatCount } from "../../lib/format";
 import { formatClock } from "../../lib/time";
 import { serviceHref } from "../../state/links";
 import { useTimeZone } from "../../state/timeRange";
-import { describeChange } from "./analysis";
+import { describeChange, formatPeriod, toTimeRange } from "./analysis";
 import type { Analysis } from "./useAnalysis";
 
 const MAX_CHANGES = 3;
@@ -32,12 +32,9 @@ export function ChangesPanel({ analysis: { changes, topCause } }: { analysis: An
 
 export function ChangeItem({ change, isSuspected }: { change: Change; isSuspected: boolean }): ReactElement {
   const query = useVerdict(isDeployment(change) ? change : undefined);
+  const timeZone = useTimeZone();
   const { time, previous_version: previous, revision, description } = change;
-  const details = [
-    formatClock(time * 1000, useTimeZone()),
-    previous && `from ${previous}`,
-    revision?.slice(0, 7),
-  ];
+  const details = [formatClock(time * 1000, timeZone), previous && `from ${previous}`, revision?.slice(0, 7)];
   return (
     <li>
       <div className="row">
@@ -48,7 +45,16 @@ export function ChangeItem({ change, isSuspected }: { change: Change; isSuspecte
       </div>
       <p className="secondary">{[...details, description].filter(Boolean).join(" · ")}</p>
       <QueryResult query={query} skeletonHeight={0}>
-        {({ verdict, summary }) => (isSuspected || verdict === "bad") && <p>{capitalize(summary)}</p>}
+        {({ verdict, summary, window }) =>
+          (isSuspected || verdict === "bad") && (
+            <>
+              <p>{capitalize(summary)}</p>
+              {window && (
+                <p className="secondary">Measured from {formatPeriod(toTimeRange(window), timeZone)}</p>
+              )}
+            </>
+          )
+        }
       </QueryResult>
     </li>
   );

@@ -9,10 +9,10 @@ import { Sparkline } from "../../charts/Sparkline";
 import { EvidenceLink } from "../../components/FindingList";
 import { QueryResult } from "../../components/Panel";
 import type { ColorToken } from "../../lib/colors";
-import { chooseStepMs, formatClock, type TimeRange } from "../../lib/time";
+import { chooseStepMs, type TimeRange } from "../../lib/time";
 import { baselineRangeParams } from "../../state/links";
 import { useTimeZone } from "../../state/timeRange";
-import { evidenceMetricQuery, sumSeries } from "./analysis";
+import { evidenceMetricQuery, formatMinute, sumSeries, toTimeRange } from "./analysis";
 
 const SPARKLINE_HEIGHT = 32;
 
@@ -56,7 +56,7 @@ export function EvidenceRow({
       ? totalsRequest(evidence.query, range, stepMs)
       : rangeQueryRequest(language, evidenceMetricQuery(evidence, stepMs), range, stepMs),
   );
-  const diffParams = baselineRangeParams({ startMs: baseline.start * 1000, endMs: baseline.end * 1000 });
+  const diffParams = baselineRangeParams(toTimeRange(baseline));
   return (
     <li className="investigate-evidence">
       <p>{sentence}</p>
@@ -84,8 +84,8 @@ export function TimeAxis({ range, hasMarker }: { range: TimeRange; hasMarker: bo
     <div className="investigate-evidence investigate-axis secondary">
       <p>{hasMarker && "The dashed line marks the onset."}</p>
       <div className="row">
-        <span className="fill">{formatClock(range.startMs, timeZone).slice(0, 5)}</span>
-        {formatClock(range.endMs, timeZone).slice(0, 5)}
+        <span className="fill">{formatMinute(range.startMs, timeZone)}</span>
+        {formatMinute(range.endMs, timeZone)}
       </div>
     </div>
   );

@@ -129,10 +129,10 @@ function useFacts(
   };
   const isActive = alert?.episode !== undefined && alert.episode.endMs === undefined;
   return [
-    ...charts.map((chart) => symptomFact(chart, period, isActive)),
+    ...charts.map((chart) => symptomFact(chart, period, isActive, timeZone)),
     ...(alert ? [onsetFact(alert, range.endMs, timeZone)] : []),
     causeFact(analysis, timeZone),
-    impactFact(analysis),
+    impactFact(analysis, timeZone),
     ownerFact(ownership, service?.service),
   ];
 }
@@ -155,7 +155,11 @@ function AlertStatus({ alert }: { alert: AlertDetails }): ReactElement {
   );
 }
 
-function CopySummary(props: { title: string; facts: readonly Fact[]; analysis: Analysis }): ReactElement {
+export function CopySummary(props: {
+  title: string;
+  facts: readonly Fact[];
+  analysis: Analysis;
+}): ReactElement {
   const { title, facts, analysis } = props;
   const [range, timeZone, tenant] = [useTimeRange(), useTimeZone(), useTenant()];
   function toAbsoluteUrl(href: string): string {

@@ -1,9 +1,9 @@
 // Chooses the period to analyze, and describes causes and their evidence.
 
-import type { AffectedEndpoint, Cause, CauseEvidence, Change, EntityKind } from "../../api/generated";
+import type { AffectedEndpoint, Cause, CauseEvidence, Change, EntityKind, Period } from "../../api/generated";
 import type { SeriesPoint, TimeSeries } from "../../api/series";
 import { capitalize, formatPercent, formatSeconds } from "../../lib/format";
-import { MINUTE_MS, type TimeRange, toDurationLiteral } from "../../lib/time";
+import { formatClock, MINUTE_MS, type TimeRange, toDurationLiteral } from "../../lib/time";
 import { isMetricQuery } from "../../query/filters";
 import type { Params } from "../../state/url";
 
@@ -66,6 +66,19 @@ export function chooseAnalysisEndMs(range: TimeRange, windowMs: number, episode?
   return Math.min(range.endMs, onsetMs - ONSET_MARGIN_MS + BASELINE_GAP_MS + windowMs);
 }
 
+export function toTimeRange({ start, end }: Period): TimeRange {
+  return { startMs: start * 1000, endMs: end * 1000 };
+}
+
+/** Formats `10:00`. */
+export function formatMinute(timeMs: number, timeZone: string): string {
+  return formatClock(timeMs, timeZone).slice(0, 5);
+}
+
+export function formatPeriod({ startMs, endMs }: TimeRange, timeZone: string): string {
+  return `${formatMinute(startMs, timeZone)} to ${formatMinute(endMs, timeZone)}`;
+}
+
 export function periodParams({ startMs, endMs }: TimeRange): Params {
   return { time: endMs / 1000, window: toDurationLiteral(endMs - startMs) };
 }
@@ -111,6 +124,12 @@ export function describeProblem({ summary, next_step }: Explanation): string {
   return summary.endsWith(suffix) ? summary.slice(0, -suffix.length) : summary;
 }
 
+/** Separates the first sentence of a summary, which states the harm, from the cause. A short summary has only the first. */
+export function splitSummary(summary: string): { harm: string; cause?: string } {
+  const [, harm = summary, cause] = /^(.*?\.) ((?:Cause|Possible cause|Next): .*)$/s.exec(summary) ?? [];
+  return { harm, cause };
+}
+
 export function describeEndpoint({ service, endpoint }: AffectedEndpoint): string {
   return endpoint ? `${service} ${endpoint}` : service;
 }
@@ -126,6 +145,14 @@ export function describeHarm({ failed_share, added_seconds }: AffectedEndpoint):
 export function describeEvidence({ description }: CauseEvidence, { service, path }: Explanation): string {
   const names = [service, ...path.map(({ name }) => name)];
   return names.some((name) => name && description.startsWith(name)) ? description : capitalize(description);
+}
+
+/** Like `describeEvidence`, but returns only the count of evidence whose sentence is part of the summary. */
+export function summarizeEvidence(evidence: CauseEvidence, cause: Explanation): string {
+  const [, sentence, count] = /^(.*) \((\d+ [^()]+)\)$/s.exec(evidence.description) ?? [];
+  if (!sentence || !cause.summary.includes(sentence)) return describeEvidence(evidence, cause);
+
+  return `${evidence.kind === "impact" ? "Impact" : "Cause"}: ${count}`;
 }
 
 /** Returns the evidence except for the change, which `describeCause` already states. */

@@ -3,25 +3,28 @@
 import type { Fact } from "../../components/FactList";
 import { formatOptional, NO_VALUE } from "../../lib/format";
 import { formatClock, formatDateTime, formatElapsed, type TimeRange } from "../../lib/time";
-import { describeCause, describeEndpoint, describeHarm } from "./analysis";
+import { describeCause, describeEndpoint, describeHarm, formatPeriod } from "./analysis";
 import type { AlertDetails } from "./useAlert";
 import type { Analysis } from "./useAnalysis";
 import type { Ownership } from "./useOwner";
 import type { SymptomChart } from "./useSymptoms";
 
-export function formatPeriod({ startMs, endMs }: TimeRange, timeZone: string): string {
-  return `${formatClock(startMs, timeZone).slice(0, 5)} to ${formatClock(endMs, timeZone).slice(0, 5)}`;
-}
-
 /** States the latest value of an active alert, and otherwise the mean in the analyzed period. */
-export function symptomFact(chart: SymptomChart, period: TimeRange, isActive: boolean): Fact {
+export function symptomFact(
+  chart: SymptomChart,
+  period: TimeRange,
+  isActive: boolean,
+  timeZone: string,
+): Fact {
   const { title, series, format, threshold } = chart;
   const points = series[0]?.points.filter(([, value]) => Number.isFinite(value)) ?? [];
   const inPeriod = points.filter(([timeMs]) => timeMs > period.startMs && timeMs <= period.endMs);
   const values = (isActive ? points.slice(-1) : inPeriod).map(([, value]) => value);
   const mean = values.reduce((sum, value) => sum + value, 0) / values.length;
   const text = formatOptional(mean, format);
-  const [label, scope] = isActive ? ["Latest value", undefined] : [title, "Mean of the analyzed period"];
+  const [label, scope] = isActive
+    ? ["Latest value", undefined]
+    : [title, `Mean from ${formatPeriod(period, timeZone)}`];
   return {
     label,
     value: text,
@@ -53,12 +56,14 @@ export function causeFact({ causes, topCause }: Analysis, timeZone: string): Fac
   return { label, value, detail };
 }
 
-export function impactFact({ topCause }: Analysis): Fact {
+export function impactFact({ topCause, period }: Analysis, timeZone: string): Fact {
   const label = "Most affected requests";
   if (!topCause) return { label, value: NO_VALUE };
   const worst = topCause.affected[0];
   if (!worst) return { label, value: "No harm measured" };
-  return { label, value: describeHarm(worst), detail: describeEndpoint(worst) };
+
+  const detail = `${describeEndpoint(worst)}, ${formatPeriod(period, timeZone)}`;
+  return { label, value: describeHarm(worst), detail };
 }
 
 export function ownerFact({ owner, runbook, query }: Ownership, service: string | undefined): Fact {

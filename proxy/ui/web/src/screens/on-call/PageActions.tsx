@@ -80,10 +80,17 @@ export function PageActions({ page }: { page: OnCallPage }): ReactElement {
   );
 }
 
+/** The server keeps an earlier acknowledgement, which the screen may not have shown yet. */
+function confirmAcknowledgement({ acknowledged_by }: OnCallPage, by: string): string {
+  return acknowledged_by && acknowledged_by !== by
+    ? `Already acknowledged by ${acknowledged_by}`
+    : "Page acknowledged";
+}
+
 /** Acknowledges with one press. Undoing it needs a confirmation, so that a double tap cannot restart the escalation. */
 function AcknowledgeButton({ page }: { page: OnCallPage }): ReactElement {
   const by = useResponderName();
-  const change = useChange(() => confirmation.set("Page acknowledged"));
+  const change = useChange<OnCallPage>((result) => confirmation.set(confirmAcknowledgement(result, by)));
   const isOpen = page.state === "open";
   function onPress(): void {
     if (!isOpen) showDialog(<UnacknowledgeDialog page={page} />);
@@ -139,7 +146,7 @@ function AcknowledgeDialog({ page }: { page: OnCallPage }): ReactElement {
     <ActionDialog
       title="Acknowledge the page"
       submitLabel="Acknowledge"
-      successMessage="Page acknowledged"
+      successMessage={confirmAcknowledgement}
       request={(by) => pageRequest(page, "acknowledge", { by, duration })}
     >
       <DurationField

@@ -93,8 +93,8 @@ interface ActionDialogProps<T>
   extends Pick<ChangeDialogProps<T>, "title" | "submitLabel" | "onSuccess" | "children"> {
   /** Returns the request for the responder's name. */
   request(by: string): ChangeDialogProps<T>["request"];
-  /** The confirmation after success. */
-  successMessage?: string;
+  /** The confirmation after success, or a function that derives it from the response and the responder's name. */
+  successMessage?: string | ((data: T, by: string) => string);
   onClose?(): void;
 }
 
@@ -103,16 +103,17 @@ export function ActionDialog<T>(props: ActionDialogProps<T>): ReactElement {
   const { request, successMessage = "", onSuccess, onClose = closeDialog, children } = props;
   const [knownName, canRespond] = [useResponderName(), useCanRespond()];
   const [name, setName] = useState("");
+  const by = knownName || name.trim();
   return (
     <ChangeDialog<T>
       {...props}
       className="on-call"
-      request={request(knownName || name.trim())}
+      request={request(by)}
       isDisabled={!canRespond}
       onClose={onClose}
       onSuccess={(data) => {
-        if (!knownName) enteredName.set(name.trim());
-        confirmation.set(successMessage);
+        if (!knownName) enteredName.set(by);
+        confirmation.set(typeof successMessage === "string" ? successMessage : successMessage(data, by));
         onSuccess?.(data);
       }}
     >
