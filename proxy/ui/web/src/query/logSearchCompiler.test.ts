@@ -73,9 +73,10 @@ test("line filters and metadata precede the parsers", () => {
 });
 
 test("a comparison rejects values of other types", () => {
-  for (const search of ["status>=500", "status:>=500", "status >= 500"]) {
+  for (const search of ["status>=500", "status:>=500", "status >= 500", "status>= 500", "status >=500"]) {
     check(search, parsed(`status=~${NUMBER} and status>=500`));
   }
+  check("status >500", parsed(`status=~${NUMBER} and status>500`));
   check("-status>=500", parsed(`(status!~${NUMBER} or status<500)`));
   check("status:[500 TO *]", parsed(`status=~${NUMBER} and status>=500 | status=~".+"`));
 });

@@ -43,7 +43,9 @@ const SYNTAX = {
   fieldGroup: sticky(String.raw`(${NAME}):\(`),
   range: sticky(String.raw`(${NAME}):\[(\S+) TO ([^\s\]]+)\]`),
   // Neither `Error: timeout`, a URL nor `std::vector` names a field.
-  field: sticky(String.raw`(${NAME})(?::?([<>]=?)|\s+([<>]=?|!=)\s+|([=!]~|[!=]?=|:(?!:|//)))(?=[^\s)])`),
+  field: sticky(
+    String.raw`(${NAME})(?:\s*([<>!]=)\s*|:?([<>]=?)|\s+([<>])(?:\s+|(?=\d))|([=!]~|[!=]?=|:(?!:|//)))(?=[^\s)])`,
+  ),
   phrase: sticky(PHRASE),
   word: /\S+/y,
 };
