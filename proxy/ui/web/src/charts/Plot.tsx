@@ -16,9 +16,9 @@ import { PlotCanvas, type PlotDrawing } from "./PlotCanvas";
 import { crosshairTime, type PlotBehavior, type PlotCursor, usePlotCursor } from "./usePlotCursor";
 import "./charts.css";
 
-/** Most charts get the same width for their value axis, which aligns their time axes. */
 /** In pixels. Digits are wider than the average character. */
 const DIGIT_WIDTH = 7.2;
+/** Most charts get the same width for their value axis, which aligns their time axes. */
 const MIN_AXIS_WIDTH = 52;
 const MAX_MARKER_LABEL_LENGTH = 32;
 const MAX_TOOLTIP_MARKERS = 4;

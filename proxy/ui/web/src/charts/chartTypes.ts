@@ -10,7 +10,9 @@ export interface ChartSeries {
   name: string;
   color: ColorToken;
   points: readonly SeriesPoint[];
-  /** Lines with the same stack are drawn on top of each other. */
+  /** The interval between the points, if it is longer than the chart's. A point then covers the step before it. */
+  stepMs?: number;
+  /** Lines with the same stack are drawn on top of each other, separately above and below zero. */
   stack?: string;
   /** The opacity of the area below a line, from 0 to 1. */
   fillOpacity?: number;

@@ -55,12 +55,23 @@ export function columnRange(grid: TimeGrid, a: number, b: number): TimeRange {
   };
 }
 
-/** Returns the values by column. NaN and infinite values become gaps. */
-export function alignPoints(grid: TimeGrid, points: readonly SeriesPoint[]): GridValues {
+/** Returns the values by column. NaN and infinite values become gaps. A point fills the columns of its `stepMs`. */
+export function alignPoints(
+  grid: TimeGrid,
+  points: readonly SeriesPoint[],
+  stepMs = grid.stepMs,
+): GridValues {
   const values: GridValues = new Array(grid.columns).fill(null);
+  const width = Math.max(1, Math.ceil(stepMs / grid.stepMs));
+
+  let nextColumn = 0;
   for (const point of points) {
     const column = Math.round((point[0] - grid.firstMs) / grid.stepMs);
-    if (column >= 0 && column < grid.columns && Number.isFinite(point[1])) values[column] = point[1];
+    if (!(column >= 0)) continue;
+
+    const start = Math.min(column, Math.max(nextColumn, column - width + 1));
+    if (Number.isFinite(point[1])) values.fill(point[1], start, column + 1);
+    nextColumn = Math.max(nextColumn, column + 1);
   }
   return values;
 }

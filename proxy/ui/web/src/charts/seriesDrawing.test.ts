@@ -49,3 +49,27 @@ test("the CSV has one column per series, and a name cannot be a formula", () => 
     "",
   ]);
 });
+
+test("negative series have their own stack", () => {
+  const series = [
+    [5, 5],
+    [-2, -2],
+    [-1, 0],
+    [1, 1],
+  ].map((values) => line(values, { stack: "A" }));
+  assert.deepEqual(
+    draw(series).tops.map(([top]) => top),
+    [5, -2, -3, 6],
+  );
+});
+
+test("a series with a longer step fills the columns before each point, and keeps its gaps", () => {
+  const points = [
+    [2000, 1],
+    [4000, 2],
+    [8000, 3],
+  ] as const;
+  const range = { startMs: 1000, endMs: 8000 };
+  const { values } = draw([line([], { points, stepMs: 2000 })], { range });
+  assert.deepEqual(values, [[1, 1, 2, 2, null, null, 3, 3]]);
+});

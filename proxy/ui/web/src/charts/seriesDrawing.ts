@@ -47,14 +47,21 @@ export function isBar(kind: TimeChartProps["kind"], series: ChartSeries | undefi
   return kind === "bars" && !series?.isOnRightAxis && series?.currentName === undefined;
 }
 
+/** Returns whether most points of a series are drawn below zero, such as those of a negated rate. */
+function isBelowZero({ points, isMirrored = false }: ChartSeries): boolean {
+  const balance = points.reduce((sum, [, value]) => sum + (Math.sign(value) || 0), 0);
+  return isMirrored !== balance < 0;
+}
+
 /** Returns for each series the row of the series on which it is stacked, or -1. */
 function findRowsBelow(series: readonly ChartSeries[], kind: TimeChartProps["kind"]): number[] {
   const topRows = new Map<string, number>();
-  return series.map(({ stack, isMirrored, isOnRightAxis, currentName }, row) => {
+  return series.map((line, row) => {
+    const { stack, isOnRightAxis, currentName } = line;
     const group = kind === "bars" && !isOnRightAxis ? "bars" : stack;
     if (group === undefined) return -1;
 
-    const key = [group, !isMirrored, !isOnRightAxis, currentName === undefined].join();
+    const key = [group, isBelowZero(line), !isOnRightAxis, currentName === undefined].join();
     const below = topRows.get(key) ?? -1;
     topRows.set(key, row);
     return below;
@@ -105,7 +112,7 @@ export type DrawingProps = Omit<TimeChartProps, "label"> & { height: number };
 export function drawSeries(props: DrawingProps): SeriesDrawing {
   const { series, range, stepMs, kind, height, band } = props;
   const grid = createGrid(series, range, stepMs, kind === "bars");
-  const values = series.map(({ points }) => alignPoints(grid, points));
+  const values = series.map((line) => alignPoints(grid, line.points, line.stepMs));
   const bandEdges = band ? [alignPoints(grid, band.upper), alignPoints(grid, band.lower)] : [];
 
   const rowsBelow = findRowsBelow(series, kind);
@@ -172,9 +179,9 @@ export function drawSeries(props: DrawingProps): SeriesDrawing {
 /** Returns the bands that keep the area of a stacked line from covering the lines below it. */
 function stackBands(series: readonly ChartSeries[], rowsBelow: readonly number[]): uPlot.Band[] {
   // The first series of the canvas is the time.
-  return rowsBelow.flatMap((below, row): uPlot.Band[] =>
-    below < 0 || !series[row]?.fillOpacity
-      ? []
-      : [{ series: [row + 1, below + 1], dir: series[row]?.isMirrored ? 1 : -1 }],
-  );
+  return series.flatMap((line, row): uPlot.Band[] => {
+    const below = rowsBelow[row] ?? -1;
+    if (below < 0 || !line.fillOpacity) return [];
+    return [{ series: [row + 1, below + 1], dir: isBelowZero(line) ? 1 : -1 }];
+  });
 }

@@ -46,32 +46,41 @@ export function SeriesView(props: ViewProps): ReactElement {
   const [earlierFrames, earlierQuery] = useEarlierFrames(props, comparison);
 
   const chart = useMemo(() => {
-    const current = toDrawnSeries(frames, panel, stepMs, timeZone);
-    const earlier = toDrawnSeries(earlierFrames, panel, stepMs, timeZone);
+    const getStepMs = (refId: string): number =>
+      queries.find((query) => query.refId === refId && query.language !== "sql")?.stepMs ?? stepMs;
+    const current = toDrawnSeries(frames, panel, getStepMs, timeZone);
+    const earlier = toDrawnSeries(earlierFrames, panel, getStepMs, timeZone);
     return toChart(withEarlierSeries(current, earlier, comparison), timeZone);
-  }, [frames, earlierFrames, comparison, panel, stepMs, timeZone]);
+  }, [frames, earlierFrames, comparison, panel, queries, stepMs, timeZone]);
   const legend = useMemo(() => toLegendOptions(panel), [panel]);
   if (chart.series.length === 0) return <NoData panel={panel} />;
 
   function selectPoint(index: number, timeMs: number): void {
     const { field, points = [], formatValue = String } = chart.series[index] ?? {};
-    const value = points.find(([time]) => time === timeMs)?.[1] ?? Number.NaN;
+    const [pointMs = timeMs, value = Number.NaN] =
+      points.find(([time]) => time === timeMs) ?? points.find(([time]) => time > timeMs) ?? [];
     const frame = frames.find(({ fields }) => field && fields.includes(field));
     const links = field?.getLinks?.(
       value,
       formatValue(value),
-      frame && timeField(frame)?.values.indexOf(timeMs),
+      frame && timeField(frame)?.values.indexOf(pointMs),
     );
     setSpike({ startMs: timeMs, endMs: timeMs, labels: field?.labels, links });
   }
 
   const { showLegend = true, displayMode, placement } = panel.options?.legend ?? {};
   const isBeside = placement === "right" && size.width >= MIN_SIDE_LEGEND_WIDTH;
+  // A longer step would drop points of the queries with a shorter one.
+  const shortestStepMs = Math.min(
+    stepMs,
+    ...queries.filter(({ language }) => language !== "sql").map((query) => query.stepMs),
+  );
   return (
     <>
       <TimeChart
         label={title || "Chart"}
-        {...{ ...chart, range, stepMs, markers, earlierQuery }}
+        {...{ ...chart, range, markers, earlierQuery }}
+        stepMs={shortestStepMs}
         height={size.height}
         hasMenu={false}
         hasLegend={showLegend && displayMode !== "hidden"}

@@ -12,7 +12,10 @@ function chart(...configs: FieldConfig[]): PanelChart {
     const values = { ...createField("Value", "number", [index + 1]), config };
     return { refId: "A", fields: [createField("Time", "time", [0]), values] };
   });
-  return toChart(toDrawnSeries(frames, {}, 1000, "UTC"), "UTC");
+  return toChart(
+    toDrawnSeries(frames, {}, () => 1000, "UTC"),
+    "UTC",
+  );
 }
 
 test("a second unit or an explicit placement selects the right axis", () => {

@@ -15,6 +15,7 @@ const MAX_FILL_OPACITY = 0.5;
 
 export interface PanelSeries extends ChartSeries {
   field: Field;
+  refId: string;
 }
 
 export interface PanelChart extends AxisOptions, Pick<TimeChartProps, "kind" | "threshold" | "rightAxis"> {
@@ -33,6 +34,7 @@ export function toPanelSeries(frames: Frame[], timeZone: string): PanelSeries[] 
     const display = createDisplay(field, timeZone);
     return {
       field,
+      refId: frame.refId,
       name: field.name,
       color: (isFixed && toColor(color.fixedColor)) || seriesColor(index),
       points: toPoints(frame, field),
@@ -110,7 +112,7 @@ export function toLegendOptions(panel: PanelJson): Pick<LegendOptions, "columns"
 export function toDrawnSeries(
   frames: Frame[],
   panel: PanelJson,
-  stepMs: number,
+  getStepMs: (refId: string) => number,
   timeZone: string,
 ): PanelSeries[] {
   const reducers = legendReducers(panel);
@@ -122,7 +124,12 @@ export function toDrawnSeries(
         ? { value: undefined, text: NO_VALUE }
         : { value: Number(cell), text: format(Number(cell)) };
     });
-    return { ...(panel.nullPointMode === "null as zero" ? fillGaps(line, stepMs) : line), legendValues };
+    const stepMs = getStepMs(line.refId);
+    return {
+      ...(panel.nullPointMode === "null as zero" ? fillGaps(line, stepMs) : line),
+      stepMs,
+      legendValues,
+    };
   });
   return toShares(series, timeZone);
 }
