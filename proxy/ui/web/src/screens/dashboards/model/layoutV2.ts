@@ -15,7 +15,10 @@ interface Repeat {
   maxPerRow?: number;
 }
 
+type Conditions = Resource<{ items?: unknown[] }>;
+
 interface ItemSpec {
+  conditionalRendering?: Conditions;
   element: { name: string };
   x?: number;
   y?: number;
@@ -26,6 +29,7 @@ interface ItemSpec {
 
 /** A row or a tab. */
 interface GroupSpec {
+  conditionalRendering?: Conditions;
   title?: string;
   collapse?: boolean;
   hideHeader?: boolean;
@@ -34,8 +38,15 @@ interface GroupSpec {
   variables?: Resource<VariableSpec>[];
 }
 
+/** The first alpha version has rows among the items of a grid. */
+interface GridRowSpec extends Pick<GroupSpec, "title" | "repeat"> {
+  y?: number;
+  collapsed?: boolean;
+  elements?: Resource<ItemSpec>[];
+}
+
 export type Layout = Resource<{
-  items?: Resource<ItemSpec>[];
+  items?: Resource<ItemSpec & GridRowSpec>[];
   rows?: Resource<GroupSpec>[];
   tabs?: Resource<GroupSpec>[];
   maxColumnCount?: number;
@@ -45,8 +56,13 @@ export type Layout = Resource<{
 
 interface LayoutContext {
   findPanel(name: string): PanelJson;
-  /** Moves a variable of a row or a tab to the dashboard. Returns false if its name is taken. */
+  /** Moves a variable of a row or a tab to the dashboard. Returns false if a different one has its name. */
   addVariable(variable: Resource<VariableSpec>): boolean;
+}
+
+/** Keeps the conditions for the report of ignored options. Grafana also exports groups without a condition. */
+function keepConditions(group: Conditions | undefined): object | undefined {
+  return group?.spec?.items?.length ? { conditionalRendering: group.spec } : undefined;
 }
 
 function toGridPanels({ kind, spec }: Layout, context: LayoutContext): PanelJson[] {
@@ -58,7 +74,7 @@ function toGridPanels({ kind, spec }: Layout, context: LayoutContext): PanelJson
   const isAuto = kind === "AutoGridLayout";
 
   return items.map(({ spec: item }, index) => {
-    const { element, x = 0, y = 0, width = 12, height = 8, repeat, ...rest } = item;
+    const { element, x = 0, y = 0, width = 12, height = 8, repeat, conditionalRendering, ...rest } = item;
     const gridPos = isAuto
       ? { x: (index % columns) * autoSize.w, y: Math.floor(index / columns) * autoSize.h, ...autoSize }
       : { x, y, w: width, h: height };
@@ -67,17 +83,33 @@ function toGridPanels({ kind, spec }: Layout, context: LayoutContext): PanelJson
       repeatDirection: repeat.direction,
       maxPerRow: isAuto ? maxColumns : repeat.maxPerRow,
     };
-    return { ...context.findPanel(element?.name), ...rest, ...repetition, gridPos };
+    return {
+      ...context.findPanel(element?.name),
+      ...rest,
+      ...keepConditions(conditionalRendering),
+      ...repetition,
+      gridPos,
+    };
   });
 }
 
 function toRow(group: GroupSpec, parent: PanelJson | undefined, context: LayoutContext): PanelJson {
-  const { title, collapse, hideHeader, repeat, layout: _layout, variables = [], ...rest } = group;
+  const {
+    title,
+    collapse,
+    hideHeader,
+    repeat,
+    layout: _layout,
+    variables = [],
+    conditionalRendering,
+    ...rest
+  } = group;
   const titles = [parent?.title, !hideHeader && title].filter(Boolean);
   const shadowing = variables.filter((variable) => !context.addVariable(variable));
   return {
     ...parent,
     ...rest,
+    ...keepConditions(conditionalRendering),
     ...(shadowing.length > 0 && { variables: shadowing.map(({ spec }) => spec.name) }),
     // A classic row repeats for one variable only.
     ...(repeat && parent?.repeat && { outerRepeat: parent.repeat }),
@@ -89,13 +121,31 @@ function toRow(group: GroupSpec, parent: PanelJson | undefined, context: LayoutC
   };
 }
 
+function toGridSections(layout: Layout, row: PanelJson | undefined, context: LayoutContext): Section[] {
+  const all = layout.spec.items ?? [];
+  const items = all.filter(({ kind }) => kind !== "GridLayoutRow");
+  const gridRows = all.filter((item) => !items.includes(item)).map(({ spec }) => spec);
+
+  const sections = gridRows
+    .sort((a, b) => (a.y ?? 0) - (b.y ?? 0))
+    .map(({ title, collapsed, repeat, elements }) => ({
+      row: toRow({ title, collapse: collapsed, repeat }, row, context),
+      panels: toGridPanels({ ...layout, spec: { items: elements } }, context),
+    }));
+  return [
+    { row, panels: toGridPanels({ ...layout, spec: { ...layout.spec, items } }, context) },
+    ...sections,
+  ];
+}
+
 function toSections(
   layout: Layout | undefined,
   row: PanelJson | undefined,
   context: LayoutContext,
 ): Section[] {
-  if (!layout || layout.kind === "GridLayout" || layout.kind === "AutoGridLayout")
-    return [{ row, panels: layout ? toGridPanels(layout, context) : [] }];
+  if (!layout) return [{ row, panels: [] }];
+  if (layout.kind === "GridLayout" || layout.kind === "AutoGridLayout")
+    return toGridSections(layout, row, context);
 
   const { rows, tabs } = layout.spec;
   const groups = rows ?? tabs;

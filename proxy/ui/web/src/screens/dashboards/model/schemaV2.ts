@@ -58,7 +58,7 @@ export interface DashboardV2 extends Pick<DashboardJson, "title" | "uid" | "link
   elements: Record<string, Resource<PanelSpec>>;
   layout?: Layout;
   variables?: Resource<VariableSpec>[];
-  annotations?: Resource<AnnotationJson & QuerySpec & { legacyOptions?: object }>[];
+  annotations?: Resource<AnnotationJson & QuerySpec & { legacyOptions?: object; options?: object }>[];
   timeSettings?: { from?: string; to?: string; timezone?: string; autoRefresh?: string };
 }
 
@@ -118,13 +118,15 @@ export function fromSchemaV2(json: DashboardV2): DashboardJson {
       return element ? toPanel(element.spec) : { title: name, type: "missing element" };
     },
     addVariable(variable) {
-      const isNew = !list.some(({ name }) => name === variable.spec.name);
-      if (isNew) list.push(toVariable(variable));
-      return isNew;
+      const added = toVariable(variable);
+      const existing = list.find(({ name }) => name === added.name);
+      if (!existing) list.push(added);
+      return !existing || JSON.stringify(existing) === JSON.stringify(added);
     },
   });
 
-  const annotationList = annotations.map(({ spec: { query, legacyOptions, ...annotation } }) => ({
+  const annotationList = annotations.map(({ spec: { query, options, legacyOptions, ...annotation } }) => ({
+    ...options,
     ...legacyOptions,
     ...query?.spec,
     ...annotation,
