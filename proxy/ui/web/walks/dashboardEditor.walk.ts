@@ -193,3 +193,27 @@ test("all queries of a chart are added to a dashboard, and a discarded form clos
     await press(page, "Add");
     await page.getByRole("button", { name: /^wait_seconds.*\(right axis\)/ }).waitFor();
   }));
+
+test("an open form keeps its edits during a refresh while the scrape interval cannot be measured", async () => {
+  const panels = [{ type: "text", targets: [{ expr: "rate(queue_bytes[$__rate_interval])" }] }];
+  await store({ uid: "unmeasured", title: "Unmeasured", panels });
+
+  const probe = /count_over_time/;
+  const prepare = (page: Page): Promise<unknown> =>
+    page.route(probe, (route) => route.fulfill({ status: 422 }));
+  async function steps(page: Page): Promise<void> {
+    await press(page, "Add row");
+    await page.getByRole("textbox", { name: "Title" }).fill("Storage");
+
+    // The dialog covers the button, which stands in for the periodic refresh.
+    await Promise.all([
+      page.waitForResponse(probe),
+      page.locator('[aria-label="Refresh"]').dispatchEvent("click"),
+    ]);
+    assert.equal(await page.getByRole("textbox", { name: "Title" }).inputValue(), "Storage");
+  }
+  await walk(`${server.url}/ui/dashboard?uid=unmeasured&edit=1`, steps, {
+    prepare,
+    expectsFailedRequests: true,
+  });
+});

@@ -1,6 +1,6 @@
 // Loads what all panels of a dashboard share: the variables, the scrape interval and the markers.
 
-import { useMemo } from "react";
+import { useMemo, useRef } from "react";
 import { useSearch } from "wouter/use-browser-location";
 import { type ApiRequest, type ApiResponse, fetchApi } from "../../api/client";
 import { useIncidents } from "../../api/incidents";
@@ -15,7 +15,7 @@ import { toIncidentMarker } from "../incidents/incidents";
 import { loadAnnotations } from "./data/annotations";
 import type { Variables } from "./model/interpolate";
 import { toSections } from "./model/layout";
-import type { DashboardJson } from "./model/schema";
+import { annotationQuery, type DashboardJson } from "./model/schema";
 import type { QueryContext } from "./model/targets";
 import { CHANGED_PARAM, resolveVariables } from "./model/variables";
 
@@ -63,8 +63,12 @@ function useScrapeMs(dashboard: DashboardJson, { endMs }: TimeRange): number | u
   const probe = useApi<VectorData>(
     isProbed ? { path: "/api/v1/query", params: { query, time: endMs / 1000 } } : undefined,
   );
+  // Only the first probe is awaited. Waiting again after a failure would unmount the panels and an open panel form.
+  const hasSettled = useRef(false);
+  hasSettled.current ||= !!(probe.response || probe.error);
+
   if (!isProbed) return configuredMs || DEFAULT_SCRAPE_MS;
-  if (!probe.response && !probe.error) return undefined;
+  if (!hasSettled.current) return undefined;
 
   const measuredMs = PROBE_WINDOW_MS / Number(probe.response?.data.result[0]?.value[1]);
   return [DEFAULT_SCRAPE_MS, 30_000].find((ms) => measuredMs < 1.4 * ms) ?? LONGEST_SCRAPE_MS;
@@ -79,7 +83,9 @@ function useMarkers(range: TimeRange): ChartMarker[] {
 }
 
 function useAnnotations(context: QueryContext | undefined): ApiResponse<ChartMarker[]> | undefined {
-  const list = (context?.dashboard.annotations?.list ?? []).filter(({ enable, expr }) => enable && expr);
+  const list = (context?.dashboard.annotations?.list ?? []).filter(
+    (json) => json.enable && annotationQuery(json).expr,
+  );
   const selections = [...(context?.variables.values() ?? [])].map(({ selected }) => selected);
   const key = list.length > 0 ? { path: "annotations", json: [list, selections, context?.range] } : undefined;
   return useApi(key, (_, options) => loadAnnotations(list, context as QueryContext, options)).response;

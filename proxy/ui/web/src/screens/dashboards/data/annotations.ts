@@ -4,7 +4,7 @@ import type { ApiResponse, RequestOptions } from "../../../api/client";
 import type { ChartMarker } from "../../../charts/chartTypes";
 import { clip, type Labels } from "../../../lib/format";
 import { interpolate } from "../model/interpolate";
-import type { AnnotationJson } from "../model/schema";
+import { type AnnotationJson, annotationQuery } from "../model/schema";
 import { planQueries, type QueryContext } from "../model/targets";
 import { toColor } from "./display";
 import { formatTemplate, numberFields, toPoints } from "./frames";
@@ -20,8 +20,9 @@ async function loadAnnotation(
   context: QueryContext,
   options: RequestOptions,
 ): Promise<ApiResponse<ChartMarker[]>> {
-  const { name, datasource, expr, step, titleFormat, textFormat, useValueForTime, iconColor } = json;
-  const targets = [{ expr, interval: String(step || DEFAULT_STEP), maxLines: MAX_LINES }];
+  const { name, datasource, titleFormat, textFormat, useValueForTime, iconColor } = json;
+  const { expr, interval } = annotationQuery(json);
+  const targets = [{ expr, interval: interval || DEFAULT_STEP, maxLines: MAX_LINES }];
   const response = await loadPanelData(planQueries({ datasource, targets }, context, MAX_POINTS), options);
   const { frames, records, queries } = response.data;
 

@@ -6,7 +6,7 @@ import type { Variable } from "../model/interpolate";
 import { upgradePanel } from "../model/legacy";
 import { type PanelJson, type Transformation, withoutNulls } from "../model/schema";
 import { createDisplay } from "./display";
-import { type Frame, rowIndexes, toTableFrame } from "./frames";
+import { createField, type Frame, rowIndexes, toTableFrame } from "./frames";
 import { prepareFrames } from "./overrides";
 import { getReducer } from "./reducers";
 import { dashboardFormatter } from "./units";
@@ -194,4 +194,36 @@ test("a label value cannot make a transformation write to a built-in object", ()
   const transformations = [{ id: "groupingToMatrix", options }];
   assert.deepEqual(show({ transformations }, [table("A", { a: 1 })]), ["1"]);
   assert.throws(() => show({ transformations }, [table("A", { constructor: 1 })]), /the name "constructor"/);
+});
+
+test("an override sets a nested option, and only for series", () => {
+  const matcher = { id: "byName", options: "pod" };
+  const overrides = [
+    { matcher, properties: [{ id: "custom.hideFrom.viz", value: true }] },
+    { matcher: { ...matcher, scope: "annotation" }, properties: [{ id: "unit", value: "s" }] },
+  ];
+  const defaults = { custom: { hideFrom: { legend: true } } };
+  const [frame] = prepareFrames(FRAMES, { fieldConfig: { defaults, overrides } }, new Map());
+
+  const { custom, unit } = frame?.fields.find(({ name }) => name === "pod")?.config ?? {};
+  assert.deepEqual([custom, unit], [{ hideFrom: { legend: true, viz: true } }, undefined]);
+});
+
+test("a table of trends accepts the older reducer option, and keeps tables", () => {
+  const fields = [createField("Time", "time", [1, 2]), createField("Value", "number", [9, 3])];
+  const frames = [table("A", { a: 1 }), { refId: "B", fields }];
+  const transformations = [{ id: "timeSeriesTable", options: { refIdToStat: { B: "max" } } }];
+
+  const result = prepareFrames(frames, { transformations }, new Map()).map((frame) => frame.fields.at(-1));
+  assert.deepEqual(
+    result.map((field) => `${field?.name} ${field?.values}`),
+    ["Value #A 1", "Trend #B 9"],
+  );
+});
+
+test("a pie chart of all rows applies its limit", () => {
+  assert.deepEqual(show({ type: "piechart", options: { reduceOptions: { values: true, limit: 2 } } }), [
+    "1",
+    "4",
+  ]);
 });

@@ -2,7 +2,15 @@
 
 import type { Labels } from "../../../lib/format";
 import { lookup, UnsupportedError } from "../model/schema";
-import { type Cell, createField, type Frame, findField, labelFields, numberFields } from "./frames";
+import {
+  type Cell,
+  createField,
+  type Frame,
+  findField,
+  labelFields,
+  numberFields,
+  timeField,
+} from "./frames";
 import { getReducer } from "./reducers";
 
 interface ExtractOptions {
@@ -37,11 +45,20 @@ function extractFields(frames: Frame[], options: ExtractOptions): Frame[] {
   });
 }
 
-/** Returns one table per query, with a row for each series. The trend is shown as its reduced value. */
-function timeSeriesTable(frames: Frame[], options: Record<string, { stat?: string }>): Frame[] {
-  return [...new Set(frames.map(({ refId }) => refId))].map((refId) => {
-    const series = frames.filter((frame) => frame.refId === refId).flatMap(numberFields);
-    const { reduce } = getReducer(lookup(options, refId)?.stat ?? "lastNotNull");
+/** Older dashboards have the reducers of all queries in `refIdToStat`. */
+type TrendOptions = Record<string, { stat?: string }> & { refIdToStat?: Record<string, string> };
+
+function isSeries(frame: Frame): boolean {
+  return !!timeField(frame) && !frame.fields.some(({ type }) => type === "string");
+}
+
+/** Returns one table per query, with a row for each series. The trend is shown as its reduced value. Tables stay. */
+function timeSeriesTable(frames: Frame[], options: TrendOptions): Frame[] {
+  const seriesFrames = frames.filter(isSeries);
+  const trends = [...new Set(seriesFrames.map(({ refId }) => refId))].map((refId) => {
+    const series = seriesFrames.filter((frame) => frame.refId === refId).flatMap(numberFields);
+    const stat = lookup(options, refId)?.stat ?? lookup(options.refIdToStat, refId);
+    const { reduce } = getReducer(stat ?? "lastNotNull");
     const trend = createField(
       `Trend #${refId}`,
       "number",
@@ -49,6 +66,7 @@ function timeSeriesTable(frames: Frame[], options: Record<string, { stat?: strin
     );
     return { refId, fields: [...labelFields(series.map(({ labels }) => labels ?? {})), trend] };
   });
+  return [...frames.filter((frame) => !isSeries(frame)), ...trends];
 }
 
 export const EXTRA_TRANSFORMATIONS: Record<string, (frames: Frame[], options: never) => Frame[]> = {

@@ -3,7 +3,13 @@
 import { type Field as DataField, type DataFrame, fieldMatchers } from "@grafana/data";
 import { interpolate, interpolateValues, type Variables, withConstants } from "../model/interpolate";
 import { resolveLinks } from "../model/links";
-import { type FieldConfig, type FieldOverride, type PanelJson, UnsupportedError } from "../model/schema";
+import {
+  type FieldConfig,
+  type FieldOverride,
+  type PanelJson,
+  UnsupportedError,
+  withPath,
+} from "../model/schema";
 import { fromDataField, toDataFrame } from "./dataFrames";
 import { type Cell, type Field, type Frame, numberFields, timeField, type ValueRange } from "./frames";
 import { getReducer } from "./reducers";
@@ -60,7 +66,7 @@ function configureField(
   // The panel's display name describes its numbers. Options that a transformation has set take precedence.
   const displayName =
     field.config?.displayName ?? (field.type === "number" ? defaults.displayName : undefined);
-  const config: FieldConfig = { ...defaults, ...field.config, displayName };
+  let config: FieldConfig = { ...defaults, ...field.config, displayName };
 
   for (const { matches, properties = [] } of overrides) {
     // A name that an earlier override has set also matches.
@@ -70,10 +76,7 @@ function configureField(
       config: { displayName: config.displayName },
     };
     if (!matches(source, frame, frames) && !(renamed && matches(renamed, frame, frames))) continue;
-    for (const { id, value } of properties) {
-      if (id.startsWith("custom.")) config.custom = { ...config.custom, [id.slice("custom.".length)]: value };
-      else Object.assign(config, { [id]: value });
-    }
+    for (const { id, value } of properties) config = withPath(config, id, value);
   }
 
   if (!config.displayName) return { ...field, config };
@@ -99,7 +102,9 @@ function findRange(fields: Field[]): ValueRange {
 /** Throws if a transformation or a matcher is not supported, even without frames. */
 export function prepareFrames(input: Frame[], panel: PanelJson, variables: Variables): Frame[] {
   const defaults = panel.fieldConfig?.defaults ?? {};
-  const overrides = (panel.fieldConfig?.overrides ?? []).map((json) => compileOverride(json, variables));
+  const overrides = (panel.fieldConfig?.overrides ?? [])
+    .filter(({ matcher }) => (matcher.scope ?? "series") === "series")
+    .map((json) => compileOverride(json, variables));
   const transformations = JSON.parse(JSON.stringify(panel.transformations ?? []), (_, value) =>
     typeof value === "string" ? interpolateValues(value, variables) : value,
   );

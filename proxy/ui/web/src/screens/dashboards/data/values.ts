@@ -60,7 +60,8 @@ function reduceFrame(frame: Frame, { type: panelType, options }: PanelJson): Red
 export function toPanelValues(frames: Frame[], panel: PanelJson, timeZone: string): PanelValue[] {
   const { values: showsAllRows, limit } = panel.options?.reduceOptions ?? {};
   const all = frames.flatMap((frame) => reduceFrame(frame, panel));
-  const reduced = showsAllRows && panel.type !== "piechart" ? all.slice(0, limit || DEFAULT_ROW_LIMIT) : all;
+  const defaultLimit = panel.type === "piechart" ? Infinity : DEFAULT_ROW_LIMIT;
+  const reduced = showsAllRows ? all.slice(0, limit || defaultLimit) : all;
   return reduced.map((item) => ({ ...item, ...createDisplay(item.field, timeZone)(item.cell) }));
 }
 

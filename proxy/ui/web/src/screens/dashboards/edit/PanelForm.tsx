@@ -6,7 +6,7 @@ import { SelectField, TextField } from "../../../components/inputs";
 import { useDebounced } from "../../../lib/useDebounced";
 import { DashboardPanel } from "../DashboardPanel";
 import { upgradePanel } from "../model/legacy";
-import type { PanelJson } from "../model/schema";
+import { type PanelJson, REDUCING_TYPES } from "../model/schema";
 import { VIEWS } from "../panels/registry";
 import type { DashboardContext } from "../useDashboardContext";
 import { CALCULATIONS, ChartFields } from "./ChartFields";
@@ -18,8 +18,6 @@ import "./panelForm.css";
 
 const PREVIEW_DELAY_MS = 700;
 const TYPE_OPTIONS = [...Object.keys(VIEWS), "text"].map((value) => ({ value, label: panelTypeName(value) }));
-/** The panel types that reduce each series to one value. */
-const REDUCING_TYPES = ["stat", "gauge", "bargauge", "piechart"];
 
 interface PanelFormProps {
   json: PanelJson;

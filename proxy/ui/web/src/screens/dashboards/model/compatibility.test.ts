@@ -6,8 +6,9 @@ import { toClassic } from "./classic";
 import { ignoredDashboardOptions, ignoredPanelOptions } from "./ignoredOptions";
 import { type Variables, withConstants } from "./interpolate";
 import { resolveLink } from "./links";
-import type { DashboardJson, PanelJson } from "./schema";
+import { annotationQuery, type DashboardJson, type PanelJson } from "./schema";
 import type { DashboardV2 } from "./schemaV2";
+import { variableQuery } from "./variableQueries";
 
 const NO_VARIABLES: Variables = new Map();
 
@@ -38,6 +39,10 @@ function convert(spec: object): DashboardJson {
   return toClassic({ title: "", elements: { up: PANEL }, ...spec } as DashboardV2);
 }
 
+function check(json: object, expected: string[]): void {
+  assert.deepEqual(ignoredPanelOptions({ type: "stat", ...json } as PanelJson, NO_VARIABLES), expected);
+}
+
 test("a panel of schema v2 keeps its queries, options and repetition", () => {
   const repeat = { mode: "variable", value: "zone", direction: "v" };
   const layout = kind("GridLayout", { items: [item("up", { x: 3, y: 0, width: 6, height: 4, repeat })] });
@@ -59,7 +64,7 @@ test("a panel of schema v2 keeps its queries, options and repetition", () => {
 });
 
 test("tabs and nested rows become rows, and what is lost is named", () => {
-  const conditionalRendering = kind("ConditionalRenderingGroup", { visibility: "hide" });
+  const conditionalRendering = kind("ConditionalRenderingGroup", { visibility: "hide", items: [{}] });
   const grid = kind("AutoGridLayout", {
     maxColumnCount: 2,
     rowHeightMode: "short",
@@ -124,9 +129,6 @@ test("a library panel is taken from the file, also in a collapsed row", () => {
 });
 
 test("every option outside the allow list of the panel type is named, unless it is off or empty", () => {
-  const check = (json: object, expected: string[]): void =>
-    assert.deepEqual(ignoredPanelOptions({ type: "stat", ...json } as PanelJson, NO_VARIABLES), expected);
-
   check({ options: { justifyMode: "center", sparkle: false, extras: { list: [] } } }, []);
   check({ options: { sparkle: { size: 2 } }, vendor: 0 }, ['options.sparkle: {"size":2}', "vendor: 0"]);
   check({ options: { reduceOptions: { calcs: ["max"], window: 5 } } }, ["options.reduceOptions.window: 5"]);
@@ -165,4 +167,76 @@ test("a link leads to an HTTP address or a dashboard, and nowhere else", () => {
   });
   for (const url of [" JavaScript:void(0)", "data:text/html,x", "//example.com", "/explore"])
     assert.equal(resolve(url), undefined);
+});
+
+test("the options of transformations are named unless they are implemented", () => {
+  const transform = (id: string, options: object, rest = {}): object => ({
+    transformations: [{ id, options, ...rest }],
+  });
+
+  check(transform("organize", { excludeByName: { Time: true }, renameByName: { a: "b" } }), []);
+  check(transform("limit", { offset: 5 }, { disabled: true }), []);
+  check(transform("limit", { limitField: 1, offset: 5 }), ['transformation "limit", offset: 5']);
+  check(transform("joinByField", { mode: "left" }), ['transformation "joinByField", mode: "left"']);
+  check(transform("merge", {}, { topic: "annotations" }), ['transformation "merge", topic: "annotations"']);
+  check(transform("timeSeriesTable", { A: { stat: "max", timeField: "End" } }), [
+    'transformation "timeSeriesTable", *.timeField: "End"',
+  ]);
+});
+
+test("options that are implemented only in part are named", () => {
+  const chart = (defaults: object): object => ({ type: "timeseries", fieldConfig: { defaults } });
+  const steps = [{ value: null }, { value: 70 }, { value: 90 }];
+  const custom = { thresholdsStyle: { mode: "line" } };
+
+  check(chart({ thresholds: { steps } }), []);
+  check(chart({ custom, thresholds: { steps } }), ["threshold: 90"]);
+  check(chart({ custom, thresholds: { mode: "percentage", steps } }), ["threshold: 70%", "threshold: 90%"]);
+  check(chart({ custom: { lineInterpolation: "stepAfter" } }), ['custom.lineInterpolation: "stepAfter"']);
+  check(chart({ unitScale: false }), ["unitScale: false"]);
+  check({ options: { reduceOptions: { calcs: ["min", "max"] } } }, ['options.reduceOptions.calcs: "max"']);
+  check({ type: "table", styles: [{ unit: "s", colorMode: "cell" }] }, ['styles.colorMode: "cell"']);
+});
+
+test("the defaults of recent exports are not named", () => {
+  const options = { annotations: { clustering: -1 }, legend: { overflow: "ellipsis" } };
+  check({ type: "timeseries", options }, []);
+  check({ type: "gauge", options: { shape: "gauge", segmentCount: 1, textMode: "auto" } }, []);
+
+  const properties = [{ id: "custom.hideFrom.viz", value: true }];
+  check({ type: "table", fieldConfig: { overrides: [{ matcher: {}, properties }] } }, []);
+});
+
+test("empty conditions and equal variables of rows are not named", () => {
+  const conditionalRendering = kind("ConditionalRenderingGroup", { visibility: "show", items: [] });
+  const layout = kind("AutoGridLayout", { items: [item("up", { conditionalRendering })] });
+  const rows = ["x", "x", "y"].map((query, index) => {
+    const variables = [kind("TextVariable", { name: "text", query })];
+    return kind("Row", { title: `R${index}`, conditionalRendering, layout, variables });
+  });
+  const dashboard = convert({ layout: kind("RowsLayout", { rows }) });
+
+  assert.deepEqual(ignoredDashboardOptions(dashboard, NO_VARIABLES), ['row "R2", variables: ["text"]']);
+  assert.deepEqual(ignoredPanelOptions(dashboard.panels?.[1] ?? {}, NO_VARIABLES), []);
+});
+
+test("the rows within a grid of the first alpha version keep their panels", () => {
+  const row = kind("GridLayoutRow", { title: "Disks", y: 8, collapsed: true, elements: [item("up")] });
+  const { panels = [] } = convert({ layout: kind("GridLayout", { items: [row, item("up")] }) });
+  assert.deepEqual(
+    panels.map(({ title, collapsed }) => (collapsed ? `${title} closed` : title)),
+    ["Up", "Disks closed", "Up"],
+  );
+});
+
+test("the query of an annotation can be in its target", () => {
+  const json = { name: "Restarts", enable: true, target: { expr: "up", interval: "5m", refId: "Anno" } };
+  assert.deepEqual(annotationQuery(json), { expr: "up", interval: "5m" });
+  assert.deepEqual(ignoredDashboardOptions({ title: "", annotations: { list: [json] } }, NO_VARIABLES), []);
+});
+
+test("only Loki's query for label names lists them", () => {
+  const variable = { name: "a", type: "query", definition: "up" };
+  assert.equal(variableQuery({ ...variable, query: {} }), "up");
+  assert.equal(variableQuery({ ...variable, query: { type: 0, label: "job" } }), "label_names()");
 });

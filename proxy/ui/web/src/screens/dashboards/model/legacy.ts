@@ -150,15 +150,19 @@ function upgradeFieldOptions(
   return upgradeMappings({ ...panel, fieldConfig, options: { reduceOptions, ...panel.options } });
 }
 
+export function isLegacyTable({ type, styles, options }: LegacyPanel): boolean {
+  // Grafana 6 saved empty options with every panel.
+  const hasOptions = Object.keys(options ?? {}).length > 0;
+  return type === "table-old" || (type === "table" && !!styles && !hasOptions);
+}
+
 export function upgradePanel(json: PanelJson): PanelJson {
   const panel: LegacyPanel = json;
   const { type, options } = panel;
   if (options?.fieldOptions) return upgradeFieldOptions(json, options.fieldOptions);
   if (type === "graph") return upgradeGraph(json);
   if (type === "singlestat") return upgradeSinglestat(panel);
-  // Grafana 6 saved empty options with every panel.
-  const hasOptions = Object.keys(options ?? {}).length > 0;
-  if (type === "table-old" || (type === "table" && panel.styles && !hasOptions)) return upgradeTable(panel);
+  if (isLegacyTable(panel)) return upgradeTable(panel);
   if (type === "text" && options?.content === undefined)
     return { ...json, options: { content: panel.content, mode: panel.mode } };
   if (type === "heatmap" && options?.calculate === undefined && panel.dataFormat) {

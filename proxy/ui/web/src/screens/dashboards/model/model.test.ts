@@ -220,9 +220,13 @@ test("a chained variable with a long selector is sent as a form", async () => {
   );
 });
 
-test("a target's step may be the rate interval, or Loki's fixed step", () => {
+test("a target's step may be the rate interval, or the fixed step of Loki and Tempo", () => {
   assert.equal(plan({ targets: [{ expr: "up", interval: "$__rate_interval", step: 2 }] })[0]?.stepMs, 60_000);
   assert.equal(plan({ datasource: "loki", targets: [{ expr: "vector(1)", step: "5s" }] })[0]?.stepMs, 5000);
+  assert.equal(
+    plan({ datasource: "tempo", targets: [{ query: "{} | rate()", step: "5s" }] })[0]?.stepMs,
+    5000,
+  );
 });
 
 test("a panel's relative time applies only to a relative range", () => {

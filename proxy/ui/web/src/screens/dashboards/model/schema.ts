@@ -1,5 +1,8 @@
 // The parts of Grafana's dashboard JSON that the UI reads. Objects keep all other fields, so edits must copy them.
 
+/** The panel types that reduce each series to one value. */
+export const REDUCING_TYPES = ["stat", "gauge", "bargauge", "piechart"];
+
 export type DataSourceRef = string | { type?: string; uid?: string } | null;
 
 export interface GridPosition {
@@ -26,7 +29,7 @@ export interface Target {
   interval?: string;
   intervalFactor?: number;
   maxLines?: number;
-  /** Loki's step. Prometheus targets have an obsolete number here. */
+  /** Loki's and Tempo's step. Prometheus targets have an obsolete number here. */
   step?: string | number;
   /** Loki's form of `intervalFactor`. */
   resolution?: number;
@@ -98,7 +101,8 @@ export interface FieldConfig {
 }
 
 export interface FieldOverride {
-  matcher: { id: string; options?: unknown };
+  /** `scope` is the kind of frames to match, such as `annotation`. */
+  matcher: { id: string; scope?: string; options?: unknown };
   properties?: { id: string; value?: unknown }[];
 }
 
@@ -179,6 +183,8 @@ export interface VariableJson {
   hide?: number;
   datasource?: DataSourceRef;
   query?: string | { query?: string; label?: string; stream?: string; type?: number };
+  /** The query as text, for display. */
+  definition?: string;
   regex?: string;
   sort?: number;
   multi?: boolean;
@@ -200,6 +206,8 @@ export interface AnnotationJson {
   datasource?: DataSourceRef;
   expr?: string;
   step?: string | number;
+  interval?: string;
+  target?: Target;
   titleFormat?: string;
   textFormat?: string;
   useValueForTime?: boolean;
@@ -265,6 +273,18 @@ export function requireFeature<T>(table: Readonly<Record<string, T>>, kind: stri
 export function toRegExp(text: string): RegExp {
   const [, pattern, flags = ""] = /^\/(.*)\/([gimsuy]*)$/s.exec(text) ?? [];
   return pattern === undefined ? new RegExp(`^${text}$`) : new RegExp(pattern, flags.replace(/[gy]/g, ""));
+}
+
+/** Returns a copy in which the option with a dotted path, such as `custom.hideFrom.viz`, has a value. */
+export function withPath<T extends object>(json: T, path: string, value: unknown): T {
+  const [key = "", ...rest] = path.split(".");
+  const child = lookup(json as Record<string, object>, key) ?? {};
+  return { ...json, [key]: rest.length > 0 ? withPath(child, rest.join("."), value) : value };
+}
+
+/** Returns the query of an annotation, which newer versions of Grafana keep in `target`. */
+export function annotationQuery({ expr, step, interval, target }: AnnotationJson): Target {
+  return { expr: expr || target?.expr, interval: String(step || interval || target?.interval || "") };
 }
 
 /** Returns a copy without the fields that are null, which dashboard generators write for absent lists and objects. */

@@ -154,7 +154,9 @@ export function planQueries(panel: PanelJson, context: QueryContext, width: numb
     const minStepMs = isRateStep ? rateMs : (targetMinMs ?? panelMinMs ?? scrapeMs);
     const isLoki = language === "logql";
     const fixedMs =
-      isLoki && typeof target.step === "string" ? parseInterval(target.step, variables) : undefined;
+      language !== "promql" && typeof target.step === "string"
+        ? parseInterval(target.step, variables)
+        : undefined;
     const factor = (isLoki && target.resolution) || target.intervalFactor || 1;
     const wantedMs = (fixedMs ?? Math.max(naturalMs, minStepMs)) * factor;
     const stepMs = Math.max(wantedMs, Math.ceil(lengthMs / MAX_POINTS / 1000) * 1000);

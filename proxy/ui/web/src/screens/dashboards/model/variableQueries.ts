@@ -8,6 +8,8 @@ import { interpolate, type Variables } from "./interpolate";
 import { type DashboardJson, lookup, UnsupportedError, type VariableJson } from "./schema";
 import { dataSourceType, MAX_URL_QUERY_LENGTH, toLanguage } from "./targets";
 
+const LOKI_LABEL_NAMES = 0;
+
 export interface ValueSource {
   dashboard: DashboardJson;
   range: TimeRange;
@@ -21,10 +23,11 @@ function formatSeries({ __name__: name = "", ...labels }: Labels): string {
 }
 
 /** Returns the query of a variable as text, which is also the older form of Loki's query objects. */
-export function variableQuery({ query }: VariableJson): string {
+export function variableQuery({ query, definition = "" }: VariableJson): string {
   if (typeof query !== "object" || !query) return String(query ?? "");
   if (query.query !== undefined) return query.query;
-  if (!query.label) return "label_names()";
+  if (query.type === LOKI_LABEL_NAMES) return "label_names()";
+  if (!query.label) return definition;
   return `label_values(${query.stream ? `${query.stream}, ` : ""}${query.label})`;
 }
 
