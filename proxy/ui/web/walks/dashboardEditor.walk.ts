@@ -205,7 +205,7 @@ test("an open form keeps its edits during a refresh while the scrape interval ca
     await press(page, "Add row");
     await page.getByRole("textbox", { name: "Title" }).fill("Storage");
 
-    // The dialog covers the button, which stands in for the periodic refresh.
+    // The dialog covers the button, which has the same effect as the periodic refresh.
     await Promise.all([
       page.waitForResponse(probe),
       page.locator('[aria-label="Refresh"]').dispatchEvent("click"),

@@ -5,6 +5,7 @@ import { test } from "node:test";
 import { toClassic } from "./classic";
 import { ignoredDashboardOptions, ignoredPanelOptions } from "./ignoredOptions";
 import { type Variables, withConstants } from "./interpolate";
+import { upgradePanel } from "./legacy";
 import { resolveLink } from "./links";
 import { annotationQuery, type DashboardJson, type PanelJson } from "./schema";
 import type { DashboardV2 } from "./schemaV2";
@@ -201,6 +202,13 @@ test("options that are implemented only in part are named", () => {
 test("the defaults of recent exports are not named", () => {
   const options = { annotations: { clustering: -1 }, legend: { overflow: "ellipsis" } };
   check({ type: "timeseries", options }, []);
+  check(
+    {
+      options: { fieldOptions: { calcs: ["sum"] } },
+      fieldConfig: { defaults: { nullValueMode: "connected" } },
+    },
+    [],
+  );
   check({ type: "gauge", options: { shape: "gauge", segmentCount: 1, textMode: "auto" } }, []);
 
   const properties = [{ id: "custom.hideFrom.viz", value: true }];
@@ -239,4 +247,14 @@ test("only Loki's query for label names lists them", () => {
   const variable = { name: "a", type: "query", definition: "up" };
   assert.equal(variableQuery({ ...variable, query: {} }), "up");
   assert.equal(variableQuery({ ...variable, query: { type: 0, label: "job" } }), "label_names()");
+});
+
+test("a graph that the conversion to schema v2 has only renamed keeps its options", () => {
+  const __angularMigration = { autoMigrateFrom: "graph", originalOptions: { yaxes: [{ format: "bps" }] } };
+  const vizConfig = kind("VizConfig", { options: { __angularMigration } }, "timeseries");
+  const layout = kind("GridLayout", { items: [item("old")] });
+  const [panel = {}] = convert({ elements: { old: kind("Panel", { vizConfig }) }, layout }).panels ?? [];
+
+  assert.equal(upgradePanel(panel).fieldConfig?.defaults?.unit, "bps");
+  assert.deepEqual(ignoredPanelOptions(panel, NO_VARIABLES), []);
 });

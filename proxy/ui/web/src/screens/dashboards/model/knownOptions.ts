@@ -3,8 +3,7 @@
 // of lines, is reported too.
 //
 // An entry is a path, which covers everything below it, and in which lists have no index. `a.{b,c}` stands for `a.b`
-// and `a.c`, and `*` for any key. `a=x|y` allows only these values. `false` is allowed everywhere, except
-// by `a=true`.
+// and `a.c`, and `*` for any key. `a=x|y` allows only these values. `false` is allowed everywhere, except by `a=true`.
 
 const REDUCED = "options.reduceOptions.{calcs,fields,values,limit} options.{orientation,text}";
 const SIZING = "options.{sizing,minVizHeight,minVizWidth,maxVizHeight}";
@@ -27,7 +26,8 @@ const GRAPH_LEFTOVERS = `{aliasColors,bars,dashLength,dashes,fill,fillGradient,l
 const LEFTOVERS = `${GRAPH_LEFTOVERS} ${SINGLESTAT} {styles,transform,columns,content,mode}
   options.{alertThreshold,dataLinks,reduceOptions.calcs}`;
 /** Stats and gauges have no custom field options. */
-const SINGLE_VALUE = `${LEFTOVERS} ${REDUCED} ${LEGEND} field.custom`;
+const SINGLE_VALUE = `${LEFTOVERS} ${REDUCED} ${LEGEND} field.custom
+  options.fieldOptions.{calcs,values,limit,defaults,overrides,mappings,thresholds}`;
 
 const PANEL = `options.annotations.{clustering,multiLane}
   {id,type,title,description,gridPos,datasource,pluginVersion,transparent,links,libraryPanel,scopedVars,key}
@@ -38,7 +38,7 @@ const PANEL = `options.annotations.{clustering,multiLane}
   targets.{metricsQueryType=range,editorMode,exemplar,key,metric,includeNullMetadata,fullMetaSearch,useBackend}
   targets.{disableTextWrap,legendLink,calculatedInterval,datasourceErrors,errors,prometheusLink,limit,tableType}
   targets.{alias,dsType,groupBy,measurement,policy,resultFormat,select,tags,target,orderByTime,filters,logBase}
-  field.{displayName,unit,decimals,min,max,fieldMinMax,noValue,mappings,links,color,unitScale=true,nullValueMode=null}
+  field.{displayName,unit,decimals,min,max,fieldMinMax,noValue,mappings,links,color,unitScale=true,nullValueMode=null|connected}
   field.{prefix,postfix,thresholds.mode,thresholds.steps.value,thresholds.steps.color}`;
 
 /** The options by panel type. `field` stands for the field defaults and overrides, and `custom` for `field.custom`. */

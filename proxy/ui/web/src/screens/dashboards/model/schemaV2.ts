@@ -8,6 +8,7 @@ import {
   type DataSourceRef,
   lookup,
   type PanelJson,
+  type PanelOptions,
   type Target,
   type Transformation,
   type VariableJson,
@@ -35,13 +36,17 @@ interface QuerySpec {
   datasource?: DataSourceRef;
 }
 
+interface VizSpec extends PanelJson {
+  options?: PanelOptions & { __angularMigration?: { autoMigrateFrom?: string; originalOptions?: object } };
+}
+
 interface PanelSpec extends Pick<PanelJson, "id" | "title" | "libraryPanel"> {
   data?: Resource<{
     queries?: Resource<QuerySpec & { refId?: string; hidden?: boolean }>[];
     transformations?: Resource<Partial<Transformation>>[];
     queryOptions?: PanelJson;
   }>;
-  vizConfig?: Resource<PanelJson>;
+  vizConfig?: Resource<VizSpec>;
 }
 
 export interface VariableSpec extends Omit<VariableJson, "type" | "hide" | "sort" | "query" | "current"> {
@@ -67,6 +72,15 @@ function toDataSource({ query, datasource }: QuerySpec): DataSourceRef {
   return datasource ?? { type: type || undefined, uid: query?.datasource?.name };
 }
 
+/** Grafana's server only renames an old panel, and leaves its options for the browser to convert. */
+function toVisualization({ kind, group, spec }: Resource<VizSpec>): PanelJson {
+  const { __angularMigration: migration, ...options } = spec?.options ?? {};
+  const oldType = migration?.autoMigrateFrom;
+  if (oldType !== "graph" && oldType !== "text") return { ...spec, type: group ?? kind };
+
+  return { ...migration?.originalOptions, ...spec, options, type: oldType };
+}
+
 function toPanel({ data, vizConfig, ...panel }: PanelSpec): PanelJson {
   if (!vizConfig) return panel;
   const { queries = [], transformations = [], queryOptions } = data?.spec ?? {};
@@ -80,8 +94,7 @@ function toPanel({ data, vizConfig, ...panel }: PanelSpec): PanelJson {
   return {
     ...panel,
     ...queryOptions,
-    ...vizConfig.spec,
-    type: vizConfig.group ?? vizConfig.kind,
+    ...toVisualization(vizConfig),
     targets,
     transformations: transformations.map(({ kind, group, spec }) => ({ id: group ?? kind, ...spec })),
   };
