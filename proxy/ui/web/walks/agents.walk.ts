@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import type { Page } from "playwright-core";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
+import { press, submit } from "./support/forms";
 import { TestAgent } from "./support/opamp";
 import { poll, startServer } from "./support/server";
 
@@ -37,17 +38,9 @@ async function syncUntil(page: Page, text: string | RegExp, config: string): Pro
   });
 }
 
-async function submit(page: Page, fields: Record<string, string> = {}): Promise<void> {
-  const dialog = page.getByRole("dialog");
-  for (const [name, value] of Object.entries(fields))
-    await dialog.getByRole("textbox", { name, exact: true }).fill(value);
-  await dialog.locator("[type=submit]").click();
-}
-
 async function changePolicy(page: Page, action: string, fields?: Record<string, string>): Promise<void> {
-  await page.getByRole("button", { name: action, exact: true }).click();
+  await press(page, action);
   await submit(page, fields);
-  await page.getByRole("dialog").waitFor({ state: "detached" });
 }
 
 test("the empty screen shows the endpoint, and connected agents are filtered", () =>
@@ -74,9 +67,17 @@ test("a policy is created, rolled out, halted by a failure, rolled back and dele
     `${server.url}/ui/agents`,
     async (page) => {
       await page.getByRole("button", { name: "New policy" }).click();
-      await submit(page, { Name: "logging", Service: "cart", "Percentage of agents": "200" });
+      await submit(
+        page,
+        { Name: "logging", Service: "cart", "Percentage of agents": "200" },
+        { staysOpen: true },
+      );
       await page.getByText("Enter a whole number from 0 to 100.").waitFor();
-      await submit(page, { "Sampling rate": "0.25", "Silence timeout": "soon", "Percentage of agents": "0" });
+      await submit(
+        page,
+        { "Sampling rate": "0.25", "Silence timeout": "soon", "Percentage of agents": "0" },
+        { staysOpen: true },
+      );
       await page.getByRole("dialog").getByRole("alert").getByText(/soon/).waitFor();
       await assertAccessible(page);
       await submit(page, {

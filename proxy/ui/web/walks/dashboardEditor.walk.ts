@@ -5,6 +5,7 @@ import { after, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import { DAY_MS } from "../src/lib/time";
 import { assertAccessible, closeBrowser, readDownload, walk } from "./support/browser";
+import { press } from "./support/forms";
 import { startServer } from "./support/server";
 import { post, sendSamples } from "./support/telemetry";
 
@@ -24,10 +25,6 @@ await sendSamples(server, [
     `wait_seconds{queue="=cmd"} 0.25 ${timeMs}`,
   ]),
 ]);
-
-function press(scope: Page | Locator, name: string): Promise<void> {
-  return scope.getByRole("button", { name, exact: true }).click();
-}
 
 async function choose(page: Page, field: string, option: string): Promise<void> {
   await page.getByRole("button", { name: new RegExp(` ${field}$`) }).click();

@@ -6,6 +6,7 @@ import { after, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import { msToNanos } from "../src/lib/time";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
+import { press } from "./support/forms";
 import { poll, startServer } from "./support/server";
 import { post, sendLogs, sendSamples } from "./support/telemetry";
 
@@ -99,10 +100,6 @@ function store(dashboard: object): Promise<unknown> {
 
 function panel(page: Page, name: string): Locator {
   return page.getByRole("region", { name, exact: true });
-}
-
-function press(scope: Page | Locator, name: string): Promise<void> {
-  return scope.getByRole("button", { name, exact: true }).click();
 }
 
 async function exportJson(page: Page): Promise<ReturnType<typeof createDashboard>> {

@@ -10,6 +10,7 @@ import { join } from "node:path";
 import { after, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import { assertAccessible, closeBrowser, walk } from "./support/browser";
+import { press, submit } from "./support/forms";
 import { poll, startServer, temporaryDirectory } from "./support/server";
 import { post, sendSamples } from "./support/telemetry";
 
@@ -82,19 +83,8 @@ after(async () => {
   webhook.close();
 });
 
-function press(scope: Page | Locator, name: string): Promise<void> {
-  return scope.getByRole("button", { name, exact: true }).click();
-}
-
 function openTab(page: Page, name: string): Promise<void> {
   return page.getByRole("radio", { name }).click();
-}
-
-async function submit(page: Page, fields: Record<string, string> = {}): Promise<void> {
-  const form = page.getByRole("dialog").locator("form");
-  for (const [label, value] of Object.entries(fields)) await form.getByLabel(label).fill(value);
-  await form.locator("[type=submit]").click();
-  await form.waitFor({ state: "detached" });
 }
 
 /** Refreshes until `locator` appears, because pages and the history follow a change asynchronously. */

@@ -7,8 +7,8 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { after, test } from "node:test";
-import type { Page } from "playwright-core";
 import { assertAccessible, closeBrowser, walk } from "./support/browser";
+import { submit } from "./support/forms";
 import { poll, startServer } from "./support/server";
 
 const PASSWORD = "a long password";
@@ -30,19 +30,11 @@ after(async () => {
   mock.close();
 });
 
-async function submit(page: Page, button: string, fields: Record<string, string> = {}): Promise<void> {
-  const dialog = page.getByRole("dialog").last();
-  for (const [label, value] of Object.entries(fields))
-    await dialog.getByLabel(new RegExp(`^${label}`)).fill(value);
-  await assertAccessible(page);
-  await dialog.getByRole("button", { name: button, exact: true }).click();
-}
-
 test("job: monitor a host, starting with its scrape job", () =>
   walk(`${server.url}/ui/overview`, async (page) => {
     await page.getByRole("link", { name: "Scrape a host or exporter" }).click();
     await page.getByRole("button", { name: "Add scrape job" }).click();
-    await submit(page, "Add", { Name: "node", Targets: address, "Instance name": "web-1" });
+    await submit(page, { Name: "node", Targets: address, "Instance name": "web-1" });
 
     const targets = page.getByRole("table", { name: "Targets" });
     await targets.getByText("instance=web-1").waitFor();
@@ -57,18 +49,18 @@ test("job: send a new alert to Slack", () =>
       await page.getByRole("button", { name: "New alert" }).click();
       await page.getByText("Nobody will be notified").waitFor();
       await page.getByRole("button", { name: "Add receiver" }).click();
-      await submit(page, "Add", { Name: "team", "Webhook URL": `http://${address}/hidden` });
+      await submit(page, { Name: "team", "Webhook URL": `http://${address}/hidden` });
       await page.getByText("This alert will notify team (slack).").waitFor();
       await page.getByLabel("For at least").fill("");
       await page.getByLabel("Threshold").fill("5");
       await page.getByText("Would have fired 1 time").waitFor();
-      await submit(page, "Create", { Name: "HighLoad" });
+      await submit(page, { Name: "HighLoad" });
       await page.waitForURL(/alerts/);
 
       await page.goto(`${server.url}/ui/on-call?tab=receivers`);
       await page.getByText("Gets all alerts and critical incidents").waitFor();
       await page.getByRole("button", { name: "Send test to team" }).click();
-      await submit(page, "Send test", { "Your name": "on-call" });
+      await submit(page, { "Your name": "on-call" }, { staysOpen: true });
       await page.getByText("Delivered").waitFor();
       await page.keyboard.press("Escape");
 
@@ -88,7 +80,7 @@ test("job: send a new alert to Slack", () =>
 test("job: silence an alert", () =>
   walk(`${server.url}/ui/alerts`, async (page) => {
     await page.getByRole("button", { name: "Silence HighLoad" }).click();
-    await submit(page, "Create silence", { "Your name": "on-call", Comment: "Running a load test" });
+    await submit(page, { "Your name": "on-call", Comment: "Running a load test" });
     await page.getByRole("table", { name: "Active alerts" }).getByText("Silenced").waitFor();
   }));
 
@@ -97,12 +89,12 @@ test("job: add a teammate", async () => {
     await page.getByRole("button", { name: "Settings" }).click();
     await page.getByRole("link", { name: "Manage the team" }).click();
     await page.getByRole("button", { name: "Turn sign-in on" }).click();
-    await submit(page, "Turn sign-in on", { "User name": "owner", Password: PASSWORD });
+    await submit(page, { "User name": "owner", Password: PASSWORD });
 
     await page.getByRole("button", { name: "Invite teammate" }).click();
     await page.getByRole("button", { name: /Role/ }).last().click();
     await page.getByRole("option", { name: /Viewer/ }).click();
-    await submit(page, "Create link", { "User name": "guest" });
+    await submit(page, { "User name": "guest" }, { staysOpen: true });
     return page.getByText("#invitation=").innerText();
   });
 
