@@ -6,6 +6,7 @@ import type { Page, Route } from "playwright-core";
 import { parse } from "yaml";
 import { msToNanos } from "../src/lib/time";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
+import { press, submit } from "./support/forms";
 import { poll, startDemo, startServer } from "./support/server";
 import { post, sendLogs, sendSamples } from "./support/telemetry";
 
@@ -85,11 +86,6 @@ test("auto-refresh waits for a request that outlasts its interval", () => {
   return walk(`${server.url}/ui/alerts?tenant=slow`, steps, { prepare });
 });
 
-async function submitForm(page: Page, button: string): Promise<void> {
-  await page.getByRole("dialog").getByRole("button", { name: button, exact: true }).click();
-  await page.getByRole("dialog").waitFor({ state: "detached" });
-}
-
 test("an alert is created from a chart with a preview, and edited and deleted without changing its group", async () => {
   const target = { url: server.url, headers: { "X-Scope-OrgID": "editing" } };
   const groupUrl = `${server.url}/prometheus/config/v1/rules/ui/alerts`;
@@ -116,19 +112,19 @@ test("an alert is created from a chart with a preview, and edited and deleted wi
     await page.getByText("Would have fired 2 times in").waitFor();
     await page.getByLabel("Name", { exact: true }).fill("Deep: #1");
     await assertAccessible(page);
-    await submitForm(page, "Create");
+    await submit(page);
 
     await page.getByRole("table", { name: "Rules" }).getByText("Deep: #1").click();
     await page.getByRole("button", { name: "Edit", exact: true }).click();
     await page.getByLabel("Threshold").fill("10");
     await page.getByText("Would not have fired").waitFor();
-    await submitForm(page, "Save");
+    await submit(page);
     const edited = { alert: "Deep: #1", expr: "depth > 10", for: "1m", labels: { severity: "warning" } };
     const annotations = { description: 'The value is {{ $value | printf "%.6g" }} (threshold: > 10).' };
     assert.deepEqual(await readGroup(), { ...group, rules: [other, { ...edited, annotations }] });
 
     await page.getByRole("button", { name: "Delete" }).click();
-    await submitForm(page, "Delete");
+    await submit(page);
     await page.getByText("No rules match").waitFor();
     assert.deepEqual(await readGroup(), group);
   });
@@ -137,25 +133,47 @@ test("an alert is created from a chart with a preview, and edited and deleted wi
 test("a log search becomes a tenant's first alert, and deleting it removes its group", async () => {
   const target = { url: server.url, headers: { "X-Scope-OrgID": "searching" } };
   await sendLogs(target, { service_name: "mail" }, [[msToNanos(Date.now() - 1_800_000), "Timeout"]]);
-  await walk(
-    `${server.url}/ui/logs?tenant=searching&q=timeout`,
-    async (page) => {
-      await page.getByRole("button", { name: "New alert" }).click();
-      await page.getByRole("row", { name: '5 min service_name="mail"' }).waitFor();
-      await page.getByLabel("Name", { exact: true }).fill("Timeouts");
-      await submitForm(page, "Create");
+  await walk(`${server.url}/ui/logs?tenant=searching&q=timeout`, async (page) => {
+    await page.getByRole("button", { name: "New alert" }).click();
+    await page.getByRole("row", { name: '5 min service_name="mail"' }).waitFor();
+    await page.getByLabel("Name", { exact: true }).fill("Timeouts");
+    await submit(page);
 
-      await page.getByRole("table", { name: "Rules" }).getByText("Timeouts").click();
-      assert.match(
-        String(await page.getByRole("link", { name: "Open query" }).getAttribute("href")),
-        /^logs/,
-      );
-      await page.getByRole("button", { name: "Delete" }).click();
-      await submitForm(page, "Delete");
-      await page.getByText("No rules yet").waitFor();
-    },
-    { expectsFailedRequests: true },
-  );
+    await page.getByRole("table", { name: "Rules" }).getByText("Timeouts").click();
+    assert.match(String(await page.getByRole("link", { name: "Open query" }).getAttribute("href")), /^logs/);
+    await page.getByRole("button", { name: "Delete" }).click();
+    await submit(page);
+    await page.getByText("No rules yet").waitFor();
+  });
+});
+
+test("the alert form charts its query, and names the recipients of each series", async () => {
+  const target = { url: server.url, headers: { "X-Scope-OrgID": "routing" } };
+  const workers = Array.from({ length: 21 }, (_, worker) => `busy{env="prod",worker="${worker}"} 1`);
+  await sendSamples(target, ['lag{env="prod"} 7', 'lag{env="test"} 2', ...workers]);
+
+  await walk(`${server.url}/ui/metrics?tenant=routing&q=lag`, async (page) => {
+    const form = page.getByRole("dialog", { name: "New alert" });
+    await press(page, "New alert");
+    await form.getByText("Current values of 2 series: 2 to 7.").waitFor();
+    await form.getByLabel("Threshold").fill("5");
+    await form.locator(".chart-threshold").getByText("Threshold 5").waitFor();
+
+    await press(form, "Add receiver");
+    await submit(page, { Name: "team", "Webhook URL": `${server.url}/unused`, Only: 'env="prod"' });
+    await form.getByText('team (slack) for env="prod"').waitFor();
+    await form.getByText('Nobody for env="test"').waitFor();
+
+    for (const [query, text] of [
+      ['lag{env="prod"}', "This alert will notify team (slack)."],
+      ["sum(lag)", "Nobody will be notified"],
+      ["busy", "only the first 20 series were checked"],
+      ["missing", "cannot be checked, because the query returned no series"],
+    ] as const) {
+      await form.getByLabel("Query (PromQL)").fill(query);
+      await form.getByText(text).waitFor();
+    }
+  });
 });
 
 test("a resolved alert shows when it was active, also on a phone", async () => {

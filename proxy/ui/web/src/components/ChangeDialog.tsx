@@ -66,20 +66,22 @@ export function ChangeDialog<T>(props: ChangeDialogProps<T>): ReactElement {
         }}
       >
         {children}
-        {change.error && <Notice tone="error">{capitalize(change.error.message)}</Notice>}
-        <div className="row">
-          <span className="fill secondary truncate">{props.scope ?? `Tenant: ${tenant}`}</span>
-          <Button onPress={onClose}>Cancel</Button>
-          {/* Leaving a corrected field removes its error, which would move the button during the click. */}
-          <Button
-            preventFocusOnPress
-            type="submit"
-            variant="primary"
-            isDisabled={isDisabled}
-            isPending={change.isPending}
-          >
-            {submitLabel}
-          </Button>
+        <div className="stack modal-footer">
+          {change.error && <Notice tone="error">{capitalize(change.error.message)}</Notice>}
+          <div className="row">
+            <span className="fill secondary truncate">{props.scope ?? `Tenant: ${tenant}`}</span>
+            <Button onPress={onClose}>Cancel</Button>
+            {/* Leaving a corrected field removes its error, which would move the button during the click. */}
+            <Button
+              preventFocusOnPress
+              type="submit"
+              variant="primary"
+              isDisabled={isDisabled}
+              isPending={change.isPending}
+            >
+              {submitLabel}
+            </Button>
+          </div>
         </div>
       </Form>
     </ModalDialog>

@@ -11,6 +11,7 @@ import { useIsAdmin, useTenant } from "../../state/session";
 import { openHref, screenHref } from "../../state/url";
 import { EntryForm } from "../setup/EntryForm";
 import { RECEIVERS, useSetupList } from "../setup/sections";
+import { AlertChart } from "./AlertChart";
 import { AlertPreview } from "./AlertPreview";
 import { AlertRecipients } from "./AlertRecipients";
 import {
@@ -22,6 +23,7 @@ import {
   toRuleFields,
 } from "./ruleFields";
 import { type GroupId, ruleChangeRequest, UI_GROUP } from "./ruleGroups";
+import { useRecentSeries } from "./useRecentSeries";
 import "./AlertsScreen.css";
 
 const COMPARISON_OPTIONS = [
@@ -71,6 +73,9 @@ export default function AlertForm(props: AlertFormProps): ReactElement {
   const isNew = !rule.alert;
   const errors = validate(fields);
   const change = { before: isNew ? undefined : rule, after: applyRuleFields(rule, fields, language) };
+  const recent = useRecentSeries(language, fields.query.trim());
+  const threshold = fields.comparison && !errors.threshold ? Number(fields.threshold) : undefined;
+  const isIncomplete = errors.query || errors.threshold || recent.query.error;
 
   const field = (
     name: keyof RuleFields,
@@ -91,6 +96,7 @@ export default function AlertForm(props: AlertFormProps): ReactElement {
       title={isNew ? "New alert" : `Edit ${rule.alert}`}
       submitLabel={isNew ? "Create" : "Save"}
       request={() => ruleChangeRequest(groupId, tenant, change)}
+      className="alerts-form"
       isWide
       isDisabled={!isAdmin || !!errors.query}
       onSuccess={() => isNew && openHref(screenHref("alerts", { filter: fields.name.trim(), created: 1 }))}
@@ -118,17 +124,21 @@ export default function AlertForm(props: AlertFormProps): ReactElement {
           placeholder: "Fire at once",
           suggestions: ["1m", "5m", "15m", "1h"],
         })}
+      </div>
+      <AlertChart recent={recent} threshold={threshold} />
+      <div className="alerts-fields">
         {field("name", "Name")}
         {field("severity", "Severity", { suggestions: ["critical", "warning", "info"] })}
         {field("summary", "Summary", { placeholder: "Such as: The value is {{ $value }}" })}
       </div>
       <AlertRecipients
         labels={{ ...change.after.labels, alertname: fields.name.trim() }}
+        recent={recent}
         onAddReceiver={receivers && !receivers.read_only_reason ? () => setIsAddingReceiver(true) : undefined}
       />
       <AlertPreview
         language={language}
-        expression={errors.query || errors.threshold ? "" : toExpression(fields, language)}
+        expression={isIncomplete ? "" : toExpression(fields, language)}
         // A shorter step would exceed the limit of 11,000 points per series.
         stepMs={Math.max(MINUTE_MS, parseDuration(interval) ?? 0)}
         forMs={parseDuration(fields.duration.trim()) ?? 0}

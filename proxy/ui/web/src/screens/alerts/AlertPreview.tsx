@@ -21,8 +21,8 @@ import { useTimeZone } from "../../state/timeRange";
 import { describeLabels } from "../metrics/legend";
 import { TRUNCATION_WARNING } from "../metrics/useSeries";
 import { type AlertTiming, findFiringPeriods } from "./ruleFields";
+import { PREVIEW_DELAY_MS } from "./useRecentSeries";
 
-const PREVIEW_DELAY_MS = 600;
 const PREVIEW_HOURS = 7 * 24;
 const MAX_SERIES = 100;
 

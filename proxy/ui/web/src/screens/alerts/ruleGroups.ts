@@ -19,12 +19,25 @@ interface StoredGroup {
 /** The group of the alerts that are created in the UI. */
 export const UI_GROUP: GroupId = { file: "ui", group: "alerts" };
 
+const RULES_PATH = "/prometheus/config/v1/rules";
+
 function namespacePath({ file }: GroupId): string {
-  return `/prometheus/config/v1/rules/${encodeURIComponent(file)}`;
+  return `${RULES_PATH}/${encodeURIComponent(file)}`;
 }
 
 function groupPath(id: GroupId): string {
   return `${namespacePath(id)}/${encodeURIComponent(id.group)}`;
+}
+
+function emptyGroup(id: GroupId): StoredGroup {
+  return { definition: { name: id.group, interval: "15s", rules: [] } };
+}
+
+/** Checks the list of all namespaces, because browsers log the 404 response for a missing one as an error. */
+async function hasUiNamespace(tenant: string): Promise<boolean> {
+  const response = await sendRequest({ path: RULES_PATH }, { tenant });
+  // Only the namespaces are not indented. Parsing thousands of rules would block the page.
+  return (await response.text()).split("\n").includes(`${UI_GROUP.file}:`);
 }
 
 /** Returns an empty group if it does not exist. */
@@ -34,7 +47,7 @@ export async function fetchGroup(id: GroupId, tenant: string): Promise<StoredGro
     return { definition: parse(await response.text()), etag: response.headers.get("etag") ?? undefined };
   } catch (error) {
     if (!(error instanceof ApiError && error.status === 404)) throw error;
-    return { definition: { name: id.group, interval: "15s", rules: [] } };
+    return emptyGroup(id);
   }
 }
 
@@ -44,7 +57,8 @@ export async function ruleChangeRequest(
   tenant: string,
   { before, after }: { before?: RuleDefinition; after?: RuleDefinition },
 ): Promise<ApiRequest> {
-  const { definition, etag } = await fetchGroup(id, tenant);
+  const isFirstRule = !before && id.file === UI_GROUP.file && !(await hasUiNamespace(tenant));
+  const { definition, etag } = isFirstRule ? emptyGroup(id) : await fetchGroup(id, tenant);
   const rules = replaceRule(definition.rules, before, after);
   if (rules.length === 0) return { path: groupPath(id), method: "DELETE", ifMatch: etag };
 
