@@ -7,17 +7,12 @@ import type { Locator, Page } from "playwright-core";
 import type { Incident, PageList } from "../../src/api/generated";
 import { HOUR_MS } from "../../src/lib/time";
 import { assertAccessible, settle, walk } from "../support/browser";
+import { submit } from "../support/forms";
 import type { TestServer } from "../support/server";
 import { post } from "../support/telemetry";
 
 const NOTE = "<b>Rolling back</b>";
 const PERIOD = String.raw`\d\d:\d\d to \d\d:\d\d`;
-
-async function submitDialog(page: Page, name: string): Promise<void> {
-  const dialog = page.getByRole("dialog");
-  await dialog.getByRole("button", { name, exact: true }).click();
-  await dialog.waitFor({ state: "detached" });
-}
 
 async function selectAction(page: Page, name: string): Promise<void> {
   await page.getByRole("button", { name: "More actions" }).click();
@@ -66,16 +61,19 @@ export function incidentWalks({ url }: TestServer): void {
     walk(`${url}/ui/slos?create=1&service=payment`, async (page) => {
       await page.getByPlaceholder("payment-availability").waitFor();
       await assertAccessible(page);
-      await submitDialog(page, "Create");
+      await submit(page);
       await page.getByRole("heading", { name: "payment-availability" }).waitFor();
       await page.getByText(/^From \d+ (min|h) of data, not the full 30d$/).waitFor();
-      await page.getByRole("region", { name: "Budget left" }).getByRole("application").waitFor();
+      await page
+        .getByRole("region", { name: "Budget left, cut off at -100%" })
+        .getByRole("application")
+        .waitFor();
       await page.getByRole("table", { name: "Burn rates" }).getByText("Exceeded").first().waitFor();
       await assertAccessible(page);
 
       await page.getByRole("button", { name: "Edit" }).click();
       await page.getByLabel("Objective").fill("95");
-      await submitDialog(page, "Save");
+      await submit(page);
       await page.getByText("Objective 95%").waitFor();
 
       await page.getByRole("button", { name: "Edit" }).click();
@@ -98,7 +96,7 @@ export function incidentWalks({ url }: TestServer): void {
         .getByRole("link", { name: "payment-availability" })
         .click();
       await page.getByRole("button", { name: "Delete" }).click();
-      await submitDialog(page, "Delete");
+      await submit(page);
       await page.getByRole("region", { name: "SLOs" }).waitFor();
       await page.getByRole("link", { name: "payment-availability" }).waitFor({ state: "detached" });
     }));
@@ -154,7 +152,7 @@ export function incidentWalks({ url }: TestServer): void {
 
         await page.getByRole("button", { name: "Acknowledge" }).tap();
         await page.getByLabel("Your name").fill("first-responder");
-        await submitDialog(page, "Acknowledge");
+        await submit(page);
         await page.getByRole("status").getByText("Incident and 2 pages acknowledged").waitFor();
         await page.getByRole("definition").getByText("Acknowledged by first-responder").waitFor();
         await pages.filter({ hasText: "Acknowledged by first-responder" }).nth(1).waitFor();
@@ -173,7 +171,7 @@ export function incidentWalks({ url }: TestServer): void {
         await page.getByLabel("Your name").fill("Ada");
 
         await page.unrouteAll({ behavior: "wait" });
-        await submitDialog(page, "Acknowledge");
+        await submit(page);
         await page.getByRole("status").getByText("Already acknowledged by first-responder").waitFor();
       },
       {
@@ -201,7 +199,7 @@ export function incidentWalks({ url }: TestServer): void {
       await page.getByRole("button", { name: "Add note" }).click();
       await page.getByLabel("Your name").fill("Ada");
       await page.getByRole("textbox", { name: "Note" }).fill(NOTE);
-      await submitDialog(page, "Add note");
+      await submit(page);
       const timeline = page.getByRole("region", { name: "Timeline" });
       await timeline.getByRole("listitem").filter({ hasText: "Ada" }).getByText(NOTE).waitFor();
 
@@ -214,7 +212,7 @@ export function incidentWalks({ url }: TestServer): void {
 
       await page.getByRole("button", { name: "Assign" }).click();
       await page.getByLabel("Assignee").fill("substitute");
-      await submitDialog(page, "Assign");
+      await submit(page);
       await page.getByRole("definition").getByText("substitute").waitFor();
 
       const entries = await timeline.innerText();
@@ -240,15 +238,15 @@ export function incidentWalks({ url }: TestServer): void {
       await page.getByRole("button", { name: "Resolve" }).click();
       await page.getByText("the next inspection reopens the incident").waitFor();
       await page.getByLabel("Resolution").fill("Rolled back");
-      await submitDialog(page, "Resolve");
+      await submit(page);
       await timeline.getByRole("listitem").filter({ hasText: "Resolved" }).getByText("Rolled back").waitFor();
 
       const badge = page.locator(".badge").getByText("Expected", { exact: true });
       await selectAction(page, "Mark as expected");
-      await submitDialog(page, "Mark as expected");
+      await submit(page);
       await badge.waitFor();
       await selectAction(page, "Undo expected");
-      await submitDialog(page, "Remove mark");
+      await submit(page);
       await badge.waitFor({ state: "detached" });
     }));
 

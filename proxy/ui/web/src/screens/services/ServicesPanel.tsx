@@ -78,7 +78,7 @@ function useServiceTrends(services: readonly ListedService[]): ServiceTrends {
 function trendColumn(measure: Measure, trends: ServiceTrends): TableColumn<RankedService> {
   function render(service: RankedService): ReactElement {
     const points = trends.find(service)[measure.series];
-    const isQuiet = measure === ERRORS && !service.status && !service.is_failing;
+    const isQuiet = measure === ERRORS && !service.is_failing;
     return (
       <div className="service-trend">
         <MeasureValue measure={measure} stats={service} />
@@ -224,6 +224,7 @@ export function ServicesPanel(props: ServicesPanelProps): ReactElement {
   const note = [
     `${text ? `${formatCount(rows.length)} of ` : ""}${pluralize(sorted.length, "service")}`,
     traced.length > 0 && "worst first",
+    sorted.some(({ is_failing }) => is_failing) && "errors are red if they are high or have risen",
     traced.length > MAX_SPARKLINE_SERVICES && `sparklines for the worst ${MAX_SPARKLINE_SERVICES}`,
   ];
   return (

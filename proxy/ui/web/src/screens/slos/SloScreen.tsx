@@ -35,6 +35,9 @@ import {
 } from "./slos";
 
 const CHART_HEIGHT = 200;
+/** A budget that is overspent many times would flatten the part of its chart in which it ran out. */
+const MIN_CHARTED_BUDGET = -1;
+const CLIPPED_BUDGET = `cut off at ${formatBudget(MIN_CHARTED_BUDGET)}`;
 /** The `$window` of a linked query divides its range into at most this many steps, of at least 5 minutes. */
 const LINKED_QUERY_POINTS = 200;
 
@@ -68,6 +71,10 @@ const BURN_RATE_COLUMNS: readonly TableColumn<SloBurnRate>[] = [
 
 function formatBurnRate(rate: number): string {
   return `${formatNumber(rate)}×`;
+}
+
+function formatChartedBudget(share: number): string {
+  return share > MIN_CHARTED_BUDGET ? formatBudget(share) : `≤ ${formatBudget(share)}`;
 }
 
 function eventsHref({ language, period }: SloStatus, query: string, range: TimeRange): string {
@@ -219,6 +226,9 @@ function HistoryCharts({
   stepMs: number;
 }): ReactElement {
   const { history } = status;
+  const isClipped = history.some((point) => point.budget_remaining < MIN_CHARTED_BUDGET);
+  const budgetTitle = isClipped ? `Budget left, ${CLIPPED_BUDGET}` : "Budget left";
+
   const { budget, events } = useMemo(() => {
     const toSeries = (name: string, color: ColorToken, read: (point: SloPoint) => number): ChartSeries => ({
       name,
@@ -226,21 +236,23 @@ function HistoryCharts({
       points: history.map((point) => [point.time * 1000, read(point)]),
     });
     return {
-      budget: [toSeries("Budget left", "--series-0", (point) => point.budget_remaining)],
+      budget: [
+        toSeries(budgetTitle, "--series-0", (point) => Math.max(MIN_CHARTED_BUDGET, point.budget_remaining)),
+      ],
       events: [
         toSeries("Bad", "--error", ({ bad }) => bad),
         toSeries("Good", "--neutral-fill", ({ bad, total }) => total - bad),
       ],
     };
-  }, [history]);
+  }, [history, budgetTitle]);
 
   const onRangeSelect = (selected: TimeRange): void =>
     openHref(eventsHref(status, status.bad_query, selected));
   const shared = { range, stepMs, height: CHART_HEIGHT, onRangeSelect };
   return (
     <div className="columns">
-      <Panel title="Budget left" note="Drag across a chart to see the bad events">
-        <TimeChart {...shared} label="Budget left" series={budget} formatValue={formatBudget} />
+      <Panel title={budgetTitle} note="Drag across a chart to see the bad events">
+        <TimeChart {...shared} label="Budget left" series={budget} formatValue={formatChartedBudget} />
       </Panel>
       <Panel title="Events" note={`Per ${toDurationLiteral(stepMs)}`}>
         <TimeChart {...shared} label="Events" series={events} kind="bars" hasLegend />
