@@ -13,12 +13,13 @@ import { openHref } from "../../state/url";
 import { measureColumns } from "../services/measures";
 import { entityKey, KIND_NAMES } from "./entities";
 import { MetricSummary } from "./MetricSummary";
+import { type NodeNameLookup, useNodeNames } from "./useNodeNames";
 
 export function formatKind({ kind }: Entity): string {
   return KIND_NAMES.get(kind)?.one ?? capitalize(kind);
 }
 
-function createColumns(entities: readonly Entity[]): TableColumn<Entity>[] {
+function createColumns(entities: readonly Entity[], findNodeName: NodeNameLookup): TableColumn<Entity>[] {
   const hasMetrics = entities.some(({ metrics }) => metrics.length > 0);
   const varies = (read: (entity: Entity) => string | undefined): boolean =>
     new Set(entities.map(read)).size > 1;
@@ -29,8 +30,8 @@ function createColumns(entities: readonly Entity[]): TableColumn<Entity>[] {
     {
       header: "Name",
       width: "minmax(120px, 1.5fr)",
-      sortValue: ({ name }) => name,
-      render: (entity) => <EntityLink entity={entity} />,
+      sortValue: (entity) => findNodeName(entity) ?? entity.name,
+      render: (entity) => <EntityLink entity={entity} alias={findNodeName(entity)} />,
     },
     varies(formatKind) && optional("Kind", formatKind),
     entities.some(({ system }) => system) && optional("System", ({ system }) => system),
@@ -55,10 +56,11 @@ interface EntityTableProps {
 }
 
 export function EntityTable({ label, entities, maxHeight }: EntityTableProps): ReactElement {
+  const findNodeName = useNodeNames(entities);
   return (
     <DataTable
       label={label}
-      columns={createColumns(entities)}
+      columns={createColumns(entities, findNodeName)}
       rows={entities}
       rowKey={entityKey}
       sortParam={`sort${label}`}

@@ -23,13 +23,16 @@ const CHART_ORDER = [
   "network throughput",
 ];
 
-/** Returns the label matchers that select the series of a host, unless it has no node_exporter. */
-export function findHostMatchers({ kind, metrics }: Entity): string | undefined {
+/** Returns the labels that all series of a host have. The list is empty if the host has no node_exporter. */
+export function findHostLabels({ kind, metrics }: Entity): [name: string, value: string][] {
   const selectors = kind === "host" ? metrics.flatMap(({ query }) => findSelectors(query)) : [];
   const labels = Object.entries(selectors.find(({ name }) => name.startsWith("node_"))?.labels ?? {});
-  const matchers = labels
-    .filter(([name]) => name !== "__name__")
-    .map(([name, value]) => `${quoteLabelName(name)}=${quote(value)}`);
+  return labels.filter(([name]) => name !== "__name__");
+}
+
+/** Returns the label matchers that select the series of a host, unless it has no node_exporter. */
+export function findHostMatchers(entity: Entity): string | undefined {
+  const matchers = findHostLabels(entity).map(([name, value]) => `${quoteLabelName(name)}=${quote(value)}`);
   return matchers.join(", ") || undefined;
 }
 

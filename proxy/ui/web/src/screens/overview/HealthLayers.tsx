@@ -20,6 +20,7 @@ import { useTimeRange } from "../../state/timeRange";
 import { openHref, type ScreenName, screenHref } from "../../state/url";
 import { entityKey } from "../entities/entities";
 import { MetricSummary } from "../entities/MetricSummary";
+import { type NodeNameLookup, useNodeNames } from "../entities/useNodeNames";
 import { ERRORS, measureColumns } from "../services/measures";
 import { SloTable } from "../slos/SloTable";
 import { SLOS_PATH } from "../slos/slos";
@@ -96,9 +97,10 @@ interface LayerProps {
 
 function Layer({ title, rows, isChecked, screen }: LayerProps): ReactNode {
   const { startMs, endMs } = useTimeRange();
+  const findNodeName = useNodeNames(rows);
   if (rows.length === 0) return null;
 
-  const unhealthy = rows.filter(({ problem }) => problem && problem.finding.severity !== "info").length;
+  const unhealthy = rows.filter(({ problem }) => problem && problem.severity !== "info").length;
   const count = `${unhealthy > 0 ? `${formatCount(unhealthy)} unhealthy of ` : ""}${formatCount(rows.length)}`;
   const hasTraffic = rows.some(({ requests }) => requests !== undefined);
   const note = hasTraffic ? `${count} · requests averaged over ${formatElapsed(endMs - startMs)}` : count;
@@ -107,7 +109,7 @@ function Layer({ title, rows, isChecked, screen }: LayerProps): ReactNode {
     <Panel title={title} note={note} actions={link} className="overview-layer" isFlush>
       <DataTable
         label={title}
-        columns={layerColumns(rows, isChecked)}
+        columns={layerColumns(rows, isChecked, findNodeName)}
         rows={rows}
         rowKey={entityKey}
         sortParam={`sort${title.split(/\W/)[0]}`}
@@ -119,7 +121,11 @@ function Layer({ title, rows, isChecked, screen }: LayerProps): ReactNode {
 }
 
 /** Returns only the columns for which the layer has figures. */
-function layerColumns(rows: readonly LayerRow[], isChecked: boolean): TableColumn<LayerRow>[] {
+function layerColumns(
+  rows: readonly LayerRow[],
+  isChecked: boolean,
+  findNodeName: NodeNameLookup,
+): TableColumn<LayerRow>[] {
   const hasScopes = new Set(rows.map(formatScope)).size > 1;
   const measures = measureColumns(rows).map((column) => ({
     ...column,
@@ -142,8 +148,8 @@ function layerColumns(rows: readonly LayerRow[], isChecked: boolean): TableColum
     {
       header: "Name",
       width: "minmax(80px, 280px)",
-      sortValue: ({ name }) => name,
-      render: (row) => <NameCell row={row} />,
+      sortValue: (row) => findNodeName(row) ?? row.name,
+      render: (row) => <NameCell row={row} nodeName={findNodeName(row)} />,
     },
     ...(hasScopes ? [textColumn("Scope", "minmax(64px, 160px)", formatScope, { isOptional: true })] : []),
     ...measures,
@@ -154,17 +160,17 @@ function layerColumns(rows: readonly LayerRow[], isChecked: boolean): TableColum
 function HealthBadge({ row: { problem }, isChecked }: { row: LayerRow; isChecked: boolean }): ReactElement {
   if (!problem) return isChecked ? <Badge tone="ok">OK</Badge> : <Badge>Unknown</Badge>;
   return (
-    <span title={problem.finding.summary}>
-      <SeverityBadge severity={problem.finding.severity}>{problem.label}</SeverityBadge>
+    <span title={problem.summary}>
+      <SeverityBadge severity={problem.severity}>{problem.label}</SeverityBadge>
     </span>
   );
 }
 
-function NameCell({ row }: { row: LayerRow }): ReactElement {
+function NameCell({ row, nodeName }: { row: LayerRow; nodeName?: string }): ReactElement {
   const qualifier = row.parent ?? row.system ?? (row.kind === "service" ? "" : row.kind);
   return (
     <span className="row">
-      <EntityLink entity={row} />
+      <EntityLink entity={row} alias={nodeName} />
       <span className="fill truncate secondary">{qualifier}</span>
     </span>
   );

@@ -12,6 +12,8 @@ import type {
   Severity,
 } from "../../api/generated";
 import { isIncompleteWarning } from "../../api/warnings";
+import { isHigh } from "../../components/EntityMetricValue";
+import { formatPercent } from "../../lib/format";
 import { entityKey, toServiceEntityId } from "../entities/entities";
 
 const FINDING_LABELS: Record<FindingKind, string> = {
@@ -36,9 +38,8 @@ const PARENT_KINDS: Partial<Record<EntityKind, readonly EntityKind[]>> = {
   statement: ["database", "cache"],
 };
 
-/** The most severe finding that concerns an entity. */
-export interface Problem {
-  finding: Finding;
+/** The most severe finding that concerns an entity, or a high value of its metrics. */
+export interface Problem extends Pick<Finding, "severity" | "summary"> {
   label: string;
   /** Orders by severity, and then causes before the entities that they affect. */
   rank: number;
@@ -87,9 +88,9 @@ function findProblems(findings: readonly Finding[]): Map<string, Problem> {
   }
 
   for (const finding of findings) {
-    const { kind, entity, severity, path = [], affected = [] } = finding;
+    const { kind, entity, severity, summary, path = [], affected = [] } = finding;
     const rank = 2 * SEVERITY_RANKS[severity];
-    add([entity, ...parentIds(entity)], { finding, label: FINDING_LABELS[kind], rank });
+    add([entity, ...parentIds(entity)], { severity, summary, label: FINDING_LABELS[kind], rank });
 
     const endpoints = affected.map(
       ({ service, endpoint = "", ...scope }): EntityId => ({
@@ -100,12 +101,22 @@ function findProblems(findings: readonly Finding[]): Map<string, Problem> {
       }),
     );
     add([...path, ...endpoints, ...endpoints.flatMap(parentIds)], {
-      finding,
+      severity,
+      summary,
       label: "Affected",
       rank: rank - 1,
     });
   }
   return problems;
+}
+
+/** An inspection reports changes, so it has no finding for a resource that has always been saturated. */
+function addHighUsage({ metrics }: Entity, problem: Problem | undefined): Problem | undefined {
+  const high = metrics.find(isHigh);
+  if (!high || (problem && problem.severity !== "info")) return problem;
+
+  const summary = `The ${high.title} is ${formatPercent(high.value)}.`;
+  return { severity: "warning", summary, label: "High usage", rank: 2 * SEVERITY_RANKS.warning - 1 };
 }
 
 /** Returns the keys of the entities that a queue or a service with requests calls. A load generator has no requests. */
@@ -131,7 +142,9 @@ export function toServiceEntity(service: ServiceSummary): Entity {
 export function toLayers(entities: readonly Entity[], findings: readonly Finding[]): Layers {
   const problems = findProblems(findings);
   const rows = entities
-    .map((entity): LayerRow => ({ ...entity, problem: problems.get(entityKey(entity)) }))
+    .map(
+      (entity): LayerRow => ({ ...entity, problem: addHighUsage(entity, problems.get(entityKey(entity))) }),
+    )
     .sort((a, b) => (b.problem?.rank ?? 0) - (a.problem?.rank ?? 0) || (b.requests ?? 0) - (a.requests ?? 0));
   const select = (...kinds: EntityKind[]): LayerRow[] => rows.filter(({ kind }) => kinds.includes(kind));
 
