@@ -55,17 +55,24 @@ export async function bundle({ isDevelopment = false, external = [] } = {}) {
   const [script, entry] = outputs.find(([, output]) => output.entryPoint === "src/main.tsx") ?? [];
   if (!script || !entry?.cssBundle) throw new Error("the bundle has no entry point or no style sheet");
   const preloads = entry.imports.filter(({ kind }) => kind === "import-statement");
+  const preloader = await buildPreloader(metafile.outputs, script);
+  const fonts = outputs.filter(([path]) => path.endsWith(".woff2"));
   const replacements = {
+    __PRELOADER__: preloader.name,
     __SCRIPT__: script,
     __STYLES__: entry.cssBundle,
     __ICON__: outputs.find(([path]) => path.endsWith(".svg"))?.[0] ?? "",
-    "<!-- preloads -->": preloads.map(({ path }) => `<link rel="modulepreload" href="${path}">`).join(""),
+    "<!-- preloads -->": [
+      ...preloads.map(({ path }) => `<link rel="modulepreload" href="${path}">`),
+      ...fonts.map(([path]) => `<link rel="preload" href="${path}" as="font" crossorigin>`),
+    ].join(""),
   };
   let html = readFileSync(join(ROOT, "src/index.html"), "utf8");
   for (const [placeholder, value] of Object.entries(replacements)) html = html.replace(placeholder, value);
 
   /** @type {Map<string, Uint8Array | string>} */
   const files = new Map([["index.html", html]]);
+  files.set(preloader.name, preloader.contents);
   for (const { path, contents } of outputFiles) {
     const name = `assets/${basename(path)}`;
     // The entry point's style sheet already contains the styles of the lazily loaded screens.
@@ -75,6 +82,46 @@ export async function bundle({ isDevelopment = false, external = [] } = {}) {
   const inputs = outputs.flatMap(([, output]) => Object.keys(output.inputs));
   files.set("assets/third-party-notices.txt", collectNotices(inputs));
   return files;
+}
+
+/**
+ * Bundles `src/preloader.ts` with the scripts of each screen, except those that the page already names.
+ * @param {import("esbuild").Metafile["outputs"]} outputs
+ * @param {string} entryScript
+ * @returns {Promise<{ name: string, contents: Uint8Array }>}
+ */
+async function buildPreloader(outputs, entryScript) {
+  /** @type {(script: string) => string[]} */
+  const listScripts = (script) => {
+    // The iteration also visits the paths that it adds.
+    const paths = new Set([script]);
+    for (const path of paths) {
+      const imports = outputs[path]?.imports.filter(({ kind }) => kind === "import-statement") ?? [];
+      for (const imported of imports) paths.add(imported.path);
+    }
+    return [...paths];
+  };
+  const initial = listScripts(entryScript);
+
+  // The path of `OnCallScreen.tsx` is `on-call`.
+  const screens = Object.entries(outputs).flatMap(([path, { entryPoint = "" }]) => {
+    const name = /(\w+)Screen\.tsx$/.exec(entryPoint)?.[1]?.replace(/\B[A-Z]/g, "-$&");
+    return name ? [[name.toLowerCase(), listScripts(path).filter((other) => !initial.includes(other))]] : [];
+  });
+
+  const { outputFiles } = await build({
+    absWorkingDir: ROOT,
+    entryPoints: ["src/preloader.ts"],
+    outdir: "assets",
+    entryNames: "[name]-[hash]",
+    define: { SCREEN_SCRIPTS: JSON.stringify(screens) },
+    bundle: true,
+    minify: true,
+    write: false,
+  });
+  const [file] = outputFiles;
+  if (!file) throw new Error("the preloader has no output");
+  return { name: `assets/${basename(file.path)}`, contents: file.contents };
 }
 
 /**

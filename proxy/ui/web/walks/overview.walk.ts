@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
+import type { Page } from "playwright-core";
 import { msToNanos } from "../src/lib/time";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
 import { sendProfile } from "./support/profiles";
@@ -82,6 +83,48 @@ test("a tenant with only node_exporter sees the figures of its hosts", async () 
     assert.equal(await page.getByRole("region", { name: "Business endpoints" }).count(), 0);
     await assertAccessible(page);
   });
+});
+
+test("a host that has always been saturated is not OK, and an address gets its node name", async () => {
+  const host = 'job="node",instance="127.0.0.1:9100"';
+  const times = Array.from({ length: 40 }, (_, index) => Date.now() - (39 - index) * 30_000);
+  const lines = times.flatMap((timeMs, index) => [
+    `node_cpu_seconds_total{${host},cpu="0",mode="idle"} 5 ${timeMs}`,
+    `node_cpu_seconds_total{${host},cpu="0",mode="user"} ${30 * index} ${timeMs}`,
+    `node_uname_info{${host},nodename="build-1"} 1 ${timeMs}`,
+  ]);
+  await sendSamples({ url: server.url, headers: { "X-Scope-OrgID": "saturated" } }, lines);
+
+  await walk(`${server.url}/ui/overview?tenant=saturated`, async (page) => {
+    const row = page.getByRole("row", { name: /build-1 \(127\.0\.0\.1\)/ });
+    await settle(page);
+    await row.locator(".tone-warning").getByText("High usage").waitFor();
+    await page.goto(`${server.url}/ui/entities?tenant=saturated`);
+    await row.waitFor();
+  });
+});
+
+test("a screen's scripts load with the entry point, and its main request is sent first and only once", async () => {
+  await sendLogs(server, { service_name: "mail" }, [[msToNanos(Date.now() - 60_000), "Timeout"]]);
+
+  for (const [path, script, request] of [
+    ["overview", "OverviewScreen", "/api/v1/services"],
+    ["logs?search=timeout", "LogsScreen", "/api/v1/logs/export"],
+  ] as const) {
+    const paths: string[] = [];
+    async function prepare(page: Page): Promise<void> {
+      page.on("request", (sent) => paths.push(new URL(sent.url()).pathname));
+      await page.route("**/main-*.js", async (route) => {
+        await poll(script, () => paths.some((other) => other.includes(script)));
+        await route.continue();
+      });
+    }
+    await walk(`${server.url}/ui/${path}`, settle, { prepare });
+
+    // The top bar sends its own requests while the screen's code is loading.
+    const queries = paths.filter((other) => other === request || /^\/loki|\/(entities|inspect)$/.test(other));
+    assert.equal(queries.lastIndexOf(request), 0, String(queries));
+  }
 });
 
 test("if data has stopped, the overview says so and calls nothing healthy", async () => {

@@ -4,6 +4,7 @@ import { MINUTE_MS, type TimeRange } from "../lib/time";
 import { useEnvironment } from "../state/session";
 import type { SelectedTimeRange } from "../state/timeRange";
 import type { Params } from "../state/url";
+import type { ApiRequest } from "./client";
 import type { ResourceList, ServiceList } from "./generated";
 import { secondsParams } from "./series";
 import { type ApiQuery, useApi, useApiOnce } from "./useApi";
@@ -12,12 +13,14 @@ const ENVIRONMENT_RELOAD_INTERVAL_MS = 5 * MINUTE_MS;
 
 export const WITH_HEALTH: Params = { health: "true" };
 
+export function servicesRequest(range: TimeRange, environment: string, params?: Params): ApiRequest {
+  return { path: "/api/v1/services", params: { ...secondsParams(range), environment, ...params } };
+}
+
 /** Loads the services of the selected environment, unless `range` is undefined. */
 export function useServices(range: TimeRange | undefined, params?: Params): ApiQuery<ServiceList> {
   const environment = useEnvironment();
-  return useApi(
-    range && { path: "/api/v1/services", params: { ...secondsParams(range), environment, ...params } },
-  );
+  return useApi(range && servicesRequest(range, environment, params));
 }
 
 /** Loads the resources that match `params`, unless it is undefined. */

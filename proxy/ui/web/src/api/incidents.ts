@@ -30,9 +30,10 @@ export function useIncidents(params: Params): ApiQuery<IncidentList> {
 }
 
 /** Loads the findings of the selected environment at a time. A refresh does not repeat the inspection. */
-export function useInspection(timeMs: number): ApiQuery<InspectionReport> {
+export function useInspection(timeMs: number, isEnabled = true): ApiQuery<InspectionReport> {
   const environment = useEnvironment();
-  const query = useApiOnce<InspectionReport>({ path: "/api/v1/inspect", params: { time: timeMs / 1000 } });
+  const request = { path: "/api/v1/inspect", params: { time: timeMs / 1000 } };
+  const query = useApiOnce<InspectionReport>(isEnabled ? request : undefined);
   return mapData(query, (report) => ({
     ...report,
     findings: report.findings.filter((finding) => isInEnvironment(finding, environment)),

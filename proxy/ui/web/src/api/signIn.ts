@@ -87,8 +87,10 @@ export function invitationUrl(secret: string): string {
   return new URL(`./${INVITATION_PREFIX}${secret}`, location.href).href;
 }
 
+export function readInvitationSecret(): string {
+  return location.hash.startsWith(INVITATION_PREFIX) ? location.hash.slice(INVITATION_PREFIX.length) : "";
+}
+
 export function useInvitationSecret(): string {
-  return useLocationProperty(() =>
-    location.hash.startsWith(INVITATION_PREFIX) ? location.hash.slice(INVITATION_PREFIX.length) : "",
-  );
+  return useLocationProperty(readInvitationSecret);
 }

@@ -4,12 +4,13 @@ import { keepPreviousData, QueryClient, type UseQueryResult, useQuery } from "@t
 import { useEffect, useEffectEvent } from "react";
 import { useQueryScope } from "../state/session";
 import { onRefresh, useRefreshTimeMs } from "../state/timeRange";
-import { ApiError, type ApiRequest, type ApiResponse, fetchApi } from "./client";
+import { ApiError, type ApiRequest, type ApiResponse, fetchApi, type QueryScope } from "./client";
 import { isIncompleteWarning } from "./warnings";
 
 /** Status 0 means that the server did not respond. */
 const UNAVAILABLE_STATUSES = [0, 502, 503];
 const LIVE_INTERVAL_MS = 5000;
+const MAX_IDLE_WAIT_MS = 500;
 
 export const queryClient = new QueryClient({
   defaultOptions: {
@@ -64,6 +65,21 @@ export function useLiveApi<T>(request: ApiRequest | undefined): ApiQuery<T> {
   const reload = useEffectEvent(() => request && query.refetch());
   useEffect(() => onRefresh(() => reload()), []);
   return toApiQuery(request, query);
+}
+
+/** Sends a request before the component that needs it renders. Only the keys of `useApi` have a refresh time. */
+export function prefetchApi(scope: QueryScope, request: ApiRequest, refreshTimeMs = 0): void {
+  queryClient.prefetchQuery({
+    queryKey: [scope, request, refreshTimeMs],
+    queryFn: ({ signal }) => fetchApi(request, { ...scope, signal }),
+  });
+}
+
+/** Resolves when the requests of the screen that is being rendered have finished, or after a short time. */
+export async function waitForRequests(): Promise<void> {
+  const deadlineMs = performance.now() + MAX_IDLE_WAIT_MS;
+  do await new Promise((resolve) => setTimeout(resolve, 20));
+  while (queryClient.isFetching() > 0 && performance.now() < deadlineMs);
 }
 
 /** Reloads the responses of some routes after a change, because a refresh skips those of `useApiOnce`. */

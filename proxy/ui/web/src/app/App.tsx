@@ -3,9 +3,7 @@
 import { useQuery } from "@tanstack/react-query";
 import { Lock } from "lucide-react";
 import { type ReactElement, type ReactNode, useEffect } from "react";
-import { type ApiResponse, fetchApi } from "../api/client";
-import { isSignInRequired, sessionMethod } from "../api/credentials";
-import type { Whoami } from "../api/generated";
+import { isSignInRequired } from "../api/credentials";
 import { CALLBACK_SCREEN, finishOidcSignIn, signOut, useInvitationSecret } from "../api/signIn";
 import { queryClient } from "../api/useApi";
 import { Button } from "../components/Button";
@@ -17,6 +15,7 @@ import { useScreenName } from "../state/url";
 import { Shell } from "./Shell";
 import { SignIn } from "./SignIn";
 import { SCREENS, toScreenName } from "./screens";
+import { IDENTITY_QUERY } from "./startup";
 
 const AcceptInvitation = lazyComponent(() => import("./AcceptInvitation"));
 
@@ -34,24 +33,15 @@ export function App(): ReactNode {
   return isSignedOut ? <SignIn /> : <SignedInApp />;
 }
 
-async function identify(signal: AbortSignal): Promise<ApiResponse<Whoami>> {
-  const response = await fetchApi<Whoami>({ path: "/api/v1/whoami" }, { signal });
-  sessionMethod.set(response.data.session ?? undefined);
-  return response;
-}
-
 function SignedInApp(): ReactNode {
-  const { data, error, refetch } = useQuery({
-    queryKey: ["whoami"],
-    queryFn: ({ signal }) => identify(signal),
-  });
+  const { data, error, refetch } = useQuery(IDENTITY_QUERY);
   // The next user must not see the previous user's results.
   useEffect(() => () => queryClient.clear(), []);
 
-  if (data && !data.data.rights.includes("read")) return <NoAccess name={data.data.name} />;
+  if (data && !data.rights.includes("read")) return <NoAccess name={data.name} />;
   if (data) {
     return (
-      <IdentityContext value={data.data}>
+      <IdentityContext value={data}>
         <Shell />
       </IdentityContext>
     );

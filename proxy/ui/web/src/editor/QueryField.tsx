@@ -1,15 +1,19 @@
-// The field for a query in any language, with highlighting, completion and errors. CodeMirror loads lazily, so a
-// screen's requests do not wait for it.
+// The field for a query in any language, with highlighting, completion and errors. CodeMirror loads after a
+// screen's first results, because it would delay them.
 
 import { CircleAlert } from "lucide-react";
 import { type KeyboardEvent, type ReactElement, useId, useRef, useState } from "react";
 import { type EditorLanguage, LANGUAGE_NAMES } from "../api/series";
+import { waitForRequests } from "../api/useApi";
 import { useShortcut } from "../lib/browser";
 import { lazyComponent } from "../lib/lazyComponent";
 import { useQueryError } from "./useQueryError";
 import "./QueryEditor.css";
 
-const CodeInput = lazyComponent(() => import("./CodeInput"));
+const CodeInput = lazyComponent(async () => {
+  await waitForRequests();
+  return import("./CodeInput");
+});
 
 interface QueryFieldProps {
   language: EditorLanguage;
@@ -43,7 +47,11 @@ export function QueryField(props: QueryFieldProps): ReactElement {
   );
 
   const staticText = (
-    <div className={`editor-static ${value ? "" : "secondary truncate"}`} aria-busy>
+    <div
+      className={`editor-static ${value ? "" : "secondary truncate"}`}
+      aria-busy
+      onPointerDown={() => setFocusCount(focusCount + 1)}
+    >
       {value || placeholder}
     </div>
   );

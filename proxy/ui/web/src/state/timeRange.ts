@@ -4,7 +4,7 @@ import { useQueryClient } from "@tanstack/react-query";
 import { useEffect, useMemo } from "react";
 import { createStore, useStore } from "../lib/store";
 import { HOUR_MS, isTimeZone, MINUTE_MS, parseTime, type TimeRange, toDurationLiteral } from "../lib/time";
-import { type Params, setParams, useParam } from "./url";
+import { type Params, readParam, setParams, useParam } from "./url";
 
 const REFRESH_INTERVAL_MS = 15_000;
 export const DEFAULT_FROM = "now-1h";
@@ -49,13 +49,18 @@ export function useAutoRefresh(isEnabled: boolean, intervalMs = REFRESH_INTERVAL
   }, [client, isEnabled, intervalMs]);
 }
 
+export const readRefreshTimeMs = refreshTime.get;
+
 export function useRefreshTimeMs(): number {
   return useStore(refreshTime);
 }
 
-export function useTimeZone(): string {
-  const name = useParam("tz");
+function toTimeZone(name: string): string {
   return name && isTimeZone(name) ? name : LOCAL_TIME_ZONE;
+}
+
+export function useTimeZone(): string {
+  return toTimeZone(useParam("tz"));
 }
 
 export interface SelectedTimeRange extends TimeRange {
@@ -65,18 +70,40 @@ export interface SelectedTimeRange extends TimeRange {
   isInvalid: boolean;
 }
 
-/** Returns the selected range. The object keeps its identity until the range changes. */
-export function useTimeRange(): SelectedTimeRange {
-  const [from, to] = [useParam("from") || DEFAULT_FROM, useParam("to") || "now"];
-  const timeZone = useTimeZone();
+/** Returns the selected range. Components must call `useTimeRange` instead. */
+export function readTimeRange(): SelectedTimeRange {
+  const from = readParam("from") || DEFAULT_FROM;
+  const to = readParam("to") || "now";
+  return resolveTimeRange(from, to, toTimeZone(readParam("tz")), readRefreshTimeMs());
+}
+
+function resolveTimeRange(
+  from: string,
+  to: string,
+  timeZone: string,
+  refreshTimeMs: number,
+): SelectedTimeRange {
   // The server can use its roll-ups only for ranges of whole seconds.
-  const nowMs = Math.ceil(useRefreshTimeMs() / 1000) * 1000;
+  const nowMs = Math.ceil(refreshTimeMs / 1000) * 1000;
   const parsedStartMs = parseTime(from, nowMs, timeZone);
   const parsedEndMs = parseTime(to, nowMs, timeZone, true);
   const isInvalid = parsedStartMs === undefined || parsedEndMs === undefined || parsedStartMs >= parsedEndMs;
   const [startMs, endMs] = isInvalid ? [nowMs - HOUR_MS, nowMs] : [parsedStartMs, parsedEndMs];
   const isPastPeriod = to.includes("/") && endMs < nowMs;
   const isRelative = isInvalid || (to.startsWith("now") && !isPastPeriod);
+  return { startMs, endMs, isRelative, isInvalid };
+}
+
+/** Returns the selected range. The object keeps its identity until the range changes. */
+export function useTimeRange(): SelectedTimeRange {
+  const from = useParam("from") || DEFAULT_FROM;
+  const to = useParam("to") || "now";
+  const { startMs, endMs, isRelative, isInvalid } = resolveTimeRange(
+    from,
+    to,
+    useTimeZone(),
+    useRefreshTimeMs(),
+  );
   return useMemo(() => ({ startMs, endMs, isRelative, isInvalid }), [startMs, endMs, isRelative, isInvalid]);
 }
 

@@ -64,7 +64,7 @@ export function screenHref(screen: ScreenName, params: Params = {}): string {
 
 /** Returns a link to the current view with some parameters changed. */
 export function currentHref(params: Params): string {
-  return toHref(lastSegment(location.pathname), toSearchParams(params, new URLSearchParams(location.search)));
+  return toHref(readScreenName(), toSearchParams(params, new URLSearchParams(location.search)));
 }
 
 /** The URL that the components show. During a `popstate` event, the location is already the next one. */
@@ -104,13 +104,22 @@ export function setParams(params: Params, { replace = false } = {}): void {
   open(currentHref(params), replace, true);
 }
 
+export function readScreenName(): string {
+  return lastSegment(location.pathname);
+}
+
 export function useScreenName(): string {
   return lastSegment(usePathname());
 }
 
+/** Returns a parameter of the URL, or an empty string. Components must call `useParam` instead. */
+export function readParam(name: string): string {
+  return new URLSearchParams(location.search).get(name) ?? "";
+}
+
 /** Returns a parameter of the URL, or an empty string. */
 export function useParam(name: string): string {
-  return useLocationProperty(() => new URLSearchParams(location.search).get(name) ?? "");
+  return useLocationProperty(() => readParam(name));
 }
 
 /** Returns a parameter if it is one of `choices`, and otherwise the first choice. */

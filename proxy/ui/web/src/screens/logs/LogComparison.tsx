@@ -17,7 +17,7 @@ const SELECTIONS = [
   { value: "query", label: "Matching lines" },
 ] as const;
 
-export function LogComparison({ query }: { query: string }): ReactElement {
+export default function LogComparison({ query }: { query: string }): ReactElement {
   const selection = useChoiceParam("compare", ["errors", "query"]);
   const range = secondsParams(useTimeRange());
   const { fields, detected } = useFields(query);

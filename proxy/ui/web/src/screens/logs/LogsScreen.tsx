@@ -2,7 +2,7 @@
 
 import { CircleAlert, Radio, Scale } from "lucide-react";
 import { type ReactElement, useState } from "react";
-import { ApiError } from "../../api/client";
+import { ApiError, type QueryScope } from "../../api/client";
 import type { LogRecord } from "../../api/logs";
 import { useApi } from "../../api/useApi";
 import { Button, Toggle } from "../../components/Button";
@@ -11,25 +11,23 @@ import { QueryResult } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
 import { EmptyState } from "../../components/status";
 import { QueryEditor } from "../../editor/QueryEditor";
+import { lazyComponent } from "../../lib/lazyComponent";
 import { MINUTE_MS } from "../../lib/time";
 import { isMetricQuery } from "../../query/filters";
 import { toLogQuery } from "../../query/logSearch";
 import { SearchError } from "../../query/logSearchParser";
 import { useQueryScope } from "../../state/session";
 import { refresh, useRefreshTimeMs } from "../../state/timeRange";
-import { setParams, useChoiceParam, useParam } from "../../state/url";
+import { readParam, setParams, useChoiceParam, useParam } from "../../state/url";
 import { CreateAlertButton } from "../alerts/CreateAlertButton";
-import { SeriesPanel } from "../metrics/SeriesPanel";
 import { FieldSidebar } from "./FieldSidebar";
 import { FieldVolumePanel } from "./FieldVolumePanel";
 import { LinePanel } from "./LinePanel";
 import { LinesPanel } from "./LinesPanel";
-import { LogComparison } from "./LogComparison";
 import { countByQuery, SERVICE_FIELD } from "./logQueries";
-import { PatternsPanel } from "./PatternsPanel";
 import { SearchDetails, SearchHelp } from "./SearchDetails";
-import { TailPanel } from "./TailPanel";
-import { useLogSearch } from "./useLogSearch";
+import { prefetchLogPages } from "./useLogPages";
+import { compileWithoutLookup, useLogSearch } from "./useLogSearch";
 import { showText } from "./viewState";
 import "./LogsScreen.css";
 
@@ -38,6 +36,26 @@ const VIEWS = [
   { value: "lines", label: "Lines" },
   { value: "patterns", label: "Patterns" },
 ] as const;
+
+// The lines do not wait for the code of the other views.
+const LogComparison = lazyComponent(() => import("./LogComparison"));
+const PatternsPanel = lazyComponent(() => import("./PatternsPanel"));
+const TailPanel = lazyComponent(() => import("./TailPanel"));
+const SeriesPanel = lazyComponent(async () => ({
+  default: (await import("../metrics/SeriesPanel")).SeriesPanel,
+}));
+
+const PANEL_PLACEHOLDER = <div className="skeleton fill" aria-busy />;
+
+/** Requests the lines that the URL selects, before the screen renders. */
+export function prefetchLines(scope: QueryScope): void {
+  if (readParam("live") || readParam("view")) return;
+
+  const q = readParam("q").trim();
+  const search = readParam("search").trim();
+  const query = search && !q ? compileWithoutLookup(search) : toLogQuery(q);
+  if (query && !isMetricQuery("logql", query)) prefetchLogPages(scope, query);
+}
 
 function setLive(isLive: boolean): void {
   setParams({ live: isLive ? 1 : undefined });
@@ -60,7 +78,7 @@ export default function LogsScreen(): ReactElement {
   const isLive = useParam("live") !== "";
   const isMetric = query !== undefined && isMetricQuery("logql", query);
   return (
-    <Screen title="Logs">
+    <Screen title="Logs" className="logs-screen">
       <QueryEditor
         language="logql"
         label="LogQL query"
@@ -84,7 +102,7 @@ export default function LogsScreen(): ReactElement {
       {compiled && <SearchDetails {...compiled} />}
       <QueryResult query={{ ...lookup, isLoading: !result && lookup.isLoading }}>{() => null}</QueryResult>
       {result instanceof SearchError && <InvalidQuery title="Invalid search" error={result} />}
-      {query && isMetric && <SeriesPanel language="logql" query={query} />}
+      {query && isMetric && <SeriesPanel language="logql" query={query} fallback={PANEL_PLACEHOLDER} />}
       {query && !isMetric && <LogResults query={query} isLive={isLive} />}
     </Screen>
   );
@@ -128,17 +146,24 @@ function LogResults({ query, isLive }: { query: string; isLive: boolean }): Reac
     <div className="logs-layout fill">
       <div className="stack">
         {isLive ? (
-          <TailPanel key={`${refreshTimeMs} ${clusters} ${query}`} query={query} onOpen={open} />
+          <TailPanel
+            key={`${refreshTimeMs} ${clusters} ${query}`}
+            query={query}
+            onOpen={open}
+            fallback={PANEL_PLACEHOLDER}
+          />
         ) : (
           <>
             <FieldVolumePanel query={query} />
             {view === "lines" && <LinesPanel query={query} viewSwitch={viewSwitch} onOpen={open} />}
-            {view === "patterns" && <PatternsPanel query={query} viewSwitch={viewSwitch} />}
+            {view === "patterns" && (
+              <PatternsPanel query={query} viewSwitch={viewSwitch} fallback={PANEL_PLACEHOLDER} />
+            )}
           </>
         )}
       </div>
       <FieldSidebar query={query} />
-      {isComparing && <LogComparison query={query} />}
+      {isComparing && <LogComparison query={query} fallback={<div aria-busy hidden />} />}
       {cursor && <LinePanel query={query} cursor={cursor} opened={opened} />}
     </div>
   );

@@ -151,7 +151,13 @@ function toRarePattern({ metric, value: [seconds, count] }: VectorData["result"]
   return { pattern, level, samples: [[seconds, Number(count)]], isRare: true };
 }
 
-export function PatternsPanel({ query, viewSwitch }: { query: string; viewSwitch: ReactNode }): ReactElement {
+export default function PatternsPanel({
+  query,
+  viewSwitch,
+}: {
+  query: string;
+  viewSwitch: ReactNode;
+}): ReactElement {
   const range = useTimeRange();
   const stepMs = chooseStepMs(range, MAX_STEPS);
   const patterns = useApi<LogPattern[]>({

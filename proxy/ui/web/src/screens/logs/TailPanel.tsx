@@ -21,7 +21,7 @@ interface TailPanelProps {
   onOpen(record: LogRecord): void;
 }
 
-export function TailPanel({ query, onOpen }: TailPanelProps): ReactElement {
+export default function TailPanel({ query, onOpen }: TailPanelProps): ReactElement {
   const { snapshot, connection, retryReason } = useLiveTail(query);
   // A paused table keeps showing this snapshot while the tail continues.
   const [paused, setPaused] = useState<TailSnapshot>();

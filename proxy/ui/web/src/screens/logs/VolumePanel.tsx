@@ -6,7 +6,7 @@ import { type MatrixData, rangeQueryRequest, toTimeSeries } from "../../api/seri
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { useChangeMarkers } from "../../charts/changeMarkers";
 import type { ChartSeries } from "../../charts/chartTypes";
-import { TimeChart } from "../../charts/TimeChart";
+import { LazyTimeChart } from "../../components/LazyTimeChart";
 import { LEVEL_COLORS } from "../../components/LogLevel";
 import { QueryPanel } from "../../components/Panel";
 import { Swatch } from "../../components/status";
@@ -138,7 +138,7 @@ export function VolumePanel(props: VolumePanelProps): ReactElement {
           </p>
         ) : (
           <>
-            <TimeChart
+            <LazyTimeChart
               label={`Log volume by ${subject}`}
               kind="bars"
               series={series}

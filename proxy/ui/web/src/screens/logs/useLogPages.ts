@@ -1,13 +1,14 @@
 // Loads the lines of a query page by page, newest first.
 
-import { keepPreviousData, useInfiniteQuery } from "@tanstack/react-query";
+import { infiniteQueryOptions, keepPreviousData, useInfiniteQuery } from "@tanstack/react-query";
 import { useMemo } from "react";
-import type { ApiResponse } from "../../api/client";
+import type { ApiRequest, ApiResponse, QueryScope } from "../../api/client";
 import { fetchLogPage, type LogPage, logsRequest, nanosParams } from "../../api/logExport";
 import type { LogRecord } from "../../api/logs";
-import type { ApiQuery } from "../../api/useApi";
+import { type ApiQuery, queryClient } from "../../api/useApi";
+import type { TimeRange } from "../../lib/time";
 import { useQueryScope } from "../../state/session";
-import { useRefreshTimeMs, useTimeRange } from "../../state/timeRange";
+import { readRefreshTimeMs, readTimeRange, useRefreshTimeMs, useTimeRange } from "../../state/timeRange";
 
 const PAGE_LINES = 1000;
 /** The most lines and characters that the table or a download holds. */
@@ -42,21 +43,33 @@ export interface LogPages extends ApiQuery<LoadedLines> {
   loadNextPage(): void;
 }
 
-export function useLogPages(query: string): LogPages {
-  const [scope, range] = [useQueryScope(), nanosParams(useTimeRange())];
-  const request = logsRequest(query, PAGE_LINES, range);
-  const result = useInfiniteQuery({
-    queryKey: [scope, "pages", request, useRefreshTimeMs()],
-    queryFn: ({ pageParam: cursor, signal }) =>
-      fetchLogPage(logsRequest(query, PAGE_LINES, { ...range, cursor }), { ...scope, signal }),
+function pageRequest(query: string, range: TimeRange, cursor?: string): ApiRequest {
+  return logsRequest(query, PAGE_LINES, { ...nanosParams(range), cursor });
+}
+
+function pagesOptions(scope: QueryScope, query: string, range: TimeRange, refreshTimeMs: number) {
+  return infiniteQueryOptions({
+    queryKey: [scope, "pages", pageRequest(query, range), refreshTimeMs],
+    queryFn: ({ pageParam, signal }) =>
+      fetchLogPage(pageRequest(query, range, pageParam), { ...scope, signal }),
     initialPageParam: "",
     getNextPageParam: (_last, pages) => nextPageCursor(pages),
     placeholderData: keepPreviousData,
     structuralSharing: false,
   });
+}
+
+/** Requests the first page before `useLogPages` does. */
+export function prefetchLogPages(scope: QueryScope, query: string): void {
+  queryClient.prefetchInfiniteQuery(pagesOptions(scope, query, readTimeRange(), readRefreshTimeMs()));
+}
+
+export function useLogPages(query: string): LogPages {
+  const range = useTimeRange();
+  const result = useInfiniteQuery(pagesOptions(useQueryScope(), query, range, useRefreshTimeMs()));
   const pages = result.data?.pages;
   return {
-    request,
+    request: pageRequest(query, range),
     response: useMemo(() => pages && joinPages(pages), [pages]),
     error: result.error ?? undefined,
     isLoading: result.isFetching && !result.isFetchingNextPage,

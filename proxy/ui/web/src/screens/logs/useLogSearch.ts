@@ -113,6 +113,11 @@ function planLookup(search: string): { names: string[]; selector: string } {
   };
 }
 
+/** Returns the LogQL of a search, unless its fields must be located first. Throws if the search is invalid. */
+export function compileWithoutLookup(search: string): string | undefined {
+  return planLookup(search).names.length === 0 ? compileSearch(search, KNOWN_LOCATIONS).query : undefined;
+}
+
 /** An empty search has no result. */
 export function useLogSearch(search: string): LogSearch {
   const range = nanosParams(useTimeRange());

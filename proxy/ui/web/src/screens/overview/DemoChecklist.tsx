@@ -76,7 +76,7 @@ function useTourSteps(): { steps: TourStep[]; isLoading: boolean } {
   return { steps, isLoading };
 }
 
-export function DemoChecklist(): ReactNode {
+export default function DemoChecklist(): ReactNode {
   return !useStore(isDismissed) && <TourPanel />;
 }
 

@@ -1,23 +1,23 @@
 // The first screen: the open incidents, the traffic, the health of each layer and the changes, or else how to send data.
 
 import { Plug } from "lucide-react";
-import { type ReactElement, useState } from "react";
+import { type ReactElement, useEffect, useState } from "react";
 import { useServices } from "../../api/catalog";
 import { useIsDemo } from "../../api/demo";
 import type { ServiceSummary } from "../../api/generated";
 import { useInspection } from "../../api/incidents";
+import { waitForRequests } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { Screen } from "../../components/Screen";
+import { lazyComponent } from "../../lib/lazyComponent";
 import { MINUTE_MS, type TimeRange } from "../../lib/time";
 import { useTimeRange } from "../../state/timeRange";
 import { screenHref, setParams, useParam } from "../../state/url";
 import { hasSpans } from "../services/traffic";
 import { AlertsPanel } from "./AlertsPanel";
 import { ChangesPanel } from "./ChangesPanel";
-import { DemoChecklist } from "./DemoChecklist";
 import { HealthLayers } from "./HealthLayers";
 import { IncidentsPanel } from "./IncidentsPanel";
-import { Setup } from "./Setup";
 import { Sources } from "./Sources";
 import { isTenantEmpty, useStoredSignals } from "./storedSignals";
 import { TrafficPanels } from "./TrafficPanels";
@@ -25,6 +25,9 @@ import "./overview.css";
 
 /** The entities, the SLOs and the inspection are expensive, so they reload less often than the screen refreshes. */
 const HEALTH_RELOAD_INTERVAL_MS = MINUTE_MS;
+
+const DemoChecklist = lazyComponent(() => import("./DemoChecklist"));
+const Setup = lazyComponent(() => import("./Setup"));
 
 export default function OverviewScreen(): ReactElement {
   const isSetupRequested = useParam("setup") !== "";
@@ -42,8 +45,8 @@ export default function OverviewScreen(): ReactElement {
   if (isSetup) return <Setup signals={signals} onClose={closeSetup} />;
   return (
     <Screen title="Overview">
-      {isDemo && <DemoChecklist />}
-      <Health services={services ?? []} />
+      {isDemo && <DemoChecklist fallback={<div aria-busy hidden />} />}
+      <Health services={services} />
       <ChangesPanel />
       {services && !services.some(hasSpans) && <Sources hasServices={services.length > 0} />}
       <div className="row">
@@ -67,9 +70,14 @@ function useThrottledRange(): TimeRange {
   return held;
 }
 
-function Health({ services }: { services: readonly ServiceSummary[] }): ReactElement {
+function Health({ services }: { services: readonly ServiceSummary[] | undefined }): ReactElement {
+  // The expensive requests would slow the request for the services, so they wait for it, but only briefly.
+  const [hasWaited, setHasWaited] = useState(false);
+  useEffect(() => void waitForRequests().then(() => setHasWaited(true)), []);
+  const isStarted = services !== undefined || hasWaited;
+
   const range = useThrottledRange();
-  const inspection = useInspection(range.endMs);
+  const inspection = useInspection(range.endMs, isStarted);
   return (
     <>
       <div className="columns">
@@ -77,9 +85,13 @@ function Health({ services }: { services: readonly ServiceSummary[] }): ReactEle
           <IncidentsPanel inspection={inspection} />
           <AlertsPanel />
         </div>
-        {services.some(hasSpans) && <TrafficPanels services={services} />}
+        {services?.some(hasSpans) && <TrafficPanels services={services} />}
       </div>
-      <HealthLayers range={range} inspection={inspection} services={services} />
+      {isStarted ? (
+        <HealthLayers range={range} inspection={inspection} services={services ?? []} />
+      ) : (
+        <div className="skeleton" aria-busy style={{ height: 120 }} />
+      )}
     </>
   );
 }

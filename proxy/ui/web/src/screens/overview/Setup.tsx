@@ -41,7 +41,13 @@ const SIGNALS = [
   },
 ] as const;
 
-export function Setup({ signals, onClose }: { signals: StoredSignals; onClose(): void }): ReactElement {
+export default function Setup({
+  signals,
+  onClose,
+}: {
+  signals: StoredSignals;
+  onClose(): void;
+}): ReactElement {
   const tenant = useTenant();
   const hasData = Object.values(signals).some(({ example }) => example !== undefined);
   return (

@@ -3,8 +3,8 @@
 import type { ReactElement } from "react";
 import type { ServiceSummary } from "../../api/generated";
 import { useChangeMarkers } from "../../charts/changeMarkers";
+import { LazyTimeChart } from "../../components/LazyTimeChart";
 import { QueryPanel } from "../../components/Panel";
-import { lazyComponent } from "../../lib/lazyComponent";
 import { chooseStepMs } from "../../lib/time";
 import { useEnvironment } from "../../state/session";
 import { useTimeRange } from "../../state/timeRange";
@@ -16,11 +16,6 @@ import { useTraffic } from "../services/useTraffic";
 const CHART_POINTS = 60;
 const CHART_HEIGHT = 120;
 const CHARTED_MEASURES = [RATE, ERRORS];
-
-// The incidents and the tables do not wait for the code of the charts.
-const TimeChart = lazyComponent(async () => ({
-  default: (await import("../../charts/TimeChart")).TimeChart,
-}));
 
 export function TrafficPanels({ services }: { services: readonly ServiceSummary[] }): ReactElement {
   const range = useTimeRange();
@@ -42,7 +37,7 @@ export function TrafficPanels({ services }: { services: readonly ServiceSummary[
           skeletonHeight={CHART_HEIGHT}
         >
           {() => (
-            <TimeChart
+            <LazyTimeChart
               label={title}
               series={series[index] ?? []}
               range={range}
@@ -51,7 +46,6 @@ export function TrafficPanels({ services }: { services: readonly ServiceSummary[
               formatValue={format}
               markers={markers}
               earlierQuery={earlier.rate}
-              fallback={<div className="skeleton" aria-busy style={{ height: CHART_HEIGHT }} />}
             />
           )}
         </QueryPanel>
