@@ -6,6 +6,7 @@ import { after, before, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import { msToNanos } from "../src/lib/time";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
+import { press } from "./support/forms";
 import { ORDER_TRACE_ID, sendMegabyteLine, sendOrderLines } from "./support/largeData";
 import { poll, startServer, type TestServer } from "./support/server";
 import { post, sendLogs, type WriteTarget } from "./support/telemetry";
@@ -106,7 +107,7 @@ test("filters by a field and by a pattern, exports the result, and goes back", (
       .split("\n");
     assert.equal(csv.length, 26);
     assert.match(csv[1] ?? "", /"error","payment",.*order 50 charged/);
-    await page.getByRole("button", { name: "Close" }).click();
+    await page.getByRole("dialog", { name: "Export" }).waitFor({ state: "detached" });
 
     await page.goBack();
     await page.getByText("Newest 1,000 lines").waitFor();
@@ -142,7 +143,40 @@ test("opens a line by keyboard, and its permalink shows the surrounding lines", 
       texts.map((text) => Number(/order (\d+)/.exec(text)?.[1])),
       Array.from({ length: 21 }, (_, index) => 2360 - index),
     );
+
+    await press(panel, "Show 50 on each side");
+    await panel.getByText("order 2400 charged").waitFor();
+    await settle(page);
+    const tab = await panel.getByRole("radio", { name: "Details" }).boundingBox();
+    assert.ok(tab && tab.y > 0, "the tabs stay visible");
   }));
+
+test("on a phone, a message has the whole width, and the navigation cuts no label", () =>
+  walk(
+    logsUrl("amex"),
+    async (page) => {
+      const message = await rows(page).first().getByRole("cell").last().boundingBox();
+      assert.ok(message && message.width > 330 && message.x + message.width < 390, JSON.stringify(message));
+      await assertAccessible(page);
+
+      const seen = new Set<string>();
+      const links = page.getByRole("navigation").getByRole("link");
+      const bar = await page.locator(".rail-groups").boundingBox();
+      for (let step = 0; step < 5; step++) {
+        for (const label of await links.locator("span").all()) {
+          const box = await label.boundingBox();
+          assert.ok(box && bar);
+          if (box.x + box.width <= 1 || box.x >= bar.width - 1) continue;
+
+          assert.ok(box.x >= 0 && box.x + box.width <= bar.width, await label.innerText());
+          seen.add(await label.innerText());
+        }
+        await press(page, "More screens");
+      }
+      assert.equal(seen.size, await links.count());
+    },
+    { viewport: { width: 390, height: 800 } },
+  ));
 
 test("the words of a link with `q` stay literal", () =>
   walk(logsUrl('AMEX "order 2450"'), async (page) => {
@@ -235,6 +269,8 @@ test("job: log context and live tail", () =>
       const details = await panel.boundingBox();
       const isUncovered = message && details && message.x + message.width <= details.x;
       assert.ok(isUncovered && message.width > 300, JSON.stringify({ message, details }));
+      const editor = await page.locator(".editor-field").boundingBox();
+      assert.ok(editor && editor.width > 400, JSON.stringify(editor));
       await panel.getByRole("button", { name: "Close" }).click();
 
       await page.getByRole("button", { name: "Live tail" }).click();
@@ -281,8 +317,6 @@ test("the patterns include a line that occurs only once", async () => {
 
 test("a view is saved, replaced, restored, shared and found in the command palette", async () => {
   const name = "<b>amex</b> 50%/day?";
-  const press = (page: Page, label: string): Promise<void> =>
-    page.getByRole("button", { name: label, exact: true }).click();
   async function save(page: Page): Promise<void> {
     await press(page, "Views");
     await page.getByLabel("Name of the current view").fill(name);

@@ -1,6 +1,6 @@
 // The links to all screens, in labeled groups. The rail collapses to icons, and is a bottom bar on a phone.
 
-import { PanelLeftClose, PanelLeftOpen } from "lucide-react";
+import { ChevronsRight, PanelLeftClose, PanelLeftOpen } from "lucide-react";
 import { type ReactElement, useEffect } from "react";
 import { Focusable } from "react-aria-components";
 import { IconButton } from "../components/Button";
@@ -16,6 +16,15 @@ import "./NavigationRail.css";
 const railState = createPersistentStore("localStorage", "tricord.navigation");
 const DEFAULT_STATE = innerWidth < 1100 ? "collapsed" : "expanded";
 
+/** Scrolls a phone's bar by its width, or from its end back to its start. */
+function showNextLinks(): void {
+  const bar = document.querySelector(".rail-groups");
+  if (!bar) return;
+
+  const isAtEnd = bar.scrollLeft + bar.clientWidth >= bar.scrollWidth - 1;
+  bar.scrollTo(isAtEnd ? 0 : bar.scrollLeft + bar.clientWidth, 0);
+}
+
 export function NavigationRail({ active }: { active: ScreenName }): ReactElement {
   const state = useStore(railState) || DEFAULT_STATE;
   const isCollapsed = state === "collapsed";
@@ -24,7 +33,7 @@ export function NavigationRail({ active }: { active: ScreenName }): ReactElement
   useEffect(() => {
     const link = document.querySelector(`.rail a[href^="${active}"][aria-current]`);
     const bar = link?.closest(".rail-groups");
-    if (link && bar) bar.scrollBy(link.getBoundingClientRect().x - bar.clientWidth / 2, 0);
+    if (link && bar) bar.scrollBy(link.getBoundingClientRect().x - 0.4 * bar.clientWidth, 0);
   }, [active]);
 
   return (
@@ -41,6 +50,7 @@ export function NavigationRail({ active }: { active: ScreenName }): ReactElement
         ))}
       </div>
       <div className="rail-footer">
+        <IconButton icon={ChevronsRight} label="More screens" onPress={showNextLinks} />
         <UserMenu />
         <IconButton
           icon={isCollapsed ? PanelLeftOpen : PanelLeftClose}

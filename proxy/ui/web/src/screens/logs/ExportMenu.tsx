@@ -1,7 +1,7 @@
 // Downloads the newest lines that match the query.
 
 import { Download } from "lucide-react";
-import { type ReactElement, useEffect, useState } from "react";
+import { type ReactElement, useEffect, useEffectEvent, useState } from "react";
 import type { ApiResponse, RequestOptions } from "../../api/client";
 import { fetchLogPage, type LogPage, logsRequest, nanosParams } from "../../api/logExport";
 import { Button } from "../../components/Button";
@@ -28,11 +28,12 @@ interface ExportStatus {
   text: string;
 }
 
+/** Returns the warnings about the downloaded file, after its line count, or an empty string if there are none. */
 async function download(
   { query, range, format }: ExportJob,
   options: RequestOptions,
   report: (status: ExportStatus) => void,
-): Promise<void> {
+): Promise<string> {
   const pages: ApiResponse<LogPage>[] = [];
   let [cursor, count]: [string | undefined, number] = [undefined, 0];
   do {
@@ -50,11 +51,9 @@ async function download(
   const rows = data.records.reverse().map((record) => `${format.formatRecord(record)}\n`);
   downloadFile(`logs.${format.extension}`, new Blob([format.header ?? "", ...rows]));
   if (!data.isComplete) warnings.push("Older lines are omitted. Use the export API to get all lines.");
-  const text = [
-    `Exported ${data.isComplete ? "" : "the newest "}${pluralize(count, "line")}.`,
-    ...warnings,
-  ].join("\n");
-  report({ tone: warnings.length > 0 ? "warning" : "ok", text });
+
+  const summary = `Exported ${data.isComplete ? "" : "the newest "}${pluralize(count, "line")}.`;
+  return warnings.length > 0 ? [summary, ...warnings].join("\n") : "";
 }
 
 export function ExportMenu({ query }: { query: string }): ReactElement {
@@ -71,21 +70,23 @@ export function ExportMenu({ query }: { query: string }): ReactElement {
       />
       {job && (
         <ModalDialog title="Export" onClose={() => setJob(undefined)}>
-          <ExportProgress job={job} />
+          <ExportProgress job={job} onDone={() => setJob(undefined)} />
         </ModalDialog>
       )}
     </>
   );
 }
 
-/** Runs a download while it is rendered. */
-function ExportProgress({ job }: { job: ExportJob }): ReactElement {
+/** Runs a download while it is rendered. It calls `onDone` unless there is a warning or an error to read. */
+function ExportProgress({ job, onDone }: { job: ExportJob; onDone(): void }): ReactElement {
   const scope = useQueryScope();
   const [status, setStatus] = useState<ExportStatus>();
+  const finish = useEffectEvent((text: string) => (text ? setStatus({ tone: "warning", text }) : onDone()));
   useEffect(() => {
     const controller = new AbortController();
-    download(job, { ...scope, signal: controller.signal }, setStatus).catch((error: Error) =>
-      setStatus({ tone: "error", text: error.message }),
+    download(job, { ...scope, signal: controller.signal }, setStatus).then(
+      (warnings) => finish(warnings),
+      (error: Error) => setStatus({ tone: "error", text: error.message }),
     );
     return () => controller.abort();
   }, [job, scope]);

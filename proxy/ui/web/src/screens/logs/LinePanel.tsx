@@ -114,7 +114,7 @@ function LineContent({ query, record }: { query: string; record: LogRecord }): R
   const { timeMs, level, service } = summarizeLog(record);
   return (
     <>
-      <div className="row wrap">
+      <div className="row wrap logs-line-header">
         <LogLevelLabel level={level} />
         <ServiceName name={service} />
         <span className="logs-line-time secondary mono" title={record.timestamp}>

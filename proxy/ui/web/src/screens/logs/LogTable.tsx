@@ -11,6 +11,7 @@ import { LogLevelLabel } from "../../components/LogLevel";
 import { ServiceName } from "../../components/status";
 import { clip } from "../../lib/format";
 import { formatClock, formatDateTime } from "../../lib/time";
+import { useIsPhone } from "../../lib/useIsPhone";
 import { useTimeZone } from "../../state/timeRange";
 import { setParams, useParam } from "../../state/url";
 import { LEVEL_FIELD, SERVICE_FIELD } from "./logQueries";
@@ -18,6 +19,8 @@ import { useFields } from "./useFields";
 import { useFieldChoice } from "./viewState";
 
 const ROW_HEIGHT = 22;
+/** On a phone, the message has two lines of its own below the other columns. */
+const PHONE_ROW_HEIGHT = 60;
 const MAX_CELL_LENGTH = 200;
 
 export function LogMessage({ record }: { record: LogRecord }): ReactElement {
@@ -43,7 +46,12 @@ function fieldColumn(name: string): TableColumn<LogRecord> {
   return { header: name, width: "minmax(80px, 144px)", render: value };
 }
 
-function createColumns(fields: string[], timeZone: string, hasDate: boolean): TableColumn<LogRecord>[] {
+function createColumns(
+  fields: string[],
+  timeZone: string,
+  hasDate: boolean,
+  isPhone: boolean,
+): TableColumn<LogRecord>[] {
   const formatTime = hasDate ? formatDateTime : formatClock;
   return [
     {
@@ -53,8 +61,13 @@ function createColumns(fields: string[], timeZone: string, hasDate: boolean): Ta
         <span className="secondary">{formatTime(summarizeLog(record).timeMs, timeZone, true)}</span>
       ),
     },
-    ...fields.map(fieldColumn),
-    { header: "Message", width: "minmax(240px, 1fr)", render: (record) => <LogMessage record={record} /> },
+    ...fields.map(fieldColumn).map((column) => (isPhone ? { ...column, isOptional: false } : column)),
+    {
+      header: "Message",
+      width: isPhone ? "minmax(0, 1fr)" : "minmax(240px, 1fr)",
+      className: "logs-message-column",
+      render: (record) => <LogMessage record={record} />,
+    },
   ];
 }
 
@@ -73,16 +86,20 @@ export function LogTable({ records, onOpen, ...props }: LogTableProps): ReactEle
   const toDay = (timeMs: number): string => formatDateTime(timeMs, timeZone).slice(0, 10);
   const oldest = records.at(-1);
   const hasDate = oldest !== undefined && toDay(Date.parse(oldest.timestamp)) !== toDay(Date.now());
-  const columns = useMemo(() => createColumns(fields, timeZone, hasDate), [fields, timeZone, hasDate]);
+  const isPhone = useIsPhone();
+  const columns = useMemo(
+    () => createColumns(fields, timeZone, hasDate, isPhone),
+    [fields, timeZone, hasDate, isPhone],
+  );
   return (
     <DataTable
-      key={wrap}
+      key={`${wrap} ${isPhone}`}
       label="Log lines"
       columns={columns}
       rows={records}
       rowKey={({ cursor }) => cursor}
       sortParam="sort"
-      rowHeight={ROW_HEIGHT}
+      rowHeight={isPhone ? PHONE_ROW_HEIGHT : ROW_HEIGHT}
       isWrapping={wrap !== ""}
       isRowSelected={({ cursor }) => cursor === openCursor}
       onRowAction={onOpen}
