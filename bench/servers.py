@@ -41,6 +41,12 @@ class Server:
         """Returns the current resident set size without mapped files, whose eviction can hide a leak."""
         return self._status_mib("RssAnon")
 
+    def descriptors(self) -> int:
+        return len(os.listdir(f"/proc/{self.process.pid}/fd"))
+
+    def threads(self) -> int:
+        return len(os.listdir(f"/proc/{self.process.pid}/task"))
+
     def _status_mib(self, field: str) -> float:
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(status.split(f"{field}:")[1].split()[0]) / 1024
@@ -80,7 +86,11 @@ def start(
 
 @contextlib.contextmanager
 def start_at(
-    command: list[str], address: str, ready_path: str, log: Path
+    command: list[str],
+    address: str,
+    ready_path: str,
+    log: Path,
+    variables: dict[str, str] | None = None,
 ) -> Iterator[Server]:
     """Runs a server that is configured to listen on `address` until the context ends."""
     # Settings in the caller's environment would change the measurements.
@@ -91,7 +101,7 @@ def start_at(
     }
     with log.open("wb") as output:
         process = subprocess.Popen(
-            command, stdout=output, stderr=output, env=environment
+            command, stdout=output, stderr=output, env=environment | (variables or {})
         )
     server = Server(process, f"http://{address}", log)
     try:

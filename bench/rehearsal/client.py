@@ -54,6 +54,8 @@ class Client:
     def get(self, path: str, **parameters: object) -> Any:
         return json.loads(self.send(f"{path}?{urllib.parse.urlencode(parameters)}"))
 
-    def query(self, expression: str) -> list[dict[str, Any]]:
-        response = self.get("/api/v1/query", query=expression, partial_response="deny")
+    def query(self, expression: str, **parameters: object) -> list[dict[str, Any]]:
+        response = self.get(
+            "/api/v1/query", query=expression, partial_response="deny", **parameters
+        )
         return response["data"]["result"]

@@ -1,7 +1,10 @@
 """Operates Tricord's processes with the commands of the manual."""
 
+import collections
 import contextlib
 import json
+import re
+import shutil
 import subprocess
 import time
 from collections.abc import Iterator
@@ -20,6 +23,19 @@ ALL_ROLES = "all"
 COMMAND_TIMEOUT_S = 600
 # The pause after the upgrade of each role, in which rules and notifications run with mixed versions.
 MIXED_VERSIONS_S = 30
+METRIC_LINE = re.compile(r"^(\w+)(?:\{.*\})? (\S+)$", re.MULTILINE)
+
+
+def install(source: Path, directory: Path) -> Path:
+    """Unpacks a tarball or copies a binary, and returns the path of the binary."""
+    directory.mkdir()
+    if not source.name.endswith(".tar.gz"):
+        return Path(shutil.copy(source, directory / "tricord"))
+
+    subprocess.run(
+        ["tar", "-xf", source, "-C", directory, "--strip-components=1"], check=True
+    )
+    return directory / "tricord"
 
 
 def run(binary: Path, *arguments: str) -> str:
@@ -45,6 +61,8 @@ class Process:
     node: str
     port: int
     flags: list[str]
+    # Additional environment variables.
+    variables: dict[str, str] = field(default_factory=dict)
     # Set while the process is expected to run.
     server: Server | None = None
     starts: int = 0
@@ -70,17 +88,17 @@ class Process:
     def start(self, binary: Path) -> None:
         self.starts += 1
         output = Path(f"{self.name}.{self.starts}.log")
+        address = f"127.0.0.1:{self.port}"
         server = start_at(
-            self.command(binary), f"127.0.0.1:{self.port}", "/health/live", output
+            self.command(binary), address, "/health/live", output, self.variables
         )
         self.server = self.lifetime.enter_context(server)
 
+    def is_ready(self) -> bool:
+        return request(("127.0.0.1", self.port), "/health/ready")[0] == 200
+
     def wait_until_ready(self) -> None:
-        address = ("127.0.0.1", self.port)
-        wait_for(
-            f"{self.name} to be ready",
-            lambda: request(address, "/health/ready")[0] == 200,
-        )
+        wait_for(f"{self.name} to be ready", self.is_ready)
 
     def terminate(self) -> None:
         child = self.server.process
@@ -98,22 +116,19 @@ class Process:
         self.server = None
         self.lifetime.close()
 
-    def read_metric(self, name: str) -> float:
-        """Returns the sum of a metric's series."""
-        lines = (
-            connect(self.server.url, "operator").send("/metrics").decode().splitlines()
-        )
-        return sum(
-            float(line.split()[-1])
-            for line in lines
-            if line.startswith((f"{name} ", f"{name}{{"))
-        )
+    def read_metrics(self) -> dict[str, float]:
+        """Returns the sum of each metric's series. A metric without series is 0."""
+        text = connect(self.server.url, "operator").send("/metrics").decode()
+        sums: dict[str, float] = collections.defaultdict(float)
+        for name, value in METRIC_LINE.findall(text):
+            sums[name] += float(value)
+        return sums
 
 
 class Cluster:
-    """Three nodes with one process per role, behind one load balancer for writes and one for queries."""
+    """Three nodes with one process for each of `roles`, behind one load balancer for writes and one for queries."""
 
-    def __init__(self, binary: Path, base_port: int) -> None:
+    def __init__(self, binary: Path, base_port: int, roles: list[str] = ROLES) -> None:
         self.binary = binary
         self.base_port = base_port
         self.balancers = {
@@ -124,7 +139,7 @@ class Cluster:
         self.write_url = f"http://127.0.0.1:{base_port + 1}"
 
         self.processes: list[Process] = []
-        for role in ROLES:
+        for role in roles:
             for node in "123":
                 self.add_process(role, node, ["--config=cluster.yaml"])
 
@@ -177,6 +192,16 @@ class Cluster:
     def wait_until_healthy(self) -> None:
         if not wait_for("a healthy cluster", lambda: self.status()["level"] == "ok"):
             self.admin("status")
+
+    def check_processes(self) -> None:
+        """Checks that no process has exited or panicked."""
+        for process in self.processes:
+            check(
+                not process.server or process.server.process.poll() is None,
+                f"{process.name} has exited",
+            )
+        for output in Path().glob("*.log"):
+            check("panicked" not in output.read_text(), f"{output} reports a panic")
 
     def restart(self, role: str) -> None:
         for process in self.running(role):

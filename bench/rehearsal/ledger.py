@@ -22,13 +22,26 @@ SERIES = 20
 STREAMS = 4
 SPANS_PER_TRACE = 3
 RESOURCE = {"attributes": [{"key": "service.name", "value": {"stringValue": "ledger"}}]}
-PROFILES = 'process_cpu:cpu:nanoseconds:cpu:nanoseconds{service_name="ledger"}'
+SERIES_SELECTOR = '{source="ledger"}'
+# A regular expression for the services whose logs, spans and profiles are in a ledger.
+SERVICES = "ledger.*"
+PROFILES = f'process_cpu:cpu:nanoseconds:cpu:nanoseconds{{service_name=~"{SERVICES}"}}'
 # The default sample rate of folded stacks is 100 Hz.
 PROFILE_SAMPLE_NS = 10**7
 HISTORY_DAYS = 7
 
 # The signal, the time in milliseconds, and the content.
 Record = tuple[str, int, str]
+
+
+def format_series(name: str, labels: dict[str, str]) -> str:
+    pairs = ",".join(f'{label}="{value}"' for label, value in sorted(labels.items()))
+    return f"{name}{{{pairs}}}"
+
+
+def upload(client: Client, path: str, body: str, content_type: str) -> None:
+    response = client.send(path, body.encode(), content_type)
+    check(b"rejected" not in response, f"{path} rejected records: {response!r}")
 
 
 @dataclass
@@ -72,18 +85,18 @@ class Ledger:
         content_type: str = "application/json",
     ) -> None:
         self.sent_s.update(dict.fromkeys(records, time.time()))
-        response = self.client.send(path, body.encode(), content_type)
-        check(b"rejected" not in response, f"{path} rejected records: {response!r}")
+        upload(self.client, path, body, content_type)
         self.acknowledged_s.update(dict.fromkeys(records, time.time()))
 
     def _write_batch(self, serial: int, time_ms: int) -> None:
         time_ns = str(time_ms * 10**6)
 
-        samples = [("sample", time_ms, f"{slot} {serial}") for slot in range(SERIES)]
-        text = "".join(
-            f'ledger_serial{{slot="{slot}"}} {serial} {time_ms}\n'
+        series = [
+            format_series("ledger_serial", {"source": "ledger", "slot": str(slot)})
             for slot in range(SERIES)
-        )
+        ]
+        samples = [("sample", time_ms, f"{name} {serial}") for name in series]
+        text = "".join(f"{sample} {time_ms}\n" for _, _, sample in samples)
         self._write(samples, "/api/v1/import/prometheus", text, "text/plain")
 
         lines = [
@@ -139,39 +152,50 @@ class Ledger:
             if time_s < due_s
         }
 
-        stored = collections.Counter(read_records(reader))
+        end_s = int(time.time()) + 1
+        stored = list(read_records(reader, end_s - HISTORY_DAYS * DAY_S, end_s))
         last_s = backup.end_s if backup else math.inf
         allowed = {
             record for record, time_s in self.sent_s.copy().items() if time_s < last_s
         }
 
-        differences = {
-            "missing": required - stored.keys(),
-            "duplicated": {record for record, count in stored.items() if count > 1},
-            "never sent": stored.keys() - allowed,
-        }
-        for problem, records in differences.items():
-            check(
-                not records,
-                f"{place}, {self.tenant}: {len(records)} records are {problem}, such as {sorted(records)[:5]}",
-            )
+        place = f"{place}, {self.tenant}"
+        check_records(place, stored, required, allowed)
 
         counts = collections.Counter(signal for signal, _, _ in required)
-        check(len(counts) == 4, f"{place}, {self.tenant}: the ledger lacks a signal")
-        log(f"{place}, {self.tenant}: compared {dict(counts)}")
+        check(len(counts) == 4, f"{place}: the ledger lacks a signal")
+        log(f"{place}: compared {dict(counts)}")
 
 
-def read_records(reader: Client) -> Iterator[Record]:
-    end_s = int(time.time()) + 1
-    period = {"start": end_s - HISTORY_DAYS * DAY_S, "end": end_s}
+def check_records(
+    place: str, stored: list[Record], required: set[Record], allowed: set[Record]
+) -> None:
+    """Checks that `stored` has all required records, only allowed records, and no duplicates."""
+    counts = collections.Counter(stored)
+    differences = {
+        "missing": required - counts.keys(),
+        "duplicated": {record for record, count in counts.items() if count > 1},
+        "unexpected": counts.keys() - allowed,
+    }
+    for problem, records in differences.items():
+        check(
+            not records,
+            f"{place}: {len(records)} records are {problem}, such as {sorted(records)[:5]}",
+        )
 
-    for series in reader.query(f"ledger_serial[{HISTORY_DAYS}d]"):
+
+def read_records(reader: Client, start_s: int, end_s: int) -> Iterator[Record]:
+    period = {"start": start_s, "end": end_s}
+
+    for series in reader.query(f"{SERIES_SELECTOR}[{end_s - start_s}s]", time=end_s):
+        labels = series["metric"]
+        name = format_series(labels.pop("__name__"), labels)
         for time_s, value in series["values"]:
-            yield "sample", round(time_s * 1000), f"{series['metric']['slot']} {value}"
+            yield "sample", round(time_s * 1000), f"{name} {value}"
 
     streams = reader.get(
         "/loki/api/v1/query_range",
-        query='{service_name="ledger"}',
+        query=f'{{service_name=~"{SERVICES}"}}',
         limit=50_000,
         **period,
     )
@@ -181,7 +205,7 @@ def read_records(reader: Client) -> Iterator[Record]:
 
     search = reader.get(
         "/tempo/api/search",
-        q='{resource.service.name="ledger"}',
+        q=f'{{resource.service.name=~"{SERVICES}"}}',
         limit=10_000,
         spss=100,
         **period,

@@ -2,7 +2,6 @@
 
 import collections
 import contextlib
-import os
 import statistics
 import threading
 import time
@@ -46,9 +45,8 @@ class ResourceMonitor:
 
     def _sample(self, server: Server) -> None:
         name = server.log.stem
-        directory = f"/proc/{server.process.pid}"
         values = [server.rss_mib(), server.anonymous_mib()]
-        values += [len(os.listdir(f"{directory}/{kind}")) for kind in ("fd", "task")]
+        values += [server.descriptors(), server.threads()]
 
         for resource, value in zip(SLACK, values, strict=True):
             self.series[name, resource].append(value)

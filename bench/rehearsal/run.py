@@ -7,14 +7,7 @@ import argparse
 import contextlib
 import itertools
 import json
-import os
 import re
-import shutil
-import signal
-import subprocess
-import sys
-import tempfile
-import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -25,11 +18,11 @@ from bench.lab.network import spawn
 from bench.lab.stack import Stack
 from bench.rehearsal import settings
 from bench.rehearsal.application import Forwarder, scrape_job
-from bench.rehearsal.cluster import ALL_ROLES, Cluster, run
+from bench.rehearsal.cluster import ALL_ROLES, Cluster, install, run
 from bench.rehearsal.downgrade import check_downgrade_is_refused
 from bench.rehearsal.ledger import Backup, Ledger
 from bench.rehearsal.notifications import INCIDENT, Inbox
-from bench.rehearsal.report import check, failures, log, report_thread_failure, wait_for
+from bench.rehearsal.report import check, log, run_in_directory, wait_for
 from bench.rehearsal.resources import ResourceMonitor
 from bench.rehearsal.settings import RULE_INTERVAL_S, TENANTS, connect
 from bench.servers import start_at
@@ -46,18 +39,6 @@ BASELINE_S = 240
 RESOLUTION_TIMEOUT_S = 20 * 60
 # The traces of a longer run would exceed the limit of one search.
 MAX_MINUTES = 150
-
-
-def install(source: Path, directory: Path) -> Path:
-    """Unpacks a tarball or copies a binary, and returns the path of the binary."""
-    directory.mkdir()
-    if not source.name.endswith(".tar.gz"):
-        return Path(shutil.copy(source, directory / "tricord"))
-
-    subprocess.run(
-        ["tar", "-xf", source, "-C", directory, "--strip-components=1"], check=True
-    )
-    return directory / "tricord"
 
 
 def is_named(culprit: Culprit, text: str) -> bool:
@@ -178,7 +159,7 @@ class Rehearsal:
         def count_moves() -> float:
             nodes = self.cluster.running("querier", ALL_ROLES)
             return sum(
-                node.read_metric("tricord_cold_moved_days_total") for node in nodes
+                node.read_metrics()["tricord_cold_moved_days_total"] for node in nodes
             )
 
         connect(self.cluster.query_url, "operator").send("/api/v1/admin/merge", b"")
@@ -351,14 +332,7 @@ class Rehearsal:
                 f"{ledger.tenant}: {ledger.client.retries} retries, and the slowest write took {ledger.client.slowest_s:.1f} s"
             )
         self.compare("the cluster", self.cluster.query_url)
-
-        for process in self.cluster.processes:
-            check(
-                not process.server or process.server.process.poll() is None,
-                f"{process.name} has exited",
-            )
-        for output in Path().glob("*.log"):
-            check("panicked" not in output.read_text(), f"{output} reports a panic")
+        self.cluster.check_processes()
 
 
 def main() -> None:
@@ -388,26 +362,19 @@ def main() -> None:
     if options.minutes > MAX_MINUTES:
         parser.error(f"--minutes must be at most {MAX_MINUTES}")
 
-    directory = Path(tempfile.mkdtemp(prefix="tricord-rehearsal-"))
-    # PostgreSQL may run as another user.
-    directory.chmod(0o755)
-    log(f"the data and logs are in {directory}")
-    old = install(options.old, directory / "old")
-    new = install(options.new, directory / "new")
-    os.chdir(directory)
+    old_source = options.old.resolve()
+    new_source = options.new.resolve()
+    with (
+        run_in_directory("rehearsal", options.keep) as directory,
+        contextlib.ExitStack() as cleanup,
+    ):
+        # PostgreSQL may run as another user.
+        directory.chmod(0o755)
+        old = install(old_source, directory / "old")
+        new = install(new_source, directory / "new")
 
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.default_int_handler)
-    threading.excepthook = report_thread_failure
-    with contextlib.ExitStack() as cleanup:
         rehearsal = Rehearsal(old, new, options.base_port, cleanup)
         rehearsal.run(options.minutes * 60, options.faults.replace(",", " ").split())
-
-    if failures:
-        sys.exit("\n".join([f"the rehearsal failed; see {directory}", *failures]))
-    log("the rehearsal passed")
-    if not options.keep:
-        shutil.rmtree(directory)
 
 
 if __name__ == "__main__":
