@@ -12,6 +12,7 @@ import { submit } from "./support/forms";
 import { poll, startServer } from "./support/server";
 
 const PASSWORD = "a long password";
+const AUDITED = { checksAccessibility: true };
 const messages: string[] = [];
 
 /** Stands in for both an exporter and Slack. */
@@ -34,7 +35,7 @@ test("job: monitor a host, starting with its scrape job", () =>
   walk(`${server.url}/ui/overview`, async (page) => {
     await page.getByRole("link", { name: "Scrape a host or exporter" }).click();
     await page.getByRole("button", { name: "Add scrape job" }).click();
-    await submit(page, { Name: "node", Targets: address, "Instance name": "web-1" });
+    await submit(page, { Name: "node", Targets: address, "Instance name": "web-1" }, AUDITED);
 
     const targets = page.getByRole("table", { name: "Targets" });
     await targets.getByText("instance=web-1").waitFor();
@@ -49,18 +50,18 @@ test("job: send a new alert to Slack", () =>
       await page.getByRole("button", { name: "New alert" }).click();
       await page.getByText("Nobody will be notified").waitFor();
       await page.getByRole("button", { name: "Add receiver" }).click();
-      await submit(page, { Name: "team", "Webhook URL": `http://${address}/hidden` });
+      await submit(page, { Name: "team", "Webhook URL": `http://${address}/hidden` }, AUDITED);
       await page.getByText("This alert will notify team (slack).").waitFor();
       await page.getByLabel("For at least").fill("");
       await page.getByLabel("Threshold").fill("5");
       await page.getByText("Would have fired 1 time").waitFor();
-      await submit(page, { Name: "HighLoad" });
+      await submit(page, { Name: "HighLoad" }, AUDITED);
       await page.waitForURL(/alerts/);
 
       await page.goto(`${server.url}/ui/on-call?tab=receivers`);
       await page.getByText("Gets all alerts and critical incidents").waitFor();
       await page.getByRole("button", { name: "Send test to team" }).click();
-      await submit(page, { "Your name": "on-call" }, { staysOpen: true });
+      await submit(page, { "Your name": "on-call" }, { ...AUDITED, staysOpen: true });
       await page.getByText("Delivered").waitFor();
       await page.keyboard.press("Escape");
 
@@ -80,7 +81,7 @@ test("job: send a new alert to Slack", () =>
 test("job: silence an alert", () =>
   walk(`${server.url}/ui/alerts`, async (page) => {
     await page.getByRole("button", { name: "Silence HighLoad" }).click();
-    await submit(page, { "Your name": "on-call", Comment: "Running a load test" });
+    await submit(page, { "Your name": "on-call", Comment: "Running a load test" }, AUDITED);
     await page.getByRole("table", { name: "Active alerts" }).getByText("Silenced").waitFor();
   }));
 
@@ -89,12 +90,12 @@ test("job: add a teammate", async () => {
     await page.getByRole("button", { name: "Settings" }).click();
     await page.getByRole("link", { name: "Manage the team" }).click();
     await page.getByRole("button", { name: "Turn sign-in on" }).click();
-    await submit(page, { "User name": "owner", Password: PASSWORD });
+    await submit(page, { "User name": "owner", Password: PASSWORD }, AUDITED);
 
     await page.getByRole("button", { name: "Invite teammate" }).click();
     await page.getByRole("button", { name: /Role/ }).last().click();
     await page.getByRole("option", { name: /Viewer/ }).click();
-    await submit(page, { "User name": "guest" }, { staysOpen: true });
+    await submit(page, { "User name": "guest" }, { ...AUDITED, staysOpen: true });
     return page.getByText("#invitation=").innerText();
   });
 

@@ -9,13 +9,13 @@ export function press(scope: Page | Locator, name: string): Promise<void> {
 }
 
 /**
- * Fills the topmost dialog, checks its accessibility and submits it. A key of `fields` is the start of a label. It
- * waits until the form is gone, unless `staysOpen` is set.
+ * Fills and submits the topmost dialog. A key of `fields` is the start of a label. It waits until the form is gone,
+ * unless `staysOpen` is set.
  */
 export async function submit(
   page: Page,
   fields: Record<string, string> = {},
-  { staysOpen = false } = {},
+  { staysOpen = false, checksAccessibility = false } = {},
 ): Promise<void> {
   const form = page.getByRole("dialog").last().locator("form");
   for (const [label, value] of Object.entries(fields)) {
@@ -24,7 +24,7 @@ export async function submit(
 
   // After a nested dialog has closed, the locator would find the form below it.
   const element = await form.elementHandle();
-  await assertAccessible(page);
+  if (checksAccessibility) await assertAccessible(page);
   await form.locator("[type=submit]").click();
   if (!staysOpen) await element?.waitForElementState("hidden");
 }
