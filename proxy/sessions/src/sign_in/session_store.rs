@@ -124,7 +124,7 @@ impl SessionStore {
     }
 
     async fn fetch_changes(&self) -> Result<(), Error> {
-        self.users.load().await?;
+        drop(self.users.refresh().await?);
         self.refresh_locked(&mut *self.records.lock().await).await
     }
 

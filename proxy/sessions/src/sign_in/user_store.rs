@@ -1,9 +1,10 @@
 //! Keeps the invited users in the configuration store, and a copy of them in the authenticator.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 use tricord_api::types::access::UserGrant;
 use tricord_auth::{Authenticator, StoredUser};
 use tricord_metadata_client::namespaces::{Namespace, USERS};
@@ -39,28 +40,42 @@ pub(super) type UserRecords = BTreeMap<String, (UserRecord, ETag)>;
 pub(super) struct UserStore {
     authenticator: Authenticator,
     records: Mutex<ObjectCollection<UserRecord>>,
+    /// The revision of the authenticator's users. It changes only while `records` is locked.
+    applied_revision: AtomicU64,
+}
+
+/// The user of a corrupt record is omitted, and cannot sign in.
+fn parse_users(records: &ObjectCollection<UserRecord>) -> UserRecords {
+    let parse = |name: &str| Some((name.to_owned(), records.get(name).ok()??));
+    records.names().filter_map(parse).collect()
 }
 
 impl UserStore {
     pub(super) fn new(cluster: &ClusterHandle, authenticator: &Authenticator) -> Self {
         let records = Mutex::new(ObjectCollection::new(cluster.clone(), &Tenant::default()));
-        Self { authenticator: authenticator.clone(), records }
+        Self { authenticator: authenticator.clone(), records, applied_revision: AtomicU64::default() }
     }
 
-    /// Returns the current users, and passes them to the authenticator. The user of a corrupt record cannot sign in.
-    pub(super) async fn load(&self) -> Result<UserRecords, Error> {
+    /// Passes the current users to the authenticator, if they have changed.
+    pub(super) async fn refresh(&self) -> Result<MutexGuard<'_, ObjectCollection<UserRecord>>, Error> {
         with_timeout(async {
             let mut records = self.records.lock().await;
             records.refresh().await?;
 
-            let parse = |name: &str| Some((name.to_owned(), records.get(name).ok()??));
-            let users: UserRecords = records.names().filter_map(parse).collect();
-            let active =
-                users.iter().filter_map(|(name, (record, _))| Some((name.clone(), record.to_stored_user()?)));
-            self.authenticator.set_stored_users(active.collect());
-            Ok(users)
+            let revision = records.revision();
+            if self.applied_revision.swap(revision, Ordering::Relaxed) != revision {
+                let users = parse_users(&records).into_iter();
+                let active = users.filter_map(|(name, (record, _))| Some((name, record.to_stored_user()?)));
+                self.authenticator.set_stored_users(active.collect());
+            }
+            Ok(records)
         })
         .await
+    }
+
+    /// Returns the current users.
+    pub(super) async fn load(&self) -> Result<UserRecords, Error> {
+        Ok(parse_users(&*self.refresh().await?))
     }
 
     /// Durably stores or deletes a user. `current` is the tag that [`Self::load`] has returned for it.
@@ -76,7 +91,7 @@ impl UserStore {
             return Err(Error::new(ErrorKind::Conflict, "another request has changed the user; retry"));
         }
 
-        self.load().await.map(drop)
+        self.refresh().await.map(drop)
     }
 }
 
