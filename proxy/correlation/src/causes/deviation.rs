@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::periods::AnalysisPeriods;
 use crate::period::MAX_SCRAPE_INTERVAL_MS;
-use crate::significance::{MIN_EXPECTED_HITS, Proportion};
+use crate::significance::{MIN_EXPECTED_HITS, Proportion, SIGNIFICANT_SURPRISE, binomial_surprise};
 
 /// A step is abnormal if its share reaches this part of the window's share.
 const MIN_RELATIVE_SHARE: f64 = 0.25;
@@ -12,6 +12,8 @@ const MIN_RELATIVE_SHARE: f64 = 0.25;
 const ENDED_RELATIVE_SHARE: f64 = 0.15;
 /// A deviation that has ended after at most this many steps was a hiccup, such as a restart or a pause.
 const MAX_TRANSIENT_STEPS: usize = 2;
+/// The first step of a gradual deviation exceeds this multiple of the normal share.
+const MIN_RAMP_FACTOR: f64 = 2.0;
 /// A step without events counts as this part of a normal step.
 const IDLE_STEP_WEIGHT: f64 = 0.25;
 
@@ -79,6 +81,15 @@ impl Deviation {
     /// Returns the number of missing hits that separates a deviation from an earlier one.
     fn recovery_hits(midpoint: f64, max_excess: f64) -> f64 {
         (max_excess / 4.0).max(2.0 * MIN_EXPECTED_HITS * midpoint.sqrt())
+    }
+
+    /// Returns the first abnormal step from `earliest` on. It precedes the onset if the deviation grew gradually.
+    pub(super) fn ramp_start(&self, earliest: usize) -> usize {
+        let is_start = |step: &usize| {
+            self.steps[*step].share() > MIN_RAMP_FACTOR * self.normal_share
+                && binomial_surprise(self.sum(*step..self.onset), self.normal_share) >= SIGNIFICANT_SURPRISE
+        };
+        (earliest..self.onset).find(is_start).unwrap_or(self.onset)
     }
 
     pub(super) fn sum(&self, steps: Range<usize>) -> Proportion {
@@ -169,6 +180,17 @@ mod tests {
         let deviation = Deviation::new(steps, 0.0, &periods);
         let actual_onset = deviation.onset as isize - periods.window_steps.start as isize;
         assert_eq!((actual_onset, deviation.course(&periods, 2)), (onset, course));
+    }
+
+    #[test]
+    fn a_ramp_starts_with_its_first_significant_step() {
+        let ramp_start = |hits: &[usize], earliest| {
+            let steps = hits.iter().map(|hits| Proportion::new(*hits, 100)).collect();
+            Deviation { steps, normal_share: 0.01, onset: hits.len() - 1 }.ramp_start(earliest)
+        };
+        assert_eq!(ramp_start(&[30, 1, 1, 20, 40, 90], 1), 3);
+        assert_eq!(ramp_start(&[20, 40, 90], 1), 1);
+        assert_eq!(ramp_start(&[1, 3, 90], 0), 2);
     }
 
     #[test]

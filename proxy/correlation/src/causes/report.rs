@@ -92,10 +92,18 @@ impl<'a> CauseBuilder<'a> {
         }
     }
 
+    /// Returns when the problem started. After a change, that includes its rollout, in which the symptom is still weak.
     fn onset_ms(&self) -> Option<i64> {
-        let symptom = self.suspect.main_symptom();
-        let of_symptom = symptom.map(|symptom| self.context.periods.step_start_ms(symptom.deviation.onset));
-        of_symptom.or_else(|| self.suspect.findings.first()?.onset_ms)
+        let Some(symptom) = self.suspect.main_symptom() else {
+            return self.suspect.findings.first()?.onset_ms;
+        };
+        let periods = self.context.periods;
+        let deviation = &symptom.deviation;
+
+        let is_after_change =
+            |step: &usize| self.change.is_some_and(|change| periods.step_start_ms(step + 1) > change.time_ms);
+        let earliest = (periods.first_recent_step..deviation.onset).find(is_after_change);
+        Some(periods.step_start_ms(earliest.map_or(deviation.onset, |step| deviation.ramp_start(step))))
     }
 
     /// Returns the time by which all symptoms had ended, if they have.
