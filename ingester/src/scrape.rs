@@ -71,7 +71,9 @@ impl Scraper {
         self.registry.set_warnings(config.warnings.clone());
         self.config.send_if_modified(|current| {
             let has_same_jobs = current.jobs.iter().map(Arc::as_ptr).eq(config.jobs.iter().map(Arc::as_ptr));
-            let is_modified = !has_same_jobs || current.is_incomplete != config.is_incomplete;
+            let is_modified = !has_same_jobs
+                || current.is_incomplete != config.is_incomplete
+                || current.unusable_jobs != config.unusable_jobs;
             *current = config;
             is_modified
         });
@@ -108,6 +110,7 @@ impl Scraper {
             self.address.clone(),
             only_stored_jobs,
         );
+        membership.set_unusable_jobs(&config.unusable_jobs);
         let mut ownership = membership.ownership();
         let mut owned = ownership.borrow_and_update().clone();
         let mut is_forced = true;
@@ -129,6 +132,7 @@ impl Scraper {
                 Ok(()) = configs.changed() => {
                     config = configs.borrow_and_update().clone();
                     pools = self.reconfigure(pools, &config, &discovery);
+                    membership.set_unusable_jobs(&config.unusable_jobs);
                     true
                 }
                 Ok(()) = ownership.changed() => {

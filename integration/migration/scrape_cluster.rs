@@ -20,13 +20,18 @@ const TENANT: &str = "shop";
 const TARGETS: usize = 40;
 const INTERVAL_MS: i64 = 5_000;
 
-/// Starts an exporter and returns a configuration with `TARGETS` active targets and one dropped target.
+/// Starts an exporter and returns its address.
 async fn start_exporter() -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
     let metrics = get(|| async { ([("content-type", "text/plain; version=0.0.4")], "queue_length 7\n") });
     let routes: Router = Router::new().route("/metrics", metrics);
     tokio::spawn(async move { axum::serve(listener, routes).await });
+    Ok(address)
+}
+
+/// Returns a configuration with `TARGETS` active targets and one dropped target.
+fn scrape_config(address: &str) -> Result<String> {
     let groups: Vec<Value> = (0..=TARGETS)
         .map(|index| json!({"targets": [address], "labels": {"queue": index.to_string()}}))
         .collect();
@@ -128,12 +133,8 @@ async fn check_api(proxy: &TestClient, scrapers: &[String]) -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ingesters_share_targets_and_take_over_without_stale_markers() -> Result<()> {
-    let dir = TempDir::new()?;
-    let config = dir.path().join("prometheus.yml");
-    std::fs::write(&config, start_exporter().await?)?;
-    let mut topology = ClusterTopology {
+fn two_ingesters() -> ClusterTopology {
+    ClusterTopology {
         metadata: 1,
         data_nodes: 1,
         ingesters: 2,
@@ -141,7 +142,50 @@ async fn ingesters_share_targets_and_take_over_without_stale_markers() -> Result
         replicas: 1,
         min_insync: 1,
         ..ClusterTopology::default()
-    };
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ingester_without_the_secret_key_yields_the_jobs_that_need_it() -> Result<()> {
+    const JOBS: usize = 16;
+    let dir = TempDir::new()?;
+    let key = dir.path().join("key");
+    std::fs::write(&key, "k".repeat(32))?;
+
+    let mut cluster = LocalCluster::start(BINARY, &two_ingesters()).await?;
+    for name in ["proxy-1", "ingester-1"] {
+        cluster.kill(name).await?;
+        cluster.restart_with(name, &[], &[&format!("--secret-key-file={}", key.display())]).await?;
+    }
+
+    let proxy = cluster.proxy()?;
+    let settings = json!({"targets": start_exporter().await?});
+    for (prefix, secrets) in [("secret", json!({"authorization.credentials": "hidden"})), ("open", json!({}))]
+    {
+        let job = json!({"kind": "static", "settings": settings, "secrets": secrets});
+        for index in 0..JOBS {
+            let path = format!("/api/v1/admin/scrape-jobs/{prefix}-{index}");
+            eventually(TIMEOUT, || async { proxy.put_json(&path, &job).await?.success() }).await?;
+        }
+    }
+
+    let keyless = &cluster.member("ingester-2")?.http;
+    eventually(TIMEOUT, || async {
+        let response = get_json(&proxy, "/api/v1/targets", &[]).await?;
+        let targets = response["data"]["activeTargets"].as_array().context("no activeTargets")?;
+        ensure!(targets.len() == 2 * JOBS, "{response}");
+        ensure!(targets.iter().any(|target| target["scraper"] == keyless.as_str()), "{response}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ingesters_share_targets_and_take_over_without_stale_markers() -> Result<()> {
+    let dir = TempDir::new()?;
+    let config = dir.path().join("prometheus.yml");
+    std::fs::write(&config, scrape_config(&start_exporter().await?)?)?;
+    let mut topology = two_ingesters();
     topology.flags.push(format!("--scrape-config={TENANT}@{}", config.display()));
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let proxy = cluster.proxy()?.with_tenant(TENANT);

@@ -100,6 +100,32 @@ async fn notifies_after_a_failover() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_without_the_key_yields_to_a_peer() -> Result<()> {
+    let mut fixture = NotificationFixture::new().await?;
+    fixture.flags.push(SHORT_LEASE_FLAG.to_owned());
+    let mut cluster = fixture.start_cluster(1).await?;
+
+    let key_flag = format!("--secret-key-file={}", fixture.write("key", &"k".repeat(32))?.display());
+    cluster.kill("proxy-2").await?;
+    cluster.restart_with("proxy-2", &[], &[&key_flag]).await?;
+    let keyless = TestClient::new(&cluster.member("proxy-1")?.http);
+    let keyed = TestClient::new(&cluster.member("proxy-2")?.http);
+
+    let definition = webhook(&fixture, &json!({}));
+    eventually(TIMEOUT, || async { keyed.put_json(TEAM, &definition).await?.success() }).await?;
+
+    // Without a peer, the proxy without the key takes the lease.
+    cluster.kill("proxy-2").await?;
+    find_lease_holder(&[("proxy-1", keyless.clone())]).await?;
+
+    let (alerts, _) = api_clients(&keyless);
+    let labels = json!({"alertname": "Waiting"});
+    eventually(TIMEOUT, || alerts.fire(&labels)).await?;
+    cluster.restart_with("proxy-2", &[], &[&key_flag]).await?;
+    fixture.receiver.wait_for(sent_to(SECRET_PATH, "Waiting")).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn notifies_after_a_restore_once_the_key_is_back() -> Result<()> {
     let fixture = NotificationFixture::new().await?;
     let source = fixture.start().await?;

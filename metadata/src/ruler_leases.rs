@@ -14,6 +14,9 @@
 //! - A ruler is removed from the replicated list of rulers only after all its leases have expired, so an
 //!   empty list means that there are no leases.
 //!
+//! The holder of a lease also sends notifications. A ruler that can decrypt fewer receivers than another one therefore
+//! gets no renewals, and is removed like a ruler that has died.
+//!
 //! [`RulerLeaseManager`] makes the decisions. It does no I/O and takes the time as an argument.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +33,13 @@ const MAX_RULERS: usize = RULE_BUCKETS as usize;
 /// Retry delay for a ruler that is joining or leaving, because the leader is about to change the assignment.
 const FAST_RETRY_DELAY: Duration = Duration::from_millis(200);
 
+/// The last request of a ruler.
+struct LastRequest {
+    time: Instant,
+    address: String,
+    unusable_receivers: u32,
+}
+
 /// The leader's in-memory record of rulers and their leases. None of it is replicated.
 pub(crate) struct RulerLeaseManager {
     lease: Duration,
@@ -37,8 +47,7 @@ pub(crate) struct RulerLeaseManager {
     term: Option<u64>,
     term_start: Instant,
     last_tick: Instant,
-    /// The time of each ruler's last request, and its address.
-    last_requests: BTreeMap<String, (Instant, String)>,
+    last_requests: BTreeMap<String, LastRequest>,
     /// Rulers that are being removed. They get no leases until they are removed and the given time has
     /// passed.
     departing: BTreeMap<String, Instant>,
@@ -112,7 +121,18 @@ impl RulerLeaseManager {
         if self.departing.contains_key(&request.ruler) || is_over_limit {
             return self.response(Vec::new(), if is_over_limit { self.lease } else { FAST_RETRY_DELAY });
         }
-        self.last_requests.insert(request.ruler.clone(), (now, request.address.clone()));
+
+        // The count is recorded even without a renewal, so that two rulers never yield to each other.
+        let unusable_receivers = request.unusable_receivers;
+        if let Some(last) = self.last_requests.get_mut(&request.ruler) {
+            last.unusable_receivers = unusable_receivers;
+        }
+        if self.last_requests.values().any(|other| other.unusable_receivers < unusable_receivers) {
+            return self.response(Vec::new(), self.lease / 4);
+        }
+
+        let last = LastRequest { time: now, address: request.address.clone(), unusable_receivers };
+        self.last_requests.insert(request.ruler.clone(), last);
 
         let mut next_request_delay = if registered.is_some() { self.lease / 4 } else { FAST_RETRY_DELAY };
         let mut buckets = Vec::new();
@@ -150,19 +170,21 @@ impl RulerLeaseManager {
         let lease_with_grace = self.lease_with_grace();
         for (id, ruler) in &rules.rulers {
             if !self.departing.contains_key(id) {
-                self.last_requests.entry(id.clone()).or_insert_with(|| (now, ruler.address.clone()));
+                let assumed =
+                    || LastRequest { time: now, address: ruler.address.clone(), unusable_receivers: 0 };
+                self.last_requests.entry(id.clone()).or_insert_with(assumed);
             }
         }
 
         // A leader that was paused or starved of CPU has missed requests, so it must not expire rulers.
         if now.duration_since(self.last_tick) > self.lease / 2 {
-            self.last_requests.values_mut().for_each(|(requested_at, _)| *requested_at = now);
+            self.last_requests.values_mut().for_each(|last| last.time = now);
         }
         self.last_tick = now;
 
         let departing = &mut self.departing;
-        self.last_requests.retain(|id, (requested_at, _)| {
-            let is_alive = now.duration_since(*requested_at) < lease_with_grace;
+        self.last_requests.retain(|id, last| {
+            let is_alive = now.duration_since(last.time) < lease_with_grace;
             if !is_alive {
                 departing.insert(id.clone(), now);
             }
@@ -176,7 +198,7 @@ impl RulerLeaseManager {
 
         let assignments = distribute_buckets(&rules.rulers, self.last_requests.keys());
         let ruler = |(id, buckets): (String, BTreeSet<u32>)| {
-            let address = self.last_requests.get(&id).map(|(_, address)| address.clone()).unwrap_or_default();
+            let address = self.last_requests.get(&id).map(|last| last.address.clone()).unwrap_or_default();
             (id, (address, buckets))
         };
         let rulers = assignments.into_iter().map(ruler).collect();

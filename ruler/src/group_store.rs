@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
@@ -27,6 +28,7 @@ pub struct ClusterGroupStore {
     /// The HTTP address of this process, as `host:port`.
     own_address: String,
     scheme: &'static str,
+    unusable_receivers: Arc<AtomicU32>,
     files: RwLock<GroupMap>,
     objects: RwLock<RuleObjectStatus>,
     stored: Mutex<StoredGroups>,
@@ -61,12 +63,20 @@ impl ClusterGroupStore {
             cluster,
             own_address,
             scheme,
+            unusable_receivers: Arc::default(),
             files: RwLock::default(),
             objects: RwLock::default(),
             stored: Mutex::default(),
             all: watch::Sender::default(),
             leases: RwLock::default(),
         }
+    }
+
+    /// Returns the number of stored receivers that this process cannot decrypt, which the caller keeps up to date. The
+    /// process gives up its leases while another one has fewer.
+    #[must_use]
+    pub fn unusable_receivers(&self) -> Arc<AtomicU32> {
+        Arc::clone(&self.unusable_receivers)
     }
 
     /// Replaces all groups from rule files.
@@ -148,7 +158,7 @@ impl ClusterGroupStore {
         if self.leases.read().is_some() {
             return;
         }
-        match self.cluster.start_rule_leases(&self.own_address) {
+        match self.cluster.start_rule_leases(&self.own_address, self.unusable_receivers()) {
             Ok(leases) => *self.leases.write() = Some(leases),
             Err(error) => {
                 tracing::error!(%error, "failed to request rule group leases; this process will not evaluate rules")

@@ -102,7 +102,8 @@ pub(super) fn start(
     start_inspection(process, &proxy, &ruler, &notifier, address);
 
     let routes = proxy.router(RuleRoutes { router: ruler.routes(), is_editable: groups.is_writable() });
-    let routes = routes.merge(setup.start_api(process, cluster, notifier.clone()));
+    let routes =
+        routes.merge(setup.start_api(process, cluster, notifier.clone(), groups.unusable_receivers()));
     let routes = routes.merge(tricord_notifications::routes(notifier, &process.memory, &process.metrics));
 
     let shutdown = process.frontend_shutdown.clone();

@@ -1,6 +1,7 @@
 //! Connects the receivers and scrape jobs in the configuration store to this process.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 
 use axum::Router;
 use tricord_metadata_client::ClusterHandle;
@@ -36,8 +37,11 @@ impl StoredSetup {
         process: &mut ProcessContext,
         cluster: &ClusterHandle,
         notifier: Notifier,
+        unusable_receivers: Arc<AtomicU32>,
     ) -> Router {
-        let receivers = Arc::new(StoredReceivers::new(cluster.clone(), Arc::clone(&self.key_file), notifier));
+        let key_file = Arc::clone(&self.key_file);
+        let receivers =
+            Arc::new(StoredReceivers::new(cluster.clone(), key_file, notifier, unusable_receivers));
         let routes = tricord_setup::routes(Arc::clone(&receivers), Arc::clone(&self.scrape_jobs));
 
         let shutdown = process.frontend_shutdown.clone();

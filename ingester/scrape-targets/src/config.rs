@@ -35,6 +35,8 @@ pub struct ScrapeConfig {
     pub jobs: Vec<Arc<ScrapeJob>>,
     /// Whether jobs are missing, because the monitors in Kubernetes have not been listed yet.
     pub is_incomplete: bool,
+    /// The names of the stored jobs that this process cannot use, and leaves to the other scrapers.
+    pub unusable_jobs: Vec<String>,
     /// Problems that belong to no job, for the targets API.
     pub warnings: Vec<String>,
     /// The defaults for the jobs of included files.

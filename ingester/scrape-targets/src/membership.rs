@@ -5,8 +5,7 @@
 //! harmless, and every handover prefers it to a gap: a new scraper starts its targets before the others drop
 //! them, and a leaving scraper continues until the others have started them.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{oneshot, watch};
@@ -30,54 +29,61 @@ const FIRST_LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Number of consecutive failures that triggers a warning. A leader election causes fewer.
 const FAILURES_BEFORE_WARNING: u32 = 3;
 
-/// The hash seeds of a scraper.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct ScraperSeeds {
-    /// Decides ownership, so that a restarted scraper keeps its targets.
-    address: u64,
-    /// Breaks the tie between scrapers that advertise the same address.
-    process: u64,
+fn hash_job(name: &str) -> u64 {
+    xxh3_64(name.as_bytes())
 }
 
-impl ScraperSeeds {
+/// A scraper that competes for targets.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct ScraperCandidate {
+    /// The hash seed that decides ownership, so that a restarted scraper keeps its targets.
+    address: u64,
+    /// The hash seed that breaks the tie between scrapers that advertise the same address.
+    process: u64,
+    only_stored_jobs: bool,
+    unusable_jobs: BTreeSet<u64>,
+}
+
+impl ScraperCandidate {
     fn new(scraper: &pb::ScraperLease) -> Self {
-        Self { address: xxh3_64(scraper.address.as_bytes()), process: scraper.id }
+        Self {
+            address: xxh3_64(scraper.address.as_bytes()),
+            process: scraper.id,
+            only_stored_jobs: scraper.only_stored_jobs,
+            unusable_jobs: scraper.unusable_jobs.iter().copied().collect(),
+        }
     }
 
-    fn score(self, target_hash: u64) -> (u64, u64) {
+    /// A scraper with only the stored jobs ranks below all others, because it must not own targets that it does not know.
+    fn rank(&self, target_hash: u64) -> impl Ord + use<> {
         let target = target_hash.to_le_bytes();
-        (xxh3_64_with_seed(&target, self.address), xxh3_64_with_seed(&target, self.process))
+        let score = [self.address, self.process].map(|seed| xxh3_64_with_seed(&target, seed));
+        (!self.only_stored_jobs, score)
     }
 }
 
 /// The share of the targets that this process scrapes. The default owns nothing.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TargetOwnership {
-    local: Option<ScraperSeeds>,
+    local: Option<ScraperCandidate>,
     /// The tenant's other scrapers that have started their targets, sorted.
-    peers: Vec<ScraperSeeds>,
+    peers: Vec<ScraperCandidate>,
 }
 
 impl TargetOwnership {
     fn new(local: &pb::ScraperLease, live: &[pb::ScraperLease]) -> Self {
         let peers = live.iter().filter(|scraper| is_peer(local, scraper) && !scraper.joining);
-
-        // A scraper must not own targets that it does not know.
-        if local.only_stored_jobs && peers.clone().any(|peer| !peer.only_stored_jobs) {
-            return Self::default();
-        }
-
-        let peers = peers.filter(|peer| peer.only_stored_jobs == local.only_stored_jobs);
-        let mut peers: Vec<ScraperSeeds> = peers.map(ScraperSeeds::new).collect();
+        let mut peers: Vec<ScraperCandidate> = peers.map(ScraperCandidate::new).collect();
         peers.sort_unstable();
-        Self { local: Some(ScraperSeeds::new(local)), peers }
+        Self { local: Some(ScraperCandidate::new(local)), peers }
     }
 
-    /// Returns whether this process scrapes the target with the given hash.
-    pub fn owns(&self, target_hash: u64) -> bool {
-        let Some(local) = self.local else { return false };
-        let score = local.score(target_hash);
-        self.peers.iter().all(|peer| peer.score(target_hash) <= score)
+    /// Returns whether this process scrapes the target of `job` with the given hash.
+    pub fn owns(&self, job: &str, target_hash: u64) -> bool {
+        let Some(local) = &self.local else { return false };
+        let job_hash = hash_job(job);
+        let rank = local.rank(target_hash);
+        self.peers.iter().all(|peer| peer.unusable_jobs.contains(&job_hash) || peer.rank(target_hash) <= rank)
     }
 }
 
@@ -85,10 +91,17 @@ fn is_peer(local: &pb::ScraperLease, other: &pb::ScraperLease) -> bool {
     other.tenant == local.tenant && other.id != local.id
 }
 
+/// What this process can scrape.
+#[derive(Default)]
+struct ScraperReadiness {
+    has_all_targets: bool,
+    unusable_jobs: Vec<u64>,
+}
+
 /// Handle to this process's scraper lease. Dropping it stops the renewals and lets the lease expire.
 pub struct ScraperMembership {
     ownership: watch::Receiver<TargetOwnership>,
-    has_all_targets: Arc<AtomicBool>,
+    readiness: watch::Sender<ScraperReadiness>,
     leave: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
@@ -105,16 +118,23 @@ impl ScraperMembership {
             address,
             joining: true,
             only_stored_jobs,
+            unusable_jobs: Vec::new(),
         };
         let renewer = ScraperLeaseRenewer { cluster, lease, publisher, started_at: None };
-        let has_all_targets = Arc::new(AtomicBool::new(false));
-        let task = tokio::spawn(renewer.run(has_all_targets.clone(), leave_receiver));
-        Self { ownership, has_all_targets, leave, task }
+        let readiness = watch::Sender::default();
+        let task = tokio::spawn(renewer.run(readiness.subscribe(), leave_receiver));
+        Self { ownership, readiness, leave, task }
     }
 
     /// Lets the other scrapers drop this process's share of the targets, which it must have discovered.
     pub fn take_over(&self) {
-        self.has_all_targets.store(true, Ordering::Relaxed);
+        self.readiness.send_modify(|readiness| readiness.has_all_targets = true);
+    }
+
+    /// Leaves all targets of the jobs with these names to the other scrapers.
+    pub fn set_unusable_jobs(&self, names: &[String]) {
+        let hashes = names.iter().map(|name| hash_job(name)).collect();
+        self.readiness.send_modify(|readiness| readiness.unusable_jobs = hashes);
     }
 
     /// Returns a receiver that is notified when this process's share of the targets changes.
@@ -140,12 +160,14 @@ struct ScraperLeaseRenewer {
 }
 
 impl ScraperLeaseRenewer {
-    async fn run(mut self, has_all_targets: Arc<AtomicBool>, mut leave: oneshot::Receiver<()>) {
+    async fn run(mut self, readiness: watch::Receiver<ScraperReadiness>, mut leave: oneshot::Receiver<()>) {
         let joined_at = Instant::now();
         let mut failures = 0_u32;
         let should_release = loop {
             let is_starting = self.started_at.is_none_or(|time| time.elapsed() < HANDOVER_DELAY);
-            self.lease.joining = is_starting || !has_all_targets.load(Ordering::Relaxed);
+            self.lease.joining = is_starting || !readiness.borrow().has_all_targets;
+            self.lease.unusable_jobs.clone_from(&readiness.borrow().unusable_jobs);
+
             // A renewal is never canceled, because it could then arrive after the release.
             let result = self.cluster.lease_scraper(self.lease.clone(), false).await;
             let delay = match result {
@@ -221,8 +243,6 @@ impl ScraperLeaseRenewer {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     const TARGETS: u64 = 3_000;
@@ -233,7 +253,7 @@ mod tests {
 
     fn share(local: &pb::ScraperLease, live: &[pb::ScraperLease]) -> BTreeSet<u64> {
         let ownership = TargetOwnership::new(local, live);
-        (0..TARGETS).filter(|target| ownership.owns(*target)).collect()
+        (0..TARGETS).filter(|target| ownership.owns("job", *target)).collect()
     }
 
     #[test]
@@ -250,6 +270,17 @@ mod tests {
     }
 
     #[test]
+    fn a_scraper_yields_only_the_jobs_that_it_cannot_use() {
+        let without = |job| [pb::ScraperLease { unusable_jobs: vec![hash_job(job)], ..scraper(2, "b:1") }];
+        let with_file = scraper(1, "a:1");
+        let without_file = pb::ScraperLease { only_stored_jobs: true, ..with_file.clone() };
+
+        assert_eq!(share(&with_file, &without("job")).len() as u64, TARGETS);
+        assert_eq!(share(&without_file, &without("job")).len() as u64, TARGETS);
+        assert_eq!(share(&with_file, &without("other")), share(&with_file, &[scraper(2, "b:1")]));
+    }
+
+    #[test]
     fn each_target_has_one_owner_even_if_addresses_collide() {
         for addresses in [["a:1", "b:1", "c:1"], ["a:1", "a:1", "a:1"]] {
             let live = [scraper(1, addresses[0]), scraper(2, addresses[1]), scraper(3, addresses[2])];
@@ -259,7 +290,7 @@ mod tests {
             all.sort_unstable();
             assert!(all.into_iter().eq(0..TARGETS));
         }
-        assert!(!TargetOwnership::default().owns(1));
+        assert!(!TargetOwnership::default().owns("job", 1));
     }
 
     #[test]

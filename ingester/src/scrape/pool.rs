@@ -125,7 +125,7 @@ impl ScrapePool {
         for (key, (target, discovered)) in targets {
             // A loop that is dropped here writes no staleness markers, because another scraper continues.
             let running = old_loops.remove(&key);
-            if !ownership.owns(key.0) {
+            if !ownership.owns(&self.job.name, key.0) {
                 continue;
             }
 

@@ -274,6 +274,7 @@ struct Fixture {
     term: u64,
     now: Instant,
     leases: BTreeMap<&'static str, RuleBuckets>,
+    without_key: Vec<&'static str>,
 }
 
 impl Fixture {
@@ -285,6 +286,7 @@ impl Fixture {
             term: 1,
             now,
             leases: BTreeMap::new(),
+            without_key: Vec::new(),
         }
     }
 
@@ -294,6 +296,7 @@ impl Fixture {
             ruler: ruler.into(),
             held: leases.to_proto(),
             leaving,
+            unusable_receivers: self.without_key.contains(&ruler).into(),
             ..Default::default()
         };
         let response = self.manager.grant_leases(&self.state, self.term, &request, self.now);
@@ -314,6 +317,24 @@ impl Fixture {
     fn bucket_count(&self, ruler: &str) -> usize {
         self.leases[ruler].active_leases(self.now).count()
     }
+}
+
+#[test]
+fn a_ruler_without_the_secret_key_has_leases_only_if_no_live_ruler_has_the_key() {
+    let mut fixture = Fixture::new();
+    fixture.without_key = vec!["a", "b"];
+    let check = |fixture: &mut Fixture, rulers: &[&'static str], expected: &[usize]| {
+        fixture.advance(5 * LEASE_MS, rulers);
+        assert_eq!(Vec::from_iter(rulers.iter().map(|ruler| fixture.bucket_count(ruler))), expected);
+    };
+
+    check(&mut fixture, &["a", "b"], &[128, 128]);
+    fixture.term += 1;
+    check(&mut fixture, &["a", "b"], &[128, 128]);
+    check(&mut fixture, &["a", "b", "c"], &[0, 0, 256]);
+    check(&mut fixture, &["a", "b"], &[128, 128]);
+    fixture.without_key = vec!["a"];
+    check(&mut fixture, &["a", "b"], &[0, 256]);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use axum::http::HeaderMap;
 use serde_json::{Value, json};
@@ -100,6 +101,8 @@ pub struct StoredReceivers {
     store: EntryStore,
     notifier: Notifier,
     file_tenants: BTreeSet<Tenant>,
+    /// The sum of [`AppliedConfig::unusable_count`] over all tenants.
+    unusable_count: Arc<AtomicU32>,
     /// The lock is held while a tenant is loaded, so that an older configuration cannot replace a newer one.
     applied: Mutex<BTreeMap<Tenant, AppliedConfig>>,
 }
@@ -110,14 +113,27 @@ struct AppliedConfig {
     text: String,
     /// The revision of the collection, if it was applied completely.
     revision: Option<u64>,
+    /// The number of receivers that this process cannot decrypt.
+    unusable_count: u32,
 }
 
 impl StoredReceivers {
     /// `notifier` must already have the tenants with files. The caller must run [`Self::watch`].
     #[must_use]
-    pub fn new(cluster: ClusterHandle, key_file: Arc<SecretKeyFile>, notifier: Notifier) -> Self {
+    pub fn new(
+        cluster: ClusterHandle,
+        key_file: Arc<SecretKeyFile>,
+        notifier: Notifier,
+        unusable_count: Arc<AtomicU32>,
+    ) -> Self {
         let file_tenants = notifier.tenants().into_iter().collect();
-        Self { store: EntryStore { cluster, key_file }, notifier, file_tenants, applied: Mutex::default() }
+        Self {
+            store: EntryStore { cluster, key_file },
+            notifier,
+            file_tenants,
+            unusable_count,
+            applied: Mutex::default(),
+        }
     }
 
     /// Applies the receivers now and after each change. Never returns.
@@ -158,6 +174,10 @@ impl StoredReceivers {
             self.store.load::<Self>(tenant).await?.into_iter().map(|entry| entry.decrypted).collect();
         let text = to_yaml(&Self::render(&entries));
         let is_unconfigured = entries.is_empty() && applied.text.is_empty();
+
+        let unusable_count = entries.iter().filter(|entry| entry.error.is_some()).count() as u32;
+        let previous_count = std::mem::replace(&mut applied.unusable_count, unusable_count);
+        self.unusable_count.fetch_add(unusable_count.wrapping_sub(previous_count), Ordering::Relaxed);
 
         // A new configuration also retries all failed deliveries.
         if !is_unconfigured && text != applied.text {

@@ -53,7 +53,12 @@ impl ScrapeJobTexts {
                     job.http = job.http.without_link_local();
                     config.jobs.push(Arc::new(job));
                 }
-                Err(error) => config.warnings.push(format!("stored job {name:?} is not scraped: {error}")),
+                Err(error) => {
+                    config
+                        .warnings
+                        .push(format!("this process does not scrape the stored job {name:?}: {error}"));
+                    config.unusable_jobs.push(name.clone());
+                }
             }
         }
     }

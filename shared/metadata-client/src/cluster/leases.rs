@@ -4,7 +4,7 @@
 //! service grants the bucket to another process. A lease is long enough to outlast a leader election.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{oneshot, watch};
@@ -90,17 +90,24 @@ pub(super) struct LeaseRenewer {
     /// leases.
     ruler_id: String,
     address: String,
+    unusable_receivers: Arc<AtomicU32>,
     /// Whether the last request failed.
     is_failing: Arc<AtomicBool>,
 }
 
 impl LeaseRenewer {
-    pub(super) fn new(cluster: ClusterHandle, members: MemberClient, address: &str) -> Self {
+    pub(super) fn new(
+        cluster: ClusterHandle,
+        members: MemberClient,
+        address: &str,
+        unusable_receivers: Arc<AtomicU32>,
+    ) -> Self {
         Self {
             cluster,
             members,
             ruler_id: Uuid::new_v4().simple().to_string(),
             address: address.to_owned(),
+            unusable_receivers,
             is_failing: Arc::default(),
         }
     }
@@ -195,6 +202,7 @@ impl LeaseRenewer {
             address: self.address.clone(),
             held: held.to_proto(),
             leaving,
+            unusable_receivers: self.unusable_receivers.load(Ordering::Relaxed),
         };
         let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();

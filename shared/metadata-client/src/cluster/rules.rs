@@ -1,6 +1,7 @@
 //! Calls that read and change rule groups, and that join the set of processes evaluating them.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -117,14 +118,18 @@ impl ClusterHandle {
 
     /// Joins the processes that evaluate rules and starts acquiring leases. `address` is the `host:port` at
     /// which other processes can query this process's rules. Buckets are spread evenly over the live
-    /// processes, and a bucket is never leased to two processes at the same time. Must be called within a
-    /// Tokio runtime.
+    /// processes, and a bucket is never leased to two processes at the same time. This process gets
+    /// none while another one has fewer `unusable_receivers`. Must be called within a Tokio runtime.
     ///
     /// # Errors
     /// `Unavailable` if the shard map is fixed, because there is no metadata service to grant leases.
-    pub fn start_rule_leases(&self, address: &str) -> Result<RuleLeases, Error> {
+    pub fn start_rule_leases(
+        &self,
+        address: &str,
+        unusable_receivers: Arc<AtomicU32>,
+    ) -> Result<RuleLeases, Error> {
         let members = self.members()?.fork(ATTEMPT_TIMEOUT);
-        Ok(LeaseRenewer::new(self.clone(), members, address).start())
+        Ok(LeaseRenewer::new(self.clone(), members, address, unusable_receivers).start())
     }
 
     /// Waits for the first shard map and returns its cluster ID. Requests carry the ID so that they cannot
