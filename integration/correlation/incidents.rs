@@ -69,6 +69,28 @@ async fn each_fault_opens_one_incident_and_a_harmless_deployment_none() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_incident_does_not_recover_while_its_data_is_late() -> Result<()> {
+    let server = SingleProcess::builder(BINARY).flags(["--rules-inspection-interval=0s"]).start().await?;
+    let client = server.client();
+    let app = LibraryApp::new(LibraryFault::Exception);
+    app.write(&client).await?;
+    replay(&client, &app).await?;
+
+    // The data ends with the window. After two minutes, that counts as an outage of ingestion.
+    for silence_s in [100, 110, 118] {
+        let time_s = app.start_s + WINDOW_S + silence_s;
+        client.post_form("/api/v1/incidents", &[("time", &time_s.to_string())]).await?.success()?;
+    }
+    let incident = only_incident(&client).await?;
+    ensure!(!incident["timeline"].to_string().contains("recovered"), "{incident}");
+
+    // The missing requests do not count as failed.
+    let failed_share = incident["affected"][0]["failed_share"].as_f64().context("no share")?;
+    ensure!((0.45..0.55).contains(&failed_share), "{incident}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn persisting_problem_reopens_a_resolved_incident_without_its_acknowledgement() -> Result<()> {
     let server = SingleProcess::builder(BINARY).flags(["--rules-inspection-interval=0s"]).start().await?;
     let client = server.client();

@@ -89,6 +89,8 @@ pub struct AnalysisHints {
     pub is_periodic: bool,
     /// Whether all metrics are derived from spans that are stored too.
     pub has_only_span_metrics: bool,
+    /// Whether requests may be missing from the data although they were served. Their absence is then no symptom.
+    pub lacks_requests: bool,
 }
 
 /// The problem to explain.
@@ -279,6 +281,9 @@ pub async fn analyze_entities(
         known.into_iter().chain(metrics.iter().map(|series| series.process.service.clone())).collect();
     let analyze = move || RequestAnalysis::new(operations, periods, &filter, known, has_default_baseline);
     let mut analysis = tricord_runtime::blocking_when(true, analyze).await;
+    if request.hints.lacks_requests {
+        analysis.symptoms.retain(|found| found.symptom.kind != symptom::SymptomKind::Silence);
+    }
 
     if needs_symptom && !analysis.symptoms.is_empty() {
         metrics = reader.read_health_metrics().await?;

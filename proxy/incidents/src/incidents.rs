@@ -21,7 +21,7 @@ use tricord_api::types::incidents::{IncidentEventKind, IncidentNote};
 use tricord_api::types::inspection::FindingKind;
 use tricord_proxy_engine::Error;
 
-use crate::inspection::{InspectionRequest, run_checks};
+use crate::inspection::{InspectionOutcome, InspectionRequest, run_checks};
 use crate::matching::{self, is_open, to_service};
 use crate::store;
 pub use crate::store::load;
@@ -204,11 +204,12 @@ pub async fn update(
     request: &InspectionRequest,
     known: Vec<Incident>,
 ) -> Result<Vec<Incident>, Error> {
-    let (report, pauses) = run_checks(session, request, &known).await?;
+    let InspectionOutcome { report, pauses, lacks_requests } = run_checks(session, request, &known).await?;
     let time_s = report.window.end_ms / 1000;
 
     let gaps = InspectionGaps {
         lacks_current_data: session.has_outage(),
+        lacks_requests,
         lacks_history: session.lacks_history(),
         conditions: &request.definitions.conditions,
     };

@@ -84,6 +84,14 @@ pub struct InspectionRequest {
     pub definitions: Arc<EntityDefinitions>,
 }
 
+/// The result of all checks, with the parts that only incidents use.
+pub(crate) struct InspectionOutcome {
+    pub(crate) report: InspectionReport,
+    pub(crate) pauses: Vec<IncidentPause>,
+    /// Whether requests may be missing from the data although they were served.
+    pub(crate) lacks_requests: bool,
+}
+
 /// Runs all checks.
 ///
 /// # Errors
@@ -94,29 +102,29 @@ pub async fn inspect(
     request: &InspectionRequest,
 ) -> Result<InspectionReport, Error> {
     let incidents = store::load(session).await?;
-    let (report, _) = run_checks(session, request, &incidents).await?;
-    Ok(report)
+    Ok(run_checks(session, request, &incidents).await?.report)
 }
 
-/// Like [`inspect`], given the tenant's incidents. Also returns their pauses.
+/// Like [`inspect`], given the tenant's incidents.
 #[tricord_runtime::boxed_future]
 pub(crate) async fn run_checks(
     session: &CorrelationSession<'_>,
     request: &InspectionRequest,
     incidents: &[Incident],
-) -> Result<(InspectionReport, Vec<IncidentPause>), Error> {
+) -> Result<InspectionOutcome, Error> {
     let resources = InspectedResources::load(session, request).await?;
     let mut context = InspectionContext::new(session, request, &resources, incidents).await?;
     let mut checked = context.describe_data();
 
     let missing = missing_data::detect(&context).await?;
+    context.lacks_requests = missing.lacks_requests;
     checked.extend(
         (missing.sources > 0).then(|| format!("recent data of {}", count_of(missing.sources, "source"))),
     );
 
     let logs = error_logs::detect(&context).await?;
     let levels = BaselineLevels::load(&context).await?;
-    let mut findings = harm::detect(&context, &levels, logs.changed, missing.lacks_requests).await?;
+    let mut findings = harm::detect(&context, &levels, logs.changed).await?;
     findings.extend(missing.findings);
     findings.extend(logs.new_messages);
 
@@ -148,7 +156,8 @@ pub(crate) async fn run_checks(
     }
 
     let pauses = pauses::detect(&context, &levels, &findings);
-    Ok((InspectionReport { window: context.window, baseline: context.baseline, findings, checked }, pauses))
+    let report = InspectionReport { window: context.window, baseline: context.baseline, findings, checked };
+    Ok(InspectionOutcome { report, pauses, lacks_requests: missing.lacks_requests })
 }
 
 /// Lowers the severity of a finding, and appends a sentence with the reason.

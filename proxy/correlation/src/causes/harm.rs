@@ -70,7 +70,7 @@ impl Harm {
     fn add_entry(&mut self, node: usize, harm: EntryHarm) {
         let entry = self.entries.entry(node).or_default();
         entry.weight = harm.weight;
-        entry.failed_share += harm.failed_share;
+        entry.failed_share = (entry.failed_share + harm.failed_share).min(1.0);
         entry.time_share += harm.time_share;
         entry.added_seconds += harm.added_seconds;
     }

@@ -38,6 +38,7 @@ const MIN_GRADUAL_DELAY_S: i64 = 5 * 60;
 #[derive(Clone, Copy, Default)]
 pub(super) struct InspectionGaps<'a> {
     pub(super) lacks_current_data: bool,
+    pub(super) lacks_requests: bool,
     pub(super) lacks_history: bool,
     /// The checks that need no history, however long they take.
     pub(super) conditions: &'a [ConditionDefinition],
@@ -49,7 +50,9 @@ impl InspectionGaps<'_> {
         let needs_history = matches!(incident.cause.kind, FindingKind::Harm | FindingKind::Anomaly)
             && incident.opened_s - incident.onset_s >= MIN_GRADUAL_DELAY_S
             && self.conditions.iter().all(|condition| condition.title != incident.cause.check);
-        self.lacks_current_data || (self.lacks_history && needs_history)
+        self.lacks_current_data
+            || (self.lacks_requests && incident.cause.kind == FindingKind::Harm)
+            || (self.lacks_history && needs_history)
     }
 }
 

@@ -127,6 +127,8 @@ pub(super) struct InspectionContext<'a> {
     operations: Vec<Operation>,
     pub(super) services: BTreeMap<ServiceId, OperationSums>,
     pub(super) wants_minor_findings: bool,
+    /// Whether requests may be missing from the data although they were served. The check for missing data sets it.
+    pub(super) lacks_requests: bool,
     /// The time at which each [`HistoryKind`] was first needed.
     history_starts: [OnceLock<Instant>; 4],
 }
@@ -162,6 +164,7 @@ impl<'a> InspectionContext<'a> {
             operations,
             history_starts: Default::default(),
             wants_minor_findings: request.wants_minor_findings && resources.directory.is_small(),
+            lacks_requests: false,
         })
     }
 

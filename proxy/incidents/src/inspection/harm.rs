@@ -92,6 +92,7 @@ async fn find_causes(
             .filter_map(|incident| Some(incident.recovered_s? * 1000))
             .collect(),
         has_only_span_metrics: is_in_directory && context.has_only_span_metrics(),
+        lacks_requests: context.lacks_requests,
         ..hints
     };
     let request = CausesRequest {
@@ -212,12 +213,12 @@ async fn is_sampled_less(context: &InspectionContext<'_>, deviation: &SeasonalDe
 }
 
 /// Adds the deviations from the history that no finding explains. Their cause is searched with yesterday as the baseline.
-async fn add_deviations(rater: &SeverityRater<'_>, findings: &mut Vec<Finding>, lacks_requests: bool) {
+async fn add_deviations(rater: &SeverityRater<'_>, findings: &mut Vec<Finding>) {
     let SeverityRater { context, seasonal, .. } = rater;
     let mut deviations = Vec::new();
     for deviation in seasonal.find_deviations() {
         let is_unreported = deviation.indicator == Indicator::Traffic
-            && (lacks_requests || is_sampled_less(context, &deviation).await);
+            && (context.lacks_requests || is_sampled_less(context, &deviation).await);
         if !is_unreported && !absorb(context, findings, &deviation) {
             deviations.push(deviation);
         }
@@ -250,14 +251,12 @@ async fn add_deviations(rater: &SeverityRater<'_>, findings: &mut Vec<Finding>, 
     findings.extend(added.into_iter().filter(|finding| finding.severity > Severity::Info));
 }
 
-/// Returns the findings about requests. `changed` are further services to explain. If `lacks_requests` is set, missing
-/// requests were only not reported.
+/// Returns the findings about requests. `changed` are further services to explain.
 #[tricord_runtime::boxed_future]
 pub(super) async fn detect(
     context: &InspectionContext<'_>,
     levels: &BaselineLevels,
     mut changed: BTreeSet<ServiceId>,
-    lacks_requests: bool,
 ) -> Result<Vec<Finding>, Error> {
     // Most changes of requests are noise, and a large tenant has one every minute.
     let needs_symptom = changed.is_empty() && !context.resources.directory.is_small();
@@ -283,8 +282,7 @@ pub(super) async fn detect(
         findings.extend(minor.extract_if(.., |finding| finding.severity > Severity::Info));
     }
 
-    add_deviations(&rater, &mut findings, lacks_requests).await;
+    add_deviations(&rater, &mut findings).await;
     findings.extend(minor);
-    findings.retain(|finding| !(lacks_requests && finding.symptom == SILENCE_SYMPTOM));
     Ok(findings)
 }
