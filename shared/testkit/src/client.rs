@@ -167,6 +167,14 @@ impl TestClient {
         self.send(self.http.get(self.url(path)).query(parameters)).await
     }
 
+    /// Sends a GET request that must succeed, and parses the body as JSON.
+    ///
+    /// # Errors
+    /// Fails on a transport error, an HTTP error status or invalid JSON.
+    pub async fn get_json(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
+        self.get(path, parameters).await?.success()?.json()
+    }
+
     /// Sends a form-encoded POST request, as Grafana does for queries.
     ///
     /// # Errors
@@ -219,6 +227,20 @@ impl TestClient {
     /// Fails if the server is unreachable or not ready. The error includes what the server is waiting for.
     pub async fn ready(&self) -> Result<()> {
         self.get("/health/ready", &[]).await?.success().map(|_| ())
+    }
+
+    /// Flushes the data in memory to disk. The server needs the admin API.
+    ///
+    /// # Errors
+    /// Fails on a transport error or an HTTP error status.
+    pub async fn flush(&self) -> Result<()> {
+        self.post("/api/v1/admin/flush", &[], "").await?.success().map(|_| ())
+    }
+
+    /// Posts a JSON write request and waits for the acknowledgement.
+    pub(crate) async fn write_json(&self, path: &str, body: String) -> Result<()> {
+        let headers = [(CONTENT_TYPE.as_str(), "application/json")];
+        self.post(path, &headers, body).await?.success().map(|_| ())
     }
 
     /// Writes samples in the Prometheus text format and waits for the acknowledgement.
@@ -312,6 +334,12 @@ impl TestClient {
         };
         value.parse().with_context(|| format!("{expression}: {value}"))
     }
+}
+
+/// Returns the elements of a JSON array, or nothing for any other value.
+#[must_use]
+pub fn items(list: &Value) -> &[Value] {
+    list.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 /// Formats labels as `name{a="b"}`.

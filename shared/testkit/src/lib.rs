@@ -1,19 +1,24 @@
 //! Runs real Tricord processes for tests, either as a single process or as a local cluster. Each instance
 //! gets free loopback ports and a temporary directory, and tests can kill, pause, stop and restart its
-//! processes. The crate also has small clients for the HTTP API, remote write and remote read.
+//! processes. The crate also has small clients for the HTTP API, remote write and remote read, and builders
+//! for spans, log streams and profiles.
 //!
 //! The caller passes the path of the binary; tests in the root package find it in `CARGO_BIN_EXE_tricord`.
 //! All waits poll with a deadline. If a test fails, the process logs are printed to stderr.
 
 pub mod chunks;
 mod client;
+mod clock;
 mod cluster;
 pub mod decoder_fixtures;
 mod environment;
 mod fake_clock;
 mod histogram;
 pub mod jfr;
+mod loki;
+mod otlp;
 pub mod otlp_profiles;
+mod own_metrics;
 pub mod pinpoint;
 mod ports;
 mod process;
@@ -28,12 +33,17 @@ pub mod skywalking;
 mod slow_link;
 mod wait;
 
-pub use client::{HttpResponse, TestClient, http_client_builder};
+pub use client::{HttpResponse, TestClient, http_client_builder, items};
+pub use clock::now_ns;
 pub use cluster::{ClusterMember, ClusterTopology, LocalCluster};
 pub use environment::env_number;
 pub use fake_clock::FakeClock;
+pub use loki::{TestStream, log_push_body};
+pub use otlp::{
+    OtlpId, SpanKind, TestSpan, log_record, otlp_attributes, resource_logs, resource_spans, trace_export_body,
+};
 pub use ports::{free_base_port, free_ports};
-pub use process::TestProcess;
+pub use process::{TestProcess, output_text};
 pub use profile::{TestProfile, profile_push_body};
 pub use raw_message::RawMessage;
 pub use remote_write::{RemoteSeries, remote_write_body};

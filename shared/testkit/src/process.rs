@@ -3,7 +3,7 @@
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -202,4 +202,10 @@ fn spawn(command: Command) -> SpawnResult {
     let spawner_exited = || std::io::Error::other("the spawner thread has exited");
     spawner.lock().map_err(|_| spawner_exited())?.send((command, reply)).map_err(|_| spawner_exited())?;
     result.recv().map_err(|_| spawner_exited())?
+}
+
+/// Returns the stdout of a finished command, followed by its stderr.
+#[must_use]
+pub fn output_text(output: &Output) -> String {
+    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }

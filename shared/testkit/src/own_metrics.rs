@@ -1,0 +1,42 @@
+//! Reads the metrics that a server exposes about itself at `/metrics`.
+
+use anyhow::{Context, Result, ensure};
+
+use crate::client::TestClient;
+
+impl TestClient {
+    /// Returns the text of `/metrics`.
+    ///
+    /// # Errors
+    /// Fails on a transport error or an HTTP error status.
+    pub async fn metrics_text(&self) -> Result<String> {
+        Ok(self.get("/metrics", &[]).await?.success()?.text())
+    }
+
+    /// Returns the value of one series, given its name with labels.
+    ///
+    /// # Errors
+    /// Same as [`TestClient::metrics_text`]. Also fails if the series is missing.
+    pub async fn metric_value(&self, series: &str) -> Result<f64> {
+        let text = self.metrics_text().await?;
+
+        let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+        let value = value.with_context(|| format!("no {series} in /metrics"))?;
+        value.trim().parse().with_context(|| format!("{series} is not a number: {value}"))
+    }
+
+    /// Returns the value of a metric, summed over all label sets.
+    ///
+    /// # Errors
+    /// Same as [`TestClient::metrics_text`]. Also fails if the metric is missing.
+    pub async fn sum_metric(&self, name: &str) -> Result<f64> {
+        let text = self.metrics_text().await?;
+
+        let lines = text
+            .lines()
+            .filter(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with([' ', '{'])));
+        let values: Vec<f64> = lines.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).collect();
+        ensure!(!values.is_empty(), "no {name} in /metrics");
+        Ok(values.iter().sum())
+    }
+}
