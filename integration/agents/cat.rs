@@ -112,8 +112,7 @@ async fn malformed_messages_are_counted_and_valid_trees_are_kept() -> Result<()>
     for reason in ["unsupported", "too_large", "invalid"] {
         wait_for_dropped_message(&client, "cat", reason).await?;
     }
-    let router =
-        TestClient::new(&address).get("/cat/s/router", &[("op", "json")]).await?.success()?.json()?;
+    let router = TestClient::new(&address).get_json("/cat/s/router", &[("op", "json")]).await?;
     assert_eq!(router["kvs"]["routers"], format!("{address};"));
     Ok(())
 }

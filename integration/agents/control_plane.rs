@@ -47,7 +47,7 @@ impl RunningClient {
 }
 
 async fn get(client: &TestClient, path: &str) -> Result<Value> {
-    client.get(path, &[]).await?.success()?.json()
+    client.get_json(path, &[]).await
 }
 
 async fn put_policy(client: &TestClient, path: &str, policy: &Value) -> Result<()> {

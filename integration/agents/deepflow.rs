@@ -3,7 +3,6 @@
 mod exporter;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::json;
 use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
 use super::fixture::{BINARY, TIMEOUT, fetch_trace, start_server, tree_lines, wait_for_value};
@@ -112,7 +111,7 @@ async fn captures_through_a_gateway_complete_in_order() -> Result<()> {
     assert_eq!(tree_lines(&fetch_trace(&client, &generated_trace_id(43), &[]).await?), ["mysql: GET /"]);
     assert_eq!(fetch_trace(&other_tenant, &generated_trace_id(80), &[COMPLETE]).await?.len(), 4);
     check_completed_chain(&client, TRACE_ID).await?;
-    client.post_form("/api/v1/admin/flush", &[]).await?.success()?;
+    client.flush().await?;
     check_completed_chain(&client, TRACE_ID).await?;
     check_completed_chain(&client, &generated_trace_id(43)).await
 }
@@ -204,9 +203,7 @@ async fn a_request_id_in_logs_leads_to_the_trace() -> Result<()> {
     let (server, exporter) = (start_server(&[]).await?, gateway_request());
     let (client, line) = (server.client(), "status=200 order=A-17 request_id=edge-1");
     exporter.send(&client).await?;
-    let stream = json!({ "stream": { "service_name": "ingress" }, "values": [[exporter.origin_ns.to_string(), line]] });
-    let body = json!({ "streams": [stream] }).to_string();
-    client.post("/loki/api/v1/push", &[("Content-Type", "application/json")], body).await?.success()?;
+    client.push_line(&[("service_name", "ingress")], exporter.origin_ns, line).await?;
 
     // The captures of `edge-1` have no trace header, and `gw-1` is in no log line.
     for parameters in [

@@ -94,7 +94,7 @@ pub(super) async fn fetch_trace(
     parameters: &[(&str, &str)],
 ) -> Result<Vec<TraceSpan>> {
     let path = format!("/tempo/api/v2/traces/{}", id.replace('^', "%5E"));
-    let response = client.get(&path, parameters).await?.success()?.json()?;
+    let response = client.get_json(&path, parameters).await?;
     let mut spans = Vec::new();
     for resource in items(&response["trace"], "resourceSpans") {
         for span in items(resource, "scopeSpans").flat_map(|scope| items(scope, "spans")) {
@@ -130,7 +130,7 @@ pub(super) async fn wait_for_trace(client: &TestClient, id: &str, count: usize) 
 /// Waits until a TraceQL search finds a trace, and returns its ID.
 pub(super) async fn wait_for_trace_id(client: &TestClient, query: &str) -> Result<String> {
     eventually(TIMEOUT, || async {
-        let found = client.get("/tempo/api/search", &[("q", query)]).await?.success()?.json()?;
+        let found = client.get_json("/tempo/api/search", &[("q", query)]).await?;
         let id = found["traces"][0]["traceID"].as_str().with_context(|| format!("{query}: {found}"))?;
         Ok(format!("{id:0>32}"))
     })

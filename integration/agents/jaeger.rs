@@ -41,7 +41,7 @@ pub(super) async fn wait_for_dropped_message(
     let line =
         format!("tricord_ingester_dropped_messages_total{{protocol=\"{protocol}\",reason=\"{reason}\"}} 1\n");
     eventually(TIMEOUT, || async {
-        ensure!(client.get("/metrics", &[]).await?.text().contains(&line), "missing {line}");
+        ensure!(client.metrics_text().await?.contains(&line), "missing {line}");
         Ok(())
     })
     .await
@@ -81,7 +81,7 @@ async fn check_span(client: &TestClient, id: &str, start_ms: i64, balance: Value
             "fields": [tag("event", "string", "retry"), tag("final", "bool", true)],
         }],
     }]);
-    let response = client.get(&format!("/jaeger/api/traces/{id}"), &[]).await?.success()?.json()?;
+    let response = client.get_json(&format!("/jaeger/api/traces/{id}"), &[]).await?;
     assert_eq!(response["data"][0]["spans"], expected);
     assert_eq!(response["data"][0]["processes"]["p1"]["serviceName"], "billing");
     Ok(())

@@ -15,7 +15,6 @@ use super::fixture::{
     TIMEOUT, TraceSpan, call_grpc, fetch_trace, free_address, span_named, start_server, tree_lines,
     wait_for_value,
 };
-use crate::metrics::prometheus_api::sum_metric;
 
 const SEND_SPAN: &str = "/v1.Span/SendSpan";
 const SEND_BATCH: &str = "/v1.Span/SendSpanBatch";
@@ -62,7 +61,7 @@ fn check_exception(span: &TraceSpan, class: &str) {
 async fn chunks_form_one_tree_with_names_from_before_a_restart() -> Result<()> {
     let (mut server, address) = start_collector().await?;
     send_metadata(&address).await?;
-    server.client().post("/api/v1/admin/flush", &[], "").await?.success()?;
+    server.client().flush().await?;
     server.kill().await?;
     server.restart().await?;
 
@@ -127,7 +126,7 @@ async fn span_batch_is_retried_and_its_loss_is_counted() -> Result<()> {
 
     let malformed = send_stream(&address, SEND_BATCH, vec![RawMessage(vec![0xff])]).await;
     ensure!(malformed.is_err(), "a malformed batch was acknowledged");
-    assert_eq!(sum_metric(&server.client(), "tricord_ingester_dropped_messages_total").await?, 1.0);
+    assert_eq!(server.client().sum_metric("tricord_ingester_dropped_messages_total").await?, 1.0);
     Ok(())
 }
 
@@ -149,7 +148,7 @@ async fn names_of_other_tenants_and_runs_do_not_resolve() -> Result<()> {
     let started_ms = now_ms();
     tokio::try_join!(check(&other_address, "other", "1000"), check(&address, "default", "2000"))?;
     ensure!(now_ms() - started_ms >= 1000, "the spans did not wait for late metadata");
-    let metrics = server.client().get("/metrics", &[]).await?.text();
+    let metrics = server.client().metrics_text().await?;
     let count = metrics
         .lines()
         .find_map(|line| line.strip_prefix("tricord_ingester_pinpoint_unresolved_names_total "));

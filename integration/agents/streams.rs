@@ -9,7 +9,6 @@ use tricord_testkit::skywalking::{TRACE_ID, segment};
 use tricord_testkit::{ClusterTopology, LocalCluster, RawMessage, TestClient, eventually};
 
 use super::fixture::{BINARY, TIMEOUT, fetch_trace, free_address, start_server, stream_grpc, wait_for_trace};
-use crate::metrics::prometheus_api::sum_metric;
 
 const COLLECT: &str = "/skywalking.v3.TraceSegmentReportService/collect";
 
@@ -42,8 +41,7 @@ impl SegmentStream {
 
 async fn wait_for_trace_count(client: &TestClient, expected: usize) -> Result<()> {
     eventually(TIMEOUT, || async {
-        let found =
-            client.get("/tempo/api/search", &[("q", "{}"), ("limit", "1000")]).await?.success()?.json()?;
+        let found = client.get_json("/tempo/api/search", &[("q", "{}"), ("limit", "1000")]).await?;
         let count = found["traces"].as_array().map_or(0, Vec::len);
         ensure!(count == expected, "found {count} traces, expected {expected}");
         Ok(())
@@ -89,7 +87,7 @@ async fn oversized_message_ends_the_stream_and_keeps_earlier_messages() -> Resul
     stream.send("large", &"x".repeat(1 << 20))?;
     assert_eq!(stream.error_code().await?, Some(Code::ResourceExhausted));
     assert_eq!(fetch_trace(&server.client(), TRACE_ID, &[]).await?.len(), 1);
-    assert_eq!(sum_metric(&server.client(), "tricord_ingester_dropped_messages_total").await?, 1.0);
+    assert_eq!(server.client().sum_metric("tricord_ingester_dropped_messages_total").await?, 1.0);
     Ok(())
 }
 

@@ -3,31 +3,25 @@
 mod sampling;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tricord_model::agent_ids::{self, NATIVE_TRACE_ID_ATTRIBUTE};
-use tricord_testkit::TestClient;
+use tricord_testkit::{SpanKind, TestClient, TestSpan, TestStream, now_ns};
 
 use super::fixture::{fetch_trace, span_named, start_server, tree_lines};
-use crate::traces::apis::now_ns;
 
-const JSON: [(&str, &str); 1] = [("Content-Type", "application/json")];
 const TRACE_ID: &str = "5b8efff798038103d269b633813fc60c";
 
 /// Returns an OTLP span that is named after its ID. The parent 0 makes it a root.
-fn span(trace_id: &str, [id, parent]: [u64; 2], start_ns: u64, (key, value): (&str, &str)) -> Value {
+fn span(trace_id: &str, [id, parent]: [u64; 2], start_ns: u64, attribute: (&str, &str)) -> TestSpan {
     let start_ns = start_ns + id * 1000;
-    json!({
-        "traceId": trace_id, "spanId": format!("{id:016x}"), "name": id.to_string(), "kind": 2,
-        "parentSpanId": if parent == 0 { String::new() } else { format!("{parent:016x}") },
-        "startTimeUnixNano": start_ns.to_string(), "endTimeUnixNano": (start_ns + 1_000_000 / id).to_string(),
-        "attributes": [{ "key": key, "value": { "stringValue": value } }],
-    })
+    TestSpan::new(trace_id, id, &id.to_string(), start_ns, start_ns + 1_000_000 / id)
+        .with_parent(parent)
+        .with_kind(SpanKind::Server)
+        .with_attributes(&[attribute])
 }
 
-async fn send_spans(client: &TestClient, spans: &[Value]) -> Result<()> {
-    let resource = json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "shop" } }] });
-    let request = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": spans }] }] });
-    client.post("/v1/traces", &JSON, request.to_string()).await?.success().map(drop)
+async fn send_spans(client: &TestClient, spans: &[TestSpan]) -> Result<()> {
+    client.export_spans(&[("service.name", "shop")], spans).await
 }
 
 fn recent_ns() -> u64 {
@@ -47,7 +41,7 @@ fn lookup_paths(id: &str) -> [String; 5] {
 }
 
 async fn search(client: &TestClient, query: &str) -> Result<Value> {
-    Ok(client.get("/tempo/api/search", &[("q", query)]).await?.success()?.json()?["traces"][0].take())
+    Ok(client.get_json("/tempo/api/search", &[("q", query)]).await?["traces"][0].take())
 }
 
 #[tokio::test]
@@ -60,7 +54,7 @@ async fn a_span_stored_as_its_own_parent_is_the_root() -> Result<()> {
         for query in ["{}", r#"{ trace:rootName = "1" }"#] {
             assert_eq!(search(&client, query).await?["rootServiceName"], "shop", "{query}");
         }
-        client.post_form("/api/v1/admin/flush", &[]).await?.success()?;
+        client.flush().await?;
     }
     Ok(())
 }
@@ -87,7 +81,7 @@ async fn rpc_ids_keep_the_hierarchy_in_every_api() -> Result<()> {
         ensure!(client.get(&path, &[]).await?.success()?.text().contains("lost span"), "{path}");
     }
     let path = format!("/api/v1/traces/{TRACE_ID}/analysis");
-    let analysis = client.get(&path, &[]).await?.success()?.json()?["data"].take();
+    let analysis = client.get_json(&path, &[]).await?["data"].take();
     assert_eq!(analysis["spans"], 5);
     assert_eq!(analysis["lost_spans"][0]["assumed_parent_id"], "0000000000000002");
     ensure!(client.get(&path, &[("complete", "maybe")]).await?.status == 400);
@@ -119,9 +113,9 @@ async fn native_ids_find_traces_and_plain_log_lines() -> Result<()> {
         // The last two lines belong to other traces.
         let lines =
             [line.clone(), format!("{native} is {id}"), format!("{native}2"), format!("new-{native}")];
-        let values = lines.map(|line| [start_ns.to_string(), line]);
-        let push = json!({ "streams": [{ "stream": { "service_name": "shop" }, "values": values }] });
-        client.post("/loki/api/v1/push", &JSON, push.to_string()).await?.success()?;
+        let stream =
+            TestStream::new(&[("service_name", "shop")]).with_lines(lines.map(|line| (start_ns, line)));
+        client.push_logs(&[stream]).await?;
         assert_eq!(count_related(&client, &[("trace_id", native)]).await?, [0, 2], "{native}");
 
         send_spans(&client, &[span(&id, [1, 0], start_ns, (NATIVE_TRACE_ID_ATTRIBUTE, native))]).await?;

@@ -2,10 +2,7 @@
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use tricord_testkit::TestClient;
-
-use crate::traces::apis::now_ns;
-use crate::traces::span_metrics::send_traces;
+use tricord_testkit::{TestClient, now_ns};
 
 pub(super) const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 pub(super) const SERVER: u8 = 2;
@@ -114,6 +111,6 @@ impl TestExporter {
     }
 
     pub(super) async fn send(&self, client: &TestClient) -> Result<()> {
-        send_traces(client, &json!({ "resourceSpans": self.resources }).to_string()).await
+        client.export_traces(&self.resources).await
     }
 }

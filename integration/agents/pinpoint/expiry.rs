@@ -76,7 +76,7 @@ async fn dictionaries_expire_by_last_use() -> Result<()> {
     for (instance, age_days) in [(running.as_str(), 40), ("recent", 29), ("stopped", 32)] {
         write_old_entry(&cluster, instance, age_days).await?;
     }
-    server.client().post("/api/v1/admin/flush", &[], "").await?.success()?;
+    server.client().flush().await?;
 
     send_stream(&address, PING, vec![RawMessage::default()]).await?;
     let renewed = [(running.as_str(), 2), ("recent", 1), ("stopped", 1)];

@@ -3,19 +3,18 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use serde_json::json;
 use tricord_model::{TraceId, agent_ids};
-use tricord_testkit::{TestClient, eventually};
+use tricord_testkit::{TestClient, TestSpan, eventually, now_ns};
 
 use super::{send_spans, span};
 use crate::agents::fixture::{TIMEOUT, start_server};
-use crate::traces::apis::now_ns;
 
 const TRACES_PER_KIND: u64 = 400;
 const KINDS: [&str; 5] = ["low suffix", "high suffix", "mixed", "zeros", "head sampled"];
 
 /// Returns the two spans of a trace.
-fn trace(kind: &str, number: u64, start_ns: u64) -> [Value; 2] {
+fn trace(kind: &str, number: u64, start_ns: u64) -> [TestSpan; 2] {
     let suffix: u64 = match kind {
         "low suffix" => 0x11,
         "high suffix" => u64::MAX,
@@ -26,13 +25,13 @@ fn trace(kind: &str, number: u64, start_ns: u64) -> [Value; 2] {
     };
     let id = TraceId(((u128::from(number + 1) << 64) | u128::from(suffix)).to_be_bytes());
     [1, 2].map(|index| {
-        let mut encoded = span(&id.to_string(), [index, index - 1], start_ns, ("origin", kind));
-        encoded["traceState"] = match (kind, index) {
+        let trace_state = match (kind, index) {
             ("zeros", _) | ("mixed", 1) => json!(""),
             ("head sampled", _) => json!("ot=th:8"),
             _ => json!(agent_ids::randomness_trace_state(id)),
         };
-        encoded
+        span(&id.to_string(), [index, index - 1], start_ns, ("origin", kind))
+            .with_field("traceState", trace_state)
     })
 }
 
@@ -41,7 +40,7 @@ async fn count_kept(client: &TestClient, start_s: u64) -> Result<BTreeMap<&'stat
     let (start, end) = ((start_s - 60).to_string(), (start_s + 60).to_string());
     let get = async |path: &str, query: &str| {
         let parameters = [("q", query), ("start", &start), ("end", &end), ("limit", "1000")];
-        client.get(path, &parameters).await?.success()?.json()
+        client.get_json(path, &parameters).await
     };
     let mut counts = BTreeMap::new();
     for kind in KINDS {
