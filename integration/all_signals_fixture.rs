@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_model::time_units::{DAY_MS, HOUR_MS};
-use tricord_testkit::{RemoteSeries, TestClient};
+use tricord_testkit::{RemoteSeries, SpanKind, TestClient, TestSpan, otlp_attributes, resource_logs};
 
 use crate::faults::oracle::now_ms;
 
@@ -55,13 +55,6 @@ fn noise(seed: u32, bytes: usize) -> String {
     (0..bytes).map(|_| next()).collect()
 }
 
-fn resource(instance: &str) -> Value {
-    json!({"attributes": [
-        {"key": "service.name", "value": {"stringValue": "shop"}},
-        {"key": "service.instance.id", "value": {"stringValue": instance}},
-    ]})
-}
-
 impl AllSignalsFixture {
     /// Writes the data set, so that some data is in past windows, some is flushed, and some is only in the
     /// WAL. `noise_bytes` pads each series to increase the size of the data.
@@ -97,7 +90,7 @@ impl AllSignalsFixture {
             .await?;
         delete_series(reader, "gone").await?;
         logs::delete(reader, "{app=\"gone\"}").await?;
-        reader.post("/api/v1/admin/flush", &[], "").await?.success()?;
+        reader.flush().await?;
         // These samples are already flushed, so a tombstone hides them.
         delete_series(reader, "later{instance=~\"host-1.*\"}").await?;
         logs::delete(reader, "{app=\"later\"} |= \"card 1\"").await?;
@@ -126,29 +119,27 @@ impl AllSignalsFixture {
             "zeroCount": "1", "positive": {"offset": 2, "bucketCounts": ["1", "0", "5"]},
             "exemplars": [{"timeUnixNano": time_ns_at(4_000), "asDouble": 1.25, "traceId": trace_id, "spanId": "00000000000000aa"}],
         }]);
-        let metrics = json!({"resourceMetrics": [{"resource": resource(instance), "scopeMetrics": [{"metrics": [
+        let resource = [("service.name", "shop"), ("service.instance.id", instance)];
+        let metrics = json!({"resourceMetrics": [{"resource": {"attributes": otlp_attributes(&resource)}, "scopeMetrics": [{"metrics": [
             {"name": "took", "unit": "s", "description": "how long it took",
              "exponentialHistogram": {"aggregationTemporality": 2, "dataPoints": histogram_points}},
             {"name": "sold", "unit": "1", "description": "what was sold",
              "sum": {"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": points(3)}},
         ]}]}]});
-        let span = |id: &str, parent: &str, name: &str| {
-            json!({"traceId": trace_id, "spanId": id, "parentSpanId": parent, "name": name, "kind": 2,
-                   "startTimeUnixNano": time_ns_at(1_000), "endTimeUnixNano": time_ns_at(1_750),
-                   "attributes": [{"key": "http.route", "value": {"stringValue": "/cart"}}]})
+        let response = writer.post_json("/api/v1/otlp/v1/metrics", &metrics).await?;
+        response.success().with_context(|| format!("metrics of {instance}"))?;
+
+        let span = |id: u64, parent: u64, name: &str| {
+            TestSpan::new(trace_id.as_str(), id, name, time_ns_at(1_000), time_ns_at(1_750))
+                .with_parent(parent)
+                .with_kind(SpanKind::Server)
+                .with_attributes(&[("http.route", "/cart")])
         };
-        let spans =
-            [span("00000000000000aa", "", "buy"), span("00000000000000bb", "00000000000000aa", "pay")];
-        let traces =
-            json!({"resourceSpans": [{"resource": resource(instance), "scopeSpans": [{"spans": spans}]}]});
-        let logs = logs::otlp_logs_for_trace(&resource(instance), &trace_id, &time_ns_at);
-        for (path, body) in [("/api/v1/otlp/v1/metrics", metrics), ("/v1/traces", traces), ("/v1/logs", logs)]
-        {
-            let headers = [("content-type", "application/json")];
-            let response = writer.post(path, &headers, body.to_string()).await?;
-            response.success().with_context(|| format!("{path} {instance}"))?;
-        }
-        Ok(())
+        let spans = [span(0xaa, 0, "buy"), span(0xbb, 0xaa, "pay")];
+        writer.export_spans(&resource, &spans).await.with_context(|| format!("traces of {instance}"))?;
+
+        let logs = resource_logs(&resource, &logs::records_for_trace(&trace_id, &time_ns_at));
+        writer.export_logs(&[logs]).await.with_context(|| format!("logs of {instance}"))
     }
 
     /// Runs all queries and returns each query's name and result.
@@ -179,7 +170,7 @@ impl AllSignalsFixture {
         let exemplars = [("query", "took_seconds"), ("start", &start), ("end", &end)];
         results.push(("exemplars".into(), client.api("/api/v1/query_exemplars", &exemplars).await?));
         let get = async |path: &str, parameters: &[(&str, &str)]| -> Result<Value> {
-            client.get(path, parameters).await?.success()?.json()
+            client.get_json(path, parameters).await
         };
         let mut metadata = get("/api/v1/metadata", &[]).await?;
         // Data nodes write span metrics periodically, so their metadata and names can appear between two checks.

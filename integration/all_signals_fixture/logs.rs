@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::TestClient;
+use tricord_testkit::{TestClient, TestStream, otlp_attributes};
 
 use super::noise;
 
@@ -12,34 +12,29 @@ const RECORDS_PER_REQUEST: i64 = 120;
 /// Pushes records with several levels, some with structured metadata. Each pair of records shares a
 /// timestamp.
 pub(super) async fn push(writer: &TestClient, app: &str, time_ms: i64, noise_bytes: usize) -> Result<()> {
-    let record = |n: i64| {
-        let time_ns = (time_ms * 1_000_000 + n / 2 * 1_000_000).to_string();
-        let level = ["info", "warn", "error"][n as usize % 3];
-        let line = format!("level={level} card {} of {time_ms} {}", n % 7, noise(n as u32, noise_bytes / 10));
-        if n % 4 == 0 { json!([time_ns, line, {"order": n.to_string()}]) } else { json!([time_ns, line]) }
-    };
-    let stream = |pod: &str, from: i64| {
-        let values: Vec<Value> = (from..from + RECORDS_PER_REQUEST / 2).map(record).collect();
-        json!({"stream": {"app": app, "pod": pod}, "values": values})
-    };
-    let body = json!({"streams": [stream("a", 0), stream("b", RECORDS_PER_REQUEST / 2)]}).to_string();
-    let headers = [("content-type", "application/json")];
-    writer.post("/loki/api/v1/push", &headers, body).await?.success().context(app.to_owned()).map(drop)
+    let streams = [("a", 0), ("b", RECORDS_PER_REQUEST / 2)].map(|(pod, from)| {
+        let mut stream = TestStream::new(&[("app", app), ("pod", pod)]);
+        for n in from..from + RECORDS_PER_REQUEST / 2 {
+            let level = ["info", "warn", "error"][n as usize % 3];
+            let line =
+                format!("level={level} card {} of {time_ms} {}", n % 7, noise(n as u32, noise_bytes / 10));
+            let order = n.to_string();
+            let metadata = (n % 4 == 0).then_some(("order", order.as_str()));
+            stream.add_line((time_ms + n / 2) * 1_000_000, &line, metadata.as_slice());
+        }
+        stream
+    });
+    writer.push_logs(&streams).await.context(app.to_owned())
 }
 
-/// Returns an OTLP request with log records that refer to `trace_id`.
-pub(super) fn otlp_logs_for_trace(
-    resource: &Value,
-    trace_id: &str,
-    time_ns_at: &dyn Fn(i64) -> String,
-) -> Value {
+/// Returns OTLP log records that refer to `trace_id`.
+pub(super) fn records_for_trace(trace_id: &str, time_ns_at: &dyn Fn(i64) -> String) -> [Value; 3] {
     let record = |ms: i64, severity: u8, text: &str| {
         json!({"timeUnixNano": time_ns_at(ms), "severityNumber": severity, "body": {"stringValue": text},
                "traceId": trace_id, "spanId": "00000000000000aa",
-               "attributes": [{"key": "http.route", "value": {"stringValue": "/cart"}}]})
+               "attributes": otlp_attributes(&[("http.route", "/cart")])})
     };
-    let records = [record(1_000, 9, "bought"), record(1_000, 17, "not paid"), record(1_500, 9, "paid")];
-    json!({"resourceLogs": [{"resource": resource, "scopeLogs": [{"logRecords": records}]}]})
+    [record(1_000, 9, "bought"), record(1_000, 17, "not paid"), record(1_500, 9, "paid")]
 }
 
 /// Deletes all records that match `query`, regardless of their timestamp.
@@ -97,7 +92,7 @@ fn count_lines(streams: &Value) -> usize {
 
 /// Returns the result of a query without its statistics, sorted by labels.
 async fn query_result(client: &TestClient, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
-    let mut result = client.get(path, parameters).await?.success()?.json()?["data"]["result"].take();
+    let mut result = client.get_json(path, parameters).await?["data"]["result"].take();
     let rows = result.as_array_mut().context("no result")?;
     rows.sort_by_key(|row| [&row["stream"], &row["metric"]].map(Value::to_string));
     Ok(result)
