@@ -1,10 +1,7 @@
 //! Buffered and streamed responses have the same content with and without gzip.
 
-use std::time::SystemTime;
-
 use anyhow::{Result, ensure};
-use serde_json::json;
-use tricord_testkit::SingleProcess;
+use tricord_testkit::{SingleProcess, now_ns};
 
 use crate::BINARY;
 
@@ -12,13 +9,7 @@ use crate::BINARY;
 async fn responses_are_compressed_only_on_request() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     let (gzip, plain) = (tricord.client(), tricord.client().without_compression());
-    let time_ns = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_nanos() - 60_000_000_000;
-    let push =
-        json!({"streams": [{"stream": {"app": "shop"}, "values": [[time_ns.to_string(), "order placed"]]}]});
-    plain
-        .post("/loki/api/v1/push", &[("Content-Type", "application/json")], push.to_string())
-        .await?
-        .success()?;
+    plain.push_line(&[("app", "shop")], now_ns() - 60_000_000_000, "order placed").await?;
     plain.import("open_orders{app=\"shop\"} 3\n").await?;
 
     for (path, query, expected) in [

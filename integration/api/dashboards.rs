@@ -14,11 +14,11 @@ async fn save(client: &TestClient, request: Value) -> Result<u16> {
 }
 
 async fn read(client: &TestClient, path: &str) -> Result<Value> {
-    client.get(path, &[]).await?.success()?.json()
+    client.get_json(path, &[]).await
 }
 
 async fn list_titles(client: &TestClient, params: &[(&str, &str)]) -> Result<Vec<Value>> {
-    let hits = client.get("/grafana/api/search", params).await?.success()?.json()?;
+    let hits = client.get_json("/grafana/api/search", params).await?;
     Ok(hits.as_array().into_iter().flatten().map(|hit| hit["title"].clone()).collect())
 }
 

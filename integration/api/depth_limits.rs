@@ -2,8 +2,7 @@
 //! development build has the largest stack frames.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::json;
-use tricord_testkit::{ClusterTopology, LocalCluster, TestClient};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, TestSpan};
 
 use crate::BINARY;
 
@@ -86,20 +85,12 @@ impl QueryRoute {
 
 /// Writes a sample, a log line and a trace of one pod.
 pub(super) async fn write_each_signal(ingester: &TestClient, pod: &str) -> Result<()> {
-    let time_ns = ((tricord_runtime::now_ms() - 30_000) * 1_000_000).to_string();
+    let time_ns = (tricord_runtime::now_ms() - 30_000) * 1_000_000;
     ingester.import(&format!("up{{pod={pod:?}}} 1\n")).await?;
+    ingester.push_line(&[("job", "a"), ("pod", pod)], time_ns, "line").await?;
 
-    let stream = json!({ "job": "a", "pod": pod });
-    let logs = json!({ "streams": [{ "stream": stream, "values": [[time_ns, "line"]] }] });
-    ingester.post_json("/loki/api/v1/push", &logs).await?.success()?;
-
-    let span = json!({
-        "traceId": format!("{:032x}", rand::random::<u128>()), "spanId": "02".repeat(8), "name": pod,
-        "startTimeUnixNano": time_ns, "endTimeUnixNano": time_ns,
-    });
-    let traces = json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": [span] }] }] });
-    ingester.post_json("/v1/traces", &traces).await?.success()?;
-    Ok(())
+    let span = TestSpan::new(rand::random::<u128>(), "02".repeat(8), pod, time_ns, time_ns);
+    ingester.export_spans(&[], &[span]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

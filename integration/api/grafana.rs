@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, SpanKind, TestClient, TestSpan};
 
 use crate::BINARY;
 
@@ -87,16 +87,14 @@ async fn serves_tempo_and_jaeger_data_source_requests() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();
     let now_ns = (now_s() * 1e9) as u64;
-    let span = |id: &str, parent: &str, name: &str, kind: u8| {
-        json!({"traceId": "5B8EFFF798038103D269B633813FC60C", "spanId": id, "parentSpanId": parent, "name": name,
-               "kind": kind, "startTimeUnixNano": now_ns.to_string(), "endTimeUnixNano": (now_ns + 2_000_000).to_string()})
+    let span = |id: &str, name: &str| {
+        TestSpan::new("5B8EFFF798038103D269B633813FC60C", id, name, now_ns, now_ns + 2_000_000)
     };
-    let spans =
-        [span("EEE19B7EC3C1B174", "", "GET /", 2), span("EEE19B7EC3C1B173", "EEE19B7EC3C1B174", "SELECT", 3)];
-    let resource = json!({"attributes": [{"key": "service.name", "value": {"stringValue": "shop"}}]});
-    let body =
-        json!({"resourceSpans": [{"resource": resource, "scopeSpans": [{"spans": spans}]}]}).to_string();
-    client.post("/v1/traces", &[("Content-Type", "application/json")], body).await?.success()?;
+    let spans = [
+        span("EEE19B7EC3C1B174", "GET /").with_parent("").with_kind(SpanKind::Server),
+        span("EEE19B7EC3C1B173", "SELECT").with_parent("EEE19B7EC3C1B174").with_kind(SpanKind::Client),
+    ];
+    client.export_spans(&[("service.name", "shop")], &spans).await?;
 
     // Tempo.
     ensure!(client.get("/tempo/api/echo", &[]).await?.status == 200, "health");
@@ -115,21 +113,21 @@ async fn serves_tempo_and_jaeger_data_source_requests() -> Result<()> {
         ("start", window[0].as_str()),
         ("end", window[1].as_str()),
     ];
-    let found = client.get("/tempo/api/search", &search).await?.success()?.json()?;
+    let found = client.get_json("/tempo/api/search", &search).await?;
     ensure!(found["traces"][0]["rootServiceName"] == "shop", "{found}");
     ensure!(found["traces"][0]["startTimeUnixNano"] == json!(now_ns.to_string()), "{found}");
     let absent = client.get("/tempo/api/traces/00000000000000000000000000000001", &[]).await?;
     ensure!(absent.status == 404, "unexpected status for an unknown trace: {}", absent.status);
 
     // Jaeger.
-    let services = client.get("/jaeger/api/services", &[]).await?.success()?.json()?;
+    let services = client.get_json("/jaeger/api/services", &[]).await?;
     ensure!(services["data"] == json!(["shop"]), "{services}");
     let operations = client.get("/jaeger/api/services/shop/operations", &[]).await?.success()?.text();
     ensure!(operations.contains("GET /"), "{operations}");
     let window = [now_s() - 60.0, now_s() + 60.0].map(|second| format!("{:.0}", second * 1e6));
     let search =
         [("service", "shop"), ("limit", "20"), ("start", window[0].as_str()), ("end", window[1].as_str())];
-    let found = client.get("/jaeger/api/traces", &search).await?.success()?.json()?;
+    let found = client.get_json("/jaeger/api/traces", &search).await?;
     ensure!(found["data"][0]["traceID"] == id, "{found}");
     ensure!(found["data"][0]["spans"].as_array().map(Vec::len) == Some(2), "{found}");
     Ok(())

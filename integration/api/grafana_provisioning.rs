@@ -2,10 +2,10 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient, TestProfile};
+use tricord_testkit::{SingleProcess, TestClient, TestProfile, now_ns, otlp_attributes, resource_logs};
 
 use crate::BINARY;
-use crate::traces::apis::{TRACE_ID, now_ns, write_test_trace};
+use crate::traces::apis::{TRACE_ID, write_test_trace};
 
 const PROVISIONING: &str = include_str!("../../deploy/grafana/datasources.yaml");
 const JSON: &[(&str, &str)] = &[("Content-Type", "application/json")];
@@ -21,7 +21,7 @@ async fn get(client: &TestClient, source: &Value, path: &str, parameters: &[(&st
     let prefix = source["url"].as_str().and_then(|url| url.strip_prefix("http://127.0.0.1:7300"));
     let path = format!("{}{path}", prefix.context("unexpected data source URL")?);
     let tenant = source["secureJsonData"]["httpHeaderValue1"].as_str().unwrap_or("default");
-    client.clone().with_tenant(tenant).get(&path, parameters).await?.success()?.json()
+    client.clone().with_tenant(tenant).get_json(&path, parameters).await
 }
 
 /// Writes the trace [`TRACE_ID`], and a log record, an exemplar and a profile that refer to it.
@@ -29,18 +29,16 @@ async fn write_linked_signals(client: &TestClient) -> Result<()> {
     let time_ns = now_ns() - 5_000_000_000;
     write_test_trace(client, time_ns).await?;
     let (time, span_id) = (time_ns.to_string(), "eee19b7ec3c1b174");
-    let resource =
-        json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "shop/cart" } }] });
+    let resource = [("service.name", "shop/cart")];
     let record = json!({ "timeUnixNano": time, "body": { "stringValue": "paid" }, "traceId": TRACE_ID, "spanId": span_id });
-    let logs =
-        json!({ "resourceLogs": [{ "resource": resource, "scopeLogs": [{ "logRecords": [record] }] }] });
-    client.post("/v1/logs", JSON, logs.to_string()).await?.success()?;
+    client.export_logs(&[resource_logs(&resource, &[record])]).await?;
     let exemplar = json!({ "timeUnixNano": time, "asDouble": 1.0, "traceId": TRACE_ID, "spanId": span_id });
     let point = json!({ "timeUnixNano": time, "asDouble": 1.0, "exemplars": [exemplar] });
     let sum = json!({ "dataPoints": [point], "aggregationTemporality": 2, "isMonotonic": true });
     let scope = json!({ "metrics": [{ "name": "orders", "sum": sum }] });
+    let resource = json!({ "attributes": otlp_attributes(&resource) });
     let metrics = json!({ "resourceMetrics": [{ "resource": resource, "scopeMetrics": [scope] }] });
-    client.post("/v1/metrics", JSON, metrics.to_string()).await?.success()?;
+    client.post_json("/v1/metrics", &metrics).await?.success()?;
     let profile =
         TestProfile::cpu((time_ns / 1_000_000) as i64).with_labeled_stacks("pay 7", &[("span_id", span_id)]);
     client.push_profile(&[("service_name", "shop/cart")], &profile).await

@@ -71,10 +71,10 @@ async fn check_trace(client: &TestClient, sent: &Value, service: &str) -> Result
     for name in ["GET /cart", "SELECT cart", "retry", "no such table", service] {
         ensure!(tempo.contains(name), "no {name:?} in Tempo's trace {tempo}");
     }
-    let jaeger = client.get(&format!("/jaeger/api/traces/{id}"), &[]).await?.success()?.json()?;
+    let jaeger = client.get_json(&format!("/jaeger/api/traces/{id}"), &[]).await?;
     ensure!(jaeger["data"][0]["spans"].as_array().map(Vec::len) == Some(2), "{jaeger}");
     let query = format!("{{ resource.service.name = \"{service}\" && status = error }}");
-    let found = client.get("/tempo/api/search", &[("q", &query)]).await?.success()?.json()?;
+    let found = client.get_json("/tempo/api/search", &[("q", &query)]).await?;
     ensure!(found["traces"][0]["traceID"] == id, "{query}: {found}");
     let services = client.get("/jaeger/api/services", &[]).await?.success()?.text();
     ensure!(services.contains(service), "{services}");
