@@ -16,12 +16,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually, output_text,
+};
 
 use crate::BINARY;
 use crate::all_signals_fixture::{self, AllSignalsFixture};
 use crate::faults::oracle::now_ms;
-use crate::metrics::prometheus_api::sum_metric;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ADMIN_API_FLAG: &str = "--proxy-enable-admin-api=true";
@@ -31,10 +32,6 @@ fn cluster_command(name: &str, metadata: &str, flag: &str, dir: &Path, flags: &[
     let mut command = Command::new(BINARY);
     command.args(["cluster", name, flag]).arg(dir).arg(format!("--metadata={metadata}")).args(flags);
     command
-}
-
-fn output_text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
 async fn run(mut command: Command) -> Result<Output> {
@@ -141,7 +138,7 @@ async fn restores_cluster_onto_different_nodes() -> Result<()> {
         .map(|node| cluster.member(node).map(|member| TestClient::new(&member.http)));
     let mut sent_bytes = 0.0;
     for node in sources {
-        sent_bytes += sum_metric(&node?, "tricord_backup_bytes_total").await?;
+        sent_bytes += node?.sum_metric("tricord_backup_bytes_total").await?;
     }
     let stored_bytes: u64 = manifest_files(&manifest).iter().filter_map(|file| file["length"].as_u64()).sum();
     ensure!(

@@ -6,14 +6,15 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tricord_model::time_units::HOUR_MS;
-use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, TestProcess, eventually, free_ports};
+use tricord_testkit::{
+    RemoteSeries, SingleProcess, TestClient, TestProcess, eventually, free_ports, output_text,
+};
 
 use super::{
     ADMIN_API_FLAG, BINARY, TIMEOUT, backup, backup_dirs, check_command, cluster_command, manifest_files,
-    newest_manifest, output_text, restore, run,
+    newest_manifest, restore, run,
 };
 use crate::faults::oracle::now_ms;
-use crate::metrics::prometheus_api::sum_metric;
 
 const HOURS: i64 = 6;
 const TOTAL_QUERY: &str = "sum(sum_over_time(load[8h]))";
@@ -184,7 +185,7 @@ async fn scheduled_backups_continue_after_errors() -> Result<()> {
     let mut process = TestProcess::start_with_exact_args("backup", Path::new(BINARY), &args, &log)?;
     let client = TestClient::new(&address);
     eventually(TIMEOUT, async || {
-        ensure!(sum_metric(&client, "tricord_backup_written_bytes_total").await? > 0.0);
+        ensure!(client.sum_metric("tricord_backup_written_bytes_total").await? > 0.0);
         ensure!(
             !first.exists()
                 || super::sorted_entries(&first)?.iter().all(|file| !file.ends_with("backup.json"))
@@ -199,15 +200,15 @@ async fn scheduled_backups_continue_after_errors() -> Result<()> {
 
     single.kill().await?;
     eventually(TIMEOUT, async || {
-        ensure!(sum_metric(&client, "tricord_backup_failures_total").await? > 0.0);
+        ensure!(client.sum_metric("tricord_backup_failures_total").await? > 0.0);
         Ok(())
     })
     .await?;
     ensure!(process.log().contains("backup failed"), "{}", process.log());
-    let last_success_s = sum_metric(&client, "tricord_backup_last_success_timestamp_seconds").await?;
+    let last_success_s = client.sum_metric("tricord_backup_last_success_timestamp_seconds").await?;
     single.restart().await?;
     eventually(TIMEOUT, async || {
-        ensure!(sum_metric(&client, "tricord_backup_last_success_timestamp_seconds").await? > last_success_s);
+        ensure!(client.sum_metric("tricord_backup_last_success_timestamp_seconds").await? > last_success_s);
         Ok(())
     })
     .await?;

@@ -49,7 +49,7 @@ fn internal_writer_flags(dir: &Path) -> Result<Vec<String>> {
 async fn check_internal_writes(client: &TestClient) -> Result<()> {
     client.value("one", None).await?;
 
-    let listing = client.get("/api/v1/rules", &[]).await?.success()?.json()?;
+    let listing = client.get_json("/api/v1/rules", &[]).await?;
     let rules = listing["data"]["groups"][0]["rules"].as_array().context("no rules")?;
     let started = rules.iter().filter(|rule| rule["completedUntil"].is_string()).count();
     ensure!(started == 1 + usize::from(cfg!(feature = "sql")), "{listing}");

@@ -18,7 +18,7 @@ async fn next_backup_does_not_reuse_corrupt_files() -> Result<()> {
     let source = start().await?;
     let location = source.dir().join("backup");
     source.client().import("orders 7\n").await?;
-    source.client().post("/api/v1/admin/flush", &[], "").await?.success()?;
+    source.client().flush().await?;
     backup(source.rpc(), &location, &[]).await?;
 
     let first = fs::read_dir(&location)?.next().context("no backup")??.path();

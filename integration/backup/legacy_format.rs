@@ -4,9 +4,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::SingleProcess;
+use tricord_testkit::{SingleProcess, output_text};
 
-use super::{BINARY, check_command, cluster_command, output_text, restore, run};
+use super::{BINARY, check_command, cluster_command, restore, run};
 
 /// A backup of two shards with the samples `kept{n="0"} 0` to `kept{n="9"} 9` at [`SAMPLE_TIME_S`].
 const ARCHIVE: &str = "integration/backup/alone.tar.gz";

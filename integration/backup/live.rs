@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::json;
-use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually, output_text,
+};
 
-use super::{BINARY, TIMEOUT, backup, cluster_command, output_text, restore, restore_error, run};
+use super::{BINARY, TIMEOUT, backup, cluster_command, restore, restore_error, run};
 use crate::faults::oracle::now_ms;
 use crate::traces::span_metrics::{
-    SHORT_INTERVAL_FLAG, SPANS_PER_PURCHASE, metric_span_counts, purchase_traces, send_traces,
-    traceql_span_counts,
+    SHORT_INTERVAL_FLAG, SPANS_PER_PURCHASE, metric_span_counts, purchase_traces, traceql_span_counts,
 };
 
 const TENANTS: [&str; 2] = ["default", "shop"];
@@ -41,12 +41,9 @@ fn server_flags(dir: &Path) -> Result<Vec<String>> {
 async fn write_batch(client: &TestClient, batch: u32) -> Result<()> {
     let series = RemoteSeries::new("batch", &[("n", &batch.to_string())]).with_sample(now_ms(), 1.0);
     client.remote_write(&[series]).await?;
-    let line = [(now_ms() * 1_000_000).to_string(), format!("batch {batch}")];
-    let push =
-        json!({ "streams": [{ "stream": { "app": format!("app-{}", batch % 8) }, "values": [line] }] });
-    let headers = [("Content-Type", "application/json")];
-    client.post("/loki/api/v1/push", &headers, push.to_string()).await?.success()?;
-    send_traces(client, &purchase_traces(batch * TRACES_PER_BATCH, TRACES_PER_BATCH)).await
+    let app = format!("app-{}", batch % 8);
+    client.push_line(&[("app", &app)], now_ms() * 1_000_000, &format!("batch {batch}")).await?;
+    client.export_traces(&purchase_traces(batch * TRACES_PER_BATCH, TRACES_PER_BATCH)).await
 }
 
 /// Takes a backup while all tenants write. Returns the number of batches acknowledged before it began.
@@ -85,9 +82,7 @@ async fn check_restored(client: &TestClient, batches: u32) -> Result<()> {
     for tenant in TENANTS {
         let client = client.clone().with_tenant(tenant);
         let series = client.value("count(last_over_time(batch[1h]))", None).await?;
-        let query = [("query", r#"sum(count_over_time({app=~".+"}[1h]))"#)];
-        let lines = client.api("/loki/api/v1/query", &query).await?;
-        let lines: f64 = lines["result"][0]["value"][1].as_str().context("no lines")?.parse()?;
+        let lines = client.count_lines(r#"{app=~".+"}"#).await? as f64;
         let (stored, counted) = (traceql_span_counts(&client).await?, metric_span_counts(&client).await?);
         let span_batches = stored.values().sum::<f64>() / f64::from(TRACES_PER_BATCH * SPANS_PER_PURCHASE);
         let found = [series, lines, span_batches];
@@ -161,8 +156,7 @@ async fn interrupt_restore(cluster: &LocalCluster, location: &Path) -> Result<()
     let first_shard = eventually(TIMEOUT, || async {
         let mut restored = 0.0;
         for node in &nodes {
-            restored +=
-                crate::metrics::prometheus_api::sum_metric(node, "tricord_restored_shards_total").await?;
+            restored += node.sum_metric("tricord_restored_shards_total").await?;
         }
         ensure!(restored > 0.0, "no shard is restored yet");
         Ok(())

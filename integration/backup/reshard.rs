@@ -4,25 +4,24 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tricord_model::time_units::{DAY_MS, HOUR_MS};
-use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, TestStream, eventually,
+    log_record, output_text, resource_logs,
+};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{
-    ADMIN_API_FLAG, BINARY, TIMEOUT, backup, cluster_command, output_text, restore, restore_error, run,
-};
+use super::{ADMIN_API_FLAG, BINARY, TIMEOUT, backup, cluster_command, restore, restore_error, run};
 use crate::all_signals_fixture::{self, AllSignalsFixture};
 use crate::faults::oracle::now_ms;
 use crate::faults::run_tricord;
 use crate::metrics::downsampling;
-use crate::metrics::prometheus_api::sum_metric;
 use crate::traces::sampling;
 use crate::traces::span_metrics::{
-    SHORT_INTERVAL_FLAG, metric_span_counts, purchase_traces, send_traces, traceql_span_counts,
+    SHORT_INTERVAL_FLAG, metric_span_counts, purchase_traces, traceql_span_counts,
 };
 
-const JSON: [(&str, &str); 1] = [("Content-Type", "application/json")];
 const FIXTURE_SPANS: f64 = 4.0;
 const STREAMS: usize = 32;
 const LINES_PER_STREAM: usize = 64;
@@ -44,33 +43,22 @@ async fn push_lines(
     lines: usize,
     line: impl Fn(usize) -> String,
 ) -> Result<()> {
-    let time_ns = (time_ms * 1_000_000).to_string();
     let stream = |stream: usize| {
-        let values: Vec<Value> =
-            (0..lines).map(|index| json!([time_ns, line(stream * lines + index)])).collect();
-        json!({"stream": {"source": "test", "stream": stream.to_string()}, "values": values})
+        let entries = (0..lines).map(|index| (time_ms * 1_000_000, line(stream * lines + index)));
+        TestStream::new(&[("source", "test"), ("stream", &stream.to_string())]).with_lines(entries)
     };
 
-    let body = json!({"streams": (0..STREAMS).map(stream).collect::<Vec<_>>()});
-    client.post("/loki/api/v1/push", &JSON, body.to_string()).await?.success().map(drop)
+    let streams: Vec<TestStream> = (0..STREAMS).map(stream).collect();
+    client.push_logs(&streams).await
 }
 
 /// Pushes one OTLP request with three equal records for each of [`STREAMS`] streams.
 async fn push_equal_lines(client: &TestClient, time_ms: i64) -> Result<()> {
-    let record = json!({"timeUnixNano": (time_ms * 1_000_000).to_string(), "body": {"stringValue": "equal"}});
-    let resource = |stream: usize| {
-        let attribute = json!({"key": "service.name", "value": {"stringValue": format!("equal-{stream}")}});
-        json!({"resource": {"attributes": [attribute]}, "scopeLogs": [{"logRecords": [record, record, record]}]})
-    };
+    let records = vec![log_record(time_ms * 1_000_000, "equal", &[]); 3];
+    let resource = |stream: usize| resource_logs(&[("service.name", &format!("equal-{stream}"))], &records);
 
-    let body = json!({"resourceLogs": (0..STREAMS).map(resource).collect::<Vec<_>>()});
-    client.post("/v1/logs", &JSON, body.to_string()).await?.success().map(drop)
-}
-
-async fn count_lines(client: &TestClient, selector: &str) -> Result<usize> {
-    let query = format!("sum(count_over_time({selector}[1h]))");
-    let data = client.api("/loki/api/v1/query", &[("query", &query)]).await?;
-    Ok(data["result"][0]["value"][1].as_str().context("no lines")?.parse()?)
+    let resources: Vec<Value> = (0..STREAMS).map(resource).collect();
+    client.export_logs(&resources).await
 }
 
 /// Waits until the span metrics count each stored span once.
@@ -91,7 +79,7 @@ async fn wait_for_span_metrics(client: &TestClient) -> Result<()> {
 async fn kill_after_first_spans(mut restore: Child, target: &TestClient) -> Result<()> {
     let has_spans = eventually(TIMEOUT, || async {
         ensure!(
-            sum_metric(target, "tricord_querier_spans_total").await? > FIXTURE_SPANS,
+            target.sum_metric("tricord_querier_spans_total").await? > FIXTURE_SPANS,
             "no span of `shop` yet"
         );
         Ok(())
@@ -125,7 +113,7 @@ async fn restores_cold_data_into_more_shards_and_resumes_after_kills() -> Result
     push_lines(&client.clone().with_tenant("random"), fixture.time_ms, LINES_PER_STREAM, random_line).await?;
     let shop = client.clone().with_tenant("shop");
     push_equal_lines(&shop, fixture.time_ms).await?;
-    send_traces(&shop, &purchase_traces(0, 20)).await?;
+    shop.export_traces(&purchase_traces(0, 20)).await?;
     wait_for_span_metrics(&shop).await?;
 
     run_tricord(&["tenant", "limits", "shop", "--max-series=70000", "--metadata", source.rpc()]).await?;
@@ -154,13 +142,13 @@ async fn restores_cold_data_into_more_shards_and_resumes_after_kills() -> Result
 
     let shop = client.clone().with_tenant("shop");
     let random = client.clone().with_tenant("random");
-    ensure!(count_lines(&shop, r#"{service_name=~"equal-.+"}"#).await? == 3 * STREAMS);
-    ensure!(count_lines(&random, r#"{source="test"}"#).await? == LINES_PER_STREAM * STREAMS);
+    ensure!(shop.count_lines(r#"{service_name=~"equal-.+"}"#).await? == 3 * STREAMS);
+    ensure!(random.count_lines(r#"{source="test"}"#).await? == LINES_PER_STREAM * STREAMS);
     let limits = run_tricord(&["tenant", "limits", "--json", "--metadata", target.rpc()]).await?;
     ensure!(limits.contains("70000"), "{limits}");
 
     // New spans continue the restored totals.
-    send_traces(&shop, &purchase_traces(20, 20)).await?;
+    shop.export_traces(&purchase_traces(20, 20)).await?;
     wait_for_span_metrics(&shop).await?;
     let error = restore_error(target.rpc(), &location).await?;
     ensure!(error.contains("needs an empty cluster"), "{error}");
@@ -176,7 +164,7 @@ async fn restores_unflushed_data_and_uncounted_spans_into_fewer_replicated_shard
     let mut source = start_single(&flags, &["--shards=5", "--querier-span-metrics-interval=1h"]).await?;
     let client = source.client();
     let fixture = AllSignalsFixture::write(&client, &client, 100).await?;
-    send_traces(&client.clone().with_tenant("shop"), &purchase_traces(0, 20)).await?;
+    client.clone().with_tenant("shop").export_traces(&purchase_traces(0, 20)).await?;
     let expected = fixture.run_queries(&client).await?;
     backup(source.rpc(), &location, &[]).await?;
     source.kill().await?;
@@ -257,17 +245,17 @@ async fn downsampled_metrics_and_sampled_traces_need_consent() -> Result<()> {
     let client = source.client();
     let start_ms = now_ms() / DAY_MS * DAY_MS - 3 * DAY_MS;
     client.clone().with_tenant("shop").remote_write(&downsampling::test_series(start_ms)).await?;
-    send_traces(&client, &sampling::otlp_request(0, TRACES, start_ms.cast_unsigned() * 1_000_000)).await?;
+    client.export_traces(&sampling::shop_traces(0, TRACES, start_ms.cast_unsigned() * 1_000_000)).await?;
 
     std::fs::write(&config, downsampling::RULES)?;
     source.terminate().await?;
     source.restart().await?;
     eventually(TIMEOUT, || async {
         ensure!(
-            sum_metric(&client, "tricord_querier_sampled_traces_total").await? == TRACES as f64,
+            client.sum_metric("tricord_querier_sampled_traces_total").await? == TRACES as f64,
             "not sampled"
         );
-        client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+        client.flush().await?;
         client.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success().map(drop)
     })
     .await?;

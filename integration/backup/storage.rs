@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{RemoteSeries, SingleProcess};
+use tricord_testkit::{RemoteSeries, SingleProcess, output_text};
 
-use super::{BINARY, check_command, cluster_command, output_text, run};
+use super::{BINARY, check_command, cluster_command, run};
 use crate::faults::oracle::now_ms;
 use crate::minio_server::{MinioServer, SECRET_KEY, client_variables};
 

@@ -12,9 +12,9 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tricord_testkit::{RemoteSeries, SingleProcess};
+use tricord_testkit::{RemoteSeries, SingleProcess, output_text};
 
-use super::{BINARY, cluster_command, output_text, run};
+use super::{BINARY, cluster_command, run};
 use crate::faults::oracle::now_ms;
 
 /// Consecutive errors that exhaust the storage client's own retries.
