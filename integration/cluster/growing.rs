@@ -18,7 +18,6 @@ use tricord_testkit::{TestClient, eventually};
 use self::guide::GuideMachines;
 use crate::faults::oracle::{OracleWriter, write_probe};
 use crate::faults::{check_healthy, cluster_status};
-use crate::metrics::prometheus_api::sum_metric;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -179,7 +178,7 @@ async fn new_node_without_cold_storage_logs_why_it_gets_no_replica() -> Result<(
     eventually(TIMEOUT, || client.import("old 1 1700000000000\n")).await?;
     eventually(TIMEOUT, || async {
         client.post_form("/api/v1/admin/merge", &[]).await?.success()?;
-        ensure!(sum_metric(&client, "tricord_cold_objects").await? > 0.0, "no day has moved");
+        ensure!(client.sum_metric("tricord_cold_objects").await? > 0.0, "no day has moved");
         ensure!(!first_segment.exists(), "the WAL is not trimmed");
         Ok(())
     })

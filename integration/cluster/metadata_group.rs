@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use tricord_testkit::LocalCluster;
+use tricord_testkit::{LocalCluster, output_text};
 
 use crate::BINARY;
 
@@ -19,10 +19,6 @@ async fn run_cluster_command(args: &[&str]) -> Result<Output> {
     let mut command = Command::new(BINARY);
     command.arg("cluster").args(args);
     Ok(tokio::task::spawn_blocking(move || command.output()).await??)
-}
-
-fn output_text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
 /// Runs a cluster command that must succeed, and returns its output.

@@ -6,14 +6,13 @@ use anyhow::{Context, Result, ensure};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tricord_testkit::{
-    ClusterTopology, FakeClock, LocalCluster, RemoteSeries, START_TIMEOUT, TestClient, env_number, eventually,
+    ClusterTopology, FakeClock, LocalCluster, RemoteSeries, START_TIMEOUT, TestClient, TestSpan, TestStream,
+    env_number, eventually, now_ns, resource_spans,
 };
 
 use crate::BINARY;
-use crate::server::memory::metric_value;
-use crate::traces::apis::now_ns;
 
 const SECOND_NS: u64 = 1_000_000_000;
 const STEP_S: u64 = 60;
@@ -90,28 +89,20 @@ impl Dashboard {
                 RemoteSeries::new("work_total", &labels).with_sample(*time_s as i64 * 1000, value as f64),
             );
 
-            let line = json!([time_ns.to_string(), format!("value={value}")]);
-            streams.push(json!({"stream": {"service_name": service}, "values": [line]}));
+            streams.push(
+                TestStream::new(&[("service_name", &service)]).with_line(time_ns, &format!("value={value}")),
+            );
 
-            let span = json!({
-                "traceId": format!("{:032x}", 1 + value % 30),
-                "spanId": format!("{value:016x}"),
-                "name": format!("operation-{}", value % 20),
-                "startTimeUnixNano": time_ns.to_string(),
-                "endTimeUnixNano": (time_ns + value * 1000).to_string(),
-            });
-            let attribute = json!({"key": "service.name", "value": {"stringValue": service}});
-            resources
-                .push(json!({"resource": {"attributes": [attribute]}, "scopeSpans": [{"spans": [span]}]}));
+            let name = format!("operation-{}", value % 20);
+            let span = TestSpan::new(1 + value % 30, value, &name, time_ns, time_ns + value * 1000);
+            resources.push(resource_spans(&[("service.name", &service)], &[span]));
         }
 
         let ingester = self.cluster.ingester()?;
-        let logs = json!({"streams": streams});
-        let traces = json!({"resourceSpans": resources});
         eventually(START_TIMEOUT, || async {
             ingester.remote_write(&series).await?;
-            ingester.post_json("/loki/api/v1/push", &logs).await?.success()?;
-            ingester.post_json("/v1/traces", &traces).await?.success().map(drop)
+            ingester.push_logs(&streams).await?;
+            ingester.export_traces(&resources).await
         })
         .await
     }
@@ -222,10 +213,10 @@ impl Dashboard {
     }
 
     async fn wait_for_hit(&self, panel: Panel) -> Result<()> {
-        let hits = metric_value(&self.proxy, HITS).await?;
+        let hits = self.proxy.metric_value(HITS).await?;
         eventually(START_TIMEOUT, || async {
             self.query(&self.proxy, panel, "0").await?;
-            ensure!(metric_value(&self.proxy, HITS).await? > hits, "{panel:?} had no cache hit");
+            ensure!(self.proxy.metric_value(HITS).await? > hits, "{panel:?} had no cache hit");
             Ok(())
         })
         .await
@@ -289,13 +280,13 @@ async fn cached_responses_equal_uncached_responses_after_random_changes() -> Res
     // There is no hit for another tenant, a request that bypasses the cache, or a query that reads the clock.
     dashboard.wait_for_hits().await?;
     let panel = CACHED_PANELS[0];
-    let hits = metric_value(&dashboard.proxy, HITS).await?;
+    let hits = dashboard.proxy.metric_value(HITS).await?;
     dashboard.compare(&dashboard.proxy.clone().with_tenant("other"), panel).await?;
     dashboard.query(&dashboard.cluster.proxy()?, panel, "0").await?;
     for _ in 0..2 {
         dashboard.query(&dashboard.proxy, CLOCK_PANEL, "0").await?;
     }
-    ensure!(metric_value(&dashboard.proxy, HITS).await? == hits, "unexpected cache hit");
+    ensure!(dashboard.proxy.metric_value(HITS).await? == hits, "unexpected cache hit");
     Ok(())
 }
 

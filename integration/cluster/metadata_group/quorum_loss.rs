@@ -4,9 +4,9 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually, output_text};
 
-use super::{BINARY, TIMEOUT, expect_failure, expect_success, output_text};
+use super::{BINARY, TIMEOUT, expect_failure, expect_success};
 use crate::faults::oracle::{AckLog, OracleWriter, check_readable, now_ms, write_probe};
 use crate::faults::run_tricord;
 
