@@ -22,7 +22,6 @@ use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
 use crate::BINARY;
 use crate::all_signals_fixture::write_config;
-use crate::metrics::prometheus_api::sum_metric;
 use crate::traces::span_metrics::SHORT_INTERVAL_FLAG;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -68,8 +67,8 @@ async fn post_admin(client: &TestClient, path: &str) -> Result<()> {
 /// Checks that each node refers to at least `min_objects` objects, and has no unfinished move.
 async fn check_moved(nodes: &[TestClient], min_objects: usize) -> Result<()> {
     for node in nodes {
-        let moving_days = sum_metric(node, "tricord_cold_moving_days").await?;
-        let objects = sum_metric(node, "tricord_cold_objects").await?;
+        let moving_days = node.sum_metric("tricord_cold_moving_days").await?;
+        let objects = node.sum_metric("tricord_cold_objects").await?;
         ensure!(
             moving_days == 0.0 && objects >= min_objects as f64,
             "{} has {objects} of {min_objects} objects, and {moving_days} days are moving",

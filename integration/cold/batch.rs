@@ -5,11 +5,12 @@ use std::sync::LazyLock;
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 pub(super) use tricord_model::time_units::DAY_MS;
-use tricord_testkit::{RemoteSeries, TestClient, TestProfile};
+use tricord_testkit::{
+    RemoteSeries, SpanKind, TestClient, TestProfile, TestSpan, TestStream, otlp_attributes, resource_spans,
+};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::faults::oracle::now_ms;
-use crate::traces::apis::string_attribute;
 
 pub(super) const DEFAULT_TENANT: &str = "default";
 /// The tenant with its own retention class.
@@ -91,15 +92,9 @@ impl TestBatch {
     pub(super) async fn write(&self, writer: &TestClient) -> Result<()> {
         self.write_floats(writer).await?;
         let writer = writer.clone().with_tenant(self.tenant);
-        let requests = [
-            ("/v1/metrics", self.histograms()),
-            ("/loki/api/v1/push", self.logs()),
-            ("/v1/traces", self.traces()),
-        ];
-        for (path, body) in requests {
-            let response = writer.post(path, &[("content-type", "application/json")], body.to_string());
-            response.await?.success().context(path)?;
-        }
+        writer.post_json("/v1/metrics", &self.histograms()).await?.success().context("histograms")?;
+        writer.push_logs(&self.logs()).await.context("logs")?;
+        writer.export_traces(&self.traces()).await.context("traces")?;
         for step in [0, STEPS - 1] {
             let profile =
                 TestProfile::cpu(self.time_ms(step)).with_generated_stacks((self.seed + step) as u64, 30, 0);
@@ -142,55 +137,52 @@ impl TestBatch {
         let points: Vec<Value> = (0..STEPS).map(point).collect();
         let histogram = json!({"aggregationTemporality": 2, "dataPoints": points});
         let metrics = [json!({"name": "latency", "unit": "s", "exponentialHistogram": histogram})];
-        json!({"resourceMetrics": [{"resource": resource("shop"), "scopeMetrics": [{"metrics": metrics}]}]})
+        let shop = json!({"attributes": otlp_attributes(&resource("shop"))});
+        json!({"resourceMetrics": [{"resource": shop, "scopeMetrics": [{"metrics": metrics}]}]})
     }
 
-    fn logs(&self) -> Value {
+    fn logs(&self) -> Vec<TestStream> {
         let mut streams = Vec::new();
         for instance in 0..INSTANCES {
-            let record = |step: i64| {
+            let pod = format!("pod-{instance}");
+            let mut shop = TestStream::new(&[("service_name", "shop"), ("pod", &pod)]);
+            for step in 0..STEPS {
                 let level = ["info", "warn", "error"][step as usize % 3];
                 let line = format!("level={level} card={} took={}", step % 7, step + self.seed);
-                json!([self.time_ns(step, instance), line, {"trace_id": self.trace_id(step)}])
-            };
-            let bulk_record = |n: i64| json!([self.time_ns(n % STEPS, n), self.random_text(2 * n)]);
-            let bulk_numbers = (instance..self.bulk_records).step_by(INSTANCES as usize);
-            let records: [(&str, Vec<Value>); 2] = [
-                ("shop", (0..STEPS).map(record).collect()),
-                ("bulk", bulk_numbers.map(bulk_record).collect()),
-            ];
-            for (service, values) in records.into_iter().filter(|(_, values)| !values.is_empty()) {
-                let labels = json!({"service_name": service, "pod": format!("pod-{instance}")});
-                streams.push(json!({"stream": labels, "values": values}));
+                shop.add_line(self.time_ns(step, instance), &line, &[("trace_id", &self.trace_id(step))]);
+            }
+            streams.push(shop);
+
+            if instance < self.bulk_records {
+                let numbers = (instance..self.bulk_records).step_by(INSTANCES as usize);
+                let lines = numbers.map(|n| (self.time_ns(n % STEPS, n), self.random_text(2 * n)));
+                streams.push(TestStream::new(&[("service_name", "bulk"), ("pod", &pod)]).with_lines(lines));
             }
         }
-        json!({ "streams": streams })
+        streams
     }
 
-    fn traces(&self) -> Value {
-        let span = |trace: i64, id: &str, parent: &str, note: String| {
-            let (name, kind) = if parent.is_empty() { ("checkout", 2) } else { ("charge", 3) };
-            let (step, status) = (trace % STEPS, if trace % 5 == 0 { 2 } else { 0 });
-            json!({
-                "traceId": self.trace_id(trace), "spanId": id, "parentSpanId": parent, "name": name, "kind": kind,
-                "startTimeUnixNano": self.time_ns(step, trace + kind),
-                "endTimeUnixNano": self.time_ns(step, 2 * trace + 100),
-                "status": {"code": status}, "attributes": [string_attribute("note", &note)],
-            })
+    fn traces(&self) -> [Value; 2] {
+        let span = |trace: i64, id: u64, parent: u64, note: &str| {
+            let (name, kind) =
+                if parent == 0 { ("checkout", SpanKind::Server) } else { ("charge", SpanKind::Client) };
+            let start_ns = self.time_ns(trace % STEPS, trace + kind as i64);
+            let end_ns = self.time_ns(trace % STEPS, 2 * trace + 100);
+            TestSpan::new(self.trace_id(trace), id, name, start_ns, end_ns)
+                .with_parent(parent)
+                .with_kind(kind)
+                .with_error(trace % 5 == 0)
+                .with_attributes(&[("note", note)])
         };
-        let (root, child) = ("00000000000000aa", "00000000000000bb");
-        let pair =
-            |n: i64| [span(n, root, "", format!("order {}", n % 3)), span(n, child, root, "card".into())];
-        let shop: Vec<Value> = (0..STEPS).flat_map(pair).collect();
-        let bulk: Vec<Value> =
-            (0..self.bulk_records).map(|n| span(STEPS + n, root, "", self.random_text(2 * n + 1))).collect();
-        let resources = [("shop", shop), ("bulk", bulk)]
-            .map(|(service, spans)| json!({"resource": resource(service), "scopeSpans": [{"spans": spans}]}));
-        json!({ "resourceSpans": resources })
+
+        let pair = |n: i64| [span(n, 0xaa, 0, &format!("order {}", n % 3)), span(n, 0xbb, 0xaa, "card")];
+        let shop: Vec<TestSpan> = (0..STEPS).flat_map(pair).collect();
+        let bulk: Vec<TestSpan> =
+            (0..self.bulk_records).map(|n| span(STEPS + n, 0xaa, 0, &self.random_text(2 * n + 1))).collect();
+        [resource_spans(&resource("shop"), &shop), resource_spans(&resource("bulk"), &bulk)]
     }
 }
 
-fn resource(service: &str) -> Value {
-    let attributes = [string_attribute("service.name", service), string_attribute("service.version", "1.2")];
-    json!({ "attributes": attributes })
+fn resource(service: &str) -> [(&str, &str); 2] {
+    [("service.name", service), ("service.version", "1.2")]
 }

@@ -13,7 +13,6 @@ use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, 
 
 use super::s3_proxy::S3Proxy;
 use super::{BINARY, TIMEOUT, check_moved, shared_flags};
-use crate::metrics::prometheus_api::sum_metric;
 use crate::minio_server::{MinioServer, client_variables};
 
 pub(super) const FIRST_BUCKET: &str = "first";
@@ -113,8 +112,8 @@ impl ColdFiles {
             let stored = [files.len() as f64, files.values().sum::<u64>() as f64];
             for node in nodes {
                 let used = [
-                    sum_metric(node, "tricord_cold_objects").await?,
-                    sum_metric(node, "tricord_cold_bytes").await?,
+                    node.sum_metric("tricord_cold_objects").await?,
+                    node.sum_metric("tricord_cold_bytes").await?,
                 ];
                 ensure!(used == stored, "{} uses {used:?} objects and bytes of {files:#?}", node.url(""));
             }

@@ -10,7 +10,6 @@ use super::s3_proxy::{S3Operation, S3Proxy, S3Request};
 use super::{
     MERGE_PATH, SHORT_DELETE_DELAY_FLAG, TIMEOUT, data_node_clients, move_to_cold, post_admin, three_replicas,
 };
-use crate::metrics::prometheus_api::sum_metric;
 
 /// Makes each object larger than one read of a query.
 const BULK_RECORDS: i64 = 2_000;
@@ -40,14 +39,14 @@ async fn object_storage_holds_one_copy_and_gets_few_requests() -> Result<()> {
 
     let files = storage.bucket(FIRST_BUCKET)?.wait_until_no_orphans(&nodes).await?;
     let bucket_bytes = files.values().sum::<u64>() as f64;
-    let replica_bytes = sum_metric(&servers.reference.client(), "tricord_querier_disk_bytes").await?;
+    let replica_bytes = servers.reference.client().sum_metric("tricord_querier_disk_bytes").await?;
     ensure!(
         bucket_bytes <= 1.1 * replica_bytes,
         "{bucket_bytes} bytes in the bucket, {replica_bytes} in a replica"
     );
     for node in &nodes {
         eventually(TIMEOUT, || async {
-            let local_bytes = sum_metric(node, "tricord_querier_disk_bytes").await?;
+            let local_bytes = node.sum_metric("tricord_querier_disk_bytes").await?;
             ensure!(
                 local_bytes < 0.1 * replica_bytes,
                 "{local_bytes} of {replica_bytes} bytes are still local"

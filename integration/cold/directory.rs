@@ -9,7 +9,6 @@ use super::bucket::{ColdFiles, is_archive_file, is_file_of_day};
 use super::comparison::ServerComparison;
 use super::{BINARY, CLEAN_PATH, SHORT_DELETE_DELAY_FLAG, TIMEOUT, move_to_cold, post_admin, shared_flags};
 use crate::faults::run_tricord;
-use crate::metrics::prometheus_api::sum_metric;
 use crate::storage::released::{parse_stored_results, released_archives, start_from_archive};
 
 fn cold_storage_flag(dir: &TempDir) -> String {
@@ -99,7 +98,7 @@ async fn downsampling_applies_to_cold_data() -> Result<()> {
         let time = (batch.start_ms / 1_000 + 1_800).to_string();
         let query = async |expression: &str| {
             let parameters = [("query", expression), ("time", time.as_str())];
-            client.get("/api/v1/query", &parameters).await?.success()?.json()
+            client.get_json("/api/v1/query", &parameters).await
         };
         let count = query("count_over_time(temperature{instance=\"host-0\"}[1h])").await?;
         ensure!(count["data"]["result"][0]["value"][1] == STEPS.to_string().as_str(), "{count}");
@@ -122,7 +121,7 @@ async fn data_of_released_versions_returns_same_results_from_cold_storage() -> R
         let client = single.client();
         move_to_cold(&client, std::slice::from_ref(&client), 1).await?;
         fixture.check(&client, &results).await.with_context(|| archive.display().to_string())?;
-        ensure!(sum_metric(&client, "tricord_cold_cache_bytes").await? > 0.0, "the queries read no object");
+        ensure!(client.sum_metric("tricord_cold_cache_bytes").await? > 0.0, "the queries read no object");
     }
     Ok(())
 }

@@ -11,7 +11,6 @@ use super::{
     CLEAN_PATH, FLUSH_PATH, SHORT_DELETE_DELAY_FLAG, SPAN_METRICS_FLAGS, TIMEOUT, check_moved,
     data_node_clients, move_to_cold, post_admin, three_replicas,
 };
-use crate::metrics::prometheus_api::sum_metric;
 
 /// Two shards, two days and two retention classes.
 const OBJECTS: usize = 8;
@@ -51,7 +50,7 @@ async fn responses_are_identical_after_moving_to_object_storage() -> Result<()> 
     servers.repetitions = nodes.len();
     servers.check(&batches).await.context("after tiering")?;
     for node in &nodes {
-        let cache_bytes = sum_metric(node, "tricord_cold_cache_bytes").await?;
+        let cache_bytes = node.sum_metric("tricord_cold_cache_bytes").await?;
         ensure!(cache_bytes > 0.0, "{} has read no object", node.url(""));
     }
 
@@ -77,7 +76,7 @@ async fn responses_are_identical_after_moving_to_object_storage() -> Result<()> 
     );
     for node in &nodes {
         ensure!(
-            sum_metric(node, "tricord_querier_tombstones").await? == 0.0,
+            node.sum_metric("tricord_querier_tombstones").await? == 0.0,
             "{} has tombstones",
             node.url("")
         );

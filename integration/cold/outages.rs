@@ -9,7 +9,6 @@ use super::bucket::{ColdFiles, FIRST_BUCKET, TestObjectStorage, is_file_of_day};
 use super::comparison::ServerComparison;
 use super::s3_proxy::{FaultEffect, S3Fault, S3Operation};
 use super::{SHORT_DELETE_DELAY_FLAG, TIMEOUT, move_to_cold};
-use crate::metrics::prometheus_api::sum_metric;
 
 /// Two shards and three days.
 const OBJECTS: usize = 6;
@@ -92,7 +91,7 @@ async fn check_lost_object(
 }
 
 async fn check_missing_objects(client: &TestClient, expected: f64) -> Result<()> {
-    let missing = sum_metric(client, "tricord_cold_missing_objects").await?;
+    let missing = client.sum_metric("tricord_cold_missing_objects").await?;
     ensure!(missing == expected, "{missing} objects are missing, expected {expected}");
     Ok(())
 }
@@ -106,7 +105,7 @@ fn describe_gap(shards: &str, first: &TestBatch, last: &TestBatch) -> String {
 async fn check_gap_is_reported(client: &TestClient, last: &TestBatch, gap: &str) -> Result<()> {
     let time = (last.end_ms() / 1_000).to_string();
     let mut parameters = vec![("query", "sum(sum_over_time(requests_total[69h]))"), ("time", time.as_str())];
-    let response = client.get("/api/v1/query", &parameters).await?.success()?.json()?;
+    let response = client.get_json("/api/v1/query", &parameters).await?;
     ensure!(response["warnings"].to_string().contains(gap), "expected {gap:?}: {response}");
     parameters.push(("partial_response", "deny"));
     let denied = client.get("/api/v1/query", &parameters).await?;

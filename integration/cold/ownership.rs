@@ -14,7 +14,6 @@ use super::{
 };
 use crate::backup::{backup, restore_error};
 use crate::faults::run_tricord;
-use crate::metrics::prometheus_api::sum_metric;
 
 const LISTINGS_METRIC: &str = r#"tricord_cold_requests_total{operation="list",outcome="success"}"#;
 
@@ -114,9 +113,9 @@ async fn copy_on_another_machine_deletes_nothing_while_the_original_runs() -> Re
     let copy = start(&dir, "copy").await?;
     let client = copy.client();
     write_cold(&copy, batch.late_data()).await?;
-    let listings = eventually(TIMEOUT, || sum_metric(&client, LISTINGS_METRIC)).await?;
+    let listings = eventually(TIMEOUT, || client.sum_metric(LISTINGS_METRIC)).await?;
     eventually(TIMEOUT, || async {
-        ensure!(sum_metric(&client, LISTINGS_METRIC).await? >= listings + 4.0);
+        ensure!(client.sum_metric(LISTINGS_METRIC).await? >= listings + 4.0);
         Ok(())
     })
     .await?;
@@ -125,9 +124,9 @@ async fn copy_on_another_machine_deletes_nothing_while_the_original_runs() -> Re
     original.terminate().await?;
     original.restart_with(&["--querier-cold-delete-delay=1s"]).await?;
     eventually(TIMEOUT, || async {
-        ensure!(sum_metric(&client, "tricord_cold_failures_total").await? > 0.0, "no conflict was reported");
+        ensure!(client.sum_metric("tricord_cold_failures_total").await? > 0.0, "no conflict was reported");
         // The original reports a conflict only after the copy has replaced its new claim.
-        ensure!(sum_metric(&original.client(), "tricord_cold_failures_total").await? > 0.0);
+        ensure!(original.client().sum_metric("tricord_cold_failures_total").await? > 0.0);
         Ok(())
     })
     .await?;
@@ -232,7 +231,7 @@ async fn nothing_moves_until_all_replicas_share_the_directory() -> Result<()> {
     })
     .await?;
     for node in &nodes {
-        assert_eq!(sum_metric(node, "tricord_cold_uploaded_bytes_total").await?, 0.0);
+        assert_eq!(node.sum_metric("tricord_cold_uploaded_bytes_total").await?, 0.0);
     }
 
     std::fs::rename(dir.path().join("unmounted"), dir.path().join("hidden"))?;

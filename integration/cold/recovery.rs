@@ -12,7 +12,6 @@ use super::{BINARY, TIMEOUT, check_moved, data_node_clients, move_to_cold, three
 use crate::backup::{backup, restore, restore_error};
 use crate::faults::check_healthy;
 use crate::faults::oracle::{OracleWriter, check_readable, write_probe};
-use crate::metrics::prometheus_api::sum_metric;
 
 const SAMPLES_PER_S: f64 = 2_000.0;
 
@@ -63,9 +62,9 @@ async fn add_node_without_copying(cluster: &mut LocalCluster, proxy: &S3Proxy) -
     eventually(TIMEOUT, || async {
         check_moved(std::slice::from_ref(&node), 1).await?;
         check_healthy(&metadata).await?;
-        let cold_bytes = sum_metric(&node, "tricord_cold_bytes").await?;
+        let cold_bytes = node.sum_metric("tricord_cold_bytes").await?;
         for metric in ["tricord_querier_disk_bytes", "tricord_cold_downloaded_bytes_total"] {
-            let bytes = sum_metric(&node, metric).await?;
+            let bytes = node.sum_metric(metric).await?;
             ensure!(bytes < cold_bytes / 4.0, "{metric} is {bytes}, with {cold_bytes} bytes of cold data");
         }
         Ok(())

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use serde_json::json;
 use tricord_metadata_client::{ClusterHandle, RecordChange, namespaces};
 use tricord_model::Tenant;
-use tricord_testkit::{TestClient, TestProfile};
+use tricord_testkit::{SpanKind, TestClient, TestProfile, TestSpan};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::cold::TIMEOUT;
@@ -36,13 +35,11 @@ pub(super) async fn write_signals(writer: &TestClient, tenant: &str, time_ms: i6
     writer
         .import(&format!("# HELP load {help}\n# TYPE load gauge\nload{{job=\"{label}\"}} 1 {time_ms}\n"))
         .await?;
-    let logs = json!({"streams": [{"stream": {"app": "shop"}, "values": [[time_ns, log]]}]});
-    writer.post_json("/loki/api/v1/push", &logs).await?.success()?;
+    writer.push_line(&[("app", "shop")], time_ns.as_str(), &log).await?;
 
-    let span = json!({"traceId": format!("{time_ms:032x}"), "spanId": "00000000000000aa", "name": span, "kind": 2,
-                      "startTimeUnixNano": time_ns, "endTimeUnixNano": time_ns});
-    let traces = json!({"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]});
-    writer.post_json("/v1/traces", &traces).await?.success()?;
+    let span =
+        TestSpan::new(time_ms, 0xaa, &span, time_ns.as_str(), time_ns.as_str()).with_kind(SpanKind::Server);
+    writer.export_spans(&[], &[span]).await?;
 
     let profile = TestProfile::cpu(time_ms).with_id("1").with_stacks(&format!("main;{function} 10"));
     writer.push_profile(&[("service_name", "shop"), ("pod", &time_ns)], &profile).await
