@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, SpanKind, TestClient, TestSpan, eventually,
+    resource_spans,
+};
 
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
-use crate::traces::apis::string_attribute;
 
 const GRAPH_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -26,57 +28,54 @@ fn data_time_s() -> i64 {
     now_ms() / 1000 - 120
 }
 
-fn resource_spans(service: &str, environment: &str, spans: &[Value]) -> Value {
-    let attributes = [
-        string_attribute("service.name", service),
-        string_attribute("service.namespace", "shop"),
-        string_attribute("service.version", "1.0"),
-        string_attribute("service.instance.id", &format!("{service}-{environment}")),
-        string_attribute("deployment.environment.name", environment),
-        string_attribute("k8s.namespace.name", environment),
-        string_attribute("k8s.pod.name", &format!("{service}-{environment}")),
+fn pod_spans(service: &str, environment: &str, spans: &[TestSpan]) -> Value {
+    let pod = format!("{service}-{environment}");
+    let resource = [
+        ("service.name", service),
+        ("service.namespace", "shop"),
+        ("service.version", "1.0"),
+        ("service.instance.id", pod.as_str()),
+        ("deployment.environment.name", environment),
+        ("k8s.namespace.name", environment),
+        ("k8s.pod.name", pod.as_str()),
     ];
-    json!({ "resource": { "attributes": attributes }, "scopeSpans": [{ "spans": spans }] })
+    resource_spans(&resource, spans)
 }
 
 /// Returns ten requests from `web` to `cart` and its database in `prod`, of which two fail, and three
 /// requests of `cart` in `test`. Each span takes 100 ms.
-fn traces(time_s: i64) -> Value {
-    let span = |trace: u64, id: u64, is_root: bool, kind: u8, attributes: &[Value]| {
-        let parent = if is_root { String::new() } else { format!("{:016x}", id - 1) };
-        let code = if trace <= 2 && id == 3 { 2 } else { 0 };
-        let (start_ns, end_ns) = (format!("{time_s}000000000"), format!("{time_s}100000000"));
-        json!({
-            "traceId": format!("{trace:032x}"), "spanId": format!("{id:016x}"), "parentSpanId": parent,
-            "name": "order", "kind": kind, "attributes": attributes, "status": { "code": code },
-            "startTimeUnixNano": start_ns, "endTimeUnixNano": end_ns,
-        })
+fn traces(time_s: i64) -> Vec<Value> {
+    let start_ns = time_s * 1_000_000_000;
+    let span = |trace: u64, id: u64, kind: SpanKind| {
+        TestSpan::new(trace, id, "order", start_ns, start_ns + 100_000_000)
+            .with_parent(id - 1)
+            .with_kind(kind)
+            .with_error(trace <= 2 && id == 3)
     };
-    let (server, client, database) = (2, 3, [string_attribute("db.system", "redis")]);
+
     let mut groups = Vec::new();
     for trace in 1..=10 {
-        let web = [span(trace, 1, true, server, &[]), span(trace, 2, false, client, &[])];
-        let cart = [span(trace, 3, false, server, &[]), span(trace, 4, false, client, &database)];
-        groups.extend([resource_spans("web", "prod", &web), resource_spans("cart", "prod", &cart)]);
+        let web = [span(trace, 1, SpanKind::Server), span(trace, 2, SpanKind::Client)];
+        let query = span(trace, 4, SpanKind::Client).with_attributes(&[("db.system", "redis")]);
+        let cart = [span(trace, 3, SpanKind::Server), query];
+        groups.extend([pod_spans("web", "prod", &web), pod_spans("cart", "prod", &cart)]);
     }
+    groups.extend((11..=13).map(|trace| pod_spans("cart", "test", &[span(trace, 1, SpanKind::Server)])));
     groups
-        .extend((11..=13).map(|trace| resource_spans("cart", "test", &[span(trace, 1, true, server, &[])])));
-    json!({ "resourceSpans": groups })
 }
 
 async fn write_shop(client: &TestClient, time_s: i64) -> Result<()> {
     let series = SERIES.map(|series| format!("{series} 1 {time_s}000\n")).concat();
     // A new cluster rejects writes until its shards have primaries.
     eventually(START_TIMEOUT, || client.import(&series)).await?;
-    let stream = json!({ "container": "app", "namespace": "prod", "pod": "cart-prod" });
-    let logs =
-        json!({ "streams": [{ "stream": stream, "values": [[format!("{time_s}000000000"), "ready"]] }] });
-    for (path, body) in [("/loki/api/v1/push", logs), ("/v1/traces", traces(time_s))] {
-        let headers = [("content-type", "application/json")];
-        let write = || async { client.post(path, &headers, body.to_string()).await?.success() };
-        eventually(START_TIMEOUT, write).await.context(path)?;
-    }
-    Ok(())
+
+    let labels = [("container", "app"), ("namespace", "prod"), ("pod", "cart-prod")];
+    eventually(START_TIMEOUT, || client.push_line(&labels, time_s * 1_000_000_000, "ready"))
+        .await
+        .context("logs")?;
+
+    let resources = traces(time_s);
+    eventually(START_TIMEOUT, || client.export_traces(&resources)).await.context("traces")
 }
 
 /// Checks the values at the JSON `pointers` of each row.
@@ -114,7 +113,7 @@ async fn services_and_resources_join_every_spelling() -> Result<()> {
     let expected = json!([["cart-prod", "cart-prod", "n1", ["metrics", "logs", "traces"]]]);
     check_rows(&resources["resources"], &["/instance", "/pod", "/node", "/signals"], expected)?;
 
-    let limited = client.get("/api/v1/services", &[("limit", "1")]).await?.success()?.json()?;
+    let limited = client.get_json("/api/v1/services", &[("limit", "1")]).await?;
     ensure!(limited["warnings"].to_string().contains("only 1 of 4 services"), "{limited}");
     let other = server.client().with_tenant("other").api("/api/v1/services", &[]).await?;
     ensure!(other["services"] == json!([]), "{other}");
@@ -131,7 +130,7 @@ async fn traceql_quantiles_are_precise_only_with_the_hint() -> Result<()> {
     for (hint, expected) in [("", 0.134..0.135), ("with(precise=true)", 0.097..0.103)] {
         let query = format!("{{}} | quantile_over_time(duration, 1) {hint}");
         let parameters = [("q", query.as_str()), ("start", start.as_str()), ("end", end.as_str())];
-        let body = client.get("/tempo/api/metrics/query", &parameters).await?.success()?.json()?;
+        let body = client.get_json("/tempo/api/metrics/query", &parameters).await?;
         let seconds = body["series"][0]["value"].as_f64().context("no value")?;
         ensure!(expected.contains(&seconds), "{query}: {body}");
     }
@@ -207,7 +206,7 @@ async fn service_map_counts_the_calls_of_imported_spans() -> Result<()> {
         [("start", start.as_str()), ("end", end.as_str()), ("environment", environment)]
     };
 
-    let body = client.get("/api/v1/service_map", &parameters("prod")).await?.success()?.json()?;
+    let body = client.get_json("/api/v1/service_map", &parameters("prod")).await?;
     let edges = json!([["cart", "redis", 10], ["web", "cart", 10]]);
     check_rows(&body["data"]["edges"], &["/client/service", "/server/service", "/requests"], edges)?;
     ensure!(body["warnings"].is_null(), "{body}");

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, SpanKind, TestClient, TestSpan, TestStream,
+    eventually, resource_spans,
+};
 
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
@@ -48,31 +51,23 @@ impl CatalogFixture {
             for (index, minute) in (0..INSTANCE_COUNT).flat_map(|index| minutes.map(|minute| (index, minute)))
             {
                 let (instance, time_s) = (format!("i{index}"), self.time_s(minute));
-                let time_ns = (time_s * 1_000_000_000).to_string();
+                let time_ns = time_s * 1_000_000_000;
                 let labels = [("job", service), ("instance", instance.as_str())];
                 series.push(RemoteSeries::new("up", &labels).with_sample(time_s * 1000, 1.0));
-                streams.push(json!({
-                    "stream": {"service_name": service, "instance": instance},
-                    "values": [[time_ns, "started"]],
-                }));
-                let attributes = [("service.name", service), ("service.instance.id", instance.as_str())]
-                    .map(|(key, value)| json!({"key": key, "value": {"stringValue": value}}));
-                let span = json!({
-                    "traceId": format!("{minute:016x}{:016x}", index + 1), "spanId": "00000000000000aa",
-                    "name": "work", "kind": 1, "startTimeUnixNano": time_ns, "endTimeUnixNano": time_ns,
-                });
-                resources
-                    .push(json!({"resource": {"attributes": attributes}, "scopeSpans": [{"spans": [span]}]}));
+
+                let labels = [("service_name", service), ("instance", instance.as_str())];
+                streams.push(TestStream::new(&labels).with_line(time_ns, "started"));
+
+                let trace_id = format!("{minute:016x}{:016x}", index + 1);
+                let span =
+                    TestSpan::new(trace_id, 0xaa, "work", time_ns, time_ns).with_kind(SpanKind::Internal);
+                let resource = [("service.name", service), ("service.instance.id", instance.as_str())];
+                resources.push(resource_spans(&resource, &[span]));
             }
             let writer = writer.clone().with_tenant(tenant);
             eventually(TIMEOUT, || writer.remote_write(&series)).await?;
-            let headers = [("content-type", "application/json")];
-            for (path, body) in [
-                ("/loki/api/v1/push", json!({"streams": streams})),
-                ("/v1/traces", json!({"resourceSpans": resources})),
-            ] {
-                writer.post(path, &headers, body.to_string()).await?.success().context(path)?;
-            }
+            writer.push_logs(&streams).await.context("logs")?;
+            writer.export_traces(&resources).await.context("traces")?;
         }
         Ok(())
     }
@@ -119,7 +114,7 @@ impl CatalogFixture {
 async fn list_resources(client: &TestClient, start_s: i64, end_s: i64) -> Result<Vec<Value>> {
     let (start, end) = (start_s.to_string(), end_s.to_string());
     let parameters = [("start", start.as_str()), ("end", end.as_str()), ("partial_response", "deny")];
-    let response = client.get("/api/v1/resources", &parameters).await?.success()?.json()?;
+    let response = client.get_json("/api/v1/resources", &parameters).await?;
     response["data"]["resources"].as_array().cloned().with_context(|| format!("no resources in {response}"))
 }
 

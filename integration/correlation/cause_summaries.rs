@@ -2,9 +2,9 @@
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, TestClient, TestStream, items};
 
-use super::causes::{check_evidence, items};
+use super::causes::check_evidence;
 use super::library_app::{BASELINE_S, LibraryApp, LibraryFault, WINDOW_S};
 use crate::BINARY;
 
@@ -305,15 +305,11 @@ async fn error_lines_alone_name_a_service_and_its_message() -> Result<()> {
             let is_failed = service == "loans" && time_s >= app.start_s && time_s % 2 == 0;
             let line =
                 if is_failed { "level=error msg=\"disk is read-only\"" } else { "level=info msg=done" };
-            [format!("{time_s}500000000"), line.to_owned()]
+            (format!("{time_s}500000000"), line)
         });
-        json!({ "stream": { "app": service }, "values": lines.collect::<Vec<_>>() })
+        TestStream::new(&[("app", service)]).with_lines(lines)
     };
-    server
-        .client()
-        .post_json("/loki/api/v1/push", &json!({ "streams": [stream("web"), stream("loans")] }))
-        .await?
-        .success()?;
+    server.client().push_logs(&[stream("web"), stream("loans")]).await?;
 
     let phrases = ["loans logs 150 error lines", "disk is read-only"];
     check_cause(&server.client(), &app, json!({ "service": "loans" }), &phrases).await.map(drop)

@@ -2,10 +2,10 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
-use tricord_demo::{Culprit, ENTRY_SERVICE, FaultKind, Scenario};
+use tricord_demo::{Culprit, ENTRY_SERVICE, FaultKind, Scenario, Telemetry};
 use tricord_testkit::{
     ClusterTopology, HttpResponse, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, env_number,
-    eventually,
+    eventually, items,
 };
 
 use crate::BINARY;
@@ -37,16 +37,7 @@ impl Incident {
     /// Writes a time range that is given in seconds since the start of the incident.
     async fn write_range(&self, client: &TestClient, start_s: i64, end_s: i64) -> Result<()> {
         let range_ms = (self.start_s + start_s) * 1_000..(self.start_s + end_s) * 1_000;
-        let telemetry = tricord_demo::generate(&self.scenario, range_ms);
-        let [traces, logs, metrics] = telemetry.encode();
-        for (path, body) in [("/v1/traces", traces), ("/v1/logs", logs), ("/api/v1/otlp/v1/metrics", metrics)]
-        {
-            let headers = [("content-type", "application/x-protobuf")];
-            // A new cluster rejects writes until its shards have primaries.
-            let write = || async { client.post(path, &headers, body.clone()).await?.success() };
-            eventually(START_TIMEOUT, write).await.context(path)?;
-        }
-        Ok(())
+        write_telemetry(client, &tricord_demo::generate(&self.scenario, range_ms)).await
     }
 
     /// Requests the causes with an explicit baseline and `extra` parameters.
@@ -72,8 +63,16 @@ impl Incident {
     }
 }
 
-pub(super) fn items(list: &Value) -> &[Value] {
-    list.as_array().map(Vec::as_slice).unwrap_or_default()
+/// Writes the demo's traces, logs and metrics as OTLP protobuf.
+pub(super) async fn write_telemetry(client: &TestClient, telemetry: &Telemetry) -> Result<()> {
+    let headers = [("content-type", "application/x-protobuf")];
+    let [traces, logs, metrics] = telemetry.encode();
+    for (path, body) in [("/v1/traces", traces), ("/v1/logs", logs), ("/api/v1/otlp/v1/metrics", metrics)] {
+        // A new cluster rejects writes until its shards have primaries.
+        let write = || async { client.post(path, &headers, body.clone()).await?.success() };
+        eventually(START_TIMEOUT, write).await.context(path)?;
+    }
+    Ok(())
 }
 
 /// Returns the rank of the culprit in a report, starting at 1.
@@ -105,7 +104,7 @@ async fn count_matches(client: &TestClient, evidence: &Value) -> Result<f64> {
     }
 
     let parameters = [("q", &*format!("{query} | count_over_time()")), ("start", &start), ("end", &end)];
-    let body = client.get("/tempo/api/metrics/query", &parameters).await?.success()?.json()?;
+    let body = client.get_json("/tempo/api/metrics/query", &parameters).await?;
     body["series"][0]["value"].as_f64().with_context(|| body.to_string())
 }
 
@@ -335,7 +334,7 @@ async fn bad_parameters_get_clear_errors() -> Result<()> {
     let response = server.client().with_tenant("shop|pay").get(PATH, &[("service", "cart")]).await?;
     ensure!(response.status == 400 && response.text().contains("a single tenant"), "{}", response.text());
 
-    let body = client.get(PATH, &[("service", "unknown")]).await?.success()?.json()?;
+    let body = client.get_json(PATH, &[("service", "unknown")]).await?;
     ensure!(body["data"]["verdict"] == "inconclusive", "{body}");
     ensure!(body["warnings"].to_string().contains("no traces of service unknown"), "{body}");
     Ok(())

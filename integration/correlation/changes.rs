@@ -6,12 +6,13 @@ use anyhow::{Context, Result, ensure};
 use opentelemetry_proto::tonic::common::v1::any_value;
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use serde_json::{Value, json};
-use tricord_demo::{ENTRY_SERVICE, FaultKind, Regression, Rollout, Scenario, Telemetry};
+use tricord_demo::{ENTRY_SERVICE, FaultKind, Regression, Rollout, Scenario};
 use tricord_testkit::{
-    ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, env_number, eventually,
+    ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, SpanKind, TestClient, TestSpan, env_number,
+    eventually, items, log_record, resource_logs,
 };
 
-use super::causes::{check_evidence, items};
+use super::causes::{check_evidence, write_telemetry};
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
 use crate::faults::run_tricord;
@@ -37,20 +38,12 @@ async fn post(client: &TestClient, path: &str, headers: &[(&str, &str)], body: V
 }
 
 async fn get(client: &TestClient, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
-    Ok(client.get(path, parameters).await?.success()?.json()?["data"].take())
+    Ok(client.get_json(path, parameters).await?["data"].take())
 }
 
 /// Checks that the query of each piece of evidence returns data.
 async fn check_queries(client: &TestClient, evidence: Vec<Value>) -> Result<()> {
     check_evidence(client, &json!({ "causes": [{ "summary": "changes", "evidence": evidence }] })).await
-}
-
-async fn write_telemetry(client: &TestClient, telemetry: &Telemetry) -> Result<()> {
-    let [traces, logs, metrics] = telemetry.encode();
-    for (path, body) in [("/v1/traces", traces), ("/v1/logs", logs), ("/api/v1/otlp/v1/metrics", metrics)] {
-        post(client, path, &[("content-type", "application/x-protobuf")], body).await?;
-    }
-    Ok(())
 }
 
 struct Deployment {
@@ -94,23 +87,16 @@ impl Deployment {
     }
 }
 
-/// Converts text such as `a=b c=d` to OTLP attributes.
-fn attributes(text: &str) -> Vec<Value> {
-    let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
-    pairs.map(|(key, value)| json!({ "key": key, "value": { "stringValue": value } })).collect()
-}
-
-/// Writes log records of the service `cart`, each with a time and attributes.
+/// Writes log records of the service `cart`, each with a time and attributes such as `a=b c=d`.
 async fn write_records(client: &TestClient, records: &[(i64, &str)]) -> Result<()> {
     let record = |(time_s, text): &(i64, &str)| {
-        let time_ns = format!("{time_s}000000000");
-        json!({ "timeUnixNano": time_ns, "body": { "stringValue": "text" }, "attributes": attributes(text) })
+        let attributes: Vec<(&str, &str)> = text.split(' ').filter_map(|pair| pair.split_once('=')).collect();
+        log_record(time_s * 1_000_000_000, "text", &attributes)
     };
-    let body = json!({ "resourceLogs": [{
-        "resource": { "attributes": attributes("service.name=cart") },
-        "scopeLogs": [{ "logRecords": records.iter().map(record).collect::<Vec<_>>() }],
-    }] });
-    post(client, "/v1/logs", &JSON, body.to_string().into_bytes()).await.map(drop)
+    let records: Vec<Value> = records.iter().map(record).collect();
+
+    let resources = [resource_logs(&[("service.name", "cart")], &records)];
+    eventually(START_TIMEOUT, || client.export_logs(&resources)).await
 }
 
 /// Lists the changes as `SECONDS SOURCES DESCRIPTION`, with times relative to `start_s`, and checks their queries.
@@ -255,7 +241,7 @@ async fn events_are_changes_and_ordinary_records_are_not() -> Result<()> {
     write_records(&client, &records).await?;
     // The data node skips a chunk or block without event metadata.
     ensure!(list(&client, start_s).await?.is_empty());
-    client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    client.flush().await?;
     ensure!(list(&client, start_s).await?.is_empty());
 
     let flag = "event.name=feature_flag.evaluation feature_flag.key=beta feature_flag.result.variant=on";
@@ -276,7 +262,7 @@ async fn events_are_changes_and_ordinary_records_are_not() -> Result<()> {
         "10 event pipeline build: success",
     ];
     assert_eq!(list(&client, start_s).await?, expected);
-    client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    client.flush().await?;
     assert_eq!(list(&client, start_s).await?, expected);
     Ok(())
 }
@@ -322,15 +308,11 @@ async fn deployment_is_detected_from_the_array_of_image_tags() -> Result<()> {
             { "key": "container.image.name", "value": { "stringValue": "cart" } },
             { "key": "container.image.tags", "value": { "arrayValue": tags } },
         ]);
-        let time_ns = format!("{}000000000", start_s + minute * 60);
-        let span = json!({
-            "traceId": format!("{:032x}", minute + 1), "spanId": format!("{:016x}", 1), "name": "order",
-            "kind": 2, "startTimeUnixNano": time_ns, "endTimeUnixNano": time_ns,
-        });
+        let time_ns = (start_s + minute * 60) * 1_000_000_000;
+        let span = TestSpan::new(minute + 1, 1, "order", time_ns, time_ns).with_kind(SpanKind::Server);
         groups.push(json!({ "resource": { "attributes": attributes }, "scopeSpans": [{ "spans": [span] }] }));
     }
-    let body = json!({ "resourceSpans": groups });
-    client.post("/v1/traces", &JSON, body.to_string()).await?.success()?;
+    client.export_traces(&groups).await?;
 
     assert_eq!(list(&client, start_s).await?, ["1200 detected deployment from image cart:1 to cart:2"]);
     Ok(())

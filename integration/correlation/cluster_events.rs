@@ -2,9 +2,9 @@
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, eventually};
+use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, eventually, items};
 
-use super::causes::{check_evidence, items};
+use super::causes::check_evidence;
 use super::library_app::{BASELINE_S, LibraryApp, LibraryFault, attributes};
 use crate::BINARY;
 
@@ -44,9 +44,8 @@ async fn write_events(client: &TestClient, app: &LibraryApp, events: &[Event<'_>
         json!({ "resource": { "attributes": resource }, "scopeLogs": [{ "logRecords": [record] }] })
     };
 
-    let body = json!({ "resourceLogs": events.iter().map(encode).collect::<Vec<_>>() });
-    eventually(START_TIMEOUT, || async { client.post_json("/v1/logs", &body).await?.success().map(drop) })
-        .await
+    let resources: Vec<_> = events.iter().map(encode).collect();
+    eventually(START_TIMEOUT, || client.export_logs(&resources)).await
 }
 
 /// Writes the metrics of two services. The name of `billing` differs from that of its Deployment.
@@ -154,7 +153,7 @@ async fn events_explain_failing_requests_and_rollouts_are_changes() -> Result<()
         ensure!(report.contains(phrase), "expected {phrase:?}: {report}");
     }
 
-    let listed = client.get("/api/v1/changes", &[]).await?.success()?.json()?;
+    let listed = client.get_json("/api/v1/changes", &[]).await?;
     let changes = items(&listed["data"]["changes"])
         .iter()
         .map(|one| json!([one["service"], one["sources"], one["description"]]));

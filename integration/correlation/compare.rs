@@ -2,10 +2,9 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, eventually};
+use tricord_testkit::{START_TIMEOUT, SingleProcess, SpanKind, TestClient, TestSpan, eventually, now_ns};
 
 use crate::BINARY;
-use crate::traces::apis::now_ns;
 
 const SECOND_NS: u64 = 1_000_000_000;
 const REQUESTS: u64 = 1_500;
@@ -44,15 +43,15 @@ impl Request {
         ]
     }
 
-    fn span(&self, start_s: u64) -> Value {
-        let attribute = |(key, value): (&str, String)| json!({"key": key, "value": {"stringValue": value}});
-        let attributes: Vec<Value> = self.attributes().into_iter().map(attribute).collect();
+    fn span(&self, start_s: u64) -> TestSpan {
+        let attributes = self.attributes();
+        let attributes: Vec<(&str, &str)> =
+            attributes.iter().map(|(key, value)| (*key, value.as_str())).collect();
         let status = if self.is_failed() { json!({"code": 2, "message": "failed"}) } else { json!({}) };
-        json!({
-            "traceId": format!("{:032x}", self.0 + 1), "spanId": format!("{:016x}", self.0 + 1), "name": "buy",
-            "kind": 2, "startTimeUnixNano": self.time_ns(start_s), "endTimeUnixNano": self.time_ns(start_s),
-            "status": status, "attributes": attributes,
-        })
+        TestSpan::new(self.0 + 1, self.0 + 1, "buy", self.time_ns(start_s), self.time_ns(start_s))
+            .with_kind(SpanKind::Server)
+            .with_field("status", status)
+            .with_attributes(&attributes)
     }
 
     /// Returns a Loki entry. The product is in the line, and the other attributes are structured metadata.
@@ -78,18 +77,11 @@ impl Fixture {
     async fn start() -> Result<Self> {
         let tricord = SingleProcess::start(BINARY).await?;
         let (client, start_s) = (tricord.client(), (now_ns() / SECOND_NS / 60 - 3) * 60);
-        let spans: Vec<Value> = (0..REQUESTS).map(|n| Request(n).span(start_s)).collect();
+        let spans: Vec<TestSpan> = (0..REQUESTS).map(|n| Request(n).span(start_s)).collect();
         let entries: Vec<Value> = (0..REQUESTS).map(|n| Request(n).log_entry(start_s)).collect();
-        let resource = json!({"attributes": [{"key": "service.name", "value": {"stringValue": "shop"}}]});
-        for (path, body) in [
-            (
-                "/v1/traces",
-                json!({"resourceSpans": [{"resource": resource, "scopeSpans": [{"spans": spans}]}]}),
-            ),
-            ("/loki/api/v1/push", json!({"streams": [{"stream": {"app": "shop"}, "values": entries}]})),
-        ] {
-            client.post(path, &[("content-type", "application/json")], body.to_string()).await?.success()?;
-        }
+        client.export_spans(&[("service.name", "shop")], &spans).await?;
+        let logs = json!({"streams": [{"stream": {"app": "shop"}, "values": entries}]});
+        client.post_json("/loki/api/v1/push", &logs).await?.success()?;
         Ok(Self { _tricord: tricord, client, start_s })
     }
 
@@ -97,7 +89,7 @@ impl Fixture {
         let (start, end) = (self.start_s.to_string(), (self.start_s + 60).to_string());
         let mut parameters = parameters.to_vec();
         parameters.extend([("start", start.as_str()), ("end", end.as_str())]);
-        self.client.get(path, &parameters).await?.success()?.json()
+        self.client.get_json(path, &parameters).await
     }
 
     /// Runs a comparison until its selection and baseline have the expected sizes.

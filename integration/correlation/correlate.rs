@@ -5,15 +5,17 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use tricord_demo::{FaultKind, Scenario};
-use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, SingleProcess, TestClient, TestSpan, items, log_record, resource_logs,
+};
 
+use super::causes::write_telemetry;
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
 
 const PATH: &str = "/api/v1/correlate";
 const CHECKOUT_ALERT: &str =
     r#"{alertname="Slow", job="shop/checkout", deployment_environment_name="production"}"#;
-const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 const STACK_TRACE: &str = include_str!("../../proxy/trace-analysis/fixtures/stack_traces/python.txt");
 
 type Parameters = Vec<(&'static str, String)>;
@@ -23,30 +25,15 @@ fn incident_time_s() -> i64 {
     now_ms() / 60_000 * 60 - 5_400
 }
 
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
 fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
-}
-
-async fn post(client: &TestClient, path: &str, content_type: &str, body: Vec<u8>) -> Result<()> {
-    let headers = [("content-type", content_type)];
-    // A new cluster rejects writes until its shards have primaries.
-    let write = || async { client.post(path, &headers, body.clone()).await?.success() };
-    eventually(START_TIMEOUT, write).await.map(drop).context(path.to_owned())
 }
 
 /// Writes the shop's telemetry for five minutes before and three minutes after `time_s`.
 async fn write_shop(client: &TestClient, seed: u64, environment: &str, time_s: i64) -> Result<()> {
     let scenario = Scenario::new(seed, environment, time_s * 1_000, Some(FaultKind::BadDeployment));
     let telemetry = tricord_demo::generate(&scenario, (time_s - 300) * 1_000..(time_s + 180) * 1_000);
-    let [traces, logs, metrics] = telemetry.encode();
-    for (path, body) in [("/v1/traces", traces), ("/v1/logs", logs), ("/api/v1/otlp/v1/metrics", metrics)] {
-        post(client, path, "application/x-protobuf", body).await?;
-    }
-    Ok(())
+    write_telemetry(client, &telemetry).await
 }
 
 async fn correlate(client: &TestClient, parameters: &[(&str, String)]) -> Result<Value> {
@@ -61,14 +48,14 @@ async fn list_starting_points(client: &TestClient, time_s: i64) -> Result<Vec<Pa
     let query = r#"{service_name="checkout", deployment_environment_name="production"} |= "PlaceOrder""#;
     let (time, start) = (time_s.to_string(), (time_s - 120).to_string());
     let parameters = [("query", query), ("start", &start), ("end", &time), ("limit", "1")];
-    let found = client.get("/loki/api/v1/query_range", &parameters).await?.success()?.json()?;
+    let found = client.get_json("/loki/api/v1/query_range", &parameters).await?;
     let (labels, line) = (&found["data"]["result"][0]["stream"], &found["data"]["result"][0]["values"][0][1]);
     let [trace_id, span_id, pod] = ["trace_id", "span_id", "k8s_pod_name"].map(|name| text(&labels[name]));
     ensure!(!trace_id.is_empty(), "{found}");
 
     let query = format!("{{ trace:id = \"{trace_id}\" && span.customer.id != \"\" }}");
     let parameters = [("q", query.as_str()), ("start", &start), ("end", &time)];
-    let found = client.get("/tempo/api/search", &parameters).await?.success()?.json()?;
+    let found = client.get_json("/tempo/api/search", &parameters).await?;
     let attributes = items(&found["traces"][0]["spanSets"][0]["spans"][0]["attributes"]);
     let customer = attributes.iter().find(|pair| pair["key"] == "customer.id").context(found.to_string())?;
     let id = format!("customer.id={}", text(&customer["value"]["stringValue"]));
@@ -92,7 +79,7 @@ async fn run_query(client: &TestClient, neighbor: &Value) -> Result<(u64, BTreeS
         (text(&neighbor["query"]), neighbor["start"].to_string(), neighbor["end"].to_string());
     let get = async |path: &str, name: &str, query: &str| {
         let parameters = [(name, query), ("start", start.as_str()), ("end", end.as_str()), ("limit", "5000")];
-        client.get(path, &parameters).await?.success()?.json()
+        client.get_json(path, &parameters).await
     };
     let rows: Vec<(u64, String)> = match neighbor["language"].as_str() {
         Some("promql") => {
@@ -149,7 +136,7 @@ async fn counts_equal_query_results_for_every_starting_point() -> Result<()> {
     for has_staging in [false, true] {
         if has_staging {
             write_shop(&client, 2, "staging", time_s).await?;
-            client.post("/api/v1/admin/flush", &[], Vec::<u8>::new()).await?.success()?;
+            client.flush().await?;
         }
         for parameters in list_starting_points(&client, time_s).await? {
             let report = correlate(&client, &parameters).await?;
@@ -242,45 +229,43 @@ async fn cluster_equals_single_process_and_tenants_are_isolated() -> Result<()> 
     Ok(())
 }
 
-fn attributes(pairs: &[(&str, &str)]) -> Value {
-    pairs.iter().map(|(key, value)| json!({ "key": key, "value": { "stringValue": value } })).collect()
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn log_examples_of_an_id_link_to_the_deployed_commit() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let (client, time_s) = (server.client(), incident_time_s());
-    let time_ns = (time_s * 1_000_000_000).to_string();
+    let time_ns = time_s * 1_000_000_000;
     let repository = ("vcs.repository.url.full", "https://github.com/acme/shop");
     let logs = |resource: &[(&str, &str)], line: &str, fields: &[(&str, &str)]| {
-        let record = json!({ "timeUnixNano": time_ns, "body": { "stringValue": line }, "attributes": attributes(fields) });
-        json!({ "resource": { "attributes": attributes(resource) }, "scopeLogs": [{ "logRecords": [record] }] })
+        resource_logs(resource, &[log_record(time_ns, line, fields)])
     };
     let (order, code) =
         (("order.id", "A-17"), [("code.file.path", "/app/cart.py"), ("code.line.number", "5")]);
-    let body = json!({ "resourceLogs": [
+    let resources = [
         logs(
             &[("service.name", "record"), repository, ("vcs.ref.head.revision", "aaaaaaa")],
             "failed",
             &[order, code[0], code[1]],
         ),
-        logs(&[("service.name", "catalog")], &json!({ "orderId": "A-17", "stack": STACK_TRACE }).to_string(), &[]),
+        logs(
+            &[("service.name", "catalog")],
+            &json!({ "orderId": "A-17", "stack": STACK_TRACE }).to_string(),
+            &[],
+        ),
         logs(
             &[("service.name", "change"), repository, ("service.version", "2.0")],
             "failed",
             &[order, ("exception.stacktrace", STACK_TRACE)],
         ),
         logs(&[("service.name", "other")], "order_id=A-171", &[]),
-    ] });
-    client.post("/v1/logs", &JSON, body.to_string()).await?.success()?;
-    let span = json!({
-        "traceId": "1f".repeat(16), "spanId": "2f".repeat(8), "name": "add", "status": { "code": 2 },
-        "startTimeUnixNano": time_ns, "endTimeUnixNano": time_ns, "attributes": attributes(&code),
-    });
-    let resource =
-        attributes(&[("service.name", "catalog"), repository, ("vcs.ref.head.revision", "bbbbbbb")]);
-    let body = json!({ "resourceSpans": [{ "resource": { "attributes": resource }, "scopeSpans": [{ "spans": [span] }] }] });
-    client.post("/v1/traces", &JSON, body.to_string()).await?.success()?;
+    ];
+    client.export_logs(&resources).await?;
+
+    let span = TestSpan::new("1f".repeat(16), "2f".repeat(8), "add", time_ns, time_ns)
+        .with_error(true)
+        .with_attributes(&code);
+    let resource = [("service.name", "catalog"), repository, ("vcs.ref.head.revision", "bbbbbbb")];
+    client.export_spans(&resource, &[span]).await?;
+
     let deployed = (time_s - 3 * 3_600).to_string();
     let change = [("service", "change"), ("version", "2.0"), ("revision", "ccccccc"), ("time", &deployed)];
     client.api("/api/v1/changes", &change).await?;

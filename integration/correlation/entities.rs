@@ -2,9 +2,8 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, items};
 
-use super::causes::items;
 use super::library_app::{LibraryApp, LibraryFault};
 use crate::BINARY;
 

@@ -2,10 +2,9 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, TestClient, TestSpan, now_ns, resource_spans};
 
 use crate::BINARY;
-use crate::traces::apis::now_ns;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -49,30 +48,23 @@ const REQUESTS: [(u64, &str, &[SpanSpec]); 8] = [
 async fn start_with_requests() -> Result<SingleProcess> {
     let tricord = SingleProcess::start(BINARY).await?;
     let start_ns = now_ns() - 60 * SECOND_NS;
-    let attribute = |key: &str, value: &str| json!({ "key": key, "value": { "stringValue": value } });
     let traces = REQUESTS
         .into_iter()
         .flat_map(|(copies, environment, spans)| (0..copies).map(move |_| (environment, spans)));
     let mut groups = Vec::new();
     for (trace, (environment, spans)) in (1_u64..).zip(traces) {
         for (id, &(parent, service, name, tier)) in (1_u64..).zip(spans) {
-            let parent = if parent == 0 { String::new() } else { format!("{parent:016x}") };
-            let attributes = if tier.is_empty() { Vec::new() } else { vec![attribute("tier", tier)] };
-            let code = if name == "decline" { 2 } else { 0 };
-            let span = json!({
-                "traceId": format!("{trace:032x}"), "spanId": format!("{id:016x}"), "parentSpanId": parent,
-                "name": name, "attributes": attributes, "status": { "code": code },
-                "startTimeUnixNano": start_ns.to_string(), "endTimeUnixNano": (start_ns + 1000).to_string(),
-            });
+            let attributes = (!tier.is_empty()).then_some(("tier", tier));
+            let span = TestSpan::new(trace, id, name, start_ns, start_ns + 1000)
+                .with_parent(parent)
+                .with_attributes(attributes.as_slice())
+                .with_error(name == "decline");
             // The spans of `pay` use both the current and the deprecated name of the environment attribute.
             let key = if id == 1 { "deployment.environment" } else { "deployment.environment.name" };
-            let resource = [attribute("service.name", service), attribute(key, environment)];
-            groups
-                .push(json!({ "resource": { "attributes": resource }, "scopeSpans": [{ "spans": [span] }] }));
+            groups.push(resource_spans(&[("service.name", service), (key, environment)], &[span]));
         }
     }
-    let body = json!({ "resourceSpans": groups }).to_string();
-    tricord.client().post("/v1/traces", &[("Content-Type", "application/json")], body).await?.success()?;
+    tricord.client().export_traces(&groups).await?;
     Ok(tricord)
 }
 
@@ -84,8 +76,7 @@ async fn check_rows(client: &TestClient, rows: &Value, fields: &[&str], expected
             fields.iter().chain(&["affected", "total"]).map(|field| &row[*field]).collect();
         actual.push(json!(values));
         let query = format!("{} | count_over_time()", row["query"].as_str().context("no query")?);
-        let counts =
-            client.get("/tempo/api/metrics/query", &[("q", query.as_str())]).await?.success()?.json()?;
+        let counts = client.get_json("/tempo/api/metrics/query", &[("q", query.as_str())]).await?;
         ensure!(counts["series"][0]["value"].as_f64() == row["affected"].as_f64(), "{row}: {counts}");
     }
     let actual = Value::Array(actual);

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually, items,
+};
 
-use super::causes::items;
 use super::inspection::write_minutes;
 use super::library_app::{LibraryApp, LibraryFault, WINDOW_S};
 use crate::BINARY;
@@ -33,7 +34,7 @@ async fn replay(client: &TestClient, app: &LibraryApp) -> Result<Vec<Value>> {
 }
 
 async fn list(client: &TestClient) -> Result<Vec<Value>> {
-    let response = client.get("/api/v1/incidents", &[]).await?.success()?.json()?;
+    let response = client.get_json("/api/v1/incidents", &[]).await?;
     Ok(items(&response["data"]["incidents"]).to_vec())
 }
 
@@ -222,7 +223,7 @@ async fn an_incident_opens_and_keeps_a_snapshot_without_rules_and_notifies_only_
             list(&other).await?.into_iter().find(|incident| incident["id"] == id).context("no incident")?;
         incident["snapshot"].as_str().map(str::to_owned).with_context(|| format!("no snapshot: {incident}"))
     });
-    let snapshot = other.get(&format!("/api/v1/snapshots/{}", name.await?), &[]).await?.success()?.json()?;
+    let snapshot = other.get_json(&format!("/api/v1/snapshots/{}", name.await?), &[]).await?;
     ensure!(snapshot["data"]["size"]["spans"].as_u64() > Some(0), "{snapshot}");
     Ok(())
 }
@@ -244,7 +245,7 @@ async fn another_proxy_continues_the_incident_of_a_killed_proxy() -> Result<()> 
     let mut proxies = Vec::new();
     for name in ["proxy-1", "proxy-2"] {
         let client = TestClient::new(&cluster.member(name)?.http);
-        let metrics = client.get("/metrics", &[]).await?.text();
+        let metrics = client.metrics_text().await?;
         let count =
             metrics.lines().find_map(|line| line.strip_prefix("tricord_inspection_duration_seconds_count "));
         proxies.push((count.context("no inspection metric")?.parse::<u64>()?, name, client));

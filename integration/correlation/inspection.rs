@@ -7,9 +7,10 @@ use std::fmt::Write;
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    START_TIMEOUT, SingleProcess, TestClient, TestStream, eventually, items, log_push_body,
+};
 
-use super::causes::items;
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
 
@@ -36,8 +37,7 @@ pub(super) async fn write_minutes(
 
 /// Returns the findings that can open an incident.
 pub(super) async fn find_problems(client: &TestClient, time_s: i64) -> Result<Vec<Value>> {
-    let response =
-        client.get("/api/v1/inspect", &[("time", &time_s.to_string())]).await?.success()?.json()?;
+    let response = client.get_json("/api/v1/inspect", &[("time", &time_s.to_string())]).await?;
     ensure!(items(&response["warnings"]).is_empty(), "{response}");
     Ok(items(&response["data"]["findings"])
         .iter()
@@ -285,20 +285,11 @@ async fn check_new_error_message(interval_ms: usize) -> Result<()> {
     let lines = (-7_200_000..0).step_by(interval_ms).map(|offset_ms| {
         let problem =
             if offset_ms > -900_000 && offset_ms % 15_000 == 0 { "has no currency" } else { "was canceled" };
-        json!([
-            format!("{}000000", time_s * 1000 + offset_ms),
-            format!("level=error msg=\"order {offset_ms} {problem}\"")
-        ])
+        ((time_s * 1000 + offset_ms) * 1_000_000, format!("level=error msg=\"order {offset_ms} {problem}\""))
     });
-    let body =
-        json!({ "streams": [{ "stream": { "service_name": "billing" }, "values": Vec::from_iter(lines) }] });
+    let body = log_push_body(&[TestStream::new(&[("service_name", "billing")]).with_lines(lines)]);
     let request = tricord_testkit::http_client_builder().build()?.post(client.url("/loki/api/v1/push"));
-    request
-        .header("Content-Type", "application/json")
-        .body(body.to_string())
-        .send()
-        .await?
-        .error_for_status()?;
+    request.header("Content-Type", "application/json").body(body).send().await?.error_for_status()?;
 
     check_problems(&client, time_s - 900, &[]).await?;
     let findings = find_problems(&client, time_s).await?;

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 use tricord_testkit::{START_TIMEOUT, TestClient, eventually};
 
 use crate::faults::oracle::now_ms;
-use crate::traces::span_metrics::send_traces;
 
 pub(super) const SERVER: u8 = 2;
 pub(super) const CLIENT: u8 = 3;
@@ -182,9 +181,9 @@ impl LibraryApp {
         spans: impl Fn(i64) -> Vec<Value>,
     ) -> Result<()> {
         let times = self.start_s - BASELINE_S..self.start_s + WINDOW_S;
-        let body = json!({ "resourceSpans": times.flat_map(spans).collect::<Vec<_>>() }).to_string();
+        let resources: Vec<Value> = times.flat_map(spans).collect();
         // A new cluster rejects writes until its shards have primaries.
-        eventually(START_TIMEOUT, || send_traces(client, &body)).await
+        eventually(START_TIMEOUT, || client.export_traces(&resources)).await
     }
 
     /// Returns the data of a route for the window.

@@ -2,13 +2,11 @@
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::SingleProcess;
+use tricord_testkit::{SingleProcess, items};
 
 use super::cause_summaries::check_cause;
-use super::causes::items;
 use super::library_app::{CLIENT, LibraryApp, LibraryFault, SERVER, TraceBuilder, WINDOW_S, span};
 use crate::BINARY;
-use crate::traces::span_metrics::send_traces;
 
 /// What happens from the start of the window on. `edge` forwards requests to `web`, which calls the untraced `stock`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -273,7 +271,7 @@ async fn an_old_fault_keeps_its_onset_and_its_deployment() -> Result<()> {
         trace.add("loans", [1, 0], [0, 9], span("GET /", SERVER, offset_s >= 0 && offset_s % 2 == 0, &[]));
         trace.resources
     });
-    send_traces(&client, &json!({ "resourceSpans": Vec::from_iter(spans) }).to_string()).await?;
+    client.export_traces(&Vec::from_iter(spans)).await?;
 
     // After three hours, the default baseline has the fault too, and only the incident knows its onset.
     for age_s in [2700, 3 * 3600] {

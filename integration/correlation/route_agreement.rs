@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient, eventually};
+use tricord_testkit::{SingleProcess, TestClient, eventually, items};
 
-use super::causes::items;
 use super::library_app::{
     BASELINE_S, CLIENT, LibraryApp, LibraryFault, SERVER, TraceBuilder, WINDOW_S, span,
 };
@@ -90,7 +89,7 @@ async fn all_routes_report_the_same_requests_and_health() -> Result<()> {
     };
     eventually(Duration::from_secs(60), has_graph).await?;
     eventually(Duration::from_secs(30), || compare_routes(&client)).await?;
-    client.request("POST", "/api/v1/admin/flush", "").await?.success()?;
+    client.flush().await?;
     compare_routes(&client).await?;
 
     client

@@ -9,9 +9,9 @@ use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span};
 use serde_json::Value;
 use tricord_demo::FaultKind;
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, items};
 
-use super::causes::{Incident, WINDOW_S, items};
+use super::causes::{Incident, WINDOW_S};
 use crate::BINARY;
 
 fn belongs_to(pod: &ResourceSpans, service: &str) -> bool {

@@ -4,12 +4,10 @@ use anyhow::{Result, ensure};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, TestClient, items};
 
-use super::causes::items;
 use super::library_app::{CLIENT, LibraryApp, LibraryFault, SERVER, TraceBuilder, WINDOW_S, span};
 use crate::BINARY;
-use crate::traces::span_metrics::send_traces;
 
 /// Stores an SLO, and returns its status.
 pub(super) async fn put(client: &TestClient, name: &str, definition: &str) -> Result<Value> {
@@ -45,7 +43,7 @@ async fn figures_equal_sql_over_the_spans_before_and_after_a_flush() -> Result<(
             ensure!(status["budget_remaining"] == 1.0 - bad / (total / 2.0), "{fields}: {status}");
             ensure!(items(&status["history"]).len() >= 15, "{fields}: {status}");
         }
-        client.request("POST", "/api/v1/admin/flush", "").await?.success()?;
+        client.flush().await?;
     }
     Ok(())
 }
@@ -233,7 +231,7 @@ async fn a_steady_loss_of_calls_burns_the_budget_in_the_long_windows() -> Result
     let client = server.client();
     let end_s = LibraryApp::new(LibraryFault::None).start_s;
     let spans = (1..=1000).flat_map(|index| call_loans(end_s - 100 * index, index % 50 == 1, false));
-    send_traces(&client, &json!({ "resourceSpans": Vec::from_iter(spans) }).to_string()).await?;
+    client.export_traces(&Vec::from_iter(spans)).await?;
 
     let status = put(&client, "loans", "{objective: 99, service: loans}").await?;
     ensure!(status["total"] == 1000.0 && status["bad"] == 20.0, "{status}");
@@ -253,7 +251,7 @@ async fn failures_of_untraced_callers_do_not_hide_missed_calls() -> Result<()> {
     untraced.add("loans", [1, 0], [0, 5], span("GET /loans", SERVER, true, &[]));
     let calls = (2..=20).flat_map(|index| call_loans(end_s - index, index == 2, false));
     let spans = Vec::from_iter(calls.chain(untraced.resources));
-    send_traces(&client, &json!({ "resourceSpans": spans }).to_string()).await?;
+    client.export_traces(&spans).await?;
 
     let status = put(&client, "loans", "{objective: 99, service: loans}").await?;
     ensure!(status["total"] == 20.0 && status["bad"] == 2.0, "{status}");

@@ -3,16 +3,15 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{
-    ClusterTopology, HttpResponse, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually,
+    ClusterTopology, HttpResponse, LocalCluster, START_TIMEOUT, SingleProcess, SpanKind, TestClient,
+    TestSpan, TestStream, eventually, otlp_attributes, resource_spans,
 };
 
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
 use crate::faults::run_tricord;
-use crate::traces::apis::string_attribute;
 
 const PATH: &str = "/api/v1/snapshots";
-const JSON: [(&str, &str); 1] = [("Content-Type", "application/json")];
 const SECOND_NS: i64 = 1_000_000_000;
 /// The length of a snapshot's time range.
 const RANGE_S: i64 = 120;
@@ -42,17 +41,19 @@ impl Fixture {
     }
 
     fn spans(self, service: &str) -> [Value; 2] {
-        [("web", 1, 3, ""), (service, 2, 2, "0000000000000001")].map(|(name, id, kind, parent)| {
+        let operation = format!("call {service}");
+        [("web", 1_i64, SpanKind::Client), (service, 2, SpanKind::Server)].map(|(name, id, kind)| {
             let span = |second: i64| {
-                json!({
-                    "traceId": trace_id(service, second), "spanId": format!("{id:016x}"), "parentSpanId": parent,
-                    "name": format!("call {service}"), "kind": kind, "status": { "code": if second % 7 == 0 { 2 } else { 0 } },
-                    // Each request ends in the next second.
-                    "startTimeUnixNano": self.time_ns(second, 500 + id), "endTimeUnixNano": self.time_ns(second, 1_200),
-                })
+                let start_ns = self.time_ns(second, 500 + id);
+                // Each request ends in the next second.
+                let end_ns = self.time_ns(second, 1_200);
+                TestSpan::new(trace_id(service, second), id, &operation, start_ns, end_ns)
+                    .with_parent(id - 1)
+                    .with_kind(kind)
+                    .with_error(second % 7 == 0)
             };
-            let spans: Vec<Value> = (-MARGIN_S..RANGE_S + MARGIN_S).map(span).collect();
-            json!({ "resource": { "attributes": [string_attribute("service.name", name)] }, "scopeSpans": [{ "spans": spans }] })
+            let spans: Vec<TestSpan> = (-MARGIN_S..RANGE_S + MARGIN_S).map(span).collect();
+            resource_spans(&[("service.name", name)], &spans)
         })
     }
 
@@ -66,35 +67,37 @@ impl Fixture {
         let points: Vec<Value> = (-600..RANGE_S + MARGIN_S).step_by(15).map(point).collect();
         let sum = json!({ "isMonotonic": true, "aggregationTemporality": 2, "dataPoints": points });
         json!({
-            "resource": { "attributes": [string_attribute("service.name", service)] },
+            "resource": { "attributes": otlp_attributes(&[("service.name", service)]) },
             "scopeMetrics": [{ "metrics": [{ "name": "requests", "sum": sum }] }],
         })
     }
 
-    fn logs(self, service: &str) -> Value {
-        let line = |second: i64| json!([self.time_ns(second, 1), "level=info ok", { "trace_id": trace_id(service, second) }]);
-        let mut values: Vec<Value> = (-MARGIN_S..RANGE_S + MARGIN_S).map(line).collect();
+    fn logs(self, service: &str) -> TestStream {
+        let mut stream = TestStream::new(&[("service_name", service)]);
+        for second in -MARGIN_S..RANGE_S + MARGIN_S {
+            stream.add_line(
+                self.time_ns(second, 1),
+                "level=info ok",
+                &[("trace_id", &trace_id(service, second))],
+            );
+        }
+
         let burst = if service == "pay" { BURST_LINES } else { 0 };
-        values
-            .extend((0..burst).map(|number| json!([self.time_ns(30, 2), format!("level=error n={number}")])));
-        json!({ "stream": { "service_name": service }, "values": values })
+        stream.with_lines((0..burst).map(|number| (self.time_ns(30, 2), format!("level=error n={number}"))))
     }
 
     async fn write(self, client: &TestClient) -> Result<()> {
         let services = ["pay", "search"];
-        for (path, body) in [
-            ("/v1/traces", json!({ "resourceSpans": services.map(|name| self.spans(name)).concat() })),
-            (
-                "/api/v1/otlp/v1/metrics",
-                json!({ "resourceMetrics": services.map(|name| self.metrics(name)) }),
-            ),
-            ("/loki/api/v1/push", json!({ "streams": services.map(|name| self.logs(name)) })),
-        ] {
-            // A new cluster rejects writes until its shards have primaries.
-            let write = || async { client.post(path, &JSON, body.to_string()).await?.success() };
-            eventually(START_TIMEOUT, write).await.context(path)?;
-        }
-        Ok(())
+        let traces = services.map(|name| self.spans(name)).concat();
+        let metrics = json!({ "resourceMetrics": services.map(|name| self.metrics(name)) });
+        let logs = services.map(|name| self.logs(name));
+
+        // A new cluster rejects writes until its shards have primaries.
+        eventually(START_TIMEOUT, || client.export_traces(&traces)).await.context("traces")?;
+        let write_metrics =
+            || async { client.post_json("/api/v1/otlp/v1/metrics", &metrics).await?.success() };
+        eventually(START_TIMEOUT, write_metrics).await.context("metrics")?;
+        eventually(START_TIMEOUT, || client.push_logs(&logs)).await.context("logs")
     }
 
     /// Requests a snapshot of `pay`.
@@ -138,7 +141,7 @@ impl Fixture {
                 parameters.extend([(name, query), ("start", start.as_str()), ("end", end.as_str())]);
                 parameters.extend([("step", "30s"), ("limit", "1000"), ("exemplars", "0")]);
             }
-            let body = client.get(path, &parameters).await?.success()?.json()?;
+            let body = client.get_json(path, &parameters).await?;
             let result = body.pointer(pointer).filter(|result| **result != json!([]));
             results.push(result.with_context(|| format!("no data for {path} {query}: {body}"))?.clone());
         }
@@ -163,7 +166,7 @@ fn check_error(response: &HttpResponse, status: u16, message: &str) -> Result<()
 }
 
 async fn list_names(client: &TestClient) -> Result<Vec<Value>> {
-    let body = client.get(PATH, &[]).await?.success()?.json()?;
+    let body = client.get_json(PATH, &[]).await?;
     Ok(body["data"].as_array().context("no list")?.iter().map(|snapshot| snapshot["name"].clone()).collect())
 }
 
@@ -187,7 +190,7 @@ async fn results_are_identical_before_and_after_retention() -> Result<()> {
     let start = fixture.start_s.to_string();
     let parameters = [("start", start.as_str()), ("snapshot", "outage")];
     for path in ["/api/v1/label/job/values", "/loki/api/v1/label/service_name/values"] {
-        let body = client.get(path, &parameters).await?.success()?.json()?;
+        let body = client.get_json(path, &parameters).await?;
         ensure!(body["data"] == json!(["pay"]), "{body}");
     }
 
@@ -229,7 +232,7 @@ async fn includes_span_metrics_service_graph_and_changes() -> Result<()> {
     ensure!(created["warnings"] == json!(["service \"typo\" has no data in the time range"]), "{created}");
     for (metric, label) in [(calls, "service"), (edges, "server")] {
         let path = format!("/api/v1/label/{label}/values");
-        let body = client.get(&path, &[("match[]", metric), ("snapshot", "now")]).await?.success()?.json()?;
+        let body = client.get_json(&path, &[("match[]", metric), ("snapshot", "now")]).await?;
         ensure!(body["data"] == json!(["pay"]), "{metric}: {body}");
     }
     let changes = client.get("/api/v1/changes", &[("snapshot", "now")]).await?.success()?.text();
@@ -281,7 +284,7 @@ async fn snapshots_are_private_and_read_only() -> Result<()> {
 async fn wait_for_stored_spans(client: &TestClient, expected: i64) -> Result<()> {
     eventually(START_TIMEOUT, || async {
         client.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success()?;
-        let metrics = client.get("/metrics", &[]).await?.success()?.text();
+        let metrics = client.metrics_text().await?;
         let lines = metrics.lines().filter(|line| line.starts_with("tricord_querier_class_spans"));
         let spans: f64 = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum();
         ensure!(spans == expected as f64, "{spans} spans are stored, expected {expected}");

@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
 use crate::BINARY;
-use crate::metrics::prometheus_api::sum_metric;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const OWNERS: &str = "/api/v1/tags/owners";
@@ -39,11 +38,7 @@ async fn check_owners(client: &TestClient) -> Result<()> {
 }
 
 async fn list_tables(client: &TestClient) -> Result<Value> {
-    Ok(client.get("/api/v1/tags", &[]).await?.success()?.json()?["data"].clone())
-}
-
-async fn flush(client: &TestClient) -> Result<()> {
-    client.post("/api/v1/admin/flush", &[], "").await?.success().map(drop)
+    Ok(client.get_json("/api/v1/tags", &[]).await?["data"].clone())
 }
 
 /// Runs `tricord cluster backup` or `restore`.
@@ -76,7 +71,7 @@ async fn tables_are_validated_exported_and_isolated() -> Result<()> {
         .await?;
     check_owners(&client).await?;
     put(&client, "/api/v1/tags/tiers?date_order=dmy&timezone=Europe/Berlin", dated).await?;
-    let tiers = client.get("/api/v1/tags/tiers", &[]).await?.success()?.json()?;
+    let tiers = client.get_json("/api/v1/tags/tiers", &[]).await?;
     ensure!(tiers["data"]["rows"][0]["valid_from"] == "2026-01-31T23:00:00Z", "{tiers}");
 
     // Another tenant does not see the tables, and both exports reproduce one.
@@ -110,8 +105,8 @@ async fn tables_outlive_retention_and_old_versions_are_deleted() -> Result<()> {
     tricord.kill().await?;
     tricord.restart().await?;
     eventually(TIMEOUT, || check_owners(&client)).await?;
-    flush(&client).await?;
-    let versions = sum_metric(&client, "tricord_querier_class_log_records").await?;
+    client.flush().await?;
+    let versions = client.sum_metric("tricord_querier_class_log_records").await?;
     ensure!((2.0..=9.0).contains(&versions), "{versions} versions are on disk");
 
     // The second restart reads the flushed records, whose timestamps are far older than the retention period.
@@ -151,7 +146,7 @@ async fn backup_restores_flushed_and_unflushed_tables() -> Result<()> {
     let (original, dir) = (SingleProcess::start(BINARY).await?, tempfile::tempdir()?);
     let location = dir.path().join("backup");
     put(&original.client(), OWNERS, SPREADSHEET).await?;
-    flush(&original.client()).await?;
+    original.client().flush().await?;
     put(&original.client().with_tenant("other"), OWNERS, EXPORTED).await?;
     run_cluster_command(["backup", "--into"], &location, original.rpc()).await?;
 

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{
-    ClusterTopology, LocalCluster, RemoteSeries, START_TIMEOUT, SingleProcess, TestClient, eventually,
+    ClusterTopology, LocalCluster, RemoteSeries, START_TIMEOUT, SingleProcess, SpanKind, TestClient,
+    TestSpan, TestStream, eventually, now_ns, resource_spans,
 };
 
 use crate::BINARY;
-use crate::traces::apis::{now_ns, string_attribute};
 
 const SECOND_NS: u64 = 1_000_000_000;
 const DURATION_S: u64 = 300;
@@ -58,31 +58,25 @@ impl Fixture {
                 let (time_ns, team) = ((start_s + offset_s) * SECOND_NS, owner(service, offset_s));
                 let (value, id): (u64, u64) = (target * offset_s, target * 1000 + offset_s);
                 counter = counter.with_sample((time_ns / 1_000_000) as i64, value as f64);
-                lines.push(json!([time_ns.to_string(), format!("owner={team} value={value}")]));
-                spans.push(json!({
-                    "traceId": format!("{id:032x}"), "spanId": format!("{id:016x}"), "name": "serve", "kind": 2,
-                    "startTimeUnixNano": time_ns.to_string(),
-                    "endTimeUnixNano": (time_ns + value * 1_000_000).to_string(),
-                    "attributes": [string_attribute("owner", team)],
-                }));
+                lines.push((time_ns, format!("owner={team} value={value}")));
+                let span = TestSpan::new(id, id, "serve", time_ns, time_ns + value * 1_000_000);
+                spans.push(span.with_kind(SpanKind::Server).with_attributes(&[("owner", team)]));
             }
             series.push(counter);
-            streams.push(json!({"stream": {"service_name": service, "instance": instance}, "values": lines}));
-            let attributes = [
-                string_attribute("service.name", service),
-                string_attribute("service.instance.id", instance),
-            ];
-            resources.push(json!({"resource": {"attributes": attributes}, "scopeSpans": [{"spans": spans}]}));
+            streams.push(
+                TestStream::new(&[("service_name", service), ("instance", instance)]).with_lines(lines),
+            );
+            resources.push(resource_spans(
+                &[("service.name", service), ("service.instance.id", instance)],
+                &spans,
+            ));
         }
         let recorded = RemoteSeries::new("team:requests", &[("tag_team", "stored")]);
         series.push(recorded.with_sample((start_s * 1000) as i64, 7.0));
         writer.remote_write(&series).await?;
-        for (path, body) in [
-            ("/v1/traces", json!({"resourceSpans": resources})),
-            ("/loki/api/v1/push", json!({"streams": streams})),
-        ] {
-            writer.post(path, &[("content-type", "application/json")], body.to_string()).await?.success()?;
-        }
+        writer.export_traces(&resources).await?;
+        writer.push_logs(&streams).await?;
+
         let change = jiff::Timestamp::from_second((start_s + CHANGE_S) as i64)?;
         let table = format!(
             "service,team,valid_from,valid_to\ncart,shop,,{change}\ncart,pay,{change},\nweb,shop,,\n"
@@ -98,7 +92,7 @@ impl Fixture {
         let (start, end) = (self.start_s.to_string(), (self.start_s + DURATION_S).to_string());
         let mut parameters = parameters.to_vec();
         parameters.extend([("start", start.as_str()), ("end", end.as_str())]);
-        self.client.get(path, &parameters).await?.success()?.json()
+        self.client.get_json(path, &parameters).await
     }
 
     /// Runs a range query whose series differ only in the team.

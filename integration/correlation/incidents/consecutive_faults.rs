@@ -2,11 +2,10 @@
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, TestClient, items};
 
 use super::replay;
 use crate::BINARY;
-use crate::correlation::causes::items;
 use crate::correlation::library_app::{CLIENT, LibraryApp, LibraryFault, SERVER, TraceBuilder, span};
 
 const FIRST_ERROR: &str = "LockTimeout";

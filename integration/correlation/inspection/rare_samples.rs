@@ -2,9 +2,9 @@
 
 use anyhow::{Result, ensure};
 use serde_json::json;
-use tricord_testkit::SingleProcess;
+use tricord_testkit::{SingleProcess, items};
 
-use super::{check_problems, describe, disk, find_problems, items, write_minutes};
+use super::{check_problems, describe, disk, find_problems, write_minutes};
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
 
