@@ -6,7 +6,6 @@ use anyhow::{Result, bail, ensure};
 use tricord_model::time_units::DAY_MS;
 use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, TestClient, eventually};
 
-use super::corruption::metric_value;
 use super::oracle::{OracleWriter, check_readable, now_ms};
 use super::{BINARY, TIMEOUT, check_healthy, ingester_and_proxy};
 
@@ -52,8 +51,8 @@ async fn diverged_replica_is_found_and_repaired_under_writes() -> Result<()> {
     let diverged = TestClient::new(&cluster.member("querier-3")?.http);
     let check_repaired = async || {
         // Only flushed data is compared.
-        proxy.post("/api/v1/admin/flush", &[], Vec::new()).await?.success()?;
-        ensure!(metric_value(&diverged, "tricord_replication_renewed_total ").await? > 0.0, "no resync yet");
+        proxy.flush().await?;
+        ensure!(diverged.metric_value("tricord_replication_renewed_total").await? > 0.0, "no resync yet");
         check_healthy(&metadata).await
     };
     eventually(TIMEOUT, check_repaired).await?;
@@ -62,7 +61,7 @@ async fn diverged_replica_is_found_and_repaired_under_writes() -> Result<()> {
     eventually(TIMEOUT, || ack_log.check_stored(&proxy)).await?;
     for name in ["querier-1", "querier-2"] {
         let intact = TestClient::new(&cluster.member(name)?.http);
-        assert_eq!(metric_value(&intact, "tricord_replication_renewed_total ").await?, 0.0, "{name}");
+        assert_eq!(intact.metric_value("tricord_replication_renewed_total").await?, 0.0, "{name}");
     }
 
     // The repaired replica must serve the query.

@@ -23,12 +23,6 @@ fn flip_bits(path: &Path) -> Result<()> {
     Ok(std::fs::write(path, bytes)?)
 }
 
-pub(super) async fn metric_value(node: &TestClient, name: &str) -> Result<f64> {
-    let text = node.get("/metrics", &[]).await?.success()?.text();
-    let line = text.lines().find_map(|line| line.strip_prefix(name)).with_context(|| format!("no {name}"))?;
-    Ok(line.trim().parse()?)
-}
-
 /// Other replicas serve the queries, and the corrupt node resyncs from them.
 #[tokio::test(flavor = "multi_thread")]
 async fn node_with_corrupt_sst_files_never_serves_bad_data_and_resyncs() -> Result<()> {
@@ -54,7 +48,7 @@ async fn node_with_corrupt_sst_files_never_serves_bad_data_and_resyncs() -> Resu
         // Every query must be correct. Eventually one reaches the corrupt replica, which then detects the
         // corruption.
         ack_log.check_stored(&proxy).await?;
-        let resyncs = metric_value(&node, "tricord_replication_renewed_total ").await?;
+        let resyncs = node.metric_value("tricord_replication_renewed_total").await?;
         ensure!(resyncs > 0.0, "no shard has been resynced yet");
         Ok(())
     };
@@ -90,7 +84,7 @@ async fn node_with_missing_sst_files_starts_and_resyncs() -> Result<()> {
         let node = TestClient::new(&cluster.member("querier-3")?.http);
         let check_resynced = async || {
             ack_log.check_stored(&proxy).await?;
-            let resyncs = metric_value(&node, "tricord_replication_renewed_total ").await?;
+            let resyncs = node.metric_value("tricord_replication_renewed_total").await?;
             ensure!(resyncs > 0.0, "no shard has been resynced yet in round {round}");
             Ok(())
         };

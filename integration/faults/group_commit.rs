@@ -10,7 +10,6 @@ use tokio::time::MissedTickBehavior;
 use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
 use super::{BINARY, TIMEOUT, ingester_and_proxy};
-use crate::metrics::prometheus_api::sum_metric;
 
 /// Writes are sent in bursts, so that they overlap.
 const WRITES_PER_BURST: usize = 4;
@@ -58,13 +57,13 @@ async fn kill_during_group_commits_keeps_acknowledged_writes_and_logs_failures()
     let stop = Arc::new(AtomicBool::new(false));
     let writer = tokio::spawn(write_independently(ingester.clone(), Arc::clone(&stop)));
     let has_enough_writes = || async {
-        let written = sum_metric(&node, "tricord_querier_samples_total").await?;
+        let written = node.sum_metric("tricord_querier_samples_total").await?;
         ensure!(written >= MIN_WRITES, "only {written} samples were written");
         Ok(())
     };
     eventually(TIMEOUT, has_enough_writes).await?;
     ensure!(
-        sum_metric(&node, "tricord_querier_delayed_writes_total").await? == 0.0,
+        node.sum_metric("tricord_querier_delayed_writes_total").await? == 0.0,
         "a client's write was delayed"
     );
 

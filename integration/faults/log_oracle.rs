@@ -7,9 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
 use tokio::time::{sleep, sleep_until};
-use tricord_testkit::TestClient;
+use tricord_testkit::{TestClient, TestStream};
 
 use super::oracle::now_ms;
 use super::sender_group::SenderState;
@@ -60,9 +59,8 @@ impl LineOracle {
             let due = (started.elapsed().as_secs_f64() * lines_per_s) as u64;
             oracle.unacknowledged =
                 due.saturating_sub(oracle.acknowledged).clamp(MIN_BATCH_LINES, MAX_BATCH_LINES);
-            let body =
-                oracle.request(oracle.acknowledged..oracle.acknowledged + oracle.unacknowledged).to_string();
-            while let Err(error) = push(&client, &body).await {
+            let streams = oracle.streams(oracle.acknowledged..oracle.acknowledged + oracle.unacknowledged);
+            while let Err(error) = client.push_logs(&streams).await {
                 oracle.errors.push(format!("{error:#}"));
                 if state.is_stopped() {
                     return oracle;
@@ -81,16 +79,15 @@ impl LineOracle {
         self.start_ms * 1_000_000 + timestamp_index as i64 * STEP_NS
     }
 
-    fn request(&self, numbers: Range<u64>) -> Value {
+    fn streams(&self, numbers: Range<u64>) -> Vec<TestStream> {
         let stream = |stream: u64| {
             // Assign groups of four, so that lines with equal timestamps are in the same stream.
             let stream_numbers = numbers.clone().filter(|number| number / 4 % STREAMS == stream);
-            let values =
-                stream_numbers.map(|number| json!([self.time_ns(number).to_string(), line_text(number)]));
-            let labels = json!({"app": "oracle", "run": self.run_id, "part": stream.to_string()});
-            json!({"stream": labels, "values": values.collect::<Vec<_>>()})
+            let lines = stream_numbers.map(|number| (self.time_ns(number), line_text(number)));
+            TestStream::new(&[("app", "oracle"), ("run", &self.run_id), ("part", &stream.to_string())])
+                .with_lines(lines)
         };
-        json!({"streams": (0..STREAMS).map(stream).collect::<Vec<_>>()})
+        (0..STREAMS).map(stream).collect()
     }
 
     /// Checks that every acknowledged line is stored exactly once with its timestamp, and that there are no
@@ -117,7 +114,7 @@ impl LineOracle {
             ("limit", QUERY_LIMIT),
             ("partial_response", "deny"),
         ];
-        let response = client.get("/loki/api/v1/query_range", &parameters).await?.success()?.json()?;
+        let response = client.get_json("/loki/api/v1/query_range", &parameters).await?;
         let streams = response["data"]["result"].as_array().context("no streams")?;
         let mut counts = vec![0_u32; (numbers.end - numbers.start) as usize];
         for value in streams.iter().flat_map(|stream| stream["values"].as_array().into_iter().flatten()) {
@@ -153,14 +150,9 @@ fn line_text(number: u64) -> String {
 /// Writes one line to each of many probe streams. Succeeds if the write is acknowledged.
 pub(crate) async fn write_probe_lines(client: &TestClient) -> Result<()> {
     let stream = |part: u64| {
-        let time_ns = (now_ms() * 1_000_000).to_string();
-        json!({"stream": {"app": "probe", "part": part.to_string()}, "values": [[time_ns, "a probe"]]})
+        TestStream::new(&[("app", "probe"), ("part", &part.to_string())])
+            .with_line(now_ms() * 1_000_000, "a probe")
     };
-    let streams: Vec<Value> = (0..STREAMS * 4).map(stream).collect();
-    push(client, &json!({ "streams": streams }).to_string()).await
-}
-
-async fn push(client: &TestClient, body: &str) -> Result<()> {
-    let headers = [("content-type", "application/json")];
-    client.post("/loki/api/v1/push", &headers, body).await?.success().map(drop)
+    let streams: Vec<TestStream> = (0..STREAMS * 4).map(stream).collect();
+    client.push_logs(&streams).await
 }

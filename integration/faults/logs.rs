@@ -1,9 +1,8 @@
 //! Log ingestion under faults. Acknowledged lines are stored exactly once, regardless of client retries.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::json;
 use tokio::task::JoinSet;
-use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, TestStream, eventually};
 
 use super::log_oracle::{LineOracle, write_probe_lines};
 use super::oracle::now_ms;
@@ -51,7 +50,7 @@ async fn acknowledged_lines_are_stored_once_despite_kills() -> Result<()> {
 
 async fn count_repeated_lines(proxy: &TestClient) -> Result<f64> {
     let query = [("query", "sum(count_over_time({app=\"repeated\"}[1h]))"), ("partial_response", "deny")];
-    let response = proxy.get("/loki/api/v1/query", &query).await?.success()?.json()?;
+    let response = proxy.get_json("/loki/api/v1/query", &query).await?;
     let value = &response["data"]["result"][0]["value"][1];
     value
         .as_str()
@@ -68,22 +67,19 @@ async fn retries_after_failovers_are_deduplicated() -> Result<()> {
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
     let start_ns = (now_ms() - 60_000) * 1_000_000;
-    let request = |request: usize| {
-        let values =
-            (0..LINES_PER_REQUEST).map(|n| json!([(start_ns + n as i64).to_string(), format!("line {n}")]));
-        let stream = json!({"app": "repeated", "request": request.to_string()});
-        json!({"streams": [{"stream": stream, "values": values.collect::<Vec<_>>()}]}).to_string()
+    let stream = |request: usize| {
+        let lines = (0..LINES_PER_REQUEST).map(|n| (start_ns + n as i64, format!("line {n}")));
+        TestStream::new(&[("app", "repeated"), ("request", &request.to_string())]).with_lines(lines)
     };
     let send_all = async || {
-        for body in (0..REQUESTS).map(request) {
-            let headers = [("content-type", "application/json")];
-            ingester.post("/loki/api/v1/push", &headers, body).await?.success()?;
+        for request in 0..REQUESTS {
+            ingester.push_logs(&[stream(request)]).await?;
         }
         Ok(())
     };
     eventually(TIMEOUT, &send_all).await?;
     for node in ["querier-1", "querier-2", "querier-3"] {
-        proxy.post("/api/v1/admin/flush", &[], "").await?.success()?;
+        proxy.flush().await?;
         cluster.kill(node).await?;
         eventually(TIMEOUT, &send_all).await.with_context(|| format!("without {node}"))?;
         cluster.restart(node).await?;

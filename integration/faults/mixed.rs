@@ -11,8 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use serde_json::json;
-use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, env_number, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, TestStream, env_number, eventually};
 
 use self::history::HistoryOracle;
 use self::target::{FaultKind, FaultTarget, RETENTION_FLAG};
@@ -107,12 +106,11 @@ fn pick<'a, T>(items: &'a [T], rng: &mut StdRng) -> &'a T {
 
 /// Sends more data than a WAL has preallocated, so that a full disk takes effect quickly. The write may fail.
 async fn exhaust_wal_preallocation(ingester: TestClient) {
-    let time_ns = (now_ms() * 1_000_000).to_string();
+    let time_ns = now_ms() * 1_000_000;
     let random_line = || (0..1_000).map(|_| rand::random::<u128>().to_string()).collect::<String>();
-    let values: Vec<[String; 2]> = (0..36).map(|_| [time_ns.clone(), random_line()]).collect();
+    let stream = TestStream::new(&[("app", "filler")]).with_lines((0..36).map(|_| (time_ns, random_line())));
 
-    let push = json!({"streams": [{"stream": {"app": "filler"}, "values": values}]});
-    let _ = ingester.with_timeout(FAULT_REQUEST_TIMEOUT).post_json("/loki/api/v1/push", &push).await;
+    let _ = ingester.with_timeout(FAULT_REQUEST_TIMEOUT).push_logs(&[stream]).await;
 }
 
 /// Waits until every process is ready, and every shard is fully replicated and accepts writes.

@@ -213,7 +213,7 @@ impl SpanOracle {
     /// Checks that a lookup by ID returns exactly the spans in `numbers`, unchanged.
     async fn check_trace(&self, client: &TestClient, trace: u64, mut numbers: Vec<u64>) -> Result<()> {
         let path = format!("/tempo/api/traces/{:032x}", self.trace_id(trace));
-        let response = client.get(&path, &[("partial_response", "deny")]).await?.success()?.json()?;
+        let response = client.get_json(&path, &[("partial_response", "deny")]).await?;
         let batches = response["batches"].as_array().into_iter().flatten();
         let scopes = batches.flat_map(|batch| batch["scopeSpans"].as_array().into_iter().flatten());
         let spans = scopes.flat_map(|scope| scope["spans"].as_array().into_iter().flatten());
@@ -239,7 +239,7 @@ impl SpanOracle {
             ("end", &end.to_string()),
             ("partial_response", "deny"),
         ];
-        let response = client.get("/tempo/api/metrics/query", &parameters).await?.success()?.json()?;
+        let response = client.get_json("/tempo/api/metrics/query", &parameters).await?;
         match response["series"].as_array().context("no series")?.first() {
             Some(series) => series["value"].as_f64().with_context(|| format!("{query}: {response}")),
             None => Ok(0.0),
@@ -252,7 +252,7 @@ async fn search(client: &TestClient, query: &str) -> Result<BTreeMap<u128, Vec<u
     let query = format!("{query} | select(name)");
     let parameters =
         [("q", query.as_str()), ("limit", SEARCH_LIMIT), ("spss", "1000"), ("partial_response", "deny")];
-    let response = client.get("/tempo/api/search", &parameters).await?.success()?.json()?;
+    let response = client.get_json("/tempo/api/search", &parameters).await?;
     let number = |span: &Value| {
         let id = u64::from_str_radix(span["spanID"].as_str().context("no span ID")?, 16)?;
         let number = id.checked_sub(1).context("the span ID is 0")?;

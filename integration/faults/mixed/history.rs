@@ -1,8 +1,7 @@
 //! The test oracle for old samples and log lines, which a wrong retention or clock would expire.
 
 use anyhow::{Result, ensure};
-use serde_json::{Value, json};
-use tricord_testkit::{RemoteSeries, TestClient, eventually};
+use tricord_testkit::{RemoteSeries, TestClient, TestStream, eventually};
 
 use crate::faults::TIMEOUT;
 use crate::faults::oracle::now_ms;
@@ -32,13 +31,11 @@ impl HistoryOracle {
             .collect();
         eventually(TIMEOUT, || client.remote_write(&series)).await?;
 
-        let values = [[(time_ms * 1_000_000).to_string(), "an old line".to_owned()]];
-        let streams: Vec<Value> = (0..RECORDS)
-            .map(|n| json!({"stream": {"app": "history", "n": n.to_string()}, "values": values}))
+        let streams: Vec<TestStream> = (0..RECORDS)
+            .map(|n| TestStream::new(&[("app", "history"), ("n", &n.to_string())]))
+            .map(|stream| stream.with_line(time_ms * 1_000_000, "an old line"))
             .collect();
-        let push = json!({"streams": streams});
-        eventually(TIMEOUT, || async { client.post_json("/loki/api/v1/push", &push).await?.success() })
-            .await?;
+        eventually(TIMEOUT, || client.push_logs(&streams)).await?;
 
         Ok(Self { time_ms })
     }
