@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, SpanKind, TestSpan};
 
 use super::{BINARY, EntryPoint, local_member, remote_member};
 
@@ -11,39 +11,24 @@ const WINDOW_S: i64 = 300;
 
 /// Returns the spans of `web` and of `payments`, with one request per second. Every other request fails after `onset_s`.
 /// Only the traces show that the address of the call belongs to `payments`.
-fn build_spans(onset_s: i64) -> [Vec<Value>; 2] {
+fn build_spans(onset_s: i64) -> [Vec<TestSpan>; 2] {
     let mut web = Vec::new();
     let mut payments = Vec::new();
     for time_s in onset_s - BASELINE_S..onset_s + WINDOW_S {
-        let status = if time_s >= onset_s && time_s % 2 == 0 { 2 } else { 0 };
-        let span = |id: i64, name: &str, kind: u8| {
+        let span = |id: i64, name: &str, kind: SpanKind| {
             let start_ns = time_s * 1_000_000_000 + id * 1_000_000;
-            let parent_id = if id == 1 { String::new() } else { format!("{:016x}", id - 1) };
-            json!({
-                "traceId": format!("{time_s:032x}"),
-                "spanId": format!("{id:016x}"),
-                "parentSpanId": parent_id,
-                "name": name,
-                "kind": kind,
-                "startTimeUnixNano": start_ns.to_string(),
-                "endTimeUnixNano": (start_ns + (20 - 2 * id) * 1_000_000).to_string(),
-                "status": { "code": status },
-            })
+            TestSpan::new(time_s, id, name, start_ns, start_ns + (20 - 2 * id) * 1_000_000)
+                .with_parent(id - 1)
+                .with_kind(kind)
+                .with_error(time_s >= onset_s && time_s % 2 == 0)
         };
 
-        let mut call = span(2, "POST", 3);
-        call["attributes"] =
-            json!([{ "key": "server.address", "value": { "stringValue": "gateway.example" } }]);
-        web.extend([span(1, "POST /order", 2), call]);
-        payments.push(span(3, "POST /charge", 2));
+        let call =
+            span(2, "POST", SpanKind::Client).with_attributes(&[("server.address", "gateway.example")]);
+        web.extend([span(1, "POST /order", SpanKind::Server), call]);
+        payments.push(span(3, "POST /charge", SpanKind::Server));
     }
     [web, payments]
-}
-
-async fn write_spans(client: &TestClient, service: &str, spans: Vec<Value>) -> Result<()> {
-    let resource = json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": service } }] });
-    let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": spans }] }] });
-    client.post_json("/v1/traces", &body).await?.success().map(drop)
 }
 
 /// Returns the values at `pointer` in the items of a list.
@@ -59,8 +44,8 @@ async fn failures_that_cross_clusters_have_one_cause() -> Result<()> {
 
     let onset_s = tricord_runtime::now_ms() / 60_000 * 60 - 2 * WINDOW_S;
     let [web, payments] = build_spans(onset_s);
-    write_spans(&client, "web", web).await?;
-    write_spans(&eu.client(), "payments", payments).await?;
+    client.export_spans(&[("service.name", "web")], &web).await?;
+    eu.client().export_spans(&[("service.name", "payments")], &payments).await?;
 
     let end = (onset_s + WINDOW_S).to_string();
     let time = [("time", end.as_str())];

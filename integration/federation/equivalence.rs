@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::remote_read::{ReadQuery, SAMPLES, remote_read_body};
-use tricord_testkit::{SingleProcess, TestClient, TestProfile};
+use tricord_testkit::{SingleProcess, TestClient, TestProfile, TestSpan, TestStream, resource_spans};
 
 use super::{BINARY, EntryPoint, header, local_member, remote_member};
 
@@ -17,7 +17,6 @@ const CLUSTERS: [&str; 3] = ["hq", "eu", "us"];
 const PROFILE_LABEL: &str = "Cluster";
 const DURATION_S: u64 = 300;
 const NANOS: u64 = 1_000_000_000;
-const JSON: [(&str, &str); 1] = [("Content-Type", "application/json")];
 
 /// The data of one cluster. All clusters have the same series and streams, with different values.
 struct ClusterData {
@@ -30,8 +29,8 @@ struct ClusterData {
 impl ClusterData {
     async fn write(&self, client: &TestClient) -> Result<()> {
         client.import(&self.metrics()).await?;
-        client.post("/loki/api/v1/push", &JSON, self.logs().to_string()).await?.success()?;
-        client.post("/v1/traces", &JSON, self.traces().to_string()).await?.success()?;
+        client.push_logs(&self.logs()).await?;
+        client.export_traces(&[self.traces()]).await?;
 
         let mut labels = vec![("service_name", "shop")];
         labels.extend(self.label.map(|name| (PROFILE_LABEL, name)));
@@ -64,38 +63,28 @@ impl ClusterData {
         text
     }
 
-    fn logs(&self) -> Value {
+    fn logs(&self) -> [TestStream; 2] {
         let stream = |(offset, app): (u64, &str)| {
-            let mut labels = json!({ "app": app });
-            if let Some(name) = self.label {
-                labels["__cluster__"] = name.into();
-            }
+            let mut labels = vec![("app", app)];
+            labels.extend(self.label.map(|name| ("__cluster__", name)));
             let line = |number: u64| {
                 // The order of lines with equal timestamps depends on the stored labels, so there are none.
                 let time_ns = (self.start_s + 1 + 29 * number) * NANOS + 10 * self.index + offset;
                 let outcome = if (number + self.index) % 3 == 1 { "error" } else { "done" };
-                json!([time_ns.to_string(), format!("outcome={outcome} took={}", 7 * number + self.index)])
+                (time_ns, format!("outcome={outcome} took={}", 7 * number + self.index))
             };
-            json!({ "stream": labels, "values": (0..10).map(line).collect::<Vec<_>>() })
+            TestStream::new(&labels).with_lines((0..10).map(line))
         };
-        let streams = [(0, "web"), (1, "db")].map(stream);
-        json!({ "streams": streams })
+        [(0, "web"), (1, "db")].map(stream)
     }
 
     fn traces(&self) -> Value {
         let span = |trace: u64, id: u64, parent: u64, start_s: u64| {
             let start_ns = start_s * NANOS + id * 1000;
-            let parent_id = if parent == 0 { String::new() } else { format!("{parent:016x}") };
-            let (name, status) = if parent == 0 { ("request", 0) } else { ("query", 2 * (trace % 2)) };
-            json!({
-                "traceId": format!("{trace:032x}"),
-                "spanId": format!("{id:016x}"),
-                "parentSpanId": parent_id,
-                "name": name,
-                "startTimeUnixNano": start_ns.to_string(),
-                "endTimeUnixNano": (start_ns + (trace + 10 - id) * 1_000_000).to_string(),
-                "status": { "code": status },
-            })
+            let name = if parent == 0 { "request" } else { "query" };
+            TestSpan::new(trace, id, name, start_ns, start_ns + (trace + 10 - id) * 1_000_000)
+                .with_parent(parent)
+                .with_error(parent != 0 && trace % 2 == 1)
         };
         // The spans of this trace form a chain through all clusters. It is older than the searched range.
         let mut spans = vec![span(0xff, self.index + 1, self.index, self.start_s - 600)];
@@ -103,11 +92,10 @@ impl ClusterData {
             let (trace, start_s) = (10 * self.index + number, self.start_s + 50 * number + self.index);
             spans.extend([span(trace, 1, 0, start_s), span(trace, 2, 1, start_s)]);
         }
-        let attribute = |key: &str, value: &str| json!({ "key": key, "value": { "stringValue": value } });
-        let mut attributes = vec![attribute("service.name", "shop")];
-        attributes.extend(self.label.map(|name| attribute("__cluster__", name)));
-        let resource = json!({ "attributes": attributes });
-        json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": spans }] }] })
+
+        let mut resource = vec![("service.name", "shop")];
+        resource.extend(self.label.map(|name| ("__cluster__", name)));
+        resource_spans(&resource, &spans)
     }
 }
 
@@ -217,11 +205,10 @@ async fn compare_queries(federated: &TestClient, single: &TestClient, start_s: u
 async fn export_cursors_distinguish_identical_lines_of_several_clusters() -> Result<()> {
     let (eu, us) = tokio::try_join!(SingleProcess::start(BINARY), SingleProcess::start(BINARY))?;
     let entry = EntryPoint::start(&[remote_member("eu", &[&eu]), remote_member("us", &[&us])], &[]).await?;
-    let time_ns = ((tricord_runtime::now_ms() - 5000) * 1_000_000).to_string();
-    let push =
-        json!({ "streams": [{ "stream": { "app": "web" }, "values": [[time_ns, "a"], [time_ns, "b"]] }] });
+    let time_ns = (tricord_runtime::now_ms() - 5000) * 1_000_000;
+    let streams = [TestStream::new(&[("app", "web")]).with_line(time_ns, "a").with_line(time_ns, "b")];
     for client in [entry.client(), eu.client(), us.client()] {
-        client.post("/loki/api/v1/push", &JSON, push.to_string()).await?.success()?;
+        client.push_logs(&streams).await?;
     }
     for direction in ["forward", "backward"] {
         let query = [("query", r#"{app="web"}"#), ("direction", direction)];

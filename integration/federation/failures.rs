@@ -16,7 +16,7 @@ async fn start_member(value: u32) -> Result<SingleProcess> {
 
 async fn wait_for_health(client: &TestClient, member: usize, expected: bool) -> Result<()> {
     eventually(TIMEOUT, || async {
-        let status = client.get("/api/v1/status/federation", &[]).await?.success()?.json()?;
+        let status = client.get_json("/api/v1/status/federation", &[]).await?;
         ensure!(status["data"]["members"][member]["healthy"] == expected, "{status}");
         Ok(())
     })
@@ -78,7 +78,7 @@ async fn stopped_member_is_named_by_every_api() -> Result<()> {
     ] {
         client.get(path, &[parameters[0], parameters[1], ("partial_response", "deny")]).await?.success()?;
     }
-    let metrics = client.get("/metrics", &[]).await?.text();
+    let metrics = client.metrics_text().await?;
     let counter = r#"tricord_proxy_federation_requests_total{member="us",outcome="unavailable"}"#;
     ensure!(metrics.contains(counter), "{counter} is missing");
 

@@ -23,7 +23,7 @@ groups:
 /// Waits for the pending alert of the remote member, and returns the time at which it became active.
 async fn wait_for_alert(client: &TestClient) -> Result<Value> {
     eventually(TIMEOUT, || async {
-        let response = client.get("/api/v1/alerts", &[]).await?.success()?.json()?;
+        let response = client.get_json("/api/v1/alerts", &[]).await?;
         let alerts = response["data"]["alerts"].as_array().context("not a list")?;
         ensure!(alerts.len() == 1 && alerts[0]["labels"]["__cluster__"] == "eu", "{response}");
         Ok(alerts[0]["activeAt"].clone())

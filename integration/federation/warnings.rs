@@ -3,11 +3,12 @@
 
 use anyhow::{Result, ensure};
 use reqwest::Method;
-use serde_json::json;
 use tricord_api::{RouteEntry, routes};
 use tricord_model::{LOCAL_ONLY_WARNING, format_timestamp};
 use tricord_runtime::now_ms;
-use tricord_testkit::{HttpResponse, SingleProcess, TestClient, TestProfile, eventually, free_ports};
+use tricord_testkit::{
+    HttpResponse, SingleProcess, TestClient, TestProfile, TestSpan, eventually, free_ports,
+};
 
 use super::{BINARY, EntryPoint, TIMEOUT, header, remote_member};
 use crate::sql::postgres::exchange;
@@ -141,18 +142,8 @@ async fn check_sql(client: &TestClient) -> Result<()> {
 
 async fn write_span(client: &TestClient) -> Result<()> {
     let start_ns = (now_ms() - 1_000) * 1_000_000;
-    let span = json!({
-        "traceId": TRACE_ID,
-        "spanId": "0000000000000001",
-        "name": "pay",
-        "startTimeUnixNano": start_ns.to_string(),
-        "endTimeUnixNano": (start_ns + 1_000).to_string(),
-    });
-    let resource = json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "web" } }] });
-    let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": [span] }] }] });
-
-    client.post("/v1/traces", &[("content-type", "application/json")], body.to_string()).await?.success()?;
-    Ok(())
+    let span = TestSpan::new(TRACE_ID, 1, "pay", start_ns, start_ns + 1_000);
+    client.export_spans(&[("service.name", "web")], &[span]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,12 +3,11 @@
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, SpanKind, TestClient, TestSpan, TestStream};
 
 use super::{base_time_s, member};
 use crate::federation::{BINARY, EntryPoint, local_member};
 
-const JSON_HEADERS: &[(&str, &str)] = &[("Content-Type", "application/json")];
 const SECOND: i64 = 1_000_000_000;
 /// This trace has spans in both clusters.
 const SHARED_TRACE: &str = "000000000000000000000000000000ff";
@@ -17,31 +16,27 @@ const SHARED_TRACE: &str = "000000000000000000000000000000ff";
 async fn write_data(client: &TestClient, base_s: i64, seed: i64) -> Result<()> {
     let time_ns = |index: i64| (base_s + index * 7) * SECOND + seed;
     let stream = |app: &str| {
-        let line = |index: i64| {
-            let text = format!("path=\"/a&b+{}\" n={}", index % 3, index * seed);
-            json!([time_ns(index).to_string(), text, { "user": format!("u{}", index % 2) }])
-        };
-        json!({ "stream": { "app": app }, "values": (0..85).map(line).collect::<Vec<_>>() })
+        let mut stream = TestStream::new(&[("app", app)]);
+        for index in 0..85_i64 {
+            let line = format!("path=\"/a&b+{}\" n={}", index % 3, index * seed);
+            stream.add_line(time_ns(index), &line, &[("user", &format!("u{}", index % 2))]);
+        }
+        stream
     };
-    let logs = json!({ "streams": [stream("web"), stream("db")] });
-    client.post("/loki/api/v1/push", JSON_HEADERS, logs.to_string()).await?.success()?;
+    client.push_logs(&[stream("web"), stream("db")]).await?;
 
     let span = |index: i64| {
         let id = seed * 1000 + index;
         let trace_id = if index == 0 { SHARED_TRACE.to_owned() } else { format!("{id:032x}") };
-        let status = if index % 5 == 0 { 2 } else { 0 };
-        json!({
-            "traceId": trace_id, "spanId": format!("{id:016x}"), "name": format!("op {seed} {}", index % 2),
-            "kind": 2, "status": { "code": status },
-            "startTimeUnixNano": time_ns(index).to_string(),
-            "endTimeUnixNano": (time_ns(index) + 5_000_000).to_string(),
-            "attributes": [{ "key": "code", "value": { "intValue": (200 + index % 3).to_string() } }],
-        })
+        let name = format!("op {seed} {}", index % 2);
+        let attributes = json!([{ "key": "code", "value": { "intValue": (200 + index % 3).to_string() } }]);
+        TestSpan::new(trace_id, id, &name, time_ns(index), time_ns(index) + 5_000_000)
+            .with_kind(SpanKind::Server)
+            .with_error(index % 5 == 0)
+            .with_field("attributes", attributes)
     };
-    let resource = json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "shop" } }] });
-    let scope_spans = json!([{ "spans": (0..85).map(span).collect::<Vec<_>>() }]);
-    let traces = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": scope_spans }] });
-    client.post("/v1/traces", JSON_HEADERS, traces.to_string()).await?.success().map(drop)
+    let spans: Vec<TestSpan> = (0..85).map(span).collect();
+    client.export_spans(&[("service.name", "shop")], &spans).await
 }
 
 /// Two entry points with the same local data and the same member, which has a different kind in each.

@@ -107,7 +107,7 @@ async fn compare(
     path: &str,
     params: &[(&str, &str)],
 ) -> Result<()> {
-    let expected = reference.get(path, params).await?.success()?.json()?;
+    let expected = reference.get_json(path, params).await?;
     let actual = entry.get(path, params).await?.json()?;
     let items = expected["data"].get("result").unwrap_or(&expected["data"]);
     ensure!(items.as_array().is_some_and(|items| !items.is_empty()), "{path} {params:?} has no results");
