@@ -3,39 +3,35 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_runtime::now_ms;
-use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, SpanKind, TestClient, TestSpan, TestStream,
+    eventually,
+};
 
 use super::{BINARY, McpClient, instant_query};
 
 const TRACE_ID: &str = "5b8efff798038103d269b633813fc60c";
 const SHOP_LOGS: &str = r#"{service_name="shop"}"#;
-const JSON: [(&str, &str); 1] = [("Content-Type", "application/json")];
 
 /// Writes 300 series, a failed trace, and 300 info lines that follow two error lines.
 async fn write_data(client: &TestClient) -> Result<()> {
     let samples: String =
         (0..300).map(|index| format!("queue_length{{queue=\"q{index}\"}} {index}\n")).collect();
     client.import(&samples).await?;
-    let time = |offset_ms: i64| ((now_ms() - 60_000 + offset_ms) * 1_000_000).to_string();
-    let errors: Vec<Value> =
-        (1..3).map(|card| json!([time(-5000), format!("card {card} was declined")])).collect();
-    let infos: Vec<Value> =
-        (0..300).map(|order| json!([time(order), format!("order {order} was paid")])).collect();
-    let streams = json!({"streams": [
-        {"stream": {"service_name": "shop", "level": "error"}, "values": errors},
-        {"stream": {"service_name": "shop", "level": "info"}, "values": infos},
-    ]});
-    client.post("/loki/api/v1/push", &JSON, streams.to_string()).await?.success()?;
-    let attribute = |key: &str, value: &str| json!([{"key": key, "value": {"stringValue": value}}]);
-    let span = json!({
-        "traceId": TRACE_ID, "spanId": "00000000000000a1", "name": "pay", "kind": 2,
-        "startTimeUnixNano": time(0), "endTimeUnixNano": time(250), "attributes": attribute("card.type", "amex"),
-        "status": {"code": 2, "message": "declined"},
-    });
-    let resource = json!({"attributes": attribute("service.name", "shop")});
-    let traces = json!({"resourceSpans": [{"resource": resource, "scopeSpans": [{"spans": [span]}]}]});
-    client.post("/v1/traces", &JSON, traces.to_string()).await?.success()?;
-    Ok(())
+
+    let time = |offset_ms: i64| (now_ms() - 60_000 + offset_ms) * 1_000_000;
+    let stream = |level: &str| TestStream::new(&[("service_name", "shop"), ("level", level)]);
+    let errors =
+        stream("error").with_lines((1..3).map(|card| (time(-5000), format!("card {card} was declined"))));
+    let infos =
+        stream("info").with_lines((0..300).map(|order| (time(order), format!("order {order} was paid"))));
+    client.push_logs(&[errors, infos]).await?;
+
+    let span = TestSpan::new(TRACE_ID, 0xa1, "pay", time(0), time(250))
+        .with_kind(SpanKind::Server)
+        .with_attributes(&[("card.type", "amex")])
+        .with_field("status", json!({"code": 2, "message": "declined"}));
+    client.export_spans(&[("service.name", "shop")], &[span]).await
 }
 
 /// Returns calls, each with a JSON pointer into its `data` and the expected value.
