@@ -64,7 +64,7 @@ async fn start_tricord(failover_timeout: &str) -> Result<SingleProcess> {
 
 /// Returns the sum of the series at `/metrics` whose line contains `pattern`.
 async fn metric(client: &TestClient, pattern: &str) -> Result<f64> {
-    let text = client.get("/metrics", &[]).await?.success()?.text();
+    let text = client.metrics_text().await?;
     let lines = text.lines().filter(|line| !line.starts_with('#') && line.contains(pattern));
     Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
 }

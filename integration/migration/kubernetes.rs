@@ -65,7 +65,7 @@ struct ActiveTarget {
 }
 
 async fn api_data(client: &TestClient, path: &str) -> Result<Value> {
-    Ok(client.get(path, &[]).await?.success()?.json()?["data"].take())
+    Ok(client.get_json(path, &[]).await?["data"].take())
 }
 
 /// Returns the active targets, sorted by their labels.

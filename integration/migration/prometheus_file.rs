@@ -47,7 +47,7 @@ async fn wait_for_value(client: &TestClient, query: &str, expected: f64) -> Resu
 async fn wait_for_reload_status(client: &TestClient, status: u8) -> Result<()> {
     let expected = format!("tricord_scrape_config_last_reload_successful {status}");
     eventually(TIMEOUT, || async {
-        let metrics = client.get("/metrics", &[]).await?.success()?.text();
+        let metrics = client.metrics_text().await?;
         ensure!(metrics.lines().any(|line| line == expected), "no {expected}");
         Ok(())
     })

@@ -115,7 +115,7 @@ pub(super) fn start_prometheus(dir: &Path, config: &Path) -> Result<(TestProcess
 /// Returns the `fields` of the targets and the current series, without the values that differ between two
 /// scrapers.
 async fn scrape_state(client: &TestClient, fields: &[&str]) -> Result<Vec<String>> {
-    let targets = client.get("/api/v1/targets", &[]).await?.success()?.json()?["data"].take();
+    let targets = client.get_json("/api/v1/targets", &[]).await?["data"].take();
     let list = |key: &str| targets[key].as_array().cloned().unwrap_or_default().into_iter();
     let describe =
         |target: Value| fields.iter().map(|field| format!("{} ", target[*field])).collect::<String>();
@@ -257,7 +257,7 @@ async fn scrapes_are_buffered_while_the_data_node_is_down() -> Result<()> {
     cluster.kill(&data_node).await?;
     exporter.set("/metrics", "requests_total 2\nnew_series 1\n");
     let metric = async |name: &str| -> Result<f64> {
-        let text = ingester.get("/metrics", &[]).await?.text();
+        let text = ingester.metrics_text().await?;
         Ok(text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim().parse()?)
     };
     let scrapes_before = metric("tricord_scrapes_total").await?;

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use serde_json::json;
 use tricord_model::{Labels, SeriesPoints};
-use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually, otlp_attributes,
+};
 
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
@@ -18,12 +20,6 @@ const PATH: &str = "/api/v1/write_relabel_configs";
 const RULES: &str =
     "- {action: labeldrop, regex: pod}\n- {action: drop, source_labels: [__name__], regex: debug_.*}\n";
 const COLLISIONS: &str = "tricord_ingester_relabel_collisions_total";
-
-async fn read_counter(ingester: &TestClient, name: &str) -> Result<u64> {
-    let text = ingester.get("/metrics", &[]).await?.success()?.text();
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    Ok(value.with_context(|| format!("{name} is missing"))?.parse()?)
-}
 
 /// Writes `name{pod="a"}` with remote write, which uses the label cache, and checks the labels under which the
 /// new sample is stored.
@@ -50,21 +46,21 @@ async fn check_dry_run(ingester: &TestClient, proxy: &TestClient) -> Result<()> 
 }
 
 async fn check_collisions(ingester: &TestClient, proxy: &TestClient) -> Result<()> {
-    let (time_ms, before) = (now_ms(), read_counter(ingester, COLLISIONS).await?);
+    let (time_ms, before) = (now_ms(), ingester.metric_value(COLLISIONS).await?);
     let series =
         |pod: &str, value: f64| RemoteSeries::new("merged", &[("pod", pod)]).with_sample(time_ms, value);
     ingester.remote_write(&[series("a", 1.0), series("b", 2.0)]).await?;
     ingester.remote_write(&[series("b", 3.0)]).await?;
     // A retry is not a collision.
     ingester.remote_write(&[series("a", 1.0)]).await?;
-    let collisions = read_counter(ingester, COLLISIONS).await? - before;
-    ensure!(collisions == 2, "counted {collisions} collisions");
+    let collisions = ingester.metric_value(COLLISIONS).await? - before;
+    ensure!(collisions == 2.0, "counted {collisions} collisions");
     ensure!(proxy.value("merged", None).await? == 1.0, "the first sample must win");
 
     // A data node would reject the second increment of an interval.
     let (start_ns, time_ns) = (((time_ms - 1000) * 1_000_000).to_string(), (time_ms * 1_000_000).to_string());
     for (pod, value) in [("a", 5.0), ("b", 7.0)] {
-        let attributes = json!([{ "key": "pod", "value": { "stringValue": pod } }]);
+        let attributes = otlp_attributes(&[("pod", pod)]);
         let point = json!({
             "startTimeUnixNano": start_ns, "timeUnixNano": time_ns, "asDouble": value, "attributes": attributes,
         });
@@ -90,7 +86,7 @@ async fn check_dropped(ingester: &TestClient, proxy: &TestClient) -> Result<()> 
         ingester.remote_write_v2(&[(Labels::from_pairs([("__name__", "debug_noise")]), points)]).await?;
     }
     ensure!(proxy.query("debug_noise", None).await?.is_empty(), "a dropped series was stored");
-    ensure!(read_counter(ingester, "tricord_ingester_relabel_dropped_samples_total").await? == 2);
+    ensure!(ingester.metric_value("tricord_ingester_relabel_dropped_samples_total").await? == 2.0);
     Ok(())
 }
 

@@ -123,14 +123,10 @@ impl Fixture {
     }
 }
 
-async fn get_json(client: &TestClient, path: &str) -> Result<Value> {
-    client.get(path, &[]).await?.success()?.json()
-}
-
 /// Waits until the warnings of an API are as many as `expected` and contain each of its strings.
 async fn wait_for_warnings(client: &TestClient, path: &str, expected: &[&str]) -> Result<()> {
     eventually(TIMEOUT, || async {
-        let warnings = get_json(client, path).await?["warnings"].take();
+        let warnings = client.get_json(path, &[]).await?["warnings"].take();
         let has_all = expected.iter().all(|text| warnings.to_string().contains(text));
         ensure!(has_all && warnings.as_array().map_or(0, Vec::len) == expected.len(), "{warnings:#}");
         Ok(())
@@ -157,7 +153,7 @@ async fn monitor_targets(client: &TestClient) -> Result<Vec<String>> {
 async fn wait_for_alerts(client: &TestClient, count: usize) -> Result<Vec<[Value; 3]>> {
     eventually(TIMEOUT, || async {
         let groups: Vec<Value> =
-            serde_json::from_value(get_json(client, "/api/v1/rules").await?["data"]["groups"].take())?;
+            serde_json::from_value(client.get_json("/api/v1/rules", &[]).await?["data"]["groups"].take())?;
         let is_firing = |group: &Value| group["rules"][0]["state"] == "firing" && group["interval"] == 1;
         ensure!(groups.len() == count && groups.iter().all(is_firing), "{groups:#?}");
 
@@ -258,7 +254,7 @@ async fn objects_load_independently_and_survive_reloads_and_outages() -> Result<
     let alerts = wait_for_alerts(&client, 2).await?;
     ensure!(alerts[0][0] == "prometheusRule/shop/a" && alerts[1][1] == "main", "{alerts:?}");
     eventually(TIMEOUT, || async {
-        let metrics = client.get("/metrics", &[]).await?.text();
+        let metrics = client.metrics_text().await?;
         ensure!(
             metrics.contains(r#"tricord_operator_objects{kind="PodMonitor",state="rejected"} 3"#),
             "{metrics}"
@@ -331,7 +327,7 @@ async fn restarted_processes_take_no_work_until_they_have_listed_the_objects() -
     // After four rounds of scrapes of the file's targets, a process would usually have taken over its share.
     eventually(TIMEOUT, || async {
         let targets = active_targets(&restarted).await?.len();
-        let metrics = restarted.get("/metrics", &[]).await?.text();
+        let metrics = restarted.metrics_text().await?;
         let scrapes = metrics.lines().find_map(|line| line.strip_prefix("tricord_scrapes_total "));
         ensure!(targets > 0 && scrapes.unwrap_or_default().parse::<usize>()? > 4 * targets, "{scrapes:?}");
         ensure!(monitor_targets(&running).await?.len() == OBJECTS);
