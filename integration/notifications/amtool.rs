@@ -2,9 +2,9 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::SingleProcess;
+use tricord_testkit::{SingleProcess, items};
 
-use super::api_clients::{elements, parse_time};
+use super::api_clients::parse_time;
 use super::differential::CONFIG;
 use super::fixture::NotificationFixture;
 
@@ -20,7 +20,7 @@ pub(super) async fn amtool(tricord: &SingleProcess, arguments: &str) -> Result<S
 
 async fn query(tricord: &SingleProcess, arguments: &str) -> Result<Vec<Value>> {
     let output = amtool(tricord, &format!("--output=json {arguments}")).await?;
-    Ok(elements(&serde_json::from_str(&output)?).to_vec())
+    Ok(items(&serde_json::from_str(&output)?).to_vec())
 }
 
 /// Returns the sorted `instance` labels of the alerts that `amtool alert query` lists.

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
-use tricord_testkit::{HttpResponse, TestClient, eventually};
+use tricord_testkit::{HttpResponse, TestClient, eventually, items};
 
 use super::TIMEOUT;
 
@@ -17,11 +17,6 @@ pub(super) fn time_from_now(offset_s: i64) -> String {
 /// Parses a JSON string in RFC 3339.
 pub(super) fn parse_time(value: &Value) -> Result<Timestamp> {
     Ok(value.as_str().with_context(|| format!("{value} is not a time"))?.parse()?)
-}
-
-/// Returns the elements of a JSON array, or nothing for any other value.
-pub(super) fn elements(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 /// Returns the `id` field of a silence, page or override.
@@ -146,7 +141,7 @@ impl OnCallApi {
     pub(super) async fn wait_for_events(&self, query: &str, count: usize) -> Result<Vec<Value>> {
         eventually(TIMEOUT, || async {
             let data = self.get(&format!("history?limit=5000&{query}")).await?;
-            let events: Vec<Value> = elements(&data["events"]).iter().rev().cloned().collect();
+            let events: Vec<Value> = items(&data["events"]).iter().rev().cloned().collect();
             ensure!(events.len() >= count, "{query}: expected {count} events, got {data}");
             Ok(events)
         })
@@ -159,9 +154,9 @@ impl OnCallApi {
         let query = format!("{{tricord_event=\"notification\"}} {pipeline} | keep tricord_event");
         eventually(TIMEOUT, || async {
             let parameters = [("query", query.as_str()), ("direction", "forward")];
-            let body = self.http.get("/loki/api/v1/query_range", &parameters).await?.success()?.json()?;
+            let body = self.http.get_json("/loki/api/v1/query_range", &parameters).await?;
             let mut events = Vec::new();
-            for entry in elements(&body["data"]["result"][0]["values"]) {
+            for entry in items(&body["data"]["result"][0]["values"]) {
                 events.push(serde_json::from_str::<Value>(entry[1].as_str().context("no line")?)?);
             }
             ensure!(events.len() >= count, "{query}: expected {count} lines, got {body}");

@@ -10,7 +10,6 @@ use tricord_testkit::{TestClient, eventually, free_ports};
 use super::TIMEOUT;
 use super::amtool::amtool;
 use super::fixture::{NotificationFixture, PAGING_CONFIG, api_clients, sent_to};
-use crate::server::memory::metric_value;
 
 const RELOAD_METRIC: &str = "tricord_notifications_config_last_reload_successful";
 
@@ -31,7 +30,7 @@ async fn unsupported_receiver_is_rejected_by_name_at_startup() -> Result<()> {
 
 async fn wait_for_reload(client: &TestClient, expected: f64) -> Result<()> {
     eventually(TIMEOUT, || async {
-        ensure!(metric_value(client, RELOAD_METRIC).await? == expected, "{RELOAD_METRIC} is not {expected}");
+        ensure!(client.metric_value(RELOAD_METRIC).await? == expected, "{RELOAD_METRIC} is not {expected}");
         Ok(())
     })
     .await
@@ -171,7 +170,7 @@ async fn secrets_stay_out_of_responses_logs_metrics_and_stored_data() -> Result<
     for route in ["status", "pages", "schedules", "history", "noise"] {
         outputs.push(on_call.get(route).await?.to_string());
     }
-    outputs.push(client.get("/metrics", &[]).await?.success()?.text());
+    outputs.push(client.metrics_text().await?);
     // amtool must be able to load the redacted configuration, although it knows none of the chat services.
     outputs.push(amtool(&tricord, "config routes test alertname=Down").await?);
     // Without a shutdown, the logs of the storage engines are neither flushed nor compressed.

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, ensure};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
-use tricord_testkit::eventually;
+use tricord_testkit::{eventually, items};
 
 use super::TIMEOUT;
-use super::api_clients::{elements, id_of, parse_time};
+use super::api_clients::{id_of, parse_time};
 use super::fixture::{NotificationFixture, SINGLE_STEP_CHAIN, api_clients, paging_labels, sent_to};
 use crate::correlation::incidents::write_outage;
 use crate::webhook_receiver::ReceivedRequest;
@@ -113,7 +113,7 @@ async fn page_escalates_and_does_not_resolve_without_a_metadata_quorum() -> Resu
     let keys: BTreeSet<&str> = requests.iter().map(|request| request.header("Idempotency-Key")).collect();
     ensure!(steps.len() == keys.len(), "{} keys for the steps {steps:?}", keys.len());
     let pages = eventually(TIMEOUT, || on_call.get("pages")).await?;
-    ensure!(elements(&pages["pages"]).len() == 1 && id_of(&pages["pages"][0])? == page_id, "{pages}");
+    ensure!(items(&pages["pages"]).len() == 1 && id_of(&pages["pages"][0])? == page_id, "{pages}");
 
     eventually(TIMEOUT, || ingester.import("broken 0\n")).await?;
     receiver.wait_for(|request| request.body["status"] == "resolved").await?;

@@ -2,12 +2,12 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::eventually;
+use tricord_testkit::{eventually, items};
 
 use super::{ServerPair, mask_times_and_addresses};
 use crate::notifications::TIMEOUT;
 use crate::notifications::api_clients::{
-    AlertmanagerApi, HOUR_S, elements, equality_matcher, silence_body, time_from_now,
+    AlertmanagerApi, HOUR_S, equality_matcher, silence_body, time_from_now,
 };
 
 const UNKNOWN_ID: &str = "00000000-0000-4000-8000-000000000000";
@@ -158,7 +158,7 @@ async fn api_responses_equal_those_of_alertmanager() -> Result<()> {
             let our_body = fetch_masked(ours, route, &our_ids).await?;
             let their_body = fetch_masked(theirs, route, &their_ids).await?;
             ensure!(our_body == their_body, "{route}\nTricord:      {our_body}\nAlertmanager: {their_body}");
-            ensure!(elements(&our_body).len() == *count, "{route}: expected {count} elements in {our_body}");
+            ensure!(items(&our_body).len() == *count, "{route}: expected {count} elements in {our_body}");
             Ok(())
         })
         .await?;

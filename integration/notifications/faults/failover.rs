@@ -10,7 +10,6 @@ use super::SHORT_LEASE_FLAG;
 use super::workload::{CHAINS, ProxyPool, check_notifications, check_state, send_batches};
 use crate::notifications::TIMEOUT;
 use crate::notifications::fixture::NotificationFixture;
-use crate::server::memory::metric_value;
 use crate::webhook_receiver::{WebhookReceiver, success_response};
 
 /// Enough rounds for a kill and a pause, and for a stop with and without a request in flight.
@@ -20,7 +19,7 @@ const DEFAULT_ROUNDS: usize = 4;
 pub(crate) async fn find_lease_holder(proxies: &[(&'static str, TestClient)]) -> Result<&'static str> {
     eventually(TIMEOUT, || async {
         for (name, client) in proxies {
-            let held = metric_value(client, "tricord_notifications_lease_held{tenant=\"default\"}").await;
+            let held = client.metric_value("tricord_notifications_lease_held{tenant=\"default\"}").await;
             if held.is_ok_and(|value| value == 1.0) {
                 return Ok(*name);
             }

@@ -9,10 +9,10 @@ use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 use tokio::time::MissedTickBehavior;
-use tricord_testkit::{TestClient, eventually};
+use tricord_testkit::{TestClient, eventually, items};
 
 use crate::notifications::TIMEOUT;
-use crate::notifications::api_clients::{AlertmanagerApi, OnCallApi, elements, id_of};
+use crate::notifications::api_clients::{AlertmanagerApi, OnCallApi, id_of};
 use crate::notifications::fixture::{api_clients, paging_labels, sent_to};
 use crate::webhook_receiver::{ReceivedRequest, WebhookReceiver};
 
@@ -188,12 +188,12 @@ pub(super) async fn check_notifications(
 pub(super) async fn check_state(proxy: &TestClient, batches: &[ConfirmedBatch]) -> Result<()> {
     let (alerts, on_call) = api_clients(proxy);
     let silences = alerts.get("silences").await?;
-    let active = elements(&silences).iter().filter(|silence| silence["status"]["state"] == "active");
+    let active = items(&silences).iter().filter(|silence| silence["status"]["state"] == "active");
     let active = active.map(id_of).collect::<Result<BTreeSet<&str>>>()?;
     let pages = on_call.get("pages?state=acknowledged&limit=5000").await?;
-    let acknowledged = elements(&pages["pages"]).iter().map(id_of).collect::<Result<BTreeSet<&str>>>()?;
+    let acknowledged = items(&pages["pages"]).iter().map(id_of).collect::<Result<BTreeSet<&str>>>()?;
     let history = on_call.get("history?event=page_acknowledged&event=silence_created&limit=5000").await?;
-    let events = elements(&history["events"]).iter();
+    let events = items(&history["events"]).iter();
     let recorded: BTreeSet<&str> =
         events.filter_map(|event| event["page"].as_str().or(event["silence"].as_str())).collect();
     for batch in batches {

@@ -2,12 +2,10 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, TestClient, items};
 
 use crate::json_comparison::check_fields;
-use crate::notifications::api_clients::{
-    HOUR_S, elements, equality_matcher, id_of, silence_body, time_from_now,
-};
+use crate::notifications::api_clients::{HOUR_S, equality_matcher, id_of, silence_body, time_from_now};
 use crate::notifications::fixture::{
     EXTERNAL_URL, NotificationFixture, PAGING_CONFIG, SINGLE_STEP_CHAIN, api_clients, on_call_config,
     paging_labels, sent_to,
@@ -163,7 +161,7 @@ async fn tenants_share_no_alerts_silences_pages_or_history() -> Result<()> {
     for foreign in ["ShopDown", &objects.page, &objects.silence, &objects.schedule_override] {
         ensure!(!text.contains(foreign), "{foreign} in {text}");
     }
-    ensure!(elements(&shop_alerts.get("alerts").await?).len() == 1, "`shop` has the alert of `pay`");
+    ensure!(items(&shop_alerts.get("alerts").await?).len() == 1, "`shop` has the alert of `pay`");
 
     let unconfigured = client_for(&tricord, "neighbor", "unconfigured");
     check_fields(

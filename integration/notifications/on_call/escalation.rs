@@ -3,11 +3,11 @@
 use anyhow::{Result, ensure};
 use jiff::SignedDuration;
 use serde_json::json;
-use tricord_testkit::eventually;
+use tricord_testkit::{eventually, items};
 
 use crate::json_comparison::check_fields;
 use crate::notifications::TIMEOUT;
-use crate::notifications::api_clients::{AlertmanagerApi, elements, id_of, parse_time};
+use crate::notifications::api_clients::{AlertmanagerApi, id_of, parse_time};
 use crate::notifications::fixture::{
     EXTERNAL_URL, NotificationFixture, SINGLE_STEP_CHAIN, api_clients, paging_labels, sent_to,
 };
@@ -127,6 +127,6 @@ async fn webhook_of_a_real_alertmanager_opens_and_resolves_a_page() -> Result<()
     let resolved = receiver.wait_for_nth(1, sent_to("first-responder", "DiskFull")).await?;
     ensure!(resolved.body["status"] == "resolved" && resolved.text("/page/id") == id, "{resolved:?}");
     let pages = on_call.get("pages?state=resolved").await?;
-    ensure!(elements(&pages["pages"]).len() == 1 && id_of(&pages["pages"][0])? == id, "{pages}");
+    ensure!(items(&pages["pages"]).len() == 1 && id_of(&pages["pages"][0])? == id, "{pages}");
     Ok(())
 }

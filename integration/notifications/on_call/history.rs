@@ -2,9 +2,10 @@
 
 use anyhow::{Result, bail, ensure};
 use serde_json::{Value, json};
+use tricord_testkit::items;
 
 use crate::json_comparison::check_fields;
-use crate::notifications::api_clients::{OnCallApi, elements, id_of};
+use crate::notifications::api_clients::{OnCallApi, id_of};
 use crate::notifications::fixture::{
     NotificationFixture, SINGLE_STEP_CHAIN, api_clients, paging_labels, sent_to,
 };
@@ -27,7 +28,7 @@ async fn check_noise_ranking(on_call: &OnCallApi, page_id: &str) -> Result<()> {
     check_fields(&recorded[0], &expected)?;
 
     let noise = on_call.get("noise").await?;
-    let [noisiest, vague] = elements(&noise["rules"]) else { bail!("expected two rules: {noise}") };
+    let [noisiest, vague] = items(&noise["rules"]) else { bail!("expected two rules: {noise}") };
     let expected = json!({
         "alertname": "DiskFull", "firings": 1, "notifications": 2, "pages": 1, "acknowledged": 1,
         "feedback": {"false": 1, "not_actionable": 1, "badly_described": 0},
@@ -81,6 +82,6 @@ async fn history_records_every_change_and_ranks_noisy_rules() -> Result<()> {
     ensure!(kinds(&changes) == expected && changes[1]["silence"] == silence_id, "{changes:?}");
 
     check_noise_ranking(&on_call, page_id).await?;
-    ensure!(elements(&alerts.get("silences").await?).len() == 1, "a proposal was applied");
+    ensure!(items(&alerts.get("silences").await?).len() == 1, "a proposal was applied");
     Ok(())
 }

@@ -2,11 +2,9 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::TestClient;
+use tricord_testkit::{TestClient, items, now_ns};
 
 use crate::json_comparison::check_fields;
-use crate::logs::shippers::now_ns;
-use crate::notifications::api_clients::elements;
 use crate::notifications::fixture::{NotificationFixture, api_clients, sent_to};
 
 const CHAINS: &str = "
@@ -30,21 +28,18 @@ fn labels(alertname: &str) -> Value {
 }
 
 async fn write_evidence(client: &TestClient) -> Result<()> {
-    let time_ns = (now_ns()? - 30_000_000_000).to_string();
-    let body = json!({"streams": [{"stream": {"service_name": "shop"}, "values": [[time_ns, EVIDENCE]]}]});
-    client.post_json("/loki/api/v1/push", &body).await?.success()?;
-    Ok(())
+    client.push_line(&[("service_name", "shop")], now_ns() - 30_000_000_000, EVIDENCE).await
 }
 
 async fn check_snapshot(client: &TestClient, name: &str) -> Result<()> {
-    let listed = client.get("/api/v1/snapshots", &[]).await?.success()?.json()?;
-    let snapshot = elements(&listed["data"]).iter().find(|snapshot| snapshot["name"] == name);
+    let listed = client.get_json("/api/v1/snapshots", &[]).await?;
+    let snapshot = items(&listed["data"]).iter().find(|snapshot| snapshot["name"] == name);
     check_fields(
         snapshot.with_context(|| format!("no snapshot {name:?}: {listed}"))?,
         &json!({"state": "ready"}),
     )?;
     let parameters = [("query", "{service_name=\"shop\"}"), ("snapshot", name)];
-    let logs = client.get("/loki/api/v1/query_range", &parameters).await?.success()?.json()?;
+    let logs = client.get_json("/loki/api/v1/query_range", &parameters).await?;
     ensure!(logs["data"]["result"][0]["values"][0][1] == EVIDENCE, "{logs}");
     Ok(())
 }
@@ -100,7 +95,7 @@ async fn hook_takes_a_snapshot_first_and_respects_its_limits() -> Result<()> {
     let calls = receiver.filter(|request| request.path != "first-responder");
     ensure!(calls.len() == 3, "{calls:?}");
     let status = on_call.get("status").await?;
-    let restart = elements(&status["hooks"]).iter().find(|hook| hook["name"] == "restart");
+    let restart = items(&status["hooks"]).iter().find(|hook| hook["name"] == "restart");
     check_fields(restart.context("no hook")?, &json!({"max_runs": 2, "recent_runs": 2}))
 }
 

@@ -12,7 +12,6 @@ use crate::notifications::fixture::{
 };
 use crate::rules::causes::incident_traces;
 use crate::rules::mock_alertmanager::MockAlertmanager;
-use crate::traces::span_metrics::send_traces;
 
 const RULES: &str =
     "groups: [{name: g, interval: 1s, rules: [{alert: Slow, expr: slow > 0, labels: {pager: first-pager}}]}]";
@@ -33,7 +32,7 @@ async fn page_names_the_cause_the_changes_and_the_owner() -> Result<()> {
     let client = tricord.client();
     let (_, on_call) = api_clients(&client);
 
-    send_traces(&client, &incident_traces()).await?;
+    client.export_traces(&incident_traces()).await?;
     client.request("PUT", "/api/v1/tags/owners", "service,team\nweb,Web team\n").await?.success()?;
     client.import("slow{job=\"k8s/web\",env=\"production\"} 1\n").await?;
     let first = receiver.wait_for(sent_to("first-responder", "Slow")).await?;
