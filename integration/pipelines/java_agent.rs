@@ -10,7 +10,7 @@ use crate::BINARY;
 
 /// Checks that a trace has the client span and the server span of an order.
 async fn check_trace(client: &TestClient, trace_id: &str) -> Result<()> {
-    let trace = client.get(&format!("/jaeger/api/traces/{trace_id}"), &[]).await?.success()?.json()?;
+    let trace = client.get_json(&format!("/jaeger/api/traces/{trace_id}"), &[]).await?;
     let spans = trace["data"][0]["spans"].as_array().context("no spans")?;
 
     let mut names: Vec<&str> = spans.iter().filter_map(|span| span["operationName"].as_str()).collect();

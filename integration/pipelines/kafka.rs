@@ -51,7 +51,7 @@ async fn wait_for_lines(client: &TestClient, query: &str, expected: u64) -> Resu
 async fn wait_for_metric(client: &TestClient, series: &str, is_expected: impl Fn(f64) -> bool) -> Result<()> {
     let name = format!("tricord_ingester_kafka_{series}");
     eventually(TIMEOUT, async || {
-        let value = crate::server::memory::metric_value(client, &name).await?;
+        let value = client.metric_value(&name).await?;
         is_expected(value).then_some(()).with_context(|| format!("{name} is {value}"))
     })
     .await

@@ -3,9 +3,11 @@
 use std::ops::Range;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use serde_json::json;
 use tricord_runtime::now_ms;
-use tricord_testkit::{START_TIMEOUT, TestClient, eventually};
+use tricord_testkit::{
+    START_TIMEOUT, TestClient, TestSpan, eventually, log_record, otlp_attributes, resource_logs,
+};
 
 /// The service that [`OrderSender`] reports.
 pub(super) const SERVICE: &str = "shop";
@@ -24,12 +26,10 @@ impl StoredCounts {
     pub(super) async fn query(client: &TestClient, service: &str) -> Result<Self> {
         let traceql = format!("{{ resource.service.name = \"{service}\" }} | count_over_time()");
         let parameters = [("q", traceql.as_str()), ("since", "1h")];
-        let spans = client.get("/tempo/api/metrics/query", &parameters).await?.success()?.json()?;
+        let spans = client.get_json("/tempo/api/metrics/query", &parameters).await?;
         let spans = spans["series"][0]["value"].as_f64().context("no spans")?;
 
-        let logql = format!("sum(count_over_time({{service_name=\"{service}\"}}[1h]))");
-        let logs = client.api("/loki/api/v1/query", &[("query", logql.as_str())]).await?;
-        let log_records = logs["result"][0]["value"][1].as_str().context("no log records")?.parse()?;
+        let log_records = client.count_lines(&format!("{{service_name=\"{service}\"}}")).await? as u64;
 
         let promql = format!("sum(last_over_time(orders_placed_total{{job=\"{service}\"}}[1h]))");
         let orders = client.value(&promql, None).await?;
@@ -79,26 +79,18 @@ impl OrderSender {
         for time_ms in times_ms {
             let start = format!("{time_ms}000000");
             let end = format!("{}000000", time_ms + 1);
-            spans.push(json!({
-                "traceId": format!("{time_ms:032x}"), "spanId": format!("{time_ms:016x}"), "name": "order",
-                "startTimeUnixNano": start, "endTimeUnixNano": end,
-            }));
-            records.push(json!({"timeUnixNano": start, "body": {"stringValue": "placed an order"}}));
+            spans.push(TestSpan::new(*time_ms, *time_ms, "order", start.as_str(), end.as_str()));
+            records.push(log_record(start.as_str(), "placed an order", &[]));
             points.push(json!({"startTimeUnixNano": start, "timeUnixNano": end, "asInt": "1"}));
         }
 
+        let resource = [("service.name", SERVICE)];
+        self.client.export_spans(&resource, &spans).await?;
+        self.client.export_logs(&[resource_logs(&resource, &records)]).await?;
+
         let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": points});
-        self.post("traces", "Spans", json!({"spans": spans})).await?;
-        self.post("logs", "Logs", json!({"logRecords": records})).await?;
-        self.post("metrics", "Metrics", json!({"metrics": [{"name": "orders.placed", "sum": sum}]})).await
-    }
-
-    /// Posts one scope. `suffix` is the signal's name in the fields `resource…` and `scope…`.
-    async fn post(&self, signal: &str, suffix: &str, scope: Value) -> Result<()> {
-        let resource = json!({"attributes": [{"key": "service.name", "value": {"stringValue": SERVICE}}]});
-        let entry = json!({"resource": resource, format!("scope{suffix}"): [scope]});
-        let body = json!({format!("resource{suffix}"): [entry]});
-
-        self.client.post_json(&format!("/v1/{signal}"), &body).await?.success().map(drop)
+        let scope = json!({"metrics": [{"name": "orders.placed", "sum": sum}]});
+        let entry = json!({"resource": {"attributes": otlp_attributes(&resource)}, "scopeMetrics": [scope]});
+        self.client.post_json("/v1/metrics", &json!({"resourceMetrics": [entry]})).await?.success().map(drop)
     }
 }

@@ -11,7 +11,6 @@ use super::broker::{KafkaBroker, PARTITIONS};
 use super::client::KafkaClient;
 use super::{start_consumer, wait_for_metric};
 use crate::BINARY;
-use crate::server::memory::metric_value;
 
 const ROUNDS: usize = 5;
 
@@ -54,7 +53,7 @@ async fn compares_cpu_time_with_http() -> Result<()> {
 }
 
 async fn cpu_seconds(client: &TestClient) -> Result<f64> {
-    metric_value(client, "process_cpu_seconds_total").await
+    client.metric_value("process_cpu_seconds_total").await
 }
 
 async fn measure_http(signal: &str, requests: &[Vec<u8>]) -> Result<f64> {
@@ -93,7 +92,7 @@ async fn measure_kafka(
     wait_for_metric(&client, &consumed, |count| count > requests.len() as f64).await?;
     let seconds = cpu_seconds(&client).await? - before;
 
-    let invalid = metric_value(&client, &format!("tricord_ingester_kafka_invalid_{consumed}")).await?;
+    let invalid = client.metric_value(&format!("tricord_ingester_kafka_invalid_{consumed}")).await?;
     ensure!(invalid == 0.0, "{invalid} messages were skipped");
     Ok(seconds)
 }

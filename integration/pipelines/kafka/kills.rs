@@ -17,7 +17,6 @@ use crate::BINARY;
 use crate::pipelines::collector_process::CollectorProcess;
 use crate::pipelines::java_service::{JavaService, JavaWorkload};
 use crate::pipelines::telemetry::StoredCounts;
-use crate::server::memory::metric_value;
 
 const INGESTERS: u32 = 3;
 const ORDERS_PER_SECOND: u32 = 20;
@@ -118,7 +117,7 @@ async fn kill_repeatedly(cluster: &mut LocalCluster, broker: &mut KafkaBroker, k
     for kill in 0..kills {
         let name = format!("ingester-{}", kill % INGESTERS + 1);
         let ingester = TestClient::new(&cluster.member(&name)?.http);
-        let consumed = metric_value(&ingester, &format!("tricord_ingester_kafka_{EVENTS_CONSUMED}")).await?;
+        let consumed = ingester.metric_value(&format!("tricord_ingester_kafka_{EVENTS_CONSUMED}")).await?;
         wait_for_metric(&ingester, EVENTS_CONSUMED, |count| count > consumed).await?;
 
         // This is not a wait: it varies the step of the consumer that the kill interrupts.

@@ -53,7 +53,7 @@ fn span_request(id: u64) -> Result<Vec<u8>> {
 /// Waits until the tenant's rejected data has `count` Kafka messages, and returns the description of the last one.
 async fn wait_for_rejection(client: &TestClient, count: u64) -> Result<String> {
     eventually(TIMEOUT, async || {
-        let usage = client.get("/api/v1/status/usage", &[]).await?.success()?.json()?;
+        let usage = client.get_json("/api/v1/status/usage", &[]).await?;
         let rejected = &usage["data"]["rejected"][0];
         ensure!(rejected["reason"] == "kafka" && rejected["items"] == count, "{usage}");
         Ok(rejected["message"].to_string())
@@ -263,8 +263,7 @@ async fn decodes_event_hubs_records_and_raw_bodies_within_the_memory_limit() -> 
     let tricord = start_consumer(&brokers.bootstrap_servers(), dir.path(), config).await?;
     wait_for_lines(&tricord.client(), r#"{service_name=~".+"} |~ `^(a|b|c|d "1"|"e" 2)$`"#, 5).await?;
 
-    let reserved =
-        crate::server::memory::metric_value(&tricord.client(), "tricord_memory_reserved_bytes").await?;
+    let reserved = tricord.client().metric_value("tricord_memory_reserved_bytes").await?;
     ensure!(reserved >= f64::from(20 << 20), "{reserved}");
     Ok(())
 }
