@@ -258,7 +258,7 @@ async fn check_json(fixture: &ApiFixture) -> Result<()> {
 
 async fn check_render(fixture: &ApiFixture) -> Result<()> {
     let parameters = [("query", CART), ("from", "now-1h"), ("max-nodes", "2"), ("format", "json")];
-    let single = fixture.client.get("/pyroscope/render", &parameters).await?.success()?.json()?;
+    let single = fixture.client.get_json("/pyroscope/render", &parameters).await?;
     let expected = json!({
         "names": ["total", "main", "work", "other"], "numTicks": 105, "maxSelf": 90,
         "levels": [[0, 105, 0, 0], [0, 105, 0, 1], [0, 90, 90, 2, 0, 15, 15, 3]],
@@ -268,7 +268,7 @@ async fn check_render(fixture: &ApiFixture) -> Result<()> {
     let middle = middle.as_str();
     let parameters =
         [("leftQuery", CART), ("leftUntil", middle), ("rightQuery", CART), ("rightFrom", middle)];
-    let diff = fixture.client.get("/pyroscope/render-diff", &parameters).await?.success()?.json()?;
+    let diff = fixture.client.get_json("/pyroscope/render-diff", &parameters).await?;
     ensure!(diff["leftTicks"] == 35 && diff["rightTicks"] == 70, "{diff}");
     assert_eq!(diff["metadata"]["format"], "double");
     Ok(())

@@ -44,7 +44,7 @@ async fn slow_python_span_opens_its_own_flame_graph() -> Result<()> {
         (r#"name = "checkout""#, "parse_order", "resize_image"),
     ] {
         let search = format!("{{ {condition} && span.pyroscope.profile.id != nil }}");
-        let found = client.get("/tempo/api/search", &[("q", search.as_str())]).await?.success()?.json()?;
+        let found = client.get_json("/tempo/api/search", &[("q", search.as_str())]).await?;
         let trace = &found["traces"][0];
         for (parameter, id) in
             [("span_id", &trace["spanSets"][0]["spans"][0]["spanID"]), ("trace_id", &trace["traceID"])]

@@ -13,7 +13,6 @@ use tricord_testkit::{
 
 use crate::BINARY;
 use crate::faults::{check_healthy, run_tricord};
-use crate::metrics::prometheus_api::sum_metric;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const FLAGS: [&str; 2] = ["--own-telemetry=false", "--proxy-enable-admin-api=true"];
@@ -131,7 +130,7 @@ async fn query(
     let (start, end) = ((start_ms / 1000).to_string(), (end_ms / 1000).to_string());
     let mut all = vec![("start", start.as_str()), ("end", end.as_str()), ("partial_response", "deny")];
     all.extend_from_slice(parameters);
-    let response = client.get(&format!("/api/v1/profiles/{route}"), &all).await?.success()?.json()?;
+    let response = client.get_json(&format!("/api/v1/profiles/{route}"), &all).await?;
     Ok(response["data"].clone())
 }
 
@@ -198,10 +197,10 @@ async fn tenants_retention_and_limits_apply() -> Result<()> {
     eventually(TIMEOUT, || async { shop.push_profile(&labels("old"), &profile(10, 1)).await }).await?;
     shop.push_profile(&labels("new"), &profile(0, 10)).await?;
     bank.push_profile(&labels("vault"), &profile(0, 100)).await?;
-    ensure!(sum_metric(&client, "tricord_querier_profiles_total").await? == 3.0);
-    ensure!(sum_metric(&client, "tricord_querier_stored_profiles_total").await? == 3.0);
+    ensure!(client.sum_metric("tricord_querier_profiles_total").await? == 3.0);
+    ensure!(client.sum_metric("tricord_querier_stored_profiles_total").await? == 3.0);
     run_admin_action(&client, "flush").await?;
-    ensure!(sum_metric(&client, "tricord_querier_class_profiles").await? == 3.0);
+    ensure!(client.sum_metric("tricord_querier_class_profiles").await? == 3.0);
 
     let (range, cpu) = ((now_ms - 20 * DAY_MS, now_ms), [("query", TestProfile::CPU)]);
     for (tenant, total, pods) in

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tricord_demo::{ENTRY_SERVICE, Scenario};
 use tricord_runtime::now_ms;
 use tricord_testkit::{
-    ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, TestProfile, eventually,
+    ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, TestProfile, eventually, items,
     profile_push_body,
 };
 
@@ -16,10 +16,6 @@ const FLAMEGRAPH: &str = "/api/v1/profiles/flamegraph";
 /// The length of the baseline, and of the window that follows it.
 const PERIOD_S: i64 = 300;
 const PROFILE_INTERVAL_S: usize = 10;
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map(Vec::as_slice).unwrap_or_default()
-}
 
 fn cpu_query(service: &str) -> String {
     format!(r#"{}{{service_name="{service}"}}"#, TestProfile::CPU)
