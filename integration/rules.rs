@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually, now_ns};
 
 use mock_alertmanager::MockAlertmanager;
 
@@ -37,7 +37,7 @@ pub(crate) fn write_file(dir: &Path, name: &str, text: &str) -> Result<PathBuf> 
 
 /// Returns the rule with this name from the rules API.
 async fn fetch_rule(client: &TestClient, name: &str) -> Result<Value> {
-    let groups = client.get("/api/v1/rules", &[("rule_name[]", name)]).await?.success()?.json()?;
+    let groups = client.get_json("/api/v1/rules", &[("rule_name[]", name)]).await?;
     let rule = groups["data"]["groups"][0]["rules"][0].clone();
     ensure!(!rule.is_null(), "no rule {name}: {groups}");
     Ok(rule)
@@ -79,10 +79,7 @@ async fn records_series_and_reloads_rule_files() -> Result<()> {
         .start()
         .await?;
     let client = tricord.client();
-    let now_ns = crate::logs::shippers::now_ns()?.to_string();
-    let line = json!({"streams": [{"stream": {"app": "shop"}, "values": [[now_ns, "an error"]]}]});
-    let content_type = ("Content-Type", "application/json");
-    client.post("/loki/api/v1/push", &[content_type], line.to_string()).await?.success()?;
+    client.push_line(&[("app", "shop")], now_ns(), "an error").await?;
 
     eventually(TIMEOUT, || async {
         let found = client.query("errors:lines", None).await?;
@@ -120,7 +117,7 @@ async fn records_series_and_reloads_rule_files() -> Result<()> {
 
 /// Checks that `/metrics` reports `value` for `name`, which includes the labels.
 pub(crate) async fn ensure_metric_value(client: &TestClient, name: &str, value: &str) -> Result<()> {
-    let metrics = client.get("/metrics", &[]).await?.success()?.text();
+    let metrics = client.metrics_text().await?;
     ensure!(metrics.lines().any(|line| line == format!("{name} {value}")), "no {name} {value} in\n{metrics}");
     Ok(())
 }
@@ -141,7 +138,7 @@ groups:
 
 /// Returns the state of the only alert, or `none`.
 async fn alert_state(client: &TestClient) -> Result<String> {
-    let alerts = client.get("/api/v1/alerts", &[]).await?.success()?.json()?;
+    let alerts = client.get_json("/api/v1/alerts", &[]).await?;
     match alerts["data"]["alerts"].as_array().map(Vec::as_slice) {
         Some([]) => Ok("none".to_owned()),
         Some([alert]) => Ok(alert["state"].as_str().unwrap_or_default().to_owned()),
@@ -176,7 +173,7 @@ async fn alert_state_survives_kill() -> Result<()> {
     ];
     let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client();
-    let discovered = client.get("/api/v1/alertmanagers", &[]).await?.success()?.json()?;
+    let discovered = client.get_json("/api/v1/alertmanagers", &[]).await?;
     let url = format!("http://{}/api/v2/alerts", alertmanager.address);
     ensure!(discovered["data"]["activeAlertmanagers"] == json!([{ "url": url }]), "{discovered}");
 

@@ -5,8 +5,7 @@ use std::process::{Command, Output};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
-use serde_json::json;
-use tricord_testkit::{SingleProcess, eventually};
+use tricord_testkit::{SingleProcess, eventually, output_text};
 
 use super::{BINARY, TIMEOUT, recent_samples, write_file};
 use crate::security::access::{PASSWORD_HASH, TOKEN_SHA256};
@@ -26,11 +25,6 @@ fn run_backfill(arguments: &[&str]) -> Result<Output> {
     Ok(Command::new(BINARY).args(["rules", "backfill"]).args(arguments).output()?)
 }
 
-fn output_text(output: &Output) -> String {
-    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
-    format!("{stdout}{stderr}")
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn backfill_joins_live_results_without_gaps() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -45,9 +39,7 @@ async fn backfill_joins_live_results_without_gaps() -> Result<()> {
         .map(|time_s| format!("work{{app=\"a\"}} {} {time_s}000\n", time_s - first_sample_s));
     let ending = (first_sample_s..end_s).map(|time_s| format!("work{{app=\"b\"}} 7 {time_s}000\n"));
     client.import(&continuing.chain(ending).collect::<String>()).await?;
-    let line = json!({"streams": [{"stream": {"app": "shop"}, "values": [[format!("{}000000000", now_s - 50), "an error"]]}]});
-    let content_type = ("Content-Type", "application/json");
-    client.post("/loki/api/v1/push", &[content_type], line.to_string()).await?.success()?;
+    client.push_line(&[("app", "shop")], (now_s - 50) * 1_000_000_000, "an error").await?;
     let selector = "work:twice{app=\"a\"}";
     eventually(TIMEOUT, || async {
         ensure!(recent_samples(&client, selector).await?.len() >= 3, "the ruler has not written yet");

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::timeout;
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, SingleProcess, SpanKind, TestClient, TestSpan, eventually, resource_spans,
+};
 
 use super::mock_alertmanager::MockAlertmanager;
 use super::{BINARY, TIMEOUT, write_file};
 use crate::faults::oracle::now_ms;
-use crate::traces::span_metrics::send_traces;
 
 const RULES: &str = "groups: [{name: g, interval: 1s, rules: [{alert: Broken, expr: broken > 0}]}]";
 /// How long before the test the incident starts.
@@ -38,17 +39,14 @@ impl Call {
         // Span metrics deduplicate spans by the last 8 bytes of the trace ID, so these must be unique.
         let trace_id = format!("{start_ms:031x}{}", u8::from(self.is_failed));
         let duration_ms = self.duration_ms + start_ms / 1000 % 3;
-        let span = |id: i64, kind: u32| {
-            let parent = if id == 1 { String::new() } else { format!("{:016x}", id - 1) };
-            let [start_ns, end_ns] = [id, duration_ms + 8 - id].map(|ms| format!("{}000000", start_ms + ms));
-            let code = if self.is_failed { 2 } else { 0 };
-            json!({
-                "traceId": trace_id, "spanId": format!("{id:016x}"), "parentSpanId": parent, "name": "pay",
-                "kind": kind, "startTimeUnixNano": start_ns, "endTimeUnixNano": end_ns,
-                "status": { "code": code },
-            })
+        let span = |id: i64, kind: SpanKind| {
+            let [start_ns, end_ns] = [id, duration_ms + 8 - id].map(|ms| (start_ms + ms) * 1_000_000);
+            TestSpan::new(trace_id.as_str(), id, "pay", start_ns, end_ns)
+                .with_parent(id - 1)
+                .with_kind(kind)
+                .with_error(self.is_failed)
         };
-        let resource = |name: &str, version: &str, spans: Vec<Value>| {
+        let resource = |name: &str, version: &str, spans: &[TestSpan]| {
             let attributes = [
                 ("service.name", name),
                 ("service.namespace", "store"),
@@ -56,20 +54,18 @@ impl Call {
                 ("deployment.environment.name", self.environment),
                 ("team", "Attribute team"),
             ];
-            let attributes =
-                attributes.map(|(key, text)| json!({ "key": key, "value": { "stringValue": text } }));
-            json!({ "resource": { "attributes": attributes }, "scopeSpans": [{ "spans": spans }] })
+            resource_spans(&attributes, spans)
         };
         [
-            resource("web", "1", vec![span(1, 2), span(2, 3)]),
-            resource(self.callee, self.version, vec![span(3, 2)]),
+            resource("web", "1", &[span(1, SpanKind::Server), span(2, SpanKind::Client)]),
+            resource(self.callee, self.version, &[span(3, SpanKind::Server)]),
         ]
     }
 }
 
-/// Returns an OTLP request. In production, a deployment makes `bank` slow, but no call fails. In staging, the
+/// Returns resource spans. In production, a deployment makes `bank` slow, but no call fails. In staging, the
 /// calls to `mail` fail, and there is no baseline for a ranking.
-pub(crate) fn incident_traces() -> String {
+pub(crate) fn incident_traces() -> Vec<Value> {
     let now_ms = now_ms();
     let incident_ms = now_ms - INCIDENT_AGE_MS;
     let healthy =
@@ -84,7 +80,7 @@ pub(crate) fn incident_traces() -> String {
     ] {
         resources.extend(range_ms.step_by(step_ms).flat_map(|start_ms| call.to_resources(start_ms)));
     }
-    json!({ "resourceSpans": resources }).to_string()
+    resources
 }
 
 fn flags(dir: &Path, alertmanager: &MockAlertmanager) -> Result<Vec<String>> {
@@ -131,8 +127,8 @@ async fn check_alerts(
     alertmanager: &mut MockAlertmanager,
 ) -> Result<()> {
     // A new cluster rejects writes until its shards have primaries.
-    let body = incident_traces();
-    eventually(TIMEOUT, || send_traces(ingester, &body)).await?;
+    let resources = incident_traces();
+    eventually(TIMEOUT, || ingester.export_traces(&resources)).await?;
     let owners = "service,team\nweb,Tagged team\nmail,Tagged team\n";
     eventually(TIMEOUT, || async { proxy.request("PUT", "/api/v1/tags/owners", owners).await?.success() })
         .await?;

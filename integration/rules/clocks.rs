@@ -201,7 +201,7 @@ async fn clock_jumps_resolve_no_alert_and_delete_no_silence() -> Result<()> {
         ensure!(request.alerts().iter().all(|alert| alert["status"] == "firing"), "{}", request.body);
     }
 
-    let silences = client.get(SILENCES_API, &[]).await?.success()?.json()?;
+    let silences = client.get_json(SILENCES_API, &[]).await?;
     ensure!(silences[0]["status"]["state"] == "active", "{silences}");
     Ok(())
 }

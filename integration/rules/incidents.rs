@@ -6,13 +6,12 @@ use std::fmt::Write;
 
 use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde_json::Value;
 use serde_yaml_ng::Value as Yaml;
-use tricord_testkit::{SingleProcess, TestClient, eventually};
+use tricord_testkit::{SingleProcess, SpanKind, TestClient, TestSpan, eventually, now_ns, resource_spans};
 
 use super::real_alertmanager::RealAlertmanager;
 use super::{BINARY, TIMEOUT, write_file};
-use crate::traces::apis::now_ns;
 use crate::webhook_receiver::WebhookReceiver;
 
 const SHIPPED_CONFIG: &str = include_str!("../../deploy/monitoring/alertmanager.yaml");
@@ -54,26 +53,19 @@ async fn send_failing_traces(client: &TestClient, services: &[&str], trace_ids: 
     let now = now_ns();
     let mut resources = Vec::new();
     for trace in trace_ids {
-        let span = |id: usize, kind: u32| {
-            json!({
-                "traceId": format!("{trace:032x}"), "spanId": format!("{id:016x}"), "name": "pay", "kind": kind,
-                "parentSpanId": if id == 1 { String::new() } else { format!("{:016x}", id - 1) },
-                "startTimeUnixNano": now.to_string(), "endTimeUnixNano": (now + 1_000_000).to_string(),
-                "status": { "code": 2 },
-            })
+        let span = |id: usize, kind: SpanKind| {
+            TestSpan::new(trace, id, "pay", now, now + 1_000_000)
+                .with_parent(id - 1)
+                .with_kind(kind)
+                .with_error(true)
         };
         for (index, service) in services.iter().enumerate() {
-            let server_span = span(2 * index + 1, 2);
-            let client_span = (index + 1 < services.len()).then(|| span(2 * index + 2, 3));
-            let spans: Vec<Value> = std::iter::once(server_span).chain(client_span).collect();
-            let name = json!({ "key": "service.name", "value": { "stringValue": service } });
-            resources
-                .push(json!({ "resource": { "attributes": [name] }, "scopeSpans": [{ "spans": spans }] }));
+            let mut spans = vec![span(2 * index + 1, SpanKind::Server)];
+            spans.extend((index + 1 < services.len()).then(|| span(2 * index + 2, SpanKind::Client)));
+            resources.push(resource_spans(&[("service.name", *service)], &spans));
         }
     }
-    let body = json!({ "resourceSpans": resources }).to_string();
-    client.post("/v1/traces", &[("Content-Type", "application/json")], body).await?.success()?;
-    Ok(())
+    client.export_traces(&resources).await
 }
 
 type TraceIdRange = std::ops::Range<u32>;
@@ -81,7 +73,7 @@ type TraceIdRange = std::ops::Range<u32>;
 /// Returns the alerts with this name from Alertmanager.
 async fn fetch_alerts(alertmanager: &TestClient, name: &str) -> Result<Vec<Value>> {
     let filter = format!("alertname=\"{name}\"");
-    let response = alertmanager.get("/api/v2/alerts", &[("filter", &filter)]).await?.success()?.json()?;
+    let response = alertmanager.get_json("/api/v2/alerts", &[("filter", &filter)]).await?;
     Ok(response.as_array().context("response is not an array")?.clone())
 }
 
@@ -147,9 +139,7 @@ async fn alert_storm_is_grouped_into_few_notifications() -> Result<()> {
         Ok(())
     })
     .await?;
-    let line = json!({"streams": [{"stream": {"service_name": "bank"}, "values": [[now_ns().to_string(), "error: no money"]]}]});
-    let content_type = ("Content-Type", "application/json");
-    client.post("/loki/api/v1/push", &[content_type], line.to_string()).await?.success()?;
+    client.push_line(&[("service_name", "bank")], now_ns(), "error: no money").await?;
     send_failing_traces(&client, &["web", "shop", "bank"], 1..21).await?;
     eventually(TIMEOUT, || check_watchdog_cause(alertmanager, "bank")).await?;
 

@@ -46,7 +46,7 @@ fn remove_volatile_fields(value: &mut Value) {
 }
 
 async fn fetch_rules(client: &TestClient) -> Result<Value> {
-    let mut response = client.get("/api/v1/rules", &[]).await?.success()?.json()?;
+    let mut response = client.get_json("/api/v1/rules", &[]).await?;
     let text = response.to_string();
     ensure!(!text.contains("unknown") && text.contains("firing"), "not every rule was evaluated: {text}");
     remove_volatile_fields(&mut response);

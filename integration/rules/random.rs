@@ -118,11 +118,10 @@ fn normalize(value: &mut Value) {
 
 /// Returns the rules with their alerts, the recorded series, and the active alerts in Alertmanager.
 async fn fetch_state(client: &TestClient, alertmanager: &TestClient) -> Result<[Value; 3]> {
-    let mut rules = client.get("/api/v1/rules", &[]).await?.success()?.json()?;
+    let mut rules = client.get_json("/api/v1/rules", &[]).await?;
     let mut recorded = client.query(r#"{__name__=~"g.+:r.+"}"#, None).await?;
     recorded.sort();
-    let mut active_alerts =
-        alertmanager.get("/api/v2/alerts", &[("active", "true")]).await?.success()?.json()?;
+    let mut active_alerts = alertmanager.get_json("/api/v2/alerts", &[("active", "true")]).await?;
     for alert in active_alerts.as_array_mut().context("response is not an array")? {
         *alert = serde_json::json!([alert["labels"], alert["annotations"]]);
     }

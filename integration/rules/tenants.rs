@@ -15,7 +15,7 @@ const RULES: &str = "groups: [{name: g, interval: 1s, rules: [{alert: Full, expr
 async fn wait_for_alerts(alertmanager: &TestClient, expected: &[&Value]) -> Result<()> {
     let expected: BTreeSet<String> = expected.iter().map(ToString::to_string).collect();
     eventually(TIMEOUT, || async {
-        let alerts = alertmanager.get("/api/v2/alerts", &[]).await?.success()?.json()?;
+        let alerts = alertmanager.get_json("/api/v2/alerts", &[]).await?;
         let alerts = alerts.as_array().context("not a list")?;
         let active: BTreeSet<String> = alerts.iter().map(|alert| alert["labels"].to_string()).collect();
         ensure!(active == expected, "active alerts: {active:?}");
