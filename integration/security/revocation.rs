@@ -79,10 +79,8 @@ async fn revocation_ends_tails_uploads_and_agent_sockets() -> Result<()> {
     }
     expect_text(&mut upload, "HTTP/1.1 503").await?;
 
-    let time_ns = (tricord_runtime::now_ms() * 1_000_000).to_string();
-    let logs = json!({"streams": [{"stream": {"job": "a"}, "values": [[time_ns, "still open"]]}]});
     let client = tricord.client().with_basic_auth("operator", "secret");
-    client.post_json("/loki/api/v1/push", &logs).await?.success()?;
+    client.push_line(&[("job", "a")], tricord_runtime::now_ms() * 1_000_000, "still open").await?;
     timeout(TIMEOUT, expect_text(&mut kept, "still open")).await?
 }
 

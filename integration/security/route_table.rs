@@ -12,7 +12,9 @@ use tempfile::TempDir;
 use tricord_api::routes;
 use tricord_auth::RouteAccess;
 use tricord_runtime::now_ms;
-use tricord_testkit::{SingleProcess, eventually};
+use tricord_testkit::{
+    SingleProcess, TestSpan, TestStream, eventually, log_push_body, resource_spans, trace_export_body,
+};
 
 use crate::BINARY;
 
@@ -142,20 +144,15 @@ async fn rule_group_named_export_requires_the_read_permission() -> Result<()> {
 
 /// Stores the marker in every signal and in some configuration of the tenant `pay`.
 async fn write_marked_data(server: &SecuredServer) -> Result<()> {
-    let time_ns = ((now_ms() - 5_000) * 1_000_000).to_string();
-    let lines =
-        json!({ "streams": [{ "stream": { "service_name": MARKER }, "values": [[time_ns, MARKER]] }] });
-    let span = json!({
-        "traceId": TRACE_ID, "spanId": "eee19b7ec3c1b174", "name": MARKER,
-        "startTimeUnixNano": time_ns, "endTimeUnixNano": time_ns,
-    });
-    let resource = json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": MARKER } }] });
-    let spans = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": [span] }] }] });
+    let time_ns = (now_ms() - 5_000) * 1_000_000;
+    let lines = log_push_body(&[TestStream::new(&[("service_name", MARKER)]).with_line(time_ns, MARKER)]);
+    let span = TestSpan::new(TRACE_ID, "eee19b7ec3c1b174", MARKER, time_ns, time_ns);
+    let spans = trace_export_body(&[resource_spans(&[("service.name", MARKER)], &[span])]);
 
     for (route, body) in [
         ("POST /api/v1/import/prometheus", r#"confidential{service_name="confidential"} 1"#),
-        ("POST /loki/api/v1/push", &lines.to_string()),
-        ("POST /v1/traces", &spans.to_string()),
+        ("POST /loki/api/v1/push", lines.as_str()),
+        ("POST /v1/traces", spans.as_str()),
         ("POST /ingest?name=confidential&format=folded", "main;confidential 1"),
         ("POST /api/v1/changes?service=confidential&version=2", ""),
         ("POST /config/v1/rules/service_name", RULE_GROUP),

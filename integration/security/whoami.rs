@@ -24,7 +24,7 @@ fn port(address: &str) -> Result<u16> {
 }
 
 async fn fetch_identity(client: &TestClient) -> Result<Value> {
-    Ok(client.get(WHOAMI_PATH, &[]).await?.success()?.json()?["data"].clone())
+    Ok(client.get_json(WHOAMI_PATH, &[]).await?["data"].clone())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,7 +102,7 @@ async fn proxy_reports_no_ingestion_and_responds_without_metadata() -> Result<()
     cluster.kill("metadata-1").await?;
     // The tenant list is cached for a second.
     eventually(TIMEOUT, || async {
-        let body = proxy.get(WHOAMI_PATH, &[]).await?.success()?.json()?;
+        let body = proxy.get_json(WHOAMI_PATH, &[]).await?;
         ensure!(body["warnings"][0].as_str().is_some_and(|text| text.contains("incomplete")), "{body}");
         check_fields(&body["data"], &json!({"tenants": ["default"], "default_tenant": "default"}))
     })
@@ -114,12 +114,8 @@ async fn lists_a_tenant_with_only_logs_after_restarts() -> Result<()> {
     let flags = ["--proxy-enable-admin-api", "--own-telemetry=false"];
     let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
 
-    let time_ns = (tricord_runtime::now_ms() * 1_000_000).to_string();
-    let lines = json!({"streams": [{"stream": {"app": "audit"}, "values": [[time_ns, "signed in"]]}]});
-    let request = tricord_testkit::http_client_builder()
-        .build()?
-        .post(format!("http://{}/loki/api/v1/push", tricord.http()));
-    request.header("X-Scope-OrgID", "archive").json(&lines).send().await?.error_for_status()?;
+    let time_ns = tricord_runtime::now_ms() * 1_000_000;
+    tricord.client().with_tenant("archive").push_line(&[("app", "audit")], time_ns, "signed in").await?;
 
     // A restart resets the ingester's usage. The record is first in the WAL, and then flushed.
     for _ in 0..2 {
@@ -129,7 +125,7 @@ async fn lists_a_tenant_with_only_logs_after_restarts() -> Result<()> {
         let client = tricord.client();
         let expected = json!({"tenants": ["archive", "default"]});
         eventually(TIMEOUT, || async { check_fields(&fetch_identity(&client).await?, &expected) }).await?;
-        client.request("POST", "/api/v1/admin/flush", "").await?.success()?;
+        client.flush().await?;
     }
     Ok(())
 }
