@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tricord_runtime::now_ms;
 use tricord_testkit::{
-    ClusterTopology, HttpResponse, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually,
-    http_client_builder,
+    ClusterTopology, HttpResponse, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, TestStream,
+    eventually, http_client_builder,
 };
 
 use super::support::{BINARY, send_query};
@@ -173,11 +173,9 @@ async fn check_uploads(client: &TestClient) -> Result<()> {
 async fn serves_results_in_every_format() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let client = server.client();
-    let time = |age_ms: i64| ((now_ms() - age_ms) * 1_000_000).to_string();
-    let values = json!([[time(2000), "=1+1"], [time(1000), "red \u{1b}[31m"]]);
-    let streams = json!({"streams": [{"stream": {"service_name": "shop"}, "values": values}]});
-    let headers = [("Content-Type", "application/json")];
-    client.post("/loki/api/v1/push", &headers, streams.to_string()).await?.success()?;
+    let time = |age_ms: i64| (now_ms() - age_ms) * 1_000_000;
+    let lines = [(time(2000), "=1+1"), (time(1000), "red \u{1b}[31m")];
+    client.push_logs(&[TestStream::new(&[("service_name", "shop")]).with_lines(lines)]).await?;
     check_formats(&client).await?;
     check_parameters(&client).await?;
     check_errors(&client).await?;

@@ -19,7 +19,7 @@ const QUERY: &str = "SELECT p.part, c.n AS value FROM (VALUES ('a'), ('b'), ('c'
     (SELECT count(*) AS n FROM samples WHERE name = 'late' AND time <> $start AND time < $end) AS c";
 
 async fn fetch_rules(client: &TestClient) -> Result<Vec<Value>> {
-    let response = client.get("/api/v1/rules", &[]).await?.success()?.json()?;
+    let response = client.get_json("/api/v1/rules", &[]).await?;
     response["data"]["groups"][0]["rules"].as_array().cloned().context("no rules")
 }
 

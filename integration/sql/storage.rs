@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_runtime::now_ms;
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, TestClient, TestSpan, TestStream};
 
 use super::support::{BINARY, query_rows, write_logs};
 
@@ -12,18 +12,11 @@ const SPANS: i64 = 500;
 const TRACE_ID: &str = "000000000000000000000000000000ab";
 
 async fn write_trace(client: &TestClient, start_ms: i64) -> Result<()> {
-    let span = |id: i64| {
-        let code = if id % 10 == 0 { 2 } else { 0 };
-        json!({
-            "traceId": TRACE_ID, "spanId": format!("{id:016x}"), "name": "order", "status": { "code": code },
-            "startTimeUnixNano": format!("{start_ms}000000"), "endTimeUnixNano": format!("{start_ms}000500"),
-        })
-    };
-    let spans: Vec<Value> = (1..=SPANS).map(span).collect();
-    let resource = json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "shop" } }] });
-    let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": spans }] }] });
-    let headers = [("content-type", "application/json")];
-    client.post("/v1/traces", &headers, body.to_string()).await?.success().map(drop)
+    let start_ns = start_ms * 1_000_000;
+    let span =
+        |id: i64| TestSpan::new(TRACE_ID, id, "order", start_ns, start_ns + 500).with_error(id % 10 == 0);
+    let spans: Vec<TestSpan> = (1..=SPANS).map(span).collect();
+    client.export_spans(&[("service.name", "shop")], &spans).await
 }
 
 async fn delete(client: &TestClient, log_query: &str, selector: &str) -> Result<()> {
@@ -105,9 +98,8 @@ async fn members_of_json_lines_equal_those_of_the_whole_line() -> Result<()> {
     write_logs(&client, "plain", 1, 5).await?;
 
     let start_ns = (now_ms() - 60_000) * 1_000_000;
-    let values: Vec<Value> = (0..400).map(|n| json!([(start_ns + n).to_string(), wide_line(n)])).collect();
-    let body = json!({"streams": [{"stream": {"service_name": "shop"}, "values": values}]}).to_string();
-    client.post("/loki/api/v1/push", &[("Content-Type", "application/json")], body).await?.success()?;
+    let lines = (0..400).map(|n| (start_ns + n, wide_line(n)));
+    client.push_logs(&[TestStream::new(&[("service_name", "shop")]).with_lines(lines)]).await?;
 
     let query = |line: &str| {
         format!(

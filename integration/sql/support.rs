@@ -1,9 +1,9 @@
 //! Sends SQL queries, and writes log lines for them to read.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tricord_runtime::now_ms;
-use tricord_testkit::{HttpResponse, START_TIMEOUT, TestClient, eventually};
+use tricord_testkit::{HttpResponse, START_TIMEOUT, TestClient, TestStream, eventually};
 
 pub(super) use crate::BINARY;
 
@@ -35,20 +35,11 @@ pub(super) async fn write_logs(
 ) -> Result<()> {
     let start_ns = (now_ms() - 60_000) * 1_000_000;
     let stream = |pod: usize| {
-        let entry =
-            |line: usize| json!([(start_ns + line as i64).to_string(), format!("{pod:050}{line:050}")]);
-        let values: Vec<Value> = (0..lines).map(entry).collect();
-        json!({"stream": {"service_name": service, "pod": pod.to_string()}, "values": values})
+        let entries = (0..lines).map(|line| (start_ns + line as i64, format!("{pod:050}{line:050}")));
+        TestStream::new(&[("service_name", service), ("pod", &pod.to_string())]).with_lines(entries)
     };
-    let streams: Vec<Value> = (0..streams).map(stream).collect();
-    let body = json!({"streams": streams}).to_string();
+    let streams: Vec<TestStream> = (0..streams).map(stream).collect();
+
     // A new cluster rejects writes until its shards have primaries. A retried request is stored once.
-    eventually(START_TIMEOUT, || async {
-        client
-            .post("/loki/api/v1/push", &[("Content-Type", "application/json")], body.clone())
-            .await?
-            .success()
-    })
-    .await?;
-    Ok(())
+    eventually(START_TIMEOUT, || client.push_logs(&streams)).await
 }

@@ -3,11 +3,12 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::prompb::{Exemplar, Label, Sample, TimeSeries, WriteRequest};
-use tricord_testkit::{RemoteSeries, START_TIMEOUT, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    RemoteSeries, START_TIMEOUT, SingleProcess, TestClient, TestSpan, TestStream, eventually,
+};
 
 use super::support::{BINARY, query_rows, send_query};
 use crate::faults::oracle::now_ms;
-use crate::traces::apis::string_attribute;
 
 const SQL: &str = "/api/v1/sql";
 /// More lines than one page has. All lines have the same timestamp.
@@ -23,21 +24,12 @@ struct Fixture {
     start_s: i64,
 }
 
-fn span(trace: i64, id: i64, name: &str, start_ms: i64, attributes: &[Value]) -> Value {
-    let parent = if id == 1 { String::new() } else { format!("{:016x}", 1) };
-    json!({
-        "traceId": format!("{trace:032x}"), "spanId": format!("{id:016x}"), "parentSpanId": parent,
-        "name": name, "attributes": attributes,
-        "startTimeUnixNano": format!("{start_ms}000000"), "endTimeUnixNano": format!("{start_ms}000500"),
-    })
+fn span(trace: i64, id: i64, name: &str, start_ms: i64) -> TestSpan {
+    let start_ns = start_ms * 1_000_000;
+    TestSpan::new(trace, id, name, start_ns, start_ns + 500).with_parent(if id == 1 { 0 } else { 1 })
 }
 
 impl Fixture {
-    async fn post_json(&self, path: &str, body: Value) -> Result<()> {
-        let headers = [("content-type", "application/json")];
-        self.client.post(path, &headers, body.to_string()).await?.success().map(drop)
-    }
-
     async fn write_metrics(&self) -> Result<()> {
         let start_ms = self.start_s * 1000;
         let counter = |job: &str, rate: f64| {
@@ -67,32 +59,32 @@ impl Fixture {
         });
         let histogram = json!({ "aggregationTemporality": 2, "dataPoints": [point] });
         let metrics = json!([{ "metrics": [{ "name": "took", "exponentialHistogram": histogram }] }]);
-        self.post_json("/v1/metrics", json!({ "resourceMetrics": [{ "scopeMetrics": metrics }] })).await
+        let request = json!({ "resourceMetrics": [{ "scopeMetrics": metrics }] });
+        self.client.post_json("/v1/metrics", &request).await?.success().map(drop)
     }
 
     async fn write_logs(&self) -> Result<()> {
-        let time = format!("{}000000000", self.start_s + 1);
+        let time_ns = (self.start_s + 1) * 1_000_000_000;
         let streams = ["a", "b"].map(|half| {
-            let values: Vec<Value> = (0..LINES / 2).map(|i| json!([time, format!("id={half}{i}")])).collect();
-            json!({ "stream": { "service_name": "mail", "half": half }, "values": values })
+            let lines = (0..LINES / 2).map(|i| (time_ns, format!("id={half}{i}")));
+            TestStream::new(&[("service_name", "mail"), ("half", half)]).with_lines(lines)
         });
-        self.post_json("/loki/api/v1/push", json!({ "streams": streams })).await
+        self.client.push_logs(&streams).await
     }
 
     async fn write_spans(&self) -> Result<()> {
         let start_ms = self.start_s * 1000;
-        let route = [string_attribute("http.route", "/pay")];
-        let order = vec![span(1, 1, "order", start_ms, &[]), span(1, 2, "charge", start_ms + 1, &route)];
-        let upgraded = vec![span(2, 1, "order", start_ms + 120_000, &[])];
-        let wide: Vec<Value> = (1..=WIDE_TRACE_SPANS).map(|id| span(3, id, "wide", start_ms, &[])).collect();
-        let pings: Vec<Value> = (0..TRACES).map(|i| span(10 + i, 1, "ping", start_ms + i, &[])).collect();
+        let charge = span(1, 2, "charge", start_ms + 1).with_attributes(&[("http.route", "/pay")]);
+        let order = vec![span(1, 1, "order", start_ms), charge];
+        let upgraded = vec![span(2, 1, "order", start_ms + 120_000)];
+        let wide: Vec<TestSpan> = (1..=WIDE_TRACE_SPANS).map(|id| span(3, id, "wide", start_ms)).collect();
+        let pings: Vec<TestSpan> = (0..TRACES).map(|i| span(10 + i, 1, "ping", start_ms + i)).collect();
         for (service, version, spans) in
             [("shop", "1", order), ("shop", "2", upgraded), ("load", "1", wide), ("load", "1", pings)]
         {
-            let resource =
-                [string_attribute("service.name", service), string_attribute("service.version", version)];
-            let group = json!({ "resource": { "attributes": resource }, "scopeSpans": [{ "spans": spans }] });
-            self.post_json("/v1/traces", json!({ "resourceSpans": [group] })).await?;
+            self.client
+                .export_spans(&[("service.name", service), ("service.version", version)], &spans)
+                .await?;
         }
         Ok(())
     }
