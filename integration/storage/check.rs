@@ -188,7 +188,7 @@ async fn corruption_is_reported_and_fenced() -> Result<()> {
     ensure!(intact.get("warnings").is_none() && intact["data"]["result"][0]["value"][1] == "200", "{intact}");
     client.import("still_taken 1\n").await?;
     ensure!(client.value("still_taken", None).await? == 1.0);
-    let metrics = client.get("/metrics", &[]).await?.text();
+    let metrics = client.metrics_text().await?;
     let corrupt_shards =
         metrics.lines().find_map(|line| line.strip_prefix("tricord_querier_damaged_shards "));
     ensure!(corrupt_shards.is_some_and(|count| count != "0"), "{metrics}");

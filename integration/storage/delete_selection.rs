@@ -5,7 +5,7 @@ use serde_json::json;
 use tricord_runtime::now_ms;
 use tricord_testkit::TestProfile;
 
-use super::retries::{push, read_lines, start_server, stream, write_traces};
+use super::retries::{read_lines, start_server, stream, write_traces};
 use crate::faults::run_tricord;
 
 const DELETE_LOGS: &str = r#"/loki/api/v1/delete?query={service_name="shop"}|="card""#;
@@ -17,7 +17,7 @@ async fn ambiguous_times_are_rejected() -> Result<()> {
     let server = start_server().await?;
     let client = server.client();
     let now_ms = now_ms();
-    push(&client, &[stream("shop", now_ms - 60_000, &["card"])]).await?;
+    client.push_logs(&[stream("shop", now_ms - 60_000, &["card"])]).await?;
 
     for path in [DELETE_LOGS, DELETE_SERIES, &format!("{ERASE_TRACES}?attribute=a=b")] {
         for range in [
@@ -41,7 +41,7 @@ async fn deletes_apply_to_snapshots_and_report_when_nothing_matches() -> Result<
     let mut server = start_server().await?;
     let client = server.client();
     let time_ms = now_ms() - 60_000;
-    push(&client, &[stream("shop", time_ms, &["card", "paid"])]).await?;
+    client.push_logs(&[stream("shop", time_ms, &["card", "paid"])]).await?;
     client
         .import(&format!("cards{{job=\"shop\"}} 1 {time_ms}\norders{{job=\"shop\"}} 2 {time_ms}\n"))
         .await?;
@@ -51,10 +51,10 @@ async fn deletes_apply_to_snapshots_and_report_when_nothing_matches() -> Result<
         .post_form("/api/v1/snapshots", &[("name", "scene"), ("service", "shop"), ("start", &start)])
         .await?
         .success()?;
-    client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    client.flush().await?;
     let sum_samples = async || {
         let parameters = [("query", r#"sum({job="shop"})"#), ("snapshot", "scene")];
-        let response = client.get("/api/v1/query", &parameters).await?.success()?.json()?;
+        let response = client.get_json("/api/v1/query", &parameters).await?;
         anyhow::Ok(response["data"]["result"][0]["value"][1].clone())
     };
     assert_eq!(read_lines(&client, "scene").await?, ["card", "paid"]);
@@ -104,7 +104,7 @@ async fn erasure_compares_the_text_of_values() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn tenant_deletion_warns_about_an_unknown_name() -> Result<()> {
     let server = start_server().await?;
-    push(&server.client().with_tenant("acme"), &[stream("shop", now_ms(), &["paid"])]).await?;
+    server.client().with_tenant("acme").push_logs(&[stream("shop", now_ms(), &["paid"])]).await?;
 
     for (name, has_warning) in [("Acme", true), ("acme", false)] {
         let output = run_tricord(&["tenant", "delete", name, "--yes", "--metadata", server.rpc()]).await?;

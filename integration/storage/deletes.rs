@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, TestStream, eventually,
+};
 
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
-use crate::metrics::prometheus_api::sum_metric;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ADMIN_API_FLAG: &str = "--proxy-enable-admin-api=true";
@@ -31,7 +32,7 @@ async fn count_samples(client: &TestClient, name: &str) -> Result<usize> {
 }
 
 async fn metric_names(client: &TestClient) -> Result<BTreeSet<String>> {
-    let names = client.get("/api/v1/label/__name__/values", &[]).await?.success()?.json()?;
+    let names = client.get_json("/api/v1/label/__name__/values", &[]).await?;
     let names = names["data"].as_array().into_iter().flatten();
     Ok(names.filter_map(|name| name.as_str().map(str::to_owned)).collect())
 }
@@ -67,7 +68,7 @@ async fn deletes_survive_kill_of_single_process() -> Result<()> {
     let from = ((start_ms + 2_000) as f64 / 1e3).to_string();
     let until = ((start_ms + 3_000) as f64 / 1e3).to_string();
     delete_series(&client, &[("match[]", "three"), ("start", &from), ("end", &until)]).await?;
-    client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    client.flush().await?;
     delete_series(&client, &[("match[]", "two"), ("match[]", "nothing")]).await?;
     let from = ((start_ms + 8_000) as f64 / 1e3).to_string();
     delete_series(&client, &[("match[]", "three{writer=~\"1.*\"}"), ("start", &from)]).await?;
@@ -85,7 +86,7 @@ async fn deletes_survive_kill_of_single_process() -> Result<()> {
         ensure!(listed.json()?["data"].as_array().map(Vec::len) == Some(3), "{}", listed.text());
         if round == 2 {
             ensure!(
-                sum_metric(&client, "tricord_querier_tombstones").await? > 0.0,
+                client.sum_metric("tricord_querier_tombstones").await? > 0.0,
                 "tombstones should exist before cleaning"
             );
             clean_tombstones(&client).await?;
@@ -95,7 +96,7 @@ async fn deletes_survive_kill_of_single_process() -> Result<()> {
         }
     }
     ensure!(
-        sum_metric(&client, "tricord_querier_tombstones").await? == 0.0,
+        client.sum_metric("tricord_querier_tombstones").await? == 0.0,
         "tombstones remain after cleaning"
     );
     Ok(())
@@ -116,7 +117,7 @@ async fn deletes_survive_any_data_node_failure() -> Result<()> {
         .await?;
     }
     delete_series(&proxy, &[("match[]", "before")]).await?;
-    proxy.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    proxy.flush().await?;
 
     // Each data node in turn misses a delete while it is down, then restarts.
     for (round, node) in ["querier-1", "querier-2", "querier-3"].into_iter().enumerate() {
@@ -151,10 +152,7 @@ async fn deletes_survive_any_data_node_failure() -> Result<()> {
     eventually(TIMEOUT, || check_remaining_samples(&proxy, remaining)).await.context("after cleaning")?;
     for node in ["querier-1", "querier-2", "querier-3"] {
         let client = TestClient::new(&cluster.member(node)?.http);
-        ensure!(
-            sum_metric(&client, "tricord_querier_tombstones").await? == 0.0,
-            "{node} still has tombstones"
-        );
+        ensure!(client.sum_metric("tricord_querier_tombstones").await? == 0.0, "{node} still has tombstones");
     }
     Ok(())
 }
@@ -185,14 +183,11 @@ async fn log_records_are_deleted_by_query() -> Result<()> {
     let mut tricord = SingleProcess::builder(BINARY).flags([ADMIN_API_FLAG]).start().await?;
     let client = tricord.client();
     let start_ns = (now_ms() - 60_000) * 1_000_000;
-    let values: Vec<_> = (0..10)
-        .map(|n| serde_json::json!([(start_ns + n).to_string(), format!("user {n} has card {}", n % 2)]))
-        .collect();
-    let body = serde_json::json!({"streams": [{"stream": {"app": "shop"}, "values": values}]}).to_string();
-    client.post("/loki/api/v1/push", &[("content-type", "application/json")], body).await?.success()?;
+    let lines = (0..10).map(|n| (start_ns + n, format!("user {n} has card {}", n % 2)));
+    client.push_logs(&[TestStream::new(&[("app", "shop")]).with_lines(lines)]).await?;
     let count = async |client: &TestClient| -> Result<String> {
         let query = [("query", "sum(count_over_time({app=\"shop\"}[1h]))")];
-        let response = client.get("/loki/api/v1/query", &query).await?.success()?.json()?;
+        let response = client.get_json("/loki/api/v1/query", &query).await?;
         Ok(response["data"]["result"][0]["value"][1].as_str().unwrap_or_default().to_owned())
     };
     ensure!(count(&client).await? == "10", "all records should exist before the delete");
@@ -201,7 +196,7 @@ async fn log_records_are_deleted_by_query() -> Result<()> {
     let response = client.post_form("/loki/api/v1/delete", &delete_form).await?;
     ensure!(response.status == 204, "{}: {}", response.status, response.text());
     ensure!(count(&client).await? == "5", "half of the records should remain");
-    client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    client.flush().await?;
     tricord.kill().await?;
     tricord.restart().await?;
     ensure!(count(&client).await? == "5", "deleted records reappeared after a restart");

@@ -9,7 +9,6 @@ use tricord_testkit::{ClusterTopology, FakeClock, LocalCluster, SingleProcess, T
 use super::retention::{count_samples, write_samples};
 use crate::BINARY;
 use crate::faults::run_tricord;
-use crate::metrics::prometheus_api::sum_metric;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const PENDING_RECORDS: &str = "tricord_querier_expiry_pending_records";
@@ -19,13 +18,13 @@ pub(crate) const STORED_SAMPLES: &str = "tricord_querier_class_samples";
 /// Writes and flushes a current sample and one that is 100 days old.
 pub(crate) async fn write_history(ingester: &TestClient, proxy: &TestClient) -> Result<()> {
     write_samples(ingester, &[100, 0]).await?;
-    proxy.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    proxy.flush().await?;
     Ok(())
 }
 
 pub(crate) async fn wait_for_metric(client: &TestClient, name: &str, expected: f64) -> Result<()> {
     eventually(TIMEOUT, || async {
-        let found = sum_metric(client, name).await?;
+        let found = client.sum_metric(name).await?;
         ensure!(found == expected, "{name} is {found}, expected {expected}");
         Ok(())
     })
@@ -69,7 +68,7 @@ async fn shorter_retention_hides_data_until_it_is_confirmed() -> Result<()> {
     server.restart_with(&["--retention=30d"]).await?;
     wait_for_metric(&client, PENDING_RECORDS, 1.0).await?;
     ensure!(count_samples(&client).await? == 1.0, "the old sample is not hidden");
-    ensure!(sum_metric(&client, STORED_SAMPLES).await? == 2.0, "the old sample was deleted");
+    ensure!(client.sum_metric(STORED_SAMPLES).await? == 2.0, "the old sample was deleted");
 
     client.post("/api/v1/admin/confirm_expiry", &[], "").await?.success()?;
     wait_for_metric(&client, STORED_SAMPLES, 1.0).await?;
@@ -102,8 +101,8 @@ async fn size_limit_hides_old_days_and_can_be_undone_until_it_is_confirmed() -> 
     server.kill().await?;
     server.restart_with(&["--retention-size=1B"]).await?;
     wait_for_metric(&client, PENDING_RECORDS, 1.0).await?;
-    ensure!(sum_metric(&client, SIZE_CUTOFF).await? > 0.0, "the cutoff is not reported");
-    ensure!(sum_metric(&client, STORED_SAMPLES).await? == 2.0, "the old sample was deleted");
+    ensure!(client.sum_metric(SIZE_CUTOFF).await? > 0.0, "the cutoff is not reported");
+    ensure!(client.sum_metric(STORED_SAMPLES).await? == 2.0, "the old sample was deleted");
 
     confirm(server.rpc()).await?;
     wait_for_metric(&client, STORED_SAMPLES, 1.0).await?;
@@ -164,11 +163,11 @@ async fn replicas_delete_only_what_the_primary_decides() -> Result<()> {
     }
 
     eventually(TIMEOUT, || async {
-        proxy.post("/api/v1/admin/flush", &[], "").await?.success()?;
+        proxy.flush().await?;
         let mut pending = 0.0;
         for node in &nodes {
-            pending += sum_metric(node, PENDING_RECORDS).await?;
-            ensure!(sum_metric(node, STORED_SAMPLES).await? == 2.0, "a replica lacks a sample");
+            pending += node.sum_metric(PENDING_RECORDS).await?;
+            ensure!(node.sum_metric(STORED_SAMPLES).await? == 2.0, "a replica lacks a sample");
         }
         ensure!(pending == 1.0, "{pending} records are pending");
         Ok(())

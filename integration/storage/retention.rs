@@ -7,13 +7,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use serde_json::json;
 use tricord_model::time_units::DAY_MS;
-use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually};
+use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, TestStream, eventually};
 
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
-use crate::metrics::prometheus_api::sum_metric;
 
 /// Writes a configuration file with the given retention classes and the class of the tenant `archive`.
 fn write_settings(file: &Path, classes: &str, archive_class: &str) -> Result<()> {
@@ -55,7 +53,7 @@ async fn retention_class_determines_tenant_retention() -> Result<()> {
         .expect_err("the sample is older than the retention period")
         .to_string();
     ensure!(error.contains("outside the retention period"), "{error}");
-    default.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    default.flush().await?;
     let check = |expected: [f64; 3]| {
         let clients = [archive.clone(), default.clone(), app.clone()];
         async move {
@@ -93,7 +91,7 @@ async fn retention_class_determines_tenant_retention() -> Result<()> {
     })
     .await?;
     check([3.0, 2.0, 0.0]).await?;
-    ensure!(sum_metric(&default, "tricord_querier_class_samples").await? == 5.0);
+    ensure!(default.sum_metric("tricord_querier_class_samples").await? == 5.0);
 
     // The node does not start if the settings omit a class that still has data.
     tricord.terminate().await?;
@@ -119,7 +117,7 @@ async fn omitted_class_assignment_is_kept_and_a_changed_one_is_logged() -> Resul
     tricord.kill().await?;
     tricord.restart().await?;
     write_samples(&archive, &[100, 0]).await?;
-    client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    client.flush().await?;
     let stored = class_metric(&client, "tricord_querier_class_samples{class=\"long\"}").await?;
     ensure!(stored == 2.0, "the stored class has {stored} samples");
 
@@ -137,7 +135,7 @@ async fn omitted_class_assignment_is_kept_and_a_changed_one_is_logged() -> Resul
 
 /// Returns the value of a series in `/metrics`, given its name with labels, or 0 if it is absent.
 async fn class_metric(client: &TestClient, name: &str) -> Result<f64> {
-    let text = client.get("/metrics", &[]).await?.success()?.text();
+    let text = client.metrics_text().await?;
     let line = text.lines().find_map(|line| line.strip_prefix(name));
     Ok(line.map_or(0.0, |value| value.trim().parse().unwrap_or(f64::NAN)))
 }
@@ -157,18 +155,17 @@ async fn log_retention_rules_hide_and_delete_expired_records() -> Result<()> {
     let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client();
     for (app, level, days) in [
-        ("shop", "debug", &[1, 4, 9][..]),
+        ("shop", "debug", &[1_i64, 4, 9][..]),
         ("shop", "info", &[1, 4, 9, 20]),
         ("access", "info", &[1, 4, 9]),
         ("access", "debug", &[5]),
     ] {
-        let line = |days: &i64| {
-            let time_ns = (now_ms() - days * DAY_MS) * 1_000_000;
-            json!([time_ns.to_string(), format!("{days}"), { "detected_level": level }])
-        };
-        let values: Vec<_> = days.iter().map(line).collect();
-        let body = json!({ "streams": [{ "stream": { "app": app }, "values": values }] }).to_string();
-        client.post("/loki/api/v1/push", &[("content-type", "application/json")], body).await?.success()?;
+        let mut stream = TestStream::new(&[("app", app)]);
+        for age_days in days {
+            let time_ns = (now_ms() - age_days * DAY_MS) * 1_000_000;
+            stream.add_line(time_ns, &age_days.to_string(), &[("detected_level", level)]);
+        }
+        client.push_logs(&[stream]).await?;
     }
     ensure!(
         log_ages(&client).await? == "access debug 5, access info 1 4 9, shop debug 1 4 9, shop info 1 4 9 20"
@@ -180,12 +177,12 @@ async fn log_retention_rules_hide_and_delete_expired_records() -> Result<()> {
     tricord.restart().await?;
     let remaining = "access info 1 4, shop debug 1, shop info 1 4 9 20";
     ensure!(log_ages(&client).await? == remaining, "{}", log_ages(&client).await?);
-    client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    client.flush().await?;
     ensure!(log_ages(&client).await? == remaining, "{}", log_ages(&client).await?);
     client.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success()?;
     ensure!(log_ages(&client).await? == remaining, "{}", log_ages(&client).await?);
     ensure!(
-        sum_metric(&client, "tricord_querier_class_log_records").await? == 7.0,
+        client.sum_metric("tricord_querier_class_log_records").await? == 7.0,
         "expired records are still on disk"
     );
 
@@ -200,7 +197,7 @@ async fn log_retention_rules_hide_and_delete_expired_records() -> Result<()> {
 async fn log_ages(client: &TestClient) -> Result<String> {
     let start = ((now_ms() - 29 * DAY_MS) / 1_000).to_string();
     let query = [("query", "{app=~\".+\"}"), ("start", &start), ("limit", "100")];
-    let response = client.get("/loki/api/v1/query_range", &query).await?.success()?.json()?;
+    let response = client.get_json("/loki/api/v1/query_range", &query).await?;
     let mut found: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
     for stream in response["data"]["result"].as_array().into_iter().flatten() {
         let [app, level] =

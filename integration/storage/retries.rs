@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 use tricord_runtime::now_ms;
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, TestClient, TestSpan, TestStream};
 
 use crate::BINARY;
 
@@ -11,19 +11,15 @@ pub(super) async fn start_server() -> Result<SingleProcess> {
     SingleProcess::builder(BINARY).flags(["--shards=1", "--proxy-enable-admin-api"]).start().await
 }
 
-pub(super) fn stream(service: &str, time_ms: i64, lines: &[&str]) -> Value {
-    let values: Vec<Value> = lines.iter().map(|line| json!([format!("{time_ms}000000"), line])).collect();
-    json!({"stream": {"service_name": service}, "values": values})
-}
-
-pub(super) async fn push(client: &TestClient, streams: &[Value]) -> Result<()> {
-    client.post_json("/loki/api/v1/push", &json!({"streams": streams})).await?.success().map(drop)
+pub(super) fn stream(service: &str, time_ms: i64, lines: &[&str]) -> TestStream {
+    TestStream::new(&[("service_name", service)])
+        .with_lines(lines.iter().map(|line| (time_ms * 1_000_000, line)))
 }
 
 /// Returns the sorted lines of the last hour. An empty `snapshot` selects the live data.
 pub(super) async fn read_lines(client: &TestClient, snapshot: &str) -> Result<Vec<String>> {
     let parameters = [("query", r#"{service_name=~".+"}"#), ("snapshot", snapshot)];
-    let response = client.get("/loki/api/v1/query_range", &parameters).await?.success()?.json()?;
+    let response = client.get_json("/loki/api/v1/query_range", &parameters).await?;
 
     let streams = response["data"]["result"].as_array().into_iter().flatten();
     let entries = streams.filter_map(|stream| stream["values"].as_array()).flatten();
@@ -34,17 +30,14 @@ pub(super) async fn read_lines(client: &TestClient, snapshot: &str) -> Result<Ve
 
 /// Writes one trace for each value of `user.id`. The trace IDs count from 1.
 pub(super) async fn write_traces(client: &TestClient, time_ms: i64, users: &[Value]) -> Result<()> {
+    let start_ns = time_ms * 1_000_000;
     let span = |(user, id): (&Value, u64)| {
-        json!({
-            "traceId": format!("{id:032x}"), "spanId": format!("{id:016x}"), "name": "pay",
-            "startTimeUnixNano": format!("{time_ms}000000"), "endTimeUnixNano": format!("{time_ms}500000"),
-            "attributes": [{"key": "user.id", "value": user}],
-        })
+        TestSpan::new(id, id, "pay", start_ns, start_ns + 500_000)
+            .with_field("attributes", json!([{"key": "user.id", "value": user}]))
     };
 
-    let spans: Vec<Value> = users.iter().zip(1..).map(span).collect();
-    let request = json!({"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]});
-    client.post_json("/v1/traces", &request).await?.success().map(drop)
+    let spans: Vec<TestSpan> = users.iter().zip(1..).map(span).collect();
+    client.export_spans(&[], &spans).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,19 +46,19 @@ async fn retry_is_stored_once_beside_a_busy_tenant() -> Result<()> {
     let client = server.client();
     let time_ms = now_ms() - 60_000;
     let request = [stream("shop", time_ms, &["paid"])];
-    push(&client, &request).await?;
+    client.push_logs(&request).await?;
 
     for batch in 0..34 {
-        let streams: Vec<Value> =
+        let streams: Vec<TestStream> =
             (0..1_000).map(|pod| stream(&pod.to_string(), time_ms + batch, &["busy"])).collect();
-        push(&server.client().with_tenant("neighbor"), &streams).await?;
+        server.client().with_tenant("neighbor").push_logs(&streams).await?;
     }
-    push(&client, &request).await?;
+    client.push_logs(&request).await?;
 
-    client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    client.flush().await?;
     server.kill().await?;
     server.restart().await?;
-    push(&client, &request).await?;
+    client.push_logs(&request).await?;
 
     assert_eq!(read_lines(&client, "").await?, ["paid"]);
     Ok(())
@@ -77,7 +70,7 @@ async fn repeated_request_restores_only_the_deleted_lines() -> Result<()> {
     let client = server.client();
     let time_ms = now_ms() - 60_000;
     let request = [stream("shop", time_ms, &["card", "paid"]), stream("bank", time_ms, &["other card"])];
-    push(&client, &request).await?;
+    client.push_logs(&request).await?;
 
     for (cleans, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
         let form = [("query", r#"{service_name="shop"} |= "card""#), ("start", "0")];
@@ -93,7 +86,7 @@ async fn repeated_request_restores_only_the_deleted_lines() -> Result<()> {
         }
 
         for _ in 0..2 {
-            push(&client, &request).await?;
+            client.push_logs(&request).await?;
             assert_eq!(read_lines(&client, "").await?, ["card", "other card", "paid"], "{cleans} {restarts}");
         }
     }
@@ -111,11 +104,7 @@ async fn repeated_request_restores_erased_traces() -> Result<()> {
     client.post_form("/api/v1/admin/traces/erase", &[("trace_id", "1")]).await?.success()?;
     write_traces(&client, time_ms, &users).await?;
 
-    let count = client
-        .get("/tempo/api/metrics/query", &[("q", "{} | count_over_time()")])
-        .await?
-        .success()?
-        .json()?;
+    let count = client.get_json("/tempo/api/metrics/query", &[("q", "{} | count_over_time()")]).await?;
     assert_eq!(count["series"][0]["value"].as_f64(), Some(2.0), "{count}");
     Ok(())
 }

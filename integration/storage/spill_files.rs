@@ -8,7 +8,6 @@ use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually};
 
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
-use crate::server::memory::metric_value;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WINDOW_MS: i64 = 30 * 60_000;
@@ -50,8 +49,8 @@ async fn spilled_samples_are_queryable_and_survive_crash() -> Result<()> {
     let mut tricord = SingleProcess::builder(BINARY).flags(["--own-telemetry=false"]).start().await?;
     let (client, start_ms) = (tricord.client(), now_ms() / WINDOW_MS * WINDOW_MS);
     let check_spilled = async |client: &TestClient| {
-        let in_files = metric_value(client, "tricord_querier_scratch_bytes").await?;
-        let in_memory = metric_value(client, "tricord_querier_memory_bytes").await?;
+        let in_files = client.metric_value("tricord_querier_scratch_bytes").await?;
+        let in_memory = client.metric_value("tricord_querier_memory_bytes").await?;
         ensure!(
             in_files > 1e6 && in_memory < in_files / 4.0,
             "{in_files} bytes in scratch files, {in_memory} in memory"
@@ -69,9 +68,9 @@ async fn spilled_samples_are_queryable_and_survive_crash() -> Result<()> {
     check_samples(&client, start_ms, 310).await?;
     check_spilled(&client).await?;
 
-    client.post_form("/api/v1/admin/flush", &[]).await?.success()?;
+    client.flush().await?;
     ensure!(
-        metric_value(&client, "tricord_querier_scratch_bytes").await? == 0.0,
+        client.metric_value("tricord_querier_scratch_bytes").await? == 0.0,
         "a scratch file remains after the flush"
     );
     check_samples(&client, start_ms, 310).await
