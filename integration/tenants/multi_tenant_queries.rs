@@ -1,17 +1,14 @@
 //! Tests that every API returns the data of exactly the tenants listed in `X-Scope-OrgID: a|b`.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::remote_read::{ReadQuery, SAMPLES, decode_samples, remote_read_body};
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, TestClient, TestSpan, now_ns};
 
 use crate::BINARY;
 
 /// Every tenant has a span in this trace.
 const TRACE_ID: &str = "5b8efff798038103d269b633813fc60c";
-const JSON_HEADERS: &[(&str, &str)] = &[("Content-Type", "application/json")];
 const SERIES_SELECTOR: &str = "orders";
 const STREAM_SELECTOR: &str = "{app=\"x\"}";
 
@@ -70,18 +67,12 @@ const OTHER_REQUESTS: &[(&str, &[(&str, &str)])] = &[
 async fn write_all_signals(client: &TestClient, tenant: &str, value: u32) -> Result<()> {
     let (client, marker) = (client.clone().with_tenant(tenant), format!("of-{tenant}"));
     client.import(&format!("orders{{who=\"{marker}\"}} {value}\n")).await?;
-    let time_ns = SystemTime::now().duration_since(UNIX_EPOCH)?.as_nanos() as u64 - 10_000_000_000;
-    let stream = json!({ "stream": { "app": "x", "who": marker }, "values": [[time_ns.to_string(), format!("line {marker}")]] });
-    let body = json!({ "streams": [stream] }).to_string();
-    client.post("/loki/api/v1/push", JSON_HEADERS, body).await?.success()?;
-    let span = json!({
-        "traceId": TRACE_ID, "spanId": format!("{value:016x}"), "name": format!("span {marker}"),
-        "startTimeUnixNano": time_ns.to_string(), "endTimeUnixNano": (time_ns + 1_000_000).to_string(),
-    });
-    let attribute = json!({ "key": "service.name", "value": { "stringValue": marker } });
-    let group = json!({ "resource": { "attributes": [attribute] }, "scopeSpans": [{ "spans": [span] }] });
-    let body = json!({ "resourceSpans": [group] }).to_string();
-    client.post("/v1/traces", JSON_HEADERS, body).await?.success().map(|_| ())
+
+    let time_ns = now_ns() - 10_000_000_000;
+    client.push_line(&[("app", "x"), ("who", &marker)], time_ns, &format!("line {marker}")).await?;
+
+    let span = TestSpan::new(TRACE_ID, value, &format!("span {marker}"), time_ns, time_ns + 1_000_000);
+    client.export_spans(&[("service.name", &marker)], &[span]).await
 }
 
 /// Returns the tenant markers that appear in a response.
@@ -130,12 +121,12 @@ async fn every_api_reads_exactly_the_requested_tenants() -> Result<()> {
     let without_a = both.query("sum by (__tenant_id__) (orders{__tenant_id__!=\"a\"})", None).await?;
     ensure!(without_a == [("{__tenant_id__=\"b\"}".to_owned(), "8".to_owned())], "{without_a:?}");
     for path in ["/api/v1/label/__tenant_id__/values", "/loki/api/v1/label/__tenant_id__/values"] {
-        let values = both.get(path, &[]).await?.success()?.json()?;
+        let values = both.get_json(path, &[]).await?;
         ensure!(values["data"] == json!(["a", "b"]), "{path}: {values}");
     }
-    let trace = both.get(&format!("/jaeger/api/traces/{TRACE_ID}"), &[]).await?.success()?.json()?;
+    let trace = both.get_json(&format!("/jaeger/api/traces/{TRACE_ID}"), &[]).await?;
     ensure!(trace["data"][0]["spans"].as_array().map(Vec::len) == Some(2), "{trace}");
-    let found = both.get("/tempo/api/search", &[("q", "{}")]).await?.success()?.json()?;
+    let found = both.get_json("/tempo/api/search", &[("q", "{}")]).await?;
     ensure!(
         found["traces"].as_array().map(Vec::len) == Some(1),
         "the spans of both tenants should form one trace: {found}"
@@ -145,7 +136,7 @@ async fn every_api_reads_exactly_the_requested_tenants() -> Result<()> {
 }
 
 async fn check_remote_read(client: &TestClient) -> Result<()> {
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64;
+    let now_ms = tricord_runtime::now_ms();
     let body = remote_read_body(&[ReadQuery::for_metric("orders", now_ms - 600_000, now_ms)], &[SAMPLES])?;
     let headers = [("Content-Type", "application/x-protobuf"), ("Content-Encoding", "snappy")];
     let response = client.post("/api/v1/read", &headers, body).await?.success()?;

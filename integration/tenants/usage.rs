@@ -13,7 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const USAGE_PATH: &str = "/api/v1/status/usage";
 
 async fn get_data(client: &TestClient, path: &str) -> Result<Value> {
-    Ok(client.get(path, &[]).await?.success()?.json()?["data"].take())
+    Ok(client.get_json(path, &[]).await?["data"].take())
 }
 
 #[tokio::test(flavor = "multi_thread")]
