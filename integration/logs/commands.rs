@@ -3,12 +3,12 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
-use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient, TestProcess, eventually};
+use serde_json::Value;
+use tricord_testkit::{SingleProcess, TestClient, TestProcess, TestStream, eventually, now_ns};
 
 use crate::BINARY;
 
@@ -16,13 +16,9 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Pushes `lines` for a service, with timestamps `age_s` seconds in the past.
 async fn push(client: &TestClient, service: &str, age_s: u64, lines: &[&str]) -> Result<()> {
-    let time = SystemTime::now() - Duration::from_secs(age_s);
-    let time_ns = time.duration_since(SystemTime::UNIX_EPOCH)?.as_nanos();
-    let values = (time_ns..).zip(lines).map(|(time_ns, line)| json!([time_ns.to_string(), line]));
-    let stream = json!({"stream": {"service_name": service}, "values": values.collect::<Vec<_>>()});
-    let body = json!({"streams": [stream]}).to_string();
-    client.post("/loki/api/v1/push", &[("Content-Type", "application/json")], body).await?.success()?;
-    Ok(())
+    let first_ns = now_ns() - age_s * 1_000_000_000;
+    let stream = TestStream::new(&[("service_name", service)]).with_lines((first_ns..).zip(lines));
+    client.push_logs(&[stream]).await
 }
 
 async fn run_tricord(url: &str, arguments: &[&str]) -> Result<Output> {

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, TestStream};
 
 use crate::BINARY;
 
@@ -23,11 +23,8 @@ fn past_ns() -> Result<i64> {
 
 /// Pushes timestamped lines for a pod.
 async fn push(client: &TestClient, pod: &str, lines: &[(i64, String)]) -> Result<()> {
-    let values: Vec<Value> = lines.iter().map(|(time_ns, line)| json!([time_ns.to_string(), line])).collect();
-    let stream = json!({"stream": {"service_name": "shop", "pod": pod}, "values": values});
-    let body = json!({"streams": [stream]}).to_string();
-    client.post("/loki/api/v1/push", &[("Content-Type", "application/json")], body).await?.success()?;
-    Ok(())
+    let stream = TestStream::new(&[("service_name", "shop"), ("pod", pod)]).with_lines(lines.iter().cloned());
+    client.push_logs(&[stream]).await
 }
 
 /// Pushes lines for four pods in several requests. Most lines share one of two timestamps.
@@ -110,7 +107,7 @@ async fn pagination_is_exact_across_late_lines_flush_compaction_and_restart() ->
                     push(&single.client(), pod.as_str().context("missing pod label")?, &[line]).await?;
                     late.push(text);
                 }
-                2 => drop(single.client().post("/api/v1/admin/flush", &[], "").await?.success()?),
+                2 => single.client().flush().await?,
                 4 => {
                     single.kill().await?;
                     single.restart().await?;

@@ -6,16 +6,18 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
+use tricord_testkit::{
+    SingleProcess, TestClient, TestStream, eventually, free_ports, log_record, now_ns, resource_logs,
+};
 
 use crate::BINARY;
-use crate::logs::shippers::{check_lines, now_ns};
+use crate::logs::shippers::check_lines;
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
 /// Returns a Unix time in seconds that is one minute old.
-fn recent_s() -> Result<u64> {
-    Ok((now_ns()? / 1_000_000_000) as u64 - 60)
+fn recent_s() -> u64 {
+    now_ns() / 1_000_000_000 - 60
 }
 
 async fn send_bulk(client: &TestClient, documents: &[Value]) -> Result<()> {
@@ -28,7 +30,7 @@ async fn send_bulk(client: &TestClient, documents: &[Value]) -> Result<()> {
 /// Checks how many lines of the last hour match `selector`.
 async fn check_count(client: &TestClient, selector: &str, expected: usize) -> Result<()> {
     let query = format!("sum(count_over_time({selector}[1h]))");
-    let response = client.get("/loki/api/v1/query", &[("query", query.as_str())]).await?.success()?.json()?;
+    let response = client.get_json("/loki/api/v1/query", &[("query", query.as_str())]).await?;
     let count: usize = response["data"]["result"][0]["value"][1].as_str().context("no lines")?.parse()?;
     ensure!(count == expected, "{selector}: {count} lines, expected {expected}");
     Ok(())
@@ -37,23 +39,20 @@ async fn check_count(client: &TestClient, selector: &str, expected: usize) -> Re
 #[tokio::test(flavor = "multi_thread")]
 async fn equal_records_are_stored_and_retries_are_not() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
-    let (client, time_s) = (tricord.client(), recent_s()?);
-    let time_ns = format!("{time_s}000000000");
+    let (client, time_s) = (tricord.client(), recent_s());
+    let time_ns = time_s * 1_000_000_000;
     let document = |app: &str, line: &str| json!({"@timestamp": time_s, "app": app, "message": line});
-    let record = json!({"timeUnixNano": time_ns, "body": {"stringValue": "tick"}});
-    let resource = json!({"attributes": [{"key": "service.name", "value": {"stringValue": "otlp"}}]});
-    let otlp =
-        json!({"resourceLogs": [{"resource": resource, "scopeLogs": [{"logRecords": [record, record]}]}]});
-    let loki =
-        json!({"streams": [{"stream": {"app": "loki"}, "values": [[time_ns, "tick"], [time_ns, "tick"]]}]});
+    let record = log_record(time_ns, "tick", &[]);
+    let otlp = [resource_logs(&[("service.name", "otlp")], &[record.clone(), record])];
+    let loki = [TestStream::new(&[("app", "loki")]).with_lines([(time_ns, "tick"); 2])];
     for _attempt in 0..2 {
         send_bulk(&client, &vec![document("bulk", "tick"); 12]).await?;
         // Split two equal lines across two requests, so that both requests have the same content for the
         // stream `split`.
         send_bulk(&client, &[document("other", "before"), document("split", "tick")]).await?;
         send_bulk(&client, &[document("split", "tick"), document("other", "after")]).await?;
-        client.post("/v1/logs", &[JSON], otlp.to_string()).await?.success()?;
-        client.post("/loki/api/v1/push", &[JSON], loki.to_string()).await?.success()?;
+        client.export_logs(&otlp).await?;
+        client.push_logs(&loki).await?;
         for (service, count) in [("bulk", 12), ("split", 2), ("otlp", 2), ("loki", 1)] {
             check_lines(&client, &format!("{{service_name=\"{service}\"}}"), &vec!["tick"; count]).await?;
         }
@@ -79,7 +78,7 @@ async fn equal_syslog_batches_are_all_stored() -> Result<()> {
     let tricord =
         SingleProcess::builder(BINARY).flags([format!("--syslog-listen={address}")]).start().await?;
     let client = tricord.client();
-    let time = jiff::Timestamp::from_second(recent_s()? as i64)?;
+    let time = jiff::Timestamp::from_second(recent_s() as i64)?;
     let messages = format!("<30>1 {time} web cron - - - tick\n").repeat(2);
     let mut socket = TcpStream::connect(&address).await?;
     for expected in [2, 4] {
@@ -99,7 +98,7 @@ async fn journal_upload_finishes_under_a_rate_limit_and_can_be_repeated() -> Res
     ];
     let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client().with_timeout(Duration::from_secs(120));
-    let (time_s, line) = (recent_s()?, "x".repeat(10_000));
+    let (time_s, line) = (recent_s(), "x".repeat(10_000));
     let entry = |cursor: usize| {
         format!("__CURSOR=i={cursor}\n__REALTIME_TIMESTAMP={time_s}000000\n_HOSTNAME=web\nMESSAGE={line}\n\n")
     };

@@ -4,8 +4,8 @@
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient};
+use serde_json::Value;
+use tricord_testkit::{SingleProcess, TestClient, TestStream};
 
 use crate::BINARY;
 
@@ -69,16 +69,15 @@ async fn metric_queries_match_between_memory_and_disk() -> Result<()> {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_secs() as i64;
     let first_ns = (now - 3_000) * SECOND_NS;
     let streams = ["json", "logfmt", "taken"].map(|line_format| {
-        let mut labels = json!({"form": line_format});
+        let mut labels = vec![("form", line_format)];
         if line_format == "taken" {
-            labels["took"] = json!("6");
+            labels.push(("took", "6"));
         }
-        let value = |n: i64| json!([(first_ns + n * SECOND_NS / 2).to_string(), line(line_format, n)]);
-        json!({"stream": labels, "values": (0..LINES).map(value).collect::<Vec<_>>()})
+        let lines = (0..LINES).map(|n| (first_ns + n * SECOND_NS / 2, line(line_format, n)));
+        TestStream::new(&labels).with_lines(lines)
     });
-    let body = json!({ "streams": streams }).to_string();
     let client = single.client();
-    client.post("/loki/api/v1/push", &[("Content-Type", "application/json")], body).await?.success()?;
+    client.push_logs(&streams).await?;
 
     let end_ns = first_ns + LINES * SECOND_NS / 2;
     let before = run_queries(&client, end_ns).await?;

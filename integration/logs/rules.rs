@@ -10,10 +10,13 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
+use tricord_testkit::{
+    SingleProcess, TestClient, TestStream, eventually, free_ports, log_push_body, log_record, now_ns,
+    resource_logs,
+};
 
 use crate::BINARY;
-use crate::logs::shippers::{check_lines, now_ns};
+use crate::logs::shippers::check_lines;
 use crate::rules::ensure_metric_value;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,9 +42,10 @@ fn mount_config_map(dir: &Path, version: &str, text: &str) -> Result<()> {
 
 /// Sends `line` once per protocol, each time with a service named after the protocol.
 async fn send_via_all_protocols(tricord: &SingleProcess, syslog: &str, line: &str) -> Result<()> {
-    let (client, now) = (tricord.client(), now_ns()?.to_string());
-    let push = json!({"streams": [{"stream": {"service": "loki"}, "values": [[now, line]]}]});
-    let response = client.post("/loki/api/v1/push", &[JSON], push.to_string()).await?;
+    let client = tricord.client();
+    let time_ns = now_ns();
+    let push = log_push_body(&[TestStream::new(&[("service", "loki")]).with_line(time_ns, line)]);
+    let response = client.post("/loki/api/v1/push", &[JSON], push).await?;
     ensure!(response.status == 204, "{}", response.text());
     let document =
         format!("{{\"create\":{{}}}}\n{}\n", json!({"message": line, "service": {"name": "bulk"}}));
@@ -50,10 +54,8 @@ async fn send_via_all_protocols(tricord: &SingleProcess, syslog: &str, line: &st
     let journal = format!("_SYSTEMD_UNIT=journal.service\nMESSAGE={line}\n\n");
     let content_type = ("Content-Type", "application/vnd.fdo.journal");
     client.post("/journald/upload", &[content_type], journal).await?.success()?;
-    let resource = json!({"attributes": [{"key": "service.name", "value": {"stringValue": "otlp"}}]});
-    let record = json!({"timeUnixNano": now, "body": {"stringValue": line}});
-    let logs = json!({"resourceLogs": [{"resource": resource, "scopeLogs": [{"logRecords": [record]}]}]});
-    client.post("/v1/logs", &[JSON], logs.to_string()).await?.success()?;
+    let logs = resource_logs(&[("service.name", "otlp")], &[log_record(time_ns, line, &[])]);
+    client.export_logs(&[logs]).await?;
     let mut stream = TcpStream::connect(syslog).await?;
     Ok(stream.write_all(format!("<30>1 - syslog syslog - - - {line}\n").as_bytes()).await?)
 }

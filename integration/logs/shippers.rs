@@ -2,13 +2,13 @@
 //! the lines that it sent.
 
 use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
-use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
+use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports, now_ns};
 
 use crate::BINARY;
 use crate::api::otel_sdk::run_sdk_script;
@@ -16,15 +16,11 @@ use crate::api::otel_sdk::run_sdk_script;
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 const NDJSON: (&str, &str) = ("Content-Type", "application/x-ndjson");
 
-pub(crate) fn now_ns() -> Result<u128> {
-    Ok(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_nanos())
-}
-
 /// Returns the lines of the last hour that match `query`, oldest first, each with its labels and structured
 /// metadata.
 async fn query_lines(client: &TestClient, query: &str) -> Result<Vec<(String, Value)>> {
     let parameters = [("query", query), ("limit", "1000"), ("direction", "forward")];
-    let response = client.get("/loki/api/v1/query_range", &parameters).await?.success()?.json()?;
+    let response = client.get_json("/loki/api/v1/query_range", &parameters).await?;
     let streams = response["data"]["result"].as_array().context("no streams")?;
     let mut lines = Vec::new();
     for stream in streams {
@@ -115,7 +111,7 @@ async fn elasticsearch_shippers_connect_and_send() -> Result<()> {
     let startup_requests =
         [("/elasticsearch", "\"8.19.2\""), license, ("/elasticsearch/_ilm/policy/filebeat", "{}")];
     check_startup_requests(&client, filebeat, &startup_requests).await?;
-    let now_s = (now_ns()? / 1_000_000_000) as u64;
+    let now_s = now_ns() / 1_000_000_000;
     let document = |mut document: Value| {
         document["@timestamp"] = now_s.into();
         document
@@ -162,7 +158,7 @@ async fn elasticsearch_shippers_connect_and_send() -> Result<()> {
 async fn bulk_response_has_a_status_per_document() -> Result<()> {
     let tricord = SingleProcess::builder(BINARY).flags(["--retention=1d"]).start().await?;
     let client = tricord.client();
-    let now_s = (now_ns()? / 1_000_000_000) as u64;
+    let now_s = now_ns() / 1_000_000_000;
     let document =
         |app: &str, text: &str, time_s: u64| json!({"app": app, "message": text, "@timestamp": time_s});
     let sent = [
@@ -197,8 +193,8 @@ async fn push_stores_valid_lines_despite_invalid_ones() -> Result<()> {
         let body = json!({"streams": [{"stream": {"job": "fluent-bit"}, "values": values}]}).to_string();
         Ok(client.post("/loki/api/v1/push", &[JSON], body).await?.status)
     };
-    let now = now_ns()?;
-    let time_plus = |offset_ns: u128| (now + offset_ns).to_string();
+    let now = now_ns();
+    let time_plus = |offset_ns: u64| (now + offset_ns).to_string();
     ensure!(push(json!([[time_plus(0), "one"], [time_plus(1), "two", {"id": "7"}]])).await? == 204);
     ensure!(push(json!([["today", "bad"], [time_plus(2), "three"]])).await? == 400);
     check_lines(&client, "{job=\"fluent-bit\"}", &["one", "two", "three"]).await?;

@@ -3,14 +3,12 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, TestStream};
 
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
-use crate::metrics::prometheus_api::sum_metric;
 
 const ADMIN_API_FLAG: &str = "--proxy-enable-admin-api=true";
-const JSON: (&str, &str) = ("Content-Type", "application/json");
 /// Each pair of consecutive lines shares a timestamp.
 const LINES_PER_REQUEST: i64 = 20;
 /// Maximum number of requests to send before the stream must be spread. Each covers one second.
@@ -18,28 +16,23 @@ const MAX_REQUESTS: i64 = 3000;
 /// The number of lines that must be routed away from the stream's home shard.
 const MIN_SPREAD_LINES: f64 = 500.0;
 
-async fn push(client: &TestClient, body: &str) -> Result<()> {
-    client.post("/loki/api/v1/push", &[JSON], body.to_owned()).await?.success().map(drop)
-}
-
-/// Pushes until enough lines have been spread to other shards. Returns the request bodies.
-async fn push_until_spread(client: &TestClient, start_ms: i64) -> Result<Vec<String>> {
+/// Pushes until enough lines have been spread to other shards. Returns the streams of each request.
+async fn push_until_spread(client: &TestClient, start_ms: i64) -> Result<Vec<[TestStream; 1]>> {
     let mut sent = Vec::new();
     for request in 0..MAX_REQUESTS {
         let line = |index: i64| {
             let (n, time_ms) =
                 (request * LINES_PER_REQUEST + index, start_ms + request * 1000 + index / 2 * 100);
-            json!([format!("{time_ms}000000"), format!("n={n} user=u{} took={}ms", n % 7, n % 13)])
+            (time_ms * 1_000_000, format!("n={n} user=u{} took={}ms", n % 7, n % 13))
         };
-        let values: Vec<Value> = (0..LINES_PER_REQUEST).map(line).collect();
-        let body = json!({"streams": [{"stream": {"app": "heavy"}, "values": values}]}).to_string();
-        push(client, &body).await?;
+        let streams = [TestStream::new(&[("app", "heavy")]).with_lines((0..LINES_PER_REQUEST).map(line))];
+        client.push_logs(&streams).await?;
         // Simulate a client that missed the response and retries.
         if request % 5 == 0 {
-            push(client, &body).await?;
+            client.push_logs(&streams).await?;
         }
-        sent.push(body);
-        if sum_metric(client, "tricord_ingester_spread_log_records_total").await? >= MIN_SPREAD_LINES {
+        sent.push(streams);
+        if client.sum_metric("tricord_ingester_spread_log_records_total").await? >= MIN_SPREAD_LINES {
             return Ok(sent);
         }
     }
@@ -55,7 +48,7 @@ async fn run_query(
     let (start, end) = (format!("{}000000", range_ms.0), format!("{}000000", range_ms.1));
     let mut parameters = vec![("query", query), ("start", &start), ("end", &end)];
     parameters.extend(extra_parameters.split('&').filter_map(|pair| pair.split_once('=')));
-    client.get(&format!("/loki/api/v1/{path}"), &parameters).await?.success()?.json()
+    client.get_json(&format!("/loki/api/v1/{path}"), &parameters).await
 }
 
 const SELECTOR: &str = "{app=\"heavy\"}";
@@ -93,20 +86,20 @@ async fn spreading_a_stream_does_not_change_query_results() -> Result<()> {
 
     let start_ms = now_ms() - MAX_REQUESTS * 1000;
     let sent = push_until_spread(&ingester, start_ms).await?;
-    for body in &sent {
-        push(&reference, body).await?;
+    for streams in &sent {
+        reference.push_logs(streams).await?;
     }
 
     // Retry all earlier requests now that the stream is spread, also through a restarted ingester and another one.
-    for body in &sent {
-        push(&ingester, body).await?;
+    for streams in &sent {
+        ingester.push_logs(streams).await?;
     }
     cluster.kill("ingester-1").await?;
     cluster.restart("ingester-1").await?;
     for client in [&ingester, &TestClient::new(&cluster.member("ingester-2")?.http)] {
         // The newest request is first, so that the ingesters see the stream's latest timestamp, as with live data.
-        for body in sent.iter().rev() {
-            push(client, body).await?;
+        for streams in sent.iter().rev() {
+            client.push_logs(streams).await?;
         }
     }
 

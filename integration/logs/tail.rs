@@ -1,11 +1,11 @@
 //! Live tail over HTTP: late lines in a busy stream, resuming after a restart, and in-band status reports.
 
 use std::collections::HashSet;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient, http_client_builder};
+use tricord_testkit::{SingleProcess, TestClient, TestStream, http_client_builder, now_ns};
 
 use crate::BINARY;
 
@@ -13,17 +13,11 @@ const TAIL_PATH: &str = "/api/v1/logs/tail";
 const QUERY: (&str, &str) = ("query", "{service_name=\"shop\"}");
 const SECOND_NS: i64 = 1_000_000_000;
 
-fn now_ns() -> Result<i64> {
-    Ok(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_nanos() as i64)
-}
-
 /// Pushes the lines `NAME 0`, `NAME 1` and so on. Every ten lines share a timestamp.
 async fn push(client: &TestClient, name: &str, first_ns: i64, count: i64) -> Result<()> {
-    let line = |index: i64| json!([(first_ns + index / 10).to_string(), format!("{name} {index}")]);
-    let values: Vec<Value> = (0..count).map(line).collect();
-    let body = json!({"streams": [{"stream": {"service_name": "shop"}, "values": values}]}).to_string();
-    client.post("/loki/api/v1/push", &[("Content-Type", "application/json")], body).await?.success()?;
-    Ok(())
+    let lines = (0..count).map(|index| (first_ns + index / 10, format!("{name} {index}")));
+    let stream = TestStream::new(&[("service_name", "shop")]).with_lines(lines);
+    client.push_logs(&[stream]).await
 }
 
 /// An open tail response.
@@ -105,7 +99,7 @@ async fn resumed_tail_returns_the_same_lines_as_an_export() -> Result<()> {
     let mut reader = ResumingClient::default();
     let mut tail = TailResponse::open(&single.client(), &[]).await?;
     reader.read(&mut tail, 0).await?;
-    let first_ns = now_ns()?;
+    let first_ns = now_ns().cast_signed();
     push(&single.client(), "busy", first_ns, 3500).await?;
     ensure!(reader.read(&mut tail, 3500).await? == 0, "one response repeated a line");
 
@@ -114,7 +108,7 @@ async fn resumed_tail_returns_the_same_lines_as_an_export() -> Result<()> {
     // These lines are written while the client is disconnected, and are older than lines that it has.
     push(&single.client(), "missed", first_ns + 5, 20).await?;
     let mut tail = TailResponse::open(&single.client(), &[("resume", reader.resume.as_str())]).await?;
-    push(&single.client(), "new", now_ns()?, 1).await?;
+    push(&single.client(), "new", now_ns().cast_signed(), 1).await?;
     reader.read(&mut tail, 3521).await?;
     // Several pages of newer lines have been sent when this line arrives.
     push(&single.client(), "late", first_ns + 1, 1).await?;
@@ -135,7 +129,7 @@ async fn resumed_tail_returns_the_same_lines_as_an_export() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn starts_with_newest_lines_and_reports_dropped_backlog() -> Result<()> {
     let single = SingleProcess::start(BINARY).await?;
-    let (client, first_ns) = (single.client(), now_ns()? - 600 * SECOND_NS);
+    let (client, first_ns) = (single.client(), now_ns().cast_signed() - 600 * SECOND_NS);
     for batch in 0..11 {
         push(&client, &batch.to_string(), first_ns + batch * SECOND_NS, 10_000).await?;
     }
@@ -169,7 +163,7 @@ async fn reports_invalid_requests_and_the_reason_for_ending() -> Result<()> {
     let body = client.post_form(TAIL_PATH, &[QUERY, ("duration", "100ms")]).await?.success()?.text();
     ensure!(body.ends_with("{\"end\":\"duration\"}\n"), "{body}");
 
-    push(&client, &"long ".repeat(100), now_ns()? - SECOND_NS, 100).await?;
+    push(&client, &"long ".repeat(100), now_ns().cast_signed() - SECOND_NS, 100).await?;
     let (_, end) = TailResponse::open(&client, &[]).await?.read_until("end").await?;
     ensure!(end["end"] == "error" && end["error"].to_string().contains("max_partial_bytes"), "{end}");
     Ok(())
