@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tricord_runtime::now_ms;
 use tricord_testkit::{
-    START_TIMEOUT, SingleProcess, TestClient, TestProcess, TestProfile, eventually, free_ports,
+    START_TIMEOUT, SingleProcess, TestClient, TestProcess, TestProfile, TestSpan, eventually, free_ports,
 };
 
 use crate::BINARY;
@@ -58,7 +58,7 @@ impl LocalDemo {
 }
 
 async fn get(client: &TestClient, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
-    Ok(client.get(path, parameters).await?.success()?.json()?["data"].clone())
+    Ok(client.get_json(path, parameters).await?["data"].clone())
 }
 
 async fn check_alert(client: &TestClient) -> Result<()> {
@@ -101,7 +101,7 @@ async fn check_span_profile(client: &TestClient) -> Result<()> {
     let (start, end) = ((end_s - 300).to_string(), end_s.to_string());
     let query = r#"{ resource.service.name = "payment" && kind = server && status != error }"#;
     let search = [("q", query), ("start", start.as_str()), ("end", end.as_str())];
-    let found = client.get("/tempo/api/search", &search).await?.success()?.json()?;
+    let found = client.get_json("/tempo/api/search", &search).await?;
     let span_id = found["traces"][0]["spanSets"][0]["spans"][0]["spanID"].as_str().context("no span")?;
     let query = format!(r#"{}{{service_name="payment"}}"#, TestProfile::CPU);
     let parameters = [("query", query.as_str()), ("span_id", span_id)];
@@ -167,13 +167,11 @@ async fn other_scenarios_fire_their_alerts_and_lead_to_their_causes() -> Result<
 
 /// Waits until the server has generated span metrics from all spans that it has received so far.
 async fn wait_for_span_metrics(client: &TestClient) -> Result<()> {
-    let time_ns = (now_ms() * 1_000_000).to_string();
-    let span = json!({
-        "traceId": "5b8efff798038103d269b633813fc60c", "spanId": "eee19b7ec3c1b174", "name": "probe",
-        "startTimeUnixNano": time_ns, "endTimeUnixNano": time_ns,
-    });
-    let body = json!({"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]}).to_string();
-    client.post("/v1/traces", &[("Content-Type", "application/json")], body).await?.success()?;
+    let time_ns = now_ms() * 1_000_000;
+    let span =
+        TestSpan::new("5b8efff798038103d269b633813fc60c", "eee19b7ec3c1b174", "probe", time_ns, time_ns);
+    client.export_spans(&[], &[span]).await?;
+
     let query = r#"traces_spanmetrics_calls_total{span_name="probe"} == 1"#;
     eventually(START_TIMEOUT, || client.value(query, None)).await?;
     Ok(())

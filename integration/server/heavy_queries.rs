@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use futures::future::join_all;
-use serde_json::{Value, json};
-use tricord_testkit::{ClusterTopology, HttpResponse, LocalCluster, SingleProcess, TestClient};
+use tricord_testkit::{
+    ClusterTopology, HttpResponse, LocalCluster, SingleProcess, TestClient, TestSpan, TestStream,
+    log_push_body, now_ns, resource_spans, trace_export_body,
+};
 
 use super::memory_limit::{peak_resident_mib, post_with_retries};
 use crate::BINARY;
-use crate::traces::apis::now_ns;
 
 const REQUESTS: &str = include_str!("heavy_queries/requests.txt");
 const LIMIT_MIB: u64 = 512;
@@ -45,21 +46,13 @@ fn split_into_writes(count: u64) -> impl Iterator<Item = Range<u64>> {
     (0..count / ITEMS_PER_WRITE).map(|write| write * ITEMS_PER_WRITE..(write + 1) * ITEMS_PER_WRITE)
 }
 
-fn log_line(id: u64, time_ns: u64) -> [String; 2] {
-    let line =
-        format!(r#"{{"level":"info","id":"{id:032x}","took":{},"path":"/api/orders/{id}"}}"#, id % 997);
-    [time_ns.to_string(), line]
+fn log_line(id: u64) -> String {
+    format!(r#"{{"level":"info","id":"{id:032x}","took":{},"path":"/api/orders/{id}"}}"#, id % 997)
 }
 
-fn span(id: u64, time_ns: u64) -> Value {
-    json!({
-        "traceId": format!("{:032x}", id / 10 + 1),
-        "spanId": format!("{:016x}", id + 1),
-        "name": "work",
-        "startTimeUnixNano": time_ns.to_string(),
-        "endTimeUnixNano": (time_ns + (id % 997 + 1) * 10_000).to_string(),
-        "attributes": [{ "key": "request", "value": { "stringValue": format!("request-{id}") } }],
-    })
+fn span(id: u64, time_ns: u64) -> TestSpan {
+    TestSpan::new(id / 10 + 1, id + 1, "work", time_ns, time_ns + (id % 997 + 1) * 10_000)
+        .with_attributes(&[("request", &format!("request-{id}"))])
 }
 
 impl Deployment {
@@ -78,15 +71,16 @@ impl Deployment {
 
         let time_ns = |id: u64, count: u64| self.start_s * NANOS_PER_S + RANGE_S * NANOS_PER_S / count * id;
         for ids in split_into_writes(size.lines) {
-            let stream = json!({ "app": "heavy", "pod": (ids.start / ITEMS_PER_WRITE % 20).to_string() });
-            let values: Vec<_> = ids.map(|id| log_line(id, time_ns(id, size.lines))).collect();
-            let body = json!({ "streams": [{ "stream": stream, "values": values }] }).to_string();
+            let pod = (ids.start / ITEMS_PER_WRITE % 20).to_string();
+            let lines = ids.map(|id| (time_ns(id, size.lines), log_line(id)));
+            let body =
+                log_push_body(&[TestStream::new(&[("app", "heavy"), ("pod", &pod)]).with_lines(lines)]);
             post_with_retries(&self.writer, "/loki/api/v1/push", "application/json", body.as_bytes()).await?;
         }
 
         for ids in split_into_writes(size.spans) {
             let spans: Vec<_> = ids.map(|id| span(id, time_ns(id, size.spans))).collect();
-            let body = json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": spans }] }] }).to_string();
+            let body = trace_export_body(&[resource_spans(&[], &spans)]);
             post_with_retries(&self.writer, "/v1/traces", "application/json", body.as_bytes()).await?;
         }
         Ok(())

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually};
+use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually, now_ns};
 
 use crate::BINARY;
-use crate::traces::apis::now_ns;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const DAY_S: i64 = 86_400;

@@ -6,18 +6,11 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{SingleProcess, TestClient, eventually};
+use tricord_testkit::{SingleProcess, TestStream, eventually, now_ns};
 
 use crate::BINARY;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Returns the value of one series from `/metrics`.
-pub(crate) async fn metric_value(client: &TestClient, name: &str) -> Result<f64> {
-    let text = client.get("/metrics", &[]).await?.success()?.text();
-    let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    line.with_context(|| format!("no metric {name}"))?.trim().parse().context("metric value is not a number")
-}
 
 /// Returns the peak resident memory of a process, in MiB.
 fn peak_rss_mib(pid: u32) -> Result<u64> {
@@ -61,14 +54,14 @@ async fn stalled_clients_use_bounded_memory() -> Result<()> {
         }
     }
     ensure!(accepted > 0 && rejected > 0, "{accepted} requests were accepted, {rejected} rejected");
-    let reserved = metric_value(&client, "tricord_proxy_memory_bytes").await?;
+    let reserved = client.metric_value("tricord_proxy_memory_bytes").await?;
     ensure!(reserved > 0.0 && reserved <= f64::from(64 << 20), "responses hold {reserved} bytes");
     let peak = peak_rss_mib(tricord.process().pid())?;
     ensure!(peak < 700, "{peak} MiB were resident");
     ensure!(client.value("count(many)", None).await? == 1_000.0, "other queries must keep working");
     drop(stalled);
     eventually(TIMEOUT, async || {
-        let reserved = metric_value(&client, "tricord_proxy_memory_bytes").await?;
+        let reserved = client.metric_value("tricord_proxy_memory_bytes").await?;
         ensure!(reserved == 0.0, "{reserved} bytes are still held");
         Ok(())
     })
@@ -82,15 +75,11 @@ async fn limit_parameter_reduces_samples_read_and_bytes_sent() -> Result<()> {
     client.import(&series_text(20_000)).await?;
     let measure = async |query: &str, limit: &str| -> Result<(u64, u64, Vec<String>)> {
         let counts = async || {
-            let samples = metric_value(&client, "tricord_proxy_samples_read_total").await?;
-            Ok::<_, anyhow::Error>((
-                samples,
-                metric_value(&client, "tricord_proxy_partial_bytes_total").await?,
-            ))
+            let samples = client.metric_value("tricord_proxy_samples_read_total").await?;
+            Ok::<_, anyhow::Error>((samples, client.metric_value("tricord_proxy_partial_bytes_total").await?))
         };
         let before = counts().await?;
-        let response =
-            client.get("/api/v1/query", &[("query", query), ("limit", limit)]).await?.success()?.json()?;
+        let response = client.get_json("/api/v1/query", &[("query", query), ("limit", limit)]).await?;
         let after = counts().await?;
         let found = response["data"]["result"].as_array().context("result is not an array")?;
         let label_values =
@@ -120,10 +109,9 @@ async fn limit_parameter_reduces_samples_read_and_bytes_sent() -> Result<()> {
 async fn stalled_tail_keeps_its_lines_reserved() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();
-    let start_ns = crate::traces::apis::now_ns() - 60_000_000_000;
-    let values: Vec<_> = (0..1_000).map(|line| [(start_ns + line).to_string(), "x".repeat(100)]).collect();
-    let body = serde_json::json!({ "streams": [{ "stream": { "app": "a" }, "values": values }] });
-    client.post_json("/loki/api/v1/push", &body).await?.success()?;
+    let start_ns = now_ns() - 60_000_000_000;
+    let lines = (0..1_000).map(|line| (start_ns + line, "x".repeat(100)));
+    client.push_logs(&[TestStream::new(&[("app", "a")]).with_lines(lines)]).await?;
 
     // The template expands the lines to 20 MB, which exceeds the socket buffers.
     let query = "%7Bapp=%22a%22%7D%7Cline_format+%22%7B%7Brepeat+200+__line__%7D%7D%22";
@@ -133,12 +121,12 @@ async fn stalled_tail_keeps_its_lines_reserved() -> Result<()> {
     stream.write_all(request.as_bytes())?;
     stream.read_exact(&mut [0; 4096])?;
 
-    let reserved = metric_value(&client, "tricord_proxy_memory_bytes").await?;
+    let reserved = client.metric_value("tricord_proxy_memory_bytes").await?;
     ensure!(reserved >= 20e6, "the tail holds {reserved} bytes");
 
     drop(stream);
     eventually(TIMEOUT, async || {
-        let reserved = metric_value(&client, "tricord_proxy_memory_bytes").await?;
+        let reserved = client.metric_value("tricord_proxy_memory_bytes").await?;
         ensure!(reserved == 0.0, "{reserved} bytes are still held");
         Ok(())
     })

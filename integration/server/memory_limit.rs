@@ -8,12 +8,10 @@ use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use prost::Message;
-use serde_json::json;
 use tokio::time::Instant;
-use tricord_testkit::{SingleProcess, TestClient, eventually};
+use tricord_testkit::{SingleProcess, TestClient, TestStream, eventually, log_push_body, now_ns};
 
 use crate::BINARY;
-use crate::traces::apis::now_ns;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const LIMIT_MIB: u64 = 256;
@@ -62,9 +60,8 @@ fn spans_body(first: u64, time_ns: u64) -> Vec<u8> {
 
 /// All lines are in one stream, so a flush finds them in one shard.
 fn logs_body(first: u64, time_ns: u64) -> Vec<u8> {
-    let values: Vec<[String; 2]> =
-        (first..first + ITEMS_PER_REQUEST).map(|n| [(time_ns + n).to_string(), random_text(n)]).collect();
-    json!({ "streams": [{ "stream": { "app": "flood" }, "values": values }] }).to_string().into_bytes()
+    let lines = (first..first + ITEMS_PER_REQUEST).map(|n| (time_ns + n, random_text(n)));
+    log_push_body(&[TestStream::new(&[("app", "flood")]).with_lines(lines)]).into_bytes()
 }
 
 fn samples_body(first: u64, time_ns: u64) -> Vec<u8> {
@@ -118,10 +115,10 @@ async fn write_all_signals(client: &TestClient, time_ns: u64) -> Result<()> {
 async fn check_nothing_lost(client: &TestClient) -> Result<()> {
     let expected = (REQUESTS * ITEMS_PER_REQUEST) as f64;
     let parameters = [("q", "{} | count_over_time()"), ("since", "1h")];
-    let spans = client.get("/tempo/api/metrics/query", &parameters).await?.success()?.json()?;
+    let spans = client.get_json("/tempo/api/metrics/query", &parameters).await?;
     ensure!(spans["series"][0]["value"].as_f64() == Some(expected), "spans: {spans}");
     let parameters = [("query", "sum(count_over_time({app=\"flood\"}[1h]))")];
-    let lines = client.get("/loki/api/v1/query", &parameters).await?.success()?.json()?;
+    let lines = client.get_json("/loki/api/v1/query", &parameters).await?;
     let line_count =
         lines["data"]["result"][0]["value"][1].as_str().and_then(|count| count.parse::<f64>().ok());
     ensure!(line_count == Some(expected), "lines: {lines}");

@@ -7,7 +7,6 @@ use rustix::process::Signal;
 use tricord_testkit::{SingleProcess, eventually};
 
 use crate::BINARY;
-use crate::metrics::prometheus_api::sum_metric;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RELOAD_SUCCESSFUL: &str = "tricord_trace_rules_last_reload_successful";
@@ -31,11 +30,11 @@ async fn reload_reports_an_invalid_file_and_sighup_does_not_stop_the_server() ->
         let response = client.request("POST", path, "").await?;
         ensure!(response.status == 500 && response.text().contains("sampling.yaml"), "{}", response.text());
     }
-    ensure!(sum_metric(&client, RELOAD_SUCCESSFUL).await? == 0.0);
+    ensure!(client.sum_metric(RELOAD_SUCCESSFUL).await? == 0.0);
 
     std::fs::write(&file, VALID_RULES)?;
     client.request("PUT", "/-/reload", "").await?.success()?;
-    ensure!(sum_metric(&client, RELOAD_SUCCESSFUL).await? == 1.0);
+    ensure!(client.sum_metric(RELOAD_SUCCESSFUL).await? == 1.0);
 
     server.process().signal(Signal::HUP)?;
     eventually(TIMEOUT, || async {

@@ -28,19 +28,19 @@ async fn stores_its_own_metrics_and_traces() -> Result<()> {
     let has_query_trace = || async {
         client.api("/api/v1/query", &[("query", "hello")]).await?;
         let search = [("q", "{ name =~ \".*query.*\" }"), ("limit", "5")];
-        let found = system_tenant.get("/tempo/api/search", &search).await?.success()?.json()?;
+        let found = system_tenant.get_json("/tempo/api/search", &search).await?;
         let id = found["traces"][0]["traceID"].as_str().with_context(|| format!("no trace yet: {found}"))?;
         system_tenant.get(&format!("/tempo/api/traces/{id}"), &[]).await?.success()?;
         Ok(())
     };
     eventually(TIMEOUT, has_query_trace).await.context("waiting for the trace of a query")?;
-    let default_tenant_response = client.get("/jaeger/api/services", &[]).await?.success()?.json()?;
+    let default_tenant_response = client.get_json("/jaeger/api/services", &[]).await?;
     ensure!(
         default_tenant_response["data"].as_array().is_some_and(Vec::is_empty),
         "self-monitoring traces are visible to another tenant: {default_tenant_response}"
     );
 
-    let metrics = client.get("/metrics", &[]).await?.success()?.text();
+    let metrics = client.metrics_text().await?;
     for name in [
         "tricord_ingester_samples_total",
         "tricord_querier_",
@@ -79,8 +79,7 @@ async fn stores_its_own_logs() -> Result<()> {
     let (client, system_tenant) = (tricord.client(), tricord.client().with_tenant("tricord"));
     let slow_query = |number: u32| format!("count_over_time(vector({number})[400h:1s])");
     let query_streams = async |query: &str| -> Result<Vec<Value>> {
-        let response =
-            system_tenant.get("/loki/api/v1/query_range", &[("query", query)]).await?.success()?.json()?;
+        let response = system_tenant.get_json("/loki/api/v1/query_range", &[("query", query)]).await?;
         Ok(response["data"]["result"].as_array().context("no streams")?.clone())
     };
     // Queries of the tenant `tricord` are logged to the terminal, but their log lines are not stored. Run
@@ -110,7 +109,7 @@ async fn stores_its_own_logs() -> Result<()> {
         !query_streams("{service_name=\"tricord\"} | detected_level=\"info\"").await?.is_empty(),
         "the startup log lines were not stored"
     );
-    let default_tenant_response = client.get("/loki/api/v1/labels", &[]).await?.success()?.json()?;
+    let default_tenant_response = client.get_json("/loki/api/v1/labels", &[]).await?;
     ensure!(
         default_tenant_response["data"].as_array().is_none_or(Vec::is_empty),
         "self-monitoring logs are visible to another tenant: {default_tenant_response}"

@@ -266,7 +266,7 @@ async fn version_flag_banner_and_build_metric_report_the_commit() -> Result<()> 
     }
 
     let tricord = SingleProcess::start(BINARY).await?;
-    let metrics = tricord.client().get("/metrics", &[]).await?.text();
+    let metrics = tricord.client().metrics_text().await?;
     let profile = if cfg!(debug_assertions) { r#",profile="dev""# } else { "" };
     let build_info = format!(r#"tricord_build_info{{version="{version}",revision="{commit}"{profile}}} 1"#);
     assert!(metrics.contains(&build_info), "{metrics}");
