@@ -10,7 +10,6 @@ use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually};
 
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
-use crate::metrics::prometheus_api::sum_metric;
 
 /// The number of samples of each series: three hours at 15 seconds.
 const SCRAPES: i64 = 720;
@@ -47,7 +46,7 @@ pub(crate) fn test_series(start_ms: i64) -> Vec<RemoteSeries> {
 /// Returns the whole response to an instant query.
 async fn query(client: &TestClient, expression: &str, time_ms: i64) -> Result<Value> {
     let time = (time_ms / 1000).to_string();
-    client.get("/api/v1/query", &[("query", expression), ("time", &time)]).await?.success()?.json()
+    client.get_json("/api/v1/query", &[("query", expression), ("time", &time)]).await
 }
 
 fn first_value(response: &Value) -> Result<f64> {
@@ -129,9 +128,9 @@ async fn downsampling_keeps_results_through_cleanup_and_restarts() -> Result<()>
     }
 
     eventually(Duration::from_secs(30), || async {
-        admin.post("/api/v1/admin/flush", &[], "").await?.success()?;
+        admin.flush().await?;
         admin.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success()?;
-        let stored = sum_metric(&admin, "tricord_querier_class_samples").await?;
+        let stored = admin.sum_metric("tricord_querier_class_samples").await?;
         ensure!(stored < 5.0 * SCRAPES as f64, "{stored} samples are on disk");
         Ok(())
     })

@@ -3,20 +3,19 @@
 use anyhow::{Context, Result};
 use serde_json::json;
 use tricord_runtime::now_ms;
-use tricord_testkit::{START_TIMEOUT, SingleProcess, eventually};
+use tricord_testkit::{START_TIMEOUT, SingleProcess, eventually, otlp_attributes};
 
 use crate::BINARY;
 use crate::backup::{backup, restore};
 use crate::security::exposure::wait_for_text;
 use crate::storage::released::{released_archives, start_from_archive};
-use crate::traces::apis::string_attribute;
 
 /// Sends a new metric from two alternating pods, and returns the number of its series.
 async fn count_series(server: &SingleProcess, metric: &str) -> Result<f64> {
     let client = server.client();
 
     for (pod, age_ms) in [("a", 3_000), ("b", 2_000), ("a", 1_000)] {
-        let attributes = [string_attribute("service.name", "cart"), string_attribute("k8s.pod.name", pod)];
+        let attributes = otlp_attributes(&[("service.name", "cart"), ("k8s.pod.name", pod)]);
         let point = json!({"timeUnixNano": format!("{}000000", now_ms() - age_ms), "asDouble": 1});
         let scope = json!({"metrics": [{"name": metric, "gauge": {"dataPoints": [point]}}]});
         let request =

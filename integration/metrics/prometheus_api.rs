@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
 
@@ -36,7 +36,7 @@ async fn exemplar_query_accepts_any_expression() -> Result<()> {
     let query = "histogram_quantile(0.9, sum by (le) (rate(latency_bucket[5m])))";
     for flushed in [false, true] {
         if flushed {
-            client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+            client.flush().await?;
         }
         let found = client
             .api("/api/v1/query_exemplars", &[("query", query), ("start", &start), ("end", &end)])
@@ -99,19 +99,6 @@ async fn data_node_limit_error_names_the_setting() -> Result<()> {
     Ok(())
 }
 
-/// Returns the value of a metric from `/metrics`, summed over all label sets.
-pub(crate) async fn sum_metric(client: &TestClient, name: &str) -> Result<f64> {
-    let text = client.get("/metrics", &[]).await?.success()?.text();
-    let lines =
-        text.lines().filter(|line| line.strip_prefix(name).is_some_and(|r| r.starts_with([' ', '{'])));
-    let values: Vec<f64> =
-        lines.filter_map(|line| line.rsplit(' ').next().and_then(|value| value.parse().ok())).collect();
-    if values.is_empty() {
-        bail!("no {name} in /metrics");
-    }
-    Ok(values.iter().sum())
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn data_nodes_cancel_fragments_on_disconnect_and_timeout() -> Result<()> {
     let cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
@@ -137,7 +124,7 @@ async fn data_nodes_cancel_fragments_on_disconnect_and_timeout() -> Result<()> {
         async move {
             let mut sum = 0.0;
             for querier in &queriers {
-                sum += sum_metric(querier, name).await?;
+                sum += querier.sum_metric(name).await?;
             }
             Ok::<_, anyhow::Error>(sum)
         }
@@ -182,7 +169,7 @@ async fn data_nodes_cancel_fragments_on_disconnect_and_timeout() -> Result<()> {
             "{running} fragments are running, {cancelled} were canceled"
         );
         ensure!(
-            sum_metric(&proxy, "tricord_proxy_queries_running").await? == 0.0,
+            proxy.sum_metric("tricord_proxy_queries_running").await? == 0.0,
             "the query still holds its admission slot"
         );
         Ok(())
@@ -230,10 +217,10 @@ async fn repeated_query_sees_every_write_and_flush() -> Result<()> {
         hosts.push(format!("h{round}"));
         client.import(&format!("up{{instance=\"h{round}\"}} 1\n")).await?;
         if round % 2 == 1 {
-            client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+            client.flush().await?;
         }
         for _ in 0..5 {
-            let values = client.get("/api/v1/label/instance/values", &[]).await?.success()?.json()?;
+            let values = client.get_json("/api/v1/label/instance/values", &[]).await?;
             ensure!(values["data"] == json!(hosts), "{values} in round {round}");
             let count = client.value("count(up)", None).await?;
             ensure!(count == hosts.len() as f64, "{count} in round {round}");

@@ -228,7 +228,7 @@ async fn streamed_chunks_are_identical_to_prometheus() -> Result<()> {
     let queries = names.map(|name| ReadQuery::for_metric(name, from_ms, until_ms));
     for flushed in [false, true] {
         if flushed {
-            client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+            client.flush().await?;
         }
         let ours = decode_frames(&remote_read(&client, &queries, &[STREAMED_XOR_CHUNKS]).await?)?;
         let theirs =
