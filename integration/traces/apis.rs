@@ -1,13 +1,12 @@
 //! Tests of the Jaeger, Tempo and Zipkin APIs, especially where real clients deviate from the documentation.
 
 use std::io::Write as _;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, SpanKind, TestClient, TestSpan, now_ns};
 
 use crate::BINARY;
 
@@ -15,54 +14,31 @@ pub(crate) const TRACE_ID: &str = "5b8efff798038103d269b633813fc60c";
 /// The attribute key that the OpenTelemetry Collector derives from a pod label.
 const POD_LABEL_KEY: &str = "k8s.pod.label.app.kubernetes.io/name";
 
-pub(crate) fn now_ns() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64
-}
-
-/// Returns an attribute in the JSON encoding of OTLP.
-pub(crate) fn string_attribute(key: &str, value: &str) -> Value {
-    json!({ "key": key, "value": { "stringValue": value } })
-}
-
 /// Writes a trace with a root span and an orphan span, whose parent is missing.
 pub(crate) async fn write_test_trace(client: &TestClient, start_ns: u64) -> Result<()> {
-    let span = |id: &str, parent: &str, name: &str, extra: Value| {
-        let mut span = json!({
-            "traceId": TRACE_ID, "spanId": id, "parentSpanId": parent, "name": name,
-            "startTimeUnixNano": start_ns.to_string(), "endTimeUnixNano": (start_ns + 2_000_000).to_string(),
-        });
-        for (key, value) in extra.as_object().into_iter().flatten() {
-            span[key] = value.clone();
-        }
-        span
-    };
     let list = json!({ "arrayValue": { "values": [{ "stringValue": "a" }, { "intValue": "1" }] } });
-    let root = json!({
-        "kind": 2,
-        "attributes": [
-            { "key": "http.status_code", "value": { "intValue": "503" } },
-            { "key": "retried", "value": { "boolValue": true } },
-            { "key": "ratio", "value": { "doubleValue": 2.0 } },
-            { "key": "list", "value": list },
-            string_attribute("url", "/Checkout/Pay"),
-        ],
-        "links": [{ "traceId": "00".repeat(8) + "00ab54a98ceb1f0a", "spanId": "dddddddddddddddd" }],
-        "events": [{ "timeUnixNano": (start_ns + 1_500_000).to_string(), "name": "late" }],
-    });
-    let failed = json!({ "status": { "code": 2 } });
-    let spans = [
-        span("eee19b7ec3c1b174", "", "GET /", root),
-        span("eee19b7ec3c1b173", "aaaaaaaaaaaaaaaa", "SELECT", failed),
-    ];
-    let attributes = [
-        string_attribute("service.name", "shop/cart"),
-        string_attribute(POD_LABEL_KEY, "shop"),
-        string_attribute("c++", "17"),
-    ];
-    let resource = json!({ "attributes": attributes });
-    let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": spans }] }] });
-    client.post("/v1/traces", &[("Content-Type", "application/json")], body.to_string()).await?.success()?;
-    Ok(())
+    let attributes = json!([
+        { "key": "http.status_code", "value": { "intValue": "503" } },
+        { "key": "retried", "value": { "boolValue": true } },
+        { "key": "ratio", "value": { "doubleValue": 2.0 } },
+        { "key": "list", "value": list },
+        { "key": "url", "value": { "stringValue": "/Checkout/Pay" } },
+    ]);
+    let links = json!([{ "traceId": "00".repeat(8) + "00ab54a98ceb1f0a", "spanId": "dddddddddddddddd" }]);
+    let events = json!([{ "timeUnixNano": (start_ns + 1_500_000).to_string(), "name": "late" }]);
+
+    let span = |id: &str, parent: &str, name: &str| {
+        TestSpan::new(TRACE_ID, id, name, start_ns, start_ns + 2_000_000).with_parent(parent)
+    };
+    let root = span("eee19b7ec3c1b174", "", "GET /")
+        .with_kind(SpanKind::Server)
+        .with_field("attributes", attributes)
+        .with_field("links", links)
+        .with_field("events", events);
+    let orphan = span("eee19b7ec3c1b173", "aaaaaaaaaaaaaaaa", "SELECT").with_error(true);
+
+    let resource = [("service.name", "shop/cart"), (POD_LABEL_KEY, "shop"), ("c++", "17")];
+    client.export_spans(&resource, &[root, orphan]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -78,7 +54,7 @@ async fn jaeger_api_finds_traces_by_id_and_tags() -> Result<()> {
         ((start_ns / 1_000_000 - 60_000).to_string(), (start_ns / 1_000_000 + 60_000).to_string());
     let path = format!("/jaeger/api/traces/{TRACE_ID}");
     for range in [[("start", start.as_str()), ("end", end.as_str())], [("start", "1"), ("end", "2")]] {
-        let trace = client.get(&path, &range).await?.success()?.json()?;
+        let trace = client.get_json(&path, &range).await?;
         ensure!(trace["data"][0]["spans"].as_array().map(Vec::len) == Some(2), "{trace}");
     }
 
@@ -97,10 +73,10 @@ async fn jaeger_api_finds_traces_by_id_and_tags() -> Result<()> {
     ] {
         let tags = tags.to_string();
         let search = [("service", "shop/cart"), ("tags", tags.as_str())];
-        let traces = client.get("/jaeger/api/traces", &search).await?.success()?.json()?;
+        let traces = client.get_json("/jaeger/api/traces", &search).await?;
         ensure!(traces["data"].as_array().map(Vec::len) == Some(expected_count), "{tags}: {traces}");
         let search = [("query.serviceName", "shop/cart"), ("query.attributes", tags.as_str())];
-        let summaries = client.get("/jaeger/api/v3/trace-summaries", &search).await?.success()?.json()?;
+        let summaries = client.get_json("/jaeger/api/v3/trace-summaries", &search).await?;
         ensure!(
             summaries["summaries"].as_array().map(Vec::len) == Some(expected_count),
             "{tags}: {summaries}"
@@ -115,7 +91,7 @@ async fn analysis_reports_lost_spans_and_critical_path() -> Result<()> {
     let client = tricord.client();
     write_test_trace(&client, now_ns()).await?;
     let path = format!("/api/v1/traces/{TRACE_ID}/analysis");
-    let found = client.get(&path, &[]).await?.success()?.json()?["data"].take();
+    let found = client.get_json(&path, &[]).await?["data"].take();
     let (lost, links) = (&found["lost_spans"][0], &found["links"][0]);
     ensure!(lost["span_id"] == "aaaaaaaaaaaaaaaa" && lost["duration_ns"] == 2_000_000, "{found}");
     ensure!(lost["assumed_parent_id"] == "eee19b7ec3c1b174", "{found}");
@@ -247,11 +223,11 @@ async fn tempo_api_searches_by_traceql_and_tags() -> Result<()> {
         ("tags", "name=get http.status_code=503".to_owned(), 1),
         ("tags", "http.status_code=50".to_owned(), 0),
     ] {
-        let traces = client.get("/tempo/api/search", &[(name, query.as_str())]).await?.success()?.json()?;
+        let traces = client.get_json("/tempo/api/search", &[(name, query.as_str())]).await?;
         ensure!(traces["traces"].as_array().map(Vec::len) == Some(expected_count), "{query}: {traces}");
     }
     let query = "{ event:name = \"late\" } | select(event:timeSinceStart, link:spanID)";
-    let traces = client.get("/tempo/api/search", &[("q", query)]).await?.success()?.json()?;
+    let traces = client.get_json("/tempo/api/search", &[("q", query)]).await?;
     let attributes = traces["traces"][0]["spanSet"]["spans"][0]["attributes"].to_string();
     ensure!(attributes.contains("1.5ms") && attributes.contains("dddddddddddddddd"), "{attributes}");
     Ok(())
@@ -264,24 +240,20 @@ async fn spans_count_once_across_windows_and_resends() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     let (client, now_ns) = (tricord.client(), now_ns());
     let span = |number: u64, start_ns: u64| {
-        json!({
-            "traceId": TRACE_ID, "spanId": format!("{number:016x}"), "parentSpanId": if number > 1 { "0000000000000001" } else { "" },
-            "name": "work", "startTimeUnixNano": start_ns.to_string(), "endTimeUnixNano": now_ns.to_string(),
-        })
+        TestSpan::new(TRACE_ID, number, "work", start_ns, now_ns).with_parent(if number > 1 { 1 } else { 0 })
     };
     // The spans start 89 minutes apart, so at least one other window is between theirs, regardless of
     // alignment.
     let [early, late] = [span(1, now_ns - 90 * MINUTE_NS), span(2, now_ns - MINUTE_NS)];
-    for spans in [json!([early, late]), json!([late]), json!([span(3, now_ns - MINUTE_NS)])] {
-        let body = json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": spans }] }] }).to_string();
-        client.post("/v1/traces", &[("Content-Type", "application/json")], body).await?.success()?;
-        client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    for spans in [vec![early, late.clone()], vec![late], vec![span(3, now_ns - MINUTE_NS)]] {
+        client.export_spans(&[], &spans).await?;
+        client.flush().await?;
     }
     let since = [("since", "2h")];
     for query in ["{} | count_over_time()", "{} | count_over_time() by(name)", "{} >> {} | count_over_time()"]
     {
         let parameters = [[("q", query)], since].concat();
-        let found = client.get("/tempo/api/metrics/query", &parameters).await?.success()?.json()?;
+        let found = client.get_json("/tempo/api/metrics/query", &parameters).await?;
         let expected = if query.contains(">>") { 2.0 } else { 3.0 };
         ensure!(found["series"][0]["value"].as_f64() == Some(expected), "{query}: {found}");
     }
@@ -330,7 +302,7 @@ async fn ingests_zipkin_spans_with_shared_ids() -> Result<()> {
         otlp_client.post("/api/v2/spans", &[json, ("Content-Encoding", "gzip")], encoder.finish()?).await?;
     ensure!(response.status == 202 && response.text().is_empty(), "{} {}", response.status, response.text());
 
-    let services = client.get("/jaeger/api/v3/services", &[]).await?.success()?.json()?;
+    let services = client.get_json("/jaeger/api/v3/services", &[]).await?;
     ensure!(services == json!({ "services": ["shop", "stock"] }), "{services}");
     let stock_server = "{ resource.service.name = \"stock\" && kind = server }";
     for (query, expected_count) in [
@@ -347,7 +319,7 @@ async fn ingests_zipkin_spans_with_shared_ids() -> Result<()> {
         ("{ parent.service.name = nil && kind = server } | count() = 1".to_owned(), 1),
         ("{ parent.service.name != nil } | by(parent.resource.service.name) | count() = 2".to_owned(), 1),
     ] {
-        let traces = client.get("/tempo/api/search", &[("q", query.as_str())]).await?.success()?.json()?;
+        let traces = client.get_json("/tempo/api/search", &[("q", query.as_str())]).await?;
         ensure!(traces["traces"].as_array().map(Vec::len) == Some(expected_count), "{query}: {traces}");
     }
     Ok(())

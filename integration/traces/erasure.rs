@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use serde_json::{Value, json};
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
+use serde_json::Value;
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, SingleProcess, SpanKind, TestClient, TestSpan, eventually, now_ns,
+};
 
 use crate::BINARY;
 use crate::faults::{replace_data_node, run_tricord};
-use crate::traces::apis::now_ns;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const ERASE_PATH: &str = "/api/v1/admin/traces/erase";
@@ -39,21 +40,15 @@ fn flags(cold_dir: &Path) -> Vec<String> {
 
 /// Writes traces with one span each, whose IDs are the given numbers.
 async fn write(client: &TestClient, marker: &str, ids: std::ops::Range<u64>, start_s: u64) -> Result<()> {
-    let attribute = |key: &str| json!([{ "key": key, "value": { "stringValue": marker } }]);
     let span = |id: u64| {
-        json!({
-            "traceId": format!("{id:032x}"), "spanId": format!("{id:016x}"), "name": marker, "kind": 2,
-            "startTimeUnixNano": (start_s * SECOND_NS + id).to_string(),
-            "endTimeUnixNano": ((start_s + 1) * SECOND_NS).to_string(),
-            "status": { "code": if id.is_multiple_of(10) { 2 } else { 0 } },
-            "attributes": attribute("user.id"),
-        })
+        TestSpan::new(id, id, marker, start_s * SECOND_NS + id, (start_s + 1) * SECOND_NS)
+            .with_kind(SpanKind::Server)
+            .with_error(id.is_multiple_of(10))
+            .with_attributes(&[("user.id", marker)])
     };
 
-    let spans: Vec<Value> = ids.map(span).collect();
-    let resource = json!({ "attributes": attribute("service.name") });
-    let request = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": spans }] }] });
-    client.post_json("/v1/traces", &request).await?.success().map(drop)
+    let spans: Vec<TestSpan> = ids.map(span).collect();
+    client.export_spans(&[("service.name", marker)], &spans).await
 }
 
 /// Returns whether `bytes`, or a zstd frame at any offset and depth in them, contain `marker`.
@@ -156,7 +151,7 @@ fn check_marker_is_stored(dir: &Path) -> Result<()> {
 }
 
 async fn erasure_status(client: &TestClient) -> Result<Value> {
-    Ok(client.get("/api/v1/admin/traces/erasure_status", &[]).await?.success()?.json()?["data"].take())
+    Ok(client.get_json("/api/v1/admin/traces/erasure_status", &[]).await?["data"].take())
 }
 
 /// Waits until the erasure is reported as complete. No file may have the marker from then on.

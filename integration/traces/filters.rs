@@ -2,10 +2,10 @@
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::SingleProcess;
+use tricord_testkit::{SingleProcess, TestSpan, now_ns, resource_spans};
 
 use crate::BINARY;
-use crate::traces::apis::{TRACE_ID, now_ns};
+use crate::traces::apis::TRACE_ID;
 
 fn field(level: &str, name: &str) -> Value {
     json!({ "field": { "level": level, "name": name } })
@@ -32,21 +32,15 @@ async fn filters_match_span_fields_and_full_text() -> Result<()> {
         "events": [{ "name": "late", "timeUnixNano": (start_ns + 3).to_string() }],
         "links": [{ "traceId": "01".repeat(16), "spanId": "dddddddddddddddd", "traceState": "vendor=b" }],
     });
-    let bare = json!({
-        "traceId": "02".repeat(16), "spanId": "eee19b7ec3c1b175", "name": "bare",
-        "startTimeUnixNano": (start_ns + 10).to_string(), "endTimeUnixNano": (start_ns + 10).to_string(),
-    });
-    let body = json!({ "resourceSpans": [
-        { "schemaUrl": "https://a/1", "scopeSpans": [{ "schemaUrl": "https://b/2", "spans": [span] }] },
-        { "scopeSpans": [{ "spans": [bare] }] },
-    ] });
-    client.post("/v1/traces", &[("Content-Type", "application/json")], body.to_string()).await?.success()?;
+    let with_schemas = json!({ "schemaUrl": "https://a/1", "scopeSpans": [{ "schemaUrl": "https://b/2", "spans": [span] }] });
+    let bare = TestSpan::new("02".repeat(16), "eee19b7ec3c1b175", "bare", start_ns + 10, start_ns + 10);
+    client.export_traces(&[with_schemas, resource_spans(&[], &[bare])]).await?;
 
     let attribute = || json!({ "attr": { "key": "why" } });
     let words = |words: &[&str]| json!({ "list": { "values": words } });
     for flushed in [false, true] {
         if flushed {
-            client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+            client.flush().await?;
         }
         for (filter, expected_count) in [
             (compare_with("eq", field("span", "startTime"), &timestamp(0)), 1),
@@ -69,8 +63,7 @@ async fn filters_match_span_fields_and_full_text() -> Result<()> {
         ] {
             let filter_json = filter.to_string();
             let parameters = [("query.filter", filter_json.as_str())];
-            let response =
-                client.get("/jaeger/api/v3/trace-summaries", &parameters).await?.success()?.json()?;
+            let response = client.get_json("/jaeger/api/v3/trace-summaries", &parameters).await?;
             let count = response["summaries"].as_array().map(Vec::len);
             ensure!(count == Some(expected_count), "{filter}, flushed: {flushed}: {response}");
         }

@@ -11,10 +11,10 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, TracesData};
 use prost::Message;
 use serde_json::Value;
-use tricord_testkit::{HttpResponse, SingleProcess, TestClient};
+use tricord_testkit::{HttpResponse, SingleProcess, TestClient, now_ns};
 
 use crate::BINARY;
-use crate::traces::apis::{TRACE_ID, now_ns};
+use crate::traces::apis::TRACE_ID;
 
 /// `LARGE_TRACE_SPANS` overrides this size.
 const DEFAULT_SPAN_COUNT: usize = 100_000;
@@ -125,7 +125,7 @@ async fn large_trace_is_read_analyzed_and_queried_in_bounded_memory() -> Result<
     let (client, start_ns) = (tricord.client(), now_ns() - 60_000_000_000);
     // Half of the trace is flushed, and half stays in the memtable.
     send_spans(&client, start_ns, 0..spans / 2).await?;
-    client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    client.flush().await?;
     send_spans(&client, start_ns, spans / 2..spans).await?;
 
     let mut max_growth = 0;

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient, eventually};
+use tricord_testkit::{SingleProcess, SpanKind, TestClient, TestSpan, eventually, now_ns, resource_spans};
 
 use crate::BINARY;
-use crate::traces::apis::now_ns;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const TRACE_COUNT: u64 = 800;
@@ -37,23 +36,20 @@ fn has_error(trace: u64) -> bool {
     trace.is_multiple_of(20)
 }
 
-/// Returns an OTLP request with `count` traces of three spans each, starting 500 ms apart.
-pub(crate) fn otlp_request(from: u64, count: u64, start_ns: u64) -> String {
+/// Returns the resource spans of `count` traces of three spans each, starting 500 ms apart.
+pub(crate) fn shop_traces(from: u64, count: u64, start_ns: u64) -> [Value; 1] {
     let span = |trace: u64, index: u64| {
         let start = start_ns + trace * 500_000_000 + index;
-        json!({
-            "traceId": trace_id(trace), "spanId": format!("{:016x}", index + 1), "name": format!("step {index}"), "kind": 2,
-            "parentSpanId": if index == 0 { String::new() } else { format!("{index:016x}") },
-            "startTimeUnixNano": start.to_string(), "endTimeUnixNano": (start + 1_000_000).to_string(),
-            "status": { "code": if has_error(trace) && index == 2 { 2 } else { 0 } },
-            "attributes": [{ "key": "size", "value": { "intValue": "7" } }],
-        })
+        TestSpan::new(trace_id(trace), index + 1, &format!("step {index}"), start, start + 1_000_000)
+            .with_parent(index)
+            .with_kind(SpanKind::Server)
+            .with_error(has_error(trace) && index == 2)
+            .with_field("attributes", json!([{ "key": "size", "value": { "intValue": "7" } }]))
     };
-    let spans: Vec<Value> = (from..from + count)
+    let spans: Vec<TestSpan> = (from..from + count)
         .flat_map(|trace| (0..SPANS_PER_TRACE).map(move |index| span(trace, index)))
         .collect();
-    let resource = json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "shop" } }] });
-    json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": spans }] }] }).to_string()
+    [resource_spans(&[("service.name", "shop")], &spans)]
 }
 
 /// Returns the number of spans that match `filter` in the hour from `start_ns`, and the response's message.
@@ -62,7 +58,7 @@ async fn count_spans(client: &TestClient, filter: &str, start_ns: u64) -> Result
     let (start, end) = ((start_s - 60).to_string(), (start_s + 3600).to_string());
     let query = format!("{filter} | count_over_time()");
     let parameters = [("q", query.as_str()), ("start", &start), ("end", &end), ("step", "60s")];
-    let response = client.get("/tempo/api/metrics/query_range", &parameters).await?.success()?.json()?;
+    let response = client.get_json("/tempo/api/metrics/query_range", &parameters).await?;
     let samples = response["series"][0]["samples"].as_array().context("no series")?;
     let sum = samples.iter().filter_map(|sample| sample["value"].as_f64()).sum();
     Ok((sum, response["message"].as_str().unwrap_or_default().to_owned()))
@@ -92,7 +88,7 @@ async fn count_kept_traces(client: &TestClient) -> Result<(u64, u64, bool)> {
 }
 
 async fn head_sampling_rate(client: &TestClient) -> Result<Value> {
-    let response = client.get("/sampling", &[("service", "shop")]).await?.success()?.json()?;
+    let response = client.get_json("/sampling", &[("service", "shop")]).await?;
     ensure!(response["strategyType"] == "PROBABILISTIC", "{response}");
     Ok(response["probabilisticSampling"]["samplingRate"].clone())
 }
@@ -110,15 +106,11 @@ async fn sampling_old_traces_preserves_counts() -> Result<()> {
     ];
     let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client();
-    let json = [("Content-Type", "application/json")];
     // Write old traces at noon three days ago, and a few recent traces.
     let day_ns = 86_400_000_000_000;
     let (old_ns, new_ns) = (now_ns() / day_ns * day_ns - 3 * day_ns + day_ns / 2, now_ns() - 600_000_000_000);
-    client.post("/v1/traces", &json, otlp_request(0, TRACE_COUNT, old_ns)).await?.success()?;
-    client
-        .post("/v1/traces", &json, otlp_request(TRACE_COUNT, 20, new_ns - TRACE_COUNT * 500_000_000))
-        .await?
-        .success()?;
+    client.export_traces(&shop_traces(0, TRACE_COUNT, old_ns)).await?;
+    client.export_traces(&shop_traces(TRACE_COUNT, 20, new_ns - TRACE_COUNT * 500_000_000)).await?;
     // Pin ten seconds of traces.
     let (start_s, end_s) =
         (old_ns / 1_000_000_000 + PINNED_TRACES.start / 2, old_ns / 1_000_000_000 + PINNED_TRACES.end / 2);
@@ -134,7 +126,7 @@ async fn sampling_old_traces_preserves_counts() -> Result<()> {
     tricord.restart().await?;
 
     let is_sampled = || async {
-        let metrics = client.get("/metrics", &[]).await?.success()?.text();
+        let metrics = client.metrics_text().await?;
         let is_counter = |line: &&str| line.starts_with("tricord_querier_sampled_traces_total");
         let counts = metrics
             .lines()
@@ -210,17 +202,14 @@ async fn edited_rules_drop_nothing_during_the_grace_period() -> Result<()> {
     post("/api/v1/admin/confirm_expiry").await?;
     fs::write(&file, "rules: [{name: all, keep: 0}]")?;
     post("/-/reload").await?;
-    let request = otlp_request(0, 1, super::apis::now_ns() - 10 * 86_400_000_000_000);
-    client.post("/v1/traces", &[("content-type", "application/json")], request).await?.success()?;
+    client.export_traces(&shop_traces(0, 1, now_ns() - 10 * 86_400_000_000_000)).await?;
     post("/api/v1/admin/flush").await?;
 
     tricord.kill().await?;
     tricord.restart().await?;
     let wait_for_state = async |is_pending: bool| {
         eventually(TIMEOUT, || async {
-            let pending =
-                crate::server::memory::metric_value(&client, "tricord_querier_expiry_pending_records")
-                    .await?;
+            let pending = client.metric_value("tricord_querier_expiry_pending_records").await?;
             let status = client.get(&format!("/tempo/api/traces/{}", trace_id(0)), &[]).await?.status;
             ensure!((pending > 0.0) == is_pending && (status == 200) == is_pending, "{pending} {status}");
             Ok(())

@@ -4,10 +4,9 @@ use anyhow::{Context, Result, ensure};
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, TestClient, TestSpan, now_ns};
 
 use crate::BINARY;
-use crate::traces::apis::now_ns;
 
 const SECOND_NS: u64 = 1_000_000_000;
 const HOUR_NS: u64 = 3600 * SECOND_NS;
@@ -17,26 +16,20 @@ fn trace_id(trace: u64) -> String {
 }
 
 /// Returns a span without a status. Span 1 is the root, and span `n` is a child of span `n - 1`.
-fn span(trace: u64, id: u64, name: &str, start_ns: u64, duration_ns: u64) -> Value {
-    let parent = if id == 1 { String::new() } else { format!("{:016x}", id - 1) };
-    json!({
-        "traceId": trace_id(trace), "spanId": format!("{id:016x}"), "parentSpanId": parent, "name": name,
-        "startTimeUnixNano": start_ns.to_string(), "endTimeUnixNano": (start_ns + duration_ns).to_string(),
-    })
+fn span(trace: u64, id: u64, name: &str, start_ns: u64, duration_ns: u64) -> TestSpan {
+    TestSpan::new(trace, id, name, start_ns, start_ns + duration_ns).with_parent(id - 1)
 }
 
 /// Writes spans of a resource without attributes.
-async fn write_spans(client: &TestClient, spans: &[Value]) -> Result<()> {
-    let body = json!({ "resourceSpans": [{ "resource": {}, "scopeSpans": [{ "spans": spans }] }] });
-    client.post("/v1/traces", &[("Content-Type", "application/json")], body.to_string()).await?.success()?;
-    Ok(())
+async fn write_spans(client: &TestClient, spans: &[TestSpan]) -> Result<()> {
+    client.export_traces(&[json!({ "resource": {}, "scopeSpans": [{ "spans": spans }] })]).await
 }
 
 /// Queries the Tempo API for the 20 minutes around `at_ns`.
 async fn query_tempo(client: &TestClient, path: &str, query: &str, at_ns: u64) -> Result<Value> {
     let (start, end) = ((at_ns / SECOND_NS - 600).to_string(), (at_ns / SECOND_NS + 600).to_string());
     let parameters = [("q", query), ("start", start.as_str()), ("end", end.as_str()), ("step", "1.5m")];
-    client.get(&format!("/tempo/api/{path}"), &parameters).await?.success()?.json()
+    client.get_json(&format!("/tempo/api/{path}"), &parameters).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -108,7 +101,7 @@ async fn check_long_traces(client: &TestClient, end_ns: u64) -> Result<()> {
 
     let start = (end_ns / SECOND_NS - 600).to_string();
     let tags = [("tags", "name=step"), ("minDuration", "4h"), ("start", start.as_str())];
-    let found = client.get("/tempo/api/search", &tags).await?.success()?.json()?;
+    let found = client.get_json("/tempo/api/search", &tags).await?;
     ensure!(found["traces"][0]["rootTraceName"] == "job", "{found}");
     Ok(())
 }

@@ -6,64 +6,58 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, SingleProcess, SpanKind, TestClient, TestSpan, eventually, now_ns,
+    resource_spans,
+};
 
 use crate::BINARY;
 use crate::api::otel_sdk::run_script;
-use crate::traces::apis::{now_ns, string_attribute};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Shortens the span metrics interval so that tests do not wait for the default.
 pub(crate) const SHORT_INTERVAL_FLAG: &str = "--querier-span-metrics-interval=1s";
 
-fn resource(service: &str, spans: &[Value]) -> Value {
-    json!({ "resource": { "attributes": [string_attribute("service.name", service)] }, "scopeSpans": [{ "spans": spans }] })
+fn resource(service: &str, spans: &[TestSpan]) -> Value {
+    resource_spans(&[("service.name", service)], spans)
 }
 
 /// Number of spans that `purchase_traces` generates per purchase.
 pub(crate) const SPANS_PER_PURCHASE: u32 = 9;
 
-/// Returns an OTLP request with the traces of `count` purchases. Each purchase calls a service, a database, a
+/// Returns the resource spans of `count` purchases. Each purchase calls a service, a database, a
 /// queue and an uninstrumented bank, and every seventh fails. A bookkeeping service also consumes the queued
 /// message, in a separate, linked trace.
-pub(crate) fn purchase_traces(from: u32, count: u32) -> String {
+pub(crate) fn purchase_traces(from: u32, count: u32) -> Vec<Value> {
     let now = now_ns();
     let mut resources = Vec::new();
     for trace in from..from + count {
-        let span = |id: u32, parent: u32, kind: u32, name: &str, attributes: &[Value]| {
-            let start = now + u64::from(id);
-            json!({
-                "traceId": format!("{trace:031x}1"), "spanId": format!("{id:016x}"), "name": name, "kind": kind,
-                "parentSpanId": if parent == 0 { String::new() } else { format!("{parent:016x}") },
-                "startTimeUnixNano": start.to_string(),
-                "endTimeUnixNano": (start + 1_000_000 * u64::from(id)).to_string(),
-                "status": { "code": if trace % 7 == 0 && id < 4 { 2 } else { 0 } }, "attributes": attributes,
-            })
+        let trace_id = format!("{trace:031x}1");
+        let span = |id: u64, parent: u64, kind: SpanKind, name: &str| {
+            TestSpan::new(trace_id.as_str(), id, name, now + id, now + id + 1_000_000 * id)
+                .with_parent(parent)
+                .with_kind(kind)
+                .with_error(trace.is_multiple_of(7) && id < 4)
         };
-        let database = [string_attribute("db.system", "postgresql"), string_attribute("db.name", "orders")];
-        resources.push(resource("web", &[span(1, 0, 2, "GET /buy", &[]), span(2, 1, 3, "POST", &[])]));
-        resources.push(resource(
-            "shop",
-            &[
-                span(3, 2, 2, "POST /order", &[]),
-                span(4, 3, 3, "INSERT", &database),
-                span(5, 3, 3, "POST", &[string_attribute("peer.service", "bank")]),
-                span(6, 3, 4, "send mails", &[]),
-            ],
-        ));
-        resources
-            .push(resource("mail", &[span(7, 6, 5, "receive mails", &[]), span(8, 7, 1, "render", &[])]));
-        let mut books = span(9, 0, 5, "keep books", &[]);
-        books["links"] = json!([{ "traceId": books["traceId"], "spanId": format!("{:016x}", 6) }]);
-        books["traceId"] = json!(format!("{trace:031x}2"));
+
+        let web = [span(1, 0, SpanKind::Server, "GET /buy"), span(2, 1, SpanKind::Client, "POST")];
+        let database = [("db.system", "postgresql"), ("db.name", "orders")];
+        let shop = [
+            span(3, 2, SpanKind::Server, "POST /order"),
+            span(4, 3, SpanKind::Client, "INSERT").with_attributes(&database),
+            span(5, 3, SpanKind::Client, "POST").with_attributes(&[("peer.service", "bank")]),
+            span(6, 3, SpanKind::Producer, "send mails"),
+        ];
+        let mail =
+            [span(7, 6, SpanKind::Consumer, "receive mails"), span(8, 7, SpanKind::Internal, "render")];
+        resources.extend([resource("web", &web), resource("shop", &shop), resource("mail", &mail)]);
+
+        let books = span(9, 0, SpanKind::Consumer, "keep books")
+            .with_field("links", json!([{ "traceId": trace_id, "spanId": format!("{:016x}", 6) }]))
+            .with_field("traceId", json!(format!("{trace:031x}2")));
         resources.push(resource("books", &[books]));
     }
-    json!({ "resourceSpans": resources }).to_string()
-}
-
-pub(crate) async fn send_traces(client: &TestClient, body: &str) -> Result<()> {
-    client.post("/v1/traces", &[("Content-Type", "application/json")], body.to_owned()).await?.success()?;
-    Ok(())
+    resources
 }
 
 /// Returns TraceQL's span counts by service, name, kind and status.
@@ -72,7 +66,7 @@ pub(crate) async fn traceql_span_counts(client: &TestClient) -> Result<BTreeMap<
     let now_s = now_ns() / 1_000_000_000;
     let (start, end) = ((now_s - 3600).to_string(), (now_s + 60).to_string());
     let parameters = [("q", query), ("start", start.as_str()), ("end", end.as_str())];
-    let response = client.get("/tempo/api/metrics/query", &parameters).await?.success()?.json()?;
+    let response = client.get_json("/tempo/api/metrics/query", &parameters).await?;
     let mut counts = BTreeMap::new();
     for series in response["series"].as_array().context("no series")? {
         let labels = series["labels"].as_array().into_iter().flatten();
@@ -165,14 +159,14 @@ async fn single_process_counts_every_span_once_across_kills() -> Result<()> {
     let flags = [SHORT_INTERVAL_FLAG, "--querier-span-metrics-histograms=both"];
     let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let request = purchase_traces(0, 70);
-    send_traces(&tricord.client(), &request).await?;
-    send_traces(&tricord.client(), &request).await?;
+    tricord.client().export_traces(&request).await?;
+    tricord.client().export_traces(&request).await?;
     wait_for_stable_counts(&tricord.client(), 70).await?;
 
     // Kill the process before, while and after its spans are counted.
     for round in 1..4 {
         let request = purchase_traces(70 * round, 70);
-        send_traces(&tricord.client(), &request).await?;
+        tricord.client().export_traces(&request).await?;
         let client = tricord.client();
         match round {
             1 => {}
@@ -181,7 +175,7 @@ async fn single_process_counts_every_span_once_across_kills() -> Result<()> {
         }
         tricord.kill().await?;
         tricord.restart().await?;
-        send_traces(&tricord.client(), &request).await?;
+        tricord.client().export_traces(&request).await?;
     }
     let client = tricord.client();
     wait_for_stable_counts(&client, 280).await?;
@@ -217,7 +211,7 @@ async fn calls_after_idle_period_show_as_increase() -> Result<()> {
     let failed = "traces_service_graph_request_failed_total{client=\"web\",server=\"shop\"}";
     // Send 20 calls with 3 failures, then 40 calls with 6 failures.
     for (from, count, failures) in [(0, 20, 3.0), (20, 40, 6.0)] {
-        send_traces(&client, &purchase_traces(from, count)).await?;
+        client.export_traces(&purchase_traces(from, count)).await?;
         let is_counted = || async {
             for (series, expected) in [(edge, f64::from(count)), (failed, failures)] {
                 let growth = client.value(&format!("{series} - min_over_time({series}[15s])"), None).await?;
@@ -257,7 +251,7 @@ async fn cluster_counts_every_span_once_across_data_node_kills() -> Result<()> {
             let request = purchase_traces(sent, 35);
             sent += 35;
             // Retry failed requests, as real clients do.
-            eventually(TIMEOUT, || send_traces(&ingester, &request)).await?;
+            eventually(TIMEOUT, || ingester.export_traces(&request)).await?;
             if !is_down {
                 cluster.kill(node).await?;
             }
@@ -277,14 +271,11 @@ async fn excess_label_sets_overflow_into_per_service_series() -> Result<()> {
     let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client();
     let span = |id: u32| {
-        let now = now_ns().to_string();
-        json!({
-            "traceId": format!("{id:032x}"), "spanId": format!("{id:016x}"), "name": format!("GET /{id}"),
-            "startTimeUnixNano": now, "endTimeUnixNano": now,
-        })
+        let now = now_ns();
+        TestSpan::new(id, id, &format!("GET /{id}"), now, now)
     };
-    let spans: Vec<Value> = (1..=50).map(span).collect();
-    send_traces(&client, &json!({ "resourceSpans": [resource("web", &spans)] }).to_string()).await?;
+    let spans: Vec<TestSpan> = (1..=50).map(span).collect();
+    client.export_traces(&[resource("web", &spans)]).await?;
     let overflow_selector = "traces_spanmetrics_calls_total{service=\"web\",otel_metric_overflow=\"true\"}";
     let has_overflowed = || async {
         let (overflow, total) = (
@@ -292,7 +283,7 @@ async fn excess_label_sets_overflow_into_per_service_series() -> Result<()> {
             client.value("sum(traces_spanmetrics_calls_total)", None).await?,
         );
         ensure!((overflow, total) == (45.0, 50.0), "{overflow} of {total} spans are in the overflow series");
-        let metrics = client.get("/metrics", &[]).await?.success()?.text();
+        let metrics = client.metrics_text().await?;
         ensure!(
             metrics.contains("tricord_querier_span_metrics_over_limit_total 45"),
             "the overflow counter is missing or incorrect"
@@ -301,13 +292,8 @@ async fn excess_label_sets_overflow_into_per_service_series() -> Result<()> {
     };
     eventually(TIMEOUT, has_overflowed).await?;
 
-    let failed = |id: u32| {
-        let mut span = span(id);
-        span["status"] = json!({ "code": 2 });
-        [span]
-    };
-    let resources = [resource("web", &failed(51)), resource("payments", &failed(52))];
-    send_traces(&client, &json!({ "resourceSpans": resources }).to_string()).await?;
+    let failed = |id: u32| [span(id).with_error(true)];
+    client.export_traces(&[resource("web", &failed(51)), resource("payments", &failed(52))]).await?;
 
     for matchers in
         [r#"service="web",otel_metric_overflow="true""#, r#"service="payments",span_name="GET /52""#]
@@ -329,24 +315,19 @@ async fn sampled_spans_are_weighted_by_sampling_probability() -> Result<()> {
     let (total, threshold) = (1000, 700);
     let randomness = |trace: u64| (1 << 56) / total * trace;
     let trace_state = format!("ot=th:{:014x}", randomness(threshold));
-    let spans = (threshold..total).map(|trace| {
+    let spans = (threshold..total).map(|trace: u64| {
         let start = now_ns();
-        json!({
-            "traceId": format!("{:018x}{:014x}", trace + 1, randomness(trace)), "spanId": format!("{trace:016x}"),
-            "name": "GET /", "kind": 2, "startTimeUnixNano": start.to_string(), "traceState": trace_state,
-            "endTimeUnixNano": (start + 1_000_000 * (trace % 3 + 1)).to_string(),
-        })
+        let trace_id = format!("{:018x}{:014x}", trace + 1, randomness(trace));
+        TestSpan::new(trace_id, trace, "GET /", start, start + 1_000_000 * (trace % 3 + 1))
+            .with_kind(SpanKind::Server)
+            .with_field("traceState", json!(trace_state))
     });
-    send_traces(
-        &client,
-        &json!({ "resourceSpans": [resource("web", &spans.collect::<Vec<_>>())] }).to_string(),
-    )
-    .await?;
+    client.export_traces(&[resource("web", &spans.collect::<Vec<_>>())]).await?;
     let now_s = now_ns() / 1_000_000_000;
     let (start, end) = ((now_s - 3600).to_string(), (now_s + 60).to_string());
     for flushed in [false, true] {
         if flushed {
-            client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+            client.flush().await?;
         }
         let counts_match = || async {
             let (traceql, metrics) =
@@ -368,7 +349,7 @@ async fn sampled_spans_are_weighted_by_sampling_probability() -> Result<()> {
             ("{} | count_over_time() with(extrapolate=false)", 300.0),
         ] {
             let parameters = [("q", query), ("start", start.as_str()), ("end", end.as_str())];
-            let response = client.get("/tempo/api/metrics/query", &parameters).await?.success()?.json()?;
+            let response = client.get_json("/tempo/api/metrics/query", &parameters).await?;
             let found = response["series"][0]["value"].as_f64();
             ensure!(
                 found == Some(expected),

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, ensure};
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
-use serde_json::{Value, json};
+use serde_json::json;
 use tonic::Code;
-use tricord_testkit::SingleProcess;
+use tricord_testkit::{SingleProcess, TestSpan, now_ns, resource_spans};
 
 use super::{BINARY, GrpcClient};
-use crate::traces::apis::{TRACE_ID, now_ns, write_test_trace};
+use crate::traces::apis::{TRACE_ID, write_test_trace};
 
 /// Client-side definitions of Jaeger's protobuf messages.
 mod messages {
@@ -406,22 +406,18 @@ async fn large_trace_is_split_into_consecutive_messages() -> Result<()> {
     // Three traces. The middle one has a root span and 60 children of 100 kB each in another service; the
     // other two have one small span.
     let span = |trace: u8, span: usize, parent: usize, bytes: usize| {
-        json!({
-            "traceId": format!("{trace:032x}"), "spanId": format!("{:016x}", span + 1), "name": "call",
-            "parentSpanId": if parent == 0 { String::new() } else { format!("{parent:016x}") },
-            "startTimeUnixNano": (now_ns - u64::from(trace) * 1_000_000 + span as u64).to_string(),
-            "endTimeUnixNano": now_ns.to_string(),
-            "attributes": [{ "key": "text", "value": { "stringValue": "x".repeat(bytes) } }],
-        })
+        let start_ns = now_ns - u64::from(trace) * 1_000_000 + span as u64;
+        TestSpan::new(trace, span + 1, "call", start_ns, now_ns)
+            .with_parent(parent)
+            .with_attributes(&[("text", &"x".repeat(bytes))])
     };
-    let group = |service: &str, spans: Vec<Value>| {
-        let attributes = json!([{ "key": "service.name", "value": { "stringValue": service } }]);
-        json!({ "resource": { "attributes": attributes }, "scopeSpans": [{ "spans": spans }] })
-    };
-    let shop = vec![span(1, 0, 0, 1), span(2, 0, 0, 1), span(3, 0, 0, 1)];
-    let stock = (1..=60).map(|index| span(2, index, 1, 100_000)).collect();
-    let body = json!({ "resourceSpans": [group("shop", shop), group("stock", stock)] }).to_string();
-    client.post("/v1/traces", &[("Content-Type", "application/json")], body).await?.success()?;
+    let shop = [span(1, 0, 0, 1), span(2, 0, 0, 1), span(3, 0, 0, 1)];
+    let stock: Vec<TestSpan> = (1..=60).map(|index| span(2, index, 1, 100_000)).collect();
+    let resources = [
+        resource_spans(&[("service.name", "shop")], &shop),
+        resource_spans(&[("service.name", "stock")], &stock),
+    ];
+    client.export_traces(&resources).await?;
 
     let grpc = GrpcClient::new(tricord.http(), "default").await?;
     let found: Vec<TracesData> = grpc.call(FIND_TRACES_PATH, FindTracesRequest::default()).await?;

@@ -7,10 +7,10 @@ use opentelemetry_proto::tonic::common::v1::KeyValue;
 use prost::Message;
 use serde_json::{Value, json};
 use tonic::Code;
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, SpanKind, TestClient, TestSpan, now_ns};
 
 use super::{BINARY, GrpcClient};
-use crate::traces::apis::{TRACE_ID, now_ns, write_test_trace};
+use crate::traces::apis::{TRACE_ID, write_test_trace};
 
 /// Client-side definitions of Tempo's protobuf messages.
 mod messages {
@@ -208,15 +208,10 @@ const HOUR_NS: u64 = 3_600_000_000_000;
 async fn write_old_traces(client: &TestClient, now_ns: u64, hours_ago: &[u64]) -> Result<()> {
     let span = |hours_ago: &u64| {
         let start_ns = now_ns - hours_ago * HOUR_NS;
-        json!({
-            "traceId": format!("{:032x}", hours_ago + 1), "spanId": "00000000000000aa", "name": "old", "kind": 2,
-            "startTimeUnixNano": start_ns.to_string(), "endTimeUnixNano": (start_ns + 1).to_string(),
-        })
+        TestSpan::new(hours_ago + 1, 0xaa, "old", start_ns, start_ns + 1).with_kind(SpanKind::Server)
     };
-    let spans: Vec<Value> = hours_ago.iter().map(span).collect();
-    let body = json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": spans }] }] }).to_string();
-    client.post("/v1/traces", &[("Content-Type", "application/json")], body).await?.success()?;
-    Ok(())
+    let spans: Vec<TestSpan> = hours_ago.iter().map(span).collect();
+    client.export_spans(&[], &spans).await
 }
 
 fn string_attribute<'a>(attributes: &'a [KeyValue], key: &str) -> Option<&'a str> {
@@ -260,7 +255,7 @@ async fn search_streams_traces_as_soon_as_they_are_final() -> Result<()> {
     ensure!(progress.last().is_some_and(|last| last.completed_jobs == last.total_jobs), "{progress:?}");
 
     let parameters = [("q", "{}"), ("limit", "5"), ("start", &(now_s - 7 * 86_400).to_string())];
-    let http = client.get("/tempo/api/search", &parameters).await?.success()?.json()?;
+    let http = client.get_json("/tempo/api/search", &parameters).await?;
     let http: Vec<&str> =
         http["traces"].as_array().context("traces")?.iter().filter_map(|t| t["traceID"].as_str()).collect();
     ensure!(http == ids, "the HTTP API returned {http:?}");
@@ -323,7 +318,7 @@ async fn tags_values_and_metrics_match_http_api() -> Result<()> {
 
     let names: Vec<NamesResponse> =
         grpc.call("/tempopb.StreamingQuerier/SearchTags", tags_request("", "")).await?;
-    let http = client.get("/tempo/api/search/tags", &[]).await?.success()?.json()?;
+    let http = client.get_json("/tempo/api/search/tags", &[]).await?;
     ensure!(json!(names[0].names) == http["tagNames"] && names.len() == 1, "{names:?} and {http}");
     let scopes: Vec<ScopesResponse> =
         grpc.call("/tempopb.StreamingQuerier/SearchTagsV2", tags_request("resource", "")).await?;
@@ -353,7 +348,7 @@ async fn tags_values_and_metrics_match_http_api() -> Result<()> {
     ensure!(last.metrics.is_some() && last.status == 0 && last.series.len() == 2, "{last:?}");
     let (start, end) = (start_ns.to_string(), end_ns.to_string());
     let range = [("q", query), ("start", &start), ("end", &end), ("step", "60s")];
-    let http = client.get("/tempo/api/metrics/query_range", &range).await?.success()?.json()?;
+    let http = client.get_json("/tempo/api/metrics/query_range", &range).await?;
     for (index, series) in last.series.iter().enumerate() {
         let samples = series
             .samples
