@@ -150,6 +150,7 @@ pub async fn start(
     member.check_not_a_copy().await?;
     tokio::spawn(member.clone().run_leader_loop());
     tokio::spawn(member.clone().run_deletions());
+    tokio::spawn(member.disk.clone().compact_after_purges(member.shutdown.clone()));
     tokio::spawn(member.clone().run_batch_writer(queued_commands));
 
     if member.config.auto_init {

@@ -2,10 +2,13 @@
 //! is one atomic batch.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 use tricord_rocks::{ColumnFamilySpec, RocksDb, RocksOptions};
+use tricord_runtime::{Shutdown, blocking};
 use tricord_wire::{Error, ErrorKind};
 
 use crate::state::{BootstrapParams, RecoveryParams};
@@ -72,6 +75,7 @@ impl MetaKey {
 /// A metadata member's open database.
 pub(crate) struct RaftDb {
     rocks: RocksDb,
+    purged: Notify,
 }
 
 fn options() -> RocksOptions {
@@ -111,7 +115,8 @@ impl RaftDb {
     fn open_with(dir: &Path, options: &RocksOptions) -> Result<Self, Error> {
         std::fs::create_dir_all(dir)
             .map_err(|error| Error::internal(format!("{}: {error}", dir.display())))?;
-        Ok(Self { rocks: RocksDb::open(dir, options).map_err(|error| rocks_error(&error))? })
+        let rocks = RocksDb::open(dir, options).map_err(|error| rocks_error(&error))?;
+        Ok(Self { rocks, purged: Notify::new() })
     }
 
     /// Verifies a database that is not in use, without modifying it.
@@ -121,7 +126,8 @@ impl RaftDb {
     pub(crate) fn check(dir: &Path) -> Result<(), Error> {
         let wrap = |error: tricord_rocks::Error| rocks_error(&error);
         tricord_rocks::verify_logs(dir).map_err(wrap)?;
-        let disk = Self { rocks: RocksDb::open_read_only(dir, &options()).map_err(wrap)? };
+        let disk =
+            Self { rocks: RocksDb::open_read_only(dir, &options()).map_err(wrap)?, purged: Notify::new() };
         disk.get::<MemberIdentity>(MetaKey::Identity)?;
         let mut decode_error = None;
         let scanned: Result<(), tricord_rocks::Error> =
@@ -176,7 +182,25 @@ impl RaftDb {
         let mut batch = self.rocks.batch();
         batch.put(COLUMN_FAMILY, MetaKey::Purged.bytes(), &encode(last)?);
         batch.delete_range(COLUMN_FAMILY, &entry_key(0), &entry_key(through.saturating_add(1)));
-        self.rocks.write(batch, true).map_err(|error| rocks_error(&error))
+        self.rocks.write(batch, true).map_err(|error| rocks_error(&error))?;
+
+        self.purged.notify_one();
+        Ok(())
+    }
+
+    /// Compacts the database after each purge, until shutdown. A purge does not wait for that, because it blocks Raft.
+    pub(crate) async fn compact_after_purges(self: Arc<Self>, shutdown: Shutdown) {
+        loop {
+            tokio::select! {
+                () = shutdown.cancelled() => return,
+                () = self.purged.notified() => {}
+            }
+
+            let disk = Arc::clone(&self);
+            if let Err(error) = blocking(move || disk.compact()).await {
+                tracing::warn!(%error, "cannot compact the Raft log");
+            }
+        }
     }
 
     /// Removes the bytes of purged entries and replaced snapshots from the files.
