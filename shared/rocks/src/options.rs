@@ -80,6 +80,9 @@ pub(crate) fn build(options: &RocksOptions) -> (rocksdb::Options, Vec<(&'static 
     // RocksDB preallocates its WAL up to this size, and by default preallocates 4 MiB for the MANIFEST.
     db.set_max_total_wal_size((options.write_buffer_bytes as u64 / 4).max(2 << 20));
     db.set_manifest_preallocation_size(64 << 10);
+    // By default, the MANIFEST keeps every change up to 1 GiB, and a restart reads them all. RocksDB raises this limit if
+    // the live files need more.
+    db.set_max_manifest_file_size(1 << 20);
     db.set_keep_log_file_num(4);
     db.set_max_log_file_size(4 << 20);
     db.set_log_level(LogLevel::Warn);
