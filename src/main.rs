@@ -16,6 +16,9 @@ const COMMIT: &str = match option_env!("TRICORD_COMMIT") {
 };
 
 fn main() -> ExitCode {
+    #[cfg(target_env = "gnu")]
+    tricord_allocator::limit_glibc_heap();
+
     if !cfg!(debug_assertions) {
         release_startup_pages_later();
     }

@@ -5,6 +5,8 @@
 //!
 //! This is a separate crate so that all other crates can forbid unsafe code.
 
+#[cfg(target_env = "gnu")]
+mod glibc_heap;
 mod startup_pages;
 
 use std::alloc::{GlobalAlloc, Layout};
@@ -13,6 +15,8 @@ use std::ffi::CStr;
 use tikv_jemallocator::Jemalloc;
 use tricord_model::allocation;
 
+#[cfg(target_env = "gnu")]
+pub use glibc_heap::limit_glibc_heap;
 pub use startup_pages::release_startup_pages_later;
 
 /// jemalloc returns freed pages within two seconds instead of ten. Large buffers follow the same delay, so that
