@@ -40,7 +40,7 @@ async function sendMixedLines(): Promise<void> {
     [web, 'msg="#5 error: refused the connection" status=500 took=1.5s'],
     [web, 'msg="#6 done" took=slow'],
     [{ service_name: "cron" }, "#7 TIMEOUT at db:5432"],
-    [{ service_name: "cron" }, "#8 done"],
+    [{ service_name: "cron" }, "#8 done", { level: "warn" }],
   ];
 
   const startMs = Date.now() - 60_000;
@@ -205,6 +205,9 @@ test("job: search logs", () =>
     const cases = [
       ["service_name:orders", "123"],
       ["error -timeout", "25"],
+      ["service_name:cron warn", "8"],
+      ['service_name:cron "warn"', ""],
+      ["done -warn", "346"],
       ["timeout OR refused", "1257"],
       ["status>=500", "125"],
       ["service:web -status>=500", "46"],

@@ -31,13 +31,23 @@ function parsed(filter: string): string {
 
 test("words and phrases become line filters", () => {
   check("*", ALL_STREAMS);
-  check("error -timeout", '|~ "(?i)error" !~ "(?i)timeout"');
-  check("error AND NOT timeout", '|~ "(?i)error" !~ "(?i)timeout"');
+  check("failed -timeout", '|~ "(?i)failed" !~ "(?i)timeout"');
+  check("failed AND NOT timeout", '|~ "(?i)failed" !~ "(?i)timeout"');
   check('timeout OR "no route"', '|~ "(?i)timeout|no route"');
   check("db timeout OR refused", '|~ "(?i)db" |~ "(?i)timeout|refused"');
   check("-(a OR b) NOT(c)", '!~ "(?i)a" !~ "(?i)b" !~ "(?i)c"');
   check('"a OR \\"b*\\""', String.raw`|~ "(?i)a OR \"b\\*\""`);
   check("*time*out*", String.raw`|~ "(?i)time\\S*out"`);
+});
+
+test("the name of a level matches the level or the text, unless it is quoted", () => {
+  check(
+    "Warning disk",
+    '|~ "(?i)disk" | regexp "(?i)(?P<search_text_1>Warning)" | detected_level="warn" or search_text_1!="" ' +
+      "| drop search_text_1",
+  );
+  check("-debug", '!~ "(?i)debug" | detected_level!="debug"');
+  check('"error" errors unknown', '|~ "(?i)error" |~ "(?i)errors" |~ "(?i)unknown"');
 });
 
 test("text that only looks like syntax is found", () => {
@@ -61,7 +71,7 @@ test("stream labels go into the selector", () => {
   check("-pod:a.b", '{service_name=~".+", pod!="a.b"}');
   check("pod:(a OR b*)", '{pod=~"a|b.*"}');
   check('pod:a OR pod=~"(?i)b"', '{pod=~"a|(?:(?i)b)"}');
-  check('{job="a, b"} pod!=c error', '{job="a, b", pod!="c"} |~ "(?i)error"');
+  check('{job="a, b"} pod!=c failed', '{job="a, b", pod!="c"} |~ "(?i)failed"');
 });
 
 test("line filters and metadata precede the parsers", () => {

@@ -115,6 +115,16 @@ function fieldTerm(name: string, operator: string, value: SearchValue, pattern: 
   return term({ name, operator: "=~", value: wildcard });
 }
 
+/** Returns the node for a word or a phrase. The name of a level also matches that level, which can be metadata only. */
+function textNode(value: SearchValue): SearchNode {
+  const term: SearchTerm = { kind: "term", isNegated: false, pattern: toPattern(value) };
+  const word = value.text.toLowerCase();
+
+  // Lines without a level have the level `unknown`, and are unrelated to a search such as `unknown host`.
+  const isLevel = !value.isQuoted && LEVEL_VALUES.has(word) && word !== "unknown";
+  return isLevel ? combine("or", [fieldTerm("level", ":", value, term.pattern), term]) : term;
+}
+
 class SearchParser {
   private offset = 0;
   /** The field of the enclosing `name:( … )`. */
@@ -189,13 +199,13 @@ class SearchParser {
     return combine("and", [bound(">=", lower), bound("<=", upper)]);
   }
 
-  private parseTerm(): SearchTerm {
+  private parseTerm(): SearchNode {
     const start = this.offset;
     const [, name, ...operators] = (!this.groupField && this.accept("field")) || [];
     const value = this.parseValue();
 
     if (this.groupField) return fieldTerm(this.groupField, ":", value, toPattern(value));
-    if (!name) return { kind: "term", isNegated: false, pattern: toPattern(value) };
+    if (!name) return textNode(value);
 
     const pattern = toPattern({ ...value, text: this.search.slice(start, this.offset) });
     return fieldTerm(name, operators.find(Boolean) ?? ":", value, pattern);

@@ -10,7 +10,8 @@ import type { CompiledSearch } from "../../query/logSearchCompiler";
 import { showQuery } from "./viewState";
 
 const EXAMPLES = [
-  ["error timeout", "Both words, in any case"],
+  ["payment timeout", "Both words, in any case"],
+  ["error", "The word, or that level"],
   ['"timed out"', "A phrase, or literal text"],
   ["error -timeout", "Without a word"],
   ["timeout OR refused", "Either word"],
