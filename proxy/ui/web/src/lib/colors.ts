@@ -3,7 +3,7 @@
 
 export type ColorToken = `--${string}` | `#${string}`;
 
-const SERIES_COLORS = 8;
+const SERIES_COLORS = 16;
 
 export function seriesColor(index: number): ColorToken {
   return `--series-${index % SERIES_COLORS}`;
@@ -13,8 +13,22 @@ export function seriesColor(index: number): ColorToken {
 export function serviceColor(name: string): ColorToken {
   let hash = 0;
   // This prime gives common names, such as frontend, checkout, cart and payment, different colors.
-  for (const character of name) hash = (hash * 31 + character.charCodeAt(0)) % 2969;
+  for (const character of name) hash = (hash * 31 + character.charCodeAt(0)) % 41281;
   return seriesColor(hash);
+}
+
+/**
+ * Returns the colors of a chart's series, given the service of each series that has one. A series gets the color of its
+ * service unless an earlier series has it, and otherwise a color that no other series needs.
+ */
+export function distinctColors(services: readonly (string | undefined)[]): ColorToken[] {
+  const wanted = services.map((name) => (name ? serviceColor(name) : undefined));
+  const palette = Array.from({ length: SERIES_COLORS }, (_, index) => seriesColor(index));
+  const unused = palette.filter((color) => !wanted.includes(color));
+
+  return wanted.map((color, index) =>
+    color && wanted.indexOf(color) === index ? color : (unused.shift() ?? color ?? seriesColor(index)),
+  );
 }
 
 /** Returns the color for use in a style property or in SVG. */

@@ -10,7 +10,7 @@ import { LazyTimeChart } from "../../components/LazyTimeChart";
 import { LEVEL_COLORS } from "../../components/LogLevel";
 import { QueryPanel } from "../../components/Panel";
 import { Swatch } from "../../components/status";
-import { type ColorToken, seriesColor, serviceColor } from "../../lib/colors";
+import { distinctColors } from "../../lib/colors";
 import { clip, formatSeconds } from "../../lib/format";
 import { chooseStepMs } from "../../lib/time";
 import { useTimeRange } from "../../state/timeRange";
@@ -25,7 +25,6 @@ import {
 
 const MAX_BARS = 120;
 const CHART_HEIGHT = 96;
-/** The number of colors that a theme has for series. */
 const MAX_VALUES = 8;
 const MAX_NAME_LENGTH = 100;
 const LEVEL: QueryField = { name: LEVEL_FIELD, source: "metadata", parsers: [] };
@@ -53,24 +52,17 @@ function toValueSeries(data: MatrixData): VolumeSeries[] {
     return { value, points, labels, weight };
   });
 
-  // A service keeps the color that it has in the table, unless a more frequent one has taken it.
-  const unused = new Set(Array.from({ length: MAX_VALUES }, (_, index) => seriesColor(index)));
-  function takeColor(value: string, isService: boolean): ColorToken {
-    const color = isService && unused.has(serviceColor(value)) ? serviceColor(value) : [...unused][0];
-    if (value === OTHER_VALUES || !color) return "--neutral-fill";
+  const sorted = counted.toSorted((a, b) => b.weight - a.weight);
+  const colors = distinctColors(
+    sorted.map(({ labels, value }) => (value === OTHER_VALUES ? undefined : labels[SERVICE_FIELD])),
+  );
 
-    unused.delete(color);
-    return color;
-  }
-
-  return counted
-    .sort((a, b) => b.weight - a.weight)
-    .map(({ value, points, labels }) => ({
-      name: clip(value, MAX_NAME_LENGTH),
-      value,
-      color: takeColor(value, SERVICE_FIELD in labels),
-      points,
-    }));
+  return sorted.map(({ value, points }, index) => ({
+    name: clip(value, MAX_NAME_LENGTH),
+    value,
+    color: (value !== OTHER_VALUES && colors[index]) || "--neutral-fill",
+    points,
+  }));
 }
 
 interface VolumePanelProps {

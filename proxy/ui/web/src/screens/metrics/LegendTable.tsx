@@ -5,10 +5,12 @@ import { SeriesSwatch } from "../../charts/ChartLegend";
 import { DataTable, type TableColumn } from "../../components/DataTable";
 import { clip, formatNumber, formatOptional, NO_VALUE } from "../../lib/format";
 import type { ChartRow } from "./chartRows";
-import { labelValue } from "./legend";
+import { labelValue, omitLabelNames } from "./legend";
 
 const STATISTICS = { Last: "last", Min: "min", Mean: "mean", Max: "max" } as const;
 const MAX_NAME_LENGTH = 2000;
+/** A longer name would be cut off, and its last label may be the one that distinguishes the series. */
+const MAX_FULL_NAME_LENGTH = 64;
 
 interface LegendTableProps {
   rows: readonly ChartRow[];
@@ -20,7 +22,8 @@ interface LegendTableProps {
   onRowAction(row: ChartRow): void;
 }
 
-function nameColumn(isolatedKey: string | undefined): TableColumn<ChartRow> {
+function nameColumn(rows: readonly ChartRow[], isolatedKey: string | undefined): TableColumn<ChartRow> {
+  const isShortened = rows.length > 1 && rows.some(({ name }) => name.length > MAX_FULL_NAME_LENGTH);
   return {
     header: "Series",
     width: "minmax(120px, 1fr)",
@@ -31,7 +34,7 @@ function nameColumn(isolatedKey: string | undefined): TableColumn<ChartRow> {
       >
         <SeriesSwatch series={row} />
         <span className="mono truncate" title={clip(row.name, MAX_NAME_LENGTH)}>
-          {clip(row.name, MAX_NAME_LENGTH)}
+          {clip(isShortened ? omitLabelNames(row.name) : row.name, MAX_NAME_LENGTH)}
         </span>
         {row.isOnRightAxis && <span className="secondary">(right axis)</span>}
       </span>
@@ -67,7 +70,7 @@ export function LegendTable({ rows, labelNames, isolatedKey, ...props }: LegendT
         render: (row) => formatOptional(row[field], row.formatValue ?? formatNumber),
       }),
     );
-    return [...(labels.length > 0 ? labels : [nameColumn(isolatedKey)]), ...statistics];
+    return [...(labels.length > 0 ? labels : [nameColumn(rows, isolatedKey)]), ...statistics];
   }, [rows, labelNames, isolatedKey]);
   return (
     <DataTable

@@ -1,7 +1,7 @@
 // Names the series of a result by the labels in which they differ, and summarizes their values.
 
 import type { SeriesPoint, TimeSeries } from "../../api/series";
-import { type ColorToken, seriesColor, serviceColor } from "../../lib/colors";
+import { type ColorToken, distinctColors, seriesColor } from "../../lib/colors";
 import { formatLabels, type Labels, labelsKey } from "../../lib/format";
 
 const SERVICE_LABELS = ["service", "service_name", "resource.service.name"];
@@ -47,19 +47,6 @@ function summarize(points: readonly SeriesPoint[]): Pick<LegendRow, "last" | "mi
   return count === 0 ? {} : { ...stats, mean: sum / count };
 }
 
-/** Returns the color of each series' service. If an earlier series has that color, an unused one replaces it. */
-function serviceColors(series: readonly TimeSeries[]): (ColorToken | undefined)[] {
-  const wanted = series
-    .map(({ labels }) => findService(labels))
-    .map((name) => (name ? serviceColor(name) : undefined));
-  const unused = [...new Set(series.map((_, index) => seriesColor(index)))].filter(
-    (color) => !wanted.includes(color),
-  );
-  return wanted.map((color, index) =>
-    color && wanted.indexOf(color) === index ? color : (unused.shift() ?? color),
-  );
-}
-
 /** `fallbackName` names a series without labels. */
 export function buildLegend(series: readonly TimeSeries[], fallbackName: string): Legend {
   const isShared = ([name, value]: [string, string]): boolean =>
@@ -67,7 +54,8 @@ export function buildLegend(series: readonly TimeSeries[], fallbackName: string)
   const sharedLabels = Object.fromEntries(Object.entries(series[0]?.labels ?? {}).filter(isShared));
   const allNames = new Set(series.flatMap(({ labels }) => Object.keys(labels)));
   const distinctNames = [...allNames].filter((name) => !Object.hasOwn(sharedLabels, name)).sort();
-  const colors = series.length === 1 || distinctNames.length === 1 ? serviceColors(series) : [];
+  const isOnePerService = series.length === 1 || distinctNames.length === 1;
+  const colors = isOnePerService ? distinctColors(series.map(({ labels }) => findService(labels))) : [];
   const rows = series.map(({ labels, points }, index) => {
     const own = Object.entries(labels).filter(([name]) => !Object.hasOwn(sharedLabels, name));
 
@@ -86,6 +74,11 @@ export function buildLegend(series: readonly TimeSeries[], fallbackName: string)
 /** Formats labels without the braces, unless they follow a metric name or are empty. */
 export function describeLabels(labels: Labels): string {
   return formatLabels(labels).replace(/^\{(.+)\}$/s, "$1");
+}
+
+/** Shortens the name of a series to the values of its labels. */
+export function omitLabelNames(name: string): string {
+  return name.replace(/[^\s{=]+="((?:[^"\\]|\\.)*)"/g, "$1");
 }
 
 /** Returns the `limit` series that reach the highest or lowest values, in their original order. */

@@ -5,7 +5,7 @@ import { test } from "node:test";
 import type { TimeSeries } from "../../api/series";
 import { serviceColor } from "../../lib/colors";
 import { type HistogramSeries, toHeatmapRows } from "./buckets";
-import { buildLegend, selectExtremes } from "./legend";
+import { buildLegend, omitLabelNames, selectExtremes } from "./legend";
 import { type ExemplarSeries, selectExemplars, usualRange } from "./overlays";
 
 function series(labels: Record<string, string>, ...values: number[]): TimeSeries {
@@ -30,14 +30,29 @@ test("the legend omits shared labels and ignores NaN", () => {
 });
 
 test("services keep their colors, unless two would share one", () => {
-  const names = [..."abcdefghi"];
+  const names = [..."abcdefghijklmnopq"];
   const pairs = names.flatMap((first, index) => names.slice(index + 1).map((second) => [first, second]));
-  // Nine names have eight colors, so at least one pair collides.
+  // Seventeen names have sixteen colors, so at least one pair collides.
   for (const [first = "", second = ""] of pairs) {
     const [a, b] = buildLegend([series({ service: first }), series({ service: second })], "").rows;
     assert.equal(a?.color, serviceColor(first));
     assert.notEqual(b?.color, a?.color);
   }
+});
+
+test("sixteen series have different colors", () => {
+  const { rows } = buildLegend(
+    [..."abcdefghijklmnop"].map((job) => series({ job })),
+    "",
+  );
+  assert.equal(new Set(rows.map(({ color }) => color)).size, 16);
+});
+
+test("a shortened name keeps the values of its labels", () => {
+  assert.equal(
+    omitLabelNames('Query 2: up{code="200", route="/a?b=\\"c\\""}'),
+    'Query 2: up{200, /a?b=\\"c\\"}',
+  );
 });
 
 test("cumulative buckets become counts in numeric order", () => {
