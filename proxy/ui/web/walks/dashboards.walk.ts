@@ -347,8 +347,6 @@ test("a new dashboard gets a variable and a panel with a threshold", () =>
     await press(page, "Add panel");
     await dialog.getByRole("textbox", { name: "Title" }).fill("Backlog");
     await dialog.getByRole("textbox", { name: "Query A" }).fill(QUEUE.expr);
-    await page.getByRole("button", { name: /^Unit: / }).click();
-    await press(page, "Bytes (KiB, MiB) Common");
     await press(page, "Add threshold");
     await dialog.getByRole("textbox", { name: "Threshold 1" }).fill("4096");
     await press(page, "Apply");
@@ -385,4 +383,23 @@ test("a chart, a log search and a SQL result are added to a dashboard", () =>
       await panel(page, screen).getByText(text).waitFor();
     }
     await panel(page, "Queues").getByRole("application").waitFor();
+  }));
+
+test("the log volume becomes a panel with bars whose window follows the step", () =>
+  walk(`${server.url}/ui/logs?tenant=shop`, async (page) => {
+    await page
+      .getByRole("region", { name: "Volume" })
+      .getByRole("button", { name: "Request options" })
+      .click();
+    await page.getByRole("menuitem", { name: "Add to dashboard" }).click();
+    await page.getByLabel("Dashboard title").fill("Log volume");
+
+    const saving = page.waitForRequest("**/api/dashboards/db");
+    await press(page, "Add");
+    const [{ targets, fieldConfig }] = (await saving).postDataJSON().dashboard.panels;
+    assert.match(targets[0].expr, /\[\$__auto\]\)\)$/);
+    assert.equal(fieldConfig.defaults.custom.drawStyle, "bars");
+
+    await panel(page, "Volume").getByRole("application").waitFor();
+    assert.doesNotMatch(await panel(page, "Volume").innerText(), /detected_level/);
   }));

@@ -24,6 +24,7 @@ import type { PanelJson } from "../model/schema";
 import { SaveDialog } from "../SaveDialog";
 import { type DashboardContext, useDashboardContext } from "../useDashboardContext";
 import { VariableBar } from "../VariableBar";
+import { AUTO_LEGEND } from "./fromRequest";
 import { PanelForm } from "./PanelForm";
 import { SettingsForm } from "./SettingsForm";
 
@@ -41,7 +42,7 @@ const NEW_PANEL: PanelJson = {
   type: "timeseries",
   title: "",
   fieldConfig: { defaults: { unit: "short" } },
-  targets: [{ refId: "A", expr: "" }],
+  targets: [{ refId: "A", expr: "", legendFormat: AUTO_LEGEND }],
 };
 const NEW_ROW: PanelJson = { type: "row", title: "", gridPos: { x: 0, y: 0, w: GRID_COLUMNS, h: 1 } };
 

@@ -13,6 +13,7 @@ import { CALCULATIONS, ChartFields } from "./ChartFields";
 import { DisplayFields } from "./DisplayFields";
 import { EditDialog, panelTypeName } from "./EditDialog";
 import { toNamedOptions } from "./fields";
+import { withInferredUnit } from "./fromRequest";
 import { QueryFields } from "./QueryFields";
 import "./panelForm.css";
 
@@ -29,9 +30,18 @@ interface PanelFormProps {
 export function PanelForm({ json, context, onApply, onClose }: PanelFormProps): ReactElement {
   const [panel, setPanel] = useState(() => upgradePanel(json));
   const preview = useDebounced(panel, PREVIEW_DELAY_MS);
-  const update = (change: PanelJson): void => setPanel({ ...panel, ...change });
+  const [hasChosenUnit, setHasChosenUnit] = useState(json.id !== undefined);
   const { type = "", options } = panel;
   const dialog = { onApply: () => onApply(panel), onClose };
+
+  // The unit of a new panel follows its first query until the user chooses one.
+  function update(change: PanelJson): void {
+    const changed = { ...panel, ...change };
+    const isUnitChanged = changed.fieldConfig?.defaults?.unit !== panel.fieldConfig?.defaults?.unit;
+    if (isUnitChanged) setHasChosenUnit(true);
+
+    setPanel(change.targets && !hasChosenUnit ? withInferredUnit(changed, context.dashboard) : changed);
+  }
 
   const titleField = (
     <TextField label="Title" autoFocus value={panel.title ?? ""} onChange={(title) => update({ title })} />

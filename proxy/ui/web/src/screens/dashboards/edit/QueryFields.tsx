@@ -10,7 +10,7 @@ import { QueryBuilder } from "../../metrics/QueryBuilder";
 import type { DashboardJson, FieldOverride, PanelJson, Target } from "../model/schema";
 import { DATA_SOURCES, type TargetLanguage, targetType } from "../model/targets";
 import { UnitField } from "./fields";
-import { REF_IDS } from "./fromRequest";
+import { AUTO_LEGEND, REF_IDS } from "./fromRequest";
 
 const LANGUAGES = Object.keys(DATA_SOURCES) as TargetLanguage[];
 const FORMAT_OPTIONS = [
@@ -34,7 +34,7 @@ export function QueryFields(props: QueryFieldsProps): ReactElement {
   const { panel, onChange } = props;
   const targets = panel.targets ?? [];
   const freeRefId = REF_IDS.find((id) => !targets.some(({ refId }) => refId === id));
-  const added = { refId: freeRefId, datasource: targets[0]?.datasource };
+  const added = { refId: freeRefId, datasource: targets[0]?.datasource, legendFormat: AUTO_LEGEND };
 
   return (
     <>
@@ -106,8 +106,8 @@ function TargetFields(props: QueryFieldsProps & { target: Target; index: number 
         <TextField
           label="Name in the legend"
           placeholder="{{instance}}"
-          value={target.legendFormat ?? ""}
-          onChange={(legendFormat) => update({ legendFormat })}
+          value={target.legendFormat === AUTO_LEGEND ? "" : (target.legendFormat ?? "")}
+          onChange={(legendFormat) => update({ legendFormat: legendFormat || AUTO_LEGEND })}
         />
         {panel.type === "timeseries" && target.refId && (
           <AxisFields {...{ panel, onChange }} refId={target.refId} />

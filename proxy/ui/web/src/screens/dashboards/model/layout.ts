@@ -141,10 +141,21 @@ export function withPanels(dashboard: DashboardJson, flat: PanelJson[]): Dashboa
   return { ...rest, panels, schemaVersion: Math.max(16, rest.schemaVersion ?? 0) };
 }
 
-/** Adds a panel below all others. */
+/** Adds a panel to the right of the lowest panels if it fits there, and otherwise below them. */
 export function appendPanel(flat: readonly PanelJson[], panel: PanelJson): PanelJson[] {
   const id = Math.max(0, ...flat.map((other) => Number(other.id) || 0)) + 1;
-  return [...flat, { ...panel, id, gridPos: { ...positionOf(panel), x: 0, y: bottomOf(flat) } }];
+  const position = positionOf(panel);
+
+  // The repetitions of a panel can take the whole width.
+  const taken = flat.map((other) => ({
+    ...positionOf(other),
+    ...(other.repeat && { x: 0, w: GRID_COLUMNS }),
+  }));
+  const top = Math.max(0, ...taken.map(({ y }) => y));
+  const right = Math.max(0, ...taken.filter(({ y, h }) => y + h > top).map(({ x, w }) => x + w));
+  const corner = right + position.w <= GRID_COLUMNS ? { x: right, y: top } : { x: 0, y: bottomOf(flat) };
+
+  return [...flat, { ...panel, id, gridPos: { ...position, ...corner } }];
 }
 
 function bottomOf(panels: readonly PanelJson[]): number {

@@ -114,6 +114,15 @@ test("editing preserves unknown fields and collapsed rows", () => {
   assert.equal(appendPanel(flattenPanels(dashboard), {}).at(-1)?.id, 8);
 });
 
+test("new panels fill a line before they start the next one", () => {
+  const row = { type: "row", gridPos: { x: 0, y: 0, w: 24, h: 1 } };
+  const added: PanelJson[] = [{}, {}, {}, row, { repeat: "pod" }, {}];
+  const panels = added.reduce<PanelJson[]>(appendPanel, []);
+
+  const corners = panels.map(({ gridPos }) => `${gridPos?.x},${gridPos?.y}`);
+  assert.deepEqual(corners, ["0,0", "12,0", "0,8", "0,16", "0,17", "0,25"]);
+});
+
 test("legacy rows and panels are converted", () => {
   const [section] = toSections({
     title: "",
