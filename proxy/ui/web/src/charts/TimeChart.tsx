@@ -93,6 +93,7 @@ function SeriesPlot(props: TimeChartProps & ChartView): ReactElement {
     if (range.endMs > range.startMs) onRangeSelect(range);
   }
 
+  const thresholdFraction = valueFraction(axis, axisPosition(axis, threshold ?? Number.NaN));
   return (
     <div className={`chart ${hasLegend && legend?.isBeside ? "beside" : ""}`} style={{ height }}>
       <Plot
@@ -112,11 +113,10 @@ function SeriesPlot(props: TimeChartProps & ChartView): ReactElement {
         }
       >
         {threshold !== undefined && Number.isFinite(threshold) && (
-          <div
-            className="chart-threshold"
-            style={positionStyle(0, valueFraction(axis, axisPosition(axis, threshold)))}
-          >
-            <span>Threshold {formatValue(threshold)}</span>
+          <div className="chart-threshold" style={positionStyle(0, thresholdFraction)}>
+            <span className={thresholdFraction > 0.5 ? "above" : undefined}>
+              Threshold {formatValue(threshold)}
+            </span>
           </div>
         )}
         {dots && <ChartDots dots={dots} drawing={drawing} />}

@@ -68,7 +68,12 @@ test("time ticks are round on the clock of the time zone", () => {
 
 test("a marker label moves to the free side of its line, or is omitted", () => {
   const labels = [200, 190, 180, 390].map((x) => ({ x, width: 50 }));
-  assert.deepEqual(placeLabels(labels, 400), ["right", "left", undefined, "left"]);
+  assert.deepEqual(placeLabels(labels, 400), ["right", undefined, "left", "left"]);
+});
+
+test("a label avoids the line of another marker", () => {
+  const labels = [100, 130].map((x) => ({ x, width: 80 }));
+  assert.deepEqual(placeLabels(labels, 400), ["left", "right"]);
 });
 
 test("nanoseconds get ticks at round minutes", () => {

@@ -139,6 +139,9 @@ export function logAxis(
   return { min, max: min + count * stride, ticks, logBase };
 }
 
+/** Marker lines within this number of pixels appear as one. */
+const LINE_TOLERANCE = 4;
+
 export type LabelSide = "left" | "right" | undefined;
 
 /** Returns the side of its line on which each label fits, if any. Earlier labels take precedence. */
@@ -149,7 +152,17 @@ export function placeLabels(labels: readonly { x: number; width: number }[], max
     if (isFree) taken.push([start, end]);
     return isFree;
   }
-  return labels.map(({ x, width }) =>
-    take(x, x + width) ? "right" : take(x - width, x) ? "left" : undefined,
-  );
+
+  // A label above another line would seem to belong to that line.
+  const coversLine = (start: number, end: number): boolean =>
+    labels.some(({ x }) => x > start + LINE_TOLERANCE && x < end - LINE_TOLERANCE);
+
+  return labels.map(({ x, width }, index) => {
+    if (!coversLine(x, x + width) && take(x, x + width)) return "right";
+    if (!coversLine(x - width, x) && take(x - width, x)) return "left";
+
+    // The first label is shown even among dense lines.
+    if (index > 0) return undefined;
+    return take(x, x + width) ? "right" : take(x - width, x) ? "left" : undefined;
+  });
 }
