@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type LogRecord, type LogSummary, summarizeLog } from "./logs";
+import { type LogRecord, type LogSummary, summarizeLog, summarizePattern } from "./logs";
 
 const TRACE_ID = "5b8efff798038103d269b633813fc60c";
 
@@ -73,4 +73,10 @@ test("reads the time, the level and the service", () => {
   const { timeMs, level, service } = summarize("down", { detected_level: "critical" });
   assert.deepEqual([timeMs, level, service], [1_777_629_600_123, "fatal", "shop"]);
   assert.equal(summarize("down", { detected_level: "SEVERE" }).level, "error");
+});
+
+test("the message of a pattern precedes its other fields", () => {
+  const summary = summarizePattern('{"level":"<_>","took":<_>.<_>,"msg":"order <_> failed"}');
+  assert.deepEqual(summary, { message: "order <_> failed", details: "level=<_> took=<_>.<_>" });
+  assert.equal(summarizePattern('{"a":<_>,<_>').message, '{"a":<_>,<_>');
 });

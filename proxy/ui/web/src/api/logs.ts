@@ -152,6 +152,18 @@ function createSummary(record: LogRecord): LogSummary {
   };
 }
 
+/** Separates the message of a log pattern. A wildcard in place of a JSON number is quoted, so that the JSON is valid. */
+export function summarizePattern(pattern: string): Pick<LogSummary, "message" | "details"> {
+  const line = pattern.startsWith("{") ? pattern.replace(/(?<=": ?)(<_>\.?)+(?=[,}])/g, '"$&"') : pattern;
+  const { pairs, hasFreeText } = parseLine(line);
+  const messagePair = MESSAGE_FIELDS.map((field) => pairs.find(([name]) => name === field)).find(Boolean);
+  if (!messagePair || hasFreeText) return { message: pattern, details: "" };
+
+  // All other fields remain, because two patterns can differ in any of them.
+  const others = pairs.filter((pair) => pair !== messagePair);
+  return { message: messagePair[1], details: others.map((pair) => pair.join("=")).join(" ") };
+}
+
 const summaries = new WeakMap<LogRecord, LogSummary>();
 
 /** Interprets a record. The result is cached, so call this when a record is displayed, not when it is loaded. */

@@ -2,7 +2,7 @@
 
 import { type ReactElement, type ReactNode, useMemo } from "react";
 import { nanosParams } from "../../api/logExport";
-import { toLogLevel } from "../../api/logs";
+import { summarizePattern, toLogLevel } from "../../api/logs";
 import type { SeriesPoint, VectorData } from "../../api/series";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { Sparkline } from "../../charts/Sparkline";
@@ -50,15 +50,26 @@ function toPoints({ samples }: LogPattern, { startMs, endMs }: TimeRange, stepMs
 }
 
 function PatternText({ pattern }: { pattern: string }): ReactElement {
-  const text = clip(pattern, MAX_PATTERN_LENGTH);
+  const { message, details } = summarizePattern(pattern);
   return (
-    <span className="mono" title={text}>
-      {[...text.matchAll(/<_>|(?:(?!<_>).)+/gs)].map(({ 0: part, index }) => (
+    <span className="mono" title={clip(pattern, MAX_PATTERN_LENGTH)}>
+      <WildcardText text={message} />{" "}
+      <span className="secondary">
+        <WildcardText text={details} />
+      </span>
+    </span>
+  );
+}
+
+function WildcardText({ text }: { text: string }): ReactElement {
+  return (
+    <>
+      {[...clip(text, MAX_PATTERN_LENGTH).matchAll(/<_>|(?:(?!<_>).)+/gs)].map(({ 0: part, index }) => (
         <span key={index} className={part === "<_>" ? "logs-wildcard" : undefined}>
           {part}
         </span>
       ))}
-    </span>
+    </>
   );
 }
 
