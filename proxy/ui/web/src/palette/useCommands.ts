@@ -1,6 +1,6 @@
 // The commands that the palette offers for a text.
 
-import { Bookmark, type LucideIcon, Waypoints } from "lucide-react";
+import { Bookmark, type LucideIcon, UserPlus, Waypoints } from "lucide-react";
 import { useServices } from "../api/catalog";
 import type { SavedViewList } from "../api/generated";
 import {
@@ -23,7 +23,7 @@ import { relatedHref } from "../related/relatedLink";
 import { type DashboardSummary, dashboardHref, searchRequest } from "../screens/dashboards/api";
 import { TAB_LABELS, TAB_NAMES, tabHref } from "../screens/on-call/tabs";
 import { serviceHref, traceHref } from "../state/links";
-import { useTenant } from "../state/session";
+import { useIsClusterAdmin, useTenant } from "../state/session";
 import { useTimeRange } from "../state/timeRange";
 import { screenHref } from "../state/url";
 import { detectLanguages, findMatches, parseId } from "./search";
@@ -104,6 +104,14 @@ function useDashboardCommands(text: string): Command[] {
   }));
 }
 
+function useTeamCommands(text: string): Command[] {
+  const href = screenHref("status", { tab: "team" });
+  const command = { label: "Manage the team", detail: "Invite or remove users", icon: UserPlus, href };
+  const commands = useIsClusterAdmin() && text ? [command] : [];
+
+  return findMatches(commands, ({ label, detail }) => `${label} ${detail}`, text, MAX_MATCHES);
+}
+
 export function useCommands(text: string): {
   groups: CommandGroup[];
   error: Error | undefined;
@@ -113,6 +121,7 @@ export function useCommands(text: string): {
   const metrics = useMetricNames(text);
   const views = useViewCommands(text);
   const dashboards = useDashboardCommands(text);
+  const team = useTeamCommands(text);
   const screens = findMatches(NAVIGATION, (name) => SCREENS[name].label, text, NAVIGATION.length);
   const services = findMatches(
     catalog.response?.data.services ?? [],
@@ -143,6 +152,7 @@ export function useCommands(text: string): {
       icon: SCREENS["on-call"].icon,
       href: tabHref(tab),
     })),
+    Settings: team,
     Query: queryCommands(text),
   }).map(([title, commands]) => ({ title, commands }));
   return {

@@ -147,6 +147,12 @@ interface ReceiverItemProps {
   stored: SetupList | undefined;
 }
 
+/** Turns a name such as `slack[0]` into `Slack`, and `slack[1]` into `Slack 2`. */
+function integrationLabel(name: string): string {
+  const label = name.replace(/\[(\d+)\]$/, (_, index) => (index === "0" ? "" : ` ${Number(index) + 1}`));
+  return capitalize(label).replace("Pagerduty", "PagerDuty");
+}
+
 function ReceiverItem(props: ReceiverItemProps): ReactElement {
   const { name, integrations } = props.receiver;
   const entry = props.stored?.entries.find((entry) => entry.name === name);
@@ -164,7 +170,7 @@ function ReceiverItem(props: ReceiverItemProps): ReactElement {
         {integrations.length === 0 && <p className="secondary">No integrations</p>}
         {integrations.map(({ name: integration, pending, last_error }) => (
           <div key={integration}>
-            <code className="secondary">{integration}</code>{" "}
+            <span className="secondary">{integrationLabel(integration)}</span>{" "}
             {pending > 0 && (
               <Badge tone="warning" icon={Clock}>
                 {formatCount(pending)} pending

@@ -161,7 +161,8 @@ function LinkDialog(props: { name: string; invitation: Invitation; onClose(): vo
         {LOOPBACK_HOST.test(location.hostname) && (
           <Notice>
             This address works only on this computer. For others, start Tricord with{" "}
-            <code>--http-listen</code> on an address that they can reach, and put that into the link.
+            <code className="truncate">--http-listen</code> on an address that they can reach, and put that
+            into the link.
           </Notice>
         )}
         <div className="row">
