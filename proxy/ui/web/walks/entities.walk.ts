@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { MINUTE_MS, msToNanos } from "../src/lib/time";
-import { assertAccessible, closeBrowser, walk } from "./support/browser";
+import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
 import { startServer } from "./support/server";
 import { sendLogs, sendSamples, type WriteTarget } from "./support/telemetry";
 
@@ -71,6 +71,7 @@ test("a host with only node_exporter has charts with units, and a disk check tha
     }
     const disk = page.getByRole("region", { name: "Disk utilization" });
     await disk.getByRole("button", { name: "/data" }).waitFor();
+    await disk.getByText(/^5 B of .* available on \/data$/).waitFor();
     await disk.getByRole("img", { name: "High" }).waitFor();
     await page
       .getByRole("list", { name: "Findings" })
@@ -95,6 +96,34 @@ test("a host with only node_exporter has charts with units, and a disk check tha
     await disk.getByRole("link", { name: "Open the query" }).click();
     await page.waitForURL(/metrics\?.*node_filesystem_avail_bytes/);
   });
+});
+
+test("a host's chart ends with the value that the table shows", async () => {
+  const target = 'job="node",instance="web-1:9100"';
+  const endMs = Math.floor(Date.now() / MINUTE_MS) * MINUTE_MS - 5000;
+  const lines = [90_000, 60_000, 30_000, 1000].flatMap((ageMs) => [
+    `node_memory_MemTotal_bytes{${target}} 100 ${endMs - ageMs}`,
+    `node_memory_MemAvailable_bytes{${target}} ${ageMs === 1000 ? 30 : 80} ${endMs - ageMs}`,
+  ]);
+  await sendSamples(tenant("latest"), lines);
+
+  await walk(
+    `${server.url}/ui/entities?tenant=latest&from=${endMs - 60 * MINUTE_MS}&to=${endMs}`,
+    async (page) => {
+      await page
+        .getByRole("row", { name: /web-1.*70%/ })
+        .getByRole("link")
+        .click();
+      await settle(page);
+      assert.equal(
+        await page
+          .getByRole("region", { name: "Memory utilization" })
+          .getByTitle(/current/)
+          .innerText(),
+        "70%",
+      );
+    },
+  );
 });
 
 test("a host and a workload with only logs show their own lines", async () => {

@@ -100,7 +100,29 @@ test("a host that has always been saturated is not OK, and an address gets its n
     await settle(page);
     await row.locator(".tone-warning").getByText("High usage").waitFor();
     await page.goto(`${server.url}/ui/entities?tenant=saturated`);
-    await row.waitFor();
+    await row.getByRole("link").click();
+    await page
+      .getByRole("list", { name: "Findings" })
+      .getByText("High usage: the CPU utilization is 100%")
+      .waitFor();
+  });
+});
+
+test("a service with only logs is not OK", async () => {
+  const target = { url: server.url, headers: { "X-Scope-OrgID": "logged" } };
+  const times = Array.from({ length: 120 }, (_, index) => Date.now() - (119 - index) * 30_000);
+  await sendLogs(
+    target,
+    { service_name: "mailer" },
+    times.map((timeMs) => [msToNanos(timeMs), "level=error msg=bounced"]),
+  );
+
+  await walk(`${server.url}/ui/overview?tenant=logged`, async (page) => {
+    await page.getByText("found no problems").waitFor();
+    await page
+      .getByRole("table", { name: "Services" })
+      .getByRole("row", { name: /Unknown mailer/ })
+      .waitFor();
   });
 });
 

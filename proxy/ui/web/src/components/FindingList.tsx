@@ -40,7 +40,11 @@ export function EvidenceLink({
 }
 
 /** A list for a flush panel. */
-export function FindingList({ findings }: { findings: readonly Finding[] }): ReactElement {
+export function FindingList({
+  findings,
+}: {
+  findings: readonly Pick<Finding, "severity" | "summary" | "evidence">[];
+}): ReactElement {
   return (
     <ul className="finding-list" aria-label="Findings">
       {findings.map(({ severity, summary, evidence }, index) => (

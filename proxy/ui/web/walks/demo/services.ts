@@ -24,6 +24,10 @@ export function serviceWalks(server: TestServer): void {
       await endpoints.getByRole("row").nth(1).getByText("Affected").waitFor();
       const firstRow = page.getByRole("table", { name: "Services" }).getByRole("row").nth(1);
       await firstRow.filter({ hasText: "payment" }).getByText("Cause").waitFor();
+      await page
+        .getByRole("table", { name: "Services" })
+        .getByRole("row", { name: /High errors ads/ })
+        .waitFor();
       await page.getByRole("region", { name: "Error ratio" }).getByRole("application").waitFor();
       await assertAccessible(page);
 
@@ -74,6 +78,10 @@ export function serviceWalks(server: TestServer): void {
       assert.deepEqual(await readFigures(), figures);
       await row.getByRole("link", { name: "payment" }).click();
       for (const figure of figures) await page.getByText(`${figure} overall`).waitFor();
+      await page
+        .getByRole("region", { name: "Open incidents" })
+        .getByRole("link", { name: /payment/ })
+        .waitFor();
 
       await table("Endpoints")
         .getByRole("img", { name: /Own code/ })
@@ -104,6 +112,8 @@ export function serviceWalks(server: TestServer): void {
 
   test("the map shows latency, and leads to caches and queues", () =>
     walk(`${server.url}/ui/map`, async (page) => {
+      await page.getByRole("button", { name: /^payment .*errors · Incident/ }).waitFor();
+      await page.getByRole("button", { name: /^ads .*errors · High/ }).waitFor();
       await page.getByRole("button", { name: /^cart-db .* p95 / }).press("Enter");
       await page
         .getByRole("table", { name: "Callers" })

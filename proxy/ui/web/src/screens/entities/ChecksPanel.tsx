@@ -2,21 +2,23 @@
 
 import { CircleCheck } from "lucide-react";
 import { type ReactElement, type ReactNode, useState } from "react";
-import type { CheckList, EntityId } from "../../api/generated";
+import type { CheckList, EntityId, EntityMetric, Finding } from "../../api/generated";
 import { reloadPaths, useApiOnce } from "../../api/useApi";
 import { isIncompleteWarning } from "../../api/warnings";
 import { Button } from "../../components/Button";
 import { ChangeDialog } from "../../components/ChangeDialog";
 import { textColumn } from "../../components/columns";
 import { DataTable, type TableColumn } from "../../components/DataTable";
-import { metricFormatter } from "../../components/EntityMetricValue";
-import { SeverityBadge } from "../../components/FindingList";
+import { isHigh, metricFormatter } from "../../components/EntityMetricValue";
+import { EvidenceLink, SeverityBadge } from "../../components/FindingList";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { Badge } from "../../components/status";
-import { NO_VALUE } from "../../lib/format";
+import { capitalize, NO_VALUE, pluralize } from "../../lib/format";
+import { formatDateTime } from "../../lib/time";
 import { queryHref } from "../../state/links";
 import { useIsAdmin } from "../../state/session";
+import { useTimeZone } from "../../state/timeRange";
 import { setParams, useParam } from "../../state/url";
 import { type CheckRow, isOutOfRange, toCheckRows } from "./checks";
 import { useFindings } from "./FindingsPanel";
@@ -42,21 +44,37 @@ function formatAction({ is_disabled }: CheckRow): string {
 }
 
 function renderStatus({ status }: CheckRow): ReactElement {
+  if (status === "High usage" || status === "High errors")
+    return <SeverityBadge severity="warning">{status}</SeverityBadge>;
   if (status === "critical" || status === "warning" || status === "info")
     return <SeverityBadge severity={status} />;
   return <Badge {...(status === "OK" && { tone: "ok", icon: CircleCheck })}>{status}</Badge>;
 }
 
-const COLUMNS: TableColumn<CheckRow>[] = [
-  { header: "Status", width: "80px", render: renderStatus },
+interface ExplainedRow extends CheckRow {
+  /** The reason for the status of a check that has no value. */
+  evidence?: Finding["evidence"][number];
+}
+
+function renderCurrent(row: ExplainedRow): ReactElement {
+  const lines = row.evidence?.kind === "error_logs" ? row.evidence.count : undefined;
+  const isFlagged = isOutOfRange(row) || lines !== undefined;
+  const color = row.status === "critical" ? "text-error" : "text-warning";
+  return (
+    <span className={isFlagged ? color : ""}>
+      {lines === undefined ? formatValue(row, row.value) : pluralize(lines, "line")}
+    </span>
+  );
+}
+
+const COLUMNS: TableColumn<ExplainedRow>[] = [
+  { header: "Status", width: "104px", render: renderStatus },
   textColumn("Check", "minmax(104px, 1fr)", ({ name }) => name),
   {
     header: "Current",
     width: "minmax(56px, 76px)",
     isNumeric: true,
-    render: (row) => (
-      <span className={isOutOfRange(row) ? "text-warning" : ""}>{formatValue(row, row.value)}</span>
-    ),
+    render: renderCurrent,
   },
   {
     header: "Usual",
@@ -71,27 +89,49 @@ const COLUMNS: TableColumn<CheckRow>[] = [
     width: "minmax(120px, 3fr)",
     isOptional: true,
     className: "secondary",
-    render: ({ description, query }) => (
+    render: ({ description, query, evidence }) => (
       <span title={query}>
         {description || NO_VALUE}{" "}
         {query && <Link href={() => queryHref({ language: "promql", query })}>Query</Link>}
+        {evidence && (
+          <>
+            <br />
+            {capitalize(evidence.description)} {evidence.query && <EvidenceLink evidence={evidence} />}
+          </>
+        )}
       </span>
     ),
   },
 ];
 
-export function ChecksPanel({ entity, note }: { entity: EntityId; note?: string }): ReactNode {
+interface ChecksPanelProps {
+  entity: EntityId;
+  metrics?: readonly EntityMetric[];
+  note?: string;
+}
+
+export function ChecksPanel({ entity, metrics = [], note }: ChecksPanelProps): ReactNode {
   const { kind, name, namespace, environment } = entity;
   const id = { kind, name, namespace, environment };
   const { query: inspection, findings, timeMs } = useFindings([entity]);
   const query = useApiOnce<CheckList>({ path: "/api/v1/checks", params: { ...id, time: timeMs / 1000 } });
+  const time = formatDateTime(timeMs, useTimeZone());
   const isAdmin = useIsAdmin();
   const isExpanded = useParam("checks") === "all";
   const [edited, setEdited] = useState<CheckRow>();
 
   const isPartial = inspection.response?.warnings.some(isIncompleteWarning) ?? true;
   const isComplete = !inspection.isLoading && !inspection.error && !isPartial;
-  const rows = toCheckRows(query.response?.data.checks ?? [], findings, isComplete);
+
+  // The inspection is up to a minute older than the charts, whose values the table must not contradict.
+  const checks = (query.response?.data.checks ?? []).map((check) => ({
+    ...check,
+    value: metrics.find(({ title }) => title === check.name)?.value ?? check.value,
+  }));
+  const rows = toCheckRows(checks, findings, isComplete, metrics.filter(isHigh)).map((row): ExplainedRow => {
+    const finding = findings.find(({ check }) => check === row.name);
+    return row.value === undefined ? { ...row, evidence: finding?.evidence[0] } : row;
+  });
   if (query.response?.warnings.length === 0 && rows.length === 0) return null;
 
   const collapsed = rows.filter(
@@ -120,7 +160,7 @@ export function ChecksPanel({ entity, note }: { entity: EntityId; note?: string 
       <QueryPanel
         title="Checks"
         className="checks"
-        note={note}
+        note={[note, `Inspected at ${time}`].filter(Boolean).join(" · ")}
         actions={expander}
         isFlush
         query={query}

@@ -23,6 +23,7 @@ import { entityKey, filterKind, findEntity, findSources, findTargets, mergeMetri
 import { FindingsPanel } from "./FindingsPanel";
 import { addHostMetrics, describeHost, findHostMatchers, hostInfoQuery } from "./host";
 import { MetricCharts } from "./MetricCharts";
+import { RelatedIncidents } from "./RelatedIncidents";
 import { StatementsPanel } from "./StatementsPanel";
 import { useEntities } from "./useEntities";
 
@@ -60,7 +61,15 @@ export default function EntityScreen(): ReactElement {
       {hostMatchers && <FactList facts={facts} />}
       <QueryResult query={query} supportingQueries={[hostInfo]} skeletonHeight={212}>
         {() => {
-          if (entity) return <EntityDetails key={entityKey(entity)} entity={entity} entities={entities} />;
+          if (entity)
+            return (
+              <EntityDetails
+                key={entityKey(entity)}
+                entity={entity}
+                entities={entities}
+                hostInfo={hostInfo.response?.data}
+              />
+            );
           if (matches.length > 0)
             return <EmptyState icon={Layers} title="Several entities have this name" action={choices} />;
           return (
@@ -83,7 +92,13 @@ function EntityBadges({ entity }: { entity: Entity }): ReactElement {
   );
 }
 
-function EntityDetails({ entity, entities }: { entity: Entity; entities: readonly Entity[] }): ReactElement {
+interface EntityDetailsProps {
+  entity: Entity;
+  entities: readonly Entity[];
+  hostInfo?: VectorData;
+}
+
+function EntityDetails({ entity, entities, hostInfo }: EntityDetailsProps): ReactElement {
   const parts = findSources(entities, "part_of", [entity]);
   const statements = filterKind(parts, "statement");
   const instances = parts.filter(({ kind }) => kind !== "statement");
@@ -103,10 +118,15 @@ function EntityDetails({ entity, entities }: { entity: Entity; entities: readonl
 
   return (
     <div className="stack">
-      <FindingsPanel entities={[entity, ...parts, ...owners]} />
-      {hostMatchers && <MetricCharts metrics={addHostMetrics(metrics, hostMatchers)} />}
+      <RelatedIncidents entity={checked ?? entity} />
+      <FindingsPanel entities={[entity, ...parts, ...owners]} metrics={metrics} />
+      {hostMatchers && <MetricCharts metrics={addHostMetrics(metrics, hostMatchers, hostInfo)} />}
       {checked && !checked.parent && (
-        <ChecksPanel entity={checked} note={checked === entity ? "" : `Service ${checked.name}`} />
+        <ChecksPanel
+          entity={checked}
+          metrics={metrics}
+          note={checked === entity ? "" : `Service ${checked.name}`}
+        />
       )}
       {entity.request_rate !== undefined && (
         <Panel title="Traffic">

@@ -1,12 +1,14 @@
 // The findings of some entities at the end of the selected time range.
 
 import type { ReactElement } from "react";
-import type { EntityId, Finding, InspectionReport } from "../../api/generated";
+import type { EntityId, EntityMetric, Finding, InspectionReport } from "../../api/generated";
 import { type ApiQuery, useApiOnce } from "../../api/useApi";
+import { isHigh } from "../../components/EntityMetricValue";
 import { FindingList } from "../../components/FindingList";
 import { QueryPanel } from "../../components/Panel";
 import { formatDateTime, MINUTE_MS } from "../../lib/time";
 import { useTimeRange, useTimeZone } from "../../state/timeRange";
+import { describeHighUsage } from "../overview/layers";
 import { entityKey } from "./entities";
 
 /** Loads the findings of `entities`. All callers on a screen share one request. */
@@ -25,8 +27,20 @@ export function useFindings(entities: readonly EntityId[]): {
   return { query, findings, timeMs };
 }
 
-export function FindingsPanel({ entities }: { entities: readonly EntityId[] }): ReactElement {
-  const { query, findings, timeMs } = useFindings(entities);
+interface FindingsPanelProps {
+  entities: readonly EntityId[];
+  /** A high value is listed even without a finding, as on the overview. */
+  metrics: readonly EntityMetric[];
+}
+
+export function FindingsPanel({ entities, metrics }: FindingsPanelProps): ReactElement {
+  const { query, findings: inspected, timeMs } = useFindings(entities);
+  const problems = inspected.filter(({ severity }) => severity !== "info");
+  const highUsage = metrics
+    .filter((metric) => isHigh(metric) && !problems.some(({ check }) => check === metric.title))
+    .map((metric) => ({ severity: "warning" as const, summary: describeHighUsage(metric), evidence: [] }));
+  const findings = [...problems, ...highUsage, ...inspected.filter(({ severity }) => severity === "info")];
+
   const timeZone = useTimeZone();
   const note = `${findings.length === 0 ? "None at" : "At"} ${formatDateTime(timeMs, timeZone)}`;
   return (

@@ -1,9 +1,20 @@
 // Joins the checks of an entity with its findings.
 
-import type { EntityCheck, Finding } from "../../api/generated";
+import type { EntityCheck, EntityMetric, Finding } from "../../api/generated";
+import { HIGH_ERROR_RATIO } from "../services/health";
 
 /** In the order of the rows. */
-const STATUSES = ["critical", "warning", "info", "Off", "OK", "Unknown", "No data"] as const;
+const STATUSES = [
+  "critical",
+  "warning",
+  "High usage",
+  "High errors",
+  "info",
+  "Off",
+  "OK",
+  "Unknown",
+  "No data",
+] as const;
 
 export interface CheckRow extends EntityCheck {
   status: (typeof STATUSES)[number];
@@ -18,6 +29,7 @@ export function toCheckRows(
   checks: readonly EntityCheck[],
   findings: readonly Pick<Finding, "check" | "severity">[],
   isComplete: boolean,
+  highMetrics: readonly Pick<EntityMetric, "title">[] = [],
 ): CheckRow[] {
   function findStatus({ name, unit, value, usual, min, max, is_disabled }: EntityCheck): CheckRow["status"] {
     if (is_disabled) return "Off";
@@ -25,6 +37,8 @@ export function toCheckRows(
     // The server lists the most severe finding first.
     const finding = findings.find(({ check }) => check === name);
     if (finding) return finding.severity;
+    if (highMetrics.some(({ title }) => title === name)) return "High usage";
+    if (name === "failures" && (value ?? 0) >= HIGH_ERROR_RATIO) return "High errors";
 
     const isNumeric = (unit ?? usual ?? min ?? max) !== undefined;
     if (isNumeric && value === undefined) return "No data";

@@ -43,8 +43,12 @@ function combine(queries: Record<string, string>): string {
     .join(" or ");
 }
 
-/** Adds the load, the disk I/O and the network throughput to the health metrics of a host. */
-export function addHostMetrics(metrics: readonly ChartedMetric[], matchers: string): ChartedMetric[] {
+/** Adds the load, the disk I/O, the network throughput and the disk space to the health metrics of a host. */
+export function addHostMetrics(
+  metrics: readonly ChartedMetric[],
+  matchers: string,
+  info: VectorData | undefined,
+): ChartedMetric[] {
   const load = (minutes: number): string => `node_load${minutes}{${matchers}}`;
   const rate = (name: string, omitted: string): string =>
     `irate(node_${name}_bytes_total{device!~"${omitted}", ${matchers}}[3m])`;
@@ -75,15 +79,31 @@ export function addHostMetrics(metrics: readonly ChartedMetric[], matchers: stri
     },
   ];
 
-  const all = [...metrics, ...added];
+  const describeSeries = (labels: Labels): string | undefined => describeFilesystem(info, labels);
+  const all = [...metrics, ...added].map((metric) =>
+    metric.title === "disk utilization" ? { ...metric, describeSeries } : metric,
+  );
   const first = CHART_ORDER.flatMap((title) => all.find((metric) => metric.title === title) ?? []);
   return [...first, ...metrics.filter(({ title }) => !CHART_ORDER.includes(title))];
 }
 
 /** Returns the query for `describeHost`. The number of CPUs is its only series without a name. */
 export function hostInfoQuery(matchers: string): string {
-  const names = "node_(uname_info|os_info|boot_time_seconds|memory_MemTotal_bytes)";
+  const names =
+    "node_(uname_info|os_info|boot_time_seconds|memory_MemTotal_bytes|filesystem_(avail|size)_bytes)";
   return `{__name__=~"${names}", ${matchers}} or count(node_cpu_seconds_total{mode="idle", ${matchers}})`;
+}
+
+/** Returns the mount point and the space of the filesystem that `labels` identify, if any. */
+function describeFilesystem(info: VectorData | undefined, { mountpoint }: Labels): string | undefined {
+  if (!mountpoint) return undefined;
+
+  const read = (name: string): string | undefined =>
+    info?.result.find(({ metric }) => metric.__name__ === name && metric.mountpoint === mountpoint)?.value[1];
+  const available = read("node_filesystem_avail_bytes");
+  const size = read("node_filesystem_size_bytes");
+  if (!available || !size) return mountpoint;
+  return `${formatBytes(Number(available))} of ${formatBytes(Number(size))} available on ${mountpoint}`;
 }
 
 export function describeHost(info: VectorData | undefined): { nodeName?: string; facts: Fact[] } {

@@ -1,12 +1,13 @@
 // Draws the nodes and edges of the service map.
 
-import { Box, CircleAlert, CircleHelp, Database, Globe, Inbox } from "lucide-react";
+import { Box, CircleAlert, CircleHelp, Database, Globe, Inbox, TriangleAlert } from "lucide-react";
 import { type ReactElement, type ReactNode, useState } from "react";
 import type { MapEdge, MapNode } from "../../api/generated";
 import { formatScope, serviceKey } from "../../api/serviceId";
 import { cssColor, serviceColor } from "../../lib/colors";
 import { formatPercent, formatSeconds } from "../../lib/format";
 import type { ServiceGraph } from "../services/callGraph";
+import { HIGH_ERROR_RATIO } from "../services/health";
 import { ERRORS, LATENCY, MeasureValue, RATE } from "../services/measures";
 import {
   type EdgeLabelPosition,
@@ -84,7 +85,7 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
         <button
           key={key}
           type="button"
-          className={`map-node ${isUnhealthy(node) ? "failing" : ""}`}
+          className={`map-node ${findMark(node)?.tone ?? ""}`}
           style={nodeBounds(center)}
           title={`${node.service} ${formatScope(node)}`}
           aria-pressed={key === selected}
@@ -102,8 +103,36 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
   );
 }
 
-function isUnhealthy({ is_failing, symptoms }: MapNode): boolean {
-  return Boolean(is_failing ?? symptoms);
+const MARK_CLASSES = { failing: "text-error", degraded: "text-warning" };
+
+interface NodeMark {
+  tone: keyof typeof MARK_CLASSES;
+  label: string;
+}
+
+/** Returns the most severe symptom of a node in the time range. */
+function findMark({ is_failing, error_ratio = 0, symptoms = [] }: MapNode): NodeMark | undefined {
+  if (symptoms.includes("down")) return { tone: "failing", label: "Down" };
+  if (symptoms.includes("no_requests")) return { tone: "failing", label: "No requests" };
+  if (symptoms.includes("incident")) return { tone: "failing", label: "Incident" };
+  if (is_failing) return { tone: "degraded", label: error_ratio >= HIGH_ERROR_RATIO ? "High" : "Risen" };
+  return symptoms.includes("latency") ? { tone: "degraded", label: "Slow" } : undefined;
+}
+
+export function MapLegend(): ReactElement {
+  return (
+    <ul className="map-legend secondary" aria-label="Legend">
+      <li className="row">
+        <CircleAlert className="text-error" />
+        Incident or outage in this time range
+      </li>
+      <li className="row">
+        <TriangleAlert className="text-warning" />
+        Errors are high (5% or more), or errors or latency have risen since the hour before this time range
+      </li>
+      <li>A red line is a call with high errors</li>
+    </ul>
+  );
 }
 
 function nodeBounds({ x, y }: Point): Record<string, number> {
@@ -112,12 +141,15 @@ function nodeBounds({ x, y }: Point): Record<string, number> {
 
 function NodeContent({ node }: { node: MapNode }): ReactElement {
   const { icon: Icon, label } = NODE_KINDS[node.kind];
+  const mark = findMark(node);
+  const errors = node.error_ratio !== undefined && `${ERRORS.format(node.error_ratio)} errors`;
   return (
     <>
       <span className="row">
         <Icon style={{ color: cssColor(node.signals ? serviceColor(node.service) : "--secondary") }} />
         <strong className="fill truncate">{node.service}</strong>
-        {isUnhealthy(node) && <CircleAlert className="text-error" />}
+        {mark?.tone === "failing" && <CircleAlert className="text-error" />}
+        {mark?.tone === "degraded" && <TriangleAlert className="text-warning" />}
       </span>
       <span className="secondary truncate">
         {node.request_rate === undefined ? label : <MeasureValue measure={RATE} stats={node} />}
@@ -128,11 +160,9 @@ function NodeContent({ node }: { node: MapNode }): ReactElement {
           </>
         )}
       </span>
-      {node.request_rate !== undefined && (
-        <span className="secondary">
-          <MeasureValue measure={ERRORS} stats={node} /> errors
-        </span>
-      )}
+      <span className={`truncate ${mark ? MARK_CLASSES[mark.tone] : "secondary"}`}>
+        {[errors, mark?.label].filter(Boolean).join(" · ")}
+      </span>
     </>
   );
 }

@@ -21,7 +21,7 @@ import { joinEntities, type ServiceGraph } from "../services/callGraph";
 import { compareWorstFirst } from "../services/health";
 import { hasSpans } from "../services/traffic";
 import { MAX_EDGES, MAX_NODES, selectEdges, selectNeighborhood } from "./graph";
-import { MapGraph } from "./MapGraph";
+import { MapGraph, MapLegend } from "./MapGraph";
 import { NodePanel } from "./NodePanel";
 import "./map.css";
 
@@ -112,6 +112,7 @@ function MapPanel({ wanted }: { wanted: ServiceId }): ReactElement {
               selected={selected}
               onSelect={(key) => setParams({ node: key })}
             />
+            <MapLegend />
             {node && <NodePanel node={node} map={map} />}
           </>
         )

@@ -13,10 +13,10 @@ import { Link } from "../../components/Link";
 import { Panel, QueryPanel, QueryResult } from "../../components/Panel";
 import { Badge } from "../../components/status";
 import { formatCount } from "../../lib/format";
-import { formatElapsed, type TimeRange } from "../../lib/time";
+import { formatDateTime, formatElapsed, type TimeRange } from "../../lib/time";
 import { entityHref } from "../../state/links";
 import { useEnvironment } from "../../state/session";
-import { useTimeRange } from "../../state/timeRange";
+import { useTimeZone } from "../../state/timeRange";
 import { openHref, type ScreenName, screenHref } from "../../state/url";
 import { entityKey } from "../entities/entities";
 import { MetricSummary } from "../entities/MetricSummary";
@@ -45,17 +45,19 @@ export function HealthLayers({ range, inspection, services }: HealthLayersProps)
 
   return (
     <>
-      <Layer title="Business endpoints" rows={layers.endpoints} isChecked={isChecked} />
+      <Layer range={range} title="Business endpoints" rows={layers.endpoints} isChecked={isChecked} />
       <QueryResult query={query}>{() => null}</QueryResult>
       <SloLayer timeMs={range.endMs} />
-      <Layer title="Services" rows={layers.services} isChecked={isChecked} screen="services" />
+      <Layer range={range} title="Services" rows={layers.services} isChecked={isChecked} screen="services" />
       <Layer
+        range={range}
         title="Databases, caches and queues"
         rows={layers.dependencies}
         isChecked={isChecked}
         screen="entities"
       />
       <Layer
+        range={range}
         title="Hosts and workloads"
         rows={layers.infrastructure}
         isChecked={isChecked}
@@ -87,6 +89,7 @@ function SloLayer({ timeMs }: { timeMs: number }): ReactNode {
 }
 
 interface LayerProps {
+  range: TimeRange;
   title: string;
   rows: readonly LayerRow[];
   /** Whether a row without a problem is healthy. */
@@ -95,18 +98,29 @@ interface LayerProps {
   screen?: ScreenName;
 }
 
-function Layer({ title, rows, isChecked, screen }: LayerProps): ReactNode {
-  const { startMs, endMs } = useTimeRange();
+function Layer({ range: { startMs, endMs }, title, rows, isChecked, screen }: LayerProps): ReactNode {
+  const time = formatDateTime(endMs, useTimeZone());
   const findNodeName = useNodeNames(rows);
   if (rows.length === 0) return null;
 
   const unhealthy = rows.filter(({ problem }) => problem && problem.severity !== "info").length;
   const count = `${unhealthy > 0 ? `${formatCount(unhealthy)} unhealthy of ` : ""}${formatCount(rows.length)}`;
   const hasTraffic = rows.some(({ requests }) => requests !== undefined);
-  const note = hasTraffic ? `${count} · requests averaged over ${formatElapsed(endMs - startMs)}` : count;
+  const hasMetrics = rows.some(({ metrics }) => metrics.length > 0);
+  const note = [
+    count,
+    hasTraffic && `requests averaged over ${formatElapsed(endMs - startMs)}`,
+    hasMetrics && `latest metrics ${screen === "services" ? "of the worst instance " : ""}at ${time}`,
+  ];
   const link = screen && <Link href={() => screenHref(screen)}>Show all</Link>;
   return (
-    <Panel title={title} note={note} actions={link} className="overview-layer" isFlush>
+    <Panel
+      title={title}
+      note={note.filter(Boolean).join(" · ")}
+      actions={link}
+      className="overview-layer"
+      isFlush
+    >
       <DataTable
         label={title}
         columns={layerColumns(rows, isChecked, findNodeName)}
@@ -157,7 +171,17 @@ function layerColumns(
   ];
 }
 
-function HealthBadge({ row: { problem }, isChecked }: { row: LayerRow; isChecked: boolean }): ReactElement {
+function HealthBadge({ row, isChecked }: { row: LayerRow; isChecked: boolean }): ReactElement {
+  const { problem, metrics, requests, request_rate } = row;
+  const isMeasured = metrics.length > 0 || (requests ?? request_rate) !== undefined;
+  if (!problem && !isMeasured) {
+    return (
+      <span title="There are no requests or health metrics to check.">
+        <Badge>Unknown</Badge>
+      </span>
+    );
+  }
+
   if (!problem) return isChecked ? <Badge tone="ok">OK</Badge> : <Badge>Unknown</Badge>;
   return (
     <span title={problem.summary}>
@@ -179,5 +203,9 @@ function NameCell({ row, nodeName }: { row: LayerRow; nodeName?: string }): Reac
 /** Shows the latest values of an entity's metrics. An entity without any figures shows its signals. */
 function renderDetails({ metrics, requests, signals }: LayerRow): ReactNode {
   if (metrics.length > 0) return <MetricSummary metrics={metrics} />;
-  return requests === undefined && <span className="secondary">Found in {signals.join(", ")}</span>;
+  return (
+    requests === undefined && (
+      <span className="secondary">Found in {signals.join(", ")}, without health metrics</span>
+    )
+  );
 }

@@ -1,6 +1,6 @@
 // The headline of the overview: the open incidents, and any ingestion outage that has no incident.
 
-import { CircleCheck, CircleDashed } from "lucide-react";
+import { CircleCheck, CircleDashed, TriangleAlert } from "lucide-react";
 import type { ReactElement } from "react";
 import type { InspectionReport } from "../../api/generated";
 import { useIncidents } from "../../api/incidents";
@@ -71,12 +71,23 @@ function NoIncidents({ inspection }: { inspection: ApiQuery<InspectionReport> })
     return <EmptyState icon={CircleDashed} title={`No data to inspect at ${time}`} />;
 
   const problems = report.findings.filter(({ severity }) => severity !== "info");
-  const isHealthy = problems.length === 0 && isConclusive(inspection.response);
+  const link = (
+    <Link href={() => screenHref("incidents", { time: toTimeParam(timeMs) })}>inspection at {time}</Link>
+  );
+  if (problems.length > 0) {
+    return (
+      <EmptyState
+        icon={TriangleAlert}
+        title={`${pluralize(problems.length, "finding")} without an open incident`}
+      >
+        Not every finding opens an incident. See the {link}.
+      </EmptyState>
+    );
+  }
+
   return (
-    <EmptyState icon={isHealthy ? CircleCheck : CircleDashed} title={title}>
-      The{" "}
-      <Link href={() => screenHref("incidents", { time: toTimeParam(timeMs) })}>inspection at {time}</Link>{" "}
-      found {problems.length > 0 ? pluralize(problems.length, "problem") : "no problems"}.
+    <EmptyState icon={isConclusive(inspection.response) ? CircleCheck : CircleDashed} title={title}>
+      The {link} found no problems.
     </EmptyState>
   );
 }

@@ -5,6 +5,7 @@ import type {
   Entity,
   EntityId,
   EntityKind,
+  EntityMetric,
   Finding,
   FindingKind,
   InspectionReport,
@@ -38,7 +39,7 @@ const PARENT_KINDS: Partial<Record<EntityKind, readonly EntityKind[]>> = {
   statement: ["database", "cache"],
 };
 
-/** The most severe finding that concerns an entity, or a high value of its metrics. */
+/** The most severe finding that concerns an entity, or a high value of its metrics or errors. */
 export interface Problem extends Pick<Finding, "severity" | "summary"> {
   label: string;
   /** Orders by severity, and then causes before the entities that they affect. */
@@ -79,7 +80,8 @@ function parentIds({ kind, parent, namespace, environment }: EntityId): EntityId
   }));
 }
 
-function findProblems(findings: readonly Finding[]): Map<string, Problem> {
+/** Returns the most severe problem of each entity that `findings` concern, by `entityKey`. */
+export function findProblems(findings: readonly Finding[]): Map<string, Problem> {
   const problems = new Map<string, Problem>();
   function add(ids: readonly EntityId[], problem: Problem): void {
     for (const key of ids.map(entityKey)) {
@@ -110,13 +112,21 @@ function findProblems(findings: readonly Finding[]): Map<string, Problem> {
   return problems;
 }
 
-/** An inspection reports changes, so it has no finding for a resource that has always been saturated. */
-function addHighUsage({ metrics }: Entity, problem: Problem | undefined): Problem | undefined {
-  const high = metrics.find(isHigh);
-  if (!high || (problem && problem.severity !== "info")) return problem;
+export function describeHighUsage({ title, value }: EntityMetric): string {
+  return `High usage: the ${title} is ${formatPercent(value)}.`;
+}
 
-  const summary = `The ${high.title} is ${formatPercent(high.value)}.`;
-  return { severity: "warning", summary, label: "High usage", rank: 2 * SEVERITY_RANKS.warning - 1 };
+/** An inspection reports changes, so it has no finding for an entity that has always been saturated or failing. */
+function addHighValues(entity: Entity, problem: Problem | undefined): Problem | undefined {
+  if (problem && problem.severity !== "info") return problem;
+
+  const warning = { severity: "warning", rank: 2 * SEVERITY_RANKS.warning - 1 } as const;
+  const high = entity.metrics.find(isHigh);
+  if (high) return { ...warning, summary: describeHighUsage(high), label: "High usage" };
+  if (!entity.is_failing) return problem;
+
+  const summary = `${formatPercent(entity.error_ratio ?? 0)} of the requests in this time range failed.`;
+  return { ...warning, summary, label: "High errors" };
 }
 
 /** Returns the keys of the entities that a queue or a service with requests calls. A load generator has no requests. */
@@ -138,15 +148,27 @@ export function toServiceEntity(service: ServiceSummary): Entity {
   return { ...service, ...toServiceEntityId(service), metrics: [], relations: [] };
 }
 
+function compareRows(a: LayerRow, b: LayerRow): number {
+  return (b.problem?.rank ?? 0) - (a.problem?.rank ?? 0) || (b.requests ?? 0) - (a.requests ?? 0);
+}
+
 /** Each layer has the unhealthy entities first, and then the busiest. */
 export function toLayers(entities: readonly Entity[], findings: readonly Finding[]): Layers {
   const problems = findProblems(findings);
   const rows = entities
     .map(
-      (entity): LayerRow => ({ ...entity, problem: addHighUsage(entity, problems.get(entityKey(entity))) }),
+      (entity): LayerRow => ({ ...entity, problem: addHighValues(entity, problems.get(entityKey(entity))) }),
     )
-    .sort((a, b) => (b.problem?.rank ?? 0) - (a.problem?.rank ?? 0) || (b.requests ?? 0) - (a.requests ?? 0));
+    .sort(compareRows);
   const select = (...kinds: EntityKind[]): LayerRow[] => rows.filter(({ kind }) => kinds.includes(kind));
+
+  // The metrics and findings of a workload's pods belong to their service.
+  const services = new Map(select("service").map((service) => [entityKey(service), service]));
+  const infrastructure = select("host", "workload").map((row) => {
+    const owner = row.kind === "workload" && services.get(entityKey({ ...row, kind: "service" }));
+    if (!owner || row.metrics.length > 0) return row;
+    return { ...row, metrics: owner.metrics, problem: row.problem ?? owner.problem };
+  });
 
   const callees = findCallees(entities);
   const isEntryPoint = (endpoint: LayerRow): boolean =>
@@ -156,6 +178,6 @@ export function toLayers(entities: readonly Entity[], findings: readonly Finding
     endpoints: select("endpoint").filter(isEntryPoint),
     services: select("service"),
     dependencies: select("database", "cache", "queue", "external"),
-    infrastructure: select("host", "workload"),
+    infrastructure: infrastructure.sort(compareRows),
   };
 }

@@ -26,6 +26,7 @@ import {
   toServiceId,
 } from "../entities/entities";
 import { MetricCharts } from "../entities/MetricCharts";
+import { RelatedIncidents } from "../entities/RelatedIncidents";
 import { StatementsPanel } from "../entities/StatementsPanel";
 import { useEntities } from "../entities/useEntities";
 import { CALL_DIRECTIONS, CallsTable } from "./CallsTable";
@@ -156,6 +157,7 @@ function ServiceDetails({ service, map, query, entities }: ServiceDetailsProps):
       <QueryResult query={query} supportingQueries={[request, entities]}>
         {() => (
           <div className="stack">
+            <RelatedIncidents entity={id} />
             {isTraced && <TrafficCharts service={service} condition={condition} />}
             {!isTraced && entity?.request_rate !== undefined && (
               <Panel title="Traffic" note="From request metrics">
@@ -163,7 +165,7 @@ function ServiceDetails({ service, map, query, entities }: ServiceDetailsProps):
               </Panel>
             )}
             {startsAtVersion && columns}
-            <ChecksPanel entity={id} />
+            <ChecksPanel entity={id} metrics={entity?.metrics} />
             {!isTraced && metrics}
             {entities.isLoading && !entities.response && (
               <div className="skeleton" aria-busy style={{ height: 120 }} />

@@ -109,7 +109,7 @@ function optionalColumn(
 }
 
 const HEALTH_COLUMN: TableColumn<ListedService> = {
-  header: "Health",
+  header: "Health of the worst instance",
   width: "minmax(160px, 3fr)",
   isOptional: true,
   render: ({ metrics, signals }) =>

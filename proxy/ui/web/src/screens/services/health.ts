@@ -5,6 +5,9 @@ import type { Entity, EntityMetric, LatencyQuantiles, ServiceId, ServiceSummary 
 import { findService, serviceKey } from "../../api/serviceId";
 import { toServiceId } from "../entities/entities";
 
+/** The error ratio from which the server calls any entity failing, whatever its earlier ratio. */
+export const HIGH_ERROR_RATIO = 0.05;
+
 export interface RequestStats extends Pick<ServiceSummary, "request_rate" | "error_ratio" | "is_failing"> {
   latency_seconds?: Pick<LatencyQuantiles, "p95">;
 }
