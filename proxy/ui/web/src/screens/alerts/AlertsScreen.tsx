@@ -1,23 +1,27 @@
 // The active alerts and all rules, with one filter for both.
 
 import { BellPlus } from "lucide-react";
-import { type ReactElement, useMemo } from "react";
+import { type ReactElement, type ReactNode, useMemo } from "react";
 import type { RulesData } from "../../api/alerts";
 import { curlSessionFlags, requestUrl } from "../../api/client";
+import type { SloList } from "../../api/generated";
 import { useHasNotifications } from "../../api/onCall";
 import { useAlerts } from "../../api/useAlerts";
 import { filterWarnings, useApi } from "../../api/useApi";
 import { CopyButton } from "../../components/Button";
 import { SearchInput, SegmentedControl } from "../../components/inputs";
+import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
 import { EmptyState, Notice } from "../../components/status";
 import { quoteShell } from "../../lib/escape";
 import { formatCount } from "../../lib/format";
+import { entityHref } from "../../state/links";
 import { useTenant } from "../../state/session";
 import { useAutoRefresh } from "../../state/timeRange";
-import { setParams, useChoiceParam, useParam } from "../../state/url";
+import { screenHref, setParams, useChoiceParam, useParam } from "../../state/url";
 import { ActionHost } from "../on-call/ActionHost";
+import { isBurningFast, SLOS_PATH } from "../slos/slos";
 import { AlertTable } from "./AlertTable";
 import { CreateAlertButton } from "./CreateAlertButton";
 import { filterRows, STATE_FILTERS, toAlertRows, toRuleRows } from "./filter";
@@ -84,6 +88,7 @@ export default function AlertsScreen(): ReactElement {
         </div>
       )}
       {newRule && <Notice tone="ok">{newRule.name} was created, and waits for its first evaluation.</Notice>}
+      <BurningSlos />
       {!hasNoRules && state !== "error" && (
         <QueryPanel
           title="Active alerts"
@@ -119,6 +124,22 @@ export default function AlertsScreen(): ReactElement {
       {selectedRule && <RuleDetails rule={selectedRule} />}
       {hasNotifications && <ActionHost />}
     </Screen>
+  );
+}
+
+/** Links to the SLOs in a fast burn, which need attention even if no rule alerts on them. */
+function BurningSlos(): ReactNode {
+  const slos = useApi<SloList>({ path: SLOS_PATH }).response?.data.slos.filter(isBurningFast) ?? [];
+  const [first] = slos;
+  if (!first) return null;
+
+  const isSingle = slos.length === 1;
+  const href = isSingle ? entityHref({ kind: "slo", name: first.name }) : screenHref("slos");
+  return (
+    <Notice tone="warning">
+      The error budget of{" "}
+      <Link href={href}>{isSingle ? `the SLO ${first.name}` : `${slos.length} SLOs`}</Link> is burning fast.
+    </Notice>
   );
 }
 

@@ -31,13 +31,16 @@ export function sloPath(name: string): string {
   return `${SLOS_PATH}/${encodeURIComponent(name)}`;
 }
 
+export function isBurningFast({ status }: Pick<Slo, "status">): boolean {
+  return !!status?.burn_rates.some(({ is_exceeded, severity }) => is_exceeded && severity === "critical");
+}
+
 /** A higher `urgency` needs attention sooner. */
 export function sloHealth({ status }: Slo): { label: string; tone: Tone; urgency: number } {
   if (!status) return { label: "Unknown", tone: "warning", urgency: 1 };
 
   const exceeded = status.burn_rates.filter(({ is_exceeded }) => is_exceeded);
-  if (exceeded.some(({ severity }) => severity === "critical"))
-    return { label: "Fast burn", tone: "error", urgency: 4 };
+  if (isBurningFast({ status })) return { label: "Fast burn", tone: "error", urgency: 4 };
   if (status.budget_remaining < 0) return { label: "Missed", tone: "error", urgency: 3 };
   if (exceeded.length > 0) return { label: "Slow burn", tone: "warning", urgency: 2 };
   if (status.total === 0) return { label: "No events", tone: "neutral", urgency: 1 };
