@@ -12,7 +12,7 @@ use tricord_testkit::{
 };
 
 use super::inspection::write_minutes;
-use super::library_app::{LibraryApp, LibraryFault, WINDOW_S};
+use super::library_app::{LibraryApp, LibraryFault, SERVER, TraceBuilder, WINDOW_S, span};
 use crate::BINARY;
 use crate::backup::{backup, restore};
 use crate::faults::oracle::now_ms;
@@ -88,6 +88,33 @@ async fn an_incident_does_not_recover_while_its_data_is_late() -> Result<()> {
     // The missing requests do not count as failed.
     let failed_share = incident["affected"][0]["failed_share"].as_f64().context("no share")?;
     ensure!((0.45..0.55).contains(&failed_share), "{incident}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gradual_rollout_counts_from_its_first_failures() -> Result<()> {
+    let server = SingleProcess::builder(BINARY).flags(["--rules-inspection-interval=0s"]).start().await?;
+    let client = server.client();
+    let app = LibraryApp::new(LibraryFault::None);
+
+    // Of five requests per second, one fails for 100 seconds, and then four do: 60% of the window.
+    let request = |time_s: i64, index: i64| {
+        let (version, failures) = match time_s - app.start_s {
+            ..0 => ("1", 0),
+            0..100 => ("2", 1),
+            _ => ("2", 4),
+        };
+        let mut trace = TraceBuilder::new(time_s, index, version);
+        trace.add("loans", [1, 0], [0, 20], span("POST /loans", SERVER, index < failures, &[]));
+        trace.resources
+    };
+    app.write_spans(&client, |time_s| (0..5).flat_map(|index| request(time_s, index)).collect()).await?;
+
+    let time = (app.start_s + WINDOW_S).to_string();
+    let report = client.api("/api/v1/causes", &[("time", &time)]).await?;
+    let cause = &report["causes"][0];
+    ensure!(cause["onset"].as_f64() == Some(app.start_s as f64), "{cause}");
+    ensure!(cause["summary"].to_string().contains("fails 60% of"), "{cause}");
     Ok(())
 }
 

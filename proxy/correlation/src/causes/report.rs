@@ -15,6 +15,7 @@ use super::evidence::EvidenceDraft;
 use super::finding::{Finding, select_reported};
 use super::harm::HARM_THRESHOLD;
 use super::location::{DominantValue, FaultLocation};
+use super::periods::AnalysisPeriods;
 use super::summary::describe_change;
 use super::suspect::{BlameContext, Suspect};
 use super::symptom::SymptomKind;
@@ -44,10 +45,20 @@ fn change_next_step(change: &Change) -> String {
     }
 }
 
+/// Moves the onsets back to the start of a change's rollout, in which the symptoms were still weak.
+fn include_rollout(suspect: &mut Suspect, change: &Change, periods: &AnalysisPeriods) {
+    let mut steps = periods.first_recent_step..periods.window_steps.end;
+    let Some(earliest) = steps.find(|step| periods.step_start_ms(step + 1) > change.time_ms) else { return };
+
+    for symptom in suspect.symptoms.iter_mut().chain(&mut suspect.consequences) {
+        symptom.deviation.onset = symptom.deviation.ramp_start(earliest);
+    }
+}
+
 /// Builds the cause of one suspect.
 pub(super) struct CauseBuilder<'a> {
     context: BlameContext<'a>,
-    suspect: &'a Suspect,
+    suspect: Suspect,
     change: Option<&'a Change>,
     location: FaultLocation,
     alternative: Option<AlternativeCause>,
@@ -57,13 +68,19 @@ impl<'a> CauseBuilder<'a> {
     /// `suspect` is one of `suspects`, and `changes` are sorted newest first.
     pub(super) fn new(
         context: BlameContext<'a>,
-        suspect: &'a Suspect,
+        suspect: &Suspect,
         suspects: &[Suspect],
         changes: &'a [Change],
     ) -> Self {
         let change = context.find_change(suspect, changes);
         let alternative = context.find_alternative(suspect, suspects, change.is_some());
-        Self { context, suspect, change, location: context.locate(suspect), alternative }
+        let location = context.locate(suspect);
+
+        let mut suspect = suspect.clone();
+        if let Some(change) = change {
+            include_rollout(&mut suspect, change, context.periods);
+        }
+        Self { context, suspect, change, location, alternative }
     }
 
     /// Returns the faulty instance if the service has healthy ones too.
@@ -92,24 +109,16 @@ impl<'a> CauseBuilder<'a> {
         }
     }
 
-    /// Returns when the problem started. After a change, that includes its rollout, in which the symptom is still weak.
     fn onset_ms(&self) -> Option<i64> {
-        let Some(symptom) = self.suspect.main_symptom() else {
-            return self.suspect.findings.first()?.onset_ms;
-        };
-        let periods = self.context.periods;
-        let deviation = &symptom.deviation;
-
-        let is_after_change =
-            |step: &usize| self.change.is_some_and(|change| periods.step_start_ms(step + 1) > change.time_ms);
-        let earliest = (periods.first_recent_step..deviation.onset).find(is_after_change);
-        Some(periods.step_start_ms(earliest.map_or(deviation.onset, |step| deviation.ramp_start(step))))
+        let symptom = self.suspect.main_symptom();
+        let of_symptom = symptom.map(|symptom| self.context.periods.step_start_ms(symptom.deviation.onset));
+        of_symptom.or_else(|| self.suspect.findings.first()?.onset_ms)
     }
 
     /// Returns the time by which all symptoms had ended, if they have.
     fn recovered_ms(&self) -> Option<i64> {
         let periods = self.context.periods;
-        let Suspect { symptoms, consequences, .. } = self.suspect;
+        let Suspect { symptoms, consequences, .. } = &self.suspect;
         let observed = if symptoms.is_empty() { consequences } else { symptoms };
         let ends = observed.iter().map(|symptom| symptom.deviation.end(periods));
         let ends: Vec<usize> = ends.collect::<Option<_>>()?;
@@ -118,7 +127,7 @@ impl<'a> CauseBuilder<'a> {
 
     /// Returns a short text that stays the same while the problem lasts.
     fn symptom_name(&self) -> String {
-        let Suspect { symptoms, consequences, findings, .. } = self.suspect;
+        let Suspect { symptoms, consequences, findings, .. } = &self.suspect;
         let Some(symptom) = symptoms.first().or(consequences.first()) else {
             let is_logged = findings.first().is_some_and(|one| one.evidence.kind == EvidenceKind::ErrorLogs);
             return if is_logged { "error logs" } else { "abnormal behavior" }.to_owned();
@@ -142,7 +151,7 @@ impl<'a> CauseBuilder<'a> {
 
     /// Describes the fault as clauses that start in lowercase.
     fn describe_fault(&self) -> String {
-        let Suspect { entity, symptoms, findings, consequences, .. } = self.suspect;
+        let Suspect { entity, symptoms, findings, consequences, .. } = &self.suspect;
         // Error lines repeat what a symptom already says.
         let adds_detail =
             |finding: &&Finding| finding.score >= 1.0 && finding.evidence.kind != EvidenceKind::ErrorLogs;
@@ -197,7 +206,7 @@ impl<'a> CauseBuilder<'a> {
     }
 
     fn evidence(&self) -> Vec<EvidenceDraft> {
-        let Suspect { symptoms, findings, consequences, harm, .. } = self.suspect;
+        let Suspect { symptoms, findings, consequences, harm, .. } = &self.suspect;
         let context = &self.context;
         let service = self.suspect.service();
 
@@ -247,7 +256,7 @@ impl<'a> CauseBuilder<'a> {
 
     /// Returns the cause. `strength` is its score if no harm was measured.
     pub(super) async fn build(self, session: &CorrelationSession<'_>, strength: f64) -> Result<Cause, Error> {
-        let suspect = self.suspect;
+        let suspect = &self.suspect;
         let evidence = try_join_all(self.evidence().into_iter().map(|draft| draft.finish(session))).await?;
         let check = self.alternative.as_ref().map(|alternative| alternative.check.clone());
         let next_step =

@@ -18,7 +18,7 @@ fn describe_kind(kind: MeasurementKind) -> &'static str {
         MeasurementKind::Errors => "the share of failed requests",
         MeasurementKind::Latency => "the mean latency",
         MeasurementKind::SlowRequests => "the share of slow requests",
-        MeasurementKind::Requests => "the request rate",
+        MeasurementKind::Requests => "the request rate at the end of the window",
         MeasurementKind::ErrorLogs => "the share of error lines",
         MeasurementKind::Cpu => "the CPU usage per process",
         MeasurementKind::Memory => "the memory usage per process",
