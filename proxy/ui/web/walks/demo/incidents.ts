@@ -112,10 +112,10 @@ export function incidentWalks({ url }: TestServer): void {
         await cause.getByText(`Since ${onset.slice(11, 16)} UTC, `).waitFor();
 
         await cause.getByText(new RegExp(`^Measured from ${PERIOD} UTC$`)).waitFor();
-        await findFact(page, "Most affected requests").getByText(new RegExp(PERIOD)).waitFor();
+        await findFact(page, "Harm from this cause").getByText(new RegExp(PERIOD)).waitFor();
         await page
           .getByRole("region", { name: "Changes" })
-          .getByText(new RegExp(`^Measured from ${PERIOD}$`))
+          .getByText(new RegExp(`^Measured from ${PERIOD}, for 2.4.0 only$`))
           .waitFor();
 
         await page.getByRole("link", { name: "Investigate" }).click();

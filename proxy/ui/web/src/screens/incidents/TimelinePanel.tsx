@@ -45,7 +45,7 @@ function EventText({ event }: { event: IncidentEvent }): ReactElement {
         </details>
       ) : (
         <p>
-          {text && `${text} `}
+          {text && `${event.author && event.kind !== "note" ? text.replace(/\.$/, "") : text} `}
           {event.author && <span className="secondary">by {event.author}</span>}
         </p>
       )}

@@ -145,7 +145,7 @@ export function incidentFacts(
   const period = measuredPeriod(cause);
   if (worst) {
     facts.push({
-      label: "Most affected requests",
+      label: "Harm from this cause",
       value: describeHarm(worst),
       detail: `${describeEndpoint(worst)}, ${period ? formatPeriod(period, timeZone) : "at the peak"}`,
     });

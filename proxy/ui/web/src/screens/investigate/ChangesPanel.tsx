@@ -50,7 +50,10 @@ export function ChangeItem({ change, isSuspected }: { change: Change; isSuspecte
             <>
               <p>{capitalize(summary)}</p>
               {window && (
-                <p className="secondary">Measured from {formatPeriod(toTimeRange(window), timeZone)}</p>
+                <p className="secondary">
+                  Measured from {formatPeriod(toTimeRange(window), timeZone)}
+                  {previous && `, for ${change.version} only`}
+                </p>
               )}
             </>
           )

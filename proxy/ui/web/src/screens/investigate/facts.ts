@@ -57,7 +57,7 @@ export function causeFact({ causes, topCause }: Analysis, timeZone: string): Fac
 }
 
 export function impactFact({ topCause, period }: Analysis, timeZone: string): Fact {
-  const label = "Most affected requests";
+  const label = "Harm from this cause";
   if (!topCause) return { label, value: NO_VALUE };
   const worst = topCause.affected[0];
   if (!worst) return { label, value: "No harm measured" };
