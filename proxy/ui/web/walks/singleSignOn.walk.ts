@@ -53,6 +53,8 @@ test("a user returns to the original link, stays signed in across tabs and resta
     await page.getByRole("link", { name: "developer" }).click();
     await page.getByText("1 series").waitFor();
     assert.equal(page.url(), link);
+    // The editor loads after the result, and the restart must not interrupt it.
+    await page.locator(".cm-editor").waitFor();
 
     const cookies = await page.context().cookies();
     const [session, ...others] = cookies.filter(({ name }) => name.startsWith("tricord_"));

@@ -142,7 +142,7 @@ function AffectedEndpoints(props: { endpoints: readonly AffectedEndpoint[]; limi
       {endpoints.slice(0, limit).map((affected) => (
         <dd key={`${serviceKey(affected)} ${affected.endpoint}`}>
           <Link href={() => serviceHref(affected)}>{describeEndpoint(affected)}</Link>
-          <span className="secondary"> · {describeHarm(affected)} from this cause</span>
+          <span className="secondary"> · {describeHarm(affected)}</span>
         </dd>
       ))}
       {omitted > 0 && <dd className="secondary">and {pluralize(omitted, "more endpoint")}</dd>}
