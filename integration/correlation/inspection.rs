@@ -299,3 +299,26 @@ async fn check_new_error_message(interval_ms: usize) -> Result<()> {
     );
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_host_is_not_compared_with_zero() -> Result<()> {
+    let server = SingleProcess::builder(BINARY).flags(["--rules-inspection-interval=0s"]).start().await?;
+    let client = server.client();
+    let start_s = now_ms() / 60_000 * 60 - 900;
+
+    let mut text = String::new();
+    for age_s in (0..600).step_by(15) {
+        let labels = r#"{job="node",instance="web-1:9100"}"#;
+        let time_ms = (start_s + age_s) * 1000;
+        writeln!(text, "node_memory_MemAvailable_bytes{labels} 900 {time_ms}")?;
+        writeln!(text, "node_memory_MemTotal_bytes{labels} 1000 {time_ms}")?;
+        writeln!(text, "node_pressure_cpu_waiting_seconds_total{labels} {} {time_ms}", 1000 + age_s)?;
+    }
+    eventually(START_TIMEOUT, || client.import(&text)).await?;
+
+    for age_s in (60..300).step_by(5) {
+        let report = client.api("/api/v1/inspect", &[("time", &(start_s + age_s).to_string())]).await?;
+        ensure!(!report.to_string().contains("instead of 0%"), "after {age_s} s: {report}");
+    }
+    Ok(())
+}

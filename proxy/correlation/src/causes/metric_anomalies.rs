@@ -35,6 +35,8 @@ const MIN_ABNORMAL_MS: i64 = MINUTE_MS;
 const MAX_POOLED_VALUES: usize = 2_000;
 /// A process uses more resources for this long after its start.
 const WARM_UP_MS: i64 = 3 * MINUTE_MS;
+/// A rate needs two samples, so it starts up to this long after the gauges of a new entity.
+const MAX_RATE_DELAY_MS: i64 = MINUTE_MS;
 /// Scores approach this limit. A stopped or restarting entity outranks any usage, and a host is also affected by
 /// every fault of the services on it.
 const MAX_SCORE: f64 = 3.0;
@@ -51,6 +53,12 @@ fn baseline_values(series: &MetricSeries, periods: &AnalysisPeriods) -> Vec<f64>
     periods.baseline_steps().map(|step| series.values[step]).filter(|value| !value.is_nan()).collect()
 }
 
+/// Returns the largest time if the series has no value.
+fn first_value_ms(series: &MetricSeries, periods: &AnalysisPeriods) -> i64 {
+    let first = series.values.iter().position(|value| !value.is_nan());
+    first.map_or(i64::MAX, |step| periods.step_start_ms(step))
+}
+
 /// Returns the findings of all series.
 pub(super) fn detect(all: &[MetricSeries], periods: &AnalysisPeriods) -> Vec<Finding> {
     let baselines: Vec<Vec<f64>> = all.iter().map(|series| baseline_values(series, periods)).collect();
@@ -59,13 +67,20 @@ pub(super) fn detect(all: &[MetricSeries], periods: &AnalysisPeriods) -> Vec<Fin
         let pool = pooled.entry(series_kind(series)).or_default();
         pool.extend(baseline.iter().take(MAX_POOLED_VALUES.saturating_sub(pool.len())));
     }
-    let known_entities: Vec<&EntityId> = pooled.keys().map(|kind| kind.0).collect();
+
+    let mut known_since_ms: BTreeMap<&EntityId, i64> = BTreeMap::new();
+    for (series, _) in all.iter().zip(&baselines).filter(|(_, baseline)| !baseline.is_empty()) {
+        let since_ms = known_since_ms.entry(&series.entity).or_insert(i64::MAX);
+        *since_ms = first_value_ms(series, periods).min(*since_ms);
+    }
 
     let findings = all.iter().zip(&baselines).filter_map(|(series, own)| {
         // Exporters create some series only when there is something to count.
         let starts_at_zero = series.definition.role <= MetricRole::Backlog
             && series.definition.harmful == HarmfulDirection::Rise
-            && known_entities.binary_search(&&series.entity).is_ok();
+            && known_since_ms
+                .get(&series.entity)
+                .is_some_and(|since_ms| first_value_ms(series, periods) - since_ms > MAX_RATE_DELAY_MS);
         let others =
             || pooled.get(&series_kind(series)).map(Vec::as_slice).or(starts_at_zero.then_some(&[0.0][..]));
         let baseline = if own.is_empty() { others()? } else { own };
@@ -103,11 +118,10 @@ fn detect_shift(
         return None;
     }
 
-    let first = series.values.iter().position(|value| !value.is_nan())?;
     let needs_warm_up =
         is_new && (definition.role != MetricRole::Restarts && definition.role != MetricRole::Up);
     let ready_ms = if needs_warm_up && definition.entity == EntityKind::Service {
-        periods.step_start_ms(first) + WARM_UP_MS
+        first_value_ms(series, periods).saturating_add(WARM_UP_MS)
     } else {
         0
     };
