@@ -2,6 +2,7 @@
 
 import { CircleAlert, Info, TriangleAlert } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
+import { type FindingText, summarizeFinding } from "../api/findings";
 import type { CauseEvidence, Finding, Severity } from "../api/generated";
 import { capitalize } from "../lib/format";
 import { suggestedQueryHref } from "../state/links";
@@ -43,19 +44,19 @@ export function EvidenceLink({
 export function FindingList({
   findings,
 }: {
-  findings: readonly Pick<Finding, "severity" | "summary" | "evidence">[];
+  findings: readonly (FindingText & Pick<Finding, "severity">)[];
 }): ReactElement {
   return (
     <ul className="finding-list" aria-label="Findings">
-      {findings.map(({ severity, summary, evidence }, index) => (
+      {findings.map((finding, index) => (
         <li key={index}>
-          <SeverityBadge severity={severity} />
+          <SeverityBadge severity={finding.severity} />
           <div className="section">
-            <p>{summary}</p>
-            {evidence.map((item, position) => (
+            <p>{summarizeFinding(finding)}</p>
+            {finding.evidence.map((item, position) => (
               <p key={position} className="secondary">
                 {/* The summary of a simple finding is the description of its evidence. */}
-                {summary.includes(item.description.slice(1)) ? "Evidence:" : item.description}{" "}
+                {finding.summary.includes(item.description.slice(1)) ? "Evidence:" : item.description}{" "}
                 {item.query && <EvidenceLink evidence={item} />}
               </p>
             ))}

@@ -101,7 +101,7 @@ export function incidentWalks({ url }: TestServer): void {
       await page.getByRole("link", { name: "payment-availability" }).waitFor({ state: "detached" });
     }));
 
-  test("an incident and its investigation have one onset, and each figure states its period", () =>
+  test("an incident and its investigation have the same onset and figures", () =>
     walk(
       `${url}/ui/overview`,
       async (page) => {
@@ -109,18 +109,23 @@ export function incidentWalks({ url }: TestServer): void {
         const title = await page.getByRole("heading", { level: 1 }).innerText();
         const onset = await findFact(page, "Onset").getByRole("definition").first().innerText();
         const cause = page.getByRole("region", { name: "Cause" });
-        await cause.getByText(`Since ${onset.slice(11, 16)} UTC, `).waitFor();
+        const harm = await cause.getByText(new RegExp(`^From ${PERIOD} UTC, \\d+% `)).innerText();
+        const explanation = await cause.getByText(/^Cause: /).innerText();
+        const harmFact = findFact(page, "Harm from this cause");
+        const worst = await harmFact.innerText();
+        assert.match(worst, new RegExp(PERIOD));
 
-        await cause.getByText(new RegExp(`^Measured from ${PERIOD} UTC$`)).waitFor();
-        await findFact(page, "Harm from this cause").getByText(new RegExp(PERIOD)).waitFor();
-        await page
-          .getByRole("region", { name: "Changes" })
-          .getByText(new RegExp(`^Measured from ${PERIOD}, for 2.4.0 only$`))
-          .waitFor();
+        const changes = page.getByRole("region", { name: "Changes" });
+        await changes.getByText("Figures of the verdict").waitFor();
+        assert.doesNotMatch(await changes.innerText(), /%/);
+        await changes.getByText("Figures of the verdict").click();
+        await changes.getByText(new RegExp(`^Measured from ${PERIOD}, for 2.4.0 only$`)).waitFor();
 
         await page.getByRole("link", { name: "Investigate" }).click();
         const causes = page.getByRole("region", { name: "Likely causes" });
         await causes.getByText(`Since ${onset}`).waitFor();
+        await causes.getByText(harm).waitFor();
+        await causes.getByText(explanation).waitFor();
         await causes.getByText(/^Cause: \d+ failed spans$/).waitFor();
         await page.getByRole("heading", { level: 1, name: title }).waitFor();
         await page.getByRole("region", { name: "Error ratio" }).getByRole("application").waitFor();
@@ -129,7 +134,11 @@ export function incidentWalks({ url }: TestServer): void {
 
         await page.getByRole("banner").getByRole("link", { name: "Incident", exact: true }).click();
         await page.getByRole("region", { name: "Alerts" }).getByRole("link").first().click();
-        await causes.waitFor();
+        await causes.getByText(harm).waitFor();
+        assert.equal(await harmFact.innerText(), worst);
+
+        await page.getByRole("button", { name: "Analyze the end of the time range" }).click();
+        await causes.getByText(harm).waitFor({ state: "detached" });
         await page.getByRole("banner").getByRole("link", { name: "Incident", exact: true }).click();
         await page.getByRole("heading", { level: 1, name: title }).waitFor();
       },
@@ -166,7 +175,7 @@ export function incidentWalks({ url }: TestServer): void {
       `${url}/ui/overview`,
       async (page) => {
         await openIncident(page);
-        await findFact(page, "Assignee").getByText("Not acknowledged, but 2 pages are").waitFor();
+        await findFact(page, "Assignee").getByText("2 pages acknowledged, but not the incident").waitFor();
         await page.getByRole("button", { name: "Acknowledge" }).click();
         await page.getByLabel("Your name").fill("Ada");
 
@@ -216,7 +225,7 @@ export function incidentWalks({ url }: TestServer): void {
       await page.getByRole("definition").getByText("substitute").waitFor();
 
       const entries = await timeline.innerText();
-      assert.match(entries, /Opened\s+At this time, \d+% of the requests/);
+      assert.match(entries, /Opened\s+Some requests of /);
       assert.match(entries, /\d\s+Acknowledged\s+by first-responder/);
       assert.match(entries, /\d\s+Assigned\s+to substitute by Ada/);
 

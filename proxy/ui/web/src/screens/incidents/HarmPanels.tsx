@@ -150,7 +150,7 @@ function HarmPanel({ incident, title, note, query, ...chart }: HarmPanelProps): 
     { timeMs: incidentOnset(incident) * 1000, label: "Onset", color: "--error" } as const,
   ];
   const investigate = (range: TimeRange): void =>
-    openHref(investigateIncidentHref(incident, { ...rangeParams(range), at: undefined }));
+    openHref(investigateIncidentHref(incident, { ...rangeParams(range), at: undefined, window: undefined }));
 
   return (
     <QueryPanel title={title} note={note} query={query} skeletonHeight={CHART_HEIGHT}>

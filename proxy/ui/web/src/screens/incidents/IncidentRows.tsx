@@ -2,6 +2,7 @@
 
 import { UserRound } from "lucide-react";
 import type { ReactElement } from "react";
+import { summarizeFinding } from "../../api/findings";
 import type { Incident, IncidentList } from "../../api/generated";
 import { Age } from "../../components/Age";
 import { SeverityBadge } from "../../components/FindingList";
@@ -10,13 +11,7 @@ import { Badge, Notice, type Tone } from "../../components/status";
 import { capitalize } from "../../lib/format";
 import { incidentHref } from "../../state/links";
 import { splitSummary } from "../investigate/analysis";
-import {
-  describeFinding,
-  describeMeasuredPeriod,
-  type IncidentState,
-  incidentOnset,
-  incidentState,
-} from "./incidents";
+import { describeFinding, type IncidentState, incidentOnset, incidentState } from "./incidents";
 
 const STATE_TONES: Record<IncidentState, Tone> = {
   open: "error",
@@ -52,10 +47,7 @@ export function IncidentRows({ incidents, inspection_enabled }: IncidentList): R
                 <span className="fill" />
                 <Age time={incidentOnset(incident)} />
               </div>
-              <p>
-                {splitSummary(incident.summary).harm}{" "}
-                <span className="secondary">{describeMeasuredPeriod(incident.cause)}</span>
-              </p>
+              <p>{splitSummary(summarizeFinding(incident.cause)).harm}</p>
             </div>
           </li>
         ))}

@@ -34,13 +34,8 @@ import { HarmPanels } from "./HarmPanels";
 import { IncidentActions } from "./IncidentActions";
 import { StateBadge } from "./IncidentRows";
 import { pagesRequest } from "./incidentPages";
-import {
-  describeFinding,
-  describeMeasuredPeriod,
-  incidentFacts,
-  incidentRange,
-  toExplanation,
-} from "./incidents";
+import { describeFinding, incidentFacts, incidentRange, toExplanation } from "./incidents";
+import { measuredParams } from "./investigateLink";
 import { TimelinePanel } from "./TimelinePanel";
 import "../investigate/investigate.css";
 import "./incidents.css";
@@ -168,13 +163,7 @@ function CausePanel({ incident, range }: { incident: Incident; range: TimeRange 
     </span>
   );
   return (
-    <Panel
-      title="Cause"
-      note={describeMeasuredPeriod(incident.cause)}
-      actions={blamed}
-      className="incident-cause investigate-causes"
-      isFlush
-    >
+    <Panel title="Cause" actions={blamed} className="incident-cause investigate-causes" isFlush>
       <div className="investigate-cause">
         <CauseDetails cause={cause} maxEndpoints={MAX_ENDPOINTS} hasNextStep={incident.status !== "open"} />
         <div className="incident-links row wrap">
@@ -222,7 +211,13 @@ function AlertsPanel({ incident, range }: { incident: Incident; range: TimeRange
           <Link
             key={labelsKey(labels)}
             className="list-row"
-            href={() => investigateAlertHref(labels, { ...rangeParams(range), incident: incident.id })}
+            href={() =>
+              investigateAlertHref(labels, {
+                ...rangeParams(range),
+                ...measuredParams(incident),
+                incident: incident.id,
+              })
+            }
           >
             <BellRing />
             <span className="truncate">{alertName(labels)}</span>

@@ -41,7 +41,7 @@ test("a reopened incident explains why its pages are acknowledged and it is not"
   const pages = [{ state: "acknowledged" }, { state: "open" }] as OnCallPage[];
 
   const responder = incidentFacts(incident, pages, 1_200_000, "UTC").at(-1);
-  assert.equal(responder?.detail, "Not acknowledged since it reopened, but 1 page is");
+  assert.equal(responder?.detail, "1 page acknowledged, but not the reopened incident");
 });
 
 test("the timeline names responses, and shortens summaries to their harm", () => {
@@ -54,10 +54,10 @@ test("the timeline names responses, and shortens summaries to their harm", () =>
   check("note", "Assigned to A. Lee.", { label: "Assigned", text: "to A. Lee" });
   check("note", "Unassigned.", { label: "Unassigned", text: "" });
   check("note", "Acknowledged the ticket.", { label: "Note", text: "Acknowledged the ticket." });
-  check("opened", "Since 10:00 UTC, 9% fail. Cause: db 1.2. Next: wait.", {
+  check("opened", "Since 10:00 UTC, 9% of the requests fail. Cause: db 1.2. Next: wait.", {
     label: "Opened",
-    text: "At this time, 9% fail.",
-    details: "Cause: db 1.2. Next: wait.",
+    text: "Some requests fail.",
+    details: "At this time, 9% of the requests fail. Cause: db 1.2. Next: wait.",
   });
   const logged = 'Since 10:00 UTC, db has logged an error 9 times: "full". Next: read it.';
   check("finding", logged, {

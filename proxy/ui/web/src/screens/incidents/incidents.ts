@@ -1,5 +1,6 @@
 // Describes incidents, and chooses the time range of their evidence.
 
+import { measuredPeriod, summarizeFinding } from "../../api/findings";
 import type { AffectedEndpoint, Finding, FindingKind, Incident, OnCallPage } from "../../api/generated";
 import type { ChartMarker } from "../../charts/chartTypes";
 import type { Fact } from "../../components/FactList";
@@ -39,7 +40,7 @@ export function incidentState(incident: Incident): IncidentState {
   return incident.timeline.some(({ kind }) => kind === "reopened") ? "reopened" : "open";
 }
 
-/** Returns the onset that all screens show. It is that of the current cause, which the summary states too. */
+/** Returns the onset that all screens show. It is that of the current cause. */
 export function incidentOnset({ cause, onset }: Incident): number {
   return cause.onset ?? onset;
 }
@@ -59,17 +60,6 @@ export function toIncidentMarker(incident: Incident): ChartMarker {
   return { timeMs: incidentOnset(incident) * 1000, label, subject: entity.name, color: "--error" };
 }
 
-/** Returns the period of the figures of a finding. It is a sample, not the whole incident. */
-function measuredPeriod({ kind, evidence: [first] }: Finding): TimeRange | undefined {
-  return kind === "harm" && first ? toTimeRange(first) : undefined;
-}
-
-/** Uses UTC, like the summary next to which it appears. */
-export function describeMeasuredPeriod(finding: Finding): string | undefined {
-  const period = measuredPeriod(finding);
-  return period && `Measured from ${formatPeriod(period, "UTC")} UTC`;
-}
-
 /** Prefers the figures that were measured with the summary to the peaks of the whole incident. */
 function affectedEndpoints({ cause, affected }: Incident): AffectedEndpoint[] {
   return measuredPeriod(cause) ? (cause.affected ?? []) : affected;
@@ -80,7 +70,15 @@ export function toExplanation(incident: Incident): Explanation {
   const onset = incidentOnset(incident);
   const affected = affectedEndpoints(incident);
   const nextStep = /^.* Next: (.+)\.$/s.exec(summary)?.[1] ?? "";
-  return { service: entity.name, summary, next_step: nextStep, onset, path, affected, evidence };
+  return {
+    service: entity.name,
+    summary: summarizeFinding(incident.cause),
+    next_step: nextStep,
+    onset,
+    path,
+    affected,
+    evidence,
+  };
 }
 
 export function incidentRange({ onset, recovered, resolved }: Incident, nowMs: number): TimeRange {
@@ -97,18 +95,17 @@ function describeAcknowledgement(incident: Incident, pages: readonly OnCallPage[
   if (by !== undefined) return by ? `Acknowledged by ${by}` : "Acknowledged";
 
   const isReopened = incidentState(incident) === "reopened";
-  const status = isReopened ? "Not acknowledged since it reopened" : "Not acknowledged";
   const count = pages.filter(({ state }) => state === "acknowledged").length;
-  if (count === 0) return status;
+  if (count === 0) return isReopened ? "Not acknowledged since it reopened" : "Not acknowledged";
 
-  return `${status}, but ${pluralize(count, "page")} ${count === 1 ? "is" : "are"}`;
+  return `${pluralize(count, "page")} acknowledged, but not the ${isReopened ? "reopened " : ""}incident`;
 }
 
 function onsetFact(incident: Incident, timeZone: string): Fact {
   const onsetMs = incidentOnset(incident) * 1000;
   const detected = `Opened ${formatDateTime(incident.opened * 1000, timeZone)}`;
 
-  // The summary states the onset in UTC.
+  // Summaries state their times in UTC.
   const isUtc = zoneOffsetMs(onsetMs, timeZone) === 0;
   const detail = isUtc ? detected : `${formatMinute(onsetMs, "UTC")} UTC`;
   return { label: "Onset", value: formatDateTime(onsetMs, timeZone), detail };
@@ -147,7 +144,7 @@ export function incidentFacts(
     facts.push({
       label: "Harm from this cause",
       value: describeHarm(worst),
-      detail: `${describeEndpoint(worst)}, ${period ? formatPeriod(period, timeZone) : "at the peak"}`,
+      detail: `${describeEndpoint(worst)}, ${period ? formatPeriod(toTimeRange(period), timeZone) : "at the peak"}`,
     });
   }
 

@@ -36,7 +36,9 @@ function shortenSummary(summary: string, kind: IncidentEventKind): Omit<Timeline
   if (kind === "cause_revised") return { text: clip(cause, MAX_CAUSE_LENGTH), details: summary };
 
   // The figures are those of the entry's time, and its estimate of the onset may have been revised since.
-  return { text: harm.replace(/^Since \d\d:\d\d UTC, /, "At this time, "), details: cause };
+  const measured = harm.replace(/^Since \d\d:\d\d UTC, /, "");
+  const text = measured.replace(/^\S+% of (?:the )?/, "Some ").replace(/\S+% of (?:the )?/g, "some ");
+  return { text, details: `At this time, ${measured} ${cause}` };
 }
 
 export function toTimelineEntry({ kind, text }: IncidentEvent): TimelineEntry {

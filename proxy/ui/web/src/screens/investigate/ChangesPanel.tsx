@@ -47,7 +47,8 @@ export function ChangeItem({ change, isSuspected }: { change: Change; isSuspecte
       <QueryResult query={query} skeletonHeight={0}>
         {({ verdict, summary, window }) =>
           (isSuspected || verdict === "bad") && (
-            <>
+            <details>
+              <summary>Figures of the verdict</summary>
               <p>{capitalize(summary)}</p>
               {window && (
                 <p className="secondary">
@@ -55,7 +56,7 @@ export function ChangeItem({ change, isSuspected }: { change: Change; isSuspecte
                   {previous && `, for ${change.version} only`}
                 </p>
               )}
-            </>
+            </details>
           )
         }
       </QueryResult>

@@ -40,7 +40,7 @@ export function IncidentInvestigation({ id }: { id: string }): ReactElement {
           <ArrowLeft />
           Back to the incident
         </Link>
-        <CopySummary title={title} facts={[]} analysis={analysis} />
+        <CopySummary title={title} analysis={analysis} />
       </div>
     </>
   );

@@ -93,7 +93,7 @@ export function SystemInvestigation({ notice }: { notice?: ReactNode }): ReactEl
   const toolbar = (
     <>
       <span className="fill" />
-      <CopySummary title={title} facts={[]} analysis={analysis} />
+      <CopySummary title={title} analysis={analysis} />
     </>
   );
   return (
@@ -157,7 +157,8 @@ function AlertStatus({ alert }: { alert: AlertDetails }): ReactElement {
 
 export function CopySummary(props: {
   title: string;
-  facts: readonly Fact[];
+  /** Defaults to the likely cause and its onset. */
+  facts?: readonly Fact[];
   analysis: Analysis;
 }): ReactElement {
   const { title, facts, analysis } = props;
@@ -173,7 +174,7 @@ export function CopySummary(props: {
       url: toAbsoluteUrl(
         currentHref({ ...rangeParams(range), at: analysis.period.endMs / 1000, related: undefined }),
       ),
-      facts: [...facts, { label: "Time zone", value: timeZone }],
+      facts: [...(facts ?? [causeFact(analysis, timeZone)]), { label: "Time zone", value: timeZone }],
       report: analysis.causes.response?.data,
       warnings: analysis.causes.response?.warnings ?? [],
       queryUrl: (query) => toAbsoluteUrl(suggestedQueryHref(query)),

@@ -1,6 +1,6 @@
 // Runs the analyses of an investigation. They cover a fixed period, so a refresh does not repeat them.
 
-import { useState } from "react";
+import { useMemo, useState } from "react";
 import {
   commonService,
   correlatePeriodParams,
@@ -15,6 +15,7 @@ import { useEnvironment } from "../../state/session";
 import { useRefreshTimeMs, useTimeRange } from "../../state/timeRange";
 import { type Params, useChoiceParam, useParam } from "../../state/url";
 import { baselineParams, chooseAnalysisEndMs, periodParams } from "./analysis";
+import { useMeasuredIncident, withStatedFigures } from "./figures";
 import type { AlertDetails } from "./useAlert";
 
 export const WINDOWS = ["5m", "2m", "15m", "30m"] as const;
@@ -72,7 +73,7 @@ export function useAnalysis(alert: AlertDetails | undefined, selected: ServiceId
   const scope = useApiOnce<CorrelateReport>(isReady ? correlateRequest(scopeParams) : undefined);
   const report = scope.error ? undefined : scope.response?.data;
   const service = report && (commonService(report.resources) ?? selected ?? alert?.active?.service);
-  const causes = useApiOnce<CausesReport>(
+  const analyzed = useApiOnce<CausesReport>(
     report || !hasSubject
       ? {
           path: "/api/v1/causes",
@@ -84,6 +85,18 @@ export function useAnalysis(alert: AlertDetails | undefined, selected: ServiceId
         }
       : undefined,
   );
+
+  const incident = useMeasuredIncident(period);
+  const response = useMemo(
+    () =>
+      analyzed.response && {
+        ...analyzed.response,
+        data: withStatedFigures(analyzed.response.data, incident),
+      },
+    [analyzed.response, incident],
+  );
+  const causes = { ...analyzed, response };
+
   const topCause = causes.response?.data.causes[0];
   const suspect = topCause?.change;
   const others = (report?.changes ?? []).filter(

@@ -7,8 +7,9 @@ import { Link } from "../../components/Link";
 import { Badge } from "../../components/status";
 import { clip, pluralize } from "../../lib/format";
 import { currentHref } from "../../state/url";
+import { SilencedBadge } from "../alerts/AlertBadge";
 import { AbsoluteTime, RelativeTime, SeverityBadge } from "./display";
-import { listNotified } from "./pages";
+import { listNotified, sharedLabels } from "./pages";
 
 const MAX_TITLE_LENGTH = 300;
 const BADGES = {
@@ -30,7 +31,11 @@ export function PageSummary({ page, title }: { page: OnCallPage; title: ReactNod
     <>
       <div className="row wrap">
         <Badge {...BADGES[page.state]} />
-        {page.is_muted && page.state !== "resolved" && <Badge icon={BellOff}>Muted</Badge>}
+        {page.is_muted && page.state !== "resolved" && (
+          <SilencedBadge labels={sharedLabels(page)}>
+            <Badge icon={BellOff}>Muted</Badge>
+          </SilencedBadge>
+        )}
         <SeverityBadge severity={page.severity} />
         <h3 className="on-call-title">{title}</h3>
       </div>
