@@ -1,16 +1,10 @@
 //! Simulated hosts with the metrics of a node exporter and a web service: counters, gauges, constants and
 //! classic histograms. Samples are deterministic for each host number.
 
-mod high_cardinality;
-
-use std::ops::Range;
-
 use prost::Message;
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 use tricord_testkit::prompb::{Label, TimeSeries};
-
-pub(crate) use self::high_cardinality::HostGroup;
 
 pub(crate) const SERIES_PER_HOST: usize = 200;
 
@@ -246,24 +240,20 @@ impl SimulatedHost {
         start_ms + tick * interval_ms + (self.scrape_offset * interval_ms as f64) as i64
     }
 
-    /// Returns the encoded labels and current value of each series in `range`.
-    pub(crate) fn encoded_values(&self, range: Range<usize>) -> impl Iterator<Item = (&[u8], f64)> {
-        let series = &self.series[range.start..range.end.min(self.series.len())];
-        series.iter().map(|series| (series.encoded.as_slice(), series.value))
+    /// Returns the encoded labels and current value of each series.
+    pub(crate) fn encoded_values(&self) -> impl Iterator<Item = (&[u8], f64)> {
+        self.series.iter().map(|series| (series.encoded.as_slice(), series.value))
     }
 
-    /// Returns the labels and current value of each series in `range`.
-    pub(crate) fn labeled_values(
-        &self,
-        range: Range<usize>,
-    ) -> impl Iterator<Item = (&[(String, String)], f64)> {
-        let series = &self.series[range.start..range.end.min(self.series.len())];
-        series.iter().map(|series| (series.labels.as_slice(), series.value))
+    /// Returns the labels and current value of each series.
+    #[cfg(test)]
+    fn labeled_values(&self) -> impl Iterator<Item = (&[(String, String)], f64)> {
+        self.series.iter().map(|series| (series.labels.as_slice(), series.value))
     }
 }
 
 /// Returns the value of a host's `instance` label.
-pub(crate) fn instance_label(number: usize) -> String {
+fn instance_label(number: usize) -> String {
     format!("host-{number:05}:9100")
 }
 
@@ -279,12 +269,11 @@ mod tests {
     fn host_has_distinct_series_and_deterministic_samples() {
         let mut host = SimulatedHost::new(7);
         let labels: std::collections::BTreeSet<_> =
-            host.labeled_values(0..1_000).map(|(labels, _)| labels.to_vec()).collect();
+            host.labeled_values().map(|(labels, _)| labels.to_vec()).collect();
         assert_eq!(labels.len(), SERIES_PER_HOST);
         let mut same_host = SimulatedHost::new(7);
         (0..3).for_each(|_| (host.scrape(), same_host.scrape()).0);
-        let values =
-            |host: &SimulatedHost| host.labeled_values(0..1_000).map(|(_, value)| value).collect::<Vec<_>>();
+        let values = |host: &SimulatedHost| host.labeled_values().map(|(_, value)| value).collect::<Vec<_>>();
         assert_eq!(values(&host), values(&same_host));
         assert_ne!(values(&host), values(&SimulatedHost::new(8)));
     }
@@ -293,7 +282,7 @@ mod tests {
     fn counters_are_monotonic_and_buckets_cumulative() {
         let mut host = SimulatedHost::new(1);
         let counters = |host: &SimulatedHost| {
-            let series = host.labeled_values(0..SERIES_PER_HOST);
+            let series = host.labeled_values();
             series
                 .filter(|(labels, _)| labels.iter().any(|(_, value)| value.ends_with("_total")))
                 .map(|series| series.1)
@@ -309,10 +298,7 @@ mod tests {
                 labels.iter().any(|(_, value)| value == le)
                     && labels.iter().any(|(_, value)| value == HANDLERS[0])
             };
-            host.labeled_values(0..SERIES_PER_HOST)
-                .find(|(labels, _)| is_match(labels))
-                .map(|series| series.1)
-                .unwrap()
+            host.labeled_values().find(|(labels, _)| is_match(labels)).map(|series| series.1).unwrap()
         };
         assert!(bucket("0.005") <= bucket("1") && bucket("1") <= bucket("+Inf"));
     }

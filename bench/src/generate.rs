@@ -1,17 +1,21 @@
-//! The `generate` subcommand, which writes the loads of `bench/workloads/synthetic_load.py` to files.
+//! The `generate` subcommand, which writes the loads of `bench/workloads/load.py` to files.
 //!
 //! The output directory gets one subdirectory per client, with one file per request body. A [`LoadSummary`]
 //! is printed as JSON.
 
 mod lines;
 mod push;
-pub(crate) mod spans;
+mod scrapes;
+mod spans;
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use serde::Serialize;
+
+use crate::fleet::SERIES_PER_HOST;
 
 /// Number of concurrent write clients.
 const CLIENTS: usize = 4;
@@ -19,7 +23,7 @@ const CLIENTS: usize = 4;
 /// The totals of a load.
 #[derive(Default, Serialize)]
 struct LoadSummary {
-    /// Number of log lines or spans.
+    /// Number of samples, log lines or spans.
     records: u64,
     /// Total size of the log lines.
     text_bytes: u64,
@@ -31,15 +35,15 @@ pub(crate) fn command() -> Command {
     let number = |name: &'static str| Arg::new(name).required(true).value_parser(value_parser!(u64));
 
     Command::new("generate")
-        .hide(true)
-        .arg(Arg::new("signal").required(true).value_parser(["logs", "traces"]))
+        .about("Writes the requests of a seeded load to files")
+        .arg(Arg::new("signal").required(true).value_parser(["metrics", "logs", "traces"]))
         .arg(Arg::new("output").required(true).value_parser(value_parser!(PathBuf)))
-        .arg(number("size").help("bytes of log lines, or number of spans"))
+        .arg(number("size").help("bytes of log lines, or number of samples or spans"))
         .arg(number("request-size").help("size of each request, in the same unit"))
-        .arg(number("sources").help("number of streams or services"))
+        .arg(number("sources").help("number of series, streams or services"))
         .arg(number("start-ns"))
         .arg(number("end-ns"))
-        .arg(number("seed").help("selects the IDs and other random values"))
+        .arg(number("seed").help("selects the random values; for metrics, the number of earlier scrapes"))
 }
 
 /// Writes the load, and prints its summary.
@@ -50,9 +54,19 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<()> {
     let number = |name: &str| matches.get_one::<u64>(name).copied().unwrap_or(1).max(1);
     let seed = matches.get_one::<u64>("seed").copied().unwrap_or(0);
     let output = matches.get_one::<PathBuf>("output").context("the output directory is missing")?;
-    let is_logs = matches.get_one::<String>("signal").is_some_and(|signal| signal == "logs");
+    let signal = matches.get_one::<String>("signal").context("the signal is missing")?;
 
-    let summary = if is_logs {
+    let summary = if signal == "metrics" {
+        let spec = scrapes::MetricLoadSpec {
+            hosts: (number("sources") as usize).div_ceil(SERIES_PER_HOST),
+            scrapes: number("size").div_ceil(number("sources")) as usize,
+            samples_per_request: number("request-size") as usize,
+            start_ms: number("start-ns").cast_signed() / 1_000_000,
+            end_ms: number("end-ns").cast_signed() / 1_000_000,
+            earlier_scrapes: seed,
+        };
+        write_metrics(output, spec)?
+    } else if signal == "logs" {
         let spec = push::LogLoadSpec {
             bytes: number("size") as usize,
             bytes_per_request: number("request-size") as usize,
@@ -74,7 +88,7 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<()> {
         write_traces(output, spec)?
     };
 
-    crate::print_result(&format!("{}\n", serde_json::to_string(&summary)?));
+    writeln!(std::io::stdout(), "{}", serde_json::to_string(&summary)?)?;
     Ok(())
 }
 
@@ -82,6 +96,17 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<()> {
 /// overlapping sequences.
 fn client_seed(load_seed: u64, client: usize) -> u64 {
     (load_seed << 32) + client as u64
+}
+
+fn write_metrics(output: &Path, spec: scrapes::MetricLoadSpec) -> Result<LoadSummary> {
+    for client in 0..CLIENTS {
+        for (index, body) in scrapes::encode_requests(spec, client, CLIENTS)?.iter().enumerate() {
+            write_body(output, client, index, body)?;
+        }
+    }
+
+    let records = (spec.hosts * SERIES_PER_HOST * spec.scrapes) as u64;
+    Ok(LoadSummary { records, ..LoadSummary::default() })
 }
 
 fn write_logs(output: &Path, spec: push::LogLoadSpec) -> Result<LoadSummary> {

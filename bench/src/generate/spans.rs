@@ -20,7 +20,7 @@ const ERROR_ONE_IN: usize = 200;
 const SLOW_CALL_ONE_IN: usize = 500;
 /// Maximum nesting depth of service calls below the root span.
 const MAX_CALL_DEPTH: usize = 6;
-pub(crate) const USERS: usize = 100_000;
+const USERS: usize = 100_000;
 
 const SERVICE_NAMES: [&str; 8] =
     ["gateway", "cart", "checkout", "payment", "catalog", "stock", "users", "mail"];
@@ -49,12 +49,12 @@ pub(crate) struct ClientLoad {
 }
 
 /// Returns the name of service `number`.
-pub(crate) fn service_name(number: usize) -> String {
+fn service_name(number: usize) -> String {
     let (name, suffix) = (SERVICE_NAMES[number % SERVICE_NAMES.len()], number / SERVICE_NAMES.len());
     if suffix == 0 { name.to_owned() } else { format!("{name}-{suffix}") }
 }
 
-pub(crate) fn string_attribute(key: &str, value: impl Into<String>) -> KeyValue {
+fn string_attribute(key: &str, value: impl Into<String>) -> KeyValue {
     attribute(key, Value::StringValue(value.into()))
 }
 
