@@ -26,7 +26,7 @@ ARGS ?=
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run demo binary build build-dist image image-archive check-version test test-all test-packages test-pipelines test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-overload bench-metadata bench-ui lab screenshots lint check-without-sql fmt package deps runner-deps test-deps pipeline-deps ui-deps ruff-deps browser-deps clean-data
+.PHONY: help run demo binary build build-dist image image-archive check-version test test-all test-packages test-pipelines test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-blocks bench-promql bench-metadata bench-ui lab screenshots lint check-without-sql fmt package deps runner-deps test-deps pipeline-deps ui-deps ruff-deps browser-deps clean-data
 
 help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -109,13 +109,12 @@ simulate: deps ## simulates the shard protocol and placement with random faults 
 soak: deps test-deps pipeline-deps ## repeats the randomized tests, and runs long tests of kills, partitions, shard moves and upgrades (SOAK_SEED=1 SOAK_OLD_BINARY=…)
 	@scripts/test-suite.sh soak
 
-bench-tool: build
+bench: build ## compares Tricord with its peers, and updates the published tables; see bench/README.md (ARGS="--parts logs,sql")
+	@scripts/install-deps.sh bench $(if $(findstring cold,$(ARGS)),s3)
 	cargo build --release --locked --workspace --bin tricord-bench
-
-bench: bench-tool ## compares ingestion, queries, memory and restart time with VictoriaMetrics and Prometheus (ARGS="--parts query --asks 25")
-	@scripts/install-deps.sh bench
 	cargo test --release --locked --workspace --bin tricord-bench
-	$(CARGO_TARGET_DIR)/release/tricord-bench --tricord $(TRICORD) --dir $(TRICORD_CACHE)/bench $(ARGS)
+	$(TRICORD_CACHE)/bench-venv/bin/python -m doctest bench/workloads/event_queries.py
+	$(TRICORD_CACHE)/bench-venv/bin/python -m bench.run --tricord $(TRICORD) --generator $(TRICORD)-bench $(ARGS)
 
 bench-parts: deps ## runs microbenchmarks of decoding, codecs, the head and series selection (ARGS=head filters, ARGS=--quick runs each once)
 	cargo bench --profile release --locked --package tricord-bench --bench decode --bench storage -- $(ARGS)
@@ -125,30 +124,6 @@ bench-blocks: deps ## measures the size of log blocks, and their encoding and de
 
 bench-promql: deps ## benchmarks the PromQL engine on in-memory data (ARGS=range/1000/ filters, ARGS=--quick runs each once)
 	cargo bench --profile release --locked --package tricord-bench --bench promql -- $(ARGS)
-
-bench-sql: build ## compares SQL with ClickHouse (ARGS="--spans 1000000 --recent --dir DIRECTORY --only lines")
-	@scripts/install-deps.sh clickhouse
-	$(TRICORD_CACHE)/clickhouse/bin/python -m bench.sql.run --tricord $(TRICORD) $(ARGS)
-
-bench-migration: build ## compares scraping with Prometheus, and importing with vmctl (ARGS="--parts scrape --targets 100")
-	@scripts/install-deps.sh test
-	python3 -m bench.migration.run --tricord $(TRICORD) $(ARGS)
-
-bench-workloads: bench-tool ## measures recorded and generated logs and spans, resource attributes, the memory limit, a light load, profiles and agents (ARGS="--recording DIRECTORY")
-	@scripts/install-deps.sh test bench
-	$(TRICORD_CACHE)/venv/bin/python -m doctest bench/workloads/synthetic_queries.py
-	$(TRICORD_CACHE)/venv/bin/python -m bench.workloads.run --tricord $(TRICORD) --generator $(TRICORD)-bench $(ARGS)
-
-bench-retention: build ## measures the cold tier, downsampling, roll-ups, federation and long joins (ARGS="--parts cold,federation")
-	@scripts/install-deps.sh test bench s3
-	$(TRICORD_CACHE)/venv/bin/python -m bench.retention.run --tricord $(TRICORD) $(ARGS)
-
-bench-notifications: build ## compares accepting and delivering alerts with Alertmanager (ARGS="--alerts 10000 --groups 1000")
-	@scripts/install-deps.sh test
-	python3 -m bench.notifications.run --tricord $(TRICORD) $(ARGS)
-
-bench-overload: build ## measures the throughput of an overloaded cluster, and its recovery (ARGS="--factor 5 --samples 2000")
-	python3 -m bench.overload --tricord $(TRICORD) $(ARGS)
 
 bench-metadata: deps ## measures the metadata service and placement with 125 and 500 simulated data nodes
 	$(CARGO_TEST) --test simulation measures_large_clusters -- --ignored --nocapture

@@ -9,7 +9,7 @@ import time
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 START_TIMEOUT_S = 300
@@ -22,6 +22,8 @@ class Server:
     process: subprocess.Popen[bytes]
     url: str
     log: Path
+    # The monotonic time at which the process was started.
+    started_s: float = field(default_factory=time.monotonic)
 
     def cpu_s(self) -> float:
         """Returns the user and system CPU time since the start."""
@@ -113,7 +115,7 @@ def start_at(
             except OSError:
                 if process.poll() is not None or time.monotonic() > deadline:
                     raise RuntimeError(log.read_text()) from None
-                time.sleep(0.1)
+                time.sleep(0.01)
         yield server
     finally:
         process.kill()

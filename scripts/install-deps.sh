@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs what is missing on Debian and Ubuntu: `build` (a C++ compiler, libclang, OpenSSL, Node.js, …), `test` (prometheus, faketime, a
 # Python environment with the SDKs that tests drive), `nextest` (cargo-nextest), `lint` (cargo-deny), `actionlint`, `package` (debhelper),
-# `bench` and `clickhouse` (the peers in benchmarks), `kube` (Kubernetes' API server and Helm), `s3` (a server for object storage), `ui` (the
+# `bench` (ClickHouse, a peer in the benchmarks), `kube` (Kubernetes' API server and Helm), `s3` (a server for object storage), `ui` (the
 # web UI's development tools), `browser` (Chromium and nginx), `profilers` (Go for its pprof, and the Node.js test clients), `ruff`
 # (the Python linter) and `pipelines` (Kafka, the OpenTelemetry Collector and Java agent, and pyroscope-go). Some come from conda-forge,
 # if micromamba is installed. Nothing is changed if everything is present.
@@ -108,11 +108,6 @@ pipeline_packages() {
 package_packages() {
     command -v dh >/dev/null 2>&1 || want debhelper
     command -v python3 >/dev/null 2>&1 || want python3
-}
-
-bench_packages() {
-    command -v prometheus >/dev/null 2>&1 || want prometheus
-    command -v victoria-metrics >/dev/null 2>&1 || want victoria-metrics
 }
 
 # From conda-forge, as no cargo has it without minutes of compiling. Who lacks it is told by scripts/deny.sh.
@@ -270,9 +265,8 @@ for part in "$@"; do
         build) build_packages ;;
         test) test_packages ;;
         package) package_packages ;;
-        bench) bench_packages ;;
         ui) node_packages ;;
-        ruff | clickhouse) python_packages ;;
+        ruff | bench) python_packages ;;
         browser) browser_packages ;;
         profilers) profiler_packages ;;
         pipelines) pipeline_packages ;;
@@ -293,7 +287,7 @@ case " $* " in *" test "*) python_environment venv scripts/test-requirements.txt
 case " $* " in *" test "*) python_environment legacy-venv scripts/legacy-test-requirements.txt ;; esac
 case " $* " in *" profilers "*) node_clients ;; esac
 case " $* " in *" pipelines "*) pipeline_programs ;; esac
-case " $* " in *" clickhouse "*) python_environment clickhouse bench/sql/requirements.txt ;; esac
+case " $* " in *" bench "*) python_environment bench-venv bench/sql/requirements.txt ;; esac
 case " $* " in *" ruff "*) python_environment ruff scripts/lint-requirements.txt ;; esac
 case " $* " in *" nextest "*) nextest ;; esac
 case " $* " in *" kube "*) conda_environment kube kube-apiserver kubernetes-server etcd kubernetes-helm ;; esac

@@ -1,15 +1,12 @@
-"""Starts Tricord and its peers, sends OTLP requests to them, and measures ingestion."""
+"""Starts Tricord and its peers at their default settings, writes to them, and reads their resource usage."""
 
 import contextlib
 import http.client
 import shutil
-import statistics
 import time
 import urllib.request
-from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import astuple, dataclass, field
-from functools import partial
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from bench.servers import Server, start, start_tricord
@@ -18,94 +15,189 @@ CONNECTIONS = 4
 # Timeout for a write including its retries, for a compaction, and for a shutdown.
 TIMEOUT_S = 600
 RETRY_BACKOFF_S = 0.1
-# Self-monitoring would add its own logs and spans to the measurements.
-REPLAY_FLAGS = ["--own-telemetry=false", "--retention=0"]
+POLL_INTERVAL_S = 0.05
+# For measurements of stored sizes alone, to which self-monitoring would add its own data.
+STORAGE_FLAGS = ["--own-telemetry=false", "--retention=0"]
+
+TRICORD_WRITE_PATHS = {
+    "metrics": "/api/v1/write",
+    "logs": "/loki/api/v1/push",
+    "traces": "/v1/traces",
+}
+VICTORIA_WRITE_PATHS = {
+    "metrics": "/api/v1/write",
+    # VictoriaLogs splits JSON lines into fields, and the sender names the field with the message.
+    "logs": "/insert/loki/api/v1/push?_msg_field=msg",
+    "traces": "/insert/opentelemetry/v1/traces",
+}
+PROTOBUF = {"Content-Type": "application/x-protobuf"}
+REMOTE_WRITE = PROTOBUF | {"Content-Encoding": "snappy"}
 
 
 @dataclass
 class Backend:
-    """A Tricord build, or one of VictoriaMetrics, VictoriaLogs and VictoriaTraces."""
+    """A build of Tricord, or the Victoria servers, which are one process per signal."""
 
     name: str
-    binary: str
+    # The binary that stores each signal.
+    binaries: dict[str, str]
     is_tricord: bool
-    flags: list[str] = field(default_factory=list)
-    # Overrides the subdirectory that counts as disk usage.
-    storage_dir: str = ""
 
-    def clear(self, directory: Path) -> None:
-        """Deletes the backend's data."""
-        shutil.rmtree(directory / self.name, ignore_errors=True)
-
+    @contextlib.contextmanager
     def start(
-        self, directory: Path, tricord_flags: Sequence[str] = ()
-    ) -> contextlib.AbstractContextManager[Server]:
-        """Starts a server on the backend's own subdirectory of `directory`."""
+        self,
+        directory: Path,
+        signals: Sequence[str] = ("metrics",),
+        tricord_flags: Sequence[str] = (),
+        keep_data: bool = False,
+    ) -> Iterator["Deployment"]:
+        """Runs the servers in the backend's own subdirectory until the context ends."""
         home = directory / self.name
-        home.mkdir(exist_ok=True)
+        if not keep_data:
+            shutil.rmtree(home, ignore_errors=True)
+            home.mkdir()
+
         if self.is_tricord:
-            return start_tricord(self.binary, home, [*tricord_flags, *self.flags])
-        command = [self.binary, f"-storageDataPath={home}/data", "-retentionPeriod=10y"]
-        command += self.flags
-        return start(command, "-httpListenAddr", "/health", home / "server.log")
-
-    def send(self, server: Server, signal: str, writes: list[tuple[str, bytes]]) -> int:
-        """Sends (tenant, body) pairs concurrently and in order, and returns the number of retries."""
-        prefix = "" if self.is_tricord else "/insert/opentelemetry"
-        pending = iter(writes)
-
-        def run_client(_index: int) -> int:
-            with contextlib.closing(connect(server)) as connection:
-                path = f"{prefix}/v1/{signal}"
-                return sum(write(connection, path, *pair) for pair in pending)
-
-        with ThreadPoolExecutor(CONNECTIONS) as pool:
-            return sum(pool.map(run_client, range(CONNECTIONS)))
-
-    def flush_and_compact(self, server: Server) -> None:
-        if self.is_tricord:
-            for action in ["flush", "merge"]:
-                url = f"{server.url}/api/v1/admin/{action}"
-                urllib.request.urlopen(url, b"", TIMEOUT_S).close()
+            binary = self.binaries["metrics"]
+            with start_tricord(binary, home, list(tricord_flags)) as server:
+                yield Deployment(self, home, dict.fromkeys(signals, server), [server])
             return
-        server.get("/internal/force_flush")
-        server.get("/internal/force_merge")
-        # The merge runs in the background, and only the log reports its end.
-        deadline = time.monotonic() + TIMEOUT_S
-        while "has been successfully finished" not in server.log.read_text():
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"{self.name} did not finish the forced merge")
-            time.sleep(0.05)
 
-    def disk_bytes(self, directory: Path) -> int:
-        """Returns the size of the stored data. Tricord's WAL and cluster metadata do not count by default."""
-        default = "tricord/store" if self.is_tricord else "data"
-        root = directory / self.name / (self.storage_dir or default)
-        files = [path for path in root.rglob("*") if path.is_file()]
-        return sum(
-            path.stat().st_size
-            for path in files
-            if not path.is_relative_to(root / "log")
-        )
+        with contextlib.ExitStack() as stack:
+            servers = {}
+            for signal in signals:
+                command = [self.binaries[signal], f"-storageDataPath={home / signal}"]
+                log = home / f"{signal}.log"
+                server = start(command, "-httpListenAddr", "/health", log)
+                servers[signal] = stack.enter_context(server)
+            yield Deployment(self, home, servers, list(servers.values()))
 
 
-def connect(server: Server) -> http.client.HTTPConnection:
+@dataclass
+class Deployment:
+    """The running servers of a backend. Resource usage is the sum over its processes."""
+
+    backend: Backend
+    home: Path
+    servers: dict[str, Server]
+    processes: list[Server]
+
+    def cpu_s(self) -> float:
+        return sum(server.cpu_s() for server in self.processes)
+
+    def peak_mib(self) -> float:
+        return sum(server.peak_mib() for server in self.processes)
+
+    def reset_peak_memory(self) -> None:
+        for server in self.processes:
+            Path(f"/proc/{server.process.pid}/clear_refs").write_text("5")
+
+    def tenant_headers(self, tenant: int) -> dict[str, str]:
+        if self.backend.is_tricord:
+            return {"X-Scope-OrgID": f"tenant-{tenant}" if tenant else "default"}
+        return {"AccountID": str(tenant)}
+
+    def write(
+        self,
+        connection: http.client.HTTPConnection,
+        signal: str,
+        tenant: int,
+        body: bytes,
+    ) -> float:
+        """Sends a request until it is accepted, and returns its latency in milliseconds."""
+        paths = TRICORD_WRITE_PATHS if self.backend.is_tricord else VICTORIA_WRITE_PATHS
+        headers = REMOTE_WRITE if signal == "metrics" else PROTOBUF
+
+        started = time.perf_counter()
+        write(connection, paths[signal], headers | self.tenant_headers(tenant), body)
+        return (time.perf_counter() - started) * 1000
+
+    def flush(self) -> None:
+        for server in self.processes:
+            if self.backend.is_tricord:
+                run_admin_action(server, "flush")
+            else:
+                server.post("/internal/force_flush")
+
+    def compact(self) -> None:
+        for server in self.processes:
+            if self.backend.is_tricord:
+                run_admin_action(server, "merge")
+            else:
+                force_merge(server)
+
+    def stop(self) -> int:
+        """Shuts the servers down, and returns the bytes that they store, without WAL and caches."""
+        for server in self.processes:
+            server.process.terminate()
+            server.process.wait(TIMEOUT_S)
+
+        if self.backend.is_tricord:
+            patterns = ["tricord/store/rocks/**/*"]
+        else:
+            patterns = [f"*/{name}/**/*" for name in ["data", "indexdb", "partitions"]]
+        paths = [path for pattern in patterns for path in self.home.glob(pattern)]
+        return sum(path.stat().st_size for path in paths if path.is_file())
+
+
+@dataclass
+class Settings:
+    """The inputs of every part."""
+
+    tricord: Backend
+    peer: Backend
+    generator: str
+    # An empty temporary directory.
+    directory: Path
+    recording: Path | None
+    # Whether to shrink the loads and durations, which tests the benchmark but measures nothing.
+    is_quick: bool
+
+    def pick(self, full: int, quick: int) -> int:
+        return quick if self.is_quick else full
+
+
+def run_admin_action(server: Server, action: str) -> None:
+    url = f"{server.url}/api/v1/admin/{action}"
+    urllib.request.urlopen(url, b"", TIMEOUT_S).close()
+
+
+def wait_until(condition: Callable[[], bool], description: str) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"timeout while waiting for {description}")
+        time.sleep(POLL_INTERVAL_S)
+
+
+def force_merge(server: Server) -> None:
+    """Compacts the data of a Victoria server, whose API returns before the work is done."""
+
+    def is_idle() -> bool:
+        time.sleep(RETRY_BACKOFF_S)
+        lines = server.get("/metrics").decode().splitlines()
+        merges = [line for line in lines if "_active_merges" in line]
+        return all(line.endswith(" 0") for line in merges)
+
+    # A forced merge skips the parts that are already being merged, and only the log reports its end.
+    wait_until(is_idle, "background merges")
+    server.post("/internal/force_merge")
+    wait_until(lambda: "successfully finished" in server.log.read_text(), "the merge")
+
+
+def connect(server: Server) -> contextlib.closing[http.client.HTTPConnection]:
     address = server.url.removeprefix("http://")
-    return http.client.HTTPConnection(address, timeout=TIMEOUT_S)
+    return contextlib.closing(http.client.HTTPConnection(address, timeout=TIMEOUT_S))
 
 
 def write(
     connection: http.client.HTTPConnection,
     path: str,
-    tenant: str,
+    headers: dict[str, str],
     body: bytes,
-    content_type: str = "application/x-protobuf",
-) -> int:
-    """Sends one request until the server accepts all of it, and returns the number of retries."""
-    headers = {"Content-Type": content_type}
-    if tenant:
-        headers["X-Scope-OrgID"] = tenant
-    deadline, retries = time.monotonic() + TIMEOUT_S, 0
+) -> None:
+    """Sends one request until the server accepts all of it."""
+    deadline = time.monotonic() + TIMEOUT_S
     while time.monotonic() < deadline:
         try:
             connection.request("POST", path, body, headers)
@@ -117,57 +209,8 @@ def write(
         else:
             # Any other content is a partial success with rejected records or a warning.
             if response.status in (200, 204) and content in (b"", b"\n\0"):
-                return retries
+                return
             if response.status not in (429, 503):
                 raise RuntimeError(f"{path}: {response.status} {content[:500]!r}")
-        retries += 1
         time.sleep(RETRY_BACKOFF_S)
-    raise TimeoutError(f"{path}: the write was rejected {retries} times")
-
-
-@dataclass
-class Ingestion:
-    """The cost of ingesting a load. All but `wall_s` and `acknowledged_cpu_s` include the flush and compaction."""
-
-    wall_s: float
-    acknowledged_cpu_s: float
-    cpu_s: float
-    peak_mib: float
-    disk_bytes: float
-
-
-def ingest(
-    backend: Backend, directory: Path, send: Callable[[Server], object]
-) -> Ingestion:
-    backend.clear(directory)
-    with backend.start(directory, REPLAY_FLAGS) as server:
-        before_s = server.cpu_s()
-        started = time.perf_counter()
-        send(server)
-        wall_s = time.perf_counter() - started
-        acknowledged_s = server.cpu_s() - before_s
-        backend.flush_and_compact(server)
-        cpu_s, peak_mib = server.cpu_s() - before_s, server.peak_mib()
-        server.process.terminate()
-        server.process.wait(TIMEOUT_S)
-    return Ingestion(
-        wall_s, acknowledged_s, cpu_s, peak_mib, backend.disk_bytes(directory)
-    )
-
-
-def measure_ingestion(
-    backends: list[Backend],
-    directory: Path,
-    signal: str,
-    bodies: list[bytes],
-    rounds: int,
-) -> list[Ingestion]:
-    """Returns each backend's medians. The data of the last round stays on disk."""
-    writes = [("default", body) for body in bodies]
-
-    def run_round(backend: Backend) -> tuple[float, ...]:
-        send = partial(backend.send, signal=signal, writes=writes)
-        return astuple(ingest(backend, directory, send))
-
-    results = [[run_round(backend) for backend in backends] for _ in range(rounds)]
-    return [Ingestion(*map(statistics.median, zip(*runs))) for runs in zip(*results)]
+    raise TimeoutError(f"{path}: the write was rejected for {TIMEOUT_S} seconds")

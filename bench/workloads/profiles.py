@@ -4,30 +4,26 @@ The stacks have the shape of `TestProfile::with_generated_stacks`: 6 to 13 frame
 outer frames and a skewed frequency. A row is a distinct pair of stack and span in a profile.
 """
 
-import argparse
-import contextlib
 import json
 import random
 import statistics
 import time
 import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
-from pathlib import Path
 
 from bench.servers import Server
 from bench.workloads.backends import (
     CONNECTIONS,
-    REPLAY_FLAGS,
-    TIMEOUT_S,
-    Backend,
+    STORAGE_FLAGS,
+    Settings,
     connect,
     write,
 )
-from bench.workloads.report import Table, progress
+from bench.workloads.report import Table
 
 QUERY = 'process_cpu:cpu:nanoseconds:cpu:nanoseconds{service_name="shop"}'
 PUSH_PATH = "/push.v1.PusherService/Push"
+PUSH_HEADERS = {"Content-Type": "application/proto"}
 HOUR_S = 3600
 UPLOAD_INTERVAL_S = 10
 PERIOD_NS = 10_000_000
@@ -140,7 +136,7 @@ def upload(server: Server, generator: ProfileGenerator, pods: int, start_s: int)
 
     def run_client(_index: int) -> int:
         total = 0
-        with contextlib.closing(connect(server)) as connection:
+        with connect(server) as connection:
             for first in pending:
                 series = []
                 for index in range(first, min(first + PROFILES_PER_REQUEST, count)):
@@ -150,85 +146,51 @@ def upload(server: Server, generator: ProfileGenerator, pods: int, start_s: int)
                     )
                     series.append(encode_series(pod, profile))
                     total += value
-                write(
-                    connection,
-                    PUSH_PATH,
-                    "default",
-                    b"".join(series),
-                    "application/proto",
-                )
+                write(connection, PUSH_PATH, PUSH_HEADERS, b"".join(series))
         return total
 
     with ThreadPoolExecutor(CONNECTIONS) as pool:
         return sum(pool.map(run_client, range(CONNECTIONS)))
 
 
-def time_merge(server: Server, start_s: int, total: int) -> tuple[float, bool]:
-    """Returns the median time of the hour's flame graph in milliseconds, and whether its total is correct."""
+def time_merge(server: Server, start_s: int, total: int) -> float:
+    """Returns the median time of the hour's flame graph in milliseconds, and checks its total."""
     parameters = urllib.parse.urlencode(
         {"query": QUERY, "start": start_s, "end": start_s + HOUR_S}
     )
-    times_ms, is_correct = [], True
+    times_ms = []
     for _ in range(QUERY_RUNS):
         began_s = time.perf_counter()
         body = server.get(f"/api/v1/profiles/flamegraph?{parameters}")
         times_ms.append((time.perf_counter() - began_s) * 1000)
-        is_correct &= json.loads(body)["data"]["total"] == total
-    return statistics.median(times_ms), is_correct
+        if json.loads(body)["data"]["total"] != total:
+            raise RuntimeError("the flame graph has a wrong total")
+    return statistics.median(times_ms)
 
 
-@dataclass
-class Measurement:
-    """The results of one build on one data set. CPU time includes the flush and compaction."""
-
-    cpu_s: float
-    peak_mib: float
-    disk_bytes: int
-    # The results of `time_merge`, by the state of the data.
-    merges: dict[str, tuple[float, bool]]
-
-
-def measure(build: Backend, directory: Path, pods: int, spans: int) -> Measurement:
-    progress(f"{build.name}: sending the profiles of {pods} pods")
+def measure(settings: Settings, pods: int, spans: int) -> dict[str, float]:
     start_s = int(time.time()) - HOUR_S
-    build.clear(directory)
-    with build.start(directory, REPLAY_FLAGS) as server:
+    rows = pods * HOUR_S // UPLOAD_INTERVAL_S * ROWS
+
+    with settings.tricord.start(
+        settings.directory, ["profiles"], STORAGE_FLAGS
+    ) as deployment:
+        server = deployment.servers["profiles"]
         before_s = server.cpu_s()
         total = upload(server, ProfileGenerator(spans), pods, start_s)
-        cpu_s = server.cpu_s() - before_s
-        merges = {"after ingestion": time_merge(server, start_s, total)}
-        before_s = server.cpu_s()
-        build.flush_and_compact(server)
-        cpu_s += server.cpu_s() - before_s
-        merges["after compaction"] = time_merge(server, start_s, total)
-        peak_mib = server.peak_mib()
-        server.process.terminate()
-        server.process.wait(TIMEOUT_S)
-    return Measurement(cpu_s, peak_mib, build.disk_bytes(directory), merges)
+        deployment.flush()
+        deployment.compact()
+
+        return {
+            "CPU seconds per million rows": (server.cpu_s() - before_s) * 1e6 / rows,
+            "Flame graph of all pods, ms": time_merge(server, start_s, total),
+            "Disk space per row, bytes": deployment.stop() / rows,
+        }
 
 
-def run(builds: list[Backend], directory: Path, args: argparse.Namespace) -> Table:
-    table = Table(f"One hour of CPU profiles with {ROWS} rows each", builds)
-    for pods, spans, max_bytes in [(args.pods, 0, 4), (args.span_pods, SPANS, 16)]:
-        results = [measure(build, directory, pods, spans) for build in builds]
-        rows = pods * HOUR_S // UPLOAD_INTERVAL_S * ROWS
-        name = f"{pods} pods {'with' if spans else 'without'} span IDs"
-        table.add(
-            f"{name}: bytes per row on disk",
-            [result.disk_bytes / rows for result in results],
-            str(max_bytes),
-        )
-        table.add(
-            f"{name}: CPU-s per million rows",
-            [result.cpu_s * 1e6 / rows for result in results],
-        )
-        table.add(f"{name}: peak memory, MiB", [result.peak_mib for result in results])
-        for state in results[0].merges:
-            times_ms, correct = zip(*(result.merges[state] for result in results))
-            table.add(
-                f"{name}: flame graph {state}, ms",
-                times_ms,
-                "1,000" if pods == 100 else "",
-                correct,
-            )
-    return table
+def run(settings: Settings) -> list[Table]:
+    table = Table("One hour", ["100 pods without span IDs", "25 pods with span IDs"])
+    without_spans = measure(settings, settings.pick(100, 1), 0)
+    with_spans = measure(settings, settings.pick(25, 1), SPANS)
+    table.add_columns([without_spans, with_spans])
+    return [table]

@@ -1,4 +1,4 @@
-"""Times a query on several servers, and checks its result against the recording."""
+"""Times a query on Tricord and on its peer, and compares their results."""
 
 import contextlib
 import http.client
@@ -8,11 +8,11 @@ import urllib.parse
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from bench.servers import Server
-from bench.workloads.backends import connect
-from bench.workloads.report import Table, progress
+from bench.workloads.backends import Deployment, connect
+from bench.workloads.report import progress
 
 WARMUP_RUNS = 2
+VISIBILITY_POLL_INTERVAL_S = 0.5
 
 
 @dataclass
@@ -24,11 +24,11 @@ class Call:
     parse: Callable[[bytes], object]
 
     def fetch(
-        self, connection: http.client.HTTPConnection, tenant: str = "default"
+        self, connection: http.client.HTTPConnection, headers: dict[str, str]
     ) -> bytes:
         # Repeated runs would otherwise measure only the result cache.
         url = f"{self.path}?{urllib.parse.urlencode(self.parameters)}&nocache=1"
-        connection.request("GET", url, headers={"X-Scope-OrgID": tenant})
+        connection.request("GET", url, headers=headers)
         response = connection.getresponse()
         body = response.read()
         if response.status != 200:
@@ -38,46 +38,60 @@ class Call:
 
 @dataclass
 class Query:
-    """The same query for Tricord and for the peer, with the expected result if it is known."""
+    """The same query for Tricord and for the Victoria servers."""
 
     name: str
     tricord: Call
     peer: Call
-    expected: object = None
-    target: str = ""
+
+    def call_for(self, deployment: Deployment) -> Call:
+        return self.tricord if deployment.backend.is_tricord else self.peer
 
 
-def time_calls(
-    servers: list[Server], calls: list[Call], runs: int
-) -> tuple[list[float], list[object]]:
-    """Returns the median wall times and the results. The servers take turns, so that they see the same noise."""
-    times_ms: list[list[float]] = [[] for _ in servers]
-    bodies = [b""] * len(servers)
+def time_query(
+    deployments: list[Deployment], signal: str, query: Query, runs: int
+) -> list[float]:
+    """Returns the median wall times in milliseconds. The servers take turns, so that they see the same noise."""
+    times_ms: list[list[float]] = [[] for _ in deployments]
     with contextlib.ExitStack() as stack:
         connections = [
-            stack.enter_context(contextlib.closing(connect(server)))
-            for server in servers
+            stack.enter_context(connect(deployment.servers[signal]))
+            for deployment in deployments
         ]
+
         for _ in range(WARMUP_RUNS + runs):
-            for index, call in enumerate(calls):
+            for deployment, connection, times in zip(
+                deployments, connections, times_ms
+            ):
                 started = time.perf_counter()
-                bodies[index] = call.fetch(connections[index])
-                times_ms[index].append((time.perf_counter() - started) * 1000)
-    medians = [statistics.median(times[WARMUP_RUNS:]) for times in times_ms]
-    return medians, [call.parse(body) for call, body in zip(calls, bodies)]
+                query.call_for(deployment).fetch(
+                    connection, deployment.tenant_headers(0)
+                )
+                times.append((time.perf_counter() - started) * 1000)
+    return [statistics.median(times[WARMUP_RUNS:]) for times in times_ms]
 
 
-def measure_query(table: Table, servers: list[Server], query: Query, runs: int) -> None:
-    """Adds the median wall time to `table`."""
-    calls = [
-        query.tricord if backend.is_tricord else query.peer
-        for backend in table.backends
-    ]
-    medians, results = time_calls(servers, calls, runs)
-    for backend, result in zip(table.backends, results):
-        if result != query.expected:
-            progress(
-                f"{query.name}: {backend.name} returned {result!s:.500} instead of {query.expected!s:.500}"
-            )
-    correct = [result == query.expected for result in results]
-    table.add(f"{query.name}, ms", medians, query.target, correct)
+def fetch_result(
+    deployment: Deployment, signal: str, call: Call, tenant: int = 0
+) -> object:
+    with connect(deployment.servers[signal]) as connection:
+        return call.parse(call.fetch(connection, deployment.tenant_headers(tenant)))
+
+
+def results_agree(
+    deployments: list[Deployment], signal: str, query: Query, deadline: float
+) -> bool:
+    """Returns whether both results are equal by the deadline. The peers make writes searchable after a delay."""
+    while True:
+        own, peer = (
+            fetch_result(deployment, signal, query.call_for(deployment))
+            for deployment in deployments
+        )
+        if own == peer:
+            return True
+
+        if time.monotonic() > deadline:
+            progress(f"{query.name}: Tricord returned {own!s:.500}")
+            progress(f"{query.name}: the peer returned {peer!s:.500}")
+            return False
+        time.sleep(VISIBILITY_POLL_INTERVAL_S)

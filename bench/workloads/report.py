@@ -1,11 +1,8 @@
-"""Formats measurements as Markdown tables."""
+"""The result format of all benchmarks, and its rendering as Markdown."""
 
 import statistics
 import sys
-from collections.abc import Sequence
 from dataclasses import dataclass, field
-
-from bench.workloads.backends import Backend
 
 
 def progress(message: str) -> None:
@@ -21,43 +18,57 @@ def format_table(header: list[str], rows: list[list[str]]) -> str:
     return "".join(f"| {' | '.join(line)} |\n" for line in lines)
 
 
+def format_ratio(ratio: float) -> str:
+    """Formats a ratio of costs, in bold if the peer wins."""
+    text = f"{ratio:.2f}" if ratio < 10 else f"{ratio:.0f}"
+    return f"**{text}**" if float(text) > 1 else text
+
+
 @dataclass
 class Table:
-    """One column per backend, followed by the ratios of the first backend to each of the others."""
+    """Figures by row name. In a comparison, each row has Tricord's cost and the peer's."""
 
     title: str
-    backends: list[Backend]
-    rows: list[list[str]] = field(default_factory=list)
-    # The measurements in which a Tricord build returned a wrong result.
+    columns: list[str]
+    is_comparison: bool = False
+    # Whether each row is the latency of a query. Such a table also has a median and a worst ratio.
+    has_queries: bool = False
+    rows: dict[str, list[float]] = field(default_factory=dict)
+    # The names of the rows whose results were wrong, or differed between the servers.
     wrong_results: list[str] = field(default_factory=list)
 
-    def add(
-        self,
-        name: str,
-        values: Sequence[float],
-        target: str = "",
-        correct: Sequence[bool] = (),
-    ) -> None:
-        """Adds a row. A target that ends in × applies to the ratio to the peer."""
-        cells = [format_number(value) for value in values]
-        for index, is_correct in enumerate(correct):
-            if not is_correct:
-                cells[index] += " (wrong result)"
-                if self.backends[index].is_tricord:
-                    self.wrong_results.append(f"{self.backends[index].name}: {name}")
-        ratios = [f"{values[0] / value:.2f}" if value else "" for value in values[1:]]
-        self.rows.append([name, *cells, *ratios, target])
+    def add_columns(self, columns: list[dict[str, float]]) -> None:
+        """Adds rows, given each column's figures by name."""
+        for name in columns[0]:
+            self.rows[name] = [figures[name] for figures in columns]
 
-    def add_medians(self, results: list[list[dict[str, float]]]) -> None:
-        """Adds a row per figure, given each backend's figures in each round."""
-        for name in results[0][0]:
-            values = [[figures[name] for figures in rounds] for rounds in results]
-            self.add(name, list(map(statistics.median, values)))
+    def ratios(self) -> dict[str, float]:
+        rows = self.rows.items() if self.is_comparison else []
+        return {name: own / peer for name, (own, peer) in rows if own and peer}
 
-    def render(self) -> str:
-        names = [backend.name for backend in self.backends]
-        ratios = [f"Ratio to {name}" for name in names[1:]]
-        header = [self.title, *names, *ratios, "Target"]
-        if not any(row[-1] for row in self.rows):
-            return format_table(header[:-1], [row[:-1] for row in self.rows])
-        return format_table(header, self.rows)
+    def render(self, is_brief: bool = False) -> str:
+        """Returns Markdown. A brief table omits the queries that Tricord wins, except for its worst."""
+        ratios = self.ratios()
+        header = [self.title, *self.columns]
+        cells = {
+            name: list(map(format_number, values)) for name, values in self.rows.items()
+        }
+
+        if self.is_comparison:
+            header.append("Ratio")
+            for name, row in cells.items():
+                row.append(format_ratio(ratios[name]) if name in ratios else "")
+
+        if self.has_queries:
+            if is_brief:
+                threshold = min(1, max(ratios.values()))
+                cells = {n: row for n, row in cells.items() if ratios[n] >= threshold}
+            median = format_ratio(statistics.median(ratios.values()))
+            cells = {f"Median of {len(ratios)} queries": ["", "", median]} | cells
+
+        text = format_table(header, [[name, *row] for name, row in cells.items()])
+        if self.wrong_results:
+            text += (
+                f"\n**Wrong or differing results:** {'; '.join(self.wrong_results)}.\n"
+            )
+        return text

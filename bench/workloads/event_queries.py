@@ -1,8 +1,8 @@
-r"""The queries of the parts `logs` and `traces`. Loki and Tempo receive Tricord's requests.
+r"""The queries of the generated logs and traces.
 
-The parsers reduce the servers' response formats to comparable values. `make bench-workloads` runs these examples:
+The parsers reduce the servers' response formats to comparable values. `make bench` runs these examples:
 
->>> parse_loki_lines(b'{"data":{"result":[{"values":[["2","b"],["1","a"]]}]}}')
+>>> parse_loki_lines(b'{"data":{"result":[{"values":[["2","b"],["1","{\\"msg\\":\\"a\\"}"]]}]}}')
 ['a', 'b']
 >>> parse_victoria_lines(b'{"_msg":"a","_time":"1Z"}\n{"_msg":"b","_time":"2Z"}\n')
 ['a', 'b']
@@ -27,10 +27,10 @@ import math
 from collections.abc import Callable
 from typing import Any
 
-from bench.workloads.log_queries import ABSENT_TEXT
+from bench.workloads.load import SECOND_NS
 from bench.workloads.queries import Call, Query
-from bench.workloads.recording import SECOND_NS
 
+ABSENT_TEXT = "no route to host 10.1.2.3"
 LINE_LIMIT = 100
 TRACE_LIMIT = 20
 LOG_STEP_S = 300
@@ -40,6 +40,7 @@ ALL_STREAMS = '{cluster="eu"}'
 JSON_STREAMS = '{service="catalog"}'
 LOGFMT_STREAMS = '{service="cart"}'
 PLAIN_STREAMS = '{service="payment"}'
+TEXT_STREAMS = '{service=~"cart|payment|search|users"}'
 CART_SPANS = 'resource.service.name = "cart"'
 
 
@@ -49,9 +50,16 @@ def drop_ambiguous_lines(entries: list[tuple[Any, str]]) -> list[str]:
     return sorted(line for timestamp, line in entries if timestamp != oldest)
 
 
+def extract_message(line: str) -> str:
+    """Returns the part of a line that VictoriaLogs stores as its message."""
+    return json.loads(line)["msg"] if line.startswith("{") else line
+
+
 def parse_loki_lines(body: bytes) -> list[str]:
     entries = [entry for stream in parse_items(body) for entry in stream["values"]]
-    return drop_ambiguous_lines([(int(entry[0]), entry[1]) for entry in entries])
+    return drop_ambiguous_lines(
+        [(int(entry[0]), extract_message(entry[1])) for entry in entries]
+    )
 
 
 def parse_victoria_lines(body: bytes) -> list[str]:
@@ -160,7 +168,12 @@ def build_log_queries(start_s: int, end_s: int, trace_id: str) -> list[Query]:
             "* | stats by (level) count()",
             step_s=60,
         ),
-        lines("Lines of a trace", f'{ALL_STREAMS} |= "{trace_id}"', trace_id),
+        # Plain-text lines have the ID only as metadata, and no field `logger`.
+        lines(
+            "Lines of a trace",
+            f'{ALL_STREAMS} |= "{trace_id}"',
+            f"{trace_id} OR (trace_id:={trace_id} logger:*)",
+        ),
         lines("Last lines of a service", PLAIN_STREAMS, PLAIN_STREAMS),
         lines(
             "Errors of a service",
@@ -184,13 +197,13 @@ def build_log_queries(start_s: int, end_s: int, trace_id: str) -> list[Query]:
         ),
         metric(
             "Bytes by service",
-            f"sum by (service) (bytes_over_time({ALL_STREAMS}[5m]))",
-            "* | stats by (service) sum_len(_msg)",
+            f"sum by (service) (bytes_over_time({TEXT_STREAMS}[5m]))",
+            f"{TEXT_STREAMS} | stats by (service) sum_len(_msg)",
         ),
         metric(
             "Requests by status, JSON",
             f'sum by (status) (count_over_time({JSON_STREAMS} | json status="status" [5m]))',
-            f"{JSON_STREAMS} | unpack_json fields (status) | stats by (status) count()",
+            f"{JSON_STREAMS} | stats by (status) count()",
         ),
         metric(
             "Time spent by method, logfmt",
@@ -200,7 +213,7 @@ def build_log_queries(start_s: int, end_s: int, trace_id: str) -> list[Query]:
         instant(
             "Slow requests by path, JSON",
             f'sum by (path) (count_over_time({JSON_STREAMS} | json path="path", ms="duration_ms" | ms > 2000 [{end_s - start_s}s]))',
-            f"{JSON_STREAMS} | unpack_json fields (path, duration_ms) | filter duration_ms:>2000 | stats by (path) count()",
+            f"{JSON_STREAMS} duration_ms:>2000 | stats by (path) count()",
         ),
     ]
 

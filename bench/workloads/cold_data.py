@@ -1,19 +1,54 @@
-"""Generates the logs and traces of the part `cold`: requests to a shop, each with one trace and several log lines."""
+"""Generates the data of the part `cold`: metrics, and requests to a shop, each with one trace and several log lines."""
 
 import hashlib
+import itertools
 import json
 import random
 from collections.abc import Iterator
 from typing import Any
 
-from bench.retention.downsampling import DAY_S
-
+DAY_S = 86_400
+SCRAPE_INTERVAL_S = 15
+INSTANCES = 8
+BUCKET_BOUNDS = ["0.05", "0.1", "0.5", "1", "+Inf"]
 TRACES_PER_DAY = 5000
 TRACES_PER_WRITE = 1000
 # Each service adds one span and one log line to a request.
 SERVICES = ["frontend", "cart", "checkout", "payment", "database"]
 ROUTES = ["/api/cart", "/api/checkout", "/api/orders", "/api/products", "/api/search"]
 ERROR_RATIO = 0.002
+
+
+def generate_days(start_s: int, days: int) -> Iterator[bytes]:
+    """Yields each day's samples as JSON lines. The counters are reset at midnight."""
+    rng = random.Random(1)
+    scrapes = DAY_S // SCRAPE_INTERVAL_S
+    for day_s in range(start_s, start_s + days * DAY_S, DAY_S):
+        lines = []
+        for instance in range(INSTANCES):
+            first_ms = day_s * 1000 + 137 * (instance + 1)
+            times = json.dumps(
+                [first_ms + n * SCRAPE_INTERVAL_S * 1000 for n in range(scrapes)]
+            )
+            series = [
+                ({"__name__": "queue_length"}, rng.choices(range(200), k=scrapes))
+            ]
+            for code in ["200", "404", "500"]:
+                counts = itertools.accumulate(rng.choices(range(100), k=scrapes))
+                series.append(
+                    ({"__name__": "requests_total", "code": code}, list(counts))
+                )
+            cumulative = [0] * scrapes
+            for bound, limit in zip(BUCKET_BOUNDS, [100, 60, 30, 10, 3], strict=True):
+                counts = itertools.accumulate(rng.choices(range(limit), k=scrapes))
+                cumulative = [a + b for a, b in zip(cumulative, counts, strict=True)]
+                series.append(({"__name__": "latency_bucket", "le": bound}, cumulative))
+            for labels, values in series:
+                metric = json.dumps({**labels, "job": "api", "instance": str(instance)})
+                lines.append(
+                    f'{{"metric":{metric},"values":{json.dumps(values)},"timestamps":{times}}}'
+                )
+        yield "\n".join(lines).encode()
 
 
 def trace_id(day_s: int, number: int) -> str:

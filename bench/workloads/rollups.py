@@ -5,11 +5,10 @@ import math
 import random
 import time
 from datetime import datetime
-from pathlib import Path
 
 from bench.servers import Server
-from bench.workloads.backends import REPLAY_FLAGS, Backend
-from bench.workloads.report import format_table
+from bench.workloads.backends import STORAGE_FLAGS, Deployment, Settings
+from bench.workloads.report import Table
 
 SERIES = 16
 DAY_S = 86_400
@@ -18,7 +17,7 @@ MINUTES = 1439
 SPIKE_INTERVAL_S = 900
 TIMEOUT_S = 100
 # With one shard, few series fill the blocks as they do in a large installation.
-FLAGS = [*REPLAY_FLAGS, "--shards=1"]
+FLAGS = [*STORAGE_FLAGS, "--shards=1"]
 # The decimal places of the gauge, and the schema of the histogram. None is the default schema.
 CASES: list[tuple[int, int | None]] = [(1, None), (2, None), (2, 2)]
 
@@ -72,36 +71,37 @@ def roll_up(server: Server, end_s: int, schema: int | None) -> None:
         time.sleep(0.2)
 
 
-def stored_bytes(backend: Backend, server: Server, directory: Path) -> int:
-    backend.flush_and_compact(server)
-    files = (directory / backend.name / "tricord/store").rglob("*.sst")
-    return sum(path.stat().st_size for path in files)
+def stored_bytes(deployment: Deployment) -> int:
+    deployment.flush()
+    deployment.compact()
+    return sum(
+        path.stat().st_size
+        for path in (deployment.home / "tricord/store").rglob("*.sst")
+    )
 
 
-def measure_journal(tricord: Path, directory: Path, end_s: int) -> int:
+def measure_journal(settings: Settings, end_s: int) -> int:
     """Returns the bytes that a rule without input stores. They expire, unlike the output."""
-    backend = Backend("rollups-journal", str(tricord), is_tricord=True)
-    with backend.start(directory, FLAGS) as server:
-        roll_up(server, end_s, None)
-        return stored_bytes(backend, server, directory)
+    with settings.tricord.start(settings.directory, tricord_flags=FLAGS) as deployment:
+        roll_up(deployment.servers["metrics"], end_s, None)
+        return stored_bytes(deployment)
 
 
 def measure(
-    tricord: Path,
-    directory: Path,
+    settings: Settings,
     end_s: int,
     journal_bytes: int,
-    case: tuple[int, int | None],
-) -> list[str]:
+    decimals: int,
+    schema: int | None,
+) -> list[float]:
     """Returns one row of the table."""
-    decimals, schema = case
-    backend = Backend(f"rollups-{decimals}-{schema}", str(tricord), is_tricord=True)
-    with backend.start(directory, FLAGS) as server:
+    with settings.tricord.start(settings.directory, tricord_flags=FLAGS) as deployment:
+        server = deployment.servers["metrics"]
         import_gauges(server, end_s - MINUTES * 60, decimals)
-        raw_bytes = stored_bytes(backend, server, directory)
+        raw_bytes = stored_bytes(deployment)
         roll_up(server, end_s, schema)
-        total_bytes = stored_bytes(backend, server, directory)
-        rollup_bytes = total_bytes - raw_bytes - journal_bytes
+        rollup_bytes = stored_bytes(deployment) - raw_bytes - journal_bytes
+
         count = "sum(histogram_count(sum_over_time(cpu_percent:1m[1d])))"
         if server.value(count, end_s) != SERIES * MINUTES * 60:
             raise RuntimeError("the histograms do not have every sample exactly once")
@@ -112,27 +112,21 @@ def measure(
             for condition in [has_spike, shows_spike]
         )
     return [
-        str(decimals),
-        "default" if schema is None else str(schema),
-        f"{raw_bytes / SERIES / MINUTES:.1f}",
-        f"{rollup_bytes / SERIES / MINUTES:.1f}",
-        f"{rollup_bytes / raw_bytes:.1%}",
-        f"{visible_spikes:,.0f} of {spikes:,.0f}",
+        raw_bytes / SERIES / MINUTES,
+        rollup_bytes / SERIES / MINUTES,
+        100 * rollup_bytes / raw_bytes,
+        100 * visible_spikes / spikes,
     ]
 
 
-def run(tricord: Path, directory: Path) -> None:
-    header = [
-        "Decimal places of the gauge",
-        "Schema",
-        "Raw bytes per series and minute",
-        "Histogram bytes per series and minute",
-        "Ratio (target: 10%)",
-        "Minutes with a spike that show it",
-    ]
+def run(settings: Settings) -> list[Table]:
     # The day must be old enough to be compacted into one window.
     end_s = (int(time.time()) // DAY_S - 3) * DAY_S + MINUTES * 60
-    journal_bytes = measure_journal(tricord, directory, end_s)
-    rows = [measure(tricord, directory, end_s, journal_bytes, case) for case in CASES]
-    print(format_table(header, rows))
-    print(f"Not included: {journal_bytes:,} bytes per rule and day for its journal.")
+    journal_bytes = measure_journal(settings, end_s)
+
+    columns = ["Raw bytes", "Histogram bytes", "Ratio, %", "Visible spikes, %"]
+    table = Table("Decimal places and `schema`", columns)
+    for decimals, schema in CASES[: settings.pick(len(CASES), 1)]:
+        row = measure(settings, end_s, journal_bytes, decimals, schema)
+        table.rows[f"{decimals}, {schema or 'default'}"] = row
+    return [table]
