@@ -100,11 +100,6 @@ pub fn prefetch(file: &File, offset: u64, bytes: u64) {
     let _ = fadvise(file, offset, NonZeroU64::new(bytes), Advice::WillNeed);
 }
 
-/// Advises the kernel to drop a file from the page cache.
-pub fn evict_from_page_cache(file: &File) {
-    let _ = fadvise(file, 0, None, Advice::DontNeed);
-}
-
 /// Limits the unsent data that the kernel buffers for a TCP socket, if the kernel supports that.
 pub fn limit_unsent_bytes(socket: BorrowedFd<'_>, bytes: u32) {
     let _ = SockRef::from(&socket).set_tcp_notsent_lowat(bytes);

@@ -77,7 +77,4 @@ pub fn disable_huge_pages() {}
 pub fn prefetch(_file: &File, _offset: u64, _bytes: u64) {}
 
 /// Has no effect.
-pub fn evict_from_page_cache(_file: &File) {}
-
-/// Has no effect.
 pub fn limit_unsent_bytes(_socket: BorrowedFd<'_>, _bytes: u32) {}

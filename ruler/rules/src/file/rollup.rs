@@ -32,7 +32,7 @@ pub(crate) const QUANTILES_ERROR: &str = "the quantiles of a summary cannot be a
     _sum and _count series with type: counter, or use a histogram";
 const DEFAULT_LOOKBACK_MS: i64 = 15 * 60_000;
 /// The highest resolution at which one histogram per minute takes at most a tenth of the space of a noisy
-/// gauge with one sample per second. `bench/retention/rollups.py` measures it.
+/// gauge with one sample per second. `bench/workloads/rollups.py` measures it.
 const DEFAULT_SCHEMA: i32 = 1;
 
 /// The fields that only roll-ups have.
