@@ -26,7 +26,7 @@ ARGS ?=
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run demo binary build build-dist image image-archive check-version test test-all test-packages test-pipelines test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-blocks bench-promql bench-metadata bench-ui lab screenshots lint check-without-sql fmt package deps runner-deps test-deps pipeline-deps ui-deps ruff-deps browser-deps clean-data
+.PHONY: help run demo binary build build-dist image image-archive check-version test test-all test-packages test-dist test-pipelines test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-blocks bench-promql bench-metadata bench-ui lab screenshots lint check-without-sql fmt package deps runner-deps test-deps pipeline-deps ui-deps ruff-deps browser-deps clean-data
 
 help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -80,6 +80,12 @@ test-pipelines: deps pipeline-deps ## runs the tests that need Kafka, the OpenTe
 test-packages: binary ## packages the binary of `make run`, and installs and runs the packages in a minimal Debian system (needs root)
 	@scripts/install-deps.sh test
 	TRICORD="$(TRICORD)" deploy/tests/packages.sh
+
+test-dist: DIST_DIR = $(TRICORD_CACHE)/packaged
+test-dist: package deps runner-deps ## runs `make package`, and then the end-to-end tests against the binary in its tarball
+	rm -rf $(DIST_DIR) && mkdir -p $(DIST_DIR)
+	tar --extract --file dist/tricord-$(VERSION)-linux-$$(uname -m).tar.gz --directory $(DIST_DIR) --strip-components=1
+	PACKAGED_BINARY=$(DIST_DIR)/tricord scripts/test.sh --test integration --filterset 'package(=tricord)' --test-threads 5
 
 test-build: deps ## compiles the binary and the integration tests
 	$(CARGO_TEST) --no-run --test integration

@@ -34,5 +34,11 @@ mod tenants;
 mod traces;
 mod webhook_receiver;
 
+/// The packaged binary that `make test-dist` tests instead of Cargo's own.
+const PACKAGED_BINARY: Option<&str> = option_env!("PACKAGED_BINARY");
+
 /// The path of the binary under test.
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+const BINARY: &str = match PACKAGED_BINARY {
+    Some(path) => path,
+    None => env!("CARGO_BIN_EXE_tricord"),
+};

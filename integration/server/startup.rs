@@ -13,6 +13,7 @@ use crate::BINARY;
 use crate::faults::small_disk::SmallDisk;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+const IS_DEVELOPMENT_BUILD: bool = cfg!(debug_assertions) && crate::PACKAGED_BINARY.is_none();
 
 fn run_tricord(args: &[&str], variables: &[(&str, &str)]) -> Output {
     let mut command = Command::new(BINARY);
@@ -267,7 +268,7 @@ async fn version_flag_banner_and_build_metric_report_the_commit() -> Result<()> 
 
     let tricord = SingleProcess::start(BINARY).await?;
     let metrics = tricord.client().metrics_text().await?;
-    let profile = if cfg!(debug_assertions) { r#",profile="dev""# } else { "" };
+    let profile = if IS_DEVELOPMENT_BUILD { r#",profile="dev""# } else { "" };
     let build_info = format!(r#"tricord_build_info{{version="{version}",revision="{commit}"{profile}}} 1"#);
     assert!(metrics.contains(&build_info), "{metrics}");
 
@@ -291,7 +292,7 @@ async fn only_the_development_build_says_so_in_its_version_and_banner() -> Resul
     let version = text(&run_tricord(&["--version"], &[]).stderr);
 
     for output in [banner, version] {
-        assert_eq!(output.contains("development build"), cfg!(debug_assertions), "{output}");
+        assert_eq!(output.contains("development build"), IS_DEVELOPMENT_BUILD, "{output}");
     }
     Ok(())
 }
