@@ -10,9 +10,9 @@ from http.server import ThreadingHTTPServer
 from pathlib import Path
 
 from bench.lab.network import Address, spawn
-from bench.notifications.webhook import NotificationHandler
 from bench.rehearsal.report import check, log
 from bench.rehearsal.settings import TENANTS
+from bench.rehearsal.webhook import NotificationHandler
 
 INCIDENT = "TricordIncident"
 # The manual tells a heartbeat monitor to page after this time.

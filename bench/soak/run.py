@@ -11,12 +11,12 @@ import resource
 import time
 from pathlib import Path
 
-from bench.notifications.webhook import serve_webhook
 from bench.rehearsal.client import Client
 from bench.rehearsal.cluster import ALL_ROLES, Cluster, Process, install, run
 from bench.rehearsal.ledger import DAY_S
 from bench.rehearsal.report import TIMEOUT_S, check, log, poll_until, run_in_directory
 from bench.rehearsal.settings import connect
+from bench.rehearsal.webhook import serve_webhook
 from bench.soak import activity, settings
 from bench.soak.activity import INSPECTIONS, RULE_EVALUATIONS, sum_metrics
 from bench.soak.clock import SteppedClock, unlink_shared_memory
