@@ -10,6 +10,8 @@ use crate::significance::{MIN_EXPECTED_HITS, Proportion, SIGNIFICANT_SURPRISE, b
 const MIN_RELATIVE_SHARE: f64 = 0.25;
 /// A deviation has ended if its share fell to this part of its earlier level.
 const ENDED_RELATIVE_SHARE: f64 = 0.15;
+/// A recovery is reported if this many expected hits are missing, which happens by chance in one of 3,000 inspections.
+const MIN_RECOVERY_HITS: f64 = 8.0;
 /// A deviation that has ended after at most this many steps was a hiccup, such as a restart or a pause.
 const MAX_TRANSIENT_STEPS: usize = 2;
 /// The first step of a gradual deviation exceeds this multiple of the normal share.
@@ -107,25 +109,33 @@ impl Deviation {
         periods.window_steps.clone().filter(move |step| self.steps[*step].share() > min_share)
     }
 
-    fn has_ended_by(&self, step: usize, periods: &AnalysisPeriods) -> bool {
+    /// Returns whether the hits have stopped at `step`, although at least `min_missing_hits` more were expected.
+    fn has_ended_by(&self, step: usize, min_missing_hits: f64, periods: &AnalysisPeriods) -> bool {
         let before =
             self.sum(self.onset.clamp(periods.window_steps.start, step)..step).share() - self.normal_share;
         let after = self.sum(step..periods.window_steps.end);
-        after.total * before >= MIN_EXPECTED_HITS
+        after.total * before >= min_missing_hits
             && after.share() - self.normal_share < before * ENDED_RELATIVE_SHARE
     }
 
     /// Returns the first step after the deviation, if it has ended within the window.
     pub(super) fn end(&self, periods: &AnalysisPeriods) -> Option<usize> {
         let end = self.abnormal_steps(periods).last()? + 1;
-        self.has_ended_by(end, periods).then_some(end)
+        self.has_ended_by(end, MIN_EXPECTED_HITS, periods).then_some(end)
+    }
+
+    /// Like [`Self::end`], but only if chance cannot explain the missing hits.
+    pub(super) fn certain_end(&self, periods: &AnalysisPeriods) -> Option<usize> {
+        self.end(periods).filter(|end| self.has_ended_by(*end, MIN_RECOVERY_HITS, periods))
     }
 
     /// Classifies the deviation. It needs `min_steps` abnormal steps, unless too few steps have any events.
     pub(super) fn course(&self, periods: &AnalysisPeriods, min_steps: usize) -> DeviationCourse {
         let window = periods.window_steps.clone();
         let abnormal: Vec<usize> = self.abnormal_steps(periods).collect();
-        if self.onset < window.start && self.has_ended_by(window.start.midpoint(window.end), periods) {
+        if self.onset < window.start
+            && self.has_ended_by(window.start.midpoint(window.end), MIN_EXPECTED_HITS, periods)
+        {
             return DeviationCourse::Earlier;
         }
 
@@ -180,6 +190,18 @@ mod tests {
         let deviation = Deviation::new(steps, 0.0, &periods);
         let actual_onset = deviation.onset as isize - periods.window_steps.start as isize;
         assert_eq!((actual_onset, deviation.course(&periods, 2)), (onset, course));
+    }
+
+    #[test]
+    fn a_short_lull_is_not_a_certain_end() {
+        let window = Period { start_ms: 15_000, end_ms: 135_000 };
+        let periods = AnalysisPeriods::new(window, Period { start_ms: 0, end_ms: 15_000 }, window.start_ms);
+        let ends = |hits: [usize; 9]| {
+            let deviation = Deviation::new(hits.map(|hits| Proportion::new(hits, 10)).into(), 0.0, &periods);
+            [deviation.end(&periods), deviation.certain_end(&periods)]
+        };
+        assert_eq!(ends([0, 3, 3, 3, 3, 3, 3, 0, 0]), [Some(7), None]);
+        assert_eq!(ends([0, 3, 3, 3, 3, 3, 0, 0, 0]), [Some(6), Some(6)]);
     }
 
     #[test]

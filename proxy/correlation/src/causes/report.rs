@@ -120,7 +120,7 @@ impl<'a> CauseBuilder<'a> {
         let periods = self.context.periods;
         let Suspect { symptoms, consequences, .. } = &self.suspect;
         let observed = if symptoms.is_empty() { consequences } else { symptoms };
-        let ends = observed.iter().map(|symptom| symptom.deviation.end(periods));
+        let ends = observed.iter().map(|symptom| symptom.deviation.certain_end(periods));
         let ends: Vec<usize> = ends.collect::<Option<_>>()?;
         ends.into_iter().max().map(|step| periods.step_start_ms(step))
     }
