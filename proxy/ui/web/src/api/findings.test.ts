@@ -12,7 +12,7 @@ test("a summary with figures names their period instead of the onset", () => {
     assert.equal(summarizeFinding(finding), expected);
   }
 
-  check("harm", "errors", "From 00:10 to 00:12 UTC, text.");
+  check("harm", "errors", "In a sample from 00:10 to 00:12 UTC, text.");
   check("anomaly", "error_logs", "From 00:08 to 00:12 UTC, text.");
   check("silence", "missing_data", "Since 00:08 UTC, text.");
 });

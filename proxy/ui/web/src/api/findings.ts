@@ -19,8 +19,8 @@ export function measuredPeriod({ kind, evidence }: FindingText): Period | undefi
 /** Replaces the onset that starts `summary` with the period of its figures. Without a start, the period starts at the onset. */
 export function statePeriod(summary: string, { start, end }: { start?: number; end: number }): string {
   return summary.replace(SINCE, (_, onset: string) => {
-    const from = start === undefined ? onset : formatUtcMinute(start);
-    return `From ${from} to ${formatUtcMinute(end)} UTC, `;
+    const from = start === undefined ? `From ${onset}` : `In a sample from ${formatUtcMinute(start)}`;
+    return `${from} to ${formatUtcMinute(end)} UTC, `;
   });
 }
 

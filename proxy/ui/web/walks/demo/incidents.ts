@@ -109,7 +109,7 @@ export function incidentWalks({ url }: TestServer): void {
         const title = await page.getByRole("heading", { level: 1 }).innerText();
         const onset = await findFact(page, "Onset").getByRole("definition").first().innerText();
         const cause = page.getByRole("region", { name: "Cause" });
-        const harm = await cause.getByText(new RegExp(`^From ${PERIOD} UTC, \\d+% `)).innerText();
+        const harm = await cause.getByText(new RegExp(`^In a sample from ${PERIOD} UTC, \\d+% `)).innerText();
         const explanation = await cause.getByText(/^Cause: /).innerText();
         const harmFact = findFact(page, "Harm from this cause");
         const worst = await harmFact.innerText();
