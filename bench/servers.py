@@ -14,6 +14,8 @@ from pathlib import Path
 
 START_TIMEOUT_S = 300
 
+_assigned_ports: set[int] = set()
+
 
 @dataclass
 class Server:
@@ -74,8 +76,13 @@ class Server:
 
 
 def free_address() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+    """Returns an address that no earlier call has returned, because its server may not be listening yet."""
+    while True:
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            port = listener.getsockname()[1]
+        if port not in _assigned_ports:
+            _assigned_ports.add(port)
+            return f"127.0.0.1:{port}"
 
 
 def start(

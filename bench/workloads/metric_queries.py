@@ -54,7 +54,9 @@ def parse_overall_mean(body: bytes) -> SeriesMeans:
 
 
 def parse_list(body: bytes) -> list[str]:
-    return sorted(json.dumps(item, sort_keys=True) for item in parse_items(body))
+    """Omits the names of span metrics, which only Tricord derives."""
+    items = (json.dumps(item, sort_keys=True) for item in parse_items(body))
+    return sorted(item for item in items if not item.startswith('"traces_'))
 
 
 def build_metric_queries(start_s: int, end_s: int) -> list[Query]:
@@ -96,7 +98,8 @@ def build_metric_queries(start_s: int, end_s: int) -> list[Query]:
         graph("Five busiest hosts", top_hosts, 1, 30, parse_overall_mean),
         instant("Count of series by name regex", 'count({__name__=~"node_.*"})'),
         instant(
-            "Count of all series by name", 'count by (__name__) ({__name__=~".+"})'
+            "Count of all series by name",
+            'count by (__name__) ({__name__=~".+", __name__!~"traces_.*"})',
         ),
         graph(
             "p95 over 30 minutes", "quantile_over_time(0.95, node_load1[30m])", 6, 60
