@@ -140,7 +140,7 @@ test("an administrator sees what storage is spent on, and drops the largest metr
 
   async function steps(page: Page): Promise<void> {
     await signInWithPassword(page, "operator", "secret");
-    await page.getByText("Samples: 4, at 1.14 bytes each").waitFor();
+    await page.getByText("Samples: 4, at 1.21 bytes each").waitFor();
     await page.getByRole("table", { name: "Metrics by job" }).getByRole("row", { name: "a 50% 2" }).waitFor();
     await assertAccessible(page);
 

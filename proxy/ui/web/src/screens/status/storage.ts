@@ -5,7 +5,7 @@ import { escapeRegex, quote } from "../../lib/escape";
 
 /** `itemBytes` is the compressed size in docs/reference/sizing.md. A profile's size varies too much for one figure. */
 export const SIGNALS = {
-  metrics: { label: "Metrics", table: "samples", items: "Samples", itemBytes: 1.14 },
+  metrics: { label: "Metrics", table: "samples", items: "Samples", itemBytes: 1.21 },
   logs: { label: "Logs", table: "logs", items: "Lines", itemBytes: 21 },
   traces: { label: "Traces", table: "spans", items: "Spans", itemBytes: 24 },
   profiles: { label: "Profiles", table: "profiles", items: "Profiles", itemBytes: undefined },
