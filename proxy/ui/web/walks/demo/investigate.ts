@@ -60,7 +60,7 @@ export function investigateWalks({ url }: TestServer): void {
       const summary = await poll("the summary", () => page.evaluate(() => navigator.clipboard.readText()));
       assert.ok(summary.startsWith(`## [FrontendErrorRatioHigh](${url}/ui/investigate?`), summary);
       assert.match(summary, /\*\*Owner of frontend:\*\* storefront, \[runbook\]\(https:/);
-      assert.match(summary, /1\. \*\*Deployment of payment 2\.4\.0\*\*: From .* Next: roll back /);
+      assert.match(summary, /1\. \*\*Deployment of payment 2\.4\.0\*\*: In a sample .* Next: roll back /);
       assert.match(summary, /\n {3}- .*\[query\]\(http:/);
       await logsLink.click();
       await waitForFailingLine(page);
