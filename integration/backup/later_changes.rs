@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use tricord_testkit::{SingleProcess, eventually};
 
-use super::{TIMEOUT, backup, restore};
+use super::{TIMEOUT, backup, backup_dirs, restore};
 use crate::BINARY;
 use crate::faults::run_tricord;
 
@@ -21,7 +21,7 @@ async fn next_backup_does_not_reuse_corrupt_files() -> Result<()> {
     source.client().flush().await?;
     backup(source.rpc(), &location, &[]).await?;
 
-    let first = fs::read_dir(&location)?.next().context("no backup")??.path();
+    let first = backup_dirs(&location)?.pop().context("no backup")?;
     for file in
         fs::read_dir(first)?.flatten().filter(|file| file.file_name().to_string_lossy().starts_with("shard"))
     {
@@ -44,7 +44,7 @@ async fn restore_repeats_the_deletions_that_later_backups_record() -> Result<()>
         source.client().with_tenant(tenant).import("orders 7\n").await?;
     }
     backup(source.rpc(), &location, &[]).await?;
-    let first = fs::read_dir(&location)?.next().context("no backup")??.path();
+    let first = backup_dirs(&location)?.pop().context("no backup")?;
 
     for (tenant, grace) in [("deleted", "--grace=0s"), ("scheduled", "--grace=1d")] {
         run_tricord(&["tenant", "delete", tenant, grace, "--yes", "--metadata", source.rpc()]).await?;
