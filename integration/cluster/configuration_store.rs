@@ -283,11 +283,18 @@ async fn old_and_new_proxies_share_configuration_during_an_upgrade() -> Result<(
     let mut names = vec!["original".to_owned()];
     eventually(TIMEOUT, || write_objects(&proxies[0], &names[0])).await?;
 
+    // The commands that the old version does not have must fail clearly.
+    let version = std::process::Command::new(&old_binary).arg("--version").output()?;
+    let (commands, message) = if String::from_utf8_lossy(&version.stdout).contains(" 0.1.0") {
+        (&["cluster set --replicas=1", "tenant delete shop --yes"][..], "data nodes to be upgraded")
+    } else {
+        (&["cluster demote 1"][..], "runs an older version")
+    };
     let metadata = format!("--metadata={}", cluster.metadata_addresses());
-    for command in ["cluster set --replicas=1", "tenant delete shop --yes"] {
+    for command in commands {
         let args: Vec<&str> = command.split(' ').chain([metadata.as_str()]).collect();
-        let error = run_tricord(&args).await.err().context(command)?;
-        ensure!(error.to_string().contains("data nodes to be upgraded"), "{error}");
+        let error = run_tricord(&args).await.err().context(*command)?;
+        ensure!(error.to_string().contains(message), "{error}");
     }
 
     // The second proxy keeps running the old version.
