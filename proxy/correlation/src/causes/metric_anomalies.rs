@@ -53,10 +53,9 @@ fn baseline_values(series: &MetricSeries, periods: &AnalysisPeriods) -> Vec<f64>
     periods.baseline_steps().map(|step| series.values[step]).filter(|value| !value.is_nan()).collect()
 }
 
-/// Returns the largest time if the series has no value.
-fn first_value_ms(series: &MetricSeries, periods: &AnalysisPeriods) -> i64 {
+fn first_value_ms(series: &MetricSeries, periods: &AnalysisPeriods) -> Option<i64> {
     let first = series.values.iter().position(|value| !value.is_nan());
-    first.map_or(i64::MAX, |step| periods.step_start_ms(step))
+    first.map(|step| periods.step_start_ms(step))
 }
 
 /// Returns the findings of all series.
@@ -70,17 +69,20 @@ pub(super) fn detect(all: &[MetricSeries], periods: &AnalysisPeriods) -> Vec<Fin
 
     let mut known_since_ms: BTreeMap<&EntityId, i64> = BTreeMap::new();
     for (series, _) in all.iter().zip(&baselines).filter(|(_, baseline)| !baseline.is_empty()) {
-        let since_ms = known_since_ms.entry(&series.entity).or_insert(i64::MAX);
-        *since_ms = first_value_ms(series, periods).min(*since_ms);
+        let Some(first_ms) = first_value_ms(series, periods) else { continue };
+        let since_ms = known_since_ms.entry(&series.entity).or_insert(first_ms);
+        *since_ms = first_ms.min(*since_ms);
     }
 
     let findings = all.iter().zip(&baselines).filter_map(|(series, own)| {
+        let first_ms = first_value_ms(series, periods)?;
+
         // Exporters create some series only when there is something to count.
         let starts_at_zero = series.definition.role <= MetricRole::Backlog
             && series.definition.harmful == HarmfulDirection::Rise
             && known_since_ms
                 .get(&series.entity)
-                .is_some_and(|since_ms| first_value_ms(series, periods) - since_ms > MAX_RATE_DELAY_MS);
+                .is_some_and(|since_ms| first_ms - since_ms > MAX_RATE_DELAY_MS);
         let others =
             || pooled.get(&series_kind(series)).map(Vec::as_slice).or(starts_at_zero.then_some(&[0.0][..]));
         let baseline = if own.is_empty() { others()? } else { own };
@@ -121,7 +123,7 @@ fn detect_shift(
     let needs_warm_up =
         is_new && (definition.role != MetricRole::Restarts && definition.role != MetricRole::Up);
     let ready_ms = if needs_warm_up && definition.entity == EntityKind::Service {
-        first_value_ms(series, periods).saturating_add(WARM_UP_MS)
+        first_value_ms(series, periods)? + WARM_UP_MS
     } else {
         0
     };
