@@ -23,6 +23,8 @@ use crate::state::{CommandReply, MetadataCommand};
 const BROWSER_TOKENS_FORMAT_LEVEL: u32 = 5;
 /// Maximum number of registered processes.
 const MAX_NODES: usize = 4096;
+/// Maximum number of unusable jobs in a scraper's lease. It must exceed the number of scrape jobs that a tenant can store.
+const MAX_UNUSABLE_JOBS: usize = 1024;
 
 #[async_trait::async_trait]
 impl Metadata for MetadataMember {
@@ -375,6 +377,11 @@ impl Metadata for MetadataMember {
                 format!("a scraper's tenant and address must each have 1 to {MAX_STRING_BYTES} bytes");
             return Err(Error::new(ErrorKind::Invalid, message));
         }
+        if request.scraper.iter().any(|scraper| scraper.unusable_jobs.len() > MAX_UNUSABLE_JOBS) {
+            let message = format!("a scraper can report at most {MAX_UNUSABLE_JOBS} unusable jobs");
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+
         // A deposed leader would report the scrapers that have moved to its successor as expired.
         group.ensure_linearizable().await?;
         self.scraper_leases.lock().handle(request, Instant::now())
