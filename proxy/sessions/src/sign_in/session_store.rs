@@ -124,7 +124,7 @@ impl SessionStore {
     }
 
     async fn fetch_changes(&self) -> Result<(), Error> {
-        drop(self.users.refresh().await?);
+        self.users.refresh().await?;
         self.refresh_locked(&mut *self.records.lock().await).await
     }
 

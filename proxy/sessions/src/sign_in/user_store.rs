@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::Mutex;
 use tricord_api::types::access::UserGrant;
 use tricord_auth::{Authenticator, StoredUser};
 use tricord_metadata_client::namespaces::{Namespace, USERS};
@@ -57,25 +57,30 @@ impl UserStore {
     }
 
     /// Passes the current users to the authenticator, if they have changed.
-    pub(super) async fn refresh(&self) -> Result<MutexGuard<'_, ObjectCollection<UserRecord>>, Error> {
-        with_timeout(async {
-            let mut records = self.records.lock().await;
-            records.refresh().await?;
+    pub(super) async fn refresh(&self) -> Result<(), Error> {
+        with_timeout(async { self.refresh_locked(&mut *self.records.lock().await).await }).await
+    }
 
-            let revision = records.revision();
-            if self.applied_revision.swap(revision, Ordering::Relaxed) != revision {
-                let users = parse_users(&records).into_iter();
-                let active = users.filter_map(|(name, (record, _))| Some((name, record.to_stored_user()?)));
-                self.authenticator.set_stored_users(active.collect());
-            }
-            Ok(records)
-        })
-        .await
+    async fn refresh_locked(&self, records: &mut ObjectCollection<UserRecord>) -> Result<(), Error> {
+        records.refresh().await?;
+
+        let revision = records.revision();
+        if self.applied_revision.swap(revision, Ordering::Relaxed) != revision {
+            let users = parse_users(records).into_iter();
+            let active = users.filter_map(|(name, (record, _))| Some((name, record.to_stored_user()?)));
+            self.authenticator.set_stored_users(active.collect());
+        }
+        Ok(())
     }
 
     /// Returns the current users.
     pub(super) async fn load(&self) -> Result<UserRecords, Error> {
-        Ok(parse_users(&*self.refresh().await?))
+        with_timeout(async {
+            let mut records = self.records.lock().await;
+            self.refresh_locked(&mut records).await?;
+            Ok(parse_users(&records))
+        })
+        .await
     }
 
     /// Durably stores or deletes a user. `current` is the tag that [`Self::load`] has returned for it.
@@ -91,7 +96,7 @@ impl UserStore {
             return Err(Error::new(ErrorKind::Conflict, "another request has changed the user; retry"));
         }
 
-        self.refresh().await.map(drop)
+        self.refresh().await
     }
 }
 
