@@ -71,7 +71,7 @@ pub struct RankedCause {
     pub service: ServiceId,
     /// The entity at fault.
     pub entity: BlamedEntity,
-    /// States what broke, since when, who is affected and the next step.
+    /// States what broke, in which period, who is affected and the next step.
     pub summary: String,
 }
 

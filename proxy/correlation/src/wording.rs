@@ -5,6 +5,7 @@ use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_api::types::inspection::{Finding, FindingKind};
 
 use crate::definitions::MetricUnit;
+use crate::period::Period;
 
 const MAX_DECIMALS: isize = 6;
 
@@ -52,10 +53,20 @@ pub fn format_value(value: f64, unit: MetricUnit) -> String {
     }
 }
 
+fn format_minute(time_ms: i64) -> String {
+    let minutes = time_ms.div_euclid(60_000).rem_euclid(24 * 60);
+    format!("{:02}:{:02}", minutes / 60, minutes % 60)
+}
+
 /// Formats a time as `14:02 UTC`.
 pub fn format_time_of_day(time_ms: i64) -> String {
-    let minutes = time_ms.div_euclid(60_000).rem_euclid(24 * 60);
-    format!("{:02}:{:02} UTC", minutes / 60, minutes % 60)
+    format!("{} UTC", format_minute(time_ms))
+}
+
+/// Formats a period as `from 14:02 to 14:04 UTC`.
+#[must_use]
+pub fn format_period(period: Period) -> String {
+    format!("from {} to {}", format_minute(period.start_ms), format_time_of_day(period.end_ms))
 }
 
 /// Formats an onset, as in `since 14:02 UTC or earlier` if the problem already existed in the oldest data that was read.
@@ -91,7 +102,7 @@ pub fn describe_entity(entity: &EntityId) -> String {
 /// Returns a finding whose summary is the description of its evidence and the next step, which may be empty.
 pub fn new_finding(kind: FindingKind, entity: EntityId, evidence: CauseEvidence, next_step: &str) -> Finding {
     let mut summary = format!("{}.", evidence.description);
-    let starts_with_word = ["the ", "since ", "no "].iter().any(|word| summary.starts_with(word));
+    let starts_with_word = ["the ", "since ", "from ", "no "].iter().any(|word| summary.starts_with(word));
     if starts_with_word {
         summary[..1].make_ascii_uppercase();
     }
@@ -111,5 +122,6 @@ mod tests {
         assert_eq!([0.00123, 0.27, 2.04].map(format_seconds), ["1.2 ms", "270 ms", "2.0 s"]);
         assert_eq!([0.00123, 12.0, 1e-9].map(format_number), ["0.0012", "12", "0.000000"]);
         assert_eq!(format_time_of_day(86_400_000 + 14 * 3_600_000 + 150_000), "14:02 UTC");
+        assert_eq!(format_period(Period { start_ms: 600_000, end_ms: 735_000 }), "from 00:10 to 00:12 UTC");
     }
 }

@@ -21,7 +21,7 @@ use super::suspect::{BlameContext, Suspect};
 use super::symptom::SymptomKind;
 use crate::reader::{CallTarget, service_entity};
 use crate::session::CorrelationSession;
-use crate::wording::{describe_entity, format_number, format_time_of_day};
+use crate::wording::{describe_entity, format_number, format_period};
 
 /// The most symptoms and affected endpoints that a cause lists.
 const MAX_SYMPTOMS: usize = 3;
@@ -192,9 +192,8 @@ impl<'a> CauseBuilder<'a> {
 
     /// Returns a sentence for the harm, one for the cause and one for the next step.
     fn summary(&self, next_step: &str) -> String {
-        let time = self.onset_ms().map_or("In this window".to_owned(), |onset_ms| {
-            format!("Since {}", format_time_of_day(onset_ms))
-        });
+        // The figures describe only the window, which can start long after the onset.
+        let time = format!("In a sample {}", format_period(self.context.periods.window));
         let fault = self.describe_fault();
         let label = if self.alternative.is_some() { "Possible cause" } else { "Cause" };
 

@@ -11,7 +11,7 @@ use tricord_correlation::period::{HOUR_MS, MINUTE_MS, Period};
 use tricord_correlation::reader::{ErrorMessage, SystemReader, Timeline, service_entity};
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::significance::{SIGNIFICANT_SURPRISE, poisson_surprise};
-use tricord_correlation::wording::{format_time_of_day, new_finding};
+use tricord_correlation::wording::{format_period, new_finding};
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::summary_reuse::SummaryKey;
@@ -126,8 +126,8 @@ async fn check_message(
     let evidence = CauseEvidence {
         kind: EvidenceKind::ErrorLogs,
         description: format!(
-            "since {}, {service} has logged a new error {lines} times: \"{}\"",
-            format_time_of_day(onset_ms),
+            "{}, {service} logged a new error {lines} times: \"{}\"",
+            format_period(Period { start_ms: onset_ms, ..recent }),
             shorten(&message.example)
         ),
         language: QueryLanguage::Logql,

@@ -146,7 +146,7 @@ pub struct Finding {
     #[serde(skip)]
     pub cluster: String,
     pub severity: Severity,
-    /// States what is wrong, since when, who is affected and the next step.
+    /// States what is wrong, when, who is affected and the next step.
     pub summary: String,
     /// Distinguishes the problems of one entity and kind, such as `failures KeyError` or `disk utilization`.
     pub symptom: String,

@@ -2,7 +2,6 @@
 
 import { CircleAlert, Info, TriangleAlert } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
-import { type FindingText, summarizeFinding } from "../api/findings";
 import type { CauseEvidence, Finding, Severity } from "../api/generated";
 import { capitalize } from "../lib/format";
 import { suggestedQueryHref } from "../state/links";
@@ -44,7 +43,7 @@ export function EvidenceLink({
 export function FindingList({
   findings,
 }: {
-  findings: readonly (FindingText & Pick<Finding, "severity">)[];
+  findings: readonly Pick<Finding, "severity" | "summary" | "evidence">[];
 }): ReactElement {
   return (
     <ul className="finding-list" aria-label="Findings">
@@ -52,7 +51,7 @@ export function FindingList({
         <li key={index}>
           <SeverityBadge severity={finding.severity} />
           <div className="section">
-            <p>{summarizeFinding(finding)}</p>
+            <p>{finding.summary}</p>
             {finding.evidence.map((item, position) => (
               <p key={position} className="secondary">
                 {/* The summary of a simple finding is the description of its evidence. */}

@@ -2,7 +2,6 @@
 
 import { CircleCheck } from "lucide-react";
 import { type ReactElement, type ReactNode, useState } from "react";
-import { describeWithPeriod } from "../../api/findings";
 import type { CheckList, EntityId, EntityMetric, Finding } from "../../api/generated";
 import { reloadPaths, useApiOnce } from "../../api/useApi";
 import { isIncompleteWarning } from "../../api/warnings";
@@ -97,8 +96,7 @@ const COLUMNS: TableColumn<ExplainedRow>[] = [
         {evidence && (
           <>
             <br />
-            {capitalize(describeWithPeriod(evidence))}{" "}
-            {evidence.query && <EvidenceLink evidence={evidence} />}
+            {capitalize(evidence.description)} {evidence.query && <EvidenceLink evidence={evidence} />}
           </>
         )}
       </span>

@@ -2,7 +2,6 @@
 
 import { UserRound } from "lucide-react";
 import type { ReactElement } from "react";
-import { summarizeFinding } from "../../api/findings";
 import type { Incident, IncidentList } from "../../api/generated";
 import { Age } from "../../components/Age";
 import { SeverityBadge } from "../../components/FindingList";
@@ -47,7 +46,7 @@ export function IncidentRows({ incidents, inspection_enabled }: IncidentList): R
                 <span className="fill" />
                 <Age time={incidentOnset(incident)} />
               </div>
-              <p>{splitSummary(summarizeFinding(incident.cause)).harm}</p>
+              <p>{splitSummary(incident.cause.summary).harm}</p>
             </div>
           </li>
         ))}

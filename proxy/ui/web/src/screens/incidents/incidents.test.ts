@@ -54,15 +54,17 @@ test("the timeline names responses, and shortens summaries to their harm", () =>
   check("note", "Assigned to A. Lee.", { label: "Assigned", text: "to A. Lee" });
   check("note", "Unassigned.", { label: "Unassigned", text: "" });
   check("note", "Acknowledged the ticket.", { label: "Note", text: "Acknowledged the ticket." });
-  check("opened", "Since 10:00 UTC, 9% of the requests fail. Cause: db 1.2. Next: wait.", {
-    label: "Opened",
-    text: "Some requests fail.",
-    details: "At this time, 9% of the requests fail. Cause: db 1.2. Next: wait.",
-  });
-  const logged = 'Since 10:00 UTC, db has logged an error 9 times: "full". Next: read it.';
+  for (const time of ["In a sample from 10:00 to 10:02 UTC", "Since 10:00 UTC"]) {
+    check("opened", `${time}, 9% of the requests fail. Cause: db 1.2. Next: wait.`, {
+      label: "Opened",
+      text: "Some requests fail.",
+      details: "At this time, 9% of the requests fail. Cause: db 1.2. Next: wait.",
+    });
+  }
+  const logged = 'From 10:00 to 10:05 UTC, db logged an error 9 times: "full". Next: read it.';
   check("finding", logged, {
     label: "Finding",
-    text: "Since 10:00 UTC, db has logged an error 9 times.",
+    text: "From 10:00 to 10:05 UTC, db logged an error 9 times.",
     details: logged,
   });
   check("finding", "The disk is full.", { label: "Finding", text: "The disk is full.", details: undefined });

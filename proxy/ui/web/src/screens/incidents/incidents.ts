@@ -1,6 +1,6 @@
 // Describes incidents, and chooses the time range of their evidence.
 
-import { measuredPeriod, summarizeFinding } from "../../api/findings";
+import { measuredPeriod } from "../../api/findings";
 import type { AffectedEndpoint, Finding, FindingKind, Incident, OnCallPage } from "../../api/generated";
 import type { ChartMarker } from "../../charts/chartTypes";
 import type { Fact } from "../../components/FactList";
@@ -70,15 +70,7 @@ export function toExplanation(incident: Incident): Explanation {
   const onset = incidentOnset(incident);
   const affected = affectedEndpoints(incident);
   const nextStep = /^.* Next: (.+)\.$/s.exec(summary)?.[1] ?? "";
-  return {
-    service: entity.name,
-    summary: summarizeFinding(incident.cause),
-    next_step: nextStep,
-    onset,
-    path,
-    affected,
-    evidence,
-  };
+  return { service: entity.name, summary, next_step: nextStep, onset, path, affected, evidence };
 }
 
 export function incidentRange({ onset, recovered, resolved }: Incident, nowMs: number): TimeRange {

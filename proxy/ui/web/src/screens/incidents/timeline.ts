@@ -35,8 +35,8 @@ function shortenSummary(summary: string, kind: IncidentEventKind): Omit<Timeline
   }
   if (kind === "cause_revised") return { text: clip(cause, MAX_CAUSE_LENGTH), details: summary };
 
-  // The figures are those of the entry's time, and its estimate of the onset may have been revised since.
-  const measured = harm.replace(/^Since \d\d:\d\d UTC, /, "");
+  // The figures are those of the entry's time, so their period is redundant. Older entries start with an onset.
+  const measured = harm.replace(/^(?:In a sample from \S+ to|Since) \S+ UTC, /, "");
   const text = measured.replace(/^\S+% of (?:the )?/, "Some ").replace(/\S+% of (?:the )?/g, "some ");
   return { text, details: `At this time, ${measured} ${cause}` };
 }

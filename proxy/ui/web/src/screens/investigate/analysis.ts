@@ -1,6 +1,5 @@
 // Chooses the period to analyze, and describes causes and their evidence.
 
-import { describeWithPeriod } from "../../api/findings";
 import type { AffectedEndpoint, Cause, CauseEvidence, Change, EntityKind, Period } from "../../api/generated";
 import type { SeriesPoint, TimeSeries } from "../../api/series";
 import { capitalize, formatPercent, formatSeconds } from "../../lib/format";
@@ -143,8 +142,7 @@ export function describeHarm({ failed_share, added_seconds }: AffectedEndpoint):
 }
 
 /** Returns the sentence of a piece of evidence. A name at its start keeps its case. */
-export function describeEvidence(evidence: CauseEvidence, { service, path }: Explanation): string {
-  const description = describeWithPeriod(evidence);
+export function describeEvidence({ description }: CauseEvidence, { service, path }: Explanation): string {
   const names = [service, ...path.map(({ name }) => name)];
   return names.some((name) => name && description.startsWith(name)) ? description : capitalize(description);
 }

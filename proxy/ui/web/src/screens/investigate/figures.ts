@@ -1,6 +1,5 @@
-// Makes the causes of an investigation state their period, and repeat the figures of the incident that it came from.
+// Makes the causes of an investigation repeat the figures of the incident that it came from.
 
-import { statePeriod } from "../../api/findings";
 import type { Cause, CausesReport, Incident } from "../../api/generated";
 import { incidentPath } from "../../api/incidents";
 import { useApi } from "../../api/useApi";
@@ -22,13 +21,10 @@ export function useMeasuredIncident(period: TimeRange): Incident | undefined {
 
 /** Ranks the cause of `incident` first, with its stored figures, because late data can change those of a new analysis. */
 export function withStatedFigures(report: CausesReport, incident: Incident | undefined): CausesReport {
-  const causes = report.causes.map((cause) => ({
-    ...cause,
-    summary: statePeriod(cause.summary, report.window),
-  }));
+  const { causes } = report;
   const blamed =
     incident && causes.find(({ entity }) => entityKey(entity) === entityKey(incident.cause.entity));
-  if (!incident || !blamed) return { ...report, causes };
+  if (!incident || !blamed) return report;
 
   const stored: Cause = { ...blamed, ...toExplanation(incident), service: blamed.service };
   return { ...report, causes: [stored, ...causes.filter((cause) => cause !== blamed)] };

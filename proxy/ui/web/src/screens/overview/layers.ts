@@ -1,7 +1,6 @@
 // Sorts entities into the layers of the overview, and derives their health from the findings of an inspection.
 
 import type { ApiResponse } from "../../api/client";
-import { summarizeFinding } from "../../api/findings";
 import type {
   Entity,
   EntityId,
@@ -91,8 +90,7 @@ export function findProblems(findings: readonly Finding[]): Map<string, Problem>
   }
 
   for (const finding of findings) {
-    const { kind, entity, severity, path = [], affected = [] } = finding;
-    const summary = summarizeFinding(finding);
+    const { kind, entity, severity, summary, path = [], affected = [] } = finding;
     const rank = 2 * SEVERITY_RANKS[severity];
     add([entity, ...parentIds(entity)], { severity, summary, label: FINDING_LABELS[kind], rank });
 
