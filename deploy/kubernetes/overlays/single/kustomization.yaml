@@ -22,4 +22,4 @@ configMapGenerator:
       - TRICORD_LOG_FORMAT=json
 images:
   - name: tricord
-    newTag: 0.2.0
+    newTag: 0.3.0
