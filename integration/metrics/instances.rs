@@ -1,6 +1,6 @@
 //! Tests which clusters derive `instance` for a service without `service.instance.id`.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use serde_json::json;
 use tricord_runtime::now_ms;
 use tricord_testkit::{START_TIMEOUT, SingleProcess, eventually, otlp_attributes};
@@ -8,7 +8,10 @@ use tricord_testkit::{START_TIMEOUT, SingleProcess, eventually, otlp_attributes}
 use crate::BINARY;
 use crate::backup::{backup, restore};
 use crate::security::exposure::wait_for_text;
-use crate::storage::released::{released_archives, start_from_archive};
+use crate::storage::released::{archive_path, start_from_archive};
+
+/// The data format of release 0.2.0, the last one whose new clusters do not derive `instance`.
+const LAST_FORMAT_WITHOUT_DERIVATION: u32 = 8;
 
 /// Sends a new metric from two alternating pods, and returns the number of its series.
 async fn count_series(server: &SingleProcess, metric: &str) -> Result<f64> {
@@ -52,7 +55,7 @@ async fn new_cluster_and_its_restore_separate_the_pods() -> Result<()> {
 async fn upgraded_cluster_and_its_restore_keep_their_labels_until_the_operator_opts_in() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let config = dir.path().join("tricord.yaml");
-    let archive = released_archives()?.into_iter().max().context("no archive")?;
+    let archive = archive_path(LAST_FORMAT_WITHOUT_DERIVATION);
     let (mut server, _) = start_from_archive(&archive, &config).await?;
 
     assert_eq!(count_series(&server, "upgraded").await?, 1.0);

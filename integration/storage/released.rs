@@ -19,6 +19,11 @@ fn archive_dir() -> PathBuf {
         .join("integration/storage/released")
 }
 
+/// Returns the path of the archive of a data format.
+pub(crate) fn archive_path(format: u32) -> PathBuf {
+    archive_dir().join(format!("format-{format}.tar.gz"))
+}
+
 fn run_tar(args: &[&str], archive: &Path, dir: &Path) -> Result<()> {
     let status = Command::new("tar").args(args).arg(archive).arg("-C").arg(dir).arg("data").status()?;
     ensure!(status.success(), "tar failed on {}: {status}", archive.display());
@@ -88,7 +93,7 @@ async fn data_of_released_versions_returns_same_results() -> Result<()> {
 #[ignore = "run manually when releasing a format that has no archive yet"]
 async fn write_an_archive() -> Result<()> {
     let binary = std::env::var("RELEASED_BINARY").context("RELEASED_BINARY")?;
-    let format = std::env::var("RELEASED_FORMAT").context("RELEASED_FORMAT")?;
+    let format: u32 = std::env::var("RELEASED_FORMAT").context("RELEASED_FORMAT")?.parse()?;
     let dir = tempfile::tempdir()?;
     let mut single = start_with_long_retention(&binary, &dir.path().join("config.yaml")).await?;
     // Only days that have ended can move to the cold tier, which is also tested on each archive.
@@ -101,5 +106,5 @@ async fn write_an_archive() -> Result<()> {
     for log in ["metadata/LOG", "store/rocks/LOG"] {
         std::fs::write(single.data_dir().join(log), "")?;
     }
-    run_tar(&["-czf"], &archive_dir().join(format!("format-{format}.tar.gz")), single.dir())
+    run_tar(&["-czf"], &archive_path(format), single.dir())
 }
