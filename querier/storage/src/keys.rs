@@ -26,6 +26,9 @@ pub(crate) const FAMILIES: [ColumnFamilySpec; 3] = [
 /// At least two span blocks below this size fit into one SST block.
 pub(crate) const TINY_SPAN_BLOCK_BYTES: usize = 8 << 10;
 
+/// The length of a generation's key prefix.
+pub(crate) const GENERATION_BYTES: usize = 13;
+
 const KIND_MANIFEST: u8 = 0;
 const KIND_CONTENT: u8 = 1;
 
@@ -171,7 +174,7 @@ pub(crate) fn manifest_entry(generation_id: GenerationId, shard: ShardId) -> Vec
 
 /// Returns the shard of a manifest entry key, or `None` for other keys.
 pub(crate) fn parse_manifest_entry(key: &[u8]) -> Option<ShardId> {
-    let (kind, shard) = key.get(13..)?.split_first()?;
+    let (kind, shard) = key.get(GENERATION_BYTES..)?.split_first()?;
     (*kind == KIND_MANIFEST).then_some(())?;
     Some(ShardId(u32::from_be_bytes(shard.try_into().ok()?)))
 }

@@ -87,7 +87,7 @@ impl RocksDb {
         if options.create {
             is_new_database(path)?;
         }
-        let (db_options, families) = options::build(options);
+        let (db_options, families) = options::build(options)?;
         let existing = rewrite_cf::list_families(&db_options, path);
         let db = RawDb::open_cf_with_opts(&db_options, path, physical_families(&families, &existing));
         let rocks =
@@ -102,7 +102,7 @@ impl RocksDb {
     /// Returns an [`Error`] if the database or a column family is missing, the MANIFEST or WAL is corrupt, or
     /// I/O fails.
     pub fn open_read_only(path: &Path, options: &RocksOptions) -> Result<Self, Error> {
-        let (mut db_options, families) = options::build(options);
+        let (mut db_options, families) = options::build(options)?;
         db_options.create_if_missing(false);
         let existing = rewrite_cf::list_families(&db_options, path);
         let physical = physical_families(&families, &existing);

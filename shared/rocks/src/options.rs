@@ -5,6 +5,8 @@ use rocksdb::{
     WriteBufferManager,
 };
 
+use crate::Error;
+
 /// Number of L0 files at which writes slow down if corruption is tolerated. It is high because a corrupt file
 /// can block compaction.
 const TOLERANT_L0_SLOWDOWN_FILES: i32 = 1000;
@@ -31,6 +33,9 @@ pub struct RocksOptions {
     /// Names of the column families that use small SST files, so that compaction rewrites little unchanged
     /// data.
     pub small_file_families: &'static [&'static str],
+    /// Names of column families, each with the length of the key prefix that all keys of a compaction's output
+    /// file share. [`crate::RocksDb::delete_range`] can then free such a prefix by dropping whole files.
+    pub file_prefix_bytes: &'static [(&'static str, usize)],
     /// Size of the shared block cache, in bytes.
     pub block_cache_bytes: usize,
     /// Total size of the write buffers of all column families, in bytes.
@@ -55,6 +60,7 @@ impl Default for RocksOptions {
         Self {
             families: Vec::new(),
             small_file_families: &[],
+            file_prefix_bytes: &[],
             block_cache_bytes: 64 << 20,
             write_buffer_bytes: 32 << 20,
             max_open_files: 4096,
@@ -66,7 +72,10 @@ impl Default for RocksOptions {
     }
 }
 
-pub(crate) fn build(options: &RocksOptions) -> (rocksdb::Options, Vec<(&'static str, rocksdb::Options)>) {
+/// The name and the options of each column family.
+type FamilyOptions = Vec<(&'static str, rocksdb::Options)>;
+
+pub(crate) fn build(options: &RocksOptions) -> Result<(rocksdb::Options, FamilyOptions), Error> {
     let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
     let mut db = rocksdb::Options::default();
     db.create_if_missing(options.create);
@@ -84,7 +93,8 @@ pub(crate) fn build(options: &RocksOptions) -> (rocksdb::Options, Vec<(&'static 
     // the live files need more.
     db.set_max_manifest_file_size(1 << 20);
     db.set_keep_log_file_num(4);
-    db.set_max_log_file_size(4 << 20);
+    // RocksDB logs a harmless warning for every ingested file, about 50 KB per day.
+    db.set_max_log_file_size(128 << 10);
     db.set_log_level(LogLevel::Warn);
     db.set_stats_dump_period_sec(0);
     db.set_skip_stats_update_on_db_open(true);
@@ -100,8 +110,8 @@ pub(crate) fn build(options: &RocksOptions) -> (rocksdb::Options, Vec<(&'static 
         db.set_ratelimiter(options.rate_bytes_per_second, 100_000, 10);
     }
     let families =
-        options.families.iter().map(|family| (family.name, family_options(family, &cache, options)));
-    (db, families.collect())
+        options.families.iter().map(|family| Ok((family.name, family_options(family, &cache, options)?)));
+    Ok((db, families.collect::<Result<_, Error>>()?))
 }
 
 /// Returns the options that define the format of an SST file.
@@ -113,7 +123,11 @@ pub(crate) fn table_options(block_bytes: usize) -> BlockBasedOptions {
     table
 }
 
-fn family_options(family: &ColumnFamilySpec, cache: &Cache, options: &RocksOptions) -> rocksdb::Options {
+fn family_options(
+    family: &ColumnFamilySpec,
+    cache: &Cache,
+    options: &RocksOptions,
+) -> Result<rocksdb::Options, Error> {
     let mut table = table_options(family.block_bytes);
     table.set_block_cache(cache);
     table.set_cache_index_and_filter_blocks(true);
@@ -123,7 +137,15 @@ fn family_options(family: &ColumnFamilySpec, cache: &Cache, options: &RocksOptio
         table.set_bloom_filter(10.0, false);
         table.set_whole_key_filtering(true);
     }
+
     let mut cf_options = rocksdb::Options::default();
+    if let Some((_, length)) = options.file_prefix_bytes.iter().find(|(name, _)| *name == family.name) {
+        // The crate has no setter for this option.
+        let text = format!("sst_partitioner_factory={{id=SstPartitionerFixedPrefixFactory;length={length}}}");
+        cf_options =
+            cf_options.get_options_from_string(text).map_err(|error| Error::Invalid(error.into()))?;
+    }
+
     cf_options.set_block_based_table_factory(&table);
     cf_options.set_write_buffer_size((options.write_buffer_bytes / 2).max(1 << 20));
     cf_options.set_target_file_size_base(if options.small_file_families.contains(&family.name) {
@@ -144,5 +166,5 @@ fn family_options(family: &ColumnFamilySpec, cache: &Cache, options: &RocksOptio
     } else {
         DBCompressionType::None
     });
-    cf_options
+    Ok(cf_options)
 }

@@ -408,3 +408,30 @@ fn delete_range_writes_tombstone_only_if_keys_remain() {
         "deleting an empty range must not write a tombstone"
     );
 }
+
+#[test]
+fn delete_range_frees_a_prefix_after_a_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    let options =
+        RocksOptions { families: families(), file_prefix_bytes: &[("plain", 2)], ..RocksOptions::default() };
+    let rocks = RocksDb::open(&dir.path().join("db"), &options).unwrap();
+    let entry_counts = || rocks.file_stats("plain").unwrap().iter().map(|file| file.2).collect::<Vec<_>>();
+
+    for prefix in 1..=3u8 {
+        let path = dir.path().join(format!("{prefix}.sst"));
+        let mut file = rocks.sst_writer("plain", &path).unwrap();
+        (0..9u8).for_each(|n| file.put(vec![0, prefix, n], vec![n]));
+        file.finish().unwrap();
+        rocks.ingest("plain", &[path]).unwrap();
+    }
+
+    // The two tombstones share a level 0 file, whose compaction includes all three files.
+    rocks.delete_range("plain", &[0, 1, 0], &[0, 1, 1]).unwrap();
+    rocks.delete_range("plain", &[0, 3, 0], &[0, 3, 3]).unwrap();
+    rocks.compact().unwrap();
+    assert_eq!(entry_counts(), [8, 9, 6]);
+
+    rocks.delete_range("plain", &[0, 2], &[0, 3]).unwrap();
+    rocks.flush("plain").unwrap();
+    assert_eq!(entry_counts(), [8, 6]);
+}

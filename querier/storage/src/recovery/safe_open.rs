@@ -21,6 +21,7 @@ pub(crate) fn options(config: &StoreConfig, create: bool) -> RocksOptions {
     RocksOptions {
         families: keys::FAMILIES.to_vec(),
         small_file_families: &[keys::STATE],
+        file_prefix_bytes: &[(keys::INDEX, keys::GENERATION_BYTES), (keys::DATA, keys::GENERATION_BYTES)],
         block_cache_bytes: config.block_cache_bytes,
         // The block cache follows the memory limit. Only state rows pass through the write buffers.
         write_buffer_bytes: (config.block_cache_bytes / 2).clamp(4 << 20, defaults.write_buffer_bytes),
