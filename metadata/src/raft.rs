@@ -46,7 +46,7 @@ openraft::declare_raft_types!(
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for each step of [`RaftGroup::purge_log`].
 const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Number of log entries between snapshots.
+/// Maximum number of log entries between snapshots. Large entries cause a snapshot sooner.
 const SNAPSHOT_INTERVAL_ENTRIES: u64 = 1000;
 /// Number of log entries retained before a snapshot, so that lagging members can catch up from the log.
 const RETAINED_LOG_ENTRIES: u64 = 200;
@@ -212,6 +212,16 @@ impl RaftGroup {
             Ok(Err(error)) => Err(write_error(&error)),
             Err(_) => Err(quorum_timeout_error()),
         }
+    }
+
+    /// Starts a snapshot in the background, if entries were applied since the last one.
+    pub(crate) async fn start_snapshot(&self) -> Result<(), Error> {
+        let metrics = self.raft.metrics().borrow().clone();
+        if metrics.last_applied <= metrics.snapshot {
+            return Ok(());
+        }
+
+        self.raft.trigger().snapshot().await.map_err(Error::internal)
     }
 
     /// Replaces the applied entries of this member's log with a new snapshot.

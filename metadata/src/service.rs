@@ -151,6 +151,7 @@ pub async fn start(
     tokio::spawn(member.clone().run_leader_loop());
     tokio::spawn(member.clone().run_deletions());
     tokio::spawn(member.disk.clone().compact_after_purges(member.shutdown.clone()));
+    tokio::spawn(member.clone().run_snapshots());
     tokio::spawn(member.clone().run_batch_writer(queued_commands));
 
     if member.config.auto_init {
@@ -198,6 +199,21 @@ impl MetadataMember {
 
     fn group(&self) -> Option<Arc<RaftGroup>> {
         self.group.read().clone()
+    }
+
+    /// Starts a snapshot whenever the log has grown large, until shutdown. Raft's own policy only counts entries.
+    async fn run_snapshots(self: Arc<Self>) {
+        loop {
+            tokio::select! {
+                () = self.shutdown.cancelled() => return,
+                () = self.disk.wait_for_large_log() => {}
+            }
+
+            let Some(group) = self.group() else { continue };
+            if let Err(error) = group.start_snapshot().await {
+                tracing::warn!(%error, "cannot start a snapshot of the Raft log");
+            }
+        }
     }
 
     /// Returns the Raft group. Fails if this member has no cluster or its group was superseded.

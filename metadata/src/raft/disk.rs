@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -16,6 +17,8 @@ use crate::state::{BootstrapParams, RecoveryParams};
 const COLUMN_FAMILY: &str = "raft";
 /// Key prefix of log entries, followed by the big-endian index.
 const ENTRY_PREFIX: u8 = b'e';
+/// A smaller log is not worth a snapshot.
+const MIN_SNAPSHOT_LOG_BYTES: usize = 1 << 20;
 
 /// The identity of a member. It is allocated once, so a process that loses its disk becomes a new member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +79,22 @@ impl MetaKey {
 pub(crate) struct RaftDb {
     rocks: RocksDb,
     purged: Notify,
+    log_growth: Mutex<LogGrowth>,
+    appended: Notify,
+}
+
+/// The sizes of the last snapshot that this process wrote, and of the entries that it has appended since.
+#[derive(Default)]
+struct LogGrowth {
+    snapshot_bytes: usize,
+    entry_bytes: usize,
+}
+
+impl LogGrowth {
+    /// Returns whether the entries outweigh the snapshot, so that snapshots never write more than the log does.
+    fn needs_snapshot(&self) -> bool {
+        self.entry_bytes > self.snapshot_bytes.max(MIN_SNAPSHOT_LOG_BYTES)
+    }
 }
 
 fn options() -> RocksOptions {
@@ -116,7 +135,11 @@ impl RaftDb {
         std::fs::create_dir_all(dir)
             .map_err(|error| Error::internal(format!("{}: {error}", dir.display())))?;
         let rocks = RocksDb::open(dir, options).map_err(|error| rocks_error(&error))?;
-        Ok(Self { rocks, purged: Notify::new() })
+        Ok(Self::new(rocks))
+    }
+
+    fn new(rocks: RocksDb) -> Self {
+        Self { rocks, purged: Notify::new(), log_growth: Mutex::default(), appended: Notify::new() }
     }
 
     /// Verifies a database that is not in use, without modifying it.
@@ -126,8 +149,7 @@ impl RaftDb {
     pub(crate) fn check(dir: &Path) -> Result<(), Error> {
         let wrap = |error: tricord_rocks::Error| rocks_error(&error);
         tricord_rocks::verify_logs(dir).map_err(wrap)?;
-        let disk =
-            Self { rocks: RocksDb::open_read_only(dir, &options()).map_err(wrap)?, purged: Notify::new() };
+        let disk = Self::new(RocksDb::open_read_only(dir, &options()).map_err(wrap)?);
         disk.get::<MemberIdentity>(MetaKey::Identity)?;
         let mut decode_error = None;
         let scanned: Result<(), tricord_rocks::Error> =
@@ -147,8 +169,13 @@ impl RaftDb {
 
     /// Writes a single value. If `sync` is set, the value is durable on return.
     pub(crate) fn put<T: Serialize>(&self, key: MetaKey, value: &T, sync: bool) -> Result<(), Error> {
+        let bytes = encode(value)?;
+        if matches!(key, MetaKey::Snapshot) {
+            *self.log_growth.lock() = LogGrowth { snapshot_bytes: bytes.len(), entry_bytes: 0 };
+        }
+
         let mut batch = self.rocks.batch();
-        batch.put(COLUMN_FAMILY, key.bytes(), &encode(value)?);
+        batch.put(COLUMN_FAMILY, key.bytes(), &bytes);
         self.rocks.write(batch, sync).map_err(|error| rocks_error(&error))
     }
 
@@ -166,7 +193,20 @@ impl RaftDb {
         for (index, entry) in entries {
             batch.put(COLUMN_FAMILY, &entry_key(*index), entry);
         }
+
+        self.log_growth.lock().entry_bytes += batch.size_bytes();
+        self.appended.notify_one();
         self.rocks.write(batch, true).map_err(|error| rocks_error(&error))
+    }
+
+    /// Waits for an append that leaves the log large enough for a snapshot.
+    pub(crate) async fn wait_for_large_log(&self) {
+        loop {
+            self.appended.notified().await;
+            if self.log_growth.lock().needs_snapshot() {
+                return;
+            }
+        }
     }
 
     /// Durably removes the entries with an index of at least `from`.

@@ -31,3 +31,22 @@ async fn records_detect_conflicts_and_survive_the_leader() {
     let changes = cluster.read_records(&tenant, base, false).await.unwrap();
     assert_eq!((changes.revision, changes.is_complete, changes.records), (base + 1, false, put("a", "2")));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_commits_purge_the_log_before_the_entry_limit() {
+    let fixture = Fixture::bootstrapped().await;
+    let cluster = fixture.client();
+    cluster.wait_for(TIMEOUT, |map| map.format_level >= RECORDS_FORMAT_LEVEL).await.unwrap();
+
+    let value = "x".repeat(8 << 10);
+    let disk = fixture.network.members.lock()[MEMBERS[0]].disk.clone();
+    let mut base = 0;
+    for id in 1..=600 {
+        let response = cluster.commit_records(Tenant::DEFAULT, base, id, put("a", &value)).await.unwrap();
+        base = response.1.revision;
+        if disk.get::<serde_json::Value>(MetaKey::Purged).unwrap().is_some() {
+            return;
+        }
+    }
+    panic!("the log was not purged");
+}
