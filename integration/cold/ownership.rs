@@ -125,7 +125,7 @@ async fn copy_on_another_machine_deletes_nothing_while_the_original_runs() -> Re
     original.restart_with(&["--querier-cold-delete-delay=1s"]).await?;
     eventually(TIMEOUT, || async {
         ensure!(client.sum_metric("tricord_cold_failures_total").await? > 0.0, "no conflict was reported");
-        // The original reports a conflict only after the copy has replaced its new claim.
+        // The original reports a conflict only after the copy has replaced its new claim twice.
         ensure!(original.client().sum_metric("tricord_cold_failures_total").await? > 0.0);
         Ok(())
     })

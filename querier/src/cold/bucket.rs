@@ -155,7 +155,7 @@ impl ObjectStorageBucket {
         Ok(())
     }
 
-    /// Checks and, if necessary, writes the claims of shard directories. Fails if a claim was overwritten.
+    /// Checks and, if necessary, writes the claims of shard directories. Fails if a claim is contested.
     pub(super) async fn renew_claims(&self, directories: &[String]) -> Result<(), BucketError> {
         self.claims.lock().retain(directories);
 
@@ -176,6 +176,12 @@ impl ObjectStorageBucket {
         self.claims.lock().insert(directory, &stored);
 
         if status == ClaimStatus::Overwritten {
+            tracing::info!(
+                directory,
+                "restored an overwritten cold storage claim; the deletion delay restarts"
+            );
+        }
+        if status == ClaimStatus::Contested {
             return Err(BucketError::Unavailable(format!(
                 "another process with the same cluster ID claims {directory}, so its unused files are not \
                  deleted; stop any copy of this installation, or give it a copy of the location"
@@ -315,5 +321,66 @@ impl ColdBucket for ObjectStorageBucket {
         }
 
         self.runtime.block_on(self.request("delete", 0, self.location.remove(name)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use tricord_runtime::Metrics;
+
+    use super::*;
+
+    const SHARD: &str = "shard-00000";
+    const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+    /// The deletion delay in check intervals.
+    const DELAY_CHECKS: u32 = 4;
+
+    fn open_bucket(dir: &Path, process_id: u64) -> ObjectStorageBucket {
+        let location = StorageLocation::open(dir, []).unwrap();
+        let claims = ShardClaims::new(process_id, CHECK_INTERVAL, CHECK_INTERVAL * DELAY_CHECKS);
+        let metrics = ColdTierMetrics::new(&Metrics::new());
+        ObjectStorageBucket::new(location, false, claims, Duration::from_secs(60), metrics, Shutdown::new())
+    }
+
+    #[tokio::test]
+    async fn failover_from_a_stalled_primary_is_not_a_conflict() {
+        let dir = tempfile::tempdir().unwrap();
+        let stalled = open_bucket(dir.path(), 1);
+        let successor = open_bucket(dir.path(), 2);
+        stalled.renew_claim(SHARD).await.unwrap();
+        successor.renew_claim(SHARD).await.unwrap();
+
+        // The former primary checks its claim once more before it receives the new shard map.
+        stalled.renew_claim(SHARD).await.unwrap();
+        stalled.renew_claims(&[]).await.unwrap();
+        successor.renew_claim(SHARD).await.unwrap();
+
+        // After the deletion delay, another overwrite counts as the first one again.
+        for _ in 0..DELAY_CHECKS {
+            successor.renew_claim(SHARD).await.unwrap();
+        }
+        stalled.renew_claim(SHARD).await.unwrap();
+        successor.renew_claim(SHARD).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn copy_with_less_frequent_checks_is_a_conflict_for_both_processes() {
+        let dir = tempfile::tempdir().unwrap();
+        let original = open_bucket(dir.path(), 1);
+        let copy = open_bucket(dir.path(), 2);
+        original.renew_claim(SHARD).await.unwrap();
+        copy.renew_claim(SHARD).await.unwrap();
+
+        // Each process finds one overwrite, and the original finds its claim intact in between.
+        for bucket in [&original, &original, &copy] {
+            bucket.renew_claim(SHARD).await.unwrap();
+        }
+
+        for bucket in [&original, &copy] {
+            let error = bucket.renew_claim(SHARD).await.unwrap_err();
+            assert!(error.to_string().contains("same cluster ID"), "{error}");
+        }
     }
 }

@@ -4,8 +4,11 @@
 //! the original still runs. Each primary therefore checks its shards' claim files periodically, and overwrites the
 //! claims of other processes. It deletes files only after its own claim has stayed in place for the deletion delay.
 //! While two installations run, neither deletes anything. The protocol needs no conditional write and no wall clock.
+//!
+//! A former primary also overwrites the claim if it has not yet seen the failover, for example after a stall. Unlike a
+//! copy, it then stops, so only a repeated overwrite is reported as a conflict.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,12 +24,14 @@ pub(super) struct ShardClaims {
     delete_delay: Duration,
     /// How much longer each claim must stay in place. Only successful checks count, so an outage does not.
     remaining: HashMap<String, Duration>,
+    /// The directories whose claim was overwritten, and has not stayed in place for its full delay since.
+    overwritten: HashSet<String>,
 }
 
 impl ShardClaims {
     pub(super) fn new(process_id: u64, check_interval: Duration, delete_delay: Duration) -> Self {
         let content = Bytes::from(format!("{process_id:016x} {}\n", check_interval.as_secs()));
-        Self { content, check_interval, delete_delay, remaining: HashMap::new() }
+        Self { content, check_interval, delete_delay, remaining: HashMap::new(), overwritten: HashSet::new() }
     }
 
     pub(super) fn content(&self) -> Bytes {
@@ -36,6 +41,7 @@ impl ShardClaims {
     /// Forgets the claims of all other directories.
     pub(super) fn retain(&mut self, directories: &[String]) {
         self.remaining.retain(|directory, _| directories.contains(directory));
+        self.overwritten.retain(|directory| directories.contains(directory));
     }
 
     /// Records a periodic check that found `stored` in the claim file.
@@ -43,11 +49,15 @@ impl ShardClaims {
         let Some(remaining) = self.remaining.get_mut(directory) else { return ClaimStatus::Unclaimed };
         if self.content == stored {
             *remaining = remaining.saturating_sub(self.check_interval);
+            if remaining.is_zero() {
+                self.overwritten.remove(directory);
+            }
             return ClaimStatus::Held;
         }
 
         self.remaining.remove(directory);
-        ClaimStatus::Overwritten
+        let is_first_overwrite = self.overwritten.insert(directory.to_owned());
+        if is_first_overwrite { ClaimStatus::Overwritten } else { ClaimStatus::Contested }
     }
 
     /// Records that this process has replaced `previous` with its own claim.
@@ -70,8 +80,10 @@ pub(super) enum ClaimStatus {
     /// This process has not claimed the shard since it became primary.
     Unclaimed,
     Held,
-    /// Another process also acts as the shard's primary.
+    /// Another process has replaced the claim once. It may be a former primary of this installation.
     Overwritten,
+    /// The claim was replaced again before it permitted deletions, so another process still acts as the primary.
+    Contested,
 }
 
 #[cfg(test)]
