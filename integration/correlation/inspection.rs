@@ -184,6 +184,33 @@ async fn a_dead_service_differs_from_an_outage_of_ingestion() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn results_of_rules_do_not_hide_missing_data() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let time_s = now_ms() / 1000 - 3600;
+    let outage: &[&str] = &["critical ingestion_outage all signals"];
+
+    // Each case has the metric that stops, the minute in which it stops, and the metric that continues.
+    let cases = [
+        ("recorded", "queue_length", -10, "job:queue_length:avg1h", outage),
+        ("firing", "queue_length", -180, "ALERTS", outage),
+        ("scraped", "queue_length", -10, "up", &[]),
+        ("aggregated", "job:queue_length:avg1h", -10, "", outage),
+    ];
+    for (tenant, stopped, last_minute, continuing, expected) in cases {
+        let series = |minute: i64| {
+            let metrics = [if minute <= last_minute { stopped } else { "" }, continuing];
+            let metrics = metrics.into_iter().filter(|metric| !metric.is_empty());
+            metrics
+                .flat_map(|metric| ["bank", "cart"].map(|job| format!(r#"{metric}{{job="{job}"}} 1"#)))
+                .collect()
+        };
+        let findings = inspect(&server.client().with_tenant(tenant), time_s, &series).await?;
+        ensure!(findings.iter().map(describe).collect::<Vec<_>>() == expected, "{tenant}: {findings:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_latency_of_envoy_is_in_milliseconds() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let time_s = now_ms() / 1000 - 3600;

@@ -72,8 +72,9 @@ pub use regexp::{
     AnchoredPattern, MatcherError, compile_anchored, compile_search, escape_regexp, with_regex_budget,
 };
 pub use resource::{
-    RECORDED_METRICS, SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL,
-    agreed_value, identity_names, is_compatible, is_identity_name, select_image_tag, series_identity,
+    RECORDED_METRICS, RULE_RESULTS, RULE_RESULTS_PATTERN, SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Signal,
+    TARGET_INFO, VERSION_LABEL, agreed_value, identity_names, is_compatible, is_identity_name,
+    select_image_tag, series_identity,
 };
 pub use resource_identity::ResourceIdentity;
 pub use retention::{

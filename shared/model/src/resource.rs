@@ -15,9 +15,13 @@ pub const TARGET_INFO: &str = "target_info";
 pub const SPAN_METRICS_PREFIX: &str = "traces_spanmetrics";
 /// The name prefix of the service graph metrics, which describe two services and so have no identity.
 pub const SERVICE_GRAPH_PREFIX: &str = "traces_service_graph_";
+/// The name that the catalog records for the results of rules, instead of the names that [`RULE_RESULTS_PATTERN`] matches.
+pub const RULE_RESULTS: &str = ":";
+/// Matches the series of alerts, and names with a colon, which Prometheus reserves for recording rules.
+pub const RULE_RESULTS_PATTERN: &str = ".*:.*|ALERTS|ALERTS_FOR_STATE";
 /// The metric names that catalog records keep. A record without a name represents all other metrics.
-pub const RECORDED_METRICS: [&str; 4] =
-    [TARGET_INFO, "kube_pod_info", "kube_pod_container_info", SPAN_METRICS_PREFIX];
+pub const RECORDED_METRICS: [&str; 5] =
+    [TARGET_INFO, "kube_pod_info", "kube_pod_container_info", SPAN_METRICS_PREFIX, RULE_RESULTS];
 /// On metrics other than `target_info`, this label is usually the version of a library or protocol.
 pub const VERSION_LABEL: &str = "version";
 
@@ -169,7 +173,12 @@ pub fn series_identity<'a>(
                 return is_kept.then_some((name, value));
             }
             is_target_info = value == TARGET_INFO;
-            let recorded = if value.starts_with(SPAN_METRICS_PREFIX) { SPAN_METRICS_PREFIX } else { value };
+            let recorded = match value {
+                "ALERTS" | "ALERTS_FOR_STATE" => RULE_RESULTS,
+                _ if value.starts_with(SPAN_METRICS_PREFIX) => SPAN_METRICS_PREFIX,
+                _ if value.contains(':') => RULE_RESULTS,
+                _ => value,
+            };
             RECORDED_METRICS.contains(&recorded).then_some((name, recorded))
         })
 }
@@ -210,6 +219,8 @@ mod tests {
         check("target_info", &[("__name__", "target_info"), ("job", "a"), ("version", "1")]);
         check("kube_pod_info", &[("__name__", "kube_pod_info"), ("job", "a")]);
         check("traces_spanmetrics_calls_total", &[("__name__", "traces_spanmetrics"), ("job", "a")]);
+        check("job:requests:rate5m", &[("__name__", ":"), ("job", "a")]);
+        check("ALERTS", &[("__name__", ":"), ("job", "a")]);
         check("traces_service_graph_request_total", &[]);
     }
 

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use tricord_api::types::changes::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT, ROLLBACK};
-use tricord_model::Signal;
 use tricord_model::text::quote;
+use tricord_model::{METRIC_NAME, Signal};
 use tricord_proxy_engine::catalog::{CatalogEntry, resolve_labels};
 
 use crate::QueryLanguage;
@@ -168,8 +168,10 @@ fn evidence(entry: &CatalogEntry, time_ms: i64) -> ChangeEvidence {
 /// Returns a query for the data of a catalog entry, in the language of its signal.
 pub fn entry_query(entry: &CatalogEntry) -> String {
     let (prefix, separator) = if entry.signal == Signal::Traces { ("resource.", " && ") } else { ("", ", ") };
+    // The name that the catalog records for derived metrics is not the name of a series.
+    let labels = entry.labels.iter().filter(|(name, _)| entry.is_original() || *name != METRIC_NAME);
     let conditions: Vec<String> =
-        entry.labels.iter().map(|(name, value)| format!("{prefix}{name} = {}", quote(value))).collect();
+        labels.map(|(name, value)| format!("{prefix}{name} = {}", quote(value))).collect();
     format!("{{ {} }}", conditions.join(separator))
 }
 

@@ -4,7 +4,9 @@ use std::borrow::Cow;
 
 pub use tricord_model::ResourceIdentity;
 use tricord_model::captures::{SIGNAL_SOURCE, is_capture_source};
-use tricord_model::{Labels, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL, select_image_tag};
+use tricord_model::{
+    Labels, RULE_RESULTS, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL, select_image_tag,
+};
 
 /// The labels with the environment of a series or a stream, in order of preference.
 pub const ENVIRONMENT_LABELS: [&str; 4] =
@@ -46,6 +48,18 @@ impl CatalogEntry {
     #[must_use]
     pub fn is_span_metrics(&self) -> bool {
         self.signal == Signal::Metrics && self.labels.name() == SPAN_METRICS_PREFIX
+    }
+
+    /// Returns whether the entry is for the results of rules, which can continue after their input has stopped.
+    #[must_use]
+    pub fn is_rule_results(&self) -> bool {
+        self.signal == Signal::Metrics && self.labels.name() == RULE_RESULTS
+    }
+
+    /// Returns whether the entry is for data that its resource sent, and not for metrics derived from such data.
+    #[must_use]
+    pub fn is_original(&self) -> bool {
+        !self.is_span_metrics() && !self.is_rule_results()
     }
 
     /// Returns whether the entry is for DeepFlow's network or system spans.

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, HashSet};
 
 use tricord_model::text::quote;
 use tricord_model::{
-    Labels, METRIC_NAME, MatchOp, Matcher, RECORDED_METRICS, SPAN_METRICS_PREFIX, Signal, VERSION_LABEL,
-    escape_regexp, identity_names,
+    Labels, METRIC_NAME, MatchOp, Matcher, RECORDED_METRICS, RULE_RESULTS, RULE_RESULTS_PATTERN,
+    SPAN_METRICS_PREFIX, Signal, VERSION_LABEL, escape_regexp, identity_names,
 };
 
 use super::identity::CatalogEntry;
@@ -187,6 +187,7 @@ fn match_any(name: &str, values: &[&str]) -> Vec<Matcher> {
     let is_metric_name = name == METRIC_NAME;
     let to_pattern = |value: &&str| match *value {
         SPAN_METRICS_PREFIX if is_metric_name => format!("{SPAN_METRICS_PREFIX}.*"),
+        RULE_RESULTS if is_metric_name => RULE_RESULTS_PATTERN.to_owned(),
         _ => escape_regexp(value),
     };
 
@@ -195,7 +196,7 @@ fn match_any(name: &str, values: &[&str]) -> Vec<Matcher> {
             let others = RECORDED_METRICS.iter().filter(|metric| !values.contains(metric));
             (MatchOp::NotRegex, others.map(to_pattern).collect())
         }
-        [value] if !is_metric_name || *value != SPAN_METRICS_PREFIX => {
+        [value] if !is_metric_name || ![SPAN_METRICS_PREFIX, RULE_RESULTS].contains(value) => {
             return vec![Matcher::equal(name, value)];
         }
         _ => (MatchOp::Regex, values.iter().map(to_pattern).collect()),

@@ -59,7 +59,7 @@ pub(super) async fn discount(context: &InspectionContext<'_>, findings: &mut [Fi
             .directory
             .entries()
             .iter()
-            .all(|entry| entry.is_span_metrics() || entry.last_seen_ms < overdue_ms),
+            .all(|entry| !entry.is_original() || entry.last_seen_ms < overdue_ms),
         IngestionState::Monitored => true,
     };
 

@@ -273,7 +273,8 @@ pub(super) async fn detect(context: &InspectionContext<'_>) -> Result<MissingDat
     // In a long outage, the recent history has little or no data.
     let older;
     let sources = list_sources(directory.entries(), None);
-    if sources.is_empty() || find_common_stop(&sources, window.end_ms - HOUR_MS).is_some() {
+    let has_original_data = sources.iter().any(|source| source.latest.is_original());
+    if !has_original_data || find_common_stop(&sources, window.end_ms - HOUR_MS).is_some() {
         older = EntityDirectory::new(session.list_resources(window.widen(MAX_OUTAGE_MS, 0)).await?);
         directory = &older;
     }

@@ -58,11 +58,14 @@ pub(super) fn source_entity(entry: &CatalogEntry) -> EntityId {
 }
 
 /// Returns the sources that sent `signal`, or any signal, sorted by their last data.
+///
+/// The results of rules count only if there is no other data, as in a tenant that receives them from another system.
 pub(super) fn list_sources(entries: &[CatalogEntry], signal: Option<Signal>) -> Vec<SourceActivity<'_>> {
+    let has_original_data = entries.iter().any(CatalogEntry::is_original);
+    let is_sent = if has_original_data { CatalogEntry::is_original } else { CatalogEntry::is_rule_results };
+    let sent = entries.iter().filter(|entry| is_sent(entry) && signal.is_none_or(|own| own == entry.signal));
+
     let mut sources: BTreeMap<EntityId, SourceActivity<'_>> = BTreeMap::new();
-    let sent = entries
-        .iter()
-        .filter(|entry| !entry.is_span_metrics() && signal.is_none_or(|own| own == entry.signal));
     for entry in sent {
         let entity = source_entity(entry);
         let new =
