@@ -194,14 +194,16 @@ class Cluster:
             self.admin("status")
 
     def check_processes(self) -> None:
-        """Checks that no process has exited or panicked."""
+        """Checks that no process has exited, panicked or mistaken another for a copy of the cluster."""
         for process in self.processes:
             check(
                 not process.server or process.server.process.poll() is None,
                 f"{process.name} has exited",
             )
         for output in Path().glob("*.log"):
-            check("panicked" not in output.read_text(), f"{output} reports a panic")
+            text = output.read_text()
+            check("panicked" not in text, f"{output} reports a panic")
+            check("same cluster ID" not in text, f"{output} reports a copied cluster")
 
     def restart(self, role: str) -> None:
         for process in self.running(role):
