@@ -128,10 +128,7 @@ impl EntityDirectory {
 
     /// Returns whether reading the history of all health metrics is cheap.
     pub fn is_small(&self) -> bool {
-        self.entries
-            .iter()
-            .filter(|entry| entry.signal == Signal::Metrics && !entry.is_span_metrics())
-            .count()
+        self.entries.iter().filter(|entry| entry.signal == Signal::Metrics && entry.is_original()).count()
             <= MAX_SMALL_RESOURCES
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tricord_api::types::entities::EntityKind;
 use tricord_model::text::{format_label, quote};
-use tricord_model::{Labels, Signal};
+use tricord_model::{Labels, METRIC_NAME, Signal};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
@@ -23,7 +23,8 @@ fn build_matchers<'a>(label_sets: impl Iterator<Item = &'a Labels>) -> Vec<Strin
     let mut values: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for labels in label_sets {
         let preferred = PROCESS_LABELS.into_iter().find_map(|name| Some((name, labels.get(name)?)));
-        let Some((name, value)) = preferred.or_else(|| labels.iter().last()) else {
+        let any_other = || labels.iter().filter(|(name, _)| *name != METRIC_NAME).last();
+        let Some((name, value)) = preferred.or_else(any_other) else {
             return vec![String::new()];
         };
         values.entry(name).or_default().insert(value);
@@ -98,5 +99,16 @@ impl SystemReader<'_> {
             seen.insert((one.definition.title.clone(), one.metric.clone(), one.labels.clone()))
         });
         Ok(series)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn matchers_never_select_the_recorded_metric_name() {
+        let labels = Labels::from_pairs([(METRIC_NAME, "kube_pod_info")]);
+        assert_eq!(build_matchers([&labels].into_iter()), [""]);
     }
 }

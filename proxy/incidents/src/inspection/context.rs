@@ -172,7 +172,7 @@ impl<'a> InspectionContext<'a> {
     pub(super) fn list_running(&self, max_pause_ms: i64) -> impl Iterator<Item = &CatalogEntry> {
         let entries = self.resources.directory.entries().iter();
         entries.filter(move |entry| {
-            entry.last_seen_ms > self.window.end_ms - max_pause_ms && !entry.is_span_metrics()
+            entry.last_seen_ms > self.window.end_ms - max_pause_ms && entry.is_original()
         })
     }
 

@@ -1,14 +1,18 @@
 //! Extracts the identity labels of series, log streams and span resources.
 
 use smallvec::SmallVec;
-use tricord_model::{Labels, Signal, VERSION_LABEL, is_identity_name, protobuf, select_image_tag};
+use tricord_model::{
+    Labels, METRIC_NAME, RULE_RESULTS, Signal, VERSION_LABEL, is_identity_name, protobuf, select_image_tag,
+};
 
 /// Identity labels, sorted by name.
 pub(super) type IdentityPairs<'a> = SmallVec<[(&'a str, &'a str); 16]>;
 
 /// Returns the identity of a series whose labels are sorted by name.
 pub(super) fn series_identity<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> IdentityPairs<'a> {
-    tricord_model::series_identity(labels).collect()
+    let identity: IdentityPairs<'a> = tricord_model::series_identity(labels).collect();
+    let has_no_resource = identity[..] == [(METRIC_NAME, RULE_RESULTS)];
+    if has_no_resource { IdentityPairs::new() } else { identity }
 }
 
 /// Returns the identity of a log stream.
@@ -71,6 +75,12 @@ mod tests {
         let attribute = [field(1, b"container.image.tags"), field(2, &field(5, &array))].concat();
         let resource = field(1, &attribute);
         assert_eq!(resource_identity(&resource).first().map(|(_, tag)| *tag), expected);
+    }
+
+    #[test]
+    fn rule_result_without_identity_labels_has_no_identity() {
+        let labels = [(METRIC_NAME, "ALERTS"), ("alertname", "Watchdog")];
+        assert!(series_identity(labels.into_iter()).is_empty());
     }
 
     #[test]
