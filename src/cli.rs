@@ -37,6 +37,9 @@ use crate::server::{self, ProcessRole};
 /// The stack size of the runtime's threads. Without optimization, a query at the depth limit needs more than the
 /// default of 2 MiB. Only the pages that a thread touches use memory.
 const THREAD_STACK_BYTES: usize = 8 << 20;
+/// Tokio wakes its idle blocking threads in turn. With its default of 10 seconds, a light load keeps every thread of the
+/// largest burst alive, with its stack and allocator cache.
+const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(500);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -192,6 +195,7 @@ fn explain_unknown_flags(error: clap::Error, command: &mut clap::Command) -> cla
 fn run_blocking(cli: Cli, overrides: &CliOverrides) -> Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_stack_size(THREAD_STACK_BYTES)
+        .thread_keep_alive(IDLE_THREAD_TIMEOUT)
         .enable_all()
         .build()
         .context("cannot start the async runtime")?;
