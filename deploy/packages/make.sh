@@ -41,6 +41,8 @@ deb() {
   sed -i "s/@MAINTAINER@/$maintainer/" "$source/debian/control"
   # The notices continue the last field of the copyright file.
   sed -e 's/[[:space:]]*$//' -e 's/^$/./' -e 's/^/ /' "$parts/third-party-notices.txt" >> "$source/debian/copyright"
+  # Lintian recognizes zlib by a version string that the linker removes from some builds, and warns about an override without a match.
+  grep --quiet --extended-regexp '(in|de)flate [0-9.]+ Copyright' "$TRICORD" || sed -i '/zlib/d' "$source/debian/lintian-overrides"
   cat > "$source/debian/changelog" <<END
 tricord ($VERSION) unstable; urgency=medium
 
