@@ -59,6 +59,13 @@ struct NodeHistory {
     demotions: u32,
 }
 
+impl NodeHistory {
+    /// Returns the time at which the node was found to be flapping, for one report interval after it.
+    fn recent_flap_ms(&self, timing: HealthTiming, now_ms: u64) -> Option<u64> {
+        self.flapped_ms.filter(|flapped_ms| now_ms <= flapped_ms + timing.interval_ms)
+    }
+}
+
 /// The leader's view of the health of the data nodes. Only the resulting demotions are replicated.
 pub struct HealthMonitor {
     timing: HealthTiming,
@@ -97,9 +104,8 @@ impl HealthMonitor {
             node.outage_ends_ms.retain(|end_ms| now_ms < end_ms + FLAP_WINDOW_INTERVALS * interval_ms);
             node.outage_ends_ms.push(now_ms);
             // A restart may have been the repair, so it gets another chance.
-            if node.outage_ends_ms.len() > 1 + usize::from(is_restart) {
-                node.flapped_ms = Some(now_ms);
-            }
+            let is_flapping = node.outage_ends_ms.len() > 1 + usize::from(is_restart);
+            node.flapped_ms = is_flapping.then_some(now_ms);
         }
     }
 
@@ -178,6 +184,8 @@ impl HealthMonitor {
             return Vec::new();
         }
 
+        self.defer_flapping_until_alive(state, now_ms);
+
         let is_enabled = self.timing.slow_ms > 0 && state.nodes.len() > 1;
         let symptoms = if is_enabled { symptoms::find(self, state, now_ms) } else { BTreeMap::new() };
         let selected = self.select(state, &symptoms, now_ms);
@@ -208,6 +216,15 @@ impl HealthMonitor {
             }
         }
         changes
+    }
+
+    /// Keeps the symptom of a node whose reports have resumed before its heartbeats. Only a live node can be demoted.
+    fn defer_flapping_until_alive(&mut self, state: &ClusterState, now_ms: u64) {
+        for (id, node) in &mut self.nodes {
+            if !state.is_alive(*id) && node.recent_flap_ms(self.timing, now_ms).is_some() {
+                node.flapped_ms = Some(now_ms);
+            }
+        }
     }
 
     /// Returns the live nodes that should be demoted. If there are too many, the worst faults take precedence.

@@ -217,11 +217,7 @@ impl SymptomFinder<'_> {
     fn check_flapping(&mut self) {
         let HealthMonitor { nodes, timing, .. } = self.monitor;
         for (id, node) in nodes {
-            let Some(flapped_ms) =
-                node.flapped_ms.filter(|flapped_ms| self.now_ms < flapped_ms + timing.interval_ms)
-            else {
-                continue;
-            };
+            let Some(flapped_ms) = node.recent_flap_ms(*timing, self.now_ms) else { continue };
 
             // If most nodes were silent at that time, the fault is on the leader's side.
             let others = nodes.keys().filter(|other| self.usable_intervals(**other).is_some());

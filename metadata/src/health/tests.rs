@@ -150,6 +150,22 @@ fn second_outage_is_flapping_and_yields_to_a_worse_fault() {
 }
 
 #[test]
+fn flapping_node_is_demoted_if_its_heartbeats_resume_after_its_reports() {
+    let mut fixture = Fixture::new();
+    for expected in ["", "1 flapping"] {
+        fixture.silent = vec![1];
+        fixture.run(4, healthy);
+        fixture.state.apply(MetadataCommand::Liveness(vec![(NodeId(1), false)]));
+
+        fixture.silent.clear();
+        fixture.run(2, healthy);
+        fixture.state.apply(MetadataCommand::Liveness(vec![(NodeId(1), true)]));
+
+        assert_eq!(fixture.run(6, healthy), expected);
+    }
+}
+
+#[test]
 fn suspect_primary_removes_only_a_follower_that_shuts_down() {
     let config = |in_sync: &[u64]| ShardConfig {
         shard: tricord_model::ShardId(0),
