@@ -36,12 +36,19 @@ pub use recover::RecoveryParams;
 pub use rules::{RuleGroupChange, RuleState, RulerAssignment, RulerInfo};
 pub use tenant_deletion::DeletionChange;
 
-/// Version of the state format. Increment it when older versions can no longer read the state.
-pub const SCHEMA_VERSION: u32 = 2;
-/// The format level at which the state gets [`SCHEMA_VERSION`]. Until then, older members must be able to read it.
-pub(crate) const SCHEMA_FORMAT_LEVEL: u32 = 6;
+/// The newest version of the state format. Add a version when older releases can no longer read the state.
+pub const SCHEMA_VERSION: u32 = schema_version_at(tricord_routing::FORMAT_LEVEL);
 /// The state format that every release reads.
 const INITIAL_SCHEMA_VERSION: u32 = 1;
+
+/// Returns the version of the state format at a format level. Members that support the level can read that version.
+pub(crate) const fn schema_version_at(format_level: u32) -> u32 {
+    match format_level {
+        ..=5 => INITIAL_SCHEMA_VERSION,
+        6 => 2,
+        7.. => 3,
+    }
+}
 
 /// Parameters for creating a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ use tricord_wire::{Error, ErrorKind};
 
 use super::TypeConfig;
 use super::disk::{MetaKey, RaftDb};
-use crate::state::{ClusterState, CommandReply, SCHEMA_FORMAT_LEVEL, SCHEMA_VERSION};
+use crate::state::{ClusterState, CommandReply, SCHEMA_VERSION, schema_version_at};
 
 /// The cluster state, with the last applied log ID and the Raft membership.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -182,8 +182,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // An older release checks the schema only in the stored snapshot. Without a new one, it would start
         // and then drop the fields that it does not know, or report newer log entries as corrupt.
         let state = &mut self.applied.state;
-        if state.format_level >= SCHEMA_FORMAT_LEVEL && state.schema < SCHEMA_VERSION {
-            state.schema = SCHEMA_VERSION;
+        let schema = schema_version_at(state.format_level);
+        if state.schema < schema {
+            state.schema = schema;
             self.get_snapshot_builder().await.build_snapshot().await?;
         }
 

@@ -86,6 +86,9 @@ async fn stored_snapshot_has_the_new_schema_once_the_format_level_allows_it() {
 
     machine.apply([command_entry(3, MetadataCommand::FormatLevel(6))]).await.unwrap();
     assert_eq!(read_stored_schema(&mut machine).await, 2);
+
+    machine.apply([command_entry(4, MetadataCommand::FormatLevel(7))]).await.unwrap();
+    assert_eq!(read_stored_schema(&mut machine).await, 3);
 }
 
 async fn read_stored_schema(machine: &mut StateMachine) -> serde_json::Value {
