@@ -14,6 +14,8 @@ use super::json_file;
 use crate::config::Settings;
 
 const FILE_NAME: &str = "TENANT_CLASSES";
+/// The grace periods have their own file, because 0.2.0 rewrites [`FILE_NAME`] before it rejects a newer data directory.
+const PREVIOUS_FILE_NAME: &str = "PREVIOUS_TENANT_CLASSES";
 
 /// A retention class. Its period is stored because a later start may also omit the definition of the class.
 #[derive(Debug, Serialize, Deserialize)]
@@ -41,8 +43,6 @@ struct ClassAssignments {
     unnamed: AssignedClass,
     named: AssignedClass,
     tenants: BTreeMap<String, AssignedClass>,
-    #[serde(default)]
-    previous: Vec<PreviousClasses>,
 }
 
 impl ClassAssignments {
@@ -55,7 +55,7 @@ impl ClassAssignments {
 
         let unnamed = configured_class(settings, &limits.unnamed)?;
         let named = configured_class(settings, &limits.named)?;
-        Ok(Self { unnamed, named, tenants, previous: Vec::new() })
+        Ok(Self { unnamed, named, tenants })
     }
 
     fn to_previous(&self, until: SystemTime) -> PreviousClasses {
@@ -64,16 +64,10 @@ impl ClassAssignments {
         PreviousClasses { until, unnamed: self.unnamed.name.clone(), named: self.named.name.clone(), tenants }
     }
 
-    /// Continues the grace periods of `stored`, and starts another one if an assignment has changed.
-    fn start_grace_period(&mut self, stored: Self, grace: Duration) {
-        let now = SystemTime::now();
-        let replaced = stored.to_previous(now + grace);
-
-        self.previous = stored.previous;
-        if replaced != self.to_previous(replaced.until) {
-            self.previous.push(replaced);
-        }
-        self.previous.retain(|previous| previous.until > now);
+    /// Returns the classes of `stored` with their grace period, if an assignment has changed.
+    fn start_grace_period(&self, stored: &Self, until: SystemTime) -> Option<PreviousClasses> {
+        let replaced = stored.to_previous(until);
+        (replaced != self.to_previous(until)).then_some(replaced)
     }
 
     /// Restores the assignments whose omission from `settings` would shorten a tenant's retention.
@@ -160,14 +154,25 @@ pub(super) fn sync_data_dir(settings: &mut Settings) -> Result<()> {
         stored.restore_omitted(settings)?;
     }
 
-    let mut current = ClassAssignments::from_settings(settings)?;
-    if let Some(stored) = stored {
-        current.start_grace_period(stored, settings.querier.retention_grace.into());
-    }
-    settings.querier.previous_classes.clone_from(&current.previous);
+    let current = ClassAssignments::from_settings(settings)?;
+    let now = SystemTime::now();
+    let until = now + Duration::from(settings.querier.retention_grace);
+
+    let previous_path = settings.data_dir.join(PREVIOUS_FILE_NAME);
+    let previous = json_file::read(&previous_path).with_context(|| {
+        format!("cannot read {}; delete it to end the grace periods", previous_path.display())
+    })?;
+    let mut previous: Vec<PreviousClasses> = previous.unwrap_or_default();
+    previous.extend(stored.and_then(|stored| current.start_grace_period(&stored, until)));
+    previous.retain(|classes| classes.until > now);
+
+    // The grace period is stored first, so that a crash cannot skip it.
+    let result = json_file::write_if_changed(&previous_path, &previous)
+        .and_then(|()| json_file::write_if_changed(&path, &current));
+    settings.querier.previous_classes = previous;
 
     // A full disk must not prevent the start.
-    if let Err(error) = json_file::write_if_changed(&path, &current) {
+    if let Err(error) = result {
         tracing::warn!(path = %path.display(), %error, "cannot store the retention classes of tenants");
     }
     Ok(())
