@@ -26,6 +26,12 @@ def scrape_job(job: str, host: str, address: Address) -> object:
     }
 
 
+def is_request(span: Span) -> bool:
+    """Excludes calls without a parent, such as the connection attempts of a Redis client."""
+    is_call = span.kind in (Span.SPAN_KIND_CLIENT, Span.SPAN_KIND_PRODUCER)
+    return span.kind == Span.SPAN_KIND_SERVER or not (span.parent_span_id or is_call)
+
+
 class Forwarder(Recorder):
     def __init__(self, address: Address) -> None:
         self.pending: queue.Queue[tuple[str, bytes]] = queue.Queue()
@@ -68,5 +74,5 @@ class Forwarder(Recorder):
                         span.status.code == span.status.STATUS_CODE_ERROR,
                     )
                     for span in spans
-                    if span.kind == Span.SPAN_KIND_SERVER or not span.parent_span_id
+                    if is_request(span)
                 ]
